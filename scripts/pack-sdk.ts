@@ -1,5 +1,6 @@
 // Packs the SDK and the adapters as a package of its own: `node scripts/pack-sdk.ts`, with `--destination DIR` to put it elsewhere, and `--built` where `dist` is new.
 //
+// Without `--built` it needs no `npm ci`, because it installs its few tools in a temporary directory.
 // A service that only calls a cluster needs no server. The codec is bundled, because its own package is three times as large as all of this.
 
 import { execFileSync } from 'node:child_process'
@@ -7,7 +8,6 @@ import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } f
 import { tmpdir } from 'node:os'
 import { dirname, join, relative, resolve, sep } from 'node:path'
 import { parseArgs } from 'node:util'
-import { rolldown } from 'rolldown'
 
 type Package = {
   readonly version: string
@@ -42,7 +42,6 @@ const at = (...path: readonly string[]) => join(import.meta.dirname, '..', ...pa
 const { destination, built } = parseArgs({
   options: { destination: { type: 'string', default: '.' }, built: { type: 'boolean', default: false } },
 }).values
-if (!built) execFileSync('npm', ['run', 'build'], { cwd: at(), stdio: 'inherit' })
 const folder = mkdtempSync(join(tmpdir(), 'trivet-sdk-'))
 
 /** These declarations and all that they import. */
@@ -56,7 +55,46 @@ function declarations(files: readonly string[]): ReadonlySet<string> {
   return found
 }
 
-try {
+/** The compiler, the bundler, and the packages whose code or types the SDK and the adapters import. */
+const tools = [
+  'typescript',
+  'rolldown',
+  '@types/node',
+  '@opentelemetry/api',
+  'abstract-level',
+  'msgpackr',
+  'rate-limiter-flexible',
+]
+
+/** Compiles a copy of the sources, and runs this script there. The lock file fixes the versions of the tools. */
+function buildAndPack(): void {
+  for (const path of [
+    'src',
+    'scripts/pack-sdk.ts',
+    'LICENSE',
+    'package-lock.json',
+    'tsconfig.json',
+    'tsconfig.build.json',
+  ])
+    cpSync(at(path), join(folder, path), { recursive: true })
+  const whole = JSON.parse(readFileSync(at('package.json'), 'utf8'))
+  const versions = { ...whole.dependencies, ...whole.devDependencies }
+  const dependencies = Object.fromEntries(tools.map((name) => [name, versions[name]]))
+  const write = (name: string, content: object) => writeFileSync(join(folder, name), JSON.stringify(content))
+  const run = (program: string, ...args: readonly string[]) =>
+    execFileSync(program, args, { cwd: folder, stdio: 'inherit' })
+  write('package.json', { type: 'module', dependencies })
+  run('npm', 'install', '--ignore-scripts', '--no-audit', '--no-fund')
+  write('package.json', whole)
+  const include = Object.values(entries).map((entry) => `src/${entry}.ts`)
+  write('tsconfig.sdk.json', { extends: './tsconfig.build.json', include })
+  // With the check of types, so that a missing tool cannot turn a declaration into `any`.
+  run(process.execPath, 'node_modules/typescript/bin/tsc', '-p', 'tsconfig.sdk.json')
+  run(process.execPath, 'scripts/pack-sdk.ts', '--built', '--destination', resolve(destination))
+}
+
+async function pack(): Promise<void> {
+  const { rolldown } = await import('rolldown')
   const { version, license, peerDependencies, peerDependenciesMeta }: Package = JSON.parse(
     readFileSync(at('package.json'), 'utf8'),
   )
@@ -126,6 +164,11 @@ try {
   }
   writeFileSync(join(folder, 'package.json'), `${JSON.stringify(manifest, undefined, 2)}\n`)
   execFileSync('npm', ['pack', folder, '--pack-destination', resolve(destination)], { stdio: 'inherit' })
+}
+
+try {
+  if (built) await pack()
+  else buildAndPack()
 } finally {
   rmSync(folder, { recursive: true })
 }

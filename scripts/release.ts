@@ -49,9 +49,10 @@ function build(source: string, files: string, version: string): void {
   mkdirSync(source)
   const archive = execFileSync('git', ['archive', 'HEAD'], { cwd: root, maxBuffer: 1e9 })
   execFileSync('tar', ['-x'], { cwd: source, input: archive })
+  // Before `npm ci`, because users build it without the server's dependencies.
+  run(source, process.execPath, 'scripts/pack-sdk.ts', '--destination', files)
   run(source, 'npm', 'ci', ...quiet)
   run(source, 'npm', 'pack', '--pack-destination', files)
-  run(source, process.execPath, 'scripts/pack-sdk.ts', '--built', '--destination', files)
   for (const name of ['trivet', 'trivet-sdk'])
     run(source, 'npx', 'publint', 'run', '--strict', join(files, `${name}-${version}.tgz`))
   run(source, 'helm', 'lint', '--strict', 'deploy/helm/trivet')
