@@ -1,12 +1,14 @@
-// The package `trivet-sdk` inside each of its hosts: Node 20, Jest, TypeScript with CommonJS, and Cloudflare's workerd.
+// The package `trivet-sdk` inside each of its hosts: Node 20, Bun, Deno, Jest, TypeScript with CommonJS, and Cloudflare's workerd.
 
-import { existsSync } from 'node:fs'
+import { existsSync, globSync } from 'node:fs'
 import { readdir, readFile, stat } from 'node:fs/promises'
 import { createRequire } from 'node:module'
 import { delimiter, join } from 'node:path'
 import { rolldown } from 'rolldown'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { connect } from '../../src/sdk/index.ts'
+import { secrets } from '../api/contract.ts'
+import { caOf, nodeWith } from '../api/tls-node.ts'
 import { FaultProxy } from '../sdk/fault-proxy.ts'
 import { freePorts } from '../support/ports.ts'
 import { startProcessCluster } from '../support/process-cluster.ts'
@@ -97,6 +99,31 @@ describe('inside its hosts', () => {
     expect(await run(await findNode20(), ['--no-experimental-require-module', 'program.js'], { cwd })).toBe(
       `${printed}\n`,
     )
+  })
+
+  it.each([
+    { name: 'Bun', binary: '@oven/*/bin/bun', flags: ['--no-install'] },
+    {
+      name: 'Deno',
+      binary: '@deno/*/deno',
+      flags: ['run', '--allow-net=127.0.0.1', '--allow-read', '--allow-env'],
+    },
+  ])('runs on $name, also with lost responses and a private CA', async ({ binary, flags }) => {
+    const proxy = await FaultProxy.start({ url: cluster.url('n1') })
+    await using _proxy = { [Symbol.asyncDispose]: () => proxy.stop() }
+    proxy.faults.push({ type: 'cutAfter' }, { type: 'cutBody' }, { type: 'cutBefore' })
+    const secure = { endpoints: [await nodeWith('first')], token: secrets.admin, timeout: '1m' }
+    const source = `${program('(name) => import(name)').replace(cluster.url('n1'), proxy.url)}console.log(await main())
+      for (const ca of ${JSON.stringify([await caOf('first'), await caOf('second')])}) {
+        const client = (await import('trivet-sdk')).connect({ ...${JSON.stringify(secure)}, ca })
+        console.log(await client.store('default').increment('n').then(String, (error) => error.name))
+        await client.close()
+      }`
+    await writeFiles(cwd, { 'program.mjs': source })
+    const [file = binary] = globSync(join(cwd, 'node_modules', binary))
+    const env = { DENO_DIR: join(cwd, 'cache'), DENO_NO_UPDATE_CHECK: '1', DO_NOT_TRACK: '1' }
+    expect(await run(file, [...flags, 'program.mjs'], { cwd, env })).toBe(`${printed}\n1\nTrivetError\n`)
+    expect([proxy.faults, await store.getJson('visits')]).toEqual([[], 2])
   })
 
   it('runs under Jest without a configuration', async () => {
