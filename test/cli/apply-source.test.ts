@@ -70,6 +70,24 @@ describe('a file', () => {
     })
   })
 
+  it('tells the numbers of TOML from names and strings that look like them', async () => {
+    const text = `1.5 = [ # 2.5 ]\n  1.10, { 3.5 = '4.5' }, """\\"5.5"""", 2027-01-31 12:00:00]\n[6.5]\n7 = 1e3`
+    expect(await readFile('a.toml', text)).toEqual({
+      1: '{"5":[1.10,{"3":{"5":"4.5"}},"\\"5.5\\"","2027-01-31 12:00:00"]}',
+      6: '{"5":{"7":1e3}}',
+    })
+  })
+
+  it.each([
+    ['a.yaml', 'a: "TEXT"'],
+    ['a.json', '{"a": "TEXT"}'],
+    ['a.toml', 'a = "TEXT"'],
+    ['.env', `a='"TEXT"'`],
+  ])('takes a value of 1 MiB: %s', async (name, template) => {
+    const text = '€x'.repeat(256 * 1024)
+    expect(await readFile(name, template.replace('TEXT', text))).toEqual({ a: `"${text}"` })
+  })
+
   it('gives the text of each assignment in .env', async () => {
     const text = `# note\nexport A = NO # why\r\nB="x # y\\nz" # why\n\n  C='${variable}\n\\t"'\nD=\nE= # none\nF=a=b $(id)\n__proto__=007`
     expect(Object.entries(await readFile('.env.production', text))).toEqual([

@@ -80,8 +80,9 @@ describe('docs/configuration.md', () => {
 
   it('has every environment variable that the source names', () => {
     const source = join(root, 'src')
-    const files = readdirSync(source, { recursive: true, encoding: 'utf8' }).filter((file) =>
-      file.endsWith('.ts'),
+    // The one exception lists the variables of other programs, which `trivet run` refuses.
+    const files = readdirSync(source, { recursive: true, encoding: 'utf8' }).filter(
+      (file) => file.endsWith('.ts') && file !== 'cli/run/variables.ts',
     )
     const named = files.flatMap((file) =>
       Array.from(

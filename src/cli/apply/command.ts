@@ -1,29 +1,11 @@
-// The flags of `trivet apply`, which makes the keys under a prefix equal to a directory or a file.
+// `trivet apply`: makes the keys under a prefix equal to a directory or a file.
 
 import { type Command, Option } from 'commander'
 import { withConnection } from '../client/command.ts'
-import type { ConnectionOptions } from '../client/connection.ts'
 import { example, failOnClosedPipe } from '../flags.ts'
 import { warnOfIgnored } from '../ignored-flags.ts'
 import { onePrefix, onePrefixOption } from '../prefixes.ts'
-
-const formats = ['yaml', 'json', 'toml', 'env'] as const
-
-export type Format = (typeof formats)[number]
-
-export type ApplyFlags = ConnectionOptions & {
-  readonly store: string
-  readonly prefix: string
-  readonly format?: Format
-  readonly schema?: string
-  readonly prune?: true
-  readonly allowEmptySource?: true
-  readonly allowEmptyPrefix?: true
-  readonly check?: true
-  readonly hideValues?: true
-  readonly yes?: true
-  readonly json?: true
-}
+import { type ApplyFlags, formats } from './flags.ts'
 
 /** Adds `apply`. */
 export function addApplyCommand(program: Command): void {

@@ -15,7 +15,7 @@ import { visible } from '../terminal-text.ts'
 import { differenceLines } from './difference.ts'
 import type { Content, Source } from './source.ts'
 
-export type Change = {
+type Change = {
   readonly key: string
   readonly action: 'create' | 'overwrite' | 'delete'
   /** Undefined for a delete. */

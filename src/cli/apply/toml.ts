@@ -1,61 +1,65 @@
-// Reads TOML by its syntax tree, because only that has the digits of a float and the text of a time.
+// Reads TOML. The parser rounds floats and times, so it reads the text a second time, with an index in the place of each such value.
 
-import { type AST, ParseError, parseTOML } from 'toml-eslint-parser'
+import { parse, TomlError } from 'smol-toml'
 import { clauseOf, exactNumber, type Fields, LineError } from './fields.ts'
 
-/** A table, or a list of tables. Tables have no prototype, because a name may be `constructor`. */
-type Container = Record<string | number, unknown>
+/** The tokens of valid TOML, without blanks and commas. */
+const tokens = new RegExp(
+  [
+    /"""[^"\\]*(?:(?:\\.|"(?!""))[^"\\]*)*"{3,5}|'''.*?'{3,5}/,
+    /"[^"\\]*(?:\\.[^"\\]*)*"|'[^']*'|#[^\n]*|[\n=[\]{}]/,
+    // A blank may separate a date from its time.
+    /(?:\d{4}-\d\d-\d\d (?=\d\d:))?[\w:.+-]+/,
+  ]
+    .map(({ source }) => source)
+    .join('|'),
+  'gs',
+)
 
 /** Throws a `LineError`. */
 export function tomlFields(text: string): Fields {
   try {
-    return new Map(Object.entries(tableOf(parseTOML(text, { tomlVersion: '1.1' }).body[0].body)))
+    parse(text, { integersAsBigInt: true })
   } catch (error) {
-    if (!(error instanceof ParseError)) throw error
-    const isRepeated = error.message.includes('multiple times')
+    if (!(error instanceof TomlError)) throw error
+    const [, cause = ''] = /: (.*)/.exec(error.message) ?? []
+    const invalid = `this is not valid TOML at column ${error.column} (${clauseOf(cause)})`
     throw new LineError(
-      error.lineNumber,
-      isRepeated
-        ? 'a name is repeated, so remove one'
-        : `this is not valid TOML at column ${error.column + 1} (${clauseOf(error.message)})`,
+      error.line,
+      cause.includes('redefine') ? 'a name is repeated, so remove one' : invalid,
     )
   }
-}
-
-function tableOf(
-  body: readonly (AST.TOMLKeyValue | AST.TOMLTable)[],
-  table: Container = Object.create(null),
-): Container {
-  for (const node of body) {
-    if (node.type === 'TOMLTable') tableOf(node.body, reach(table, node.resolvedKey))
-    else {
-      const path = node.key.keys.map((key) => (key.type === 'TOMLBare' ? key.name : key.value))
-      reach(table, path.slice(0, -1))[path.at(-1) ?? ''] = valueIn(node.value)
-    }
+  const { indexed, values } = withIndexes(text)
+  const exact = (node: unknown): unknown => {
+    if (typeof node === 'number') return values[node]
+    if (typeof node !== 'object' || node === null) return node
+    if (Array.isArray(node)) return node.map(exact)
+    return Object.fromEntries(Object.entries(node).map(([name, field]) => [name, exact(field)]))
   }
-  return table
+  return new Map(Object.entries(parse(indexed)).map(([name, field]) => [name, exact(field)]))
 }
 
-/** Creates what is missing on the path. The parser has refused every path that leads through a value. */
-function reach(table: Container, path: readonly (string | number)[]): Container {
-  return path.reduce((parent: Container, step, at) => {
-    parent[step] ??= typeof path[at + 1] === 'number' ? [] : Object.create(null)
-    return parent[step] as Container
-  }, table)
+/** Replaces each number, date and time by its index in `values`. Names may look the same, so it tracks where a value can be. */
+function withIndexes(text: string): { readonly indexed: string; readonly values: readonly unknown[] } {
+  const values: unknown[] = []
+  /** The brackets of the open arrays and inline tables. */
+  const open: string[] = []
+  let [previous, line] = ['', 1]
+  const indexed = text.replace(tokens, (token) => {
+    const isValue = previous === '=' || open.at(-1) === '['
+    previous = token
+    line += token.split('\n').length - 1
+    if (token === ']' || token === '}') open.pop()
+    else if (isValue && (token === '[' || token === '{')) open.push(token)
+    else if (isValue && /^([\d+-]|inf|nan)/.test(token))
+      return String(values.push(literalOf(token, line)) - 1)
+    return token
+  })
+  return { indexed, values }
 }
 
-function valueIn(node: AST.TOMLContentNode): unknown {
-  if (node.type === 'TOMLArray') return node.elements.map(valueIn)
-  if (node.type === 'TOMLInlineTable') return tableOf(node.body)
-  switch (node.kind) {
-    case 'string':
-    case 'boolean':
-      return node.value
-    case 'integer':
-      return exactNumber(String(node.bigint), node.loc.start.line)
-    case 'float':
-      return exactNumber(node.number, node.loc.start.line)
-    default:
-      return node.datetime
-  }
+function literalOf(token: string, line: number): unknown {
+  if (/^\d+[-:]/.test(token)) return token
+  const digits = token.replaceAll('_', '')
+  return exactNumber(/^0[xob]/.test(digits) ? String(BigInt(digits)) : digits, line)
 }
