@@ -5,19 +5,23 @@ import { once } from 'node:events'
 import { mkdir, writeFile } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
+import { parse } from 'yaml'
 import { eventually } from '../../src/testing/eventually.ts'
 import { temporaryDirectory } from '../cli/run.ts'
 import { examplesOf } from '../integration/documented.ts'
+import { TestIssuer } from '../login/issuer.ts'
 import { clientOf, startProcessCluster } from '../support/process-cluster.ts'
 import { mainFile } from '../support/program.ts'
 
 const sdk = resolve(import.meta.dirname, '../../src/sdk/index.ts')
 
 it('takes a commit whole to a program and a mirror, finds a manual edit, and undoes a bad commit', async () => {
-  const [tokens, commit, job, run, mirror, check, ...others] = await examplesOf('gitops.md')
-  if (!tokens || !commit || !job || !run || !mirror || !check || others.length > 0)
+  const [rule, tokens, commit, job, run, mirror, check, ...others] = await examplesOf('gitops.md')
+  if (!rule || !tokens || !commit || !job || !run || !mirror || !check || others.length > 0)
     throw new Error('The page has other steps')
-  await using cluster = await startProcessCluster({ threads: 2 })
+  using issuer = await TestIssuer.start()
+  const settings = parse(rule.text.replace('https://ci.example.com', issuer.url))
+  await using cluster = await startProcessCluster({ threads: 2, settings })
   await using admin = clientOf(cluster, { timeout: 60_000 })
   await admin.updateStore('default', { history: '1d' })
 
@@ -42,9 +46,11 @@ it('takes a commit whole to a program and a mirror, finds a manual edit, and und
     expect(ended.status, ended.stderr).toBe(0)
     return ended.stdout
   }
-  /** As a CI system does: in a new clone, with the job's credential. */
+  /** As a CI system does: in a new clone, with a new JWT. */
   const runJob = async () => {
-    await succeeds('rm -rf checkout; git clone --quiet repository checkout; cp deploy.token checkout', home)
+    await succeeds('rm -rf checkout; git clone --quiet repository checkout', home)
+    const claims = { sub: 'shop', repository_id: '4711', ref: 'refs/heads/main' }
+    await writeFile(join(checkout, 'ci.jwt'), await issuer.sign(claims))
     return succeeds(job.text, checkout)
   }
   const push = (yaml: string) =>
@@ -52,7 +58,8 @@ it('takes a commit whole to a program and a mirror, finds a manual edit, and und
 
   await succeeds(tokens.text, home, asAdmin)
   await succeeds(`git init --quiet\n${commit.text}`, repository)
-  const masked = (text = '') => text.replace(/(?<=revision |--to |--as-of )\d+/g, 'N')
+  const masked = (text = '') =>
+    text.replace(/(?<=revision |--to |--as-of )\d+/g, 'N').replace(/~[\w-]{22}/, '~...')
   expect(masked(await runJob())).toBe(masked(job.prints))
 
   const programs = [
