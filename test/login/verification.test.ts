@@ -347,6 +347,8 @@ describe("an issuer's keys", () => {
       const more = () => response.write(' '.repeat(65_536), (error) => error ?? more())
       more()
     }
+    const upgrade: RequestListener = ({ socket }) =>
+      socket.write('HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n')
     const keys = (text: string) => ({
       handlers: { [keysPath]: ((_, response) => response.end(text)) as RequestListener },
     })
@@ -356,6 +358,7 @@ describe("an issuer's keys", () => {
       [{ handlers: { [discoveryPath]: endless } }, 'more than 262144 bytes'],
       [{ handlers: { [keysPath]: endless } }, 'more than 262144 bytes'],
       [{ handlers: { [keysPath]: ({ socket }) => socket.destroy() } }, 'cannot be fetched'],
+      [{ handlers: { [keysPath]: upgrade } }, 'closed without an answer'],
       [{ discovery: { issuer: elsewhere.url } }, 'must name the issuer'],
       [{ discovery: { jwks_uri: elsewhere.url + keysPath } }, 'must name an https URL'],
       [{ discovery: { jwks_uri: undefined } }, 'must name an https URL'],

@@ -102,6 +102,8 @@ export class Storage {
   #beginning: Promise<void> | undefined
   /** The last of the calls of `renew` and `rebuilt`, which take turns. */
   #marking: Promise<void> = Promise.resolve()
+  /** The directory of the state that `install` has not closed yet. The log may name the next one already. */
+  #replaced: string | undefined
 
   private constructor(options: StorageOptions) {
     const { disk, directory, onNotice } = options
@@ -276,8 +278,8 @@ export class Storage {
     this.#marking = this.#marking.then(async () => {
       await this.#written.lost.end()
       // Only the states that were kept. A later directory may hold a snapshot that is about to be installed.
-      const named = this.log?.wal.base.directory
-      if (named !== undefined) await this.#states.sweep((name) => numberOf(name) >= numberOf(named))
+      const inUse = this.#replaced ?? this.log?.wal.base.directory
+      if (inUse !== undefined) await this.#states.sweep((name) => numberOf(name) >= numberOf(inUse))
     })
     return this.#marking
   }
@@ -362,8 +364,10 @@ export class Storage {
     const { wal, hardState } = this.#founded
     const loaded = { ...base, directory: name }
     if (name === wal.base.directory) await removeVerdict(this.#options)
+    this.#replaced = wal.base.directory
     await wal.install(loaded)
     await this.opened?.machine.close()
+    this.#replaced = undefined
     const opened = { type: 'open', wal, machine, hardState } as const
     this.#phase = opened
     await this.#sweep()

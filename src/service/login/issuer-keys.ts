@@ -125,7 +125,9 @@ async function getJson(url: URL, options: https.RequestOptions): Promise<Readonl
     response = await new Promise<IncomingMessage>((resolve, reject) => {
       // Not imported, because an import of `node:http` loads all of undici.
       const client = url.protocol === 'https:' ? https : process.getBuiltinModule('node:http')
-      client.get(url, { ...options, headers }, resolve).on('error', reject)
+      const request = client.get(url, { ...options, headers }, resolve).on('error', reject)
+      // The status 101 ends a request with neither a response nor an error, and its signal then does nothing.
+      request.on('close', () => reject(new Error('the connection was closed without an answer')))
     })
     if (response.statusCode !== 200) throw new Error(`the status is ${response.statusCode}`)
     const chunks: Buffer[] = []

@@ -6,6 +6,7 @@ import { identityOf, newIdentity, teamOf } from '../model/identity.ts'
 import type { Limits } from '../model/limits.ts'
 import type { Token } from '../model/types.ts'
 import { TokenTable } from '../tables/tokens.ts'
+import { within } from './token-commands.ts'
 
 /**
  * Returns a new table with the present tokens and those of the backup, for `TokenTable.replaceBy`. If a present token has the name of one of
@@ -52,8 +53,33 @@ export function* mergeTokens(
     })
   })
   yield* eachOf(restored, (token) => merged.add(token))
-  if (supports(commandVersion, 'tokenSecrets')) yield* merged.joinAll(limits.tokenSecrets)
+  if (!supports(commandVersion, 'tokenSecrets')) return merged
+  yield* merged.joinAll(limits.tokenSecrets)
+  for (const minter of new Set(minterNames.values()))
+    yield* revokeBeyond(minter, merged, { present, successors })
   return merged
+}
+
+/**
+ * Revokes the tokens that a minter has minted since the backup, if they have more than it had then. Otherwise it could rotate one, and so
+ * get grants that it lacks.
+ */
+function* revokeBeyond(
+  name: string,
+  merged: TokenTable,
+  { present, successors }: { readonly present: TokenTable; readonly successors: ReadonlyMap<string, Token> },
+): Generator<void, void> {
+  const minter = merged.named(name)
+  const beyond: string[] = []
+  yield* eachOf(merged.mintedBy(name), (minted) => {
+    const token = merged.named(minted)
+    const isNew = token !== undefined && present.get(token.hash) !== undefined && !successors.has(token.hash)
+    if (isNew && minter !== undefined && within(token, minter) !== token) beyond.push(minted)
+  })
+  for (const minted of beyond) {
+    merged.change(yield* merged.withDescendants(minted))
+    yield* merged.sweep()
+  }
 }
 
 /**

@@ -240,7 +240,7 @@ function refuseUpdate(
 }
 
 /** The same object if the token has no more than its minter. */
-function within(token: TokenRow, minter: TokenRow): TokenRow {
+export function within(token: TokenRow, minter: TokenRow): TokenRow {
   const principal = narrowedTo(token.principal, minter.principal)
   if (principal === token.principal && !outlasts(token.expires, minter.expires)) return token
   return withExpiry({ ...token, principal }, earlier(token.expires, minter.expires))

@@ -307,6 +307,34 @@ describe('a lost log', () => {
     expect(await place.names()).toContain(directory)
   })
 
+  it('keeps the replaced state until it is closed, if the cluster admits the new log during an install (rule 6)', async () => {
+    const { place } = await aged()
+    await place.damageLog('batch')
+    const storage = await place.open()
+    const { wal, machine } = storage.opened ?? expect.unreachable()
+    const replaced = wal.base.directory
+    const directory = await storage.nextStateDirectory()
+    const level = await storage.openState(directory)
+    const maker = await StateMachine.open({
+      level,
+      founding,
+      onFailure: ({ error }) => expect.fail(error.message),
+    })
+    await maker.apply(noops(1, 15))
+    await maker.close()
+    await (level as MemoryState).open()
+    await wal.append({ hardState: { term: 9, votedFor: undefined }, entries: [] })
+    const close = machine.close.bind(machine)
+    machine.close = async () => {
+      await storage.rebuilt()
+      expect(await place.names()).toContain(replaced)
+      return close()
+    }
+    const { configuration } = founding
+    await storage.install(await storage.prepare(directory, level), { index: 15, term: 2, configuration })
+    expect((await place.names()).filter((name) => name.startsWith('state-'))).toEqual([directory])
+  })
+
   it('is kept aside, along with one earlier lost log', async () => {
     const { place } = await aged()
     for (let loss = 1; loss <= 4; loss++) {

@@ -252,6 +252,29 @@ it('backs up replaced secrets as every version reads them, and a restore joins t
   })
 })
 
+it('ends the tokens that have more than their minter has after a restore (rule 39)', () => {
+  const row = (name: string, prefix: string, more: Partial<TokenRow> = {}): TokenRow => ({
+    name,
+    hash: name,
+    principal: minter(prefix),
+    ...more,
+  })
+  const present = new TokenTable([
+    row('web', ''),
+    row('within', 'a/', { mintedBy: 'web', expires: 100 }),
+    row('wider', '', { mintedBy: 'web', expires: 100, secrets: [{ hash: 'earlier', expires: 50 }] }),
+    row('below', 'a/', { mintedBy: 'wider', expires: 100 }),
+    row('later', 'a/', { mintedBy: 'web', expires: 101 }),
+  ])
+  const options = { commandVersion: 9, limits: formatLimits, revision: 5 }
+  present.replaceBy(runToCompletion(mergeTokens([row('web', 'a/', { expires: 100 })], present, options)))
+  expect(present.list().map(({ name }) => name)).toEqual(['web', 'within'])
+  const removed = [...present.takeRows()].filter(({ value }) => value === undefined)
+  expect(removed.map(({ key }) => Buffer.from(key).toString('utf8', 1))).toEqual(
+    expect.arrayContaining(['wider', 'below', 'later']),
+  )
+})
+
 it('keeps the bytes of the commands and outcomes of version 9 for tokens (rule 21)', async () => {
   const [token, name] = [tokens.minter.hash, 'cart']
   const commands: readonly Command[] = [
