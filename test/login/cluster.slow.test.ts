@@ -144,7 +144,8 @@ it('lets a subject whose token was revoked log in again, as a new identity that 
   ).rejects.toMatchObject({ code: 'access-denied' })
 })
 
-it.concurrent('keeps a lease, a lock, a watch and an idempotency key, and counts a retried write once, beyond the end of a secret', async () => {
+// Not beside the tests that start clusters, because a stall as long as a secret leaves the outcome of a keyed write unknown.
+it('keeps a lease, a lock, a watch and an idempotency key, and counts a retried write once, beyond the end of a secret', async () => {
   let lose = false
   const lossy: Fetch = async (url, init) => {
     const response = await fetch(url, init)

@@ -237,7 +237,7 @@ describe('a subject', () => {
 
   it('has a token and a prefix of its own, however long or odd it is', async () => {
     const issuer = await startIssuer()
-    const { tokenOf } = await serve(issuer.rule('web'))
+    const { tokenOf } = await serve(issuer.rule('web'), issuer.rule('other', { grants: whole }))
     const subjects = [
       'ann',
       'anna',
@@ -255,6 +255,10 @@ describe('a subject', () => {
     const tokens = await Promise.all(subjects.map((sub) => tokenOf(issuer.sign({ sub }))))
     expect(new Set(tokens.map(({ name }) => name)).size).toBe(subjects.length)
     expect(tokens.map(({ grants }) => grants[0]?.prefix)).toEqual(subjects.map((sub) => `users/${sub}/`))
+    // Here equal grants do not tell them apart, and neither does the visible part of their names.
+    const alike = ['ä', 'Ä', 'x'.repeat(254), 'x'.repeat(255)]
+    const others = await Promise.all(alike.map((sub) => tokenOf(issuer.sign({ sub }), 'other')))
+    expect(new Set(others.map(({ name }) => name)).size).toBe(alike.length)
   })
 
   it('has another token at another issuer and with other grants, but not with another order of them', async () => {

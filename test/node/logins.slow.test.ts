@@ -68,6 +68,12 @@ it('gives no secret again that is revoked, narrowed or half spent, and keeps the
   await run({ type: 'updateToken', token, name: 'web', principal: minter })
   expect((await tokenOf(await logIn(node)))?.principal).toEqual({ type: 'component', grants })
 
+  await run({ type: 'updateToken', token, name: 'web', principal: { type: 'component', grants } })
+  await expect(logIn(node)).rejects.toThrow('needs a service token of that name which may mint')
+  await run({ type: 'updateToken', token, name: 'web', principal: minter, ttl: 600_000 })
+  const shortened = await logIn(node)
+  expect((await tokenOf(shortened))?.expires).toBe(shortened.expires)
+
   const brief = { name: 'web:bob', ttl: 400 }
   const early = await logIn(node, brief)
   await eventually(() => expect(node.time).toBeGreaterThan(early.expires - 100), { pauseMs: 10 })

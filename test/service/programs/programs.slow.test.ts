@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { Budget } from '../../../src/budget/budget.ts'
 import type { NodeApi } from '../../../src/node/node-api.ts'
+import { pieceItems } from '../../../src/service/pieces.ts'
 import type { Batch, Program } from '../../../src/service/programs/types.ts'
 import { createService } from '../../../src/service/service.ts'
 import { maxProgramKeys } from '../../../src/store/model/bounds.ts'
@@ -369,5 +370,28 @@ describe('a read of several keys (rule 31)', () => {
       ),
     ).toEqual(['1', '1'])
     expect(cluster.node(leader).state.lastApplied).toBe(index)
+  })
+
+  it('shows no key that its token has lost while the program ran or the read paused (rule 20)', async () => {
+    const { run, call, hooks, write, set } = await setUp('the leader', 1)
+    const narrow = async (prefix: string) => {
+      const grants = [{ store: 'default', access: 'read', prefix } as const]
+      await write({
+        type: 'updateToken',
+        token: admin,
+        name: 'reader',
+        principal: { type: 'component', grants },
+      })
+      await set('lost', 'secret')
+    }
+    const denied = { code: 'access-denied' }
+    hooks.next = () => narrow('kept')
+    await expect(run([['get', 'lost']], { keys: [], token: reader })).rejects.toMatchObject(denied)
+    const keys = range(pieceItems + 1).map((n) => Buffer.from(`kept${n}`))
+    await expect(
+      call(0, reader, (programs, caller) =>
+        programs.read(caller, { keys, beforeRead: () => narrow('kept1') }),
+      ),
+    ).rejects.toMatchObject(denied)
   })
 })

@@ -109,6 +109,44 @@ describe('an update', () => {
     expect(await narrow(minter('1'))).toEqual(['ok'])
   })
 
+  const row = (name: string, principal: Principal, mintedBy = 'web'): TokenRow => ({
+    name,
+    hash: name,
+    principal,
+    ...(name === mintedBy ? {} : { mintedBy }),
+  })
+  const decide = (rows: readonly TokenRow[], token: TokenRow, name: string, principal: Principal) =>
+    runToCompletion(
+      updateToken(
+        { type: 'updateToken', token: token.hash, name, principal },
+        {
+          token,
+          tokens: new TokenTable(rows),
+          stores: new StoreTable([], 1),
+          limits: { ...formatLimits, teamGrantBytes: 1000 },
+          valueBytes: 1,
+          commandVersion: 9,
+          revision: 1,
+          time: 0,
+        },
+      ),
+    ).outcome
+
+  it('has one outcome in whatever order a member has the minted tokens (rule 21)', () => {
+    const growing = [...'abcde'].map((name) => row(name, minter('')))
+    const rows = [row('web', minter('')), ...growing, row('shrinking', minter(...Array(99).fill('x')))]
+    for (const order of [rows, rows.toReversed()])
+      expect(brief(decide(order, tokens.admin, 'web', minter(...'123456789')))).toBe(
+        'bytes of grants of a team',
+      )
+  })
+
+  it('gives no more than its sender has, although an earlier version left a wider token between them', () => {
+    const web = row('web', minter('a/'))
+    const rows = [web, row('wide', minter('')), row('leaf', minter('a/'), 'wide')]
+    expect(brief(decide(rows, web, 'leaf', minter('b/')))).toBe('grants')
+  })
+
   it('shows readers all its tokens as before or all as after, at every pause (rule 39)', () => {
     const row = (name: string, key: string, more = {}): TokenRow => ({
       name,
@@ -211,13 +249,21 @@ describe('a login', () => {
 
   it('drops the secret that expires first beyond the limit, but never its own', async () => {
     await using testStates = new TestStates()
-    const { run, valid } = await setUp(testStates, { tokenSecrets: 3 })
+    const { run, valid, state } = await setUp(testStates, { tokenSecrets: 3 })
+    const rechecked: string[] = []
+    state.follow({
+      changed: () => undefined,
+      authorityEnded: ({ tokens = [] }) => {
+        for (const { secrets = [] } of tokens) rechecked.push(...secrets.map(({ hash }) => hash))
+      },
+    })
     await run(
       logIn('ann', '1', { ttl: 3000 }),
       logIn('ann', '2', { ttl: 2000 }),
       logIn('ann', '3', { ttl: 1000 }),
     )
     expect(valid('1', '2', '3')).toEqual(['1', '3'])
+    expect(rechecked).toContain(secret('2'))
   })
 })
 
