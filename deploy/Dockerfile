@@ -1,6 +1,8 @@
 # One node of Trivet, built from this clone: `docker build -t trivet -f deploy/Dockerfile .` in its root.
 # docs/kubernetes.md says how to run it.
 
+FROM rclone/rclone:1.73.3 AS rclone
+
 FROM node:24-bookworm-slim AS build
 # The dependencies come from the lock file, because installing the tarball would resolve them anew.
 # LevelDB's binary is in its package, and nothing else needs a script.
@@ -15,6 +17,9 @@ RUN npm pack --loglevel warn && tar -xzf trivet-*.tgz --strip-components 1 -C /o
 
 FROM debian:bookworm-slim
 COPY --from=build /usr/local/bin/node /usr/local/bin/node
+# For backups to object storage. Debian's image has no CAs.
+COPY --from=rclone /usr/local/bin/rclone /usr/local/bin/rclone
+COPY --from=rclone /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 COPY --from=build /opt/trivet /opt/trivet
 # A new volume inherits the owner of its mount point.
 RUN ln -s /opt/trivet/lib/node_modules/trivet/dist/cli/main.js /usr/local/bin/trivet \

@@ -14,6 +14,7 @@ export function generatedFiles(): Readonly<Record<string, string>> {
   const rendered = execFileSync('helm', [...template, ...values], { encoding: 'utf8' })
     // Kustomize chooses the namespace and the tag, and restarts the pods by the name of its ConfigMap.
     .replaceAll('.any.svc', '')
+    .replaceAll('  namespace: "any"\n', '')
     .replace(/(image: trivet):.*/, '$1')
     .replace(/^(# Source: | +annotations: .*checksum\/settings).*\n/gm, '')
   const resources = rendered.split(/^---\n/m).filter((text) => text.trim() !== '')

@@ -1,7 +1,12 @@
 # Generated from deploy/helm/trivet by `npm run manifests`.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
-metadata: { name: trivet, labels: { app: trivet } }
+metadata:
+  name: trivet
+  labels:
+    app: trivet
+    app.kubernetes.io/instance: trivet
+    app.kubernetes.io/name: trivet
 spec:
   maxUnavailable: 1
   selector: { matchLabels: { app: trivet } }
@@ -9,44 +14,80 @@ spec:
 # The nodes read how many pods are wanted, to tell a restart from a removal.
 apiVersion: v1
 kind: ServiceAccount
-metadata: { name: trivet, labels: { app: trivet } }
+metadata:
+  name: trivet
+  labels:
+    app: trivet
+    app.kubernetes.io/instance: trivet
+    app.kubernetes.io/name: trivet
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
-metadata: { name: trivet, labels: { app: trivet } }
+metadata:
+  name: trivet
+  labels:
+    app: trivet
+    app.kubernetes.io/instance: trivet
+    app.kubernetes.io/name: trivet
 rules:
   - { apiGroups: [apps], resources: [statefulsets], resourceNames: [trivet, trivet-read], verbs: [get] }
+  # A read replica stays a member while its pod outlives the StatefulSet.
+  - apiGroups: [""]
+    resources: [pods]
+    resourceNames: [trivet-read-0, trivet-read-1, trivet-read-2, trivet-read-3, trivet-read-4, trivet-read-5, trivet-read-6, trivet-read-7, trivet-read-8, trivet-read-9, trivet-read-10, trivet-read-11, trivet-read-12, trivet-read-13, trivet-read-14, trivet-read-15]
+    verbs: [get]
   # In a Role this is only its own namespace. No pod may wait for its quorum while that is being deleted.
   - { apiGroups: [""], resources: [namespaces], verbs: [get] }
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
-metadata: { name: trivet, labels: { app: trivet } }
+metadata:
+  name: trivet
+  labels:
+    app: trivet
+    app.kubernetes.io/instance: trivet
+    app.kubernetes.io/name: trivet
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: trivet }
 subjects: [{ kind: ServiceAccount, name: trivet }]
 ---
 # How the nodes find each other. They have to before any of them is ready, and while one waits to stop.
 apiVersion: v1
 kind: Service
-metadata: { name: trivet, labels: { app: trivet } }
+metadata:
+  name: trivet
+  labels:
+    app: trivet
+    app.kubernetes.io/instance: trivet
+    app.kubernetes.io/name: trivet
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
   selector: { app: trivet }
-  ports: [{ name: http, port: 7001 }, { name: p2p, port: 7101 }]
+  # A mesh would otherwise guess the protocols from the names.
+  ports: [{ name: http, port: 7001, appProtocol: tcp }, { name: p2p, port: 7101, appProtocol: tcp }]
 ---
 # For clients: any node that is ready takes any request.
 apiVersion: v1
 kind: Service
-metadata: { name: trivet-client, labels: { app: trivet } }
+metadata:
+  name: trivet-client
+  labels:
+    app: trivet
+    app.kubernetes.io/instance: trivet
+    app.kubernetes.io/name: trivet
 spec:
   selector: { app: trivet }
   ports:
-    - { name: http, port: 7001 }
+    - { name: http, port: 7001, appProtocol: http }
 ---
 apiVersion: apps/v1
 kind: StatefulSet
-metadata: { name: trivet, labels: { app: trivet } }
+metadata:
+  name: trivet
+  labels:
+    app: trivet
+    app.kubernetes.io/instance: trivet
+    app.kubernetes.io/name: trivet
 spec:
   serviceName: trivet
   replicas: 3
@@ -55,44 +96,54 @@ spec:
   selector: { matchLabels: { app: trivet } }
   template:
     metadata:
-      labels: { app: trivet }
+      labels:
+        app: trivet
+        app.kubernetes.io/instance: trivet
+        app.kubernetes.io/name: trivet
     spec:
       serviceAccountName: trivet
       # After SIGTERM a node serves on until the cluster can spare it. That makes a rollout wait.
       terminationGracePeriodSeconds: 86400
       enableServiceLinks: false
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 1000
-        runAsGroup: 1000
         fsGroup: 1000
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: { type: RuntimeDefault }
+        runAsGroup: 1000
+        runAsNonRoot: true
+        runAsUser: 1000
+        seccompProfile:
+          type: RuntimeDefault
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector: { matchLabels: { app: trivet } }
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app: trivet
+              topologyKey: kubernetes.io/hostname
+            weight: 100
       containers:
         - name: trivet
           image: trivet
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
             readOnlyRootFilesystem: true
-            capabilities: { drop: [ALL] }
           env:
             - { name: TRIVET_NODE, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
             - { name: TRIVET_DATA, value: /var/lib/trivet/node }
-            - { name: TRIVET_SECRET, valueFrom: { secretKeyRef: { name: trivet, key: secret } } }
+            - { name: TRIVET_SECRET, valueFrom: { secretKeyRef: { name: "trivet", key: secret } } }
             - name: TRIVET_ADMIN_TOKEN
-              valueFrom: { secretKeyRef: { name: trivet, key: admin, optional: true } }
+              valueFrom: { secretKeyRef: { name: "trivet", key: admin, optional: true } }
             # For commands in the pod. Its own address answers even while no node is ready.
             - name: TRIVET_ENDPOINTS
               value: http://trivet-client:7001 http://$(TRIVET_NODE).trivet:7001
             - { name: TRIVET_STATEFUL_SET, value: trivet }
+            # For a restore of one store from a pipe. An emptyDir would stop `kubectl drain`.
+            - { name: TMPDIR, value: /var/lib/trivet }
           ports:
             - { name: http, containerPort: 7001 }
             - { name: p2p, containerPort: 7101 }
@@ -121,13 +172,13 @@ spec:
           volumeMounts:
             - { name: data, mountPath: /var/lib/trivet }
             - { name: config, mountPath: /etc/trivet }
-            # A restore of one store keeps its input here.
-            - { name: tmp, mountPath: /tmp }
       volumes:
         - { name: config, configMap: { name: trivet } }
-        - { name: tmp, emptyDir: {} }
   volumeClaimTemplates:
-    - metadata: { name: data }
+    # With the fields that Kubernetes would add, because Argo CD takes them for a difference.
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata: { name: data }
       spec:
         accessModes: [ReadWriteOnce]
         resources: { requests: { storage: 10Gi } }

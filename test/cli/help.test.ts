@@ -66,6 +66,7 @@ describe('the help of every command', () => {
         "keygen",
         "keys",
         "kubernetes backup",
+        "kubernetes secret",
         "kubernetes setup",
         "leader",
         "lease create",

@@ -1,8 +1,8 @@
 // A node in a StatefulSet: when it adds and removes members, and when it may stop.
 
 import { describe, expect, it } from 'vitest'
+import { resourceIn } from '../../src/cli/kubernetes/api-server.ts'
 import { AccessDeniedError, type Admin, Pod } from '../../src/cli/kubernetes/pod.ts'
-import { resourceIn } from '../../src/cli/kubernetes/surroundings.ts'
 import { TrivetError } from '../../src/protocol/errors.ts'
 import type { NewMember } from '../../src/protocol/rest.ts'
 

@@ -34,9 +34,9 @@ cover /proc/sys/kernel/panic 10
 cover /proc/sys/kernel/panic_on_oops 1
 cover /proc/sys/vm/overcommit_memory 1
 
-# The test resolves names as a pod does.
+# kubernetes.ts names the DNS server.
 cover /etc/hosts '127.0.0.1 localhost box'
-cover /etc/resolv.conf 'nameserver 10.244.0.1' 'search svc.cluster.local cluster.local' 'options ndots:5'
+cover /etc/resolv.conf ''
 
 mount -t tmpfs tmpfs /dev/shm
 for directory in lib log tmp; do

@@ -10,8 +10,10 @@ import tls from 'node:tls'
 import { Redis } from 'ioredis'
 import { version } from '../../src/runtime/version.ts'
 import { $, run, say, until, words } from './commands.ts'
+import { aliases, rendered, rotation, storage } from './delivery-cases.ts'
 import { imageName } from './images.ts'
 import type { Installation } from './installation.ts'
+import { volumePath } from './kubernetes.ts'
 import { released, root } from './places.ts'
 
 export const cases = {
@@ -25,6 +27,11 @@ export const cases = {
   replica,
   backup,
   quorum,
+  snapshot,
+  rendered,
+  rotation,
+  aliases,
+  storage,
 }
 
 export type CaseName = keyof typeof cases
@@ -226,6 +233,12 @@ async function replica(trivet: Installation): Promise<void> {
   const through = await trivet.startLoad('trivet-read-client')
   await trivet.upgrade('readReplicas=2')
   await trivet.expectMembers(3, 2)
+  await trivet.kubectl`delete statefulset trivet-read --cascade=orphan`
+  await through.progress(100)
+  await trivet.expectMembers(3, 2)
+  say('the read replicas have outlived their StatefulSet')
+  await trivet.upgrade()
+  await trivet.expectMembers(3, 2)
   await through.finish()
   assert.deepEqual(await trivet.restartedSince(before), [])
   const load = await trivet.startLoad()
@@ -267,9 +280,7 @@ async function backup(trivet: Installation): Promise<void> {
   )
   await trivet.upgrade('restore.file=')
   await load.expectKept(saved)
-  await trivet.kubectl`create job again --from cronjob/trivet-backup`
-  await trivet.kubectl`wait --for condition=Complete job/again --timeout 5m`
-  say(`with the new backup token: ${await trivet.kubectl`logs job/again --tail 2`}`)
+  await trivet.backUp('with-the-new-token')
 }
 
 /** Two of three volumes are lost, and the recipe goes on from the third. */
@@ -300,6 +311,45 @@ async function quorum(trivet: Installation): Promise<void> {
   await trivet.kubectl`delete pod recover --now`
   await trivet.kubectl`delete pvc data-trivet-0 data-trivet-2`
   await trivet.upgrade()
+  await trivet.expectMembers(3)
+  await load.expectKept(load.acknowledged)
+}
+
+/** A volume is put back from a snapshot of its running node. Later a member is emptied while all pods are stopped. */
+async function snapshot(trivet: Installation): Promise<void> {
+  await trivet.install()
+  const load = await trivet.startLoad()
+  const container = (await trivet.processes()).get('trivet-0')?.replace('containerd://', '') ?? ''
+  const volume = await trivet.directoryOf('data-trivet-0')
+  await $`ctr --namespace k8s.io tasks pause ${container}`
+  await $`cp -a ${volume} ${volumePath('snapshot')}`
+  await $`ctr --namespace k8s.io tasks resume ${container}`
+  await load.progress(50)
+
+  await trivet.kubectl`delete statefulset trivet --cascade=orphan`
+  await trivet.kubectl`delete pod trivet-0`
+  await trivet.kubectl`delete pvc data-trivet-0`
+  await trivet.claimDirectory('data-trivet-0', 'snapshot')
+  await trivet.upgrade('restoredVolumes.trivet-0=2027-01-31')
+  await trivet.rollout()
+  say(await trivet.logged('trivet-0', /The data directory was declared restored[^"]*/))
+  say(await trivet.logged('trivet-0', /the cluster has admitted the new log[^"]*/))
+  await trivet.expectMembers(3)
+  await load.finish()
+
+  await trivet.upgrade('replicas=0')
+  await trivet.untilNoPods()
+  await trivet.upgrade('replicas=3')
+  await trivet.expectMembers(3)
+  assert.doesNotMatch(await trivet.kubectl`logs trivet-0`, /declared restored/)
+  say('the label has acted once; now trivet-0 is emptied, and starts before the others')
+  await trivet.kubectl`scale statefulset trivet --replicas 0`
+  await trivet.untilNoPods()
+  await rm(join(volumePath('snapshot'), 'node'), { recursive: true })
+  await trivet.kubectl`scale statefulset trivet --replicas 1`
+  await trivet.logged('trivet-0', /trivet-0 listens/)
+  await trivet.kubectl`scale statefulset trivet --replicas 3`
+  say(await trivet.logged('trivet-0', /the cluster has admitted the new log[^"]*/))
   await trivet.expectMembers(3)
   await load.expectKept(load.acknowledged)
 }

@@ -9,9 +9,7 @@ import { generatedFiles } from '../../scripts/manifests.ts'
 import { loadConfig } from '../../src/node/config/config.ts'
 import { temporaryDirectory } from '../cli/run.ts'
 import { $ } from './commands.ts'
-import { root } from './places.ts'
-
-const chart = join(root, 'deploy/helm/trivet')
+import { chart, root } from './places.ts'
 
 /** Each switch, and a text that the manifests have only with it. */
 const switches = {

@@ -5,7 +5,7 @@ import { existsSync } from 'node:fs'
 import { cp, mkdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { delimiter, join } from 'node:path'
 import { $, run, say, words } from './commands.ts'
-import { cache, downloads, released, root, work } from './places.ts'
+import { cache, downloads, released, releasedChart, root, work } from './places.ts'
 
 /** Debian's packages, by a file that each has. */
 const debianPackages = {
@@ -26,21 +26,28 @@ const condaPackages = [
   'kubernetes-helm=4.2.0',
   'etcd',
   'coredns',
+  'rclone=1.73.3',
+  'seaweedfs=4.18',
 ]
 
 /** Downloads what the cache lacks. Rejects with a sentence that names what this machine is missing. */
 export async function download(): Promise<void> {
   await installDebianPackages()
-  await cached('Kubernetes and Helm', condaPackages.join(), installPrograms)
+  await cached('Kubernetes, Helm, rclone and SeaweedFS', condaPackages.join(), installPrograms)
   await cached('a Debian system', 'bookworm', bootstrapDebian)
   const lock = await readFile(join(root, 'package-lock.json'), 'utf8')
   await cached('the packages of the lock file', lock, () => fillNpmCache(root))
-  await mkdir(released.checkout, { recursive: true })
-  await $`git -C ${root} archive --output ${released.checkout}.tar ${released.commit}`
-  await $`tar -xf ${released.checkout}.tar -C ${released.checkout}`
+  await checkOut(released.commit, released.checkout)
+  await checkOut(`${releasedChart.commit}:deploy/helm/trivet`, releasedChart.path)
   await cached(`the packages of ${released.commit}`, released.commit, () =>
     fillNpmCache(released.checkout, { installsTarball: true }),
   )
+}
+
+async function checkOut(tree: string, directory: string): Promise<void> {
+  await mkdir(directory, { recursive: true })
+  await $`git -C ${root} archive --output ${directory}.tar ${tree}`
+  await $`tar -xf ${directory}.tar -C ${directory}`
 }
 
 /** Runs `fetch` unless it has succeeded for this `version`. */

@@ -1,4 +1,4 @@
-// Builds deploy/Dockerfile, unchanged, with buildah. The box reaches no registry, so it makes stand-ins for the two base images.
+// Builds deploy/Dockerfile, unchanged, with buildah. The box reaches no registry, so it makes stand-ins for the base images.
 
 import { realpath } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -7,6 +7,7 @@ import { downloads, work } from './places.ts'
 
 const debian = 'docker.io/library/debian:bookworm-slim'
 const node = 'docker.io/library/node:24-bookworm-slim'
+const rclone = 'docker.io/rclone/rclone:1.73.3'
 
 /** The first process of every pod. */
 export const pauseImage = 'localhost/pause:1'
@@ -15,7 +16,7 @@ export function imageName(tag: string): string {
   return `docker.io/library/trivet:${tag}`
 }
 
-/** Makes the base images from Debian's minimal system, and from the Node and npm that run this test. */
+/** Makes the base images from Debian's minimal system, conda-forge's rclone, and the Node and npm that run this test. */
 export async function buildBases(): Promise<void> {
   await derive(debian, 'scratch', async (container) => {
     await $`buildah copy ${container} ${downloads.debian} /`
@@ -23,6 +24,10 @@ export async function buildBases(): Promise<void> {
   })
   await derive(pauseImage, debian, async (container) => {
     await $`buildah config --entrypoint ${'["sleep", "infinity"]'} ${container}`
+  })
+  await derive(rclone, 'scratch', async (container) => {
+    await $`buildah copy ${container} ${downloads.programs}/bin/rclone /usr/local/bin/rclone`
+    await $`buildah copy ${container} /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/`
   })
   await derive(node, debian, async (container) => {
     const npm = join(await realpath((await $`which npm`).trim()), '../..')

@@ -11,7 +11,7 @@ import { startKubernetes } from './kubernetes.ts'
 import { readOptions } from './options.ts'
 import { released, root } from './places.ts'
 
-const { keep, build, names } = readOptions()
+const { keep, build, ipv6, names } = readOptions()
 const checkouts = new Map<string, string>([[version, root]])
 if (names.includes('upgrade')) checkouts.set(released.commit, released.checkout)
 
@@ -26,7 +26,7 @@ if (build) {
   await Promise.all([...checkouts].map(([tag, checkout]) => buildImage(checkout, tag, keep)))
 }
 say('starting Kubernetes')
-await startKubernetes([...checkouts.keys()].map(imageName))
+await startKubernetes([...checkouts.keys()].map(imageName), ipv6 ? 'IPv6' : 'IPv4')
 say(`${await $`kubectl version`}Helm ${await $`helm version --short`}`)
 
 const failed: CaseName[] = []

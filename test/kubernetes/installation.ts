@@ -1,19 +1,13 @@
 // One installation of Trivet in a namespace of its own, and what an operator does with it.
 
 import assert from 'node:assert/strict'
-import { join } from 'node:path'
 import { type Client, connect } from '../../src/sdk/index.ts'
 import { $, say, until, words } from './commands.ts'
-import { volumePath } from './kubernetes.ts'
+import { create, localVolume, network, volumePath } from './kubernetes.ts'
 import { Load } from './load.ts'
-import { root } from './places.ts'
+import { chart } from './places.ts'
 
 type Command = Parameters<typeof words>
-
-const chart = join(root, 'deploy/helm/trivet')
-
-/** Five pods must fit on a machine with two cores. */
-const small = ['--set', 'resources.requests.cpu=250m']
 
 export class Installation {
   readonly namespace: string
@@ -41,7 +35,11 @@ export class Installation {
   /** Resolves with the notes of the chart. */
   install(...values: readonly string[]): Promise<string> {
     say(`helm install ${values.join(' ')}`)
-    return this.helm`install trivet ${chart} --wait --timeout 10m ${small} ${flagsOf(values)}`
+    return this.helm`install trivet ${chart} --wait --timeout 10m ${firstFlags(values)}`
+  }
+
+  render(...values: readonly string[]): Promise<string> {
+    return this.helm`template trivet ${chart} --skip-tests ${firstFlags(values)}`
   }
 
   async upgrade(...values: readonly string[]): Promise<void> {
@@ -51,6 +49,15 @@ export class Installation {
 
   async rollout(): Promise<void> {
     await this.kubectl`rollout status statefulset/trivet --timeout 10m`
+  }
+
+  /** Runs the job of the backups now, under this name. */
+  async backUp(job: string): Promise<void> {
+    await this.kubectl`create job ${job} --from cronjob/trivet-backup`
+    await this.kubectl`wait --for condition=Complete job/${job} --timeout 5m`
+    say(await this.kubectl`logs job/${job} --tail 2`)
+    // Its pod would keep the claim of the backups from being deleted.
+    await this.kubectl`delete job ${job}`
   }
 
   /** Runs a line of the shell in a pod, as the admin. */
@@ -113,6 +120,18 @@ export class Installation {
     return volumePath(await this.kubectl`get pvc ${claim} -o jsonpath={.spec.volumeName}`)
   }
 
+  /** Creates a claim that has the files of this directory of `volumePath`, as one made from a snapshot would. */
+  async claimDirectory(claim: string, directory: string): Promise<void> {
+    const spec = {
+      volumeName: directory,
+      storageClassName: 'local',
+      accessModes: ['ReadWriteOnce'],
+      resources: { requests: { storage: '10Gi' } },
+    }
+    const metadata = { name: claim, namespace: this.namespace }
+    await create(localVolume(directory), { apiVersion: 'v1', kind: 'PersistentVolumeClaim', metadata, spec })
+  }
+
   /** Waits for a line in a pod's log, and resolves with the match. */
   logged(pod: string, pattern: RegExp): Promise<string> {
     return until(`${pattern} in the log of ${pod}`, async () => {
@@ -145,6 +164,11 @@ export class Installation {
     await this.kubectl`delete pods --all --now --wait=false`
     return [load, pods, events, logs, 'Before a restart:', crashes].join('\n')
   }
+}
+
+/** Five pods must fit on a machine with two cores. */
+function firstFlags(values: readonly string[]): readonly string[] {
+  return flagsOf(['resources.requests.cpu=250m', `ipFamily=${network.family}`, ...values])
 }
 
 function flagsOf(values: readonly string[]): readonly string[] {

@@ -8,10 +8,26 @@ import { join } from 'node:path'
 import { $, run, until, words } from './commands.ts'
 import { importImage, pauseImage } from './images.ts'
 
-/** The address of the machine. box.sh names it as the DNS server. */
-const ip = '10.244.0.1'
-const pods = '10.244.0.0/24'
-const services = '10.96.0.0/16'
+/** `ip` is the address of the machine, and `host` its form in a URL. */
+const networks = {
+  IPv4: {
+    family: 'IPv4',
+    ip: '10.244.0.1',
+    host: '10.244.0.1',
+    pods: '10.244.0.0/24',
+    services: '10.96.0.0/16',
+  },
+  IPv6: {
+    family: 'IPv6',
+    ip: 'fd00:244::1',
+    host: '[fd00:244::1]',
+    pods: 'fd00:244::/112',
+    services: 'fd00:96::/112',
+  },
+} as const
+
+/** Pods and Services have only addresses of this family. */
+export let network: (typeof networks)[keyof typeof networks] = networks.IPv4
 
 const home = '/var/lib/kubernetes'
 const kubeconfig = join(home, 'kubeconfig')
@@ -20,7 +36,11 @@ const kubeconfig = join(home, 'kubeconfig')
 const volumeCount = 80
 
 /** Resolves when pods can run these images. The processes end with the box. */
-export async function startKubernetes(images: readonly string[]): Promise<void> {
+export async function startKubernetes(
+  images: readonly string[],
+  family: keyof typeof networks,
+): Promise<void> {
+  network = networks[family]
   for (const old of [home, '/var/lib/kubelet', '/var/lib/cni', '/var/lib/containerd'])
     await rm(old, { recursive: true, force: true })
   await mkdir(join(home, 'cni'), { recursive: true })
@@ -32,7 +52,8 @@ export async function startKubernetes(images: readonly string[]): Promise<void> 
   await until('the machine', () => $`kubectl wait --for=condition=Ready node/box --timeout=10s`)
 }
 
-function start(...command: Parameters<typeof words>): void {
+/** Starts a server that ends with the box. */
+export function start(...command: Parameters<typeof words>): void {
   const [name = '', ...args] = words(...command)
   const log = openSync(`/var/log/${name}.log`, 'w')
   spawn(name, args, { cwd: home, stdio: ['ignore', log, log] }).unref()
@@ -43,12 +64,25 @@ function write(name: string, content: string | object): Promise<void> {
 }
 
 async function makeNetwork(): Promise<void> {
+  const { ip, pods, services } = network
+  // A new IPv6 address would be unusable for a second.
+  await writeFile('/proc/sys/net/ipv6/conf/default/accept_dad', '0')
   // Without an address of its own, a bridge takes that of a pod, and changes it when the pod goes.
   await $`ip link add cni0 address 02:00:00:00:00:01 up type bridge`
-  await $`ip address add ${ip}/24 dev cni0`
+  await $`ip address add ${pods.replace(/.*\//, `${ip}/`)} dev cni0`
   await $`ip route add ${services} dev cni0`
-  for (const setting of ['ipv4/ip_forward', 'bridge/bridge-nf-call-iptables'])
+  for (const setting of [
+    'ipv4/ip_forward',
+    'ipv6/conf/all/forwarding',
+    'bridge/bridge-nf-call-iptables',
+    'bridge/bridge-nf-call-ip6tables',
+  ])
     await writeFile(`/proc/sys/net/${setting}`, '1')
+  // The test resolves names as a pod does.
+  await writeFile(
+    '/etc/resolv.conf',
+    `nameserver ${ip}\nsearch svc.cluster.local cluster.local\noptions ndots:5\n`,
+  )
   const ipam = { type: 'host-local', subnet: pods }
   await write('cni/pods.conflist', {
     cniVersion: '1.0.0',
@@ -74,8 +108,9 @@ async function startContainerd(images: readonly string[]): Promise<void> {
 }
 
 async function startControlPlane(): Promise<void> {
+  const { ip, host, services } = network
   const token = randomBytes(16).toString('hex')
-  const cluster = { server: `https://${ip}:6443`, 'certificate-authority': `${home}/certs/apiserver.crt` }
+  const cluster = { server: `https://${host}:6443`, 'certificate-authority': `${home}/certs/apiserver.crt` }
   await write('tokens.csv', `${token},admin,1,system:masters\n`)
   await write('kubeconfig', {
     apiVersion: 'v1',
@@ -90,7 +125,8 @@ async function startControlPlane(): Promise<void> {
   start`etcd --data-dir /run/etcd --listen-client-urls ${etcd} --advertise-client-urls ${etcd} --listen-peer-urls http://127.0.0.1:2380`
   start`kube-apiserver --etcd-servers ${etcd} --cert-dir certs --advertise-address ${ip} --bind-address ${ip} --token-auth-file tokens.csv
     --authorization-mode RBAC --service-cluster-ip-range ${services} --service-account-issuer box --service-account-key-file accounts.key
-    --service-account-signing-key-file accounts.key --kubelet-preferred-address-types InternalIP`
+    --service-account-signing-key-file accounts.key --kubelet-preferred-address-types InternalIP
+    --feature-gates MutatingAdmissionPolicy=true --runtime-config admissionregistration.k8s.io/v1beta1=true`
   await until('the API server', () => $`kubectl get --raw /readyz`)
   const alone = words`--kubeconfig kubeconfig --leader-elect=false --secure-port 0`
   start`kube-controller-manager ${alone} --service-account-private-key-file accounts.key --root-ca-file certs/apiserver.crt
@@ -99,6 +135,7 @@ async function startControlPlane(): Promise<void> {
 }
 
 async function startMachine(): Promise<void> {
+  const { ip, pods } = network
   await write('resolv.conf', '')
   await write('kubelet.json', {
     apiVersion: 'kubelet.config.k8s.io/v1beta1',
@@ -119,7 +156,7 @@ async function startMachine(): Promise<void> {
     evictionHard: { 'memory.available': '100Mi' },
   })
   start`kubelet --config kubelet.json --kubeconfig kubeconfig --node-ip ${ip} --node-labels topology.kubernetes.io/zone=box`
-  start`kube-proxy --kubeconfig kubeconfig --proxy-mode iptables --cluster-cidr ${pods} --oom-score-adj 0 --conntrack-max-per-core 0
+  start`kube-proxy --kubeconfig kubeconfig --proxy-mode iptables --bind-address ${ip} --cluster-cidr ${pods} --oom-score-adj 0 --conntrack-max-per-core 0
     --conntrack-tcp-timeout-established 0 --conntrack-tcp-timeout-close-wait 0`
   await write(
     'Corefile',
@@ -128,20 +165,24 @@ async function startMachine(): Promise<void> {
   start`coredns -conf Corefile`
 }
 
-async function makeVolumes(): Promise<void> {
+export function localVolume(name: string) {
   const here = { matchExpressions: [{ key: 'kubernetes.io/hostname', operator: 'In', values: ['box'] }] }
-  const items = Array.from({ length: volumeCount }, (_, at) => ({
+  return {
     apiVersion: 'v1',
     kind: 'PersistentVolume',
-    metadata: { name: `volume-${at}` },
+    metadata: { name },
     spec: {
       capacity: { storage: '20Gi' },
       accessModes: ['ReadWriteOnce'],
       storageClassName: 'local',
-      local: { path: volumePath(`volume-${at}`) },
+      local: { path: volumePath(name) },
       nodeAffinity: { required: { nodeSelectorTerms: [here] } },
     },
-  }))
+  }
+}
+
+async function makeVolumes(): Promise<void> {
+  const items = Array.from({ length: volumeCount }, (_, at) => localVolume(`volume-${at}`))
   for (const { spec } of items) await mkdir(spec.local.path, { recursive: true })
   const storageClass = {
     apiVersion: 'storage.k8s.io/v1',
@@ -151,8 +192,11 @@ async function makeVolumes(): Promise<void> {
     // As in most clouds.
     volumeBindingMode: 'WaitForFirstConsumer',
   }
-  const input = JSON.stringify({ apiVersion: 'v1', kind: 'List', items: [storageClass, ...items] })
-  await run(words`kubectl create -f -`, { input })
+  await create(storageClass, ...items)
+}
+
+export async function create(...items: readonly object[]): Promise<void> {
+  await run(words`kubectl create -f -`, { input: JSON.stringify({ apiVersion: 'v1', kind: 'List', items }) })
 }
 
 /** The directory of a PersistentVolume. */

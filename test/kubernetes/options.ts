@@ -3,12 +3,21 @@
 import { parseArgs } from 'node:util'
 import { type CaseName, cases } from './cases.ts'
 
-export type Options = { readonly keep: boolean; readonly build: boolean; readonly names: readonly CaseName[] }
+export type Options = {
+  readonly keep: boolean
+  readonly build: boolean
+  readonly ipv6: boolean
+  readonly names: readonly CaseName[]
+}
 
 /** Throws for an unknown flag or case. Without a case, all are run. */
 export function readOptions(): Options {
   const { values, positionals } = parseArgs({
-    options: { keep: { type: 'boolean', default: false }, build: { type: 'boolean', default: true } },
+    options: {
+      keep: { type: 'boolean', default: false },
+      build: { type: 'boolean', default: true },
+      ipv6: { type: 'boolean', default: false },
+    },
     allowPositionals: true,
     allowNegative: true,
   })

@@ -1,18 +1,22 @@
 // `trivet kubernetes`: the commands that the jobs of the Helm chart run.
 
-import { readdir, rm, stat } from 'node:fs/promises'
-import { join } from 'node:path'
+import { randomBytes } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command } from 'commander'
 import { TrivetError } from '../../protocol/errors.ts'
 import { connectRemote, type RemoteClient } from '../../sdk/client.ts'
 import { connectionOf, withCluster } from '../client/command.ts'
-import { type ClusterAccess, type ConnectionOptions, tokenIn } from '../client/connection.ts'
+import { type ConnectionOptions, tokenIn } from '../client/connection.ts'
 import { example, wholeNumber } from '../flags.ts'
 import { readIfExists } from '../input.ts'
-import { backup, restore, withProgress } from '../transfer/backup.ts'
+import { restore, withProgress } from '../transfer/backup.ts'
+import { createSecret } from './api-server.ts'
+import { directories, remotes } from './backup-places.ts'
+import { provideToken } from './job-tokens.ts'
 
-type SetupOptions = ConnectionOptions & {
+type JobOptions = ConnectionOptions & { readonly rclone?: true }
+
+type SetupOptions = JobOptions & {
   readonly restore?: string
   readonly monitorTokenFile?: string
   readonly backupTokenFile?: string
@@ -21,7 +25,10 @@ type SetupOptions = ConnectionOptions & {
 /** These names sort by time. Files with other names are never deleted. */
 const backupName = /^trivet-\d{8}T\d{6}Z\.backup$/
 
-/** Adds `kubernetes` with `setup` and `backup`. */
+/** No cluster counts so far by writing. A restore or a recovery jumps beyond it (`revisionAfterLoss`), in the same step as it takes effect. */
+const restoredRevision = 1e12
+
+/** Adds `kubernetes` with `secret`, `setup` and `backup`. */
 export function addKubernetesCommands(program: Command): void {
   const kubernetes = program
     .command('kubernetes')
@@ -29,90 +36,104 @@ export function addKubernetesCommands(program: Command): void {
     .description('Runs the jobs of the Helm chart.')
     .helpCommand(false)
 
+  kubernetes
+    .command('secret')
+    .argument('<name>', 'name of the Secret, in the namespace of this pod')
+    .summary("create the chart's Secret")
+    .description('Creates the Secret of the chart with random values. An existing Secret stays as it is.')
+    .addHelpText('after', example('kubernetes secret trivet'))
+    .action(async (name: string) => {
+      const values = ['secret', 'admin', 'monitor', 'backup'].map((key) => [
+        key,
+        randomBytes(32).toString('hex'),
+      ])
+      const isNew = await createSecret(name, Object.fromEntries(values))
+      process.stdout.write(isNew ? `created the Secret ${name}\n` : `the Secret ${name} exists\n`)
+    })
+
   withCluster(kubernetes.command('setup'), '60s')
     .option('--restore <path>', 'restore this backup, or the newest scheduled backup in this directory')
+    .option('--rclone', 'the path is one of rclone, such as s3:bucket/trivet')
     .option('--monitor-token-file <path>', 'give the token "monitor" the secret in this file')
     .option('--backup-token-file <path>', 'give the token "backup" the secret in this file')
     .summary('restore a backup and create tokens')
-    .description('Waits until the cluster serves, restores a backup, and creates or replaces tokens.')
+    .description(
+      'Waits until the cluster serves, restores a backup, and creates or replaces tokens. It can be repeated: it restores no cluster ' +
+        'twice, and fails rather than make a rotated or revoked secret valid again.',
+    )
     .addHelpText('after', example('kubernetes setup --restore /backups'))
     .action(setUp)
 
   withCluster(kubernetes.command('backup'), '60s')
     .argument('<directory>', 'directory of the scheduled backups')
+    .option('--rclone', 'the directory is a path of rclone, such as s3:bucket/trivet')
     .option('--keep <count>', 'number of backups to keep', wholeNumber(1, 100_000), 14)
     .summary('write a scheduled backup')
-    .description('Writes a backup named after the time. Then deletes the oldest such backups.')
+    .description(
+      'Writes a backup named after the time, and verifies it. Then deletes the oldest such backups.',
+    )
     .addHelpText('after', example('kubernetes backup /backups --keep 30'))
-    .action(async (directory: string, options: ConnectionOptions & { readonly keep: number }) => {
-      const name = `trivet-${new Date().toISOString().replace(/[-:]|\.\d+/g, '')}.backup`
-      await withProgress((progress) => backup(join(directory, name), options, progress))
-      const others = (await readdir(directory)).filter((other) => other !== name).sort()
-      const old = others
-        .filter((other) => backupName.test(other))
-        .reverse()
-        .slice(options.keep - 1)
-      // A job that was killed leaves its partial file.
-      const partial = others.filter(
-        (other) => other.endsWith('.partial') && backupName.test(other.slice(0, -8)),
-      )
-      for (const other of [...old, ...partial]) await rm(join(directory, other))
-      process.stdout.write(`wrote ${name}, deleted ${old.length} older\n`)
-    })
+    .action(backUp)
+}
+
+async function backUp(directory: string, options: JobOptions & { readonly keep: number }): Promise<void> {
+  const place = options.rclone ? remotes : directories
+  const name = `trivet-${new Date().toISOString().replace(/[-:]|\.\d+/g, '')}.backup`
+  await withProgress((progress) => place.write(place.pathOf(directory, name), options, progress))
+  const others = ((await place.names(directory)) ?? []).filter((other) => other !== name).sort()
+  const old = others
+    .filter((other) => backupName.test(other))
+    .reverse()
+    .slice(options.keep - 1)
+  // A job that has failed leaves its partial file.
+  const partial = others.filter((other) => other.endsWith('.partial') && backupName.test(other.slice(0, -8)))
+  for (const other of [...old, ...partial]) await place.remove(place.pathOf(directory, other))
+  process.stdout.write(`wrote ${name}, deleted ${old.length} older\n`)
 }
 
 async function setUp(options: SetupOptions): Promise<void> {
-  const file = options.restore === undefined ? undefined : await backupAt(options.restore)
   const connection = await connectionOf(options)
   await using admin = connectRemote(connection, { fewWrites: true })
-  await untilServing(admin)
+  const revision = await revisionOnceServing(admin)
   // First, so that no scheduled backup of the empty cluster takes the place of a good one.
-  if (file !== undefined) await withProgress((progress) => restore(file, options, progress))
-  const tokens = [
-    { name: 'monitor', monitor: true, path: options.monitorTokenFile },
-    { name: 'backup', backup: true, path: options.backupTokenFile },
-  ] as const
-  for (const { path, ...token } of tokens) {
+  if (options.restore !== undefined) {
+    if (revision < restoredRevision) await restoreFrom(options.restore, options)
+    else process.stdout.write('skipped the restore, because this cluster has been restored or recovered\n')
+  }
+  const refusals: string[] = []
+  for (const name of ['monitor', 'backup'] as const) {
+    const path = options[`${name}TokenFile`]
     if (path === undefined) continue
     const secret = tokenIn((await readIfExists(path)) ?? '', `The token file ${path}`)
-    if (await isToken({ ...connection, token: secret })) continue
-    // A restored cluster has the token with its former secret.
-    if ((await admin.tokens()).some(({ name }) => name === token.name)) await admin.revokeToken(token.name)
-    await admin.mintToken({ ...token, secret })
-    process.stdout.write(`created the token ${token.name}\n`)
+    const refusal = await provideToken(admin, connection, { name, secret })
+    if (refusal !== undefined) refusals.push(refusal)
   }
+  if (refusals.length > 0) throw new Error(refusals.join(' '))
 }
 
-async function backupAt(path: string): Promise<string> {
-  if (!(await stat(path)).isDirectory()) return path
-  const newest = (await readdir(path))
-    .filter((name) => backupName.test(name))
+async function restoreFrom(path: string, options: JobOptions): Promise<void> {
+  const place = options.rclone ? remotes : directories
+  const names = await place.names(path)
+  const newest = names
+    ?.filter((name) => backupName.test(name))
     .sort()
     .at(-1)
-  if (newest === undefined) throw new Error(`${path} has no scheduled backup: name the file to restore.`)
-  return join(path, newest)
+  if (names !== undefined && newest === undefined)
+    throw new Error(`${path} has no scheduled backup: name the file to restore.`)
+  const input = await place.open(newest === undefined ? path : place.pathOf(path, newest))
+  await withProgress((progress) => restore(input, options, progress))
+  process.stdout.write(`the backup was ${input.path}\n`)
 }
 
 /** It has no deadline, because volumes and images may take minutes. Helm has one. */
-async function untilServing(admin: RemoteClient): Promise<void> {
+async function revisionOnceServing(admin: RemoteClient): Promise<number> {
   for (; ; await sleep(1000)) {
     try {
-      await admin.me({ signal: AbortSignal.timeout(5000) })
-      return
+      const signal = AbortSignal.timeout(5000)
+      return (await admin.store('default').count({ prefix: 'any/', signal })).revision
     } catch (error) {
       if (error instanceof TrivetError && !error.retryable) throw error
       process.stderr.write(`waiting for the cluster: ${String(error)}\n`)
     }
-  }
-}
-
-async function isToken(connection: ClusterAccess): Promise<boolean> {
-  await using client = connectRemote(connection, { fewWrites: true })
-  try {
-    await client.me()
-    return true
-  } catch (error) {
-    if (error instanceof TrivetError && error.code === 'unauthenticated') return false
-    throw error
   }
 }

@@ -30,8 +30,10 @@ export type PodDependencies = {
     cluster(): { readonly members: readonly Member[] }
     unreadiness(): readonly string[]
   }
-  /** How many pods a StatefulSet wants; 0 if it does not exist. */
-  readonly replicasOf: (statefulSet: string) => Promise<number>
+  /** How many pods a StatefulSet wants; undefined if it does not exist. */
+  readonly replicasOf: (statefulSet: string) => Promise<number | undefined>
+  /** Whether this pod exists, and is not being deleted. */
+  readonly hasPod: (name: string) => Promise<boolean>
   /** Kubernetes then ends the pods first, and keeps the StatefulSet until they are gone. */
   readonly isNamespaceDeleted: () => Promise<boolean>
   /** Whether the node at this address is ready. Never rejects. */
@@ -54,6 +56,9 @@ const recheckMs = 1000
 /** A node that has been unready for so long is not in an election: it holds no quorum together. */
 const unreadyMs = 15_000
 
+/** A shorter refusal may come from an API server that starts, or from a Role that is being replaced. */
+const deniedMs = 10_000
+
 export function readPoolOf(statefulSet: string): string {
   return `${statefulSet}-read`
 }
@@ -72,6 +77,8 @@ export class Pod {
   /** The members that were scaled away at the last look. */
   #leaving: readonly string[] = []
   #lastWarning: string | undefined
+  /** Since when the API server has refused every request of a pod that must stop. */
+  #deniedSince: number | undefined
 
   constructor(deps: PodDependencies) {
     this.#deps = deps
@@ -138,19 +145,35 @@ export class Pod {
   /** The members without a pod in the StatefulSets. Undefined if no voter is wanted: that stops the cluster, and keeps its members. */
   async #scaledAway(): Promise<readonly Member[] | undefined> {
     const { statefulSet, replicasOf } = this.#deps
-    const readPool = readPoolOf(statefulSet)
-    const voters = await replicasOf(statefulSet)
+    const voters = (await replicasOf(statefulSet)) ?? 0
     if (voters === 0) return undefined
-    const members = this.#members
-    const hasReadPool = members.some(({ id }) => ordinalOf(id, readPool) !== undefined)
-    const readers = hasReadPool ? await replicasOf(readPool) : 0
-    return members.filter(
-      ({ id }) => (ordinalOf(id, statefulSet) ?? -1) >= voters || (ordinalOf(id, readPool) ?? -1) >= readers,
+    return [...this.#beyond(statefulSet, voters), ...(await this.#readersScaledAway())]
+  }
+
+  async #readersScaledAway(): Promise<readonly Member[]> {
+    const { statefulSet, replicasOf, hasPod } = this.#deps
+    const readPool = readPoolOf(statefulSet)
+    const readers = this.#beyond(readPool, 0)
+    if (readers.length === 0) return []
+    const wanted = await replicasOf(readPool)
+    if (wanted !== undefined) return this.#beyond(readPool, wanted)
+    // The pods outlive a StatefulSet that is being replaced, as with `--cascade=orphan`.
+    const isGone = await Promise.all(
+      readers.map(async ({ id, role }) => role === 'unknown' && !(await hasPod(id))),
     )
+    return readers.filter((_, at) => isGone[at])
+  }
+
+  /** The members of a StatefulSet that it would not have with so many pods. */
+  #beyond(statefulSet: string, replicas: number): readonly Member[] {
+    return this.#members.filter(({ id }) => (ordinalOf(id, statefulSet) ?? -1) >= replicas)
   }
 
   async #reasonToStay(): Promise<string | undefined> {
     if (!this.#members.some(({ self, voter }) => self && voter)) return undefined
+    const now = this.#deps.clock.monotonic()
+    const deniedSince = this.#deniedSince ?? now
+    this.#deniedSince = undefined
     try {
       const leaving = (await this.#scaledAway())?.filter(({ voter }) => voter)
       if (leaving === undefined || (await this.#deps.isNamespaceDeleted())) return undefined
@@ -159,7 +182,10 @@ export class Pod {
       if (leaving.length > 0) return `${idsOf(leaving)} must be removed from the cluster first`
     } catch (error) {
       this.#warn('cannot tell whether the StatefulSet was scaled down', error)
-      if (error instanceof AccessDeniedError) return undefined
+      if (error instanceof AccessDeniedError) {
+        if (now - deniedSince >= deniedMs) return undefined
+        this.#deniedSince = deniedSince
+      }
     }
     return this.#quorumAtRisk()
   }

@@ -1,15 +1,13 @@
 // Connects a pod to what surrounds it: the API server of Kubernetes, the other nodes, and the Service for clients.
 
-import { readFile } from 'node:fs/promises'
 import http, { type IncomingMessage } from 'node:http'
 import https from 'node:https'
-import { join } from 'node:path'
-import { json } from 'node:stream/consumers'
 import type { Logger } from 'pino'
 import type { NodeConfig } from '../../node/config/config-nodes.ts'
 import { loadPeerKey, peerKeyPath, readPeerKey } from '../../node/libp2p/peer-key.ts'
 import { realClock } from '../../runtime/clock.ts'
-import { AccessDeniedError, type Admin, ordinalOf, Pod, type PodDependencies, readPoolOf } from './pod.ts'
+import { readResource } from './api-server.ts'
+import { type Admin, ordinalOf, Pod, type PodDependencies, readPoolOf } from './pod.ts'
 
 type PodOptions = { readonly statefulSet: string; readonly own: NodeConfig; readonly data: string }
 
@@ -18,9 +16,6 @@ type RunningNode = Pick<PodDependencies, 'node' | 'drain'> & { readonly logger: 
 /** Lets the members follow the StatefulSets. Resolves with the function that waits until the node may stop. */
 type StartPod = (running: RunningNode) => Promise<() => Promise<void>>
 
-type Resource = { readonly replicas: unknown }
-
-const account = '/var/run/secrets/kubernetes.io/serviceaccount'
 const requestMs = 3000
 
 /** The grace period of a pod is long, for the wait. So a stop that hangs after the wait must end by itself. */
@@ -46,6 +41,7 @@ async function startPod(options: PodOptions & RunningNode): Promise<() => Promis
     ...options,
     own: { ...own, peer, isFirstKey: own.firstSeed !== undefined && peer === own.peer },
     replicasOf,
+    hasPod,
     isNamespaceDeleted,
     isReady,
     admin: async () => (admin ??= await connectAdmin(serviceOf(options))),
@@ -84,34 +80,15 @@ async function isReady(address: string): Promise<boolean> {
   return response?.statusCode === 200
 }
 
-/** Reads a resource from the API server. `path` gets the namespace of this pod. */
-async function readResource(path: (namespace: string) => string): Promise<Resource | undefined> {
-  // Read each time, because the kubelet renews the token.
-  const read = (name: string) => readFile(join(account, name), 'utf8')
-  const [token, ca, namespace] = await Promise.all([read('token'), read('ca.crt'), read('namespace')])
-  const { KUBERNETES_SERVICE_HOST: host = '', KUBERNETES_SERVICE_PORT: port } = process.env
-  const url = new URL(path(namespace), `https://${host.includes(':') ? `[${host}]` : host}:${port}`)
-  const response = await get(url, { ca, headers: { authorization: `Bearer ${token}` } })
-  return resourceIn(url.pathname, response.statusCode, await json(response))
+async function replicasOf(name: string): Promise<number | undefined> {
+  const set = await readResource((at) => `/apis/apps/v1/namespaces/${at}/statefulsets/${name}`)
+  if (set === undefined) return undefined
+  if (typeof set.replicas !== 'number') throw new Error(`The StatefulSet ${name} has no number of replicas.`)
+  return set.replicas
 }
 
-/** The resource in a response; undefined if it is gone or being deleted. Throws for a failure, because a guess would remove members. */
-export function resourceIn(path: string, status: number | undefined, body: unknown): Resource | undefined {
-  const { metadata, spec, reason } = Object(body)
-  if (status === 404 && reason === 'NotFound') return undefined
-  if (status === 401 || status === 403)
-    throw new AccessDeniedError(`The service account of the pod must be allowed to get ${path}.`)
-  if (status !== 200 || metadata === undefined)
-    throw new Error(`The API server answered ${status} for ${path}.`)
-  return metadata.deletionTimestamp === undefined ? { replicas: spec?.replicas } : undefined
-}
-
-async function replicasOf(name: string): Promise<number> {
-  const { replicas } = (await readResource(
-    (at) => `/apis/apps/v1/namespaces/${at}/statefulsets/${name}`,
-  )) ?? { replicas: 0 }
-  if (typeof replicas !== 'number') throw new Error(`The StatefulSet ${name} has no number of replicas.`)
-  return replicas
+async function hasPod(name: string): Promise<boolean> {
+  return (await readResource((namespace) => `/api/v1/namespaces/${namespace}/pods/${name}`)) !== undefined
 }
 
 async function isNamespaceDeleted(): Promise<boolean> {

@@ -84,9 +84,13 @@ export async function backup(file: string, options: BackupOptions, progress: Pro
 }
 
 /** Restores a whole backup, and prints its summary. */
-export async function restore(file: string, options: BackupOptions, progress: ProgressBar): Promise<void> {
+export async function restore(
+  file: string | Input,
+  options: BackupOptions,
+  progress: ProgressBar,
+): Promise<void> {
   const connection = await connectionOf(options)
-  const input = await openInput(file)
+  const input = typeof file === 'string' ? await openInput(file) : file
   const upload = async (read: () => AsyncIterable<Uint8Array>): Promise<Body> => {
     const { response, endpoint } = await openStream(connection, {
       method: 'POST',

@@ -5,9 +5,11 @@
 {{- /* The rule that a node applies to the cores of a machine. */ -}}
 {{- $own := dict "cluster" (include "trivet.name" .) "threads" (max 0 (min 4 (sub $cores 2))) "secret" "${TRIVET_SECRET}" -}}
 {{- $_ := set $own "tokens" (list (dict "name" "admin" "admin" true "secret" "${TRIVET_ADMIN_TOKEN}")) -}}
-{{- $_ = set $own "listen" (dict "http" "0.0.0.0:7001" "p2p" "/ip4/0.0.0.0/tcp/7101") -}}
+{{- $isIpv6 := eq (.Values.ipFamily | default "") "IPv6" -}}
+{{- $any := ternary "[::]" "0.0.0.0" $isIpv6 -}}
+{{- $_ = set $own "listen" (dict "http" (print $any ":7001") "p2p" (ternary "/ip6/::/tcp/7101" "/ip4/0.0.0.0/tcp/7101" $isIpv6)) -}}
 {{- if .Values.redis.enabled -}}
-{{- $_ = set $own.listen "redis" "0.0.0.0:6379" -}}
+{{- $_ = set $own.listen "redis" (print $any ":6379") -}}
 {{- end -}}
 {{- if include "trivet.tlsSecret" . -}}
 {{- $_ = set $own "tls" (dict "cert" "/tls/tls.crt" "key" "/tls/tls.key") -}}

@@ -4,7 +4,7 @@
 ---
 apiVersion: v1
 kind: ConfigMap
-metadata: { name: {{ $pool }}, labels: { app: {{ $pool }} } }
+{{ include "trivet.metadata" (dict "root" $ "name" $pool) }}
 data:
   cluster.yml: |
     {{- include "trivet.settings" $ | nindent 4 }}
@@ -13,7 +13,7 @@ data:
       {{- range $set := uniq (list $name $pool) }}
       {{- range until (int (get $pools $set)) }}
       {{- $host := printf "%s-%d.%s" $set . $set }}
-      {{ $set }}-{{ . }}: { http: "{{ include "trivet.scheme" $ }}://{{ $host }}.{{ $.Release.Namespace }}.svc:7001", p2p: /dns4/{{ $host }}/tcp/7101, data: /var/lib/trivet/node }
+      {{ $set }}-{{ . }}: { http: "{{ include "trivet.scheme" $ }}://{{ $host }}.{{ $.Release.Namespace }}.svc:7001", p2p: /{{ if eq ($.Values.ipFamily | default "") "IPv6" }}dns6{{ else }}dns4{{ end }}/{{ $host }}/tcp/7101, data: /var/lib/trivet/node }
       {{- end }}
       {{- end }}
 {{- end }}

@@ -2,7 +2,7 @@
 {{- $name := include "trivet.name" . }}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
-metadata: { name: {{ $name }}, labels: { app: {{ $name }} } }
+{{ include "trivet.metadata" (dict "root" $ "name" $name) }}
 spec:
   podSelector:
     matchExpressions: [{ key: app, operator: In, values: [{{ $name }}, {{ $name }}-read] }]

@@ -1,19 +1,26 @@
 {{- $name := include "trivet.name" . }}
-{{- $secret := include "trivet.secret" . }}
+{{- $secret := include "trivet.secret" . | quote }}
 {{- $tls := include "trivet.tlsSecret" . }}
 {{- $scheme := include "trivet.scheme" . }}
+{{- $plain := include "trivet.plainName" . }}
+{{- if not (or .Values.fullnameOverride (eq $name $plain)) }}
+{{- $earlier := (lookup "apps/v1" "StatefulSet" .Release.Namespace $plain).metadata | default dict }}
+{{- if and (eq (dig "annotations" "meta.helm.sh/release-name" "" $earlier) .Release.Name) (not (dig "labels" "app.kubernetes.io/name" "" $earlier)) }}
+{{- fail (printf "This upgrade would replace the cluster %s by an empty one named %s: set fullnameOverride to %s." $plain $name $plain) }}
+{{- end }}
+{{- end }}
 {{- range $pool, $replicas := include "trivet.pools" . | fromYaml }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
-metadata: { name: {{ $pool }}, labels: { app: {{ $pool }} } }
+{{ include "trivet.metadata" (dict "root" $ "name" $pool) }}
 spec:
   maxUnavailable: 1
   selector: { matchLabels: { app: {{ $pool }} } }
 ---
 apiVersion: apps/v1
 kind: StatefulSet
-metadata: { name: {{ $pool }}, labels: { app: {{ $pool }} } }
+{{ include "trivet.metadata" (dict "root" $ "name" $pool) }}
 spec:
   serviceName: {{ $pool }}
   replicas: {{ $replicas }}
@@ -22,26 +29,30 @@ spec:
   selector: { matchLabels: { app: {{ $pool }} } }
   template:
     metadata:
-      labels: { app: {{ $pool }} }
+      labels:
+        {{- include "trivet.labels" (dict "root" $ "app" $pool "labels" $.Values.podLabels) | nindent 8 }}
       annotations: {{ merge (dict "checksum/settings" (include "trivet.settings" $ | sha256sum)) $.Values.podAnnotations | toJson }}
     spec:
       serviceAccountName: {{ $name }}
       # After SIGTERM a node serves on until the cluster can spare it. That makes a rollout wait.
       terminationGracePeriodSeconds: {{ int $.Values.terminationGracePeriodSeconds }}
       {{- include "trivet.pod" $ | nindent 6 }}
+      {{- $selector := dict "matchLabels" (dict "app" $pool) }}
+      {{- $apart := dict "weight" 100 "podAffinityTerm" (dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $selector) }}
+      {{- $affinity := dict "podAntiAffinity" (dict "preferredDuringSchedulingIgnoredDuringExecution" (list $apart)) }}
       affinity:
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector: { matchLabels: { app: {{ $pool }} } }
-      {{- if $.Values.spreadOverZones }}
+        {{- include "trivet.override" (dict "defaults" $affinity "given" $.Values.affinity) | nindent 8 }}
+      {{- if or $.Values.spreadOverZones $.Values.topologySpreadConstraints }}
       topologySpreadConstraints:
+        {{- if $.Values.spreadOverZones }}
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
           whenUnsatisfiable: DoNotSchedule
-          labelSelector: { matchLabels: { app: {{ $pool }} } }
+          labelSelector: {{ toJson $selector }}
+        {{- end }}
+        {{- range $.Values.topologySpreadConstraints }}
+        - {{ merge (deepCopy .) (ternary dict (dict "labelSelector" $selector) (hasKey . "labelSelector")) | toJson }}
+        {{- end }}
       {{- end }}
       containers:
         - name: trivet
@@ -60,8 +71,13 @@ spec:
             - name: TRIVET_ENDPOINTS
               value: {{ include "trivet.endpoint" $ }} {{ $scheme }}://$(TRIVET_NODE).{{ $pool }}.{{ $.Release.Namespace }}.svc:7001
             - { name: TRIVET_STATEFUL_SET, value: {{ $name }} }
+            # For a restore of one store from a pipe. An emptyDir would stop `kubectl drain`.
+            - { name: TMPDIR, value: /var/lib/trivet }
             {{- if $tls }}
             - { name: NODE_EXTRA_CA_CERTS, value: /tls/ca.crt }
+            {{- end }}
+            {{- range $.Values.extraEnv }}
+            - {{ toJson . }}
             {{- end }}
           ports:
             - { name: http, containerPort: 7001 }
@@ -86,27 +102,33 @@ spec:
             periodSeconds: 3
             timeoutSeconds: 3
           resources:
-            {{- toYaml $.Values.resources | nindent 12 }}
+            {{- include "trivet.resources" $ | nindent 12 }}
           volumeMounts:
             - { name: data, mountPath: /var/lib/trivet }
             - { name: config, mountPath: /etc/trivet }
-            # A restore of one store keeps its input here.
-            - { name: tmp, mountPath: /tmp }
             {{- if $tls }}
             - { name: tls, mountPath: /tls }
             {{- end }}
+            {{- range $.Values.extraVolumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
       volumes:
         - { name: config, configMap: { name: {{ $pool }} } }
-        - { name: tmp, emptyDir: {} }
         {{- if $tls }}
-        - { name: tls, secret: { secretName: {{ $tls }} } }
+        - { name: tls, secret: { secretName: {{ quote $tls }} } }
+        {{- end }}
+        {{- range $.Values.extraVolumes }}
+        - {{ toJson . }}
         {{- end }}
   volumeClaimTemplates:
-    - metadata: { name: data }
+    # With the fields that Kubernetes would add, because Argo CD takes them for a difference.
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata: { name: data }
       spec:
         accessModes: [ReadWriteOnce]
-        {{- with $.Values.storage.className }}
-        storageClassName: {{ . }}
+        {{- with include "trivet.storageClass" $.Values.storage.className }}
+        {{ . }}
         {{- end }}
         resources: { requests: { storage: {{ $.Values.storage.size }} } }
 {{- end }}

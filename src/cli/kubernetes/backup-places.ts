@@ -1,0 +1,93 @@
+// Where the scheduled backups are: in a directory, or at a path of rclone.
+
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { readdir, rm, stat } from 'node:fs/promises'
+import { join } from 'node:path'
+import { buffer, text } from 'node:stream/consumers'
+import { pipeline } from 'node:stream/promises'
+import { hasCode } from '../../store/disk/disk.ts'
+import { chunksOf, openStream } from '../client/api-requests.ts'
+import { type ConnectionOptions, findConnection } from '../client/connection.ts'
+import { type Input, openInput } from '../input.ts'
+import { partialPath } from '../output.ts'
+import { keysText, type ProgressBar } from '../progress-bar.ts'
+import { backup } from '../transfer/backup.ts'
+import { verifyBackup } from '../transfer/verify-backup.ts'
+
+export type BackupPlace = {
+  /** The names of the files at this path; undefined if the path is itself a file. */
+  names(path: string): Promise<readonly string[] | undefined>
+  pathOf(path: string, name: string): string
+  /** Takes a backup. It gets this path only when it is verified. */
+  write(path: string, options: ConnectionOptions, progress: ProgressBar): Promise<void>
+  open(path: string): Promise<Input>
+  remove(path: string): Promise<void>
+}
+
+export const directories: BackupPlace = {
+  names: async (path) => ((await stat(path)).isDirectory() ? readdir(path) : undefined),
+  pathOf: join,
+  write: backup,
+  open: openInput,
+  remove: rm,
+}
+
+export const remotes: BackupPlace = {
+  async names(path) {
+    const listing = await text(rclone(['lsf', '--files-only'], [path]))
+    const names = listing.split('\n').filter((name) => name !== '')
+    // rclone lists a file as if it were alone in a directory.
+    return names.length === 1 && path.split(/[:/]/).at(-1) === names[0] ? undefined : names
+  },
+  pathOf: (path, name) => (/[:/]$/.test(path) ? path + name : `${path}/${name}`),
+  async write(path, options, progress) {
+    const connection = await findConnection(options, process.env)
+    const response = await openStream(connection, { method: 'GET', path: '/v1/backup', effect: 'none' })
+    // Under another name, because rclone cannot tell a broken stream from a complete one.
+    const partial = partialPath(path)
+    await buffer(rclone(['rcat'], [partial], chunksOf(response)))
+    const { header, keys, digest } = await verifyBackup(rclone(['cat'], [partial]), {
+      verb: 'read back',
+      progress,
+    })
+    await buffer(rclone(['moveto'], [partial, path]))
+    progress.end()
+    process.stdout.write(`${keysText(keys)} as of revision ${header.revision}, digest ${digest}\n`)
+  },
+  open: async (path) => ({ path, stats: undefined, read: () => rclone(['cat'], [path]) }),
+  async remove(path) {
+    await buffer(rclone(['deletefile'], [path]))
+  },
+}
+
+/** Yields the output of rclone, which writes its complaints to our standard error. Throws if rclone or `input` fails. */
+async function* rclone(
+  command: readonly string[],
+  paths: readonly string[],
+  input: AsyncIterable<Uint8Array> | readonly [] = [],
+): AsyncGenerator<Buffer> {
+  const { TRIVET_TOKEN: _, ...env } = process.env
+  const child = spawn('rclone', [...command, '--quiet', '--', ...paths], {
+    env,
+    stdio: ['pipe', 'pipe', 'inherit'],
+  })
+  await once(child, 'spawn').catch((cause: unknown) => {
+    throw hasCode(cause, 'ENOENT') ? new Error('rclone is not on the PATH: install it.', { cause }) : cause
+  })
+  const ended = once(child, 'close')
+  // Its failure is reported after that of rclone, because a failed rclone breaks the pipe too.
+  const fed = Promise.allSettled([pipeline(input, child.stdin)])
+  try {
+    yield* child.stdout
+    const [status, signal] = await ended
+    if (status !== 0)
+      throw new Error(
+        `rclone ${command[0]} ${paths[0]} ended with ${signal ?? `status ${status}`}: see its messages above.`,
+      )
+    const [feeding] = await fed
+    if (feeding.status === 'rejected' && Symbol.asyncIterator in input) throw feeding.reason
+  } finally {
+    child.kill()
+  }
+}

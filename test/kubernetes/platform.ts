@@ -1,0 +1,64 @@
+// What a platform adds around the chart: object storage, and user ids that it assigns.
+
+import { randomBytes } from 'node:crypto'
+import { mkdtemp, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { $, until } from './commands.ts'
+import type { Installation } from './installation.ts'
+import { create, network, start } from './kubernetes.ts'
+
+export const assignedId = 1_000_680_000
+
+/** As OpenShift does, gives each pod of this namespace a user that the image does not know, and refuses a pod that has chosen one. */
+export async function assignUserIds({ namespace }: Installation): Promise<void> {
+  const matchConstraints = {
+    namespaceSelector: { matchLabels: { 'kubernetes.io/metadata.name': namespace } },
+    resourceRules: [{ apiGroups: [''], apiVersions: ['v1'], operations: ['CREATE'], resources: ['pods'] }],
+  }
+  const patches = ['runAsUser', 'fsGroup'].map(
+    (id) =>
+      `JSONPatch{op: "add", path: has(object.spec.securityContext.${id}) ? "/refused/${id}" : "/spec/securityContext/${id}", value: ${assignedId}}`,
+  )
+  const common = { apiVersion: 'admissionregistration.k8s.io/v1beta1', metadata: { name: namespace } }
+  const mutations = [{ patchType: 'JSONPatch', jsonPatch: { expression: `[${patches.join()}]` } }]
+  const items = [
+    {
+      ...common,
+      kind: 'MutatingAdmissionPolicy',
+      spec: { matchConstraints, mutations, reinvocationPolicy: 'Never' },
+    },
+    { ...common, kind: 'MutatingAdmissionPolicyBinding', spec: { policyName: namespace } },
+  ]
+  await create(...items)
+}
+
+let storage: Promise<readonly string[]> | undefined
+
+/** Creates the Secret `storage` with the remote `s3`, which is a SeaweedFS. Resolves with a function that runs rclone with it. */
+export async function connectStorage(trivet: Installation): Promise<(...args: string[]) => Promise<string>> {
+  storage ??= startStorage()
+  const variables = await storage
+  await trivet.kubectl`create secret generic storage ${variables.map((one) => `--from-literal=${one}`)}`
+  return (...args) => $`env ${variables} rclone --quiet ${args}`
+}
+
+/** Resolves with the variables of docs/kubernetes.md. */
+async function startStorage(): Promise<readonly string[]> {
+  const directory = await mkdtemp(join(tmpdir(), 'seaweed-'))
+  const [accessKey, secretKey] = ['trivet', randomBytes(16).toString('hex')]
+  const identities = [{ name: 'trivet', credentials: [{ accessKey, secretKey }], actions: ['Admin'] }]
+  await writeFile(join(directory, 's3.json'), JSON.stringify({ identities }))
+  start`weed server -ip 127.0.0.1 -dir ${directory} -master.volumeSizeLimitMB 256 -volume.max 32 -master.telemetry=false
+    -s3 -s3.config ${directory}/s3.json -s3.ip.bind ${network.ip} -s3.port.iceberg 0`
+  const remote = {
+    TYPE: 's3',
+    PROVIDER: 'Other',
+    ENDPOINT: `http://${network.host}:8333`,
+    ACCESS_KEY_ID: accessKey,
+    SECRET_ACCESS_KEY: secretKey,
+  }
+  const variables = Object.entries(remote).map(([key, value]) => `RCLONE_CONFIG_S3_${key}=${value}`)
+  await until('SeaweedFS', () => $`env ${variables} rclone mkdir s3:backups --low-level-retries 1`)
+  return [...variables, 'RCLONE_CONFIG_S3_NO_CHECK_BUCKET=true']
+}
