@@ -14,6 +14,7 @@ class Scene implements Admin {
   /** The nodes that are neither ready nor heard. */
   down: string[] = []
   learners: string[] = []
+  deletedPods: string[] = []
   takesPart = true
   isNamespaceDeleted = false
   readonly changes: (NewMember | string)[] = []
@@ -47,8 +48,9 @@ class Scene implements Admin {
       },
       replicasOf: async (name) => {
         if (this.replicas instanceof Error) throw this.replicas
-        return this.replicas[name] ?? 0
+        return this.replicas[name]
       },
+      hasPod: async (name) => !this.deletedPods.includes(name),
       isNamespaceDeleted: async () => this.isNamespaceDeleted,
       isReady: async (http) => !this.down.includes(http),
       admin: async () => this,
@@ -147,6 +149,13 @@ describe('the leader', () => {
     expect(scene.changes).toEqual(['remove kv-5', 'remove kv-4', 'remove kv-read-1', 'remove kv-3'])
   })
 
+  it('removes a read replica without a StatefulSet only when it is silent and its pod is gone', async () => {
+    const scene = new Scene('kv-0', { members: ['kv-0', 'kv-read-0', 'kv-read-1', 'kv-read-2', 'kv-read-3'] })
+    Object.assign(scene, { down: ['kv-read-1', 'kv-read-3'], deletedPods: ['kv-read-2', 'kv-read-3'] })
+    await scene.pass(30)
+    expect(scene.changes).toEqual(['remove kv-read-3'])
+  })
+
   it.each([
     ['the StatefulSet is scaled to 0 or deleted', { replicas: {} }],
     ['the API server fails', { replicas: new Error('no route') }],
@@ -184,6 +193,18 @@ describe('a pod that must stop', () => {
     expect(await scene.stopsWithin(100)).toBe(false)
   })
 
+  it('waits through short refusals of the API server, and stops when one lasts', async () => {
+    const scene = Object.assign(new Scene('kv-2'), { down: ['kv-0'], replicas: new AccessDeniedError() })
+    expect(await scene.stopsWithin(8)).toBe(false)
+    Object.assign(scene, { replicas: { kv: 3 } })
+    await scene.pass(1)
+    scene.replicas = new AccessDeniedError()
+    await scene.pass(8)
+    expect(scene.hasStopped).toBe(false)
+    await scene.pass(3)
+    expect(scene.hasStopped).toBe(true)
+  })
+
   it('waits through an election, but not in a cluster without a quorum', async () => {
     const scene = Object.assign(new Scene('kv-2'), { down: ['kv-0', 'kv-2'] })
     expect(await scene.stopsWithin(10)).toBe(false)
@@ -208,7 +229,6 @@ describe('a pod that must stop', () => {
     ['one of five is missing', { ...five(), replicas: { kv: 5 } }],
     ['two voters can never spare one', { members: ['kv-0', 'kv-1', 'kv-read-0', 'kv-read-1'] }],
     ['the StatefulSet is scaled to 0 or deleted', { replicas: {} }],
-    ['its service account is deleted', { replicas: new AccessDeniedError() }],
     ['its namespace is being deleted', { isNamespaceDeleted: true }],
     ['it takes no part', { takesPart: false }],
   ])('stops at once if %s', async (_, change) => {
@@ -218,16 +238,28 @@ describe('a pod that must stop', () => {
 })
 
 describe("the API server's response", () => {
+  const tokenFor = (seconds: number) =>
+    `a.${Buffer.from(JSON.stringify({ exp: Date.now() / 1000 + seconds })).toString('base64url')}.c`
+  const read = (status: number, body: unknown, token = tokenFor(3600)) =>
+    resourceIn({ path: 'kv', status, body, token })
+
   it('has a resource unless that is gone or being deleted', () => {
     const spec = { replicas: 5 }
-    expect(resourceIn('kv', 200, { metadata: {}, spec })).toEqual(spec)
-    expect(resourceIn('kv', 200, { metadata: { deletionTimestamp: 'now' }, spec })).toBeUndefined()
-    expect(resourceIn('kv', 404, { reason: 'NotFound' })).toBeUndefined()
+    expect(read(200, { metadata: {}, spec })).toEqual(spec)
+    expect(read(200, { metadata: { deletionTimestamp: 'now' }, spec })).toBeUndefined()
+    expect(read(404, { reason: 'NotFound' })).toBeUndefined()
   })
 
   it('is never taken for a deletion when it is a failure', () => {
-    expect(() => resourceIn('kv', 403, {})).toThrow(AccessDeniedError)
-    for (const status of [200, 404, 500])
-      expect(() => resourceIn('kv', status, null)).toThrow(`answered ${status}`)
+    for (const status of [401, 403]) expect(() => read(status, {})).toThrow(AccessDeniedError)
+    for (const status of [200, 404, 500]) expect(() => read(status, null)).toThrow(`answered ${status}`)
+  })
+
+  it("is no sign of the installation's end if the pod's own token has expired, by either clock", () => {
+    for (const seconds of [-5, 30])
+      expect(() => read(401, {}, tokenFor(seconds))).toThrow(
+        new Error('The token of the service account has expired.'),
+      )
+    expect(() => read(401, {}, 'without-claims')).toThrow(AccessDeniedError)
   })
 })

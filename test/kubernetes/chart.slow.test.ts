@@ -1,7 +1,7 @@
 // The Helm chart without a Kubernetes: it is valid with each switch, and the files that follow from it are current.
 
 import { spawnSync } from 'node:child_process'
-import { readFile, writeFile } from 'node:fs/promises'
+import { cp, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { beforeEach, expect, it } from 'vitest'
 import { parseAllDocuments } from 'yaml'
@@ -9,13 +9,13 @@ import { generatedFiles } from '../../scripts/manifests.ts'
 import { loadConfig } from '../../src/node/config/config.ts'
 import { temporaryDirectory } from '../cli/run.ts'
 import { $ } from './commands.ts'
-import { chart, root } from './places.ts'
+import { chart, releasedChart, root } from './places.ts'
 
 /** Each switch, and a text that the manifests have only with it. */
 const switches = {
   'replicas=5': 'trivet-4:',
   'readReplicas=2': 'trivet-read-1:',
-  'existingSecret=mine': 'name: mine, key: admin',
+  'existingSecret=mine': 'name: "mine", key: admin',
   'tls.secretName=mine': 'scheme: HTTPS',
   'tls.issuer.name=mine': 'kind: Certificate',
   'redis.enabled=true': 'redis: 0.0.0.0:6379',
@@ -27,14 +27,51 @@ const switches = {
   'networkPolicy.enabled=true': 'kind: NetworkPolicy',
   'spreadOverZones=true': 'topology.kubernetes.io/zone',
   'storage.className=fast,image.pullSecrets={mine},nodeSelector.a=b,tolerations[0].key=a':
-    'storageClassName: fast',
+    'storageClassName: "fast"',
   'config.limits.valueBytes=8388608': 'valueBytes: 8388608',
+  'ipFamily=IPv6': '/dns6/trivet-0.trivet/',
 }
 
 /** The two sources of a certificate exclude each other. */
 const allSwitches = Object.keys(switches)
   .filter((values) => !values.startsWith('tls.secretName'))
   .join()
+
+/** Values that only pass into the manifests, each with a text that it causes. */
+const common = {
+  'commonLabels.team=a': 'team: a',
+  'commonAnnotations.owner=b': 'owner: b',
+  'podLabels.tier=c': 'tier: c',
+  'jobs.podLabels.task=d': 'task: d',
+  'jobs.resources.limits.memory=700Mi': '700Mi',
+  'jobs.serviceAccountName=uploader': 'serviceAccountName: "uploader"',
+  'serviceAccount.annotations.role=e': 'role: e',
+  'service.type=LoadBalancer': 'type: LoadBalancer',
+  'service.annotations.internal=f': 'internal: f',
+  'priorityClassName=high': 'priorityClassName: "high"',
+  'affinity.podAffinity.preferredDuringSchedulingIgnoredDuringExecution[0].weight=7,affinity.podAffinity.preferredDuringSchedulingIgnoredDuringExecution[0].podAffinityTerm.topologyKey=rack':
+    'topologyKey: rack',
+  'topologySpreadConstraints[0].topologyKey=room,topologySpreadConstraints[0].maxSkew=1,topologySpreadConstraints[0].whenUnsatisfiable=ScheduleAnyway':
+    '{"labelSelector":{"matchLabels":{"app":"trivet"}},"maxSkew":1,"topologyKey":"room"',
+  'podSecurityContext.runAsUser=2000': 'runAsUser: 2000',
+  'securityContext.readOnlyRootFilesystem=false': 'readOnlyRootFilesystem: false',
+  'extraEnv[0].name=EXTRA,extraEnv[0].value=g': '"name":"EXTRA"',
+  'extraVolumes[0].name=ca,extraVolumes[0].secret.secretName=ca': '"secretName":"ca"',
+  'extraVolumeMounts[0].name=ca,extraVolumeMounts[0].mountPath=/ca': '"mountPath":"/ca"',
+  [`image.digest=sha256:${'0'.repeat(64)}`]: '@sha256:0',
+  'global.imagePullSecrets[0]=h,global.imagePullSecrets[1].name=i': '- name: "i"',
+  'storage.className=-': 'storageClassName: ""',
+  'tls.issuer.name=j,tls.issuer.kind=VaultIssuer,tls.issuer.group=k.example':
+    'kind: "VaultIssuer", group: "k.example"',
+  'clusterDomain=l.example': 'svc.l.example',
+  'monitoring.enabled=true,monitoring.tlsConfig.caFile=/m':
+    'tlsConfig: {"caFile":"/m","serverName":"trivet-client"}',
+  'backup.enabled=true,backup.remote=s3:n': '"backup","s3:n","--keep","14","--rclone"',
+  'restore.remote=s3:o/,restore.file=p': '"--restore","s3:o/p","--rclone"',
+  'rclone.existingSecret=q': 'secretRef: { name: "q" }',
+}
+
+const allCommon = Object.keys(common).join()
 
 const isInstalled = (program: string) => spawnSync('which', [program]).status === 0
 const hasTools = isInstalled('helm') && isInstalled('kubernetes-validate')
@@ -48,8 +85,27 @@ function render(values = 'replicas=3'): Promise<string> {
   return text
 }
 
+function parsed(text: string) {
+  return parseAllDocuments(text).flatMap((document) => document.toJS() ?? [])
+}
+
 async function resources(values: string) {
-  return parseAllDocuments(await render(values)).flatMap((document) => document.toJS() ?? [])
+  return parsed(await render(values))
+}
+
+/** The pods of nodes, of jobs and of the test. */
+function podsIn(text: string) {
+  return parsed(text).flatMap((one) =>
+    one.kind === 'Pod' ? one : ((one.spec?.jobTemplate ?? one).spec?.template ?? []),
+  )
+}
+
+async function loaded(text: string) {
+  const path = join(await temporaryDirectory(), 'cluster.yml')
+  await writeFile(path, text.replace(/\/tls\/tls\.\w+/g, path))
+  const config = loadConfig(path, { TRIVET_SECRET: 's'.repeat(32), TRIVET_ADMIN_TOKEN: 'a'.repeat(32) })
+  expect(config.foundingErrors).toEqual([])
+  return config
 }
 
 async function resource(kind: string, name: string, values: string) {
@@ -62,7 +118,12 @@ it.for(Object.entries(switches))('follows %s', async ([values, text]) => {
 })
 
 it('passes the linter of Helm and the schemas of Kubernetes with each switch, and with all', async () => {
-  const all = [...Object.keys(switches), allSwitches]
+  const all = [
+    ...Object.keys(switches),
+    allSwitches,
+    allCommon,
+    'replicas=0,readReplicas=1,backup.enabled=true',
+  ]
   for (const values of ['replicas=3', allSwitches]) await $`helm lint --strict ${chart} --set ${values}`
   // Without duplicates, because the validator is slow. It has no schemas for the resources of operators.
   const known = (await Promise.all(all.map(resources)))
@@ -74,13 +135,8 @@ it('passes the linter of Helm and the schemas of Kubernetes with each switch, an
 })
 
 it('gives the voters a file without the read replicas, from which a cluster can start', async () => {
-  const directory = await temporaryDirectory()
   const nodesOf = async (name: string) => {
-    const text: string = (await resource('ConfigMap', name, allSwitches)).data['cluster.yml']
-    const path = join(directory, name)
-    await writeFile(path, text.replace(/\/tls\/tls\.\w+/g, path))
-    const config = loadConfig(path, { TRIVET_SECRET: 's'.repeat(32), TRIVET_ADMIN_TOKEN: 'a'.repeat(32) })
-    expect(config.foundingErrors).toEqual([])
+    const config = await loaded((await resource('ConfigMap', name, allSwitches)).data['cluster.yml'])
     return config.nodes.map(({ id }) => id.replace('trivet-', '')).join(' ')
   }
   expect(await nodesOf('trivet')).toBe('0 1 2 3 4')
@@ -117,13 +173,138 @@ it.for([
   ['restoredVolumes.trivet-3=a', 'trivet-3, which is no pod of this release'],
   ['restoredVolumes.trivet-read-0=a', 'trivet-read-0, which is no pod of this release'],
   ['restoredVolumes.trivet-0=Yes', 'is a label and no switch'],
+  ['resources.limits.memory=512Mi', 'above the limit of 512Mi'],
+  ['fullnameOverride=on', 'is no text in YAML'],
   ['restoredVolumes.trivet-0=a,replicas=1', 'the only voter cannot catch up'],
 ])('refuses %s and says why', async ([values, reason]) => {
   await expect(render(values)).rejects.toThrow(reason)
 })
 
-it('takes the values of 0.3.0, which have no restoredVolumes', async () => {
-  expect(await render('restoredVolumes=null')).not.toContain('TRIVET_RESTORED')
+it('renders the same with the defaults of 0.3.0, which `helm upgrade --reuse-values` keeps', async () => {
+  const copy = await temporaryDirectory()
+  await cp(chart, copy, { recursive: true })
+  await writeFile(
+    join(copy, 'values.yaml'),
+    await $`git -C ${root} show ${releasedChart.commit}:deploy/helm/trivet/values.yaml`,
+  )
+  expect(await $`helm template trivet ${copy} --set ${allSwitches}`).toBe(await render(allSwitches))
+})
+
+it('passes on the values that common charts have', async () => {
+  const [given, plain] = [await render(allCommon), await render()]
+  expect(Object.values(common).filter((text) => !given.includes(text) || plain.includes(text))).toEqual([])
+})
+
+it('gives every object the namespace, and no secret that would change with each rendering', async () => {
+  const objects = parsed(
+    await $`helm template trivet ${chart} --namespace 123 --set ${allSwitches},existingSecret=`,
+  )
+  expect(new Set(objects.map(({ metadata }) => metadata.namespace))).toEqual(new Set(['123']))
+  expect(objects.map(({ kind }) => kind)).not.toContain('Secret')
+  expect(JSON.stringify(objects)).toContain('["kubernetes","secret","trivet"]')
+})
+
+it('gives two aliases objects of their own, and can be switched off', async () => {
+  const parent = await temporaryDirectory()
+  await cp(chart, join(parent, 'charts/trivet'), { recursive: true })
+  const aliases = ['sessions', 'featureFlags', 'off_line']
+  const dependencies = aliases.map((alias) => ({
+    name: 'trivet',
+    version: '>=0.0.0',
+    alias,
+    condition: `${alias}.enabled`,
+  }))
+  await writeFile(
+    join(parent, 'Chart.yaml'),
+    JSON.stringify({ apiVersion: 'v2', name: 'shop', version: '1.0.0', dependencies }),
+  )
+  const objects = parsed(
+    await $`helm template sessions ${parent} --set sessions.enabled=true,off_line.enabled=false`,
+  )
+  expect(new Set(objects.map(({ kind, metadata }) => `${kind}/${metadata.name}`)).size).toBe(objects.length)
+  expect(
+    objects.flatMap(({ kind, metadata }) => (kind === 'StatefulSet' ? metadata.name : [])).sort(),
+  ).toEqual(['sessions-featureflags', 'sessions-sessions'])
+})
+
+it('accepts only release names with which the nodes start', async () => {
+  const template = (name: string) =>
+    $`helm template ${name} ${chart} --set readReplicas=16,backup.enabled=true`
+  for (const name of ['fix--login', '1st', 'v1.2', 'a'.repeat(34)])
+    await expect(template(name)).rejects.toThrow('set fullnameOverride')
+  for (const name of ['trivet-1', 'a'.repeat(33)]) {
+    for (const { kind, metadata, data } of parsed(await template(name))) {
+      expect(metadata.name.length).toBeLessThanOrEqual(/StatefulSet|CronJob/.test(kind) ? 52 : 63)
+      if (kind === 'ConfigMap') await loaded(data['cluster.yml'])
+    }
+  }
+})
+
+it('leaves the user of every pod to OpenShift, or to a platform that assigns it', async () => {
+  const openShift = (values: string) =>
+    $`helm template trivet ${chart} --api-versions security.openshift.io/v1 --set ${values}`
+  const ids = /runAsUser|runAsGroup|fsGroup:/
+  expect(await openShift(allSwitches)).not.toMatch(ids)
+  expect(await render(`${allSwitches},assignedUser=true`)).not.toMatch(ids)
+  expect(await openShift('assignedUser=false')).toMatch(ids)
+})
+
+it("lets every pod have a mesh's annotation", async () => {
+  const pods = podsIn(
+    await render('backup.enabled=true,podAnnotations.mesh=node,jobs.podAnnotations.mesh=job'),
+  )
+  expect(pods.map(({ metadata }) => metadata.annotations.mesh).sort()).toEqual([
+    ...Array(5).fill('job'),
+    'node',
+  ])
+})
+
+it('stops all pods and jobs with 0 replicas', async () => {
+  const values = 'replicas=0,readReplicas=1,backup.enabled=true'
+  expect((await resource('StatefulSet', 'trivet-read', values)).spec.replicas).toBe(0)
+  expect((await resource('CronJob', 'trivet-backup', values)).spec.suspend).toBe(true)
+  expect(await render(values)).not.toContain('-setup')
+})
+
+it('raises the default limit of memory to the request', async () => {
+  const { spec } = await resource('StatefulSet', 'trivet', 'resources.requests.memory=1.5G')
+  expect(spec.template.spec.containers[0].resources.limits.memory).toBe('1.5G')
+})
+
+it('alerts when no backup job has succeeded for too long, or when nothing reports on the job', async ({
+  skip,
+}) => {
+  skip(!isInstalled('promtool'), 'no promtool here')
+  const { spec } = await resource('PrometheusRule', 'trivet', `${allCommon},backup.maxAgeHours=5`)
+  expect(JSON.stringify(spec)).toContain('timestamp_seconds[5h])) > 5 * 3600')
+  const job = '{namespace="default", cronjob="trivet-backup"}'
+  const created = { series: `kube_cronjob_created${job}`, values: '0x200' }
+  const succeeded = {
+    series: `kube_cronjob_status_last_successful_time${job}`,
+    values: '_x23 7200x107 39600x60',
+  }
+  const firing = 'count(ALERTS{alertname="TrivetBackupTooOld", alertstate="firing"}) or vector(0)'
+  const story = (input_series: readonly object[], countByHour: Record<number, number>) => ({
+    interval: '5m',
+    input_series,
+    promql_expr_test: Object.entries(countByHour).map(([hour, value]) => ({
+      expr: firing,
+      eval_time: `${hour}h`,
+      exp_samples: [{ labels: '{}', value }],
+    })),
+  })
+  const tests = [
+    story([created, succeeded], { 1: 0, 7: 0, 8: 1, 12: 0 }),
+    story([created], { 5: 0, 6: 1 }),
+    story([], { 1: 1 }),
+  ]
+  const directory = await temporaryDirectory()
+  await writeFile(join(directory, 'rules.yml'), JSON.stringify(spec))
+  await writeFile(
+    join(directory, 'test.yml'),
+    JSON.stringify({ rule_files: ['rules.yml'], evaluation_interval: '5m', tests }),
+  )
+  await $`promtool test rules ${directory}/test.yml`
 })
 
 it.for([
@@ -135,8 +316,10 @@ it.for([
 })
 
 it.for([
-  'replicas=0',
+  'replicas=-1',
   'replica=5',
+  'backup.remote=no-remote',
+  'restore.claim=a,restore.remote=s3:b',
   'config.nodes.a=b',
   'tls.secretName=a,tls.issuer.name=b',
   'restoredVolumes.trivet-0=two words',
