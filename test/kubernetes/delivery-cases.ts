@@ -66,7 +66,7 @@ export async function rotation(trivet: Installation): Promise<void> {
   say('the leaked secret gets 401, and the new one 200')
 }
 
-/** An application has the released chart under one alias. It upgrades, and adds a second one. */
+/** An application has the released chart under one alias. It upgrades, and adds a second one, which restores a backup of the first. */
 export async function aliases(trivet: Installation): Promise<void> {
   const parent = await mkdtemp(join(tmpdir(), 'shop-'))
   const deliver = async (from: string, names: readonly string[], ...values: readonly string[]) => {
@@ -83,11 +83,19 @@ export async function aliases(trivet: Installation): Promise<void> {
   await deliver(releasedChart.path, ['sessions'])
   await trivet.exec('shop-trivet-0', 'trivet set greeting hello')
   await assert.rejects(deliver(chart, ['sessions']), /set fullnameOverride to shop-trivet/)
-  await deliver(chart, ['sessions'], 'sessions.fullnameOverride=shop-trivet')
-  await deliver(chart, ['sessions', 'flags'], 'sessions.fullnameOverride=shop-trivet', 'flags.enabled=true')
+  const first = ['sessions.fullnameOverride=shop-trivet', 'sessions.backup.enabled=true']
+  await deliver(chart, ['sessions'], ...first)
+  await trivet.backUp('first', 'shop-trivet')
+  await deliver(
+    chart,
+    ['sessions', 'flags'],
+    ...first,
+    'flags.enabled=true',
+    'flags.restore.claim=shop-trivet-backups',
+  )
+  assert.match(await trivet.exec('shop-flags-0', 'trivet get greeting && trivet delete greeting'), /^hello/)
   assert.match(await trivet.exec('shop-trivet-0', 'trivet get greeting'), /^hello/)
-  await assert.rejects(trivet.exec('shop-flags-0', 'trivet get greeting'), /exit code 3/)
-  say('shop-trivet has kept its key, and shop-flags is another cluster')
+  say('shop-trivet has kept its key, and shop-flags is another cluster with a copy of it')
 }
 
 /** Under an assigned user id, backups go to S3. Then all volumes and the Secret are lost, while a service keeps running. */

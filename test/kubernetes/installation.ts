@@ -52,8 +52,8 @@ export class Installation {
   }
 
   /** Runs the job of the backups now, under this name. */
-  async backUp(job: string): Promise<void> {
-    await this.kubectl`create job ${job} --from cronjob/trivet-backup`
+  async backUp(job: string, name = 'trivet'): Promise<void> {
+    await this.kubectl`create job ${job} --from cronjob/${name}-backup`
     await this.kubectl`wait --for condition=Complete job/${job} --timeout 5m`
     say(await this.kubectl`logs job/${job} --tail 2`)
     // Its pod would keep the claim of the backups from being deleted.

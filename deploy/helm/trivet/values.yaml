@@ -91,7 +91,7 @@ backup:
   # A claim of your own, instead of NAME-backups.
   existingClaim: ""
 
-# Restores a backup into a new installation, once. `helm upgrade` ignores it, unless the restore has failed.
+# Restores a backup into a new installation, once. Later upgrades ignore it, unless the restore has failed.
 restore:
   # Where the backup is. Set one: a claim such as trivet-backups, or a path of rclone.
   claim: ""

@@ -6,10 +6,10 @@
 {{- if lookup "v1" "PersistentVolumeClaim" .Release.Namespace $claim }}
 {{- fail (printf "The volume %s exists, but the Secret %s does not: create it again, set existingSecret, or delete the volumes." $claim $name) }}
 {{- end }}
-# A hook is no part of the release, so neither a rollback nor an uninstall touches it.
+# A hook is no part of the release, so neither a rollback nor an uninstall touches it. A dependency may first appear in an upgrade.
 apiVersion: v1
 kind: Secret
-{{ include "trivet.metadata" (dict "root" $ "name" $name "annotations" (dict "helm.sh/hook" "pre-install")) }}
+{{ include "trivet.metadata" (dict "root" $ "name" $name "annotations" (dict "helm.sh/hook" "pre-install,pre-upgrade")) }}
 data:
   {{- range list "secret" "admin" "monitor" "backup" }}
   {{ . }}: {{ randAlphaNum 48 | b64enc }}

@@ -9,7 +9,9 @@
 {{- /* Only a job that has not succeeded is still there. Helm takes the retry of a failed installation for an upgrade. */}}
 {{- $unfinished := lookup "batch/v1" "Job" .Release.Namespace (printf "%s-setup" $name) }}
 {{- /* A chart that is only rendered is always being installed. The job itself then sees that the restore is done. */}}
-{{- if or .Release.IsInstall (contains "--restore" (toJson $unfinished)) }}
+{{- /* A dependency may first appear in an upgrade. */}}
+{{- $isNew := or .Release.IsInstall (not (lookup "v1" "ConfigMap" .Release.Namespace $name)) }}
+{{- if or $isNew (contains "--restore" (toJson $unfinished)) }}
 {{- if $from.claim }}
 {{- $args = list "--restore" (printf "/backups/%s" $from.file) }}
 {{- $_ := set $volumes "backups" (dict "persistentVolumeClaim" (dict "claimName" $from.claim "readOnly" true)) }}
