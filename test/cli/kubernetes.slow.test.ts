@@ -13,9 +13,13 @@ import { temporaryDirectory, trivet } from './run.ts'
 
 const admin = 'admin-secret-of-the-tests-0123456789'
 
-function start(seed: number): Promise<ServedCluster> {
+function start(seed: number, size = {}): Promise<ServedCluster> {
   const tokens = [{ name: 'admin', hash: hashOf(admin), principal: { type: 'admin' } }] as const
-  return startServedCluster({ seed, founding: { stores: [{ name: 'default' }], tokens, valueBytes: 4096 } })
+  return startServedCluster({
+    seed,
+    ...size,
+    founding: { stores: [{ name: 'default' }], tokens, valueBytes: 4096 },
+  })
 }
 
 async function job(at: ServedCluster, token: string, ...args: readonly string[]): Promise<string> {
@@ -63,7 +67,7 @@ describe('the token of a job', () => {
   const refused = /^The key "backup" of the Secret may hold a rotated or revoked secret/
 
   async function scene() {
-    const cluster = await start(3)
+    const cluster = await start(3, { nodes: 1, api: { threads: 0 } })
     const access = { endpoints: [cluster.next()], token: admin, timeout: '20s' }
     const client = connectRemote(access, { fewWrites: false })
     onTestFinished(async () => {
