@@ -20,6 +20,9 @@ export type {
   NewStore,
   NewToken,
   RotatedToken,
+  RotateOptions,
+  TokenChanges,
+  UpdatedToken,
 } from './administration.ts'
 export type { AuditOptions, UsageOptions } from './audit.ts'
 export type { Cas, SwapOptions, Swapped } from './cas.ts'
@@ -49,6 +52,8 @@ export type { Transacted, Transaction, TransactOptions } from './transact.ts'
 export type { Results, TransactionBuilder, TransactionResult } from './transaction.ts'
 export type { TokenSource } from './transport/credentials.ts'
 export type { Fetch } from './transport/exchange.ts'
+export type { Login } from './transport/login.ts'
+export type { ExpiringSecret } from './transport/secrets.ts'
 export type { TypedChange, TypedEntry, TypedOptions, TypedStore } from './typed.ts'
 export type {
   CallOptions,

@@ -16,8 +16,8 @@ import type { Outcome, Principal, Token } from '../store/model/types.ts'
 /** Who sent a command. `store` is empty unless the command concerns a single store, and `key` is absent unless it concerns a single key. */
 export type Sender = { readonly token: Token; readonly store: string; readonly key?: Uint8Array | undefined }
 
-/** Messages for the codes that mean something special for one command. */
-export type Messages = Partial<Record<ErrorCode, string>>
+/** Messages for the codes that mean something special for one command. A code with a field comes before the code alone. */
+export type Messages = Partial<Record<ErrorCode | `${ErrorCode} ${'grants' | 'ttl'}`, string>>
 
 export function invalid(field: string | undefined, message: string): TrivetError {
   return new TrivetError('invalid-request', message, { field })
@@ -100,6 +100,9 @@ export function refusalOf(
   messages: Messages = {},
 ): TrivetError {
   const error = (message: string) => new TrivetError(code, message, { revision, limit, field, index })
+  // These name no field of the request, and only choose the message.
+  const reason = field === 'grants' || field === 'ttl' ? messages[`${code} ${field}`] : undefined
+  if (reason !== undefined) return new TrivetError(code, reason)
   const own = messages[code]
   if (own !== undefined) return error(own)
   if (limit !== undefined && (field === 'stores' || field === 'apps' || field === 'tokens')) {

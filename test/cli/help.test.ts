@@ -75,6 +75,7 @@ describe('the help of every command', () => {
         "lease revoke",
         "lease show",
         "lock",
+        "login",
         "member add",
         "member list",
         "member promote",
@@ -96,6 +97,7 @@ describe('the help of every command', () => {
         "token list",
         "token revoke",
         "token rotate",
+        "token update",
         "touch",
         "usage",
         "watch",
@@ -114,7 +116,8 @@ describe('the help of every command', () => {
       const connection = /\nOptions:\n.*\nConnection:\n(.*?)\n\n/s.exec(helpOf(command))?.[1]
       expect(connection?.match(/(?<=^ {2})--[\w-]+/gm), command.name()).toEqual([
         '--endpoint',
-        '--token-file',
+        // A login has no token yet.
+        ...(command.name() === 'login' ? [] : ['--token-file']),
         '--ca',
         '--timeout',
       ])
@@ -178,7 +181,14 @@ describe('trivet completion', () => {
 
   it('completes commands, subcommands, flags and flag values in bash', async () => {
     expect(await offered('trivet', 'tok')).toEqual(['token'])
-    expect(await offered('trivet', 'token', '')).toEqual(['list', 'create', 'revoke', 'rotate', '--help'])
+    expect(await offered('trivet', 'token', '')).toEqual([
+      'list',
+      'create',
+      'update',
+      'revoke',
+      'rotate',
+      '--help',
+    ])
     expect(await offered('trivet', 'token', 'create', 'cart', '--mo')).toEqual(['--monitor'])
     expect(await offered('trivet', 'get', 'k', '--consistency', 's')).toEqual(['stale'])
     expect(await offered('trivet', 'completion', 'z')).toEqual(['zsh'])

@@ -287,6 +287,7 @@ const adminRoutes: readonly Route[] = [
     ]),
   }),
   () => ({ method: 'POST', route: '/v1/sessions' }),
+  (draw) => ({ method: 'POST', route: '/v1/login/{rule}', params: { rule: name(draw) } }),
   (draw, context) => ({
     ...post(draw, draw.pick(['/v1/stores/{store}', '/v1/apps/{id}']), settings(draw), writing(draw, context)),
     method: 'PATCH',
@@ -366,7 +367,18 @@ const adminRoutes: readonly Route[] = [
     )
   },
   (draw) => ({
-    ...post(draw, '/v1/tokens/{name}/rotate', { overlap: draw.maybe(() => draw.duration(), 0.8) }),
+    ...post(draw, '/v1/tokens/{name}/rotate', {
+      overlap: draw.maybe(() => draw.duration(), 0.8),
+      ttl: draw.maybe(() => draw.duration(), 0.3),
+    }),
+    params: { name: name(draw) },
+  }),
+  (draw) => ({
+    ...post(draw, '/v1/tokens/{name}', {
+      ttl: draw.maybe(() => draw.duration(), 0.8),
+      stores: draw.maybe(() => [name(draw)], 0.5),
+    }),
+    method: 'PATCH',
     params: { name: name(draw) },
   }),
   (draw) => ({

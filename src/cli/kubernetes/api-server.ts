@@ -5,6 +5,7 @@ import type { IncomingMessage } from 'node:http'
 import https from 'node:https'
 import { join } from 'node:path'
 import { json } from 'node:stream/consumers'
+import { kubernetesOf } from '../../node/config/config-logins.ts'
 import { AccessDeniedError } from './pod.ts'
 
 type Resource = { readonly replicas: unknown }
@@ -17,7 +18,6 @@ type ApiResponse = {
   readonly token: string
 }
 
-const account = '/var/run/secrets/kubernetes.io/serviceaccount'
 const requestMs = 3000
 
 /** The clock of the API server may be ahead of ours. */
@@ -66,11 +66,11 @@ function expiryOf(token: string): number {
 
 /** A POST if there is something to create, and otherwise a GET. */
 async function send(path: (namespace: string) => string, created?: object): Promise<ApiResponse> {
+  const { apiServer, account } = kubernetesOf(process.env)
   // Read each time, because the kubelet renews the token.
   const read = (name: string) => readFile(join(account, name), 'utf8')
   const [token, ca, namespace] = await Promise.all([read('token'), read('ca.crt'), read('namespace')])
-  const { KUBERNETES_SERVICE_HOST: host = '', KUBERNETES_SERVICE_PORT: port } = process.env
-  const url = new URL(path(namespace), `https://${host.includes(':') ? `[${host}]` : host}:${port}`)
+  const url = new URL(path(namespace), apiServer)
   const options = {
     method: created === undefined ? 'GET' : 'POST',
     ca,
