@@ -124,8 +124,8 @@ async function startControlPlane(): Promise<void> {
   const etcd = 'http://127.0.0.1:2379'
   start`etcd --data-dir /run/etcd --listen-client-urls ${etcd} --advertise-client-urls ${etcd} --listen-peer-urls http://127.0.0.1:2380`
   start`kube-apiserver --etcd-servers ${etcd} --cert-dir certs --advertise-address ${ip} --bind-address ${ip} --token-auth-file tokens.csv
-    --authorization-mode RBAC --service-cluster-ip-range ${services} --service-account-issuer box --service-account-key-file accounts.key
-    --service-account-signing-key-file accounts.key --kubelet-preferred-address-types InternalIP
+    --authorization-mode RBAC --service-cluster-ip-range ${services} --service-account-issuer https://box
+    --service-account-key-file accounts.key --service-account-signing-key-file accounts.key --kubelet-preferred-address-types InternalIP
     --feature-gates MutatingAdmissionPolicy=true --runtime-config admissionregistration.k8s.io/v1beta1=true`
   await until('the API server', () => $`kubectl get --raw /readyz`)
   const alone = words`--kubeconfig kubeconfig --leader-elect=false --secure-port 0`
