@@ -10,7 +10,7 @@ import tls from 'node:tls'
 import { Redis } from 'ioredis'
 import { version } from '../../src/runtime/version.ts'
 import { $, run, say, until, words } from './commands.ts'
-import { aliases, rendered, rotation, storage } from './delivery-cases.ts'
+import { aliases, login, rendered, rotation, storage } from './delivery-cases.ts'
 import { imageName } from './images.ts'
 import type { Installation } from './installation.ts'
 import { volumePath } from './kubernetes.ts'
@@ -32,6 +32,7 @@ export const cases = {
   rotation,
   aliases,
   storage,
+  login,
 }
 
 export type CaseName = keyof typeof cases

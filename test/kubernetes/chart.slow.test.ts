@@ -143,6 +143,21 @@ it('gives the voters a file without the read replicas, from which a cluster can 
   expect(await nodesOf('trivet-read')).toBe('0 1 2 3 4 read-0 read-1')
 })
 
+it('gives the nodes the rules for logins, and no such key without one', async () => {
+  const rule = {
+    name: 'pods',
+    issuer: 'kubernetes',
+    audience: 'trivet',
+    require: { id: '4711' },
+    stores: [{ store: 'default', prefix: 'pods/{sub}/' }],
+  }
+  const objects = parsed(await $`helm template trivet ${chart} --set-json logins=${JSON.stringify([rule])}`)
+  const text = objects.find(({ kind }) => kind === 'ConfigMap').data['cluster.yml']
+  expect(parsed(text)[0].logins).toEqual([rule])
+  await loaded(text)
+  expect(await render()).not.toContain('logins')
+})
+
 it('restarts the pods for a setting, and not for their number', async () => {
   const pod = async (values: string) => (await resource('StatefulSet', 'trivet', values)).spec.template
   for (const values of ['replicas=5', 'readReplicas=2', 'backup.enabled=true', 'monitoring.enabled=true'])
@@ -318,6 +333,7 @@ it.for([
 it.for([
   'replicas=-1',
   'replica=5',
+  'logins[0].name=a',
   'backup.remote=no-remote',
   'restore.claim=a,restore.remote=s3:b',
   'config.nodes.a=b',

@@ -138,3 +138,25 @@ export async function storage(trivet: Installation): Promise<void> {
   say('the service has registered again by itself')
   await trivet.backUp('afterwards')
 }
+
+/** A rule among the values lets one service account log in. */
+export async function login(trivet: Installation): Promise<void> {
+  const rule = [
+    'name=pods',
+    'issuer=kubernetes',
+    'audience=trivet',
+    `require.sub=system:serviceaccount:${trivet.namespace}:api`,
+    'stores={default}',
+  ]
+  await trivet.install('replicas=1', ...rule.map((field) => `logins[0].${field}`))
+  await trivet.exec('trivet-0', 'trivet token create pods --store default --mint')
+  await trivet.kubectl`create serviceaccount api`
+  const writeAs = async (account: string) => {
+    const jwt = async () => (await trivet.kubectl`create token ${account} --audience trivet`).trim()
+    await using client = connect({ endpoints: [trivet.url()], login: { rule: 'pods', jwt }, timeout: '30s' })
+    await client.store('default').set('greeting', 'hello')
+  }
+  await writeAs('api')
+  await assert.rejects(writeAs('default'), { code: 'unauthenticated' })
+  say('the service account of the rule writes, and another is refused')
+}

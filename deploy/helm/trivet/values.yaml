@@ -44,6 +44,15 @@ config:
   stores:
     default: { history: 24h }
 
+# Rules that exchange a JWT for a secret, as under `logins` in cluster.yml. A change restarts the pods, one at a time.
+# Each rule needs a token of its name that may mint: trivet token create pods --store default --mint
+logins: []
+#  - name: pods
+#    issuer: kubernetes
+#    audience: trivet
+#    require: { sub: "system:serviceaccount:shop:api" }
+#    stores: [default]
+
 # IPv4 or IPv6: the family of the pods' first address. Do not change it after the installation.
 ipFamily: IPv4
 # For the names in a certificate of cert-manager.

@@ -16,5 +16,9 @@
 {{- else -}}
 {{- $_ = set $own "http" (dict "insecureBeyondLoopback" true) -}}
 {{- end -}}
+{{- /* Only if there are rules, because an image of 0.3.0 refuses the key. */ -}}
+{{- with .Values.logins -}}
+{{- $_ = set $own "logins" . -}}
+{{- end -}}
 {{- mergeOverwrite $own (deepCopy .Values.config) | toYaml -}}
 {{- end -}}
