@@ -1,0 +1,202 @@
+// A time before a store's creation finds it empty only while its history has every change. Otherwise "empty" would be a guess.
+
+import { describe, expect, it } from 'vitest'
+import { realClock } from '../../../src/runtime/clock.ts'
+import { formatLimits } from '../../../src/store/model/limits.ts'
+import type { Command, Founding, RestoreStep } from '../../../src/store/model/types.ts'
+import { decodeBackup } from '../../../src/store/snapshots/backup-format.ts'
+import { StateLoader } from '../../../src/store/snapshots/loader.ts'
+import { refound } from '../../../src/store/snapshots/refound.ts'
+import { bytes, del, type Machine, memory, set, TestStates, transfer } from '../fixtures.ts'
+import { hour, founding as released, token } from './fixtures.ts'
+
+const founding: Founding = { ...released, commandVersion: 8 }
+const limits = { ...formatLimits, auditAccountBytes: 2000 }
+const from = { time: founding.foundedAt - hour }
+
+/** A state whose store `store` has had the keys `gone` and `kept`, and a history from its first moment. */
+class Subject extends TestStates {
+  readonly store: string
+  machine!: Machine
+  level!: Awaited<ReturnType<typeof memory>>
+
+  constructor(store: string) {
+    super()
+    this.store = store
+  }
+
+  async begin(): Promise<void> {
+    this.level = await memory()
+    this.machine = await this.open(this.level, { founding, limits })
+    await this.run(set('unrelated', 'x'))
+    if (this.store === 'young') await this.create({ history: hour })
+    await this.fill()
+  }
+
+  async run(...commands: Command[]): Promise<void> {
+    this.machine.understood = 8
+    for (const command of commands)
+      expect(await this.machine.run(command)).not.toMatchObject([{ type: 'refused' }])
+  }
+
+  create(settings: object, name = this.store): Promise<void> {
+    return this.run({ type: 'createStore', token, definition: { name, ...settings } })
+  }
+
+  update(changes: object): Promise<void> {
+    return this.run({ type: 'updateStore', token, name: this.store, changes })
+  }
+
+  drop(): Promise<void> {
+    return this.run({ type: 'dropStore', token, name: this.store })
+  }
+
+  fill(): Promise<void> {
+    const { store } = this
+    return this.run(set('gone', '1', { store }), set('kept', '2', { store }), del('gone', { store }))
+  }
+
+  async reopen(clusterId = founding.clusterId): Promise<void> {
+    await this.machine.state.close()
+    this.level = await this.level.restart()
+    const { configuration } = founding
+    await refound(this.level, { clusterId, configuration, foundedAt: founding.foundedAt }, realClock)
+    const { state } = await this.open(this.level, { founding: { ...founding, clusterId }, limits })
+    this.machine = this.machine.on(state)
+  }
+
+  async takeSnapshot(): Promise<void> {
+    const snapshot = await this.machine.state.copies.snapshot()
+    const level = await memory()
+    const loader = await StateLoader.open({ level, expected: snapshot, clock: realClock })
+    await transfer(snapshot, loader, 4096)
+    await loader.finish()
+    await snapshot.close()
+    this.machine = this.machine.on((await this.open(level, { founding, limits })).state)
+  }
+
+  /** Into a new cluster that has an empty store of the same name, with a complete history. */
+  async restore(): Promise<void> {
+    const steps: RestoreStep[] = []
+    for await (const part of decodeBackup(this.machine.state.copies.backup())) {
+      if (part.type === 'header') steps.push({ type: 'begin', header: part.bytes })
+      else if (part.type === 'rows') steps.push({ type: 'rows', number: steps.length, rows: part.bytes })
+      else steps.push({ type: 'link', rows: part.rows, digest: part.digest })
+    }
+    this.machine = await this.open(await memory(), { founding, limits })
+    if (this.store === 'young') await this.create({ history: hour })
+    await this.run(...steps.map((step): Command => ({ type: 'restore', token, restore: 'r', step })))
+  }
+
+  /** What each kind of read finds at that time: the number of its items, or the code of its refusal. */
+  reads(): Promise<unknown[]> {
+    const { store, machine } = this
+    const page = { store, limit: 100, values: false }
+    const reads = [
+      machine.state
+        .readHistory({ type: 'get', store, at: from, keys: [bytes('kept')] })
+        .then(({ items }) => items.filter(Boolean)),
+      machine.state
+        .readHistory({ type: 'list', ...page, at: from, maxBytes: 1000 })
+        .then(({ items }) => items),
+      machine.state.readHistory({ type: 'changes', ...page, to: from }).then(({ changes }) => changes),
+      machine.state
+        .readHistory({ type: 'changedKeys', ...page, from, deleted: true })
+        .then(({ keys }) => keys),
+      machine.state
+        .readHistory({ type: 'changedKeys', ...page, from, fromField: 'to', by: 'admin' })
+        .then(({ keys }) => keys),
+      machine.state
+        .readHistory({ type: 'changedKeys', ...page, from, fromField: 'to' })
+        .then(({ keys }) => keys),
+    ]
+    return Promise.all(
+      reads.map((read) =>
+        read.then(
+          ({ length }) => length,
+          ({ code }) => code,
+        ),
+      ),
+    )
+  }
+}
+
+/** The last read is that of a revert for all tokens, which would only delete. */
+const empty = [0, 0, 0, 1, 2, 'compacted']
+const refused = empty.map(() => 'compacted')
+
+type Case = readonly [
+  after: string,
+  expected: readonly unknown[],
+  run: (subject: Subject) => Promise<unknown>,
+]
+
+const cases: readonly Case[] = [
+  ['nothing else', empty, async () => {}],
+  ['a restart', empty, (one) => one.reopen()],
+  ['a snapshot', empty, (one) => one.takeSnapshot()],
+  ['a longer history', empty, (one) => one.update({ history: 2 * hour })],
+  [
+    'a purge',
+    empty,
+    (one) => one.run({ type: 'purgeHistory', token, store: one.store, purgedKey: bytes('gone'), after: 0 }),
+  ],
+  ['the creation of another store', empty, (one) => one.create({ history: hour }, 'later')],
+  [
+    'a drop, and a new store of its name',
+    empty,
+    async (one) => {
+      await one.run(set('old', '1', { store: one.store }), del('old', { store: one.store }))
+      await one.drop()
+      await one.create({ history: hour })
+      await one.fill()
+    },
+  ],
+  [
+    'a drop, and a new store that gets its history later',
+    refused,
+    async (one) => {
+      await one.drop()
+      await one.create({})
+      await one.fill()
+      await one.update({ history: hour })
+    },
+  ],
+  [
+    'its history was turned off and on',
+    refused,
+    (one) => one.update({ history: null }).then(() => one.update({ history: hour })),
+  ],
+  [
+    'a trim',
+    refused,
+    async (one) => {
+      const store = one.machine.state.store(one.store)?.number ?? 0
+      await one.run({ type: 'trimHistory', store, maxBytes: 1 })
+    },
+  ],
+  [
+    'a delete without budget',
+    refused,
+    (one) => one.run({ type: 'limitHistory', room: 0 }, del('kept', { store: one.store })),
+  ],
+  ['a restore', refused, (one) => one.restore()],
+  ['a recovery', refused, (one) => one.reopen('f'.repeat(32)).then(() => one.run(set('first', 'x')))],
+]
+
+describe.each(['other', 'young'])('a time before the creation of the store %s', (store) => {
+  it.each(cases)('after %s finds %j', async (_, expected, run) => {
+    await using subject = new Subject(store)
+    await subject.begin()
+    await run(subject)
+    await subject.run(set('later', 'x'))
+    expect(await subject.reads()).toEqual(expected)
+  })
+})
+
+it('refuses a time before a store once the audit log has lost its creation', async () => {
+  await using subject = new Subject('young')
+  await subject.begin()
+  for (let n = 0; n < 20; n++) await subject.create({}, `s${n}`)
+  expect(await subject.reads()).toEqual(refused)
+})
