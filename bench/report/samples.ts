@@ -16,6 +16,8 @@ export const figures = {
   milliseconds: { label: 'ms', digits: 0, better: 'less' },
   block: { label: "longest block of Raft's thread, ms of CPU", digits: 0, better: 'less' },
   wait: { label: 'longest write of another store, ms', digits: 0, better: 'less' },
+  read: { label: 'longest read of another store, ms', digits: 0, better: 'less' },
+  listing: { label: 'longest listing of another store, ms', digits: 0, better: 'less' },
   roundTrips: { label: 'round trips', digits: 2, better: 'less' },
   attempts: { label: 'attempts for each', digits: 2, better: 'less' },
   seconds: { label: 's', digits: 2, better: 'less' },

@@ -23,9 +23,20 @@ import { transaction } from '../store/logs.ts'
 
 const names = ['t1', 't2', 't3']
 const leases = ['1', '2', '3'].map((digit) => digit.repeat(32))
-const folders = ['a/', 'b/', 'cart/']
+export const folders = ['a/', 'b/', 'cart/']
+const manyKeysOfFolder = 8
 const apps = ['one', 'two']
 const holder = { type: 'user', id: 'u' } as const
+
+export const keysOfScenes = folders.flatMap((folder) =>
+  Array.from({ length: manyKeysOfFolder }, (_, n) => `${folder}${n}`),
+)
+
+export const appToken = {
+  name: 'bot',
+  hash: 'bot'.padEnd(43, '_'),
+  principal: { type: 'app', app: 'one', holder },
+} as const
 
 /** What the commands are for. */
 export type CommandTarget = {
@@ -35,6 +46,9 @@ export type CommandTarget = {
   /** Most keys are in this store. Some are in the store `other`, which may be dropped. */
   readonly store: string
   readonly without?: readonly Command['type'][]
+  /** The hash of the token that writes most keys. Default: `admin`. */
+  readonly writer?: string
+  readonly hasManyKeys?: boolean
 }
 
 type Draw = () => Command | Promise<Command>
@@ -67,7 +81,7 @@ export class CommandSource {
   constructor(random: Random, target: CommandTarget) {
     this.#random = random
     this.#target = target
-    this.#keysOfFolder = random.pick([2, 2, 3])
+    this.#keysOfFolder = target.hasManyKeys ? manyKeysOfFolder : random.pick([2, 2, 3])
     this.#ttls = random.pick([['none'], ['none', 1], ['none', 'none', 1, 30], [5, 30, 200]])
     // Each log leaves out many types and favours others, so that rare commands come close together. Some have only sets and a few more.
     const table = this.#table()
@@ -90,6 +104,10 @@ export class CommandSource {
     // Commands of one type often come in runs, so that one meets the background work of the other.
     if (this.#last === undefined || this.#random.happens(0.6)) this.#last = this.#random.pick(this.#draws)
     return this.#last()
+  }
+
+  of(type: Command['type']): Command | Promise<Command> {
+    return this.#table()[type][1]()
   }
 
   /** A new type of command does not compile without its row. */
@@ -193,7 +211,11 @@ export class CommandSource {
       collect: [1, () => ({ type: 'collect', store: state().dropped()[0] ?? 2 })],
       trimHistory: [
         2,
-        () => ({ type: 'trimHistory', store: 1 + random.below(2), maxBytes: random.pick([2000, 2 ** 40]) }),
+        () => ({
+          type: 'trimHistory',
+          store: 1 + random.below(this.#target.hasManyKeys ? 4 : 2),
+          maxBytes: random.pick(this.#target.hasManyKeys ? [1, 2000, 2 ** 40] : [2000, 2 ** 40]),
+        }),
       ],
       limitHistory: [
         2,
@@ -259,9 +281,9 @@ export class CommandSource {
   }
 
   #token(): Pick<Token, 'hash' | 'principal'> {
-    const { admin, state } = this.#target
+    const { admin, writer = admin, state } = this.#target
     return this.#random.happens(this.#share.admin)
-      ? { hash: admin, principal: { type: 'admin' } }
+      ? { hash: writer, principal: { type: 'admin' } }
       : this.#random.pick(state().tokens())
   }
 

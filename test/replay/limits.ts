@@ -89,6 +89,23 @@ export function drawLimits(random: Random): Limits {
   return shrunk(formatLimits, limitChoices, random)
 }
 
+/** The limits under which most of the commands of `scenes.ts` would be refused. */
+export function withRoomForScenes(limits: Limits, random: Random): Limits {
+  const wider = { rangeKeys: random.pick([7, 20, 1000, 1000]), rangeKeyBytes: random.pick([60, 1000, 1000]) }
+  const { tokens, clusterTokens, teamGrantBytes, clusterGrantBytes, stores, apps } = formatLimits
+  return {
+    ...limits,
+    ...wider,
+    ...{ tokens, clusterTokens, teamGrantBytes, clusterGrantBytes, stores, apps },
+    leases: random.happens(0.7) ? leases : limits.leases,
+  }
+}
+
+/** The model evicts no audit entries, and counts an idempotency key also if its refusal is not kept. */
+export function withinModel(limits: Limits): Limits {
+  return limitNames.filter((name) => /audit|IdempotencyKeys/.test(name)).reduce(withRealLimit, limits)
+}
+
 export function drawThresholds(random: Random): Thresholds {
   return shrunk(defaultThresholds, thresholdChoices, random)
 }

@@ -3,12 +3,27 @@
 import { resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { parseArgs } from 'node:util'
+import { featureVersions } from '../../src/store/model/features.ts'
 import { checkOutRelease } from '../released/release.ts'
 import { limitNames } from './limits.ts'
-import { replay, replayOnRelease } from './replay.ts'
+import { type Release, replay, replayOnRelease } from './replay.ts'
 
 /** With at least this many seeds, a limit that no log has crossed counts as a failure. */
 const enoughSeeds = 1000
+
+async function load(main: string): Promise<Release> {
+  const fromStore = (path: string) => import(pathToFileURL(resolve(main, '../../store', path)).href)
+  const { StateMachine: Machine } = await fromStore('state-machine.ts')
+  // Up to fb09df3 a state machine has the methods of `copies` itself, and there is no table of features.
+  if ('copies' in Machine.prototype)
+    return { Machine, version: (await fromStore('model/features.ts')).commandVersion }
+  Object.defineProperty(Machine.prototype, 'copies', {
+    get() {
+      return this
+    },
+  })
+  return { Machine, version: featureVersions.versionedRules }
+}
 
 const { values } = parseArgs({
   options: {
@@ -19,34 +34,26 @@ const { values } = parseArgs({
 })
 const [first, seeds] = [Number(values.first), Number(values.seeds)]
 await using release = values.release === undefined ? undefined : await checkOutRelease(values.release)
-const released =
-  release && (await import(pathToFileURL(resolve(release.main, '../../store/state-machine.ts')).href))
-// Up to fb09df3 a state machine has the methods of `copies` itself.
-if (released && !('copies' in released.StateMachine.prototype))
-  Object.defineProperty(released.StateMachine.prototype, 'copies', {
-    get() {
-      return this
-    },
-  })
-const run = (seed: number) => (released ? replayOnRelease(seed, released.StateMachine) : replay(seed))
+const released = release && (await load(release.main))
+const run = (seed: number) => (released ? replayOnRelease(seed, released) : replay(seed))
 const counts = new Map<string, number>()
-const uncrossed = new Set(released ? [] : limitNames)
+const uncrossed = new Set(released || seeds < enoughSeeds ? [] : limitNames)
 let failed = 0
 for (let seed = first; seed < first + seeds; seed++) {
-  const { difference, outcomes, crosses } = await run(seed).catch((error: Error) => ({
+  const { difference, happened, crosses } = await run(seed).catch((error: Error) => ({
     difference: error.stack,
-    outcomes: [],
+    happened: [],
     crosses: undefined,
   }))
   for (const limit of uncrossed) if (await crosses?.(limit)) uncrossed.delete(limit)
-  for (const outcome of outcomes) counts.set(outcome, (counts.get(outcome) ?? 0) + 1)
+  for (const name of happened) counts.set(name, (counts.get(name) ?? 0) + 1)
   if (difference === undefined) continue
   failed += 1
   process.stdout.write(`seed ${seed}: ${difference}\n`)
 }
 const sorted = [...counts].sort(([, left], [, right]) => right - left)
-process.stdout.write(`outcomes: ${sorted.map(([outcome, count]) => `${count} ${outcome}`).join(', ')}\n`)
-if (!released)
+process.stdout.write(`happened: ${sorted.map(([name, count]) => `${count} ${name}`).join(', ')}\n`)
+if (!released && seeds >= enoughSeeds)
   process.stdout.write(
     `limits never crossed: ${[...uncrossed].join(', ') || 'none'} of ${limitNames.length}\n`,
   )

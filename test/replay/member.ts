@@ -1,14 +1,14 @@
 // One member's way to apply a log: its thresholds, how fast its disk and its background work are, and when it flushes, restarts or
 // takes a snapshot. Time passes in turns of the event loop, so a seed repeats exactly.
 
+import assert from 'node:assert/strict'
 import { setImmediate as turn } from 'node:timers/promises'
-import type { Entry } from '../../src/raft/types.ts'
 import type { Clock } from '../../src/runtime/clock.ts'
 import { realClock } from '../../src/runtime/clock.ts'
 import type { Disk } from '../../src/store/disk/disk.ts'
 import type { StateLevel } from '../../src/store/engine/level.ts'
 import type { Limits } from '../../src/store/model/limits.ts'
-import type { AppliedCommand, Founding } from '../../src/store/model/types.ts'
+import type { Founding } from '../../src/store/model/types.ts'
 import { StateLoader } from '../../src/store/snapshots/loader.ts'
 import { StateMachine } from '../../src/store/state-machine.ts'
 import type { Random } from '../../src/testing/simulator/random.ts'
@@ -23,36 +23,34 @@ export type Cluster = { readonly founding: Founding; readonly limits: Limits }
 
 type Disks = { readonly rows: MemoryState; readonly files: MemoryDisk | undefined }
 
+type MemberOptions = {
+  /** That of a release. */
+  readonly Machine?: typeof StateMachine
+  /** Gets the name of each power cut, restart and snapshot. */
+  readonly happened: string[]
+}
+
+/** One run of a member's process. Once it has lost its power, none of its waits ends. */
+type Life = { hasPower: boolean }
+
 export class Member {
   readonly #cluster: Cluster
   readonly #random: Random
-  readonly #Machine: typeof StateMachine
-  readonly #clock: Clock
+  readonly #options: MemberOptions
   /** The longest wait for the disk or in a pause, in turns. */
   readonly #slowness: number
+  /** With the larger step every look at the clock causes a pause. */
+  readonly #clockStep: number
+  #life: Life = { hasPower: true }
   #disks: Disks
   #state: StateMachine | undefined
 
-  constructor(cluster: Cluster, random: Random, Machine = StateMachine) {
-    this.#Machine = Machine
+  constructor(cluster: Cluster, random: Random, options: MemberOptions) {
+    this.#options = options
     this.#cluster = cluster
     this.#random = random
-    this.#slowness = random.pick([0, 3, 20, 200])
-    // With the larger step every look at the clock causes a pause.
-    const step = random.pick([0, 10])
-    let now = 0
-    this.#clock = {
-      ...realClock,
-      monotonic: () => (now += step),
-      turn: () => this.#wait(1),
-      after: (ms, run) => {
-        let isCancelled = false
-        if (ms < 1000) void this.#wait(Math.min(ms, 10)).then(() => isCancelled || run())
-        return () => {
-          isCancelled = true
-        }
-      },
-    }
+    this.#slowness = random.pick([0, 3, 20, 100])
+    this.#clockStep = random.pick([0, 10])
     this.#disks = this.#emptyDisks()
   }
 
@@ -61,15 +59,20 @@ export class Member {
     return this.#state
   }
 
+  get isReleased(): boolean {
+    return this.#options.Machine !== undefined
+  }
+
   /** Draws new thresholds each time. */
   async open(level?: StateLevel): Promise<void> {
     const random = this.#random
-    this.#state = await this.#Machine.open({
+    const [clock, { Machine = StateMachine }] = [this.#clock(), this.#options]
+    this.#state = await Machine.open({
       ...this.#cluster,
       level: level ?? (await this.#openLevel()),
-      clock: this.#clock,
+      clock,
       // The name and shape that a released state machine knows.
-      ...{ time: { ...this.#clock, now: this.#clock.monotonic } },
+      ...{ time: { ...clock, now: clock.monotonic } },
       thresholds: drawThresholds(random),
       flushEveryMs: random.pick([0, 5, 60_000]),
       overlayBytes: random.pick([1, 4096, 2 ** 25, 2 ** 25]),
@@ -80,43 +83,88 @@ export class Member {
     if (random.happens(0.5)) this.#state.follow({ watches: () => true })
   }
 
-  /** Applies the next entries, while a client reads these keys, which fills the cache. */
-  async apply(log: readonly Entry[], keys: readonly Uint8Array[]): Promise<readonly AppliedCommand[]> {
-    const { state } = this
-    const entries = log.slice(state.lastApplied, state.lastApplied + this.#random.pick([1, 1, 2, 5, 100]))
-    const reading = this.#random.happens(0.3) && this.#wait(0).then(() => state.getAll('default', keys))
-    const [applied] = await Promise.all([state.apply(entries), reading])
-    return applied
+  async close(): Promise<void> {
+    await this.#state?.close()
+  }
+
+  /** Runs the work, and now and then cuts the power in the middle of it. Returns whether it did. */
+  async mayLosePower(work: () => Promise<void>): Promise<boolean> {
+    const random = this.#random
+    const working = work().then(() => false)
+    if (!random.happens(0.12)) return working
+    const cut = this.wait(random.below(random.pick([5, 30, 5 * this.#slowness + 5]))).then(() => true)
+    if (!(await Promise.race([working, cut]))) return false
+    await this.#losePower('a power cut within an apply')
+    return true
   }
 
   /** Now and then does something that must not change the state. Returns whether the state's digest is up to date. */
   async disturb(): Promise<boolean> {
     const event = this.#random.pick(events)
-    const { rows, files } = this.#disks
     switch (event) {
       case 'nothing':
         return false
       case 'wait':
-        await this.#wait(0)
+        await this.wait(0)
         return false
       case 'flush':
         await this.state.flush()
         return true
-      case 'snapshot':
+      case 'a snapshot':
         await this.#replaceBySnapshot()
+        this.#note(event)
         return true
-      case 'restart':
-      case 'power loss': {
-        // The background work of an abandoned state machine would continue in the same value files.
-        const isClean = event === 'restart' || files !== undefined
-        if (isClean) await this.state.close()
-        this.#disks = {
-          files,
-          rows: await (isClean ? rows.restart() : rows.powerLoss(this.#random.below(2 ** 31))),
-        }
+      case 'a power cut':
+        await this.#losePower(event)
+        return true
+      case 'a restart':
+        await this.state.close()
+        this.#disks = { ...this.#disks, rows: await this.#disks.rows.restart() }
         await this.open()
+        this.#note(event)
         return true
-      }
+    }
+  }
+
+  async wait(atLeast: number, life = this.#life): Promise<void> {
+    const more = life.hasPower && this.#random.happens(0.3) ? this.#random.below(this.#slowness + 1) : 0
+    for (let left = atLeast + more; left > 0 && life.hasPower; left--) await turn()
+    if (!life.hasPower) await new Promise(() => {})
+  }
+
+  async #losePower(event: string): Promise<void> {
+    const { rows, files } = this.#disks
+    const { durableIndex } = this.state
+    this.#life.hasPower = false
+    this.#state = undefined
+    // The work that needs no disk runs until its next wait.
+    for (let left = 3; left > 0; left--) await turn()
+    files?.losePower()
+    this.#disks = { files, rows: await rows.powerLoss(this.#random.below(2 ** 31)) }
+    this.#life = { hasPower: true }
+    await this.open()
+    assert(this.state.lastApplied >= durableIndex, `${event} has lost entries up to ${durableIndex}`)
+    this.#note(event)
+  }
+
+  #note(event: string): void {
+    this.#options.happened.push(event)
+  }
+
+  #clock(): Clock {
+    const life = this.#life
+    let now = 0
+    return {
+      ...realClock,
+      monotonic: () => (now += this.#clockStep),
+      turn: () => this.wait(1, life),
+      after: (ms, run) => {
+        let isCancelled = false
+        if (ms < 1000) void this.wait(Math.min(ms, 10), life).then(() => isCancelled || run())
+        return () => {
+          isCancelled = true
+        }
+      },
     }
   }
 
@@ -125,7 +173,7 @@ export class Member {
     const snapshot = await sender.copies.snapshot()
     this.#disks = this.#emptyDisks()
     const level = await this.#openLevel()
-    const loader = await StateLoader.open({ level, expected: snapshot, clock: this.#clock })
+    const loader = await StateLoader.open({ level, expected: snapshot, clock: this.#clock() })
     await transfer(snapshot, loader, this.#random.pick([4096, 2 ** 20]))
     await loader.finish()
     await snapshot.close()
@@ -134,31 +182,29 @@ export class Member {
   }
 
   #emptyDisks(): Disks {
-    const files = this.#random.happens(0.5) ? new MemoryDisk({ seed: 1 }) : undefined
-    return { rows: new MemoryState({ pause: () => this.#wait(0) }), files }
+    const pause = () => this.wait(0)
+    const files = this.#random.happens(0.5) ? new MemoryDisk({ seed: 1, pause }) : undefined
+    return { rows: new MemoryState({ pause }), files }
   }
 
   async #openLevel(): Promise<StateLevel> {
     const { rows, files: disk } = this.#disks
     await rows.open()
+    const life = this.#life
     const read = rows.lock.read.bind(rows.lock)
-    rows.lock.read = (run) => this.#wait(0).then(() => read(run))
+    rows.lock.read = (run) => this.wait(0, life).then(() => read(run))
     if (disk === undefined) return rows
     await disk.makeDirectory('/values')
+    await disk.syncDirectory('/')
     return withValueFiles(rows, {
       disk: bound(disk),
       directory: '/values',
-      clock: this.#clock,
+      clock: this.#clock(),
       limits: { largeBytes: this.#random.pick([32, 128, 700]), fullBytes: 4096 },
       onViolation: (facts) => {
         throw new Error(facts)
       },
     })
-  }
-
-  async #wait(atLeast: number): Promise<void> {
-    const more = this.#random.happens(0.3) ? this.#random.below(this.#slowness + 1) : 0
-    for (let left = atLeast + more; left > 0; left--) await turn()
   }
 }
 
@@ -173,5 +219,5 @@ function bound(disk: MemoryDisk): Disk {
 
 const events = [
   ...Array.from({ length: 14 }, () => 'nothing' as const),
-  ...(['wait', 'wait', 'flush', 'flush', 'flush', 'restart', 'power loss', 'snapshot'] as const),
+  ...(['wait', 'wait', 'flush', 'flush', 'flush', 'a restart', 'a power cut', 'a snapshot'] as const),
 ]

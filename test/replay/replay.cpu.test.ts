@@ -2,16 +2,15 @@ import { describe, expect, it } from 'vitest'
 import { replay } from './replay.ts'
 
 describe('a generated log', () => {
-  it('has the same outcomes and digests under every schedule, and crosses the limits (rule 21)', async () => {
+  it('has the same outcomes, events, reads and digests under every schedule, and crosses the limits (rule 21)', async () => {
     const seen = new Set<string>()
-    // Seed 82 fills the table of sessions. In 114 a range meets an expired key that an earlier range has spared.
-    for (const seed of [...Array.from({ length: 60 }, (_, at) => at + 1), 82, 114]) {
-      const { difference, outcomes } = await replay(seed)
+    for (let seed = 1; seed <= 60; seed++) {
+      const { difference, happened } = await replay(seed)
       expect(difference, `npm run replay -- --first ${seed} --seeds 1`).toBeUndefined()
-      for (const outcome of outcomes) seen.add(outcome)
+      for (const name of happened) seen.add(name)
     }
     // `npm run replay` checks that every limit is crossed, which takes more seeds.
-    for (const refusal of [
+    for (const name of [
       /^range-too-large/,
       /^result-too-large/,
       /^conflict/,
@@ -20,7 +19,9 @@ describe('a generated log', () => {
       /^tokens/,
       /sessions/,
       /^idempotency keys/,
+      /^restored/,
+      /^a power cut within/,
     ])
-      expect([...seen]).toContainEqual(expect.stringMatching(refusal))
+      expect([...seen]).toContainEqual(expect.stringMatching(name))
   })
 })

@@ -1,184 +1,181 @@
-// The replay test: one generated log is applied under several schedules, and outcomes and digests must be equal (`safety.md`, rule 21).
+// The replay test: one generated log is applied under several schedules, and all that it leads to must be equal (`safety.md`, rule 21).
 //
-// It needs no model. The first member applies each entry alone, with the usual thresholds, and ends all background work before the next.
+// Members that agree can all be wrong. So a log is also held against the model, or against a release.
 
-import { inspect, isDeepStrictEqual } from 'node:util'
-import type { Entry } from '../../src/raft/types.ts'
+import assert from 'node:assert/strict'
+import type { StateLevel } from '../../src/store/engine/level.ts'
 import { commandVersion, featureVersions } from '../../src/store/model/features.ts'
 import { formatLimits } from '../../src/store/model/limits.ts'
-import type { AppliedCommand, Command, Founding } from '../../src/store/model/types.ts'
+import type { Command, Founding } from '../../src/store/model/types.ts'
+import { tableOf } from '../../src/store/rows/rows.ts'
 import { StateMachine } from '../../src/store/state-machine.ts'
 import { Random } from '../../src/testing/simulator/random.ts'
-import { MemoryState } from '../../src/testing/simulator/storage/memory-state.ts'
-import { batch, bytes, del, entry, founding, tokens } from '../store/fixtures.ts'
-import { CommandSource } from './commands.ts'
-import { drawLimits, withRealLimit } from './limits.ts'
+import { agrees, sameAnswers } from '../store/agreement.ts'
+import { batch, bytes, del, founding, Machine, memory, rows, tokens } from '../store/fixtures.ts'
+import { Model } from '../store/reference/state.ts'
+import { compare } from './comparison.ts'
+import { drawLimits, withinModel, withRealLimit, withRoomForScenes } from './limits.ts'
+import { encodeLog, entriesOfLog, type LogPlan, LogWriter, type Written } from './log.ts'
 import { type Cluster, Member } from './member.ts'
+import { textOf } from './view.ts'
 
-const entriesOfLog = 24
-const schedulesOfLog = 3
-const readKeys = ['a/0', 'a/1', 'b/0', 'cart/0'].map(bytes)
-
-type Written = {
-  readonly log: readonly Entry[]
-  readonly commands: ReadonlyMap<number, Command>
-  readonly applied: readonly AppliedCommand[]
-  /** By index. */
-  readonly digests: readonly string[]
-}
-
-/** `difference` is undefined if all members agree. `outcomes` has the type of each outcome, or the field or code of the refusal. */
+/** `difference` is undefined if all members agree. */
 export type Replayed = {
   readonly difference: string | undefined
-  readonly outcomes: readonly string[]
+  /** The type of each outcome or the field or code of its refusal, and what the members have been through. */
+  readonly happened: readonly string[]
   /** Whether the log crosses this limit: with the real limit in its place, an outcome or the state is different. */
   readonly crosses: (limit: string) => Promise<boolean>
 }
 
+export type Release = {
+  readonly Machine: typeof StateMachine
+  /** The highest command version that it understands. */
+  readonly version: number
+}
+
+/** A log with an odd seed has scenes. */
 export async function replay(seed: number): Promise<Replayed> {
   const random = new Random(Math.imul(seed, 0x9e3779b1))
-  const version = random.pick([featureVersions.versionedRules, commandVersion])
-  const cluster = { founding: drawFounding(random, version), limits: drawLimits(random) }
-  const written = await write(
-    cluster,
-    random,
-    version === commandVersion ? 0 : random.below(2 * entriesOfLog),
-  )
-  let difference: string | undefined
-  for (let left = schedulesOfLog; left > 0 && difference === undefined; left--)
-    difference = await compare(new Member(cluster, new Random(random.below(2 ** 31))), written)
-  return resultOf(cluster, written, difference)
+  const hasScenes = seed % 2 === 1
+  const earlier = hasScenes ? featureVersions.largeRanges : featureVersions.versionedRules
+  const version = random.happens(hasScenes ? 0.2 : 0.5) ? earlier : commandVersion
+  const upgradedAt = version === commandVersion ? 0 : random.below(2 * entriesOfLog.plain)
+  // The model knows no restore, no budget of the history, and no purge in several steps.
+  const hasModel = hasScenes && random.happens(0.4)
+  const drawn = drawCluster(random, version, hasScenes)
+  const plan: LogPlan = {
+    cluster: hasModel ? { ...drawn, limits: withinModel(drawn.limits) } : drawn,
+    hasScenes,
+    hasRestores: !hasModel,
+    understood: (index) => (index > upgradedAt ? commandVersion : version),
+    adapt: (command) => (hasModel && unmodelled.includes(command.type) ? del('none') : command),
+  }
+  return judged(plan, random, async (writer, written, happened) => {
+    const log = encodeLog(written.entries, plan.understood)
+    if (hasModel) await checkModel(plan, written, writer.state)
+    if (hasScenes) await checkNothingIsLeft(writer.state, writer.level)
+    for (let left = hasScenes ? 2 : 3; left > 0; left--) {
+      const member = new Member(plan.cluster, new Random(random.below(2 ** 31)), { happened })
+      await compare({ member, written, log, random, isExact: true })
+    }
+  })
 }
 
-/**
- * Applies a log of the last released version with that version's `StateMachine` too. The limits are those of the format, because a release
- * knows no others.
- */
-export async function replayOnRelease(seed: number, Released: typeof StateMachine): Promise<Replayed> {
+const unmodelled: readonly Command['type'][] = ['restore', 'limitHistory', 'purgeHistory']
+
+/** Applies a log with the `StateMachine` of a release too. Before command version 8 a release knows only the real limits. */
+export async function replayOnRelease(seed: number, { Machine, version }: Release): Promise<Replayed> {
   const random = new Random(Math.imul(seed, 0x9e3779b1))
-  const cluster = { founding: drawFounding(random, featureVersions.versionedRules), limits: formatLimits }
-  const written = await write(cluster, random, Number.POSITIVE_INFINITY)
-  return resultOf(cluster, written, await compare(new Member(cluster, random, Released), written))
+  const hasScenes = seed % 4 !== 0
+  const isShrunk = version >= featureVersions.historyLimit
+  const drawn = drawCluster(random, version, hasScenes)
+  const plan: LogPlan = {
+    cluster: isShrunk ? drawn : { ...drawn, limits: formatLimits },
+    hasScenes,
+    hasRestores: true,
+    understood: () => version,
+    // No leader proposes a command that a member cannot read.
+    adapt: (command) => (command.type === 'limitHistory' && !isShrunk ? del('none') : command),
+  }
+  return judged(plan, random, async (_, written, happened) => {
+    const member = new Member(plan.cluster, new Random(random.below(2 ** 31)), { Machine, happened })
+    await compare({
+      member,
+      written,
+      log: encodeLog(written.entries, plan.understood),
+      random,
+      isExact: true,
+    })
+  })
 }
 
-function drawFounding(random: Random, version: number): Founding {
-  const history = random.happens(0.6) ? { history: 60_000 } : {}
+function drawCluster(random: Random, commandVersion: number, hasScenes: boolean): Cluster {
+  const history = random.happens(hasScenes ? 0.8 : 0.6) ? { history: 60_000 } : {}
   const stores = ['default', 'other'].map((name) => ({ name, ...history }))
-  return { ...founding, stores, commandVersion: version }
+  const founded: Founding = { ...founding, stores, commandVersion }
+  const limits = drawLimits(random)
+  return { founding: founded, limits: hasScenes ? withRoomForScenes(limits, random) : limits }
 }
 
-function resultOf(cluster: Cluster, written: Written, difference: string | undefined): Replayed {
+async function judged(
+  plan: LogPlan,
+  random: Random,
+  check: (writer: LogWriter, written: Written, happened: string[]) => Promise<void>,
+): Promise<Replayed> {
+  await using writer = await LogWriter.open(plan, random)
+  const written = await writer.write()
+  const applied = written.moments.flatMap((moment) => moment.applied)
+  const happened: string[] = applied.map(({ outcome }) =>
+    outcome.type === 'refused' ? (outcome.field ?? outcome.code) : outcome.type,
+  )
   const crosses = async (name: string): Promise<boolean> => {
-    const limits = withRealLimit(cluster.limits, name)
-    if (isDeepStrictEqual(limits, cluster.limits)) return false
-    const state = await openState({ ...cluster, limits })
+    const limits = withRealLimit(plan.cluster.limits, name)
+    if (textOf(limits) === textOf(plan.cluster.limits)) return false
+    const { founding } = plan.cluster
+    const state = await StateMachine.open({ founding, limits, level: await memory(), onFailure: () => {} })
     try {
-      const applied = await state.apply(written.log)
+      const found = await state.apply(encodeLog(written.entries, plan.understood))
       await state.flush()
-      return fingerprintOf(state) !== written.digests.at(-1) || !isDeepStrictEqual(applied, written.applied)
+      const { digest, checkpoint } = written.moments.at(-1) ?? {}
+      return textOf([state.digest.digest, state.digestAt, found]) !== textOf([digest, checkpoint, applied])
     } finally {
       await state.close()
     }
   }
-  return {
-    difference,
-    crosses,
-    outcomes: written.applied.map(({ outcome }) =>
-      outcome.type === 'refused' ? (outcome.field ?? outcome.code) : outcome.type,
-    ),
+  const difference = await check(writer, written, happened).then(
+    () => undefined,
+    (error: Error) => (error instanceof assert.AssertionError ? error.message : error.stack),
+  )
+  return { difference, happened, crosses }
+}
+
+async function checkModel(
+  { cluster, understood }: LogPlan,
+  written: Written,
+  state: StateMachine,
+): Promise<void> {
+  const model = new Model(cluster.founding, cluster.limits)
+  for (const [at, { time, acked, commands }] of written.entries.entries()) {
+    model.time = time
+    const answers = model.hear(batch(commands, { acked, understood: understood(at + 1) }))
+    sameAnswers(written.moments[at + 1]?.applied ?? [], answers)
   }
+  await agrees(state, model, 17)
 }
 
-/** With the checkpoint, which the digest does not cover. */
-function fingerprintOf({ digest, digestAt }: StateMachine): string {
-  return `${digest.digest} ${digestAt?.digest}`
-}
-
-async function openState(cluster: Cluster): Promise<StateMachine> {
-  const level = new MemoryState()
-  await level.open()
-  return StateMachine.open({ ...cluster, level, onFailure: () => undefined })
-}
-
-/** An `expire` after the entry `upgradedAt` puts the newest rules in force. */
-async function write(cluster: Cluster, random: Random, upgradedAt: number): Promise<Written> {
-  const state = await openState(cluster)
-  const source = new CommandSource(random, { state: () => state, admin: tokens.admin.hash, store: 'default' })
-  const written = {
-    log: [] as Entry[],
-    commands: new Map<number, Command>(),
-    applied: [] as AppliedCommand[],
+/** Deletes everything, and does the leader's upkeep. No reader shows a row that is left behind, so this looks at the rows. */
+async function checkNothingIsLeft(state: StateMachine, level: StateLevel): Promise<void> {
+  const machine = new Machine(state)
+  machine.understood = commandVersion
+  const token = tokens.admin.hash
+  // Everything has expired by then, also an unfinished restore.
+  const time = state.time + 3_600_000
+  const { items } = await state.list({ store: 'default', limit: 1000, maxBytes: 2 ** 20 })
+  await machine.runAt(
+    time,
+    { type: 'deleteRange', token, store: 'default', prefix: bytes('a/') },
+    ...items.map(({ key }) => del(key)),
+    { type: 'updateStore', token, name: 'default', changes: { history: null } },
+    ...state.stores().map(({ name }): Command => ({ type: 'dropStore', token, name })),
+    ...state.apps().map(({ id }): Command => ({ type: 'removeApp', token, app: id })),
+  )
+  for (let left = 1000; ; left--) {
+    const due = await state.due(time, 1000)
+    const upkeep: Command[] = [
+      ...(due.records.length > 0 ? [{ type: 'expire', ...due } as const] : []),
+      ...state.dropped().map((store) => ({ type: 'collect', store }) as const),
+      ...state.histories.due(time, 0).map((store) => ({ type: 'trimHistory', store, maxBytes: 0 }) as const),
+    ]
+    if (upkeep.length === 0) break
+    assert(left > 0, `The upkeep does not end: ${textOf(upkeep)}`)
+    await machine.runAt(time, ...upkeep, ...upkeep, ...upkeep)
   }
-  const digests = [fingerprintOf(state)]
-  let time = founding.foundedAt
-  for (let index = 1; index <= entriesOfLog; index++) {
-    const numbered: [number, Command][] = []
-    const acked = Math.max(0, written.commands.size - 4)
-    for (let left = 1 + random.below(6); left > 0; left--) {
-      // A node sends a command again if it does not know that the leader has it.
-      const number = Math.max(1, written.commands.size + (random.happens(0.03) ? -random.below(4) : 1))
-      let command = written.commands.get(number) ?? (await source.next())
-      // A release cannot read it, so no leader proposes it while a member runs one.
-      if (command.type === 'limitHistory' && upgradedAt === Number.POSITIVE_INFINITY) command = del('none')
-      written.commands.set(number, command)
-      numbered.push([number, command])
-    }
-    time += random.pick([0, 1, 10, 30])
-    const understood = index > upgradedAt ? commandVersion : featureVersions.versionedRules
-    const next = entry(index, [batch(numbered, { acked, understood })], time)
-    written.log.push(next)
-    written.applied.push(...(await state.apply([next])))
-    await state.flush()
-    digests.push(fingerprintOf(state))
-  }
-  await state.close()
-  return { ...written, digests }
+  await state.flush()
+  const tables = new Set((await rows(level)).map(([key]) => tableOf(key)))
+  const left = [...tables].filter((table) => !lasting.includes(table))
+  assert.equal(textOf([left, state.store('default')?.bytes]), '[[],0]', `Rows or bytes are left: ${left}`)
+  await state.recompute()
 }
 
-async function compare(
-  member: Member,
-  { log, commands, applied, digests }: Written,
-): Promise<string | undefined> {
-  const differsInDigest = (): string | undefined => {
-    const { index } = member.state.digest
-    return fingerprintOf(member.state) === digests[index] ? undefined : `the digests differ at entry ${index}`
-  }
-  await member.open()
-  try {
-    while (member.state.lastApplied < log.length) {
-      const from = member.state.lastApplied
-      const found = await member.apply(log, readKeys)
-      const expected = applied.filter(({ index }) => index > from && index <= member.state.lastApplied)
-      for (const [at, one] of expected.entries()) {
-        if (isDeepStrictEqual(plain(found[at]), plain(one))) continue
-        const type = commands.get(one.id.number)?.type
-        return `the ${type} in entry ${one.index} results in ${show(one)} and in ${show(found[at])}`
-      }
-      if (found.length !== expected.length) return `the entries after ${from} have more outcomes`
-      const difference = (await member.disturb()) ? differsInDigest() : undefined
-      if (difference !== undefined) return difference
-    }
-    await member.state.flush()
-    // The digest is a running sum. This compares it with the rows themselves.
-    await member.state.recompute()
-    return differsInDigest()
-  } finally {
-    await member.state.close()
-  }
-}
-
-/** Whether bytes come as a Buffer, and whether an undefined field is present, is no difference. */
-function plain(value: unknown): unknown {
-  if (value instanceof Uint8Array) return Buffer.from(value).toString('hex')
-  if (typeof value !== 'object' || value === null) return value
-  const defined = Object.entries(value).filter(([, field]) => field !== undefined)
-  return Object.fromEntries(defined.map(([name, field]) => [name, plain(field)]))
-}
-
-function show(applied: AppliedCommand | undefined): string {
-  return inspect(plain(applied?.outcome), {
-    breakLength: Number.POSITIVE_INFINITY,
-    depth: 5,
-    maxStringLength: 40,
-  })
-}
+const lasting = ['meta', 'stores', 'tokens', 'origins', 'outcomes', 'sessions', 'idempotencyKeys', 'audit']

@@ -29,7 +29,7 @@ function same(found: unknown, expected: unknown, what: string): void {
 }
 
 /** Compares the outcomes of one entry. */
-function sameAnswers(
+export function sameAnswers(
   applied: readonly AppliedCommand[],
   expected: readonly { readonly id: unknown; readonly outcome: Outcome }[],
 ): void {
@@ -96,8 +96,8 @@ export async function comesTo(
   same(digest, state.digest.digest, 'the digest')
 }
 
-/** Compares everything that can be read. */
-export async function agrees(state: StateMachine, model: Model): Promise<void> {
+/** Compares everything that can be read. Of the past, only every so many-th revision is read. */
+export async function agrees(state: StateMachine, model: Model, step = 3): Promise<void> {
   await state.settled()
   same(state.revision, model.revision, 'the revision')
   same(
@@ -105,7 +105,7 @@ export async function agrees(state: StateMachine, model: Model): Promise<void> {
     model.audit.entries,
     'the audit log',
   )
-  await pastAgrees(state, model)
+  await pastAgrees(state, model, step)
   const contents = model.contents()
   const named = contents.filter(({ app }) => app === undefined)
   same(

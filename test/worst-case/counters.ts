@@ -1,20 +1,35 @@
 // Counts the work of this process from outside, by wrapping LevelDB, the value files and the collections of JavaScript.
 
+import { AsyncLocalStorage } from 'node:async_hooks'
 import { Level } from 'level'
+import { ExpiryProposer } from '../../src/node/maintenance/expiry-proposer.ts'
+import { Replica } from '../../src/node/replica/replica.ts'
 import { pageLimits } from '../../src/protocol/rest.ts'
+import { asBuffer } from '../../src/runtime/bytes.ts'
 import { realClock } from '../../src/runtime/clock.ts'
 import { wideProgram } from '../../src/service/programs/evaluation.ts'
 import { Overlay } from '../../src/store/engine/overlay.ts'
 import { SlowReadDetector } from '../../src/store/engine/slow-read-detector.ts'
 import { defaultThresholds, formatLimits } from '../../src/store/model/limits.ts'
 import { StateMachine, type StateMachineOptions } from '../../src/store/state-machine.ts'
+import { SortedSet } from '../../src/store/tables/sorted-set.ts'
 import { ValueFiles } from '../../src/store/values/value-files.ts'
+import { ChangeFeed } from '../../src/store/watch-log/change-feed.ts'
 
-/** `rows` and `bytes` were read from LevelDB and value files. `visits`: entries of arrays, maps and sets. */
-export const counted = { rows: 0, bytes: 0, visits: 0 }
+/** `rows` and `bytes` were read from LevelDB and value files. `visits`: entries of collections. `events`: changes that were published. */
+export const counted = { rows: 0, bytes: 0, visits: 0, events: 0, applied: 0 }
+
+/** The most work of apply during one write of the key `bystander`. A row, an event and a KiB count one each. */
+export const bystander = { waited: 0 }
+
+/** While it `isHeld`, expired keys keep their rows. */
+export const expiry = { isHeld: false }
+
+/** Other reads run between the steps of an apply, so the time of a read does not tell whose it is. */
+const inApply = new AsyncLocalStorage<true>()
 
 /** The store's clock shows the counted work instead of the time, so it pauses at the same places on every machine. */
-const perMs = { rows: 100, bytes: 128 * 1024, visits: 500 }
+const perMs = { rows: 100, bytes: 128 * 1024, visits: 500, events: 50 }
 
 type Method = (this: never, ...args: never[]) => unknown
 
@@ -58,8 +73,10 @@ function afterRead<Result>(owner: object, name: string, count: (result: Result) 
 }
 
 function countRow(row: Uint8Array | undefined | [Uint8Array, Uint8Array]): void {
+  const bytes = (Array.isArray(row) ? row[1] : row)?.length ?? 0
   counted.rows += 1
-  counted.bytes += (Array.isArray(row) ? row[1] : row)?.length ?? 0
+  counted.bytes += bytes
+  if (inApply.getStore()) counted.applied += 1 + bytes / 1024
 }
 
 function countRows(rows: readonly Parameters<typeof countRow>[0][]): void {
@@ -89,6 +106,7 @@ function countVisits(): void {
   const array = Array.prototype
   for (const collection of [new Map(), new Set(), []])
     after(Object.getPrototypeOf(collection[Symbol.iterator]()), 'next', () => visit(1))
+  after(SortedSet.prototype, 'from', (_, items: object) => after(items, 'next', () => visit(1)))
   for (const { prototype } of [Map, Set]) after(prototype, 'forEach', ({ size }: Set<unknown>) => visit(size))
   for (const name of [
     'map',
@@ -122,6 +140,36 @@ function countVisits(): void {
   }
 }
 
+function countApply(): void {
+  wrap(
+    StateMachine.prototype,
+    'apply',
+    (real: AnyMethod) =>
+      function (this: unknown, ...args: unknown[]) {
+        return inApply.run(true, () => Reflect.apply(real, this, args))
+      },
+  )
+  after(ChangeFeed.prototype, 'add', () => {
+    counted.events += 1
+    counted.applied += 1
+  })
+  // Counted in the node, because more work would pass while a busy machine delays the client.
+  wrap(
+    Replica.prototype,
+    'executeEncoded',
+    (real: Replica['executeEncoded']) =>
+      function (this: Replica, ...args: Parameters<Replica['executeEncoded']>) {
+        const [[command], before] = [args[0], counted.applied]
+        const results = real.apply(this, args)
+        if (!(command instanceof Uint8Array) || !asBuffer(command).subarray(0, 100).includes('bystander'))
+          return results
+        return results.finally(() => {
+          bystander.waited = Math.max(bystander.waited, counted.applied - before)
+        })
+      },
+  )
+}
+
 /** Periodic work depends on how long a request takes by the clock, so it does not count. The benchmark measures it. */
 function skipPeriodicWork(): void {
   let isTick = false
@@ -148,17 +196,36 @@ function skipPeriodicWork(): void {
   )
 }
 
-/** It cannot be undone, so call it only in a process of its own. */
-export function startCounting(): void {
+/** It cannot be undone, so call it only in a process of its own. `rangeKeys` is the limit of that name. */
+export function startCounting(rangeKeys: number): void {
   countReads()
   countVisits()
+  countApply()
   skipPeriodicWork()
+  wrap(
+    ExpiryProposer.prototype,
+    'tick',
+    (real: ExpiryProposer['tick']) =>
+      async function (this: ExpiryProposer) {
+        if (!expiry.isHeld) await real.call(this)
+      },
+  )
   // So that the small sizes cross these bounds too, and that of the overlay below.
   Object.assign(defaultThresholds, { pageKeys: 200, readBytes: 128 * 1024, groupBytes: 256 * 1024 })
   Object.assign(pageLimits, { bytes: 256 * 1024 })
   Object.assign(wideProgram, { keys: 100 })
-  Object.assign(formatLimits, { teamGrantBytes: 1024 * 1024 })
-  const now = () => counted.rows / perMs.rows + counted.bytes / perMs.bytes + counted.visits / perMs.visits
+  Object.assign(formatLimits, {
+    teamGrantBytes: 1024 * 1024,
+    rangeKeys,
+    smallRangeKeys: 50,
+    smallRangeBytes: 128 * 1024,
+    collectedKeys: 100,
+  })
+  const now = () =>
+    counted.rows / perMs.rows +
+    counted.bytes / perMs.bytes +
+    counted.visits / perMs.visits +
+    counted.events / perMs.events
   // Long work pauses by these counts. Deadlines keep the node's own clock.
   Object.assign(realClock, { monotonic: now })
   wrap(

@@ -1,7 +1,7 @@
 // The fullest state, in the sizes of CI and in the real ones, and how a row of the table is measured against it.
 
 import type { Measured } from './probe.ts'
-import type { ProbedNode } from './probed-node.ts'
+import { type ProbedNode, Refusal } from './probed-node.ts'
 
 /** Each is at or just below its limit. Values and the requests of Redis have no limit that is as low. */
 export const realSizes = {
@@ -16,6 +16,10 @@ export const realSizes = {
   leases: 48_000,
   leaseKeys: 10_000,
   stores: 9900,
+  /** Of keys that nobody writes. */
+  idleWatchers: 5000,
+  /** Of a range that is deleted. */
+  watchers: 300,
   /** The keys of one Redis read. */
   readKeys: 300_000,
   /** The keys of one program. */
@@ -30,7 +34,7 @@ export const realSizes = {
 
 export type Sizes = typeof realSizes
 
-/** Everything grows with `factor` except the last four. Otherwise work for each operation and byte would look quadratic. */
+/** Everything grows with `factor` except the last five. Otherwise work for each operation and byte would look quadratic. */
 export function smallSizes(factor: number): Sizes {
   return {
     keys: 200 * factor,
@@ -40,8 +44,10 @@ export function smallSizes(factor: number): Sizes {
     leases: 60 * factor,
     leaseKeys: 50 * factor,
     stores: 20 * factor,
+    idleWatchers: 30 * factor,
     readKeys: 800 * factor,
     programKeys: 50 * factor,
+    watchers: 5,
     operations: 40,
     pageKeys: 100,
     largeKeys: 30,
@@ -62,6 +68,8 @@ export type Row = {
   readonly neverPauses?: string
   /** It removes this part of the state. */
   readonly consumes?: Part
+  /** Its commands enter the log one at a time. So a write waits for a few of them, however many are sent. */
+  readonly takesTurns?: true
   /** No other client may write meanwhile. */
   readonly isAlone?: true
   /** Prepares the requests, and returns the function that sends them. Only that function is measured. */
@@ -77,6 +85,22 @@ export function largeValues({ largeKeys, valueBytes }: Sizes): number {
 
 export function times<Item>(length: number, make: (n: number) => Item): Item[] {
   return Array.from({ length }, (_, n) => make(n))
+}
+
+/** The rows at once, as one row. They may take each other's keys or room, so a refusal is no failure. */
+export function together(rows: readonly Row[]): Row {
+  const unlessRefused = (error: unknown): undefined => {
+    if (!(error instanceof Refusal)) throw error
+  }
+  return {
+    prepare: async (state) => {
+      await state.fill(rows.flatMap(({ consumes }) => consumes ?? []))
+      const sends: (Send | undefined)[] = []
+      for (const { prepare } of rows) sends.push(await (async () => prepare(state))().catch(unlessRefused))
+      for (const { consumes } of rows) state.afterRow(() => state.forget(consumes))
+      return () => Promise.all(sends.map((send) => send?.().catch(unlessRefused)))
+    },
+  }
 }
 
 /** Runs up to `width` calls at a time. */
@@ -141,6 +165,8 @@ const parts = {
     await state.mint('reader', { stores: [...others, grant('small', 'k/'), grant('large', 'v/')] })
   },
   scratch: (state) => state.createStore('scratch'),
+  /** The store of the bystander. */
+  other: (state) => state.createStore('other'),
 } satisfies Record<string, (state: FullState) => Promise<void>>
 
 type Part = keyof typeof parts
@@ -152,6 +178,7 @@ export class FullState {
   past = 0
   largePast = 0
   readonly #filled = new Set<Part>()
+  readonly #afterRow: (() => unknown)[] = []
   #names = 0
 
   constructor(node: ProbedNode, sizes: Sizes) {
@@ -178,8 +205,29 @@ export class FullState {
       await send()
       await this.revision()
     })
-    if (row.consumes !== undefined) this.#filled.delete(row.consumes)
-    return this.node.work()
+    this.forget(row.consumes)
+    const measured = await this.node.work()
+    for (const run of this.#afterRow.splice(0)) await run()
+    return measured
+  }
+
+  /** The next `fill` makes this part again. */
+  forget(part: Part | undefined): void {
+    if (part !== undefined) this.#filled.delete(part)
+  }
+
+  afterRow(run: () => unknown): void {
+    this.#afterRow.push(run)
+  }
+
+  /** Opens watches that read their events until the row has ended. */
+  watch(count: number, query: (n: number) => string): Promise<void> {
+    return each(count, 32, async (n) => {
+      const response = await this.node.open(`GET /v1/stores/${query(n)}`)
+      this.afterRow(() => response.destroy())
+      response.resume()
+      if (response.statusCode !== 200) throw new Refusal(`A watch was answered with ${response.statusCode}`)
+    })
   }
 
   /** By a listing, which waits until everything is in LevelDB. */

@@ -1,31 +1,35 @@
 // Loaded into the process of a node. Each message from its parent is answered with the work of Raft's thread since the last one.
-// A message that is a number also limits the bytes that may be held until the next one.
 
 import { isMainThread } from 'node:worker_threads'
 import type { HeldBytes } from './held-bytes.ts'
 
 /** `cpu` is in milliseconds. The others are those of `counters.ts`, and are 0 unless the node counts. */
-export type Work = Record<'cpu' | 'rows' | 'bytes' | 'visits', number>
+export type Work = Record<'cpu' | 'rows' | 'bytes' | 'visits' | 'events' | 'applied', number>
 
-/** `turn` has the most of each in one turn of the event loop, and `held` is `HeldBytes.found`. */
-export type Measured = { readonly total: Work; readonly turn: Work; readonly held: number }
+/** `turn` has the most of each in one turn of the event loop, `held` is `HeldBytes.found`, and `waited` is that of the bystander. */
+export type Measured = {
+  readonly total: Work
+  readonly turn: Work
+  readonly held: number
+  readonly waited: number
+}
 
-const none = (): Work => ({ cpu: 0, rows: 0, bytes: 0, visits: 0 })
+/** `mayHold` limits the bytes that may be held until the next message. */
+export type ProbeMessage = { readonly mayHold?: number | undefined; readonly holdsExpiry?: boolean }
 
-async function workSoFar(): Promise<() => Work> {
-  if (process.env['TRIVET_TEST_COUNTS'] === undefined) {
-    return () => {
-      const { user, system } = process.threadCpuUsage()
-      return { ...none(), cpu: (user + system) / 1000 }
-    }
-  }
-  const { counted, startCounting } = await import('./counters.ts')
-  startCounting()
-  return () => ({ ...counted, cpu: 0 })
+const none = (): Work => ({ cpu: 0, rows: 0, bytes: 0, visits: 0, events: 0, applied: 0 })
+
+function cpuSoFar(): Work {
+  const { user, system } = process.threadCpuUsage()
+  return { ...none(), cpu: (user + system) / 1000 }
 }
 
 if (isMainThread) {
-  const read = await workSoFar()
+  const rangeKeys = process.env['TRIVET_TEST_COUNTS']
+  const counters = rangeKeys === undefined ? undefined : await import('./counters.ts')
+  counters?.startCounting(Number(rangeKeys))
+  const read = counters === undefined ? cpuSoFar : () => ({ ...counters.counted, cpu: 0 })
+  const { bystander = { waited: 0 }, expiry = { isHeld: false } } = counters ?? {}
   const names = Object.keys(none()) as (keyof Work)[]
   let held: HeldBytes | undefined
   let measured = { total: none(), turn: none() }
@@ -42,13 +46,15 @@ if (isMainThread) {
     setImmediate(endTurn).unref()
   }
   endTurn()
-  process.on('message', async (message) => {
+  process.on('message', async ({ mayHold, holdsExpiry = expiry.isHeld }: ProbeMessage) => {
+    expiry.isHeld = holdsExpiry
     // Loaded late, because it changes flags of V8, which the benchmark must not.
-    const Held = typeof message === 'number' ? (await import('./held-bytes.ts')).HeldBytes : undefined
+    const Held = mayHold !== undefined ? (await import('./held-bytes.ts')).HeldBytes : undefined
     setImmediate(() => {
-      const answer: Measured = { ...measured, held: held?.found ?? 0 }
+      const answer: Measured = { ...measured, held: held?.found ?? 0, waited: bystander.waited }
+      bystander.waited = 0
       measured = { total: none(), turn: none() }
-      held = Held && new Held(Number(message))
+      held = Held && new Held(mayHold ?? 0)
       process.send?.(answer)
     })
   })

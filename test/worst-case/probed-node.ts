@@ -11,9 +11,15 @@ import { eventually } from '../../src/testing/eventually.ts'
 import { encode } from '../requests/redis.ts'
 import { createProcessCluster, logOf, type ProcessCluster } from '../support/process-cluster.ts'
 import { mainFile } from '../support/program.ts'
-import type { Measured } from './probe.ts'
+import type { Measured, ProbeMessage } from './probe.ts'
 
-type NodeOptions = { readonly threads: number; readonly counts: boolean; readonly main?: string }
+type NodeOptions = {
+  readonly threads: number
+  readonly nodes?: number
+  /** With this limit on the keys of a range, the node counts its work. Without it, it measures its CPU time. */
+  readonly rangeKeys?: number
+  readonly main?: string
+}
 
 type Asked = {
   /** Bytes are sent as they are, and anything else as JSON. */
@@ -30,53 +36,61 @@ const sourceMain = join(import.meta.dirname, '../../src/cli/main.ts')
 const host = '127.0.0.1'
 const lastReply = 'end of the replies'
 
+/** A request was answered with an error. */
+export class Refusal extends Error {}
+
+type Probed = { readonly child: ChildProcess; readonly ended: Promise<unknown>; output: string }
+
+function startProbed(cluster: ProcessCluster, id: string, { rangeKeys, main }: NodeOptions): Probed {
+  const [args, env] = cluster.command(id)
+  const program = main ?? (rangeKeys === undefined ? mainFile : sourceMain)
+  const child = fork(program, [...args, '--redis', `${host}:${cluster.node(id).redisPort}`], {
+    env: {
+      // A node with a channel to its parent cannot set these itself.
+      ...allocatorSettings,
+      ...process.env,
+      ...env,
+      ...(rangeKeys !== undefined && { TRIVET_TEST_COUNTS: `${rangeKeys}` }),
+    },
+    execArgv: ['--import', new URL('probe.ts', import.meta.url).href],
+    stdio: ['ignore', 'ignore', 'pipe', 'ipc'],
+  })
+  const probed = { child, ended: once(child, 'exit'), output: '' }
+  child.stderr?.on('data', (text) => {
+    probed.output += text
+  })
+  return probed
+}
+
+/** In a cluster of several it stands for the first node, and `work` for the busiest. */
 export class ProbedNode implements AsyncDisposable {
   readonly url: string
   readonly token: string
-  readonly #cluster: ProcessCluster
-  readonly #child: ChildProcess
-  readonly #ended: Promise<unknown>
+  readonly cluster: ProcessCluster
+  readonly #nodes: readonly Probed[]
   readonly #redisPort: number
   readonly #agent = new Agent({ keepAlive: true })
-  #output = ''
 
-  private constructor(
-    cluster: ProcessCluster,
-    { counts, main = counts ? sourceMain : mainFile }: NodeOptions,
-  ) {
+  private constructor(cluster: ProcessCluster, options: NodeOptions) {
     const node = cluster.node('n1')
     this.url = node.http
     this.token = cluster.token
-    this.#cluster = cluster
+    this.cluster = cluster
     this.#redisPort = node.redisPort
-    const [args, env] = cluster.command('n1')
-    this.#child = fork(main, [...args, '--redis', `${host}:${node.redisPort}`], {
-      env: {
-        // A node with a channel to its parent cannot set these itself.
-        ...allocatorSettings,
-        ...process.env,
-        ...env,
-        ...(counts && { TRIVET_TEST_COUNTS: '1' }),
-      },
-      execArgv: ['--import', new URL('probe.ts', import.meta.url).href],
-      stdio: ['ignore', 'ignore', 'pipe', 'ipc'],
-    })
-    this.#ended = once(this.#child, 'exit')
-    this.#child.stderr?.on('data', (text) => {
-      this.#output += text
-    })
+    this.#nodes = cluster.ids.map((id) => startProbed(cluster, id, options))
   }
 
   static async start(options: NodeOptions): Promise<ProbedNode> {
-    const cluster = await createProcessCluster({ nodes: 1, threads: options.threads })
+    const cluster = await createProcessCluster({ nodes: options.nodes ?? 1, threads: options.threads })
     const node = new ProbedNode(cluster, options)
     try {
-      const isReady = async () => {
-        assert(node.#child.exitCode === null, `The node has ended: ${node.#output}`)
-        if ((await cluster.status('n1', '/readyz')) !== 200) return undefined
-        return (await logOf(cluster, 'n1')).match('listens') ?? undefined
+      const isReady = async (id: string) => {
+        for (const { child, output } of node.#nodes)
+          assert(child.exitCode === null, `The node has ended: ${output}`)
+        if ((await cluster.status(id, '/readyz')) !== 200) return undefined
+        return (await logOf(cluster, id)).match('listens') ?? undefined
       }
-      await eventually('the node to be ready', isReady, 120)
+      for (const id of cluster.ids) await eventually('the node to be ready', () => isReady(id), 120)
       return node
     } catch (error) {
       await node[Symbol.asyncDispose]()
@@ -84,15 +98,17 @@ export class ProbedNode implements AsyncDisposable {
     }
   }
 
-  get pid(): number {
-    return this.#child.pid ?? 0
+  get pids(): number[] {
+    return this.#nodes.map(({ child }) => child.pid ?? 0)
   }
 
-  /** The work of Raft's thread since the last call. The next result says whether more than `mayHold` bytes were held. */
-  async work(mayHold?: number): Promise<Measured> {
-    this.#child.send(mayHold ?? 'work')
-    const [measured] = await once(this.#child, 'message')
-    return measured
+  /** The work of Raft's thread since the last call. */
+  async work(message: ProbeMessage = {}): Promise<Measured> {
+    const all = this.#nodes.map(async ({ child }): Promise<Measured> => {
+      child.send(message)
+      return (await once(child, 'message'))[0]
+    })
+    return (await Promise.all(all)).reduce((left, right) => (right.turn.cpu > left.turn.cpu ? right : left))
   }
 
   /** `line` is a method and a path. The request is the admin's by default. */
@@ -118,8 +134,9 @@ export class ProbedNode implements AsyncDisposable {
     const response = await this.open(line, asked)
     const body = Buffer.concat(await response.toArray())
     const { statusCode = 0 } = response
-    if (statusCode >= 300) throw new Error(`${line.slice(0, 80)}: ${statusCode} ${body.subarray(0, 300)}`)
-    return body
+    if (statusCode < 300) return body
+    const message = `${line.slice(0, 80)}: ${statusCode} ${body.subarray(0, 300)}`
+    throw statusCode === 500 ? new Error(message) : new Refusal(message)
   }
 
   async json<Body>(line: string, asked?: Asked): Promise<Body> {
@@ -138,7 +155,7 @@ export class ProbedNode implements AsyncDisposable {
     for await (const text of socket) {
       tail = tail.slice(-lastReply.length - 2) + text
       const error = /\r\n-[A-Z].*/.exec(tail)
-      assert(error === null, `${commands[0]?.[0]}: ${error?.[0].trim()}`)
+      if (error !== null) throw new Refusal(`${commands[0]?.[0]}: ${error[0].trim()}`)
       if (tail.endsWith(`${lastReply}\r\n`)) return
     }
     throw new Error(`${commands[0]?.[0]}: the node has closed the connection`)
@@ -146,8 +163,8 @@ export class ProbedNode implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     this.#agent.destroy()
-    this.#child.kill('SIGKILL')
-    await this.#ended
-    await this.#cluster[Symbol.asyncDispose]()
+    for (const { child } of this.#nodes) child.kill('SIGKILL')
+    await Promise.all(this.#nodes.map(({ ended }) => ended))
+    await this.cluster[Symbol.asyncDispose]()
   }
 }

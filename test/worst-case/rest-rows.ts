@@ -13,7 +13,7 @@ import {
   times,
   transaction,
 } from './full-state.ts'
-import type { ProbedNode } from './probed-node.ts'
+import { type ProbedNode, Refusal } from './probed-node.ts'
 
 const all = ['rows', 'bytes', 'visits'] as const
 const reader = secretOf('reader')
@@ -26,6 +26,9 @@ const perDeletedKey = 5000
 
 /** A small request is sent so often, so that a scan of a table stands out from its fixed cost. */
 const repeats = 8
+
+/** For a table whose scan would still be small beside the fixed cost of so few. */
+const manyRepeats = 32
 
 /** A row of requests without a body. */
 function get(
@@ -52,8 +55,35 @@ function post(path: string, body: (state: FullState) => object, token?: string):
   return { prepare }
 }
 
-function repeated(call: (state: FullState, n: number) => Promise<unknown>): Row {
-  return { prepare: (state) => () => each(repeats, 1, (n) => call(state, n)) }
+function repeated(call: (state: FullState, n: number) => Promise<unknown>, count = repeats): Row {
+  return { prepare: (state) => () => each(count, 1, (n) => call(state, n)) }
+}
+
+/** A row whose request must be refused with this status. */
+function refused(status: number, row: Row): Row {
+  const prepare = async (state: FullState) => {
+    const send = await row.prepare(state)
+    return async () => {
+      const error = await send().then(
+        () => new Refusal('The request was accepted'),
+        (error: Error) => error,
+      )
+      if (!error.message.includes(`: ${status} `)) throw error
+    }
+  }
+  return { ...row, prepare }
+}
+
+function amongIdleWatchers({ prepare }: Row): Row {
+  return {
+    prepare: async (state) => {
+      await state.watch(
+        state.sizes.idleWatchers,
+        (n) => `scratch/watch?${n % 2 ? 'key' : 'prefix'}=idle/${n}/`,
+      )
+      return prepare(state)
+    },
+  }
 }
 
 /** The large keys in turn, as often as one request may name them. */
@@ -62,12 +92,14 @@ function onLarge({ sizes }: FullState, fields: object, count = sizes.operations)
 }
 
 async function watchUntil({ node }: FullState, query: string, lastKey: string): Promise<void> {
-  let tail = ''
+  let [tail, progress] = ['', 0]
   for await (const text of await node.open(`GET /v1/stores/small/watch?values=true&${query}`)) {
     tail = tail.slice(-lastKey.length) + text
     if (tail.includes(lastKey)) return
+    // Another row has deleted the key.
+    if (tail.includes('event: progress') && ++progress > 2) break
   }
-  assert.fail(`The watch has ended with ${tail.slice(-200)}`)
+  throw new Refusal(`The watch has ended with ${tail.slice(-200)}`)
 }
 
 /** Resolves when the leader has stopped proposing commands of its own, such as those that remove the rows of a dropped store. */
@@ -81,6 +113,12 @@ async function untilIdle(node: ProbedNode): Promise<void> {
     return performance.now() - last.since > 1200 || undefined
   }
   await eventually('the node to be idle', isIdle, 120)
+}
+
+async function untilEmpty({ node }: FullState, store: string): Promise<void> {
+  const isEmpty = async () =>
+    (await node.json<{ keys: number }>(`GET /v1/stores/${store}`)).keys === 0 || undefined
+  await eventually('the keys to expire', isEmpty, 60)
 }
 
 /** Returns a lease with as many keys as it may have. */
@@ -180,6 +218,47 @@ const keyRows = {
       })),
     }),
   ),
+  'writes among watchers': amongIdleWatchers(
+    repeated(({ node }) => node.send('PUT /v1/stores/scratch/keys/one', { body: Buffer.of(1) }), manyRepeats),
+  ),
+} satisfies Record<string, Row>
+
+const deletePrefix = (store: string, prefix: string) => ({ op: 'deletePrefix', store, prefix })
+
+/** A refusal changes nothing, so a client can repeat it for ever. */
+const refusedRows = {
+  'refused range': refused(413, {
+    takesTurns: true,
+    grows: all,
+    holds: ({ keys }) => keys * 1000,
+    prepare: async ({ node }) => {
+      await node.send('PUT /v1/stores/small/keys/k-more', { body: Buffer.of(1) })
+      return () => node.send('DELETE /v1/stores/small/keys?prefix=k')
+    },
+  }),
+  'refused prefixes': refused(413, {
+    ...post('/v1/transactions', () =>
+      transaction({ onSuccess: [deletePrefix('small', 'k/'), deletePrefix('large', 'v/')] }),
+    ),
+    takesTurns: true,
+    grows: all,
+    holds: ({ keys }) => keys * 1000,
+  }),
+  'prefix of large values before a refused write': refused(404, {
+    ...post('/v1/transactions', () =>
+      transaction({
+        onSuccess: [deletePrefix('large', 'v/'), { op: 'touch', store: 'large', key: 'none', ttl: '1h' }],
+      }),
+    ),
+  }),
+  'refused writes of large values': refused(412, {
+    prepare:
+      ({ node }) =>
+      () =>
+        node.send('PUT /v1/stores/large/keys/v/0', { body: Buffer.of(1), headers: { 'if-none-match': '*' } }),
+    // A value below `eagerValueBytes` is read with its group.
+    grows: ['bytes'],
+  }),
 } satisfies Record<string, Row>
 
 const rangeRows = {
@@ -259,6 +338,12 @@ const tableRows = {
     await state.node.send(`POST /v1/leases/${lease}/renew`)
     await state.node.send(`DELETE /v1/leases/${lease}`)
   }),
+  'renew a lease': {
+    prepare: async (state) => {
+      const lease = await state.grantLease('1h')
+      return () => each(manyRepeats, 1, () => state.node.send(`POST /v1/leases/${lease}/renew`))
+    },
+  },
   'page of leases': get(({ sizes }) => times(repeats, () => `/v1/leases?limit=${sizes.operations}`)),
   'describe and revoke a full lease': {
     grows: all,
@@ -280,9 +365,18 @@ const tableRows = {
         text: 'v',
         ttl: '1ms',
       }))
-      const isEmpty = async () =>
-        (await state.node.json<{ keys: number }>(`GET /v1/stores/${name}`)).keys === 0 || undefined
-      await eventually('the keys to expire', isEmpty, 60)
+      await untilEmpty(state, name)
+    },
+  },
+  'small ranges behind expired keys': {
+    prepare: async (state) => {
+      const store = state.newName()
+      await state.createStore(store)
+      await state.node.work({ holdsExpiry: true })
+      // More than a page, because one page of expiries may be read.
+      await state.setKeys(1000 + state.sizes.keys, (n) => ({ store, key: `${n}`, text: 'v', ttl: '1ms' }))
+      state.afterRow(() => state.node.work({ holdsExpiry: false }).then(() => untilEmpty(state, store)))
+      return () => state.node.send('DELETE /v1/stores/scratch/keys?prefix=none/')
     },
   },
   'create, change and drop a store': repeated(async (state) => {
@@ -298,6 +392,9 @@ const tableRows = {
     await state.node.send(`POST /v1/tokens/${name}/rotate`, { token, body: { overlap: '1h' } })
     await state.node.send(`DELETE /v1/tokens/${name}`, { token })
   }),
+  'mints among watchers': amongIdleWatchers(
+    repeated((state) => state.mint(state.newName(), { stores: ['small'] }, secretOf('minter')), manyRepeats),
+  ),
   'mint within many grants': {
     grows: ['visits'],
     prepare: async (state) => {
@@ -350,6 +447,7 @@ export const removingRows = {
   },
   // Each value is read once, because the digest has its hash.
   'delete a range of large values': {
+    takesTurns: true,
     grows: ['bytes'],
     doubles: ['rows'],
     consumes: 'large',
@@ -366,6 +464,7 @@ export const removingRows = {
     consumes: 'large',
   },
   'delete a range': {
+    takesTurns: true,
     grows: all,
     holds: ({ keys }) => keys * perDeletedKey,
     consumes: 'small',
@@ -381,6 +480,16 @@ export const removingRows = {
     grows: all,
     holds: ({ keys }) => keys * perDeletedKey,
     consumes: 'small',
+  },
+  'delete a watched range': {
+    takesTurns: true,
+    grows: all,
+    holds: ({ keys }) => keys * perDeletedKey,
+    consumes: 'small',
+    prepare: async (state) => {
+      await state.watch(state.sizes.watchers, () => 'small/watch?prefix=k/')
+      return () => state.node.send('DELETE /v1/stores/small/keys?prefix=k/')
+    },
   },
   'delete a range twice, change its store': {
     grows: all,
@@ -450,4 +559,4 @@ export const removingRows = {
   },
 } satisfies Record<string, Row>
 
-export const restRows = { ...keyRows, ...rangeRows, ...tableRows }
+export const restRows = { ...keyRows, ...refusedRows, ...rangeRows, ...tableRows }

@@ -1,5 +1,6 @@
 // The worst-case table: its rows in the order in which they run, and the rows of every command, read, route and Redis command.
 
+import assert from 'node:assert/strict'
 import type { Method as MattermostMethod } from '../../src/api/mattermost/mattermost-api.ts'
 import type {
   Command,
@@ -15,6 +16,17 @@ import { removingRows, restRows } from './rest-rows.ts'
 const table = { ...restRows, ...redisRows, ...removingRows }
 
 export const rows: Readonly<Record<string, Row>> = table
+
+/** The names of the rows that can run together with others. */
+export const crowdedRows = Object.keys(rows).filter((name) => rows[name]?.isAlone !== true)
+
+export function rowNamed(name: string): Row {
+  return rows[name] ?? assert.fail(`There is no row "${name}"`)
+}
+
+export function pairsOf(names: readonly string[]): (readonly [string, string])[] {
+  return names.flatMap((left, at) => names.slice(at + 1).map((right) => [left, right] as const))
+}
 
 type RowName = keyof typeof table
 

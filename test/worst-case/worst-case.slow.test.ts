@@ -1,13 +1,26 @@
 // Runs every row of the worst-case table at one and at ten times a small size, and compares the counted work (rule 22).
+// Then it runs rows 20 times at once and in pairs, and counts the work that the write of a bystander waits for.
 
+import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { commandTable } from '../../src/redis/commands/table.ts'
 import { eventually } from '../../src/testing/eventually.ts'
-import { FullState, type Row, smallSizes } from './full-state.ts'
+import { Random } from '../../src/testing/simulator/random.ts'
+import { FullState, type Row, smallSizes, times, together } from './full-state.ts'
 import type { Measured } from './probe.ts'
 import { ProbedNode } from './probed-node.ts'
-import { ofMattermost, ofRedis, ofRoutes, ofStore, rows, unmeasuredRoutes } from './table.ts'
+import {
+  crowdedRows,
+  ofMattermost,
+  ofRedis,
+  ofRoutes,
+  ofStore,
+  pairsOf,
+  rowNamed,
+  rows,
+  unmeasuredRoutes,
+} from './table.ts'
 
 const factor = 10
 
@@ -16,6 +29,14 @@ const slack = { rows: 30, bytes: 32 * 1024, visits: 3000 }
 
 /** A turn of the event loop may always do so much. */
 const turnBudget = { rows: 1500, bytes: 1024 * 1024, visits: 12_000 }
+
+const turnEvents = 600
+
+/** A write may always wait for so much work of apply. */
+const waitBudget = 100
+
+/** So many of the expensive commands that come together may be ahead of a write. */
+const maxAhead = 4
 
 /** Pages and buffers may always take so much. All values of the store `small`, or of `large`, take more. */
 const alwaysHeld = 1.5 * 1024 * 1024
@@ -37,14 +58,16 @@ function faults({ grows = [], doubles = [], neverPauses }: Row, small: Measured,
       found.push(`${turn} of ${total} ${count} are in one turn`)
     return found
   })
-  return [...counts, ...held]
+  const { events } = large.turn
+  const isUnpaused = neverPauses === undefined && events > Math.max(turnEvents, large.total.events / 3)
+  return [...counts, ...held, ...(isUnpaused ? [`${events} events are published in one turn`] : [])]
 }
 
 /** A row that reads no more bytes at the larger size cannot hold more of them, so it is spared the collections. */
 function measure(state: FullState, row: Row, isLarge: boolean): Promise<Measured> {
   return state.measure(row, async (send) => {
     if (isLarge && row.grows?.includes('bytes'))
-      await state.node.work(alwaysHeld + (row.holds?.(state.sizes) ?? 0))
+      await state.node.work({ mayHold: alwaysHeld + (row.holds?.(state.sizes) ?? 0) })
     await send()
   })
 }
@@ -55,6 +78,20 @@ async function untilNothingIsRead(node: ProbedNode): Promise<void> {
   await eventually('the upkeep to end', async () => {
     quiet = (await node.work()).total.rows === 0 ? quiet + 1 : 0
     return quiet >= 10 || undefined
+  })
+}
+
+/** Another client writes to its own store, again and again, until the row is done. */
+function measureBeside(state: FullState, row: Row): Promise<Measured> {
+  return state.measure(row, async (send) => {
+    let isDone = false
+    const write = async () => {
+      while (!isDone) await state.node.send('PUT /v1/stores/other/keys/bystander', { body: Buffer.of(1) })
+    }
+    const sent = send().finally(() => {
+      isDone = true
+    })
+    await Promise.all([sent, write()])
   })
 }
 
@@ -72,13 +109,15 @@ test('every Redis command has a row', () => {
   expect(Object.values(ofRedis).flat().sort()).toEqual([...commandTable.keys()].sort())
 })
 
-describe('at ten times the size (rule 22)', () => {
+describe('the worst case (rule 22)', () => {
   const states: FullState[] = []
+  /** By row, the work of apply for it alone, at the small size. */
+  const applied = new Map<string, number>()
   const operations = [...Object.values(ofStore), ofMattermost].flatMap((table) => Object.entries(table))
 
   beforeAll(async () => {
-    for (const size of [1, factor])
-      states.push(new FullState(await ProbedNode.start({ threads: 0, counts: true }), smallSizes(size)))
+    for (const sizes of [smallSizes(1), smallSizes(factor)])
+      states.push(new FullState(await ProbedNode.start({ threads: 0, rangeKeys: sizes.keys }), sizes))
     await Promise.all(states.map((state) => state.fill()))
     // With counters that see nothing, every row would pass.
     for (const { node } of states) expect((await node.work()).total.rows).toBeGreaterThan(0)
@@ -86,10 +125,13 @@ describe('at ten times the size (rule 22)', () => {
   afterAll(() => Promise.all(states.map(({ node }) => node[Symbol.asyncDispose]())))
 
   test.for(Object.entries(rows))(
-    '%s: the work is in proportion, pauses, and holds little',
+    '%s: at ten times the size the work is in proportion, pauses, and holds little',
     async ([name, row]) => {
       const compare = async () => {
         const [small, large] = await Promise.all(states.map((state, at) => measure(state, row, at > 0)))
+        applied.set(name, small?.total.applied ?? 0)
+        if (process.env['DBG'])
+          console.log('DBG', name, JSON.stringify([small?.total, large?.total, large?.turn]))
         return small && large ? faults(row, small, large) : ['a node is missing']
       }
       // Upkeep after an earlier row may fall into a measurement. A fault of the row itself is in all of them.
@@ -102,4 +144,43 @@ describe('at ten times the size (rule 22)', () => {
       expect(found, concerned.join(', ')).toEqual([])
     },
   )
+
+  describe('the write of a bystander', () => {
+    const pairs = pairsOf(crowdedRows)
+    const [isAll, seed] = [process.env['TRIVET_PAIRS'] === 'all', Number(process.env['TRIVET_SEED'] ?? 1)]
+    const small = () => states[0] ?? assert.fail('a node is missing')
+    const alone = async (name: string) => {
+      if (!applied.has(name)) applied.set(name, (await small().measure(rowNamed(name))).total.applied)
+      return applied.get(name) ?? 0
+    }
+    const waitBehind = async (crowd: readonly string[]) => {
+      await small().fill()
+      const { waited } = await measureBeside(small(), together(crowd.map(rowNamed)))
+      if (process.env['DBG']) console.log('DBG2', crowd[0], crowd[1], waited, await alone(crowd[0] ?? ''))
+      // With a counter that sees nothing, every row would pass.
+      expect(waited).toBeGreaterThan(0)
+      return waited
+    }
+
+    beforeAll(() => {
+      // The restore has ended their past.
+      for (const part of ['small', 'large'] as const) small().forget(part)
+    })
+
+    test.for(crowdedRows.filter((name) => isAll || rowNamed(name).takesTurns))(
+      'waits for a few of 20 times, or for all if they take no turns: %s',
+      async (name) => {
+        const [work, ahead] = [await alone(name), rowNamed(name).takesTurns ? maxAhead : 2 * 20]
+        expect(await waitBehind(times(20, () => name))).toBeLessThan(ahead * work + waitBudget)
+      },
+    )
+
+    test.for(isAll ? pairs : new Random(seed).shuffled(pairs).slice(0, 8))(
+      'waits for no more than both: %s, and %s',
+      async ([left, right]) => {
+        const work = (await alone(left)) + (await alone(right))
+        expect(await waitBehind([left, right])).toBeLessThan(2 * work + waitBudget)
+      },
+    )
+  })
 })

@@ -1,0 +1,172 @@
+// Applies a written log on another member, and looks for the first thing that differs.
+
+import assert from 'node:assert/strict'
+import type { Entry } from '../../src/raft/types.ts'
+import type { ChangeEvent } from '../../src/store/model/change.ts'
+import type { AppliedCommand } from '../../src/store/model/types.ts'
+import type { Random } from '../../src/testing/simulator/random.ts'
+import { keysOfScenes } from './commands.ts'
+import { type Moment, type SeenEvent, seen, type Written } from './log.ts'
+import type { Member } from './member.ts'
+import { eventsIn, glances, parting, resultOf, textOf, viewOf } from './view.ts'
+
+type Compared = {
+  readonly member: Member
+  readonly written: Written
+  readonly log: readonly Entry[]
+  readonly random: Random
+  /** Whether the member has the same rows. Otherwise only what clients see must be equal. */
+  readonly isExact: boolean
+}
+
+const readKeys = keysOfScenes.filter((_, at) => at % 3 === 0).map((key) => Buffer.from(key))
+
+/** Rejects with the difference. */
+export async function compare(compared: Compared): Promise<void> {
+  const { member, log } = compared
+  const comparison = new Comparison(compared)
+  await member.open()
+  try {
+    while (member.state.lastApplied < log.length) await comparison.step()
+    await member.state.flush()
+    // The digest is a running sum. This compares it with the rows themselves.
+    await member.state.recompute()
+    comparison.checkDigest()
+  } finally {
+    await member.close()
+  }
+}
+
+function same(expected: string | undefined, found: string | undefined, what: string): void {
+  if (expected !== found) assert.fail(`${what}: ${parting(expected, found)}`)
+}
+
+class Comparison {
+  readonly #compared: Compared
+
+  constructor(compared: Compared) {
+    this.#compared = compared
+  }
+
+  async step(): Promise<void> {
+    const { member, written, log, random } = this.#compared
+    const from = member.state.lastApplied
+    const viewAt = written.moments.findIndex(({ view }, index) => index > from && view !== undefined)
+    const to = Math.min(viewAt < 0 ? log.length : viewAt, from + random.pick([1, 1, 2, 5, 100]))
+    const isCut = await member.mayLosePower(() => this.#apply(from, to))
+    if (!isCut && (to === log.length || random.happens(0.4))) await this.#checkView()
+    const hasChanged = isCut || (await member.disturb())
+    if (!hasChanged) return
+    this.checkDigest()
+    if (random.happens(0.5)) await this.#checkGlance(member.state.lastApplied, member.state.lastApplied)
+  }
+
+  checkDigest(): void {
+    const { member, written, isExact } = this.#compared
+    const { digest, digestAt } = member.state
+    if (!isExact) return
+    same(written.moments[digest.index]?.digest, digest.digest, `the digest at entry ${digest.index}`)
+    const { checkpoint } = this.#moment(member.state.lastApplied)
+    if (!member.isReleased || checkpoint?.index === digestAt?.index)
+      same(textOf(checkpoint), textOf(digestAt), `the checkpoint at entry ${member.state.lastApplied}`)
+  }
+
+  /** Clients read meanwhile, which also fills the cache. */
+  async #apply(from: number, to: number): Promise<void> {
+    const { member, written, log, random } = this.#compared
+    const { state } = member
+    const events: SeenEvent[] = []
+    const changed = (some: readonly ChangeEvent[]) => events.push(...some.map(seen))
+    const unfollow = random.happens(0.5) ? state.follow({ changed }) : undefined
+    const reads = [
+      () => state.getAll('default', readKeys),
+      () => this.#checkGlance(from, to),
+      ...(random.happens(0.3) ? [await this.#readOfPast()] : []),
+    ].filter(() => random.happens(0.25))
+    const [applied] = await Promise.all([
+      state.apply(log.slice(from, to)),
+      ...reads.map((read) => member.wait(0).then(async () => void (await read()))),
+    ])
+    const moments = written.moments.slice(from + 1, to + 1)
+    this.#checkOutcomes(
+      moments.flatMap((moment) => moment.applied),
+      applied,
+    )
+    if (unfollow === undefined) return
+    unfollow()
+    same(
+      textOf(moments.flatMap((moment) => moment.events)),
+      textOf(events),
+      `the events of ${from + 1} to ${to}`,
+    )
+  }
+
+  #checkOutcomes(expected: readonly AppliedCommand[], found: readonly AppliedCommand[]): void {
+    for (const [at, one] of expected.entries()) {
+      const { commands = [] } = this.#compared.written.entries[one.index - 1] ?? {}
+      const [, command] = commands.find(([number]) => number === one.id.number) ?? []
+      same(textOf(one), textOf(found[at]), `the ${command?.type} in entry ${one.index}`)
+    }
+    assert.equal(found.length, expected.length, 'the number of outcomes')
+  }
+
+  async #checkGlance(from: number, to: number): Promise<void> {
+    const { member, written } = this.#compared
+    const { state } = member
+    const found = await resultOf(() => glances[written.glance](state))
+    const allowed = written.moments.slice(from, to + 1).map(({ glance }) => glance)
+    // A restore replaces the store under a reader.
+    const applied = written.moments.slice(from + 1, to + 1).flatMap((moment) => moment.applied)
+    if (applied.some(({ outcome }) => outcome.type === 'restored')) allowed.unshift('refused: no-such-store')
+    if (!allowed.includes(found))
+      same(allowed.at(-1), found, `the ${written.glance} between ${from} and ${to}`)
+  }
+
+  /** Later entries may end the past, but never change it. */
+  async #readOfPast(): Promise<() => Promise<void>> {
+    const { state } = this.#compared.member
+    const at = { revision: Math.max(0, state.revision - this.#compared.random.below(3)) }
+    const query = { type: 'list', store: 'default', at, limit: 1000, maxBytes: 2 ** 20 } as const
+    const read = () => resultOf(() => state.readHistory(query))
+    const before = await read()
+    return async () => {
+      const found = await read()
+      if (!found.startsWith('refused') && !before.startsWith('refused'))
+        same(before, found, `the listing at revision ${at.revision} during later entries`)
+    }
+  }
+
+  async #checkView(): Promise<void> {
+    const { member, isExact } = this.#compared
+    const index = member.state.lastApplied
+    const { view } = this.#moment(index)
+    if (view === undefined) return
+    for (const [name, found] of await viewOf(member.state, isExact))
+      same(view.get(name), found, `${name} after entry ${index}`)
+    await this.#checkWatchLog()
+  }
+
+  /** How far back it reaches differs between members. */
+  async #checkWatchLog(): Promise<void> {
+    const { member, written } = this.#compared
+    const { state } = member
+    const store = state.store('default')?.number ?? 0
+    const { since, pages } = await state.openWatchLog(store)
+    const query = { store, after: { revision: since }, matches: () => true, values: true }
+    const found = await eventsIn(pages(query)).catch((error: Error) => {
+      if (error.name === 'WatchLogGoneError' || Reflect.get(error, 'code') === 'compacted') return undefined
+      throw error
+    })
+    const expected = written.moments
+      .slice(0, state.lastApplied + 1)
+      .flatMap(({ events }) => events.filter((event) => event.store === store && event.revision > since))
+    if (found !== undefined)
+      same(textOf(expected), textOf(found.map(seen)), `the watch log after entry ${state.lastApplied}`)
+  }
+
+  #moment(index: number): Moment {
+    const moment = this.#compared.written.moments[index]
+    assert(moment !== undefined)
+    return moment
+  }
+}
