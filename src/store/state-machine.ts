@@ -5,12 +5,13 @@ import type { Configuration, Entry } from '../raft/types.ts'
 import { type Clock, realClock } from '../runtime/clock.ts'
 import { AppliedState } from './apply/apply.ts'
 import { EntryApplier } from './apply/entry-applier.ts'
+import { finishInterimBatch } from './apply/legacy/interim-batch.ts'
 import { loadState, type State } from './apply/open.ts'
 import { StoredValues } from './apply/stored-values.ts'
 import type { Ledger } from './engine/digest.ts'
 import { levelFailure, type StateFailure } from './engine/failure.ts'
 import type { StateLevel } from './engine/level.ts'
-import type { ReadWhole, WriteObserver } from './engine/read-write-lock.ts'
+import type { WriteObserver } from './engine/read-write-lock.ts'
 import { StateGuard } from './engine/state-guard.ts'
 import { type CapturedRows, StateWriter, writeBatch } from './engine/writer.ts'
 import type { Histories } from './history/histories.ts'
@@ -111,7 +112,7 @@ export class StateMachine implements LocalState {
   readonly #historyReads: HistoryReads
   readonly #copies: StateCopies
   readonly #frozen: FrozenStates
-  /** The digest of the last batch that was no interim batch. */
+  /** The digest of the last batch. */
   #digest: Digest
   #verified: boolean
   #closed: Promise<void> | undefined
@@ -126,8 +127,8 @@ export class StateMachine implements LocalState {
       // Otherwise all rows are read before anything is served.
       if (state.clean) await options.level.checkFiles?.()
       const machine = new StateMachine(options, state)
-      const { unfinished } = state.meta
-      if (unfinished !== undefined) await machine.#applier.removals.resume(unfinished.removals)
+      const source = { level: options.level, overlay: state.ledger.overlay, clock: machine.#clock }
+      await finishInterimBatch(state.meta, machine.#applied, source)
       if (state.lastBatch === 0) await machine.#found()
       else if (state.clean) await machine.#begin()
       return machine
@@ -170,7 +171,7 @@ export class StateMachine implements LocalState {
       lastBatch,
       durableIndex: meta.lastApplied,
       capture: () => this.#capture(),
-      isInterim: meta.unfinished !== undefined,
+      isChanged: meta.unfinished !== undefined,
       onWritten: () => this.#maintenance.written(),
       onFailure: options.onFailure,
     })
@@ -185,13 +186,13 @@ export class StateMachine implements LocalState {
       onError: (error) => this.#writer.fail(levelFailure(error, 'written')),
     })
     this.#feed.follow({ purged: (purge) => this.#maintenance.erase(purge) })
-    const readWhole: ReadWhole = (read) => this.#readWhole(read)
-    this.#frozen = new FrozenStates(options.level, readWhole)
-    this.#copies = new StateCopies({ ...base, readWhole, frozen: this.#frozen })
+    this.#frozen = new FrozenStates(options.level)
+    this.#copies = new StateCopies({ ...base, frozen: this.#frozen })
     const sources: KeyReadsOptions = {
       level: options.level,
       overlay: ledger.overlay,
       stores: this.#applied.stores,
+      tombstones: state.tombstones,
       expiryCutoff: () => this.#applied.expiryCutoff,
       reading: (read) => this.#guard.usable(read),
       clock: this.#clock,
@@ -199,13 +200,11 @@ export class StateMachine implements LocalState {
     this.#keyReads = new KeyReads(sources)
     this.#historyReads = new HistoryReads({
       ...sources,
-      readWhole,
       audit: this.#applied.audit,
       flush: () => this.flush(),
     })
     this.#rangeReads = new RangeReads({
       ...sources,
-      readWhole,
       tokens: this.#applied.tokens,
       expiries: this.#applied.expiries,
       flush: () => this.flush(),
@@ -338,7 +337,6 @@ export class StateMachine implements LocalState {
   /** Gives disk space back without waiting for an entry. Call it about every second. */
   maintain(space: DiskSpace): void {
     if (this.#guard.isStopped || !this.#verified) return
-    this.#applier.removals.start()
     this.#maintenance.tick(space)
   }
 
@@ -350,24 +348,13 @@ export class StateMachine implements LocalState {
   /** Resolves when everything applied so far is in LevelDB, and synced. */
   async flush(): Promise<void> {
     this.#guard.checkUsable()
-    this.#applier.removals.start()
     await this.#writer.flush()
   }
 
   /** Call it between the steps of a backlog, which would otherwise fill the overlay and make every write wait for a large batch. */
   async awaitBacklogRoom(): Promise<void> {
     const { bytes, bound } = this.overlay
-    if (bytes > bound * backlogShare && !this.#guard.isStopped) await this.#writer.flushSoFar()
-  }
-
-  async #readWhole<Result>(read: () => Promise<Result>): Promise<Result> {
-    for (;;) {
-      const found = await this.#level.lock.read(async () =>
-        this.#writer.isInterim ? undefined : { result: await read() },
-      )
-      if (found !== undefined) return found.result
-      await this.flush()
-    }
+    if (bytes > bound * backlogShare && !this.#guard.isStopped) await this.#writer.flush()
   }
 
   /**
@@ -396,12 +383,9 @@ export class StateMachine implements LocalState {
 
   async #close(): Promise<void> {
     try {
-      // The next start goes on with the removals of a state that was never used.
-      const isUnused = this.#applier.removals.isPaused && !this.#verified
-      if (!isUnused) await this.#applier.removals.done()
       await this.#maintenance.settled()
       await this.#frozen.close()
-      if (isUnused || this.#writer.failure !== undefined) return
+      if (this.#writer.failure !== undefined) return
       await this.#writer.flush()
       if (!this.#verified) return
       await writeBatch(this.#level, [encodeMark(closedKey, this.#writer.lastBatch)], this.#clock)
@@ -533,19 +517,9 @@ export class StateMachine implements LocalState {
     return this.#rangeReads.due(now, limit)
   }
 
-  /** See `EntryApplier.isRemovingLarge`. */
-  get isRemovingLarge(): boolean {
-    return this.#applier.isRemovingLarge
-  }
-
-  /** See `EntryApplier.waitsForRemoval`. */
-  waitsForRemoval(bytes: Uint8Array): boolean {
-    return this.#applier.waitsForRemoval(bytes)
-  }
-
-  /** Resolves when the rows of all deleted ranges are removed. Before that the sizes of their stores still include them. */
-  async settled(): Promise<void> {
-    await this.#applier.removals.done()
+  /** How many range deletes still have rows for `collectRange` to remove. */
+  get tombstones(): number {
+    return this.#applied.known.tombstones.all.length
   }
 
   /** Calls the follower with everything that is applied from now on, until the returned function is called. */
@@ -579,10 +553,8 @@ export class StateMachine implements LocalState {
   /** Called between two entries, when a batch is put together. */
   #capture(): CapturedRows {
     const meta = this.#applied.meta()
-    const removals = this.#applier.removals.all.map((removal) => removal.toRow())
-    if (removals.length === 0) this.#digest = digestOf(meta)
-    const unfinished = removals.length === 0 ? undefined : { removals, digest: this.#digest }
+    this.#digest = digestOf(meta)
     const own = this.#watchLog.takeRows(meta.revision, meta.time)
-    return { lastApplied: meta.lastApplied, meta: encodeMeta({ ...meta, unfinished }), own }
+    return { lastApplied: meta.lastApplied, meta: encodeMeta(meta), own }
   }
 }

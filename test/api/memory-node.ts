@@ -294,7 +294,6 @@ export class MemoryNode implements LocalNode {
   }
 
   async clearExpired(): Promise<void> {
-    await this.#machine.settled()
     const { records } = await this.#machine.due(this.#leaderTime, 1000)
     if (records.length > 0) await this.apply({ type: 'expire', records, tokens: [] })
   }

@@ -116,6 +116,7 @@ export class CommandSource {
       increment: [2, single('increment')],
       touch: [3, single('touch')],
       deleteRange: [8, () => this.#deleteRange()],
+      collectRange: [0, () => ({ type: 'collectRange' })],
       transaction: [10, () => this.#transaction()],
       effects: [4, () => this.#effects()],
       evaluate: [

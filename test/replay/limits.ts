@@ -27,6 +27,7 @@ const limitChoices: Choices<Limits> = {
   rangeKeyBytes: keyBytes,
   smallRangeKeys: [0, ...fewer],
   smallRangeBytes: [0, 1, 64],
+  tombstones: fewer,
   readBytes: valueBytes,
   listedKeys: fewer,
   collectedKeys: fewer,

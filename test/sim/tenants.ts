@@ -7,7 +7,15 @@ import { CommandSource, type CommandTarget } from '../replay/commands.ts'
 import { type Cluster, tenantStore, token } from './cluster.ts'
 
 /** Only a leader proposes the first five. The model knows no restore. */
-const without = ['expire', 'collect', 'trimHistory', 'limitHistory', 'evaluate', 'restore'] as const
+const without = [
+  'expire',
+  'collect',
+  'collectRange',
+  'trimHistory',
+  'limitHistory',
+  'evaluate',
+  'restore',
+] as const
 
 /** After so many commands a client changes its habits. */
 const commandsOfSource = 50

@@ -98,7 +98,6 @@ export async function comesTo(
 
 /** Compares everything that can be read. */
 export async function agrees(state: StateMachine, model: Model): Promise<void> {
-  await state.settled()
   same(state.revision, model.revision, 'the revision')
   same(
     state.audit({ limit: 1000 }).entries.map(({ details, store, ...entry }) => entry),

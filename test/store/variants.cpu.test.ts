@@ -93,11 +93,11 @@ const variants: readonly (readonly [name: string, edits: readonly Edit[]])[] = [
 
 const leaseVariants: readonly (readonly [name: string, edit: Edit])[] = [
   [
-    'counts a deleted range against the quota until its rows are removed',
+    'keeps counting the bytes of a deleted range against the quota',
     {
-      file: 'store/apply/removal.ts',
-      find: 'if (definition.maxBytes === undefined) return false',
-      replace: 'return false',
+      file: 'store/apply/changes.ts',
+      find: 'bytes: -bytes }',
+      replace: 'bytes: 0 }',
     },
   ],
   [

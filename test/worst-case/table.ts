@@ -55,6 +55,7 @@ export const ofStore = {
     purgeHistory: 'purge a key',
     openSession: 'open a session',
     expire: 'expire keys',
+    collectRange: 'delete a range',
   } satisfies RowOf<Command['type']>,
   operations: {
     get: 'transaction of gets',

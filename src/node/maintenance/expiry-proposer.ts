@@ -1,4 +1,4 @@
-// Runs on the leader. It expires what is due by the log's own time, and removes the records of dropped stores (rules 22 and 23).
+// Runs on the leader. It expires what is due by the log's own time, and removes the rows of deleted ranges and dropped stores (rules 22 and 23).
 //
 // Its commands wait behind all writes under way. So it proposes as many at once as the writes since the last time have caused, and later
 // writes wait behind them.
@@ -16,7 +16,10 @@ import type { WaitOptions } from '../node-api.ts'
 type ExpiringReplica = {
   readonly raft: { readonly role: string }
   readonly machine:
-    | (Pick<StateMachine, 'due' | 'dueRecords' | 'dropped' | 'takeExpiringWrites' | 'awaitBacklogRoom'> & {
+    | (Pick<
+        StateMachine,
+        'due' | 'dueRecords' | 'dropped' | 'tombstones' | 'takeExpiringWrites' | 'awaitBacklogRoom'
+      > & {
         readonly restoreExpiresAt: number | undefined
         readonly commandVersion: number
         hasDueLease(time: number): boolean
@@ -87,7 +90,7 @@ export class ExpiryProposer {
           outcome.catch(() => 'it is awaited below')
           proposed.push(outcome)
           // After a command that is not full, whatever becomes due can wait for the next round.
-          hasMore = command.type === 'collect' || command.records.length + command.tokens.length >= maxDue
+          hasMore = command.type !== 'expire' || command.records.length + command.tokens.length >= maxDue
         }
         await Promise.all(proposed)
       }
@@ -125,8 +128,11 @@ export class ExpiryProposer {
       }
     }
     const [store] = machine.dropped()
-    if (store === undefined) return
+    if (store === undefined && machine.tombstones === 0) return
     await machine.awaitBacklogRoom()
-    yield { type: 'collect', store }
+    // Tombstones come first, because a `collect` would pass over all rows that they hide.
+    yield store === undefined || machine.tombstones > 0
+      ? { type: 'collectRange' }
+      : { type: 'collect', store }
   }
 }

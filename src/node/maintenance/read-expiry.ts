@@ -13,7 +13,6 @@ type ReadingReplica = {
     | (Pick<StateMachine, 'due'> & {
         readonly time: number
         hasDueLease(time: number): boolean
-        settled(): Promise<void>
       })
     | undefined
   /** The leader's time when it last confirmed a read for this node, in milliseconds since the epoch. 0 before the first one. */
@@ -68,7 +67,7 @@ export class ReadExpiry {
   }
 
   /**
-   * Resolves when the rows of all expired and deleted records are removed, or when that is not possible now. Rejects like a read of the
+   * Resolves when the rows of all expired records are removed, or when that is not possible now. Rejects like a read of the
    * state.
    */
   async clear({ deadline, signal }: WaitOptions): Promise<void> {
@@ -76,7 +75,6 @@ export class ReadExpiry {
     const { leaderTime, machine } = replica
     if (machine === undefined) return
     if (machine.hasDueLease(leaderTime)) await this.reach(leaderTime)
-    await machine.settled()
     for (
       const until = Math.min(deadline, clock.monotonic() + timeoutMs);
       clock.monotonic() < until && signal?.aborted !== true;

@@ -4,20 +4,23 @@
 import { DeadRows } from '../engine/dead-rows.ts'
 import type { Ledger } from '../engine/digest.ts'
 import type { RowLocation } from '../engine/overlay.ts'
-import { costOfDeletes, type Histories, isMoved, keepsHistory } from '../history/histories.ts'
+import { costOfDelete, type Histories, isMoved, keepsHistory } from '../history/histories.ts'
 import { isExpired, NextExpiry } from '../model/expiry.ts'
+import { supports } from '../model/features.ts'
 import type { ChangeStamp, ChangeType } from '../model/history.ts'
-import type { Thresholds } from '../model/limits.ts'
 import type { NewRecord } from '../model/operations.ts'
 import type { ReplacedRecord } from '../rows/history-rows.ts'
 import { encodeRecord, recordSize, rowName, type StoredRecord } from '../rows/record.ts'
 import type { RecordChange } from '../rows/record-change.ts'
+import type { RecordRange } from '../rows/record-range.ts'
 import { hashRow, type RowHash } from '../rows/row-hash.ts'
-import { encodeExpiry, keySizeOfRecord } from '../rows/rows.ts'
-import type { LeaseTable } from '../tables/leases.ts'
-import { isOpen, type OpenStore, type StoreTable } from '../tables/stores.ts'
+import { encodeExpiry, keySizeOfRecord, storeOfRecord } from '../rows/rows.ts'
+import { contains, hiding, outermost } from '../rows/tombstone.ts'
+import { isOpen, type OpenStore } from '../tables/stores.ts'
 import type { ChangeFeed } from '../watch-log/change-feed.ts'
-import type { DeletedRange } from './removal.ts'
+import type { KeyList } from './key-list.ts'
+import { estimatedCost } from './legacy/range-deletes.ts'
+import type { ReadContext } from './steps.ts'
 import type { StoredValues } from './stored-values.ts'
 
 /** The present record of a key, before a command changes it. */
@@ -30,12 +33,21 @@ export type PreviousRecord = Omit<StoredRecord, 'value'> & {
   readonly row: Uint8Array | RowHash
 }
 
-/** The change of one record by a command: `after` replaces `before`. */
+/** The change of one record by a command: `after` replaces `before`. Without `before`, a hidden row at its place is removed first. */
 export type Mutation = {
   readonly store: OpenStore
   readonly location: RowLocation
   readonly before: PreviousRecord | undefined
   readonly after: NewRecord | undefined
+}
+
+/** The records of a range that a command deletes without a mutation for each. See `FetchedRange`. */
+export type DeletedRange = {
+  readonly store: OpenStore
+  readonly bounds: RecordRange
+  readonly keys: KeyList
+  readonly bytes: number
+  readonly historyCost: number
 }
 
 /** A piece ends with a value of more bytes, because its row may be read, copied and hashed. */
@@ -77,8 +89,9 @@ export function* prepareMutations(
   const byName = new Map<string, Mutation>()
   const counts = new Map<OpenStore, Count>()
   for (const mutation of mutations) {
-    const { store, location } = mutation
+    const { store, location, before, after } = mutation
     all.push(mutation)
+    if (before === undefined && after === undefined) continue
     if (named === undefined) byName.set(location.name, mutation)
     const { keys, bytes } = countOf(mutation)
     const count = counts.get(store) ?? { keys: 0, bytes: 0 }
@@ -94,8 +107,7 @@ export class RecordChanges {
   readonly expiries = new NextExpiry()
   readonly deadRows = new DeadRows()
   readonly #ledger: Ledger
-  readonly #stores: StoreTable
-  readonly #leases: LeaseTable
+  readonly #known: ReadContext
   readonly #feed: ChangeFeed
   readonly #values: StoredValues
   readonly #histories: Histories
@@ -103,17 +115,14 @@ export class RecordChanges {
 
   constructor(options: {
     readonly ledger: Ledger
-    readonly stores: StoreTable
-    readonly leases: LeaseTable
+    readonly known: ReadContext
     readonly feed: ChangeFeed
     readonly values: StoredValues
     readonly histories: Histories
-    readonly thresholds: Thresholds
   }) {
-    this.#pieceRecords = options.thresholds.pieceRecords
+    this.#pieceRecords = options.known.thresholds.pieceRecords
     this.#ledger = options.ledger
-    this.#stores = options.stores
-    this.#leases = options.leases
+    this.#known = options.known
     this.#feed = options.feed
     this.#values = options.values
     this.#histories = options.histories
@@ -125,7 +134,8 @@ export class RecordChanges {
   execute(mutations: readonly Mutation[], context: ChangeContext): void {
     this.#takeBudget(mutations, context.revision)
     for (const mutation of mutations) {
-      this.#stores.count(mutation.store, countOf(mutation))
+      this.#known.stores.count(mutation.store, countOf(mutation))
+      if (mutation.before === undefined) this.removeHidden(mutation.location)
       this.#change(mutation, context)
     }
     this.#feed.done()
@@ -135,8 +145,6 @@ export class RecordChanges {
    * Like `execute`, for many records: it works in pieces, so that other work can run in between. The first piece makes all changes visible
    * to readers, and all counts. The caller sets the revision at the same moment. No batch is written to LevelDB before the last piece is
    * done (rule 22).
-   *
-   * The records of `ranges` only count as deleted. The caller hides their rows, and calls `removeRow` for each.
    */
   *executeSlowly(
     { all, byName, counts }: PreparedMutations,
@@ -147,25 +155,26 @@ export class RecordChanges {
     const { overlay } = this.#ledger
     this.#takeBudget(all, revision)
     for (const range of ranges) this.#takeBudgetForRange(range, revision)
-    for (const [store, count] of counts) this.#stores.count(store, count)
-    for (const { store, keys } of ranges) this.#stores.count(store, { keys: -keys.length, bytes: 0 })
+    for (const [store, count] of counts) this.#known.stores.count(store, count)
+    const removal = this.#hide(ranges, context)
     const uncover = overlay.cover((name) => {
       const mutation = byName.get(name)
       return mutation && { value: rowOf(mutation) }
     })
     const stores = [...counts.keys(), ...ranges.map(({ store }) => store)]
-    const isKept = stores.length > 0 && stores.every((store) => this.keepsHistory(store, revision))
+    const isKept = stores.length > 0 && stores.every((store) => this.#histories.keeps(store, revision))
     if (isKept)
       this.#feed.skipIfLarge(
         revision,
-        ranges.reduce((sum, range) => sum + range.keys.keyBytes, 0),
+        sumOf(ranges, ({ keys }) => keys.keyBytes),
       )
     for (const range of ranges) yield* this.#publishRange(range, context)
     for (const [at, mutation] of all.entries()) {
+      const hiddenBytes = mutation.before === undefined ? this.removeHidden(mutation.location) : 0
       this.#change(mutation, context)
       if ((at + 1) % this.#pieceRecords !== 0) {
         // Watchers are notified at fixed places, but a large row is a reason to pause at once.
-        if (isLarge(mutation)) yield
+        if (isLarge(mutation) || hiddenBytes > largeValueBytes) yield
         continue
       }
       this.#feed.doneSoFar()
@@ -174,19 +183,72 @@ export class RecordChanges {
     this.#feed.done()
     if (isKept) this.#feed.shedIfLarge(revision, time)
     uncover()
+    if (removal !== undefined) yield* removal
   }
 
-  /** Whether the history of the store keeps the changes of this revision. Ask after the first piece of `executeSlowly`. */
-  keepsHistory(store: OpenStore, revision: number): boolean {
-    return this.#histories.keeps(store, revision)
+  /** Deletes the records of these ranges by one tombstone. Returns the removal of their rows, unless that is left to `collectRange`. */
+  #hide(
+    ranges: readonly DeletedRange[],
+    { revision, time, expiryCutoff }: ChangeContext,
+  ): Generator<void, void> | undefined {
+    if (ranges.length === 0) return undefined
+    const { stores, tombstones, limits, commandVersion } = this.#known
+    for (const { store, keys, bytes } of ranges) stores.count(store, { keys: -keys.length, bytes: -bytes })
+    const stamp = { type: 'delete', revision, time, by: this.#feed.author } as const
+    const tombstone = { stamp, expiryCutoff, ranges: outermost(ranges.map(({ bounds }) => bounds)) }
+    const isLarge =
+      sumOf(ranges, ({ keys }) => keys.length) > limits.smallRangeKeys ||
+      sumOf(ranges, ({ bytes }) => bytes) > limits.smallRangeBytes
+    if (!isLarge || !supports(commandVersion, 'tombstones') || tombstones.all.length >= limits.tombstones)
+      return this.removeRows(ranges, tombstones.addForNow(tombstone))
+    tombstones.add(tombstone)
+    return undefined
   }
 
-  #takeBudgetForRange(range: DeletedRange, revision: number): void {
-    const { store, keys } = range
-    if (this.#histories.room === undefined || !keepsHistory(store) || keys.length === 0) return
+  /** Removes hidden rows in pieces. No reader notices that. */
+  *removeRows(lists: readonly { readonly keys: KeyList }[], onRemoved: () => void): Generator<void, void> {
+    let count = 0
+    for (const { keys } of lists) {
+      for (const key of keys) {
+        const bytes = this.removeHidden({ key, name: rowName(key) })
+        this.#ledger.overlay.passThrough(rowName(key))
+        if (++count % this.#pieceRecords === 0 || bytes > largeValueBytes) yield
+      }
+    }
+    onRemoved()
+  }
+
+  /** Removes the row at this place if a tombstone hides it. Returns the size of its value in bytes, or 0. */
+  removeHidden(location: RowLocation): number {
+    const { tombstones, stores } = this.#known
+    if (!tombstones.all.some(({ ranges }) => contains(ranges, location.name))) return 0
+    const record = this.#values.record(location)
+    const stamp = record && hiding(tombstones.all, location.name, record)?.stamp
+    if (record === undefined || stamp === undefined) return 0
+    const store = stores.numbered(storeOfRecord(location.key))
+    // If the history begins later by now, no trim would find the row of this delete.
+    const isKept = store !== undefined && this.#histories.keeps(store, stamp.revision)
+    this.removeRow(location, record, isKept ? stamp : undefined)
+    return record.size
+  }
+
+  /** Removes the row of a record that is deleted already. With `stamp` the history of its store keeps the delete. */
+  removeRow(location: RowLocation, before: PreviousRecord, stamp: ChangeStamp | undefined): void {
+    const number = storeOfRecord(location.key)
+    // A dropped store is forgotten once it has no keys, which may be before its hidden rows are removed.
+    const store = this.#known.stores.numbered(number)
+    const removal = { location, before, after: undefined }
+    if (store !== undefined) this.#moveToWatchLog({ store, ...removal })
+    const replaced = this.#write(removal, undefined, stamp !== undefined)
+    if (stamp !== undefined) this.#histories.keepOfRange(number, location.key, stamp, replaced)
+  }
+
+  #takeBudgetForRange({ store, keys, historyCost }: DeletedRange, revision: number): void {
+    if (this.#histories.room === undefined || !keepsHistory(store)) return
     const { keyBytes } = keys
-    // The values of the range are not read yet, but they cannot be larger than the store.
-    const cost = costOfDeletes(keys.length, { keyBytes, valueBytes: store.bytes - keyBytes })
+    const cost = supports(this.#known.commandVersion, 'exactHistoryCost')
+      ? historyCost
+      : estimatedCost(keys.length, { keyBytes, valueBytes: store.bytes - keyBytes })
     this.#histories.takeBudget(store, cost, revision)
   }
 
@@ -195,31 +257,25 @@ export class RecordChanges {
     const costs = new Map<OpenStore, number>()
     for (const { store, location, before, after } of mutations) {
       if (before === undefined || after !== undefined || !keepsHistory(store)) continue
-      const cost = costOfDeletes(1, { keyBytes: keySizeOfRecord(location.key), valueBytes: before.size })
+      const keyBytes = keySizeOfRecord(location.key)
+      const cost = supports(this.#known.commandVersion, 'exactHistoryCost')
+        ? costOfDelete(keyBytes, before)
+        : estimatedCost(1, { keyBytes, valueBytes: before.size })
       costs.set(store, (costs.get(store) ?? 0) + cost)
     }
     for (const [store, cost] of costs) this.#histories.takeBudget(store, cost, revision)
   }
 
   *#publishRange({ store, keys }: DeletedRange, context: ChangeContext): Generator<void, void> {
+    const { leases } = this.#known
     let count = 0
     for (const key of keys) {
-      if (this.#leases.total.keys > 0) this.#leases.track(rowName(key), undefined)
+      if (leases.total.keys > 0) leases.track(rowName(key), undefined)
       this.#feed.add(this.#changeOf('delete', store, key, context))
       if (++count % this.#pieceRecords !== 0) continue
       this.#feed.doneSoFar()
       yield
     }
-  }
-
-  /** Removes one row of a deleted range. With `stamp` the history of the store keeps the change. */
-  removeRow(mutation: Mutation, stamp: ChangeStamp | undefined): void {
-    const { store, location } = mutation
-    this.#moveToWatchLog(mutation)
-    const replaced = this.#write(mutation, undefined, stamp !== undefined)
-    this.#ledger.overlay.passThrough(location.name)
-    if (stamp !== undefined) this.#histories.keepOfRange(store.number, location.key, stamp, replaced)
-    this.#stores.count(store, { keys: 0, bytes: countOf(mutation).bytes })
   }
 
   /**
@@ -231,10 +287,11 @@ export class RecordChanges {
     const { store, location, before, after } = mutation
     const { key, name } = location
     const { rows } = context
+    if (before === undefined && after === undefined) return
     const isChange = isOpen(store) && after?.revision !== before?.revision
     const isKept = isChange && this.#histories.keeps(store, context.revision)
     this.#moveToWatchLog(mutation)
-    this.#leases.track(name, after)
+    this.#known.leases.track(name, after)
     const row = rowOf(mutation)
     const replaced = this.#write(mutation, row, isKept)
     if (rows.has(name)) rows.set(name, row)
@@ -291,8 +348,12 @@ export class RecordChanges {
   }
 
   /** `row` is the new row of the record. With `isKept`, returns the previous record as the history of the store has taken it over. */
-  #write(mutation: Mutation, row: Buffer | undefined, isKept: boolean): ReplacedRecord | undefined {
-    const { store, location, before, after } = mutation
+  #write(
+    mutation: Omit<Mutation, 'store'>,
+    row: Buffer | undefined,
+    isKept: boolean,
+  ): ReplacedRecord | undefined {
+    const { location, before, after } = mutation
     const { key, name } = location
     const deferred =
       before && row && after?.keepsValue ? this.#values.renewed(location, row, before.revision) : undefined
@@ -303,7 +364,7 @@ export class RecordChanges {
     const bytes = recordSize(before.contentType, before.size)
     const freed = row === undefined ? key.length + bytes : bytes - row.length
     if (freed > 0) this.deadRows.add(name, freed)
-    return old && hash && this.#histories.keepRecord(store.number, key, before, old, hash)
+    return old && hash && this.#histories.keepRecord(storeOfRecord(key), key, before, old, hash)
   }
 
   #moveExpiry(key: Buffer, before: PreviousRecord | undefined, after: NewRecord | undefined): void {
@@ -317,6 +378,10 @@ export class RecordChanges {
     const fresh = encodeExpiry(key, after.expires, after.revision)
     this.#ledger.add(rowName(fresh.key), fresh.value, hashRow(fresh.key, fresh.value))
   }
+}
+
+export function sumOf(ranges: readonly DeletedRange[], size: (range: DeletedRange) => number): number {
+  return ranges.reduce((sum, range) => sum + size(range), 0)
 }
 
 function isLarge({ before, after }: Mutation): boolean {

@@ -1,21 +1,18 @@
-// One row for each command: what it reads, how it is decided, what the audit log says about it, and which records it concerns.
+// One row for each command: what it reads, how it is decided, and what the audit log says about it.
 // `commands/command-table.ts` has its bytes.
 //
 // Every member must decide alike for ever. So a change of a released decision or audit entry needs a new command version.
 
 import { formatDuration } from '../../protocol/duration.ts'
 import { runToCompletion } from '../../runtime/time-slice.ts'
-import type { RowLocation } from '../engine/overlay.ts'
 import type { Histories } from '../history/histories.ts'
 import { describeReport } from '../model/audit.ts'
 import type { PurgeCommand } from '../model/history.ts'
 import type { LeaseAction } from '../model/leases.ts'
-import { countOfType } from '../model/programs.ts'
 import type {
   Command,
   CommandOf,
   KeyCommand,
-  Namespace,
   Outcome,
   RepeatableCommand,
   RestoreCommand,
@@ -61,15 +58,7 @@ import { planTrim } from './history-trim.ts'
 import { decideLease } from './leases.ts'
 import type { CommandDecision, RecordCommands } from './record-commands.ts'
 import type { Restore } from './restore.ts'
-import {
-  type CommandStep,
-  clientOf,
-  locate,
-  type ReadContext,
-  rowLocation,
-  rowsOfEffects,
-  type Step,
-} from './steps.ts'
+import { type CommandStep, clientOf, type ReadContext } from './steps.ts'
 
 /** The parts of the state that commands read and change. */
 export type CommandState = {
@@ -99,11 +88,6 @@ type Handler<C> = CommandFetch<C> & {
   decideInSlices?(command: C, context: Context): Generator<void, CommandDecision>
   /** The entries for a command that took effect (`safety.md`, rule 35). Undefined if it never has any. */
   readonly audit: Audit<C>['of'] | undefined
-  /**
-   * The records that it may concern. Those in a deleted range are removed before it is applied. Undefined if it must wait until all deleted
-   * ranges are removed (rule 22).
-   */
-  records(command: C, step: Pick<CommandStep, 'row'>, known: ReadContext): readonly RowLocation[] | undefined
 }
 
 type Audit<C> = { of(command: C, outcome: Outcome, context: AuditContext): readonly AuditedAction[] }
@@ -115,24 +99,9 @@ type DirectHandler<C> = Handler<C> & { apply(command: C, context: Context<Token 
 
 const done = { type: 'done' } as const
 
-const noRecords = () => []
-const allRecords = () => undefined
-const ofItsStore = ({ store }: { readonly store: number }, _: unknown, known: ReadContext) =>
-  known.isRemoving(store) ? undefined : []
-const ofNamedStore = ({ name }: { readonly name: string }, _: unknown, known: ReadContext) =>
-  ofNamespace(name, known)
-const ofItsApp = ({ app }: { readonly app: string }, _: unknown, known: ReadContext) =>
-  ofNamespace({ app, prefix: new Uint8Array() }, known)
-
-function ofNamespace(namespace: Namespace, known: ReadContext): readonly RowLocation[] | undefined {
-  const store = known.stores.at(namespace)
-  return store !== undefined && known.isRemoving(store.number) ? undefined : []
-}
-
 const keyWrite: RepeatableHandler<KeyCommand> = {
   decide: (command, context) => context.state.records.decideKey(context.step, command, context),
   audit: undefined,
-  records: (_, { row }) => (row === undefined ? [] : [row]),
 }
 
 const handlers: {
@@ -149,9 +118,6 @@ const handlers: {
     decide: (command, context) => context.state.records.decideRange(command, context),
     audit: (command, outcome) =>
       outcome.type === 'rangeDeleted' ? [rangeDelete(command, outcome.deleted)] : [],
-    // It reads the keys of its range, and leaves out those that are already deleted. Its cost for the history depends on the size of its
-    // store, which is the same on every member only after all removals.
-    records: (_command, _step, { historyRoom }) => (historyRoom === undefined ? [] : undefined),
   },
   transaction: {
     gather: gatherTransaction,
@@ -159,13 +125,8 @@ const handlers: {
       state.records.decideTransaction(command, { token, found, version: step.version }),
     ),
     audit: auditTransaction,
-    records: (command, _, known) => {
-      const named = [...command.if, ...command.then, ...command.else]
-      if (named.some(({ type }) => type === 'deletePrefix')) return undefined
-      return named.flatMap((one) => ('key' in one ? (locate(one, command.token, known) ?? []) : []))
-    },
   },
-  evaluate: { apply: () => done, audit: undefined, records: noRecords },
+  evaluate: { apply: () => done, audit: undefined },
   effects: {
     gather: gatherEffects,
     apply: authenticated((command, { state, step, token, found }) =>
@@ -174,8 +135,6 @@ const handlers: {
     decideInSlices: (command, { state, token, found }) =>
       state.records.decideLargeEffects(command, token, found),
     audit: auditEffects,
-    records: (command, _, known) =>
-      countOfType(command.expected, 'listing') > 0 ? undefined : [...rowsOfEffects(command, known)],
   },
   openSession: {
     apply: authenticated(({ session }, { state, token }) =>
@@ -184,58 +143,49 @@ const handlers: {
         : state.clientOutcomes.open(clientOf(token, state.known), session),
     ),
     audit: undefined,
-    records: noRecords,
   },
-  grantLease: { decide: decideLeaseCommand, audit: undefined, records: noRecords },
-  renewLease: { decide: decideLeaseCommand, audit: undefined, records: noRecords },
-  revokeLease: { decide: decideLeaseCommand, audit: auditLeaseRevocation, records: noRecords },
+  grantLease: { decide: decideLeaseCommand, audit: undefined },
+  renewLease: { decide: decideLeaseCommand, audit: undefined },
+  revokeLease: { decide: decideLeaseCommand, audit: auditLeaseRevocation },
   createStore: {
     decide: administer(({ definition }, state) => createStore(definition, state)),
     audit: ({ definition: { name: store, maxValueBytes, ...settings } }) => [
       { action: 'store-create', store, details: { ...settingsOf(settings), maxValueBytes } },
     ],
-    records: noRecords,
   },
   updateStore: {
     decide: administer(({ name, changes }, state) => updateStore(name, changes, state)),
     audit: ({ name, changes }) => [{ action: 'store-update', store: name, details: settingsOf(changes) }],
-    records: ofNamedStore,
   },
   dropStore: {
     decide: administer(({ name }, state) => dropStore(name, state)),
     audit: ({ name }) => [{ action: 'store-drop', store: name, details: {} }],
-    records: ofNamedStore,
   },
   updateApp: {
     decide: administer(({ app, changes }, state) =>
       updateStore({ app, prefix: new Uint8Array() }, changes, state),
     ),
     audit: ({ app, changes }) => [{ action: 'app-update', details: { app, ...settingsOf(changes) } }],
-    records: ofItsApp,
   },
   removeApp: {
     ...administerInSlices(removeApp),
     audit: ({ app }) => [{ action: 'app-remove', details: { app } }],
-    records: ofItsApp,
   },
   mintToken: {
     decide: administer(({ minted }, state) => mintToken(minted, state)),
     audit: ({ minted: { name, principal, ttl } }) => [
       { action: 'token-create', details: { name, ...rightsOf(principal), ttl: ttl && formatDuration(ttl) } },
     ],
-    records: noRecords,
   },
   revokeToken: {
     ...administerInSlices(revokeToken),
     audit: ({ name }) => [{ action: 'token-revoke', details: { name } }],
-    records: noRecords,
   },
   rotateToken: {
     ...administerInSlices(rotateToken),
     audit: ({ name, overlap }) => [
       { action: 'token-rotate', details: { name, overlap: formatDuration(overlap) } },
     ],
-    records: noRecords,
   },
   restore: {
     apply: authenticated((command, context) => {
@@ -248,24 +198,25 @@ const handlers: {
       step.type === 'link' && outcome.type === 'restored'
         ? [{ action: 'restore', details: { keys: step.rows, digest: step.digest } }]
         : [],
-    records: allRecords,
   },
   audit: {
     apply: authenticated((command, { token }) => decideAudit(command, token)),
     audit: ({ report }) => [describeReport(report)],
-    records: noRecords,
   },
   expire: {
     gather: gatherExpired,
     apply: (command, { state, found }) => state.records.expire(command, found),
     audit: undefined,
-    records: ({ records }) => records.map(({ store, key }) => rowLocation(store, key)),
   },
   collect: {
     gather: gatherCollected,
     apply: (command, { state, found }) => state.records.collect(command, found),
     audit: undefined,
-    records: ofItsStore,
+  },
+  collectRange: {
+    gather: (_, fetch) => fetch.nextHidden(),
+    apply: (_, { state, found }) => state.records.collectRange(found),
+    audit: undefined,
   },
   trimHistory: {
     planHistoryEdit: planTrim,
@@ -274,7 +225,6 @@ const handlers: {
       return done
     },
     audit: undefined,
-    records: ofItsStore,
   },
   limitHistory: {
     apply: ({ room }, { state }) => {
@@ -282,34 +232,17 @@ const handlers: {
       return done
     },
     audit: undefined,
-    records: noRecords,
   },
   purgeHistory: {
     planHistoryEdit: planKeyPurge,
     apply: authenticated(applyPurge),
     audit: auditPurge,
-    records: allRecords,
   },
 }
 
 /** The row of a type. Call its functions only with commands of that type. */
 export function handlerOf(type: Command['type']): RepeatableHandler<Command> | DirectHandler<Command> {
   return handlers[type]
-}
-
-/**
- * The records that steps may concern. Undefined if the steps must wait until no removal is under way, because they concern more records
- * than they name.
- */
-export function recordsOf(steps: readonly Step[], known: ReadContext): readonly RowLocation[] | undefined {
-  const locations: RowLocation[] = []
-  for (const step of steps) {
-    if (step.type !== 'command') continue
-    const some = handlerOf(step.command.type).records(step.command, step, known)
-    if (some === undefined) return undefined
-    for (const location of some) locations.push(location)
-  }
-  return locations
 }
 
 function authenticated<C>(apply: (command: C, context: Context) => Outcome): DirectHandler<C>['apply'] {

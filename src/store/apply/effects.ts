@@ -21,7 +21,7 @@ import type { OpenStore } from '../tables/stores.ts'
 import type { Mutation, PreviousRecord } from './changes.ts'
 import { type FetchedRows, recordIn } from './fetch.ts'
 import { refuseGrowth } from './quotas.ts'
-import type { RangeKeys } from './removal.ts'
+import type { FetchedRange } from './record-fetch.ts'
 import type { ReadContext } from './steps.ts'
 
 export type EffectsContext = {
@@ -70,7 +70,7 @@ function* findConflict(
   { principal, known, found, rows }: EffectsContext,
   leased: KeptLeases | undefined,
 ): Generator<void, Outcome | undefined> {
-  const listings = found.removals.values()
+  const listings = found.ranges.values()
   let at = 0
   for (const expected of command.expected) {
     if (expected.type === 'listing') {
@@ -187,7 +187,7 @@ function holds(
 
 /** Undefined if the range has too many keys. */
 function* digestOf(
-  range: RangeKeys | undefined,
+  range: FetchedRange | undefined,
   namespace: Namespace,
 ): Generator<void, Uint8Array | undefined> {
   if (range?.whole !== true) return undefined

@@ -39,6 +39,7 @@ import { LeaseTable } from '../tables/leases.ts'
 import { OriginTable } from '../tables/node-deduplication.ts'
 import { Sessions } from '../tables/sessions.ts'
 import { appStore } from '../tables/stores.ts'
+import { TombstoneTable } from '../tables/tombstones.ts'
 import { ValueLevel, type ValueLimits } from '../values/value-level.ts'
 import { emptyWatchLog, type LoadedWatchLog, loadWatchLog } from '../watch-log/watch-log.ts'
 import { keyBeforeReplaced, keyWhenReplaced } from '../watch-log/watch-log-rows.ts'
@@ -108,6 +109,7 @@ export type State = {
   readonly stores: readonly StoreRow[]
   readonly tokens: readonly Token[]
   readonly leases: LeaseTable
+  readonly tombstones: TombstoneTable
   readonly audit: AuditTable
   readonly origins: OriginTable
   readonly clientOutcomes: ClientOutcomeTable
@@ -201,6 +203,8 @@ export async function loadState({
   const leases = new LeaseTable(ledger)
   await load('leases', (key, value) => leases.loadLease(key, value))
   for await (const [key, value] of level.iterator(tableRange('leasedKeys'))) leases.loadKey(key, value)
+  const tombstones = new TombstoneTable(ledger, meta.collectedTo)
+  await load('tombstones', (key, value) => tombstones.load(key, value))
   const audit = new AuditTable(limits)
   await load('audit', (key, value) => audit.load(key, value))
   const restore: Row[] = []
@@ -219,6 +223,7 @@ export async function loadState({
     stores,
     tokens,
     leases,
+    tombstones,
     origins,
     clientOutcomes,
     restore,
@@ -262,6 +267,7 @@ function foundedState(founding: Founding, limits: Limits): State {
     },
     ledger,
     leases: new LeaseTable(ledger),
+    tombstones: new TombstoneTable(ledger),
     stores: definitions.map((definition, index) => ({
       number: index + 1,
       definition,

@@ -7,8 +7,7 @@ import type { Limits } from '../model/limits.ts'
 import type { Outcome } from '../model/types.ts'
 import { countKey, type LeaseUsage, noUsage, type OpenLease } from '../tables/leases.ts'
 import type { OpenStore } from '../tables/stores.ts'
-import { countOf, type Mutation } from './changes.ts'
-import type { DeletedRange } from './removal.ts'
+import { countOf, type DeletedRange, type Mutation } from './changes.ts'
 import type { ReadContext } from './steps.ts'
 
 type Refused = Extract<Outcome, { type: 'refused' }>
@@ -71,7 +70,7 @@ function refuseByStore(
   for (const range of ranges) {
     if (range.store !== store) continue
     keys -= range.keys.length
-    bytes -= range.bytes ?? 0
+    bytes -= range.bytes
   }
   let onlyLocks = supports(known.commandVersion, 'lockAllowance')
   for (const mutation of mutations) {

@@ -6,97 +6,40 @@ import { DeferredRow } from '../engine/deferred-row.ts'
 import type { StateLevel } from '../engine/level.ts'
 import type { Overlay, Row } from '../engine/overlay.ts'
 import type { ItemHead } from '../model/types.ts'
-import { checkRecord, readRecord, rowName } from '../rows/record.ts'
-import type { RecordRange } from '../rows/record-range.ts'
-import { decodeExpiry, expiriesUntil, recordKey } from '../rows/rows.ts'
+import { checkRecord, RecordView, rowName } from '../rows/record.ts'
+import { countWhile, type RecordRange } from '../rows/record-range.ts'
 import { pagesInTurns, readAhead } from '../snapshots/verify.ts'
 import { headBehind, isPointer } from '../values/value-pointer.ts'
 
 /** The rows come from both. */
-type RowSource = { readonly level: StateLevel; readonly overlay: Pick<Overlay, 'within'> }
+export type RowSource = { readonly level: StateLevel; readonly overlay: Pick<Overlay, 'within'> }
 
 type StoredRows = readonly (readonly [key: Uint8Array, value: Uint8Array])[]
 
-type RangeRecord = { readonly key: Buffer; readonly value: Uint8Array }
+type RangeRow = { readonly key: Buffer; readonly value: Uint8Array }
 
-/**
- * The records of a range in the order of their keys. A record that is changed meanwhile may come in any version, or not at all, and its
- * `value` must not be used.
- */
-export function recordsWithin(
-  source: RowSource,
-  bounds: RecordRange,
-): AsyncGenerator<readonly RangeRecord[], void> {
-  return merged(source, bounds, { stored: pagesInTurns(source.level, bounds), check: checkRecord })
-}
-
-/** Like `recordsWithin`, for another table. The caller checks the rows. */
+/** The rows of a range in the order of their keys. The caller checks them. A row that is changed meanwhile may come in any version, or not at all. */
 export function rowsWithin(
   source: RowSource,
   bounds: RecordRange,
-): AsyncGenerator<readonly RangeRecord[], void> {
-  return merged(source, bounds, { stored: pagesInTurns(source.level, bounds), check: (_, value) => value })
+): AsyncGenerator<readonly RangeRow[], void> {
+  return merged(source, bounds, pagesInTurns(source.level, bounds))
 }
 
-/** Like `recordsWithin`, but without values. That takes a fraction of the time. */
-export async function* keysWithin(
-  source: RowSource,
-  bounds: RecordRange,
-  pageKeys: number,
-): AsyncGenerator<readonly Buffer[], void> {
-  const pages = merged(source, bounds, {
-    stored: readAhead(keyPages(source.level, bounds, pageKeys)),
-    check: (_, value) => value,
-  })
-  for await (const page of pages) yield page.map(({ key }) => key)
-}
-
-/** Like `recordsWithin`, but a record in a value file comes as the pointer to it. Pass each row to `headOf`, which checks it. */
+/** Like `rowsWithin`, but a record in a value file comes as the pointer to it. Pass each row to `headOf`, which checks it. */
 export function storedWithin(
   source: RowSource,
   bounds: RecordRange,
-): AsyncGenerator<readonly RangeRecord[], void> {
+): AsyncGenerator<readonly RangeRow[], void> {
   const { level } = source
-  return merged(source, bounds, {
-    stored: readAhead(pagesInTurns(level, bounds, level.stored)),
-    check: (_, value) => value,
-  })
+  return merged(source, bounds, readAhead(pagesInTurns(level, bounds, level.stored)))
 }
 
 export type RecordHead = Omit<ItemHead, 'key'>
 
 /** Checks a record or the pointer to one. Undefined for a pointer of an earlier version, which has no head. */
 export function headOf(key: Buffer, stored: Uint8Array): RecordHead | undefined {
-  if (isPointer(stored)) return headBehind(key, stored)
-  const { value, contentType, revision, createdRevision, expires, leased } = readRecord(
-    checkRecord(key, stored),
-  )
-  return { contentType, revision, createdRevision, expires, leased, size: value.length }
-}
-
-/**
- * The names of the records in a range that expire at the time `by` or before. Undefined if more than `maxRows` records have expired in all
- * stores together, because the work must depend on the range and not on the others.
- */
-export async function expiredWithin(
-  source: RowSource,
-  bounds: RecordRange,
-  { by, maxRows }: { readonly by: number; readonly maxRows: number },
-): Promise<ReadonlySet<string> | undefined> {
-  const names = new Set<string>()
-  if (by === 0) return names
-  const [from, to] = [rowName(bounds.gte), rowName(bounds.lt)]
-  let left = maxRows
-  for await (const page of rowsWithin(source, expiriesUntil(by))) {
-    left -= page.length
-    if (left < 0) return undefined
-    for (const { key: rowKey, value } of page) {
-      const { store, key } = decodeExpiry(rowKey, value)
-      const name = rowName(recordKey(store, key))
-      if (name >= from && name < to) names.add(name)
-    }
-  }
-  return names
+  return isPointer(stored) ? headBehind(key, stored) : new RecordView(checkRecord(key, stored))
 }
 
 /**
@@ -117,72 +60,34 @@ export function narrowedTo(
   return { within: (from, to) => rows.slice(before(from), before(to)) }
 }
 
-/** The length of the start of a sorted list for which `holds` is true, by binary search. */
-export function countWhile<One>(sorted: readonly One[], holds: (one: One) => boolean): number {
-  let low = 0
-  for (let high = sorted.length; low < high; ) {
-    const middle = (low + high) >>> 1
-    if (holds(sorted[middle] as One)) low = middle + 1
-    else high = middle
-  }
-  return low
-}
-
-const noValue = new Uint8Array()
-
-/** By default the binding returns after every 16 KiB, and makes an empty buffer for each value that it leaves out. */
-const keyOptions = { highWaterMarkBytes: 1024 * 1024, valueEncoding: 'utf8' } as const
-
-async function* keyPages(
-  level: StateLevel,
-  { gte, lt }: RecordRange,
-  limit: number,
-): AsyncGenerator<StoredRows, void> {
-  let from: { readonly gte: Uint8Array } | { readonly gt: Uint8Array } = { gte }
-  for (;;) {
-    const range = { ...from, lt, limit, ...keyOptions }
-    const keys: readonly Uint8Array[] = await level.lock.read(() => level.keys(range).all())
-    const last: Uint8Array | undefined = keys.at(-1)
-    if (last === undefined) return
-    yield keys.map((key) => [key, noValue] as const)
-    from = { gt: last }
-  }
-}
-
 async function* merged(
   { overlay }: RowSource,
   { gte, lt }: RecordRange,
-  {
-    stored,
-    check,
-  }: {
-    readonly stored: AsyncIterable<StoredRows>
-    readonly check: (key: Buffer, value: Uint8Array) => Uint8Array
-  },
-): AsyncGenerator<readonly RangeRecord[], void> {
+  stored: AsyncIterable<StoredRows>,
+): AsyncGenerator<readonly RangeRow[], void> {
   // A batch that ends between two pages brings LevelDB only rows that are in this list.
   const waiting = overlay.within(rowName(gte), rowName(lt))
   let at = 0
   for await (const page of stored) {
-    const rows: RangeRecord[] = []
+    const rows: RangeRow[] = []
     for (const [bytes, value] of page) {
       const key = asBuffer(bytes)
-      let newest: Uint8Array | undefined = check(key, value)
+      let isNewest = true
       for (let next = waiting[at]; next !== undefined; next = waiting[at]) {
         const order = Buffer.compare(next.key, key)
         if (order > 0) break
         at += 1
-        if (order === 0) newest = undefined
+        isNewest = order < 0
         rows.push(...existing(next))
       }
-      if (newest !== undefined) rows.push({ key, value: newest })
+      if (isNewest) rows.push({ key, value })
     }
     yield rows
   }
   yield waiting.slice(at).flatMap(existing)
 }
 
-function existing(row: Row): readonly RangeRecord[] {
+function existing(row: Row): readonly RangeRow[] {
   // Its value is read only when the caller gets to it, because one page may have any number of such rows.
   if (row instanceof DeferredRow) return [row]
   const { key, value } = row

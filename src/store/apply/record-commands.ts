@@ -2,33 +2,31 @@
 
 import assert from 'node:assert/strict'
 import { runToCompletion } from '../../runtime/time-slice.ts'
-import type { Ledger } from '../engine/digest.ts'
-import type { RowLocation } from '../engine/overlay.ts'
 import { isExpired } from '../model/expiry.ts'
-import { supports } from '../model/features.ts'
 import { permits } from '../model/grants.ts'
 import { namespaceOf } from '../model/namespaces.ts'
 import { accessOf, definitionOf } from '../model/operations.ts'
 import type { EffectsCommand } from '../model/programs.ts'
 import type { Command, KeyCommand, Outcome, Token } from '../model/types.ts'
-import { RecordView } from '../rows/record.ts'
 import type { Meta } from '../rows/rows.ts'
 import type { OpenLease } from '../tables/leases.ts'
 import { isOpen } from '../tables/stores.ts'
 import type { ChangeFeed } from '../watch-log/change-feed.ts'
 import {
   type ChangeContext,
+  type DeletedRange,
   type Mutation,
   type PreparedMutations,
   prepareMutations,
   type RecordChanges,
+  sumOf,
 } from './changes.ts'
 import { decideEffects, type EffectsContext } from './effects.ts'
 import { type FetchedRows, recordIn } from './fetch.ts'
 import { refuseConditions, refuseContent } from './key-checks.ts'
 import { refuseLease } from './leases.ts'
+import { nextCheckpointAfter } from './legacy/range-deletes.ts'
 import { refuseGrowth } from './quotas.ts'
-import { type DeletedRange, Removal } from './removal.ts'
 import { type CommandStep, type ReadContext, rowLocation } from './steps.ts'
 import { decideTransaction, type Transaction } from './transaction.ts'
 
@@ -44,15 +42,11 @@ const noSuchStore: CommandDecision = {
   execute: undefined,
 }
 
-/** Checkpoints are postponed by a millisecond for so many keys of a large range. This decides replicated rows, so it must never change. */
-const removedKeysPerMs = 5
-
 type Expire = Extract<Command, { type: 'expire' }>
 type DeleteRange = Extract<Command, { type: 'deleteRange' }>
 
 type RecordCommandsOptions = {
   readonly known: ReadContext
-  readonly ledger: Ledger
   readonly changes: RecordChanges
   readonly feed: ChangeFeed
   readonly clock: { readonly logTime: number }
@@ -63,17 +57,11 @@ export class RecordCommands {
   revision: number
   /** See `Meta`. */
   checkpointAfter: number | undefined
-  /** The deleted ranges whose rows must still be removed, in the order of their commands. A change replaces the list. */
-  removals: readonly Removal[] = []
-  readonly #uncover = new Map<Removal, () => void>()
   readonly #known: ReadContext
-  readonly #ledger: Ledger
   readonly #changes: RecordChanges
   readonly #feed: ChangeFeed
   readonly #clock: RecordCommandsOptions['clock']
-  /** The range that the last command deleted. Its rows must still be removed. */
-  #removal: Removal | undefined
-  /** The rest of the work of carrying out that command. */
+  /** The rest of the work of carrying out the last command. */
   #rest: Generator<void, void> | undefined
   /** Whether that work pauses between two revisions. */
   #isBetweenSteps = false
@@ -82,7 +70,6 @@ export class RecordCommands {
     this.revision = revision
     this.checkpointAfter = checkpointAfter
     this.#known = options.known
-    this.#ledger = options.ledger
     this.#changes = options.changes
     this.#feed = options.feed
     this.#clock = options.clock
@@ -101,37 +88,6 @@ export class RecordCommands {
   /** False while a command on many records is carried out, because watchers do not know all changes of its revision yet. */
   get isPublished(): boolean {
     return this.#rest === undefined || this.#isBetweenSteps
-  }
-
-  /** Returns the deleted range whose rows must still be removed, each by `removeRow`. Returns it only once. */
-  takeRemoval(): Removal | undefined {
-    const removal = this.#removal
-    this.#removal = undefined
-    return removal
-  }
-
-  /** Hides the rows of its ranges from all readers. */
-  beginRemoval(removal: Removal): void {
-    this.removals = [...this.removals, removal]
-    this.#uncover.set(
-      removal,
-      this.#ledger.overlay.cover((name) => (removal.takes(name) ? noRow : undefined)),
-    )
-  }
-
-  /** Removes one row that the removal takes. */
-  removeRow(removal: Removal, location: RowLocation, row: Uint8Array): void {
-    const store = removal.storeAt(location.name)
-    assert(store !== undefined, 'A removed row must lie in a deleted range')
-    const stamp = removal.keeping.has(store) ? removal.stamp : undefined
-    this.#changes.removeRow({ store, location, before: new RecordView(row), after: undefined }, stamp)
-  }
-
-  /** Called when all its rows are removed. */
-  endRemoval(removal: Removal): void {
-    this.removals = this.removals.filter((one) => one !== removal)
-    this.#uncover.get(removal)?.()
-    this.#uncover.delete(removal)
   }
 
   decideKey(
@@ -187,7 +143,7 @@ export class RecordCommands {
     if (!permits(token.principal, { store: name, access: 'read-write', within: prefix })) return accessDenied
     const store = this.#storeOf(token, name)
     if (store === undefined) return noSuchStore
-    const range = found.removals.get(command)
+    const range = found.ranges.get(command)
     assert(range?.bounds !== undefined, 'The range was read')
     if (!range.whole) {
       const limit = this.#known.limits.rangeKeys
@@ -197,30 +153,22 @@ export class RecordCommands {
     const { bounds, keys } = range
     const execute = (): void => {
       this.revision = revision
-      if (keys.length > 0) this.#deleteRanges([{ ...range, store, bounds }], noMutations, { token, found })
+      if (keys.length > 0) this.#deleteRanges([{ ...range, store, bounds }], noMutations, found)
     }
     return { outcome: { type: 'rangeDeleted', revision, deleted: keys.length }, execute }
   }
 
-  /** Like `#mutate`, for a command that also deletes ranges. They share their spared names. */
-  #deleteRanges(
-    ranges: readonly DeletedRange[],
-    many: PreparedMutations,
-    { token, found }: { readonly token: Token; readonly found: FetchedRows },
-  ): void {
-    const context = this.#context(this.revision, found)
-    const { revision, time, expiryCutoff } = context
-    const rows = ranges.reduce((sum, { keys }) => sum + keys.length, 0)
-    const stamp = { type: 'delete', revision, time, by: token.name } as const
-    const removal = new Removal({ ranges, spared: ranges[0]?.spared ?? new Set(), rows, stamp, expiryCutoff })
-    this.beginRemoval(removal)
-    this.#removal = removal
-    this.#begin(this.#changes.executeSlowly(many, context, ranges))
-    for (const { store } of ranges)
-      if (this.#changes.keepsHistory(store, revision)) removal.keeping.add(store)
-    const { commandVersion, limits } = this.#known
-    if (supports(commandVersion, 'largeRanges') && rows > limits.smallRangeKeys)
-      this.checkpointAfter = Math.max(this.checkpointAfter ?? 0, time + Math.ceil(rows / removedKeysPerMs))
+  /** Like `#mutate`, for a command that also deletes ranges. */
+  #deleteRanges(ranges: readonly DeletedRange[], many: PreparedMutations, found: FetchedRows): void {
+    const deleted = { keys: sumOf(ranges, ({ keys }) => keys.length), time: this.#logTime }
+    this.checkpointAfter = nextCheckpointAfter(this.checkpointAfter, deleted, this.#known)
+    this.#begin(this.#changes.executeSlowly(many, this.#context(this.revision, found), ranges))
+  }
+
+  collectRange({ hidden }: FetchedRows): Outcome {
+    if (hidden !== undefined)
+      this.#begin(this.#changes.removeRows([hidden], () => this.#known.tombstones.advance(hidden.next)))
+    return { type: 'done' }
   }
 
   #storeOf(token: Token, name: string) {
@@ -250,7 +198,7 @@ export class RecordCommands {
     const execute = (): void => {
       this.revision = revision
       if (ranges.length === 0) this.#mutate(many, found)
-      else this.#deleteRanges(ranges, many, { token, found })
+      else this.#deleteRanges(ranges, many, found)
     }
     return { outcome, execute: outcome.type === 'refused' ? undefined : execute }
   }
@@ -321,6 +269,9 @@ export class RecordCommands {
       const store = this.#known.stores.numbered(number)
       const location = rowLocation(number, key)
       const before = found.records.get(location.name)
+      // The row may be hidden. It is removed then, because it would stay due.
+      if (store !== undefined && before === undefined && this.#known.tombstones.all.length > 0)
+        gone.set(location.name, { store, location, before, after: undefined })
       if (store === undefined || before === undefined || before.revision !== revision) continue
       if (lease === undefined) {
         if (before.expires === undefined || before.expires > this.#logTime) continue
@@ -373,5 +324,3 @@ export class RecordCommands {
 }
 
 const noMutations: PreparedMutations = { all: [], byName: new Map(), counts: new Map() }
-
-const noRow = { value: undefined } as const

@@ -1,73 +1,74 @@
 // Reads the records that one command names or that lie in its ranges. It reads each record once, and at first only its head, because most
 // decisions need no value (`safety.md`, rule 22).
 
-import { asBuffer } from '../../runtime/bytes.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import { TimeSlice } from '../../runtime/time-slice.ts'
 import type { Follows, StateLevel } from '../engine/level.ts'
 import type { Overlay, RowLocation } from '../engine/overlay.ts'
 import type { SlowReadDetector } from '../engine/slow-read-detector.ts'
+import { costOfDelete } from '../history/histories.ts'
 import { isExpired } from '../model/expiry.ts'
-import { checkRecord, RecordView, readRecord, rowName } from '../rows/record.ts'
-import type { RecordRange } from '../rows/record-range.ts'
-import { hashRow, type RowHash } from '../rows/row-hash.ts'
+import { checkRecord, RecordView, rowName } from '../rows/record.ts'
+import { narrowed, type RecordRange } from '../rows/record-range.ts'
+import { hashRow } from '../rows/row-hash.ts'
 import { keySizeOfRecord } from '../rows/rows.ts'
+import { boundsOf, hides, hiding } from '../rows/tombstone.ts'
 import { isPointer } from '../values/value-pointer.ts'
 import type { KeptRecord } from '../watch-log/watch-log.ts'
 import type { PreviousRecord } from './changes.ts'
 import { KeyList } from './key-list.ts'
-import { expiredWithin, headOf, keysWithin, narrowedTo, type RecordHead, storedWithin } from './ranges.ts'
-import type { RangeKeys, Removal } from './removal.ts'
+import { headOf, narrowedTo, type RecordHead, type RowSource, storedWithin } from './ranges.ts'
 import type { ReadContext } from './steps.ts'
-import type { StoredValues } from './stored-values.ts'
+import { FetchedRecord, type StoredValues } from './stored-values.ts'
 
 export type RecordSource = {
   readonly level: StateLevel
   readonly overlay: Pick<Overlay, 'get' | 'within'>
   readonly known: ReadContext
   readonly slowReads: SlowReadDetector
-  /** The deleted ranges whose rows were still being removed when the fetch began. */
-  readonly removals: readonly Removal[]
   /** Whether the watch log takes over the row of this record when the record is removed. Then the row is kept if it fits. */
   readonly keepsRow: (record: KeptRecord) => boolean
   readonly values: StoredValues
   readonly clock: Clock
 }
 
-/** The records of a range, in the order of their keys. */
-type RangeRows = {
-  readonly locations: readonly RowLocation[]
-  /** False if the bound was reached before the end of the range. */
+/** What `scan` has found in a range, in the order of the keys. */
+export type FetchedRange = {
+  /** Undefined if nothing was read, because the command will be refused. */
+  readonly bounds: RecordRange | undefined
+  /** False if the limit was reached before the end of the range. */
   readonly whole: boolean
+  /** The records whose heads were kept. */
+  readonly locations: readonly RowLocation[]
+  /** The row keys of the others. */
+  readonly keys: KeyList
+  /** The size of these keys and their values, and what their deletes would add to a history, in bytes. */
+  readonly bytes: number
+  readonly historyCost: number
 }
+
+/** The row keys for one `collectRange`, and the name at which the next one begins; undefined if none is needed. */
+type HiddenRows = { readonly keys: KeyList; next: string | undefined }
 
 /** What is fetched for a command that has a group of its own. */
 export type FetchedRecords = {
-  /** The records that it names or that lie in its ranges, by row name. */
+  /** The records that it names or that lie in its ranges, by row name. No tombstone hides them. */
   readonly records: ReadonlyMap<string, PreviousRecord>
   /** The place of each record that it names, in order and with repetitions. */
   readonly named: readonly RowLocation[]
-  /** The records in its range, or in the range of each operation. */
-  readonly ranges: ReadonlyMap<object, RangeRows>
-  /** For a `deleteRange`, a large prefix, and for each listing that effects expect, in order: its keys. */
-  readonly removals: ReadonlyMap<object, RangeKeys>
+  /** Its range, or that of each operation or expected listing, in order. */
+  readonly ranges: ReadonlyMap<object, FetchedRange>
+  readonly hidden?: Readonly<HiddenRows> | undefined
 }
 
 /** `bytes` counts values. */
 export type RangeLimit = { readonly keys: number; readonly keyBytes?: number; readonly bytes?: number }
 
-/** Returns a function that counts a row key, and says whether the limit allows it. Expired records count, because they cost as much to read. */
-function counter({ keys, keyBytes = Number.POSITIVE_INFINITY }: RangeLimit): (key: Buffer) => boolean {
-  const left = { keys, keyBytes }
-  return (key) => {
-    left.keys -= 1
-    left.keyBytes -= keySizeOfRecord(key)
-    return left.keys >= 0 && left.keyBytes >= 0
-  }
-}
+/** `row` is the record or the pointer to it. Returns whether to go on. */
+type Visit = (location: RowLocation, head: RecordHead, row: Uint8Array) => boolean
 
 /** How many records one read of LevelDB may name. */
-export function keysPerRead({ valueBytes, thresholds: { readKeys, readBytes } }: ReadContext): number {
+function keysPerRead({ valueBytes, thresholds: { readKeys, readBytes } }: ReadContext): number {
   return Math.max(1, Math.min(readKeys, Math.floor(readBytes / valueBytes)))
 }
 
@@ -115,51 +116,12 @@ async function readRest(
   })
 }
 
-/** A record whose value and row are read from the disk when they are used, unless they are in memory. */
-export class FetchedRecord implements PreviousRecord {
-  readonly revision: number
-  readonly createdRevision: number
-  readonly expires: number | undefined
-  readonly leased: true | undefined
-  readonly contentType: string
-  readonly size: number
-  /** This must not depend on the watch log or the memory of this node, because every member must decide alike. */
-  isReadable = false
-  /** The row, or its hash if the row was read and is not kept. */
-  known: Uint8Array | RowHash | undefined
-  readonly #location: RowLocation
-  readonly #values: StoredValues
-
-  constructor(location: RowLocation, head: RecordHead, values: StoredValues) {
-    this.revision = head.revision
-    this.createdRevision = head.createdRevision
-    this.expires = head.expires
-    this.leased = head.leased
-    this.contentType = head.contentType
-    this.size = head.size
-    this.#location = location
-    this.#values = values
-  }
-
-  get value(): Uint8Array | undefined {
-    if (!this.isReadable) return undefined
-    const { known } = this
-    return readRecord(known instanceof Uint8Array ? known : this.#values.row(this.#location, this.revision))
-      .value
-  }
-
-  get row(): Uint8Array | RowHash {
-    this.known ??= hashRow(this.#location.key, this.#values.row(this.#location, this.revision))
-    return this.known
-  }
-}
-
 export class RecordFetch {
   /** By row name. */
   readonly records = new Map<string, FetchedRecord>()
   readonly named: RowLocation[] = []
-  readonly ranges = new Map<object, RangeRows>()
-  readonly removals = new Map<object, RangeKeys>()
+  readonly ranges = new Map<object, FetchedRange>()
+  hidden: HiddenRows | undefined
   readonly #source: RecordSource
   readonly #slice: TimeSlice
   /** The records that were asked for by name, also those that do not exist. */
@@ -247,134 +209,85 @@ export class RecordFetch {
     await readWanted()
   }
 
-  /** Reads the heads of each range for its owner. All ranges share the limit, and none is read after one that exceeds it. */
-  async rangeHeads(
+  /**
+   * Reads each range for its owner. All ranges share the limit, and none is read after one that exceeds it. An expired record counts,
+   * because it costs as much to read. Records for which `needsHead` holds are added to `records`. Of the others only the key is kept, under
+   * the first range that has it, and only if the record has not expired.
+   */
+  async scan(
     ranges: readonly (readonly [owner: object, bounds: RecordRange | undefined])[],
     limit: RangeLimit,
+    needsHead: (name: string) => boolean = () => false,
   ): Promise<void> {
-    const { level, overlay } = this.#source
-    const all = ranges.flatMap(([, bounds]) => bounds ?? [])
-    const source = { level, overlay: narrowedTo(overlay, all) }
+    const { tombstones, expiryCutoff } = this.#source.known
+    const source = this.#narrowedTo(ranges.flatMap(([, bounds]) => bounds ?? []))
+    const seen = ranges.length > 1 ? new Set<string>() : undefined
     let { keys, keyBytes = Number.POSITIVE_INFINITY, bytes = Number.POSITIVE_INFINITY } = limit
     for (const [owner, bounds] of ranges) {
-      const locations: RowLocation[] = []
-      const whole = await this.#eachHead(bounds && storedWithin(source, bounds), (location, head, row) => {
-        keyBytes -= keySizeOfRecord(location.key)
+      const range = { locations: [] as RowLocation[], keys: new KeyList(), bytes: 0, historyCost: 0 }
+      const take: Visit = (location, head, row) => {
+        const { key, name } = location
+        if (hiding(tombstones.all, name, head) !== undefined) return true
+        const keySize = keySizeOfRecord(key)
+        keyBytes -= keySize
         if (keys <= 0 || keyBytes < 0 || bytes <= 0) return false
-        if (!this.records.has(location.name)) this.#add(location, head, row)
-        locations.push(location)
         keys -= 1
         bytes -= head.size
-        return true
-      })
-      this.ranges.set(owner, { locations, whole })
-      if (!whole) return
-    }
-  }
-
-  /** Reads the keys of a range for `owner`. It stops at the limit, because the command is then refused. */
-  async keys(owner: object, bounds: RecordRange | undefined, limit: RangeLimit): Promise<void> {
-    const { removals } = this.#source
-    const isWithin = counter(limit)
-    const keys = new KeyList()
-    const spared = new Set<string>()
-    const whole = await this.#eachKey(this.#source, bounds, false, (key, isExpired) => {
-      // How far a removal has come differs between members. So exactly the rows that it will remove count as removed (rule 21).
-      if (removals.length > 0 && removals.some((removal) => removal.takes(rowName(key)))) return true
-      if (!isWithin(key)) return false
-      if (isExpired) spared.add(rowName(key))
-      else keys.push(key)
-      return true
-    })
-    this.removals.set(owner, { keys, whole, bounds, spared })
-  }
-
-  /**
-   * Like `rangeHeads`, but most records get only their key in `removals`, under the first range that has them. Heads are kept of those
-   * that were asked for by name. With `forQuotas` also of leased records, and the sizes of the others are summed where a store limits them.
-   */
-  async largeRanges(
-    ranges: readonly (readonly [owner: object, bounds: RecordRange | undefined])[],
-    { forQuotas, ...limit }: RangeLimit & { readonly forQuotas: boolean },
-  ): Promise<void> {
-    const { level, overlay, known } = this.#source
-    const source = {
-      level,
-      overlay: narrowedTo(
-        overlay,
-        ranges.flatMap(([, bounds]) => bounds ?? []),
-      ),
-    }
-    const isWithin = counter(limit)
-    const spared = new Set<string>()
-    const seen = ranges.length > 1 ? new Set<string>() : undefined
-    const hasLeases = forQuotas && known.leases.total.keys > 0
-    for (const [owner, bounds] of ranges) {
-      const store = bounds && known.stores.numbered(asBuffer(bounds.gte).readUInt32BE(1))
-      const needsSizes = forQuotas && store?.definition.maxBytes !== undefined
-      const keys = new KeyList()
-      const locations: RowLocation[] = []
-      let bytes = 0
-      // Without heads each range would read the table of expiries again.
-      const needsHeads = needsSizes || ranges.length > 1
-      const needsNames = this.#asked.size > 0 || hasLeases || seen !== undefined
-      const whole = await this.#eachKey(source, bounds, needsHeads, (key, isExpired, size = 0) => {
-        if (!isWithin(key)) return false
-        const name = needsNames || isExpired ? rowName(key) : undefined
-        if (name !== undefined) {
-          if (this.#asked.has(name) || (hasLeases && known.leases.leaseOf(name) !== undefined)) {
-            locations.push({ key, name })
-            return true
-          }
-          if (isExpired) spared.add(name)
-          if (isExpired || seen?.has(name) === true) return true
+        if (needsHead(name)) {
+          if (!this.records.has(name)) this.#add(location, head, row)
+          range.locations.push(location)
+        } else if (!isExpired(head, expiryCutoff) && seen?.has(name) !== true) {
           seen?.add(name)
+          range.keys.push(key)
+          range.bytes += keySize + head.size
+          range.historyCost += costOfDelete(keySize, head)
         }
-        keys.push(key)
-        bytes += keySizeOfRecord(key) + size
         return true
-      })
-      this.ranges.set(owner, { locations, whole })
+      }
+      const whole = bounds === undefined || (await this.#eachHead(source, bounds, take))
+      this.ranges.set(owner, { ...range, bounds, whole })
       if (!whole) return
-      this.removals.set(owner, { keys, whole, bounds, spared, bytes: needsSizes ? bytes : undefined })
-      await this.heads(locations)
     }
-    for (const name of this.#asked.keys()) spared.add(name)
   }
 
-  /** Returns whether all keys were taken. The keys alone are read faster than the heads, but then the table of expiries must be read too. */
-  async #eachKey(
-    source: Parameters<typeof storedWithin>[0],
-    bounds: RecordRange | undefined,
-    needsHeads: boolean,
-    take: (key: Buffer, isExpired: boolean, size?: number) => boolean,
-  ): Promise<boolean> {
-    if (bounds === undefined) return true
-    const {
-      thresholds: { pageKeys },
-      expiryCutoff: by,
-    } = this.#source.known
-    const expired = needsHeads ? undefined : await expiredWithin(source, bounds, { by, maxRows: pageKeys })
-    if (expired === undefined) {
-      return this.#eachHead(storedWithin(source, bounds), ({ key }, head) =>
-        take(key, isExpired(head, by), head.size),
-      )
-    }
-    for await (const page of keysWithin(source, bounds, pageKeys)) {
-      for (const key of page) {
-        if (!take(key, expired.size > 0 && expired.has(rowName(key)))) return false
-        if (this.#slice.isOverAfter(key.length)) await this.#slice.pause()
+  /** Whether `heads` was asked for the record with this row name. */
+  isNamed(name: string): boolean {
+    return this.#asked.has(name)
+  }
+
+  /** Reads the next rows of the oldest tombstone into `hidden`. Records that it does not hide count too, because they may be any number. */
+  async nextHidden(): Promise<void> {
+    const { tombstones, limits } = this.#source.known
+    const [oldest] = tombstones.all
+    if (oldest === undefined) return
+    const { collectedTo = '' } = tombstones.meta
+    const start = Buffer.from(collectedTo, 'latin1')
+    const ranges = oldest.ranges
+      .filter(({ to }) => to > collectedTo)
+      .map((range) => narrowed(boundsOf(range), start, undefined))
+    const source = this.#narrowedTo(ranges)
+    const hidden: HiddenRows = { keys: new KeyList(), next: undefined }
+    let { collectedKeys: rows, smallRangeBytes: bytes } = limits
+    const take: Visit = ({ key, name }, head) => {
+      if (rows <= 0 || bytes <= 0) hidden.next = name
+      else if (hides(oldest, name, head)) {
+        hidden.keys.push(key)
+        bytes -= head.size
       }
+      rows -= 1
+      return hidden.next === undefined
     }
-    return true
+    for (const bounds of ranges) if (!(await this.#eachHead(source, bounds, take))) break
+    this.hidden = hidden
+  }
+
+  #narrowedTo(ranges: readonly RecordRange[]): RowSource {
+    return { level: this.#source.level, overlay: narrowedTo(this.#source.overlay, ranges) }
   }
 
   /** Returns whether all records were taken. */
-  async #eachHead(
-    pages: ReturnType<typeof storedWithin> | undefined,
-    take: (location: RowLocation, head: RecordHead, row: Uint8Array) => boolean,
-  ): Promise<boolean> {
-    for await (const page of pages ?? []) {
+  async #eachHead(source: RowSource, bounds: RecordRange, take: Visit): Promise<boolean> {
+    for await (const page of storedWithin(source, bounds)) {
       for (const { key, value: stored } of page) {
         const head = headOf(key, stored)
         const row = head === undefined ? await this.#readWhole(key) : stored
@@ -399,6 +312,7 @@ export class RecordFetch {
 
   /** `stored` is the checked row, or the pointer to it. */
   #add(location: RowLocation, head: RecordHead, stored: Uint8Array): void {
+    if (hiding(this.#source.known.tombstones.all, location.name, head) !== undefined) return
     const record = new FetchedRecord(location, head, this.#source.values)
     this.records.set(location.name, record)
     if (!isPointer(stored)) this.#keep(record, location.key, stored, this.#asked.has(location.name))

@@ -18,6 +18,7 @@ import type { LeaseTable, OpenLease } from '../tables/leases.ts'
 import type { Client } from '../tables/shares.ts'
 import type { OpenStore, StoreTable } from '../tables/stores.ts'
 import type { TokenTable } from '../tables/tokens.ts'
+import type { TombstoneTable } from '../tables/tombstones.ts'
 import { isPointer, sizeBehind } from '../values/value-pointer.ts'
 
 export type Step =
@@ -76,16 +77,13 @@ export type ReadContext = {
   readonly stores: StoreTable
   readonly tokens: TokenTable
   readonly leases: LeaseTable
+  readonly tombstones: TombstoneTable
   /** The largest value of a store that sets no limit of its own, in bytes. */
   readonly valueBytes: number
   /** Records that expire at this log time or before have expired (`expiry.ts`). It is up to date for the next step. */
   readonly expiryCutoff: number
   /** The version whose rules are in force. */
   readonly commandVersion: number
-  /** See `LimitHistoryCommand`. */
-  readonly historyRoom: number | undefined
-  /** Whether rows of a deleted range are still being removed in this store, or in any. It differs between members. */
-  isRemoving(store?: number): boolean
   readonly limits: Limits
   readonly thresholds: Thresholds
 }
@@ -173,22 +171,8 @@ export function* commandGroups(
       }
     }
     steps.push({ type: 'end', entry })
-    // A later entry may have to wait for the removal, and batches are written only between entries.
-    if (known.isRemoving()) yield cut()
   }
   if (steps.length > 0) yield steps
-}
-
-/** The commands of an entry that is not applied yet. Their rows are a guess, because one of them may change stores or tokens. */
-export function commandsOf(
-  { index, data }: Extract<Entry, { type: 'commands' }>,
-  known: ReadContext,
-): readonly Step[] {
-  const reader = new EntryReader(data)
-  const steps: Step[] = []
-  for (let batch = reader.nextBatch(); batch; batch = reader.nextBatch())
-    while (reader.nextCommand()) steps.push(commandStep(reader, batch, index, known))
-  return steps
 }
 
 /** One group for each lease that has expired. So no command ever sees a key of such a lease (rule 34). */

@@ -4,22 +4,25 @@
 // a renewed record needs its old value. LevelDB has both until the next batch, so that batch can read them one at a time.
 
 import { DeferredRow, minDeferredBytes } from '../engine/deferred-row.ts'
-import type { Rows } from '../engine/level.ts'
+import type { StateLevel } from '../engine/level.ts'
 import type { Overlay, RowLocation } from '../engine/overlay.ts'
 import {
   checkRecord,
   encodeRecord,
+  RecordView,
   readRecord,
   recordSize,
   revisionOf,
   StateDamagedError,
   type StoredRecord,
 } from '../rows/record.ts'
-import type { RowHash } from '../rows/row-hash.ts'
+import { hashRow, type RowHash } from '../rows/row-hash.ts'
+import { isPointer } from '../values/value-pointer.ts'
+import { headOf, type RecordHead } from './ranges.ts'
 
 type StoredValuesOptions = {
-  readonly level: Pick<Rows, 'getSync'>
-  readonly overlay: Pick<Overlay, 'unwritten'>
+  readonly level: Pick<StateLevel, 'getSync' | 'stored'>
+  readonly overlay: Pick<Overlay, 'under' | 'unwritten'>
   /** How many more bytes may wait in memory for the next batch. */
   readonly freeBytes: () => number
   /** Called with the error of a read. Returns the error to throw. */
@@ -38,6 +41,45 @@ type TouchedFields = Pick<StoredRecord, 'revision' | 'expires' | 'leased'>
 /** Returns a row with the value that a key has at this revision. All rows of a series of touches share one origin. */
 type Origin = (revision: number) => Uint8Array
 
+/** A record whose value and row are read from the disk when they are used, unless they are in memory. */
+export class FetchedRecord {
+  readonly revision: number
+  readonly createdRevision: number
+  readonly expires: number | undefined
+  readonly leased: true | undefined
+  readonly contentType: string
+  readonly size: number
+  /** This must not depend on the watch log or the memory of this node, because every member must decide alike. */
+  isReadable = false
+  /** The row, or its hash if the row was read and is not kept. */
+  known: Uint8Array | RowHash | undefined
+  readonly #location: RowLocation
+  readonly #values: StoredValues
+
+  constructor(location: RowLocation, head: RecordHead, values: StoredValues) {
+    this.revision = head.revision
+    this.createdRevision = head.createdRevision
+    this.expires = head.expires
+    this.leased = head.leased
+    this.contentType = head.contentType
+    this.size = head.size
+    this.#location = location
+    this.#values = values
+  }
+
+  get value(): Uint8Array | undefined {
+    if (!this.isReadable) return undefined
+    const { known } = this
+    return readRecord(known instanceof Uint8Array ? known : this.#values.row(this.#location, this.revision))
+      .value
+  }
+
+  get row(): Uint8Array | RowHash {
+    this.known ??= hashRow(this.#location.key, this.#values.row(this.#location, this.revision))
+    return this.known
+  }
+}
+
 /** Call each method before the record changes in the overlay. */
 export class StoredValues {
   readonly #options: StoredValuesOptions
@@ -50,6 +92,24 @@ export class StoredValues {
   /** Whether a row of this size may stay in memory, in addition to `heldBytes` that the caller holds. */
   fits(bytes: number, heldBytes = 0): boolean {
     return bytes < minDeferredBytes || heldBytes + bytes <= this.#options.freeBytes()
+  }
+
+  /** Reads a record on the event loop, even one that a tombstone hides. It was just fetched, so LevelDB has it in memory. */
+  record(location: RowLocation): RecordView | FetchedRecord | undefined {
+    const { level, overlay, onError } = this.#options
+    const { key, name } = location
+    const newest = overlay.under(name)
+    if (newest !== undefined) return newest.value && new RecordView(newest.value)
+    try {
+      const stored = (level.stored ?? level).getSync(key)
+      if (stored === undefined) return undefined
+      if (!isPointer(stored)) return new RecordView(checkRecord(key, stored))
+      const head = headOf(key, stored)
+      if (head !== undefined) return new FetchedRecord(location, head, this)
+      return new RecordView(checkRecord(key, level.getSync(key) ?? stored))
+    } catch (error) {
+      throw onError(error)
+    }
   }
 
   /** Reads the row of the present record, which has this revision. A touch may be missing in it, if the overlay has one. */

@@ -23,11 +23,10 @@ import type {
   TransactionCondition,
 } from '../model/types.ts'
 import type { OpenStore } from '../tables/stores.ts'
-import type { Mutation, PreviousRecord } from './changes.ts'
+import type { DeletedRange, Mutation, PreviousRecord } from './changes.ts'
 import { refuseContent } from './key-checks.ts'
 import { refuseLease } from './leases.ts'
 import type { FetchedRecords } from './record-fetch.ts'
-import type { DeletedRange } from './removal.ts'
 import { locate, type ReadContext } from './steps.ts'
 
 export type Transaction = Extract<Command, { type: 'transaction' }>
@@ -266,10 +265,8 @@ class TransactionView {
     if (!range.whole)
       return { type: 'refused', code: 'range-too-large', limit: this.#context.known.limits.rangeKeys }
     const { store } = within
-    const large = this.#context.found.removals.get(operation)
-    let deleted = large?.keys.length ?? 0
-    if (large?.bounds !== undefined && deleted > 0)
-      this.ranges.push({ ...large, store, bounds: large.bounds })
+    let deleted = range.keys.length
+    if (range.bounds !== undefined && deleted > 0) this.ranges.push({ ...range, store, bounds: range.bounds })
     for (const [at, location] of range.locations.entries()) {
       if (at % pieceKeys === pieceKeys - 1) yield
       if (this.#at(location.name) === undefined) continue

@@ -331,6 +331,19 @@ const commandTable: { readonly [Type in Command['type']]: CommandRow<CommandOf<T
     endsGroup: false,
     isUpkeep: true,
   },
+  collectRange: {
+    number: 28,
+    since: featureVersions.tombstones,
+    pack: () => [],
+    unpack: (fields) => {
+      assert(fields.length === 0, 'An internal command has too many fields')
+      return { type: 'collectRange' }
+    },
+    grows: never,
+    needsOwnFetch: always,
+    endsGroup: false,
+    isUpkeep: true,
+  },
   audit: {
     number: 30,
     since: featureVersions.audit,

@@ -75,7 +75,7 @@ export function commandVersionOf(bytes: Uint8Array, start = 0): number | undefin
 }
 
 /** The type of an encoded command. Every command has fewer than 16 fields, so its number is the third byte. */
-function typeOf(bytes: Uint8Array): Command['type'] | undefined {
+export function typeOf(bytes: Uint8Array): Command['type'] | undefined {
   return typeNumbered(bytes[2])
 }
 
@@ -96,7 +96,7 @@ export function isKeyCommand(bytes: Uint8Array): boolean {
   return type !== undefined && Object.hasOwn(operations, type)
 }
 
-/** Whether an encoded command removes what has expired or was dropped, or bounds a history. */
+/** Whether an encoded command removes what has expired or was deleted or dropped, or bounds a history. */
 export function isUpkeep(bytes: Uint8Array): boolean {
   const type = typeOf(bytes)
   return type !== undefined && rowOf(type).isUpkeep === true

@@ -13,9 +13,6 @@ type QueuedRun = { readonly begin: () => void }
 /** Called when a batch gets its turn. Returns a function that is called when the batch has ended, however it ended. */
 export type WriteObserver = () => () => void
 
-/** Like `ReadWriteLock.read`, but never after an interim batch (`StateWriter`). Every read of ranges or copies for a client needs it. */
-export type ReadWhole = <Result>(read: () => Promise<Result>) => Promise<Result>
-
 /** Reads run together, batches run alone. Neither keeps the other waiting for more than one turn. */
 export class ReadWriteLock {
   observer: WriteObserver | undefined

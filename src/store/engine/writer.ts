@@ -36,8 +36,8 @@ type WriterOptions = {
   readonly durableIndex: number
   /** Called when a batch is put together, always between two entries. */
   readonly capture: () => CapturedRows
-  /** Whether the last batch in LevelDB is an interim batch. */
-  readonly isInterim?: boolean
+  /** Whether the state differs from LevelDB already. That alone causes no batch. */
+  readonly isChanged?: boolean
   /** Called when the last batch is durable. */
   readonly onWritten: () => void
   /** Called once, with the first error. */
@@ -59,7 +59,7 @@ export class StateWriter {
   #lastBatch: number
   #durableIndex: number
   /** Something was applied that is in no batch yet. */
-  #changed = false
+  #changed: boolean
   /** How many entries are being applied. No batch is written meanwhile, because a crash would lose the other half of an entry. */
   #held = 0
   #writing = false
@@ -72,11 +72,6 @@ export class StateWriter {
   /** The waiters for the next batch, and for the batch that is being written. */
   #waiting: FlushWaiter[] = []
   #flushing: FlushWaiter[] = []
-  /** The waiters for the next batch that may be an interim batch. */
-  #waitingForAny: FlushWaiter[] = []
-  /** How many commands are still being carried out after their entry. A batch that is written meanwhile is an interim batch. */
-  #unfinished = 0
-  #isInterim: boolean
 
   constructor(options: WriterOptions) {
     this.#level = options.level
@@ -90,7 +85,7 @@ export class StateWriter {
     this.#lastBatch = options.lastBatch
     this.#durableIndex = options.durableIndex
     this.#capture = options.capture
-    this.#isInterim = options.isInterim ?? false
+    this.#changed = options.isChanged ?? false
     this.#onWritten = options.onWritten
     this.#onFailure = options.onFailure
   }
@@ -115,11 +110,6 @@ export class StateWriter {
     return this.#failure
   }
 
-  /** True from the start of an interim batch until a later whole one is durable. LevelDB may then have keys that were deleted. */
-  get isInterim(): boolean {
-    return this.#isInterim
-  }
-
   /** Called when an entry begins. No batch is put together before the matching `release`. */
   hold(): void {
     this.#held += 1
@@ -133,34 +123,12 @@ export class StateWriter {
     this.#schedule()
   }
 
-  /** Called for work that continues in parallel with later entries. Until `endWork` only `flushSoFar` causes a batch. */
-  beginWork(): void {
-    this.#unfinished += 1
-    this.#changed = true
-  }
-
-  endWork(): void {
-    assert(this.#unfinished > 0, 'Work ends once')
-    this.#unfinished -= 1
-    this.#changed = true
-    this.#schedule()
-  }
-
-  /** Resolves when everything applied so far is in LevelDB, and synced. An entry or work under way is included as a whole. */
+  /** Resolves when everything applied so far is in LevelDB, and synced. An entry under way is included as a whole. */
   flush(): Promise<void> {
     if (this.#failure !== undefined) return Promise.reject(this.#failure.error)
     if (!this.#changed && !this.#writing) return Promise.resolve()
-    return this.#waitIn(this.#changed ? this.#waiting : this.#flushing)
-  }
-
-  /** Like `flush`, but it does not wait for the end of work under way. It is for callers that only need the memory back. */
-  flushSoFar(): Promise<void> {
-    if (this.#failure !== undefined || !this.#changed) return this.flush()
-    return this.#waitIn(this.#waitingForAny)
-  }
-
-  #waitIn(waiters: FlushWaiter[]): Promise<void> {
     const { promise, resolve, reject } = Promise.withResolvers<void>()
+    const waiters = this.#changed ? this.#waiting : this.#flushing
     waiters.push({ resolve, reject })
     this.#schedule()
     return promise
@@ -171,22 +139,20 @@ export class StateWriter {
     if (this.#failure !== undefined) return this.#failure
     this.#failure = failureOf(error)
     this.#cancelTimer?.()
-    for (const waiter of [...this.#flushing, ...this.#waiting, ...this.#waitingForAny]) waiter.reject(error)
+    for (const waiter of [...this.#flushing, ...this.#waiting]) waiter.reject(error)
     this.#flushing = []
     this.#waiting = []
-    this.#waitingForAny = []
     this.#onFailure(this.#failure)
     return this.#failure
   }
 
   get #ready(): boolean {
-    if (this.#unfinished > 0 && this.#waitingForAny.length === 0) return false
     return this.#changed && this.#held === 0 && !this.#writing && this.#failure === undefined
   }
 
   #schedule(): void {
     if (!this.#ready) return
-    if (this.#waiting.length + this.#waitingForAny.length > 0) {
+    if (this.#waiting.length > 0) {
       this.#cancelTimer?.()
       this.#cancelTimer = undefined
       void this.#write()
@@ -201,12 +167,10 @@ export class StateWriter {
 
   /** Never rejects: an error ends in `fail`. */
   async #write(): Promise<void> {
-    const isInterim = this.#unfinished > 0
-    this.#isInterim ||= isInterim
-    this.#changed = isInterim
+    this.#changed = false
     this.#writing = true
     this.#lastBegunAt = this.#clock.monotonic()
-    this.#flushing = [...this.#waitingForAny.splice(0), ...(isInterim ? [] : this.#waiting.splice(0))]
+    this.#flushing = this.#waiting.splice(0)
     try {
       const { lastApplied, meta, own: local } = this.#capture()
       const number = this.#lastBatch + 1
@@ -217,7 +181,6 @@ export class StateWriter {
       await new TimeSlice(this.#clock).through(this.#overlay.settle())
       this.#lastBatch = number
       this.#durableIndex = lastApplied
-      this.#isInterim = isInterim
       this.#onWritten()
     } catch (error) {
       this.fail(error instanceof Error ? error : new Error(String(error)))

@@ -12,9 +12,15 @@ import {
   type Version,
 } from '../model/history.ts'
 import { changeKey, endOfRevision, revisionOfChange, timelineEnd, timelineKey } from '../rows/history-keys.ts'
-import type { StoredChange } from '../rows/history-rows.ts'
 import { recordKey } from '../rows/rows.ts'
-import { type HistoryView, type InView, maxReads, missingRow, purgedError } from './history-view.ts'
+import {
+  type FoundChange,
+  type HistoryView,
+  type InView,
+  maxReads,
+  missingRow,
+  purgedError,
+} from './history-view.ts'
 import { changesAfter, type HistoryKey, historyKeyOf, recordAt, walksAtOnce } from './key-changes.ts'
 import { changeIn, decodeTimeline, type TimelineEvent } from './timeline.ts'
 import { readWrittenValues } from './written-values.ts'
@@ -30,7 +36,7 @@ type Span = {
   readonly limit: number
 }
 
-type Found = { readonly event: TimelineEvent; readonly rowKey: Buffer; readonly change: StoredChange }
+type Found = { readonly event: TimelineEvent; readonly rowKey: Buffer; readonly change: FoundChange }
 
 /** `next` is the last position that was looked at; undefined at the end of the span. */
 type Scan = { readonly found: readonly Found[]; readonly next: Position | undefined }
@@ -186,7 +192,7 @@ async function scanKey(view: HistoryView, span: Span, key: Buffer): Promise<Scan
   // The changes after `low` and up to `high` are still to read.
   let low = span.low.revision
   let high = span.high.n === endOfRevision ? span.high.revision : span.high.revision - 1
-  const changes: StoredChange[] = []
+  const changes: FoundChange[] = []
   while (low < high && changes.length < limit && (changes.length === 0 || !view.isSpent)) {
     const runs = Math.min(walksAtOnce, Math.ceil((limit - changes.length) / 4))
     if (reverse) {
@@ -217,8 +223,8 @@ async function changesWithin(
   view: HistoryView,
   key: HistoryKey,
   { low, high, runs }: { readonly low: number; readonly high: number; readonly runs: number },
-): Promise<StoredChange[]> {
-  const all: StoredChange[] = []
+): Promise<FoundChange[]> {
+  const all: FoundChange[] = []
   for (let after = low; after < high; ) {
     const { changes, isEnd } = await changesAfter(view, key, after, runs)
     all.push(...changes.filter(({ revision }) => revision <= high))
@@ -234,13 +240,19 @@ async function scanTimeline(
 ): Promise<Scan> {
   const { events, next } = await matchingEvents(view, span, matches)
   const located = events.map((one) => ({ ...one, rowKey: recordKey(view.header.store, one.event.key) }))
-  const keys = located.flatMap(({ event, rowKey, change }) =>
-    change ? [] : [changeKey(rowKey, event.revision)],
-  )
+  const elsewhere = located.filter(({ change }) => change === undefined)
+  const keys = elsewhere.map(({ event, rowKey }) => changeKey(rowKey, event.revision))
   const values = await view.level.getMany(keys)
-  const loaded = await view.load(keys.map((key, at): ReadRow => [key, required(values[at])]))
-  let at = 0
-  return { found: located.map((one) => ({ ...one, change: one.change ?? required(loaded[at++]) })), next }
+  const indexed = await view.load(
+    keys.flatMap((key, at): ReadRow[] => (values[at] ? [[key, values[at]]] : [])),
+  )
+  // The delete of a range gets its row only when the row of its record is removed.
+  const hidden = elsewhere.filter((_, at) => values[at] === undefined)
+  const records = hidden.length === 0 ? [] : await view.current(hidden.map(({ rowKey }) => rowKey))
+  let [at, indexedAt, hiddenAt] = [0, 0, 0]
+  const load = (rowKey: Buffer) =>
+    values[at++] === undefined ? view.present(rowKey, records[hiddenAt++]).deletion : indexed[indexedAt++]
+  return { found: located.map((one) => ({ ...one, change: one.change ?? required(load(one.rowKey)) })), next }
 }
 
 /** `change` is undefined if the chunk does not have it. */
@@ -254,7 +266,7 @@ async function matchingEvents(
   const final = await view.first({ gte: timelineKey(store, high), lt: timelineEnd(store) })
   const range = { gt: timelineKey(store, low), lte: final?.[0] ?? timelineKey(store, high), reverse }
   const { rows, isEnd } = await view.rows(range, 1000)
-  const events: { readonly event: TimelineEvent; readonly change: StoredChange | undefined }[] = []
+  const events: { readonly event: TimelineEvent; readonly change: FoundChange | undefined }[] = []
   let last: TimelineEvent | undefined
   for (const row of rows) {
     const chunk = decodeTimeline(...row)

@@ -10,10 +10,10 @@ import {
 } from '../model/history.ts'
 import type { KeyPrefix } from '../model/namespaces.ts'
 import { successorOf } from '../rows/history-keys.ts'
-import type { StoredChange } from '../rows/history-rows.ts'
 import { narrowed, type RecordRange } from '../rows/record-range.ts'
 import { keyOfRecord, recordKey, recordsWith } from '../rows/rows.ts'
-import { type HistoryView, type InView, maxReads } from './history-view.ts'
+import { overlapping } from '../rows/tombstone.ts'
+import { type FoundChange, type HistoryView, type InView, maxReads } from './history-view.ts'
 import {
   allReads,
   changesAfter,
@@ -27,10 +27,10 @@ import {
 } from './key-changes.ts'
 import { allKeys, indexedKeys, nextReadSize } from './key-pages.ts'
 
-type Ends = { readonly first: StoredChange | undefined; readonly last: StoredChange | undefined }
+type Ends = { readonly first: FoundChange | undefined; readonly last: FoundChange | undefined }
 
 /** What the changes of one key up to the revision `through` say about the token `by`. */
-type Authorship = { first: StoredChange | undefined; changedByOthers: boolean; through: number }
+type Authorship = { first: FoundChange | undefined; changedByOthers: boolean; through: number }
 
 export async function readChangedKeys(
   inView: InView,
@@ -126,7 +126,9 @@ class ChangedKeysReader {
     view: HistoryView,
   ): Promise<{ readonly keys: readonly HistoryKey[]; readonly edge: Buffer | undefined }> {
     const options = { after: this.#after, indexRows: this.#readSize, records: this.#records }
-    const page = await (this.#query.deleted === true ? indexedKeys : allKeys)(view, this.#range(), options)
+    const range = this.#range()
+    const areAllIndexed = this.#query.deleted === true && overlapping(view.tombstones, range).length === 0
+    const page = await (areAllIndexed ? indexedKeys : allKeys)(view, range, options)
     this.#readSize = nextReadSize(page.indexed)
     this.#records = Math.min(1000, 2 * Math.max(4, page.keys.length))
     return page
@@ -169,7 +171,7 @@ class ChangedKeysReader {
   async #add(
     view: HistoryView,
     { rowKey, record }: HistoryKey,
-    { first, last, changedByOthers = false }: Partial<Authorship> & { readonly last: StoredChange },
+    { first, last, changedByOthers = false }: Partial<Authorship> & { readonly last: FoundChange },
   ): Promise<void> {
     if (first === undefined) return
     const exists = record !== undefined && !isExpired(record.head, view.meta.time)
@@ -204,7 +206,7 @@ class ChangedKeysReader {
   }
 }
 
-function addAuthors(authorship: Authorship, changes: readonly StoredChange[], by: string): void {
+function addAuthors(authorship: Authorship, changes: readonly FoundChange[], by: string): void {
   for (const change of changes) {
     if (change.by === by) authorship.first ??= change
     else if (authorship.first !== undefined && change.by !== undefined) authorship.changedByOthers = true

@@ -34,9 +34,7 @@ import { decodeChunkHead, OpenChunk, referencesTo } from './timeline.ts'
 const defaultHistoryBytes = 2 * 1024 ** 3
 /** A larger record gets a row of its own, so that it can stay on the disk until its batch. */
 const maxInlineBytes = 512
-/**
- * What a delete takes of the budget: so many copies of its key, a fixed part, and its value up to the size that stays in a value file.
- */
+/** What a delete takes of the budget: so many copies of its key, a fixed part, and its value unless that stays in a value file. */
 const deleteCost = { keyCopies: 3, fixedBytes: 150, valueBytes: 2048 } as const
 
 /** A trim waits until this share of the duration is due, and frees this share of the bytes, so that trims are rare. */
@@ -52,13 +50,10 @@ export function keepsHistory(store: OpenStore): boolean {
   return store.definition.history !== undefined && isOpen(store)
 }
 
-/** About how many bytes the history writes when so many keys are deleted. The sizes are those of all keys and all values together. */
-export function costOfDeletes(
-  keys: number,
-  { keyBytes, valueBytes }: { readonly keyBytes: number; readonly valueBytes: number },
-): number {
-  const values = Math.min(valueBytes, keys * deleteCost.valueBytes)
-  return keys * deleteCost.fixedBytes + deleteCost.keyCopies * keyBytes + values
+/** About how many bytes a history writes for the delete of this record. */
+export function costOfDelete(keyBytes: number, { contentType, size }: RecordHead): number {
+  const value = size < deleteCost.valueBytes ? size : 0
+  return deleteCost.fixedBytes + deleteCost.keyCopies * keyBytes + contentType.length + value
 }
 
 /** Whether a replaced record becomes a row of `historyValues`. */
@@ -93,8 +88,6 @@ type HistoriesOptions = {
   readonly chunkBytes: number
   readonly room: number | undefined
   readonly onNotice: ((error: Error) => void) | undefined
-  /** See `ReadContext`. */
-  readonly isRemoving: (store: number) => boolean
   /** The applied state. */
   readonly now: { readonly revision: number; readonly logTime: number }
 }
@@ -185,7 +178,7 @@ export class Histories {
     )
   }
 
-  /** Whether the history of this store gets the changes of the present revision. */
+  /** Whether the history of this store gets the changes of this revision. */
   keeps(store: OpenStore, revision: number): boolean {
     return keepsHistory(store) && revision > (this.#headers.get(store.number)?.since ?? 0)
   }
@@ -207,10 +200,7 @@ export class Histories {
     return { storage: 'moved', head, hash }
   }
 
-  /**
-   * Keeps the delete of one record of a range in a row of its own. The rows of a range are removed after its chunks were written, at
-   * another moment on each member.
-   */
+  /** Keeps the delete of one record of a range in a row of its own, because the rows of a range are removed after its chunks were written. */
   keepOfRange(store: number, rowKey: Buffer, stamp: ChangeStamp, before: ReplacedRecord | undefined): void {
     const { type, revision, time, by } = stamp
     const { key, value } = encodeChange(rowKey, { type, revision, time, by, before, after: undefined })
@@ -241,8 +231,7 @@ export class Histories {
   /** The stores that need a trim at this log time, if none may keep more than `maxBytes`. */
   due(time: number, maxBytes: number): number[] {
     const isDue = ({ store, oldest, since, bytes }: HistoryHeader): boolean => {
-      // A trim would wait for the removal, and all later commands with it.
-      if (oldest === undefined || this.#options.isRemoving(store)) return false
+      if (oldest === undefined) return false
       const limits = this.#limits(store, maxBytes)
       return oldest.revision <= since || bytes > limits.bytes || oldest.time < time - limits.ms * (1 + slack)
     }

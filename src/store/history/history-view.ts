@@ -17,11 +17,22 @@ import {
 } from '../rows/history-rows.ts'
 import { checkRecord, readRecord, rowName, StateDamagedError } from '../rows/record.ts'
 import { keyOfRecord, type Meta } from '../rows/rows.ts'
+import { hiding, type Tombstone } from '../rows/tombstone.ts'
 import { headBehind, isPointer } from '../values/value-pointer.ts'
 import { changeIn, decodeChunkHead, decodeReference, decodeTimeline, unindexedIn } from './timeline.ts'
 
 /** A record of the past or the present. The value of a `current` one is in a value file. */
 export type FoundRecord = ReplacedRecord | { readonly storage: 'current'; readonly head: RecordHead }
+
+/** A change in the history, or a delete that only a tombstone has yet. */
+export type FoundChange = Omit<StoredChange, 'before'> & { readonly before: FoundRecord | undefined }
+
+/** A key in the present. If a tombstone hides its row, it has no `record`, and `deletion` is its last change. */
+export type PresentKey = {
+  readonly rowKey: Buffer
+  readonly record: FoundRecord | undefined
+  readonly deletion?: FoundChange | undefined
+}
 
 /** Runs a short read. Batches may be written between two of them, and may trim or purge the history. */
 export type InView = <T>(read: (view: HistoryView) => Promise<T>) => Promise<T>
@@ -42,6 +53,7 @@ export class HistoryView {
   readonly level: StateLevel
   readonly meta: Meta
   readonly header: Readonly<HistoryHeader>
+  readonly tombstones: readonly Tombstone[]
   readonly #changes = new Map<ReadRow, StoredChange>()
   /** By revision, because an unindexed change is the only one of its revision. */
   readonly #unindexed = new Map<number, StoredChange>()
@@ -49,11 +61,16 @@ export class HistoryView {
   #seeks = 0
 
   /** `createdAt` gives the revision at which the store was created, if that is known. */
-  constructor(level: StateLevel, meta: Meta, header: HistoryHeader, createdAt: () => number | undefined) {
+  constructor(
+    level: StateLevel,
+    { meta, header, tombstones }: Pick<HistoryView, 'meta' | 'header' | 'tombstones'>,
+    createdAt: () => number | undefined,
+  ) {
     this.#createdAt = createdAt
     this.level = level
     this.meta = meta
     this.header = header
+    this.tombstones = tombstones
   }
 
   /** Whether the reader should end its turn soon, because batches wait for it. */
@@ -212,7 +229,14 @@ export class HistoryView {
     return rows.flatMap((row) => this.#changes.get(row) ?? [])
   }
 
-  /** The present records of these keys, expired ones too. Large values stay on the disk. */
+  /** `row` is what `current` or `recordOf` has found for the key. */
+  present(rowKey: Buffer, row: FoundRecord | undefined): PresentKey {
+    const tombstone = row && this.tombstones.length > 0 && hiding(this.tombstones, rowName(rowKey), row.head)
+    if (!tombstone) return { rowKey, record: row }
+    return { rowKey, record: undefined, deletion: { ...tombstone.stamp, before: row, after: undefined } }
+  }
+
+  /** The records that these keys have in LevelDB, expired and hidden ones too. Large values stay on the disk. */
   async current(rowKeys: readonly Buffer[]): Promise<(FoundRecord | undefined)[]> {
     const rows = await (this.level.stored ?? this.level).getMany([...rowKeys])
     const records: (FoundRecord | undefined)[] = []

@@ -1,26 +1,21 @@
 // Finds the changes of one key, although `historyChanges` indexes only some of them.
 //
 // Every change names the revision of the record that it replaced, and so the change before it. A run is an indexed change with the unindexed
-// changes before it. The last run of a key may end at its present record instead. So a reader seeks the end of a run, and walks back.
+// changes before it. The last run of a key may end at its present record or at a tombstone instead. So a reader seeks the end of a run, and walks back.
 
 import type { ReadRow, RowRange } from '../engine/level.ts'
 import { maxRevision } from '../model/revisions.ts'
 import { changeKey, revisionOfChange } from '../rows/history-keys.ts'
-import type { StoredChange } from '../rows/history-rows.ts'
-import type { FoundRecord, HistoryView } from './history-view.ts'
+import type { FoundChange, FoundRecord, HistoryView, PresentKey } from './history-view.ts'
 
 /** A key with its present record. `rows` are its index rows after a revision, oldest first; undefined if they were not all read. */
-export type HistoryKey = {
-  readonly rowKey: Buffer
-  readonly record: FoundRecord | undefined
-  readonly rows?: readonly ReadRow[] | undefined
-}
+export type HistoryKey = PresentKey & { readonly rows?: readonly ReadRow[] | undefined }
 
 /** So many walks run at once, because each step waits for a turn of the event loop. */
 export const walksAtOnce = 32
 
 /** The run that ends with `last`, oldest first, as far as it lies after a revision. `find` returns the unindexed change of a revision. */
-export async function runOf<Change extends StoredChange>(
+export async function runOf<Change extends FoundChange>(
   last: Change,
   after: number,
   find: (revision: number) => Promise<Change>,
@@ -46,17 +41,18 @@ export async function changesAfter(
   key: HistoryKey,
   after: number,
   runs: number,
-): Promise<{ readonly changes: readonly StoredChange[]; readonly isEnd: boolean }> {
-  const { rowKey, record } = key
+): Promise<{ readonly changes: readonly FoundChange[]; readonly isEnd: boolean }> {
+  const { rowKey, record, deletion } = key
   // A walk to a trimmed change would look like damage.
   view.checkKept(after, 'from')
-  if (record !== undefined && record.head.revision <= after) return { changes: [], isEnd: true }
+  if ((lastRevision(key) ?? maxRevision) <= after) return { changes: [], isEnd: true }
   const known = key.rows?.filter(([name]) => revisionOfChange(name) > after)
   const { rows, isEnd } =
     known === undefined
       ? await view.rows(indexAfter(rowKey, after), runs)
       : { rows: known.slice(0, runs), isEnd: known.length < runs }
-  const ends = await view.load(rows)
+  const ends: FoundChange[] = await view.load(rows)
+  if (isEnd && deletion !== undefined) ends.push(deletion)
   if (isEnd && record !== undefined && record.head.revision > (ends.at(-1)?.revision ?? after))
     ends.push(await view.unindexedChange(rowKey, record.head.revision))
   const walks = ends.map((last, at) => {
@@ -70,15 +66,16 @@ export async function firstChange(
   view: HistoryView,
   key: HistoryKey,
   after: number,
-): Promise<StoredChange | undefined> {
+): Promise<FoundChange | undefined> {
   return (await changesAfter(view, key, after, 1)).changes[0]
 }
 
 export async function lastChange(
   view: HistoryView,
-  { rowKey, record, rows }: HistoryKey,
+  { rowKey, record, deletion, rows }: HistoryKey,
   after: number,
-): Promise<StoredChange | undefined> {
+): Promise<FoundChange | undefined> {
+  if (deletion !== undefined) return deletion.revision > after ? deletion : undefined
   const row =
     rows === undefined ? await view.first({ ...indexAfter(rowKey, after), reverse: true }) : rows.at(-1)
   if (record !== undefined && record.head.revision > (row === undefined ? after : revisionOfChange(row[0])))
@@ -87,8 +84,14 @@ export async function lastChange(
 }
 
 /** Whether a key has changed after the revision of its `rows`. Without them it may have. */
-export function mayHaveChanged({ record, rows }: HistoryKey, after: number): boolean {
-  return record === undefined ? rows?.length !== 0 : record.head.revision > after
+export function mayHaveChanged(key: HistoryKey, after: number): boolean {
+  const revision = lastRevision(key)
+  return revision === undefined ? key.rows?.length !== 0 : revision > after
+}
+
+/** The revision of a key's last change; undefined if only the index has it. */
+function lastRevision({ record, deletion }: HistoryKey): number | undefined {
+  return record?.head.revision ?? deletion?.revision
 }
 
 /** Reads in few steps where the walks of these keys begin. Without it each key would take steps of its own. */
@@ -103,7 +106,7 @@ export async function prepareWalks(
 }
 
 export async function historyKeyOf(view: HistoryView, rowKey: Buffer): Promise<HistoryKey> {
-  return { rowKey, record: (await view.current([rowKey]))[0] }
+  return view.present(rowKey, (await view.current([rowKey]))[0])
 }
 
 /** The record that a key had at a revision, even if it had expired. */

@@ -43,13 +43,13 @@ export async function allKeys(
     if (edge !== undefined && direction * Buffer.compare(bytes, edge) > 0) break
     const rowKey = asBuffer(bytes)
     const name = rowName(rowKey)
-    keys.set(name, { rowKey, rows: [], ...keys.get(name), record: await view.recordOf(rowKey, row) })
+    keys.set(name, { rows: [], ...keys.get(name), ...view.present(rowKey, await view.recordOf(rowKey, row)) })
   }
   const sorted = [...keys].sort(([a], [b]) => (a < b ? -direction : direction)).map(([, key]) => key)
   return { keys: sorted, edge, indexed: index.indexed }
 }
 
-/** The keys with an indexed change after the revision. Every key that was deleted since is one of them. */
+/** The keys with an indexed change after the revision. Every key that was deleted since is one of them, unless a tombstone hides it. */
 export async function indexedKeys(
   view: HistoryView,
   range: RecordRange,
@@ -58,7 +58,7 @@ export async function indexedKeys(
   const { keys, ...page } = await readIndex(view, range, options)
   const changed = keys.filter(({ rows }) => rows?.length !== 0)
   const records = await view.current(changed.map(({ rowKey }) => rowKey))
-  return { ...page, keys: changed.map((key, at) => ({ ...key, record: records[at] })) }
+  return { ...page, keys: changed.map((key, at) => ({ ...key, ...view.present(key.rowKey, records[at]) })) }
 }
 
 /** The keys lack their records. */

@@ -61,7 +61,7 @@ export const featureVersions = {
   historyLimit: 8,
   /** The limit on the bytes of the keys that one command deletes by range or prefix. */
   rangeKeyBytes: 8,
-  /** A transaction deletes a large prefix as `deleteRange` does, and a large range postpones checkpoints. */
+  /** A transaction deletes a large prefix as `deleteRange` does. */
   largeRanges: 8,
   /** The tokens of a backup follow its header in steps, and a restore may exceed the limits on tokens and stores by a fifth. */
   largeRestores: 8,
@@ -70,6 +70,10 @@ export const featureVersions = {
 
   /** The configuration names the log of each member, and its latest start (`raft/log-identity.ts`). */
   namedLogs: 9,
+  /** A large range delete leaves a tombstone, and `collectRange` removes its rows. */
+  tombstones: 9,
+  /** A delete takes of the budget for histories what it writes. */
+  exactHistoryCost: 9,
 } as const
 
 /** Whether a member, a command or a state of this command version has a feature. */

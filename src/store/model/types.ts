@@ -248,6 +248,8 @@ export type InternalCommand =
   | { readonly type: 'expire'; readonly records: readonly DueRecord[]; readonly tokens: readonly string[] }
   /** Removes up to 1,000 records of a dropped store. */
   | { readonly type: 'collect'; readonly store: number }
+  /** Removes up to 1,000 rows that the oldest tombstone hides, and the tombstone with the last ones. */
+  | { readonly type: 'collectRange' }
 
 /** One step of a restore. Nothing is visible before `link`. */
 export type RestoreStep =

@@ -2,7 +2,7 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import type { RowRange } from '../engine/level.ts'
-import { type ReadWhole, Semaphore } from '../engine/read-write-lock.ts'
+import { Semaphore } from '../engine/read-write-lock.ts'
 import { readChanges, readEvents } from '../history/change-pages.ts'
 import { readChangedKeys } from '../history/changed-keys.ts'
 import { HistoryIterator } from '../history/history-iterator.ts'
@@ -18,12 +18,12 @@ import { decodeHistoryHeader } from '../rows/history-rows.ts'
 import { decodeMeta, metaKey, recordKey } from '../rows/rows.ts'
 import type { AuditTable } from '../tables/audit.ts'
 import { isOpen } from '../tables/stores.ts'
+import { readTombstones } from '../tables/tombstones.ts'
 import type { WatchLogPage, WatchLogQuery, WrittenVersion } from '../watch-log/watch-log-reader.ts'
 import { type KeyReadsOptions, partOf } from './key-reads.ts'
 import { itemOf, orAborted, readPage } from './list.ts'
 
-type HistoryReadsOptions = Pick<KeyReadsOptions, 'level' | 'stores' | 'reading'> & {
-  readonly readWhole: ReadWhole
+type HistoryReadsOptions = Pick<KeyReadsOptions, 'level' | 'stores' | 'tombstones' | 'reading'> & {
   readonly audit: Pick<AuditTable, 'page'>
   /** Resolves when everything applied so far is in LevelDB. */
   readonly flush: () => Promise<void>
@@ -63,7 +63,7 @@ export class HistoryReads {
           ...(await readPage(
             rows,
             part,
-            { ...query, expiryCutoff, maxSeeks: Number.POSITIVE_INFINITY },
+            { ...query, expiryCutoff, tombstones: [], maxSeeks: Number.POSITIVE_INFINITY },
             signal,
           )),
           revision,
@@ -114,7 +114,7 @@ export class HistoryReads {
   }
 
   #viewer(store: number, signal: AbortSignal | undefined): InView {
-    const { level, reading, readWhole } = this.#options
+    const { level, reading } = this.#options
     const key = historyHeaderKey(store)
     const open = async (): Promise<HistoryView> => {
       signal?.throwIfAborted()
@@ -123,9 +123,10 @@ export class HistoryReads {
       const meta = decodeMeta(metaRow)
       const header = headerRow && decodeHistoryHeader(key, headerRow)
       if (header?.clusterId !== meta.clusterId) throw noHistory()
-      return new HistoryView(level, meta, header, () => this.#createdAt(store))
+      const tombstones = await readTombstones(level, meta, this.#options.tombstones.all)
+      return new HistoryView(level, { meta, header, tombstones }, () => this.#createdAt(store))
     }
-    return (read) => this.#running.run(() => reading(() => readWhole(async () => read(await open()))))
+    return (read) => this.#running.run(() => reading(() => level.lock.read(async () => read(await open()))))
   }
 }
 

@@ -14,7 +14,9 @@ import { SlowReadDetector } from '../engine/slow-read-detector.ts'
 import { isExpired } from '../model/expiry.ts'
 import type { KeyPrefix } from '../model/namespaces.ts'
 import type { Item, KeyList, LimitedItem, Namespace, ValueBudget } from '../model/types.ts'
+import { hiding, type Tombstone } from '../rows/tombstone.ts'
 import type { StoreTable } from '../tables/stores.ts'
+import type { TombstoneTable } from '../tables/tombstones.ts'
 import { isPointer, sizeBehind } from '../values/value-pointer.ts'
 import { headOf, itemOf, withoutValue } from './list.ts'
 
@@ -22,6 +24,7 @@ export type KeyReadsOptions = {
   readonly level: StateLevel
   readonly overlay: Omit<Overlay, 'put'>
   readonly stores: StoreTable
+  readonly tombstones: Pick<TombstoneTable, 'all'>
   /** Records that expire at this log time or before have expired now (`expiry.ts`). */
   readonly expiryCutoff: () => number
   /** Runs a read of LevelDB. If the read finds damage, the state machine ends. Throws if nothing may be read any more. */
@@ -45,6 +48,9 @@ type Read = {
   /** How many more bytes of values the read may hold. */
   freeBytes: number
 }
+
+/** What decides whether a row counts. `by` is the expiry cutoff. */
+type Moment = { readonly by: number; readonly tombstones: readonly Tombstone[] }
 
 // When rows may have to come from the disk, the threads read so many at a time.
 const coldKeys = 16
@@ -70,20 +76,21 @@ export class KeyReads {
     const part = partOf(this.#options.stores, namespace)
     if (part === undefined) return undefined
     const { overlay, level, reading } = this.#options
-    // Take the time before the row is read. Otherwise a record that is renewed meanwhile could look expired.
-    const by = this.#options.expiryCutoff()
+    // Taken before the row is read. Otherwise a record that is renewed meanwhile could look expired, and one that is collected present.
+    const moment = this.#moment()
     const row = rowLocation(part.store, keyIn(namespace, key))
     const waiting = overlay.get(row.name)
     return reading(async () => {
-      if (waiting === undefined && !this.#slowReads.isCold) return presentOf(this.#readSync(part, row), by)
+      if (waiting === undefined && !this.#slowReads.isCold)
+        return presentOf(this.#readSync(part, row), row.name, moment)
       const found = waiting === undefined ? await level.lock.read(() => level.get(row.key)) : waiting.value
-      return presentOf(found && itemOf(part, row.key, found), by)
+      return presentOf(found && itemOf(part, row.key, found), row.name, moment)
     })
   }
 
   /** See `StateReader.getAll`. */
   getAll(namespace: Namespace, keys: KeyList, budget: ValueBudget): Promise<(LimitedItem | undefined)[]> {
-    const { overlay, stores, reading, clock, expiryCutoff } = this.#options
+    const { overlay, stores, reading, clock } = this.#options
     const { maxBytes: freeBytes = Number.POSITIVE_INFINITY, valued = keys.length } = budget
     const part = partOf(stores, namespace)
     const items = new Array<LimitedItem | undefined>(keys.length).fill(undefined)
@@ -107,9 +114,13 @@ export class KeyReads {
       }
       // The name may mean another store by now.
       if (stores.at(namespace)?.number !== part.store) return this.getAll(namespace, keys, budget)
-      const cutoff = expiryCutoff()
-      return items.map((item) => presentOf(item, cutoff))
+      const moment = this.#moment()
+      return items.map((item, at) => presentOf(item, read.names[at] ?? '', moment))
     })
+  }
+
+  #moment(): Moment {
+    return { by: this.#options.expiryCutoff(), tombstones: this.#options.tombstones.all }
   }
 
   /** Reads the keys at these positions on the event loop, until a pause is due or the disk is slow. Returns how many are read then. */
@@ -156,7 +167,7 @@ export class KeyReads {
   }
 
   #fill(read: Read, at: number, found: LimitedItem | undefined): void {
-    const item = found && presentOf(found, this.#options.expiryCutoff())
+    const item = found && presentOf(found, read.names[at] ?? '', this.#moment())
     const size = item?.value?.length ?? 0
     const fits = size <= (at < read.valued ? read.freeBytes : 0)
     if (fits) read.freeBytes -= size
@@ -232,7 +243,11 @@ export function partOf(stores: StoreTable, namespace: Namespace): KeyPrefix | un
 
 const noPrefix = new Uint8Array()
 
-/** Returns undefined if the record has expired. */
-function presentOf<Read extends LimitedItem>(item: Read | undefined, by: number): Read | undefined {
-  return item === undefined || isExpired(item, by) ? undefined : item
+/** Returns undefined if the record with this row name has expired, or was deleted with a range. */
+function presentOf<Read extends LimitedItem>(
+  item: Read | undefined,
+  name: string,
+  { by, tombstones }: Moment,
+): Read | undefined {
+  return item === undefined || isExpired(item, by) || hiding(tombstones, name, item) ? undefined : item
 }

@@ -1,5 +1,6 @@
 // Reads one page of a store's keys, as of one moment.
 
+import { asBuffer } from '../../runtime/bytes.ts'
 import type { RowIterator, RowRange } from '../engine/level.ts'
 import { commonPrefix } from '../model/delimiters.ts'
 import { isExpired } from '../model/expiry.ts'
@@ -12,8 +13,9 @@ import {
   type ValueLimit,
   valueSize,
 } from '../model/types.ts'
-import { decodeRecord } from '../rows/record.ts'
+import { decodeRecord, rowName } from '../rows/record.ts'
 import { keyOfRecord, recordKey, recordsWith } from '../rows/rows.ts'
+import { hiding, overlapping, type Tombstone } from '../rows/tombstone.ts'
 import { headBehind, isPointer } from '../values/value-pointer.ts'
 
 /** One read of the iterator takes at most this much memory in bytes, plus the last item. */
@@ -28,13 +30,22 @@ const rowsPerEntry = 8
 const defaultMaxSeeks = 64
 
 type PageQuery = ListQuery &
-  Partial<ValueLimit> & { readonly expiryCutoff: number; readonly maxSeeks?: number }
+  Partial<ValueLimit> & {
+    readonly expiryCutoff: number
+    /** Those of the state whose rows are read. */
+    readonly tombstones: readonly Tombstone[]
+    readonly maxSeeks?: number
+    /** The page ends after so many hidden rows, even if it is empty. Default: no bound. */
+    readonly maxHidden?: number
+  }
 
-/** `isCut`: the page ended early because of `maxSeeks`. */
+type IsHidden = (rowKey: Uint8Array, head: Pick<ItemHead, 'revision' | 'expires'>) => boolean
+
+/** `isCut`: the page ended early because of `maxSeeks` or `maxHidden`. */
 type Page = { readonly items: LimitedItem[]; readonly more: boolean; readonly isCut?: true }
 
 /**
- * Leaves out records that expire at `expiryCutoff` or before. Throws `StateDamagedError` if a record is not what was written. If `signal` is
+ * Leaves out expired and hidden records. Throws `StateDamagedError` if a record is not what was written. If `signal` is
  * aborted, throws its reason between two reads.
  */
 export async function readPage(
@@ -43,24 +54,30 @@ export async function readPage(
   query: PageQuery,
   signal: AbortSignal | undefined,
 ): Promise<Page> {
-  const { delimiters, maxSeeks = defaultMaxSeeks } = query
+  const { delimiters, maxSeeks = defaultMaxSeeks, maxHidden = Number.POSITIVE_INFINITY } = query
+  const range = rowRange(part, query)
+  const tombstones = overlapping(query.tombstones, range)
+  const isHidden: IsHidden = (rowKey, head) =>
+    tombstones.length > 0 && hiding(tombstones, rowName(asBuffer(rowKey)), head) !== undefined
   const options = {
     ...readAhead(query),
     reverse: query.reverse === true,
-    follows: pointerFilter(part, query),
+    follows: pointerFilter(part, query, isHidden),
   }
-  let iterator = rows.iterator({ ...rowRange(part, query), ...options })
+  let iterator = rows.iterator({ ...range, ...options })
   const items: LimitedItem[] = []
   let droppedBytes = 0
   let left = query.valueBytes ?? Number.POSITIVE_INFINITY
   let bytes = 0
   let seeks = 0
+  let hidden = 0
   let readSize = delimiters === undefined ? readAheadRows : rowsPerEntry
   try {
     for (;;) {
       signal?.throwIfAborted()
+      if (hidden > maxHidden) return { items, more: true, isCut: true }
       // Ask for one more item than wanted, because it shows whether there are more.
-      const wanted = delimiters === undefined ? query.limit + 1 - items.length : readAheadRows
+      const wanted = delimiters === undefined ? query.limit + 1 - items.length + hidden : readAheadRows
       const read = await iterator.nextv(Math.min(wanted, readSize))
       if (read.length === 0) return { items, more: false }
       const before = items.length
@@ -71,7 +88,9 @@ export async function readPage(
         const prefix = commonPrefix(found.key, query)
         if (prefix !== undefined && listed?.equals(prefix)) continue
         listed = undefined
-        if (isExpired(found, query.expiryCutoff)) continue
+        const isDeleted = isHidden(rowKey, found)
+        if (isDeleted) hidden += 1
+        if (isDeleted || isExpired(found, query.expiryCutoff)) continue
         if (items.length >= query.limit || bytes > query.maxBytes || droppedBytes > maxDroppedBytes)
           return { items, more: true }
         if (seeks >= maxSeeks) return { items, more: true, isCut: true }
@@ -102,13 +121,13 @@ function prefixItem(key: Uint8Array, { revision, createdRevision, expires }: Lim
 }
 
 /** Chooses the values that are read from their files: those that can be in the page. */
-function pointerFilter(part: KeyPrefix, query: PageQuery) {
+function pointerFilter(part: KeyPrefix, query: PageQuery, isHidden: IsHidden) {
   const { valueBytes = Number.POSITIVE_INFINITY, maxBytes, expiryCutoff } = query
   let bytes = 0
   return (key: Uint8Array, pointer: Uint8Array): boolean => {
     const head = headBehind(key, pointer)
     if (head === undefined) return true
-    if (bytes > maxBytes || isExpired(head, expiryCutoff)) return false
+    if (bytes > maxBytes || isExpired(head, expiryCutoff) || isHidden(key, head)) return false
     if (commonPrefix(keyOfRecord(key).subarray(part.prefix.length), query) !== undefined) return false
     bytes += head.size
     return bytes <= valueBytes

@@ -4,7 +4,7 @@ import { TrivetError } from '../../protocol/errors.ts'
 import { TimeSlice } from '../../runtime/time-slice.ts'
 import type { ReadRow, Rows } from '../engine/level.ts'
 import type { Row } from '../engine/overlay.ts'
-import { type ReadWhole, Semaphore } from '../engine/read-write-lock.ts'
+import { Semaphore } from '../engine/read-write-lock.ts'
 import { expiryCutoff, type NextExpiry } from '../model/expiry.ts'
 import { type KeyPrefix, nameOf } from '../model/namespaces.ts'
 import type {
@@ -20,15 +20,16 @@ import type {
   PageSize,
 } from '../model/types.ts'
 import { rowName } from '../rows/record.ts'
-import { allExpiries, decodeExpiry, type ExpiryRow, type Meta } from '../rows/rows.ts'
+import { allExpiries, decodeExpiry, type ExpiryRow } from '../rows/rows.ts'
+import type { Tombstone } from '../rows/tombstone.ts'
 import type { HeldRows } from '../snapshots/frozen-states.ts'
 import { readMeta } from '../snapshots/verify.ts'
 import type { TokenTable } from '../tables/tokens.ts'
+import { readTombstones } from '../tables/tombstones.ts'
 import { type KeyReadsOptions, partOf } from './key-reads.ts'
 import { orAborted, readPage } from './list.ts'
 
 type RangeReadsOptions = KeyReadsOptions & {
-  readonly readWhole: ReadWhole
   readonly tokens: TokenTable
   readonly expiries: NextExpiry
   /** Resolves when everything applied so far is in LevelDB. */
@@ -38,6 +39,16 @@ type RangeReadsOptions = KeyReadsOptions & {
 }
 
 type ListOptions = { readonly signal?: AbortSignal | undefined }
+
+/** The revision of a state in LevelDB, and what decides which of its rows count. */
+type Moment = {
+  readonly revision: number
+  readonly expiryCutoff: number
+  readonly tombstones: readonly Tombstone[]
+}
+
+/** A read that batches wait for passes over at most so many hidden rows. */
+const maxHidden = 20_000
 
 export class RangeReads {
   readonly #options: RangeReadsOptions
@@ -56,29 +67,38 @@ export class RangeReads {
     { signal }: ListOptions = {},
   ): Promise<ListPage<ItemFor<Query>>> {
     signal?.throwIfAborted()
-    const { level, readWhole, flush, freeze } = this.#options
+    const { level, flush, freeze } = this.#options
     const reading = this.#readingPage
     const part = partOf(this.#options.stores, query.store)
     if (part === undefined) throw noSuchStore(query.store)
     await orAborted(flush(), signal)
-    const read = async (rows: Rows, limits: { readonly maxSeeks?: number } = {}) => {
-      const meta = await readMeta(rows)
-      const pageQuery = { ...query, ...limits, expiryCutoff: expiryCutoffOf(meta) }
-      const { isCut, ...page } = await readPage(rows, part, pageQuery, signal)
+    const read = async (rows: Rows, limits: { readonly maxSeeks?: number; readonly maxHidden?: number }) => {
+      const { revision, ...moment } = await this.#momentOf(rows)
+      const { isCut, ...page } = await readPage(rows, part, { ...query, ...limits, ...moment }, signal)
       this.#checkStoreExists(query.store, part)
-      return { isCut, page: { ...page, revision: meta.revision } as ListPage<ItemFor<Query>> }
+      return { isCut, page: { ...page, revision } as ListPage<ItemFor<Query>> }
     }
-    const { isCut, page } = await reading(() => readWhole(() => read(level)))
+    const { isCut, page } = await reading(() => level.lock.read(() => read(level, { maxHidden })))
     if (isCut !== true) return page
-    // A level with many large prefixes takes longer than a batch may wait.
+    // Many large prefixes or hidden rows take longer than a batch may wait.
     let copy: HeldRows
     try {
       copy = await freeze()
     } catch (error) {
-      if (error instanceof TrivetError && error.code === 'storage-full') return page
-      throw error
+      if (!(error instanceof TrivetError) || error.code !== 'storage-full') throw error
+      // A caller continues after the last item, so the page must have one.
+      return page.items.length > 0 ? page : (await reading(() => level.lock.read(() => read(level, {})))).page
     }
     return (await reading(() => read(copy.rows, { maxSeeks: query.limit })).finally(copy.close)).page
+  }
+
+  async #momentOf(rows: Rows): Promise<Moment> {
+    const meta = await readMeta(rows)
+    return {
+      revision: meta.revision,
+      expiryCutoff: expiryCutoff({ version: meta.commandVersion, logTime: meta.time }),
+      tombstones: await readTombstones(rows, meta, this.#options.tombstones.all),
+    }
   }
 
   /** Reads a single page at once and keeps it in memory. For more than a page it makes a frozen copy of the state. */
@@ -86,7 +106,7 @@ export class RangeReads {
     ranges: readonly KeyRange[],
     size: Size,
   ): Promise<ConsistentRead<ItemFor<Size>>> {
-    const { level, readWhole, flush, freeze } = this.#options
+    const { level, flush, freeze } = this.#options
     const reading = this.#readingPage
     const parts = ranges.map((range) => {
       const part = partOf(this.#options.stores, range.store)
@@ -97,7 +117,9 @@ export class RangeReads {
     const checkStoreExists = () => {
       for (const { part, range } of parts) this.#checkStoreExists(range.store, part)
     }
-    const little = await reading(() => readWhole(() => readSinglePage(level, parts, size)))
+    const little = await reading(() =>
+      level.lock.read(async () => readSinglePage(level, parts, size, await this.#momentOf(level))),
+    )
     if (little !== undefined) {
       checkStoreExists()
       return little as ConsistentRead<ItemFor<Size>>
@@ -105,15 +127,13 @@ export class RangeReads {
     const { rows, close } = await freeze()
     try {
       checkStoreExists()
-      const meta = await reading(() => readMeta(rows))
-      const { revision } = meta
-      const by = expiryCutoffOf(meta)
+      const { revision, ...moment } = await reading(() => this.#momentOf(rows))
       async function* pages({ signal }: ListOptions = {}): AsyncGenerator<ItemFor<Size>[], void> {
         for (const { part, range } of parts) {
           let after: Uint8Array | undefined
           for (let more = true; more; ) {
             const page = await reading(() =>
-              readPage(rows, part, { ...range, ...size, after, expiryCutoff: by }, signal),
+              readPage(rows, part, { ...range, ...size, after, ...moment }, signal),
             )
             after = page.items.at(-1)?.key
             more = page.more
@@ -187,28 +207,17 @@ function* firstExpiries(
   return first
 }
 
-/** Everything that expires at the returned log time or before has expired in the state with this first row. */
-function expiryCutoffOf({ commandVersion, time }: Meta): number {
-  return expiryCutoff({ version: commandVersion, logTime: time })
-}
-
 /** Returns all items if they fit into one page; undefined otherwise. */
 async function readSinglePage(
   rows: Rows,
   parts: readonly { readonly part: KeyPrefix; readonly range: KeyRange }[],
   size: PageSize,
+  { revision, ...moment }: Moment,
 ): Promise<ConsistentRead<LimitedItem> | undefined> {
-  const meta = await readMeta(rows)
-  const { revision } = meta
   const found: LimitedItem[][] = []
   const left = { ...size }
   for (const { part, range } of parts) {
-    const { items, more } = await readPage(
-      rows,
-      part,
-      { ...range, ...left, expiryCutoff: expiryCutoffOf(meta) },
-      undefined,
-    )
+    const { items, more } = await readPage(rows, part, { ...range, ...left, ...moment, maxHidden }, undefined)
     if (more) return undefined
     left.limit -= items.length
     for (const { key, value } of items) left.maxBytes -= key.length + (value?.length ?? 0)

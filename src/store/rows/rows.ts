@@ -5,11 +5,11 @@ import type { Configuration } from '../../raft/types.ts'
 import { putBytes, putUint32, putUint48 } from '../../runtime/byte-fields.ts'
 import { asBuffer } from '../../runtime/bytes.ts'
 import { lastExpiry } from '../model/bounds.ts'
+import type { ChangeStamp } from '../model/history.ts'
 import type { Principal, StoreDefinition, Token } from '../model/types.ts'
 import { historyTables } from './history-keys.ts'
 import { seal, sealSize, unseal } from './record.ts'
 import { hashRow, hexOf } from './row-hash.ts'
-import type { Unfinished } from './unfinished.ts'
 
 // The replicated state. A row's key begins with the number of its table. All members that have applied the same entries have the same rows,
 // byte for byte. Integers in keys are big-endian, so that LevelDB sorts them by value.
@@ -38,6 +38,8 @@ const tables = {
   leasedKeys: 0x0b,
   /** id u48 → an entry of the audit log (`tables/audit.ts`). */
   audit: 0x0c,
+  /** revision u48 → the ranges that this revision has deleted (`tombstone.ts`). */
+  tombstones: 0x0d,
   /** store number u32, key → the key's record (`record.ts`). */
   records: 0x10,
   ...historyTables,
@@ -131,6 +133,11 @@ export function recordKey(store: number, key: Uint8Array): Buffer {
 /** Whether this row key belongs to a record. */
 export function isRecord(rowKey: Uint8Array): boolean {
   return rowKey[0] === tables.records
+}
+
+/** The number of the store in the row key of a record. */
+export function storeOfRecord(rowKey: Buffer): number {
+  return rowKey.readUInt32BE(1)
 }
 
 /** The user's key within the row key of a record, as a view. */
@@ -229,9 +236,13 @@ export type Meta = {
   readonly commandVersion: number
   /** See `LimitHistoryCommand`. */
   readonly historyRoom?: number | undefined
-  /** Few checkpoints are taken before this log time, because members may still be removing the rows of a large range. */
+  /** The revisions of the tombstones, if there are any. So a reader of this row need not look for them. */
+  readonly tombstones?: readonly number[] | undefined
+  /** The oldest tombstone has no rows before this name any more. */
+  readonly collectedTo?: string | undefined
+  /** Only release 0.3.0 acts on it (`apply/legacy/range-deletes.ts`). */
   readonly checkpointAfter?: number | undefined
-  /** Set by an interim batch. */
+  /** Only release 0.3.0 writes it (`apply/legacy/interim-batch.ts`). */
   readonly unfinished?: Unfinished | undefined
   /** The last configuration that was applied. */
   readonly configuration: Configuration
@@ -239,6 +250,21 @@ export type Meta = {
   readonly sum: string
   /** The digest at the last multiple of `checkpointEvery`, for comparison with other members. */
   readonly checkpoint: Digest | undefined
+}
+
+/** The range deletes whose rows were still being removed, oldest first. It differs between members, and is no part of the digest. */
+type Unfinished = {
+  readonly removals: readonly {
+    readonly stamp: ChangeStamp
+    readonly expiryCutoff: number
+    /** `isKept`: the history of the store keeps the deletes. */
+    readonly ranges: readonly (Readonly<Record<'from' | 'to', string>> & {
+      readonly store: number
+      readonly isKept: boolean
+    })[]
+  }[]
+  /** That of the last batch without such work, because no other member has the digest of this state. */
+  readonly digest: Digest
 }
 
 /** The digest of a whole state, as 32 hex digits. It is the same on all members that have applied the entries up to `index`. */
@@ -324,6 +350,8 @@ function contentOf(meta: Meta): object {
     commandVersion,
     historyRoom: meta.historyRoom,
     checkpointAfter: meta.checkpointAfter,
+    tombstones: meta.tombstones,
+    collectedTo: meta.collectedTo,
     configuration: { members },
     sum: meta.sum,
   }

@@ -3,11 +3,12 @@
 // Leased keys are left out, because they stand for processes that hold no lease in the restored cluster.
 
 import type { BackupRow } from '../../protocol/backup.ts'
+import { asBuffer } from '../../runtime/bytes.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import type { RowRange, Rows } from '../engine/level.ts'
 import type { Token } from '../model/types.ts'
 import { addressOf, decodeLeasedKey } from '../rows/lease-rows.ts'
-import { decodeRecord } from '../rows/record.ts'
+import { decodeRecord, rowName } from '../rows/record.ts'
 import {
   decodeStore,
   decodeToken,
@@ -17,7 +18,9 @@ import {
   type StoreRow,
   tableRange,
 } from '../rows/rows.ts'
+import { hiding, overlapping, type Tombstone } from '../rows/tombstone.ts'
 import { isOpen } from '../tables/stores.ts'
+import { readTombstones } from '../tables/tombstones.ts'
 import { encodeBackup, type HeaderSource } from './backup-format.ts'
 import { pages, readMeta } from './verify.ts'
 
@@ -32,7 +35,8 @@ type BackupSource = {
 const everything = new Uint8Array(0)
 
 export async function* backupOf(source: BackupSource): AsyncGenerator<Uint8Array, void> {
-  const { stores, meta } = await source.reading(() => readTables(source.rows))
+  const tables = await source.reading(() => readTables(source.rows))
+  const { stores, meta } = tables
   const { cluster, clusterId, revision, time } = meta
   const header: HeaderSource = {
     cluster,
@@ -42,13 +46,14 @@ export async function* backupOf(source: BackupSource): AsyncGenerator<Uint8Array
     stores: stores.map(({ definition, keys, bytes }) => ({ ...definition, keys, bytes })),
     tokens: readTokens(source),
   }
-  yield* encodeBackup(header, readRows(source, stores), source.clock)
+  yield* encodeBackup(header, readRows(source, tables), source.clock)
 }
 
 type Tables = {
   /** The stores that can be opened, by number. */
   readonly stores: readonly StoreRow[]
   readonly meta: Meta
+  readonly tombstones: readonly Tombstone[]
 }
 
 async function readTables(rows: Rows): Promise<Tables> {
@@ -64,7 +69,8 @@ async function readTables(rows: Rows): Promise<Tables> {
     if (store !== undefined)
       stores.set(number, { ...store, keys: store.keys - 1, bytes: store.bytes - key.length - size })
   }
-  return { stores: [...stores.values()], meta: await readMeta(rows) }
+  const meta = await readMeta(rows)
+  return { stores: [...stores.values()], meta, tombstones: await readTombstones(rows, meta) }
 }
 
 function readTokens(source: BackupSource): AsyncGenerator<Token, void> {
@@ -75,10 +81,16 @@ function readTokens(source: BackupSource): AsyncGenerator<Token, void> {
   })
 }
 
-async function* readRows(source: BackupSource, stores: readonly StoreRow[]): AsyncGenerator<BackupRow, void> {
+async function* readRows(
+  source: BackupSource,
+  { stores, tombstones }: Tables,
+): AsyncGenerator<BackupRow, void> {
   for (const [store, { number }] of stores.entries()) {
-    yield* decoded(source, recordsWith(number, everything), (rowKey, row) => {
+    const range = recordsWith(number, everything)
+    const own = overlapping(tombstones, range)
+    yield* decoded(source, range, (rowKey, row) => {
       const record = decodeRecord(rowKey, row)
+      if (own.length > 0 && hiding(own, rowName(asBuffer(rowKey)), record) !== undefined) return undefined
       return record.leased === true ? undefined : { store, key: keyOfRecord(rowKey), ...record }
     })
   }

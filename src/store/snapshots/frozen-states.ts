@@ -4,7 +4,6 @@ import { TrivetError } from '../../protocol/errors.ts'
 import { hasCode, isOutOfDescriptors } from '../disk/disk.ts'
 import { isCorruption, levelFailure, outOfDescriptors, reason } from '../engine/failure.ts'
 import type { FrozenRows, Rows, StateLevel } from '../engine/level.ts'
-import type { ReadWhole } from '../engine/read-write-lock.ts'
 import { StateDamagedError } from '../rows/record.ts'
 
 /** Immutable rows. Call `close` after the last read. */
@@ -21,15 +20,13 @@ type SharedCopy = Copy & { users: number; readonly rows: Promise<Rows> }
  */
 export class FrozenStates {
   readonly #level: StateLevel
-  readonly #readWhole: ReadWhole
   /** The next copy. It is made once the previous one is open. */
   #next: SharedCopy | undefined
   #before: Promise<unknown> = Promise.resolve()
   readonly #open = new Set<Copy>()
   #isClosed = false
 
-  constructor(level: StateLevel, readWhole: ReadWhole) {
-    this.#readWhole = readWhole
+  constructor(level: StateLevel) {
     this.#level = level
   }
 
@@ -62,7 +59,7 @@ export class FrozenStates {
     }
   }
 
-  /** Returns a frozen copy that nobody else uses, and that is not open yet. It may be of an interim batch. Rejects as `hold` does. */
+  /** Returns a frozen copy that nobody else uses, and that is not open yet. Rejects as `hold` does. */
   async take(): Promise<FrozenRows> {
     this.#checkOpen()
     const copy = { frozen: this.#before.then(() => this.#level.lock.read(() => this.#level.freeze())) }
@@ -88,7 +85,7 @@ export class FrozenStates {
 
   #share(): SharedCopy {
     const frozen = this.#before.then(() =>
-      this.#readWhole(() => {
+      this.#level.lock.read(() => {
         // Later callers need another copy, because they may have written something since.
         this.#next = undefined
         return this.#level.freeze()

@@ -27,7 +27,7 @@ import {
   type SealedRow,
   tableOf,
 } from '../rows/rows.ts'
-import { type RemovalRow, wasDeleted } from '../rows/unfinished.ts'
+import { decodeTombstone, hiding, type Tombstone } from '../rows/tombstone.ts'
 import { ValueFiles } from '../values/value-files.ts'
 import { decodePointer, isPointer } from '../values/value-pointer.ts'
 import { consistentRows } from './consistent-rows.ts'
@@ -104,23 +104,29 @@ export async function copyState(source: SalvageSource, survey: Survey, level: St
   }
   const meta = survey.isComplete
     ? survey.meta
-    : { ...survey.meta, nextStore, sum: sum.hex, unfinished: undefined }
+    : {
+        ...survey.meta,
+        nextStore,
+        sum: sum.hex,
+        unfinished: undefined,
+        tombstones: undefined,
+        collectedTo: undefined,
+      }
   await writeBatch(level, [...batch, encodeMeta(meta)], clock)
   await completeState({ level, expected: { ...digestOf(meta), term }, clock, lastBatch: 0 }, { signal })
 }
 
-/** Leaves out what an interim batch has left of deleted ranges, because the keys of each store are counted again. */
+/** Leaves out tombstones and what they hide, because the keys of each store are counted again. Their table comes before the records. */
 async function* withoutDeleted(
   rows: AsyncIterable<SealedRow>,
   { unfinished }: Meta,
 ): AsyncGenerator<SealedRow, void> {
-  const isIn = ({ ranges }: RemovalRow, name: string) =>
-    ranges.some(({ from, to }) => name >= from && name < to)
+  const tombstones: Tombstone[] = [...(unfinished?.removals ?? [])]
   for await (const row of rows) {
-    const isDeleted = unfinished?.removals.some(
-      (removal) => isIn(removal, rowName(row.key)) && wasDeleted(removal, new RecordView(row.value)),
-    )
-    if (isDeleted !== true) yield row
+    const { key, value } = row
+    if (tableOf(key) === 'tombstones') tombstones.push(decodeTombstone(key, value))
+    else if (!isRecord(key) || hiding(tombstones, rowName(key), new RecordView(value)) === undefined)
+      yield row
   }
 }
 

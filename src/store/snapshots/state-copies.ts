@@ -4,7 +4,6 @@ import { TrivetError } from '../../protocol/errors.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import { hasCode } from '../disk/disk.ts'
 import type { FrozenRows, StateLevel } from '../engine/level.ts'
-import type { ReadWhole } from '../engine/read-write-lock.ts'
 import type { StateGuard } from '../engine/state-guard.ts'
 import { StateDamagedError } from '../rows/record.ts'
 import { backupOf } from './backup.ts'
@@ -18,7 +17,6 @@ type StateCopiesOptions = {
   readonly guard: StateGuard
   readonly clock: Clock
   readonly frozen: FrozenStates
-  readonly readWhole: ReadWhole
   readonly flush: () => Promise<void>
 }
 
@@ -27,7 +25,6 @@ export class StateCopies {
   readonly #guard: StateGuard
   readonly #clock: Clock
   readonly #frozen: FrozenStates
-  readonly #readWhole: ReadWhole
   readonly #flush: () => Promise<void>
 
   constructor(options: StateCopiesOptions) {
@@ -35,7 +32,6 @@ export class StateCopies {
     this.#guard = options.guard
     this.#clock = options.clock
     this.#frozen = options.frozen
-    this.#readWhole = options.readWhole
     this.#flush = options.flush
   }
 
@@ -105,7 +101,7 @@ export class StateCopies {
   async files(): Promise<StateFiles> {
     await this.#flush()
     this.#guard.checkUsable()
-    const { meta, frozen } = await this.#readWhole(async () => ({
+    const { meta, frozen } = await this.#level.lock.read(async () => ({
       meta: await this.#guard.reading(() => readMeta(this.#level)),
       frozen: await this.#level.freeze(),
     }))

@@ -31,6 +31,7 @@ import {
   replicatedRange,
   tableOf,
 } from '../rows/rows.ts'
+import { decodeTombstone } from '../rows/tombstone.ts'
 import { decodeAuditRecord } from '../tables/audit.ts'
 import { decodeIdempotencyKey } from '../tables/idempotency.ts'
 import { decodeOutcomes } from '../tables/node-deduplication.ts'
@@ -65,6 +66,7 @@ const decoders: Record<ReplicatedTable, (key: Uint8Array, value: Uint8Array) => 
   leases: decodeLease,
   leasedKeys: decodeLeasedKey,
   audit: decodeAuditRecord,
+  tombstones: decodeTombstone,
   records: checkRecord,
   historyChanges: checkHistoryRow,
   historyValues: checkHistoryValue,

@@ -331,7 +331,7 @@ export class WatchLog {
       this.#blockBytes -= first.bytes
       this.#blocks.shift()
     }
-    // The rows of a deleted range may be counted after its block was closed. Without any event none of them is kept.
+    // The rows of a deleted range are counted after its block was closed. Without any event none of them is kept.
     if (this.#openedAt === undefined) this.#openBytes = 0
   }
 }

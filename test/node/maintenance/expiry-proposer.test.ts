@@ -8,6 +8,7 @@ import { ExpiryProposer } from '../../../src/node/maintenance/expiry-proposer.ts
 import { TrivetError } from '../../../src/protocol/errors.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
 import { supports } from '../../../src/store/model/features.ts'
+import { formatLimits } from '../../../src/store/model/limits.ts'
 import type { Command, InternalCommand } from '../../../src/store/model/types.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { bytes, founding, type Machine, memory, set, TestStates, tokens } from '../../store/fixtures.ts'
@@ -45,7 +46,8 @@ class Alone {
 
   async execute(command: Command): Promise<void> {
     if (this.failure !== undefined) throw this.failure
-    if (command.type === 'expire' || command.type === 'collect') this.proposed.push(command)
+    if (command.type === 'expire' || command.type === 'collect' || command.type === 'collectRange')
+      this.proposed.push(command)
     this.mostAtOnce = Math.max(this.mostAtOnce, ++this.#underWay)
     this.#applied = this.#applied.then(() => this.queue).then(() => this.#machine.runAt(this.time, command))
     await this.#applied
@@ -53,8 +55,8 @@ class Alone {
   }
 }
 
-async function setUp(testStates: TestStates) {
-  const machine = await testStates.open(await memory(), { flushEveryMs: 0 })
+async function setUp(testStates: TestStates, options = {}) {
+  const machine = await testStates.open(await memory(), { flushEveryMs: 0, ...options })
   const replica = new Alone(machine)
   const proposer = new ExpiryProposer({
     replica,
@@ -210,4 +212,19 @@ describe('a key with a time to live in a cluster', () => {
       }
     }),
   )
+})
+
+it('removes the rows of a deleted range in steps, before those of a dropped store (rule 22)', async () => {
+  await using testStates = new TestStates()
+  const limits = { ...formatLimits, smallRangeKeys: 1, collectedKeys: 2 }
+  const { machine, round } = await setUp(testStates, { founding: { ...founding, commandVersion: 9 }, limits })
+  const token = tokens.admin.hash
+  await machine.run(
+    ...lasting(5, 60_000),
+    ...lasting(1, 60_000, 'sessions'),
+    { type: 'dropStore', token, name: 'sessions' },
+    { type: 'deleteRange', token, store: 'default', prefix: bytes('') },
+  )
+  expect((await round()).map(({ type }) => type)).toEqual([...Array(3).fill('collectRange'), 'collect'])
+  expect(await round()).toEqual([])
 })

@@ -21,8 +21,8 @@ describe('a range with an expired key', () => {
     async (isRemoved) => {
       await using testStates = new TestStates()
       const machine = await testStates.open(await memory(), {
-        founding: current,
-        limits: { ...formatLimits, rangeKeys: 2 },
+        founding: { ...current, commandVersion: 9 },
+        limits: { ...formatLimits, rangeKeys: 2, smallRangeKeys: 0 },
       })
       await machine.run(
         { ...set('a/expired', ''), ttl: 1 } as Command,
@@ -31,10 +31,7 @@ describe('a range with an expired key', () => {
         set('b/2', ''),
       )
       await machine.state.flush()
-      if (isRemoved) {
-        await machine.run(range('a/'))
-        await machine.state.settled()
-      }
+      if (isRemoved) await machine.run(range('a/'), { type: 'collectRange' })
       const outcomes = await machine.run(...(isRemoved ? [] : [range('a/')]), range(''))
       expect(outcomes.at(-1)).toEqual({ type: 'refused', code: 'range-too-large', limit: 2 })
     },

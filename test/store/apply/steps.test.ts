@@ -6,6 +6,7 @@ import type { Command } from '../../../src/store/model/types.ts'
 import { LeaseTable } from '../../../src/store/tables/leases.ts'
 import { StoreTable } from '../../../src/store/tables/stores.ts'
 import { TokenTable } from '../../../src/store/tables/tokens.ts'
+import { TombstoneTable } from '../../../src/store/tables/tombstones.ts'
 import { batch, entry, set } from '../fixtures.ts'
 
 const mebibyte = 1024 * 1024
@@ -18,8 +19,7 @@ function knownOf(bytes: number, valueBytes: number) {
     valueBytes,
     expiryCutoff: 0,
     commandVersion: 3,
-    historyRoom: undefined,
-    isRemoving: () => false,
+    tombstones: new TombstoneTable(new Ledger(emptySum)),
     limits: formatLimits,
     thresholds: defaultThresholds,
     leases: new LeaseTable(new Ledger(emptySum)),

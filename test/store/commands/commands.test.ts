@@ -122,6 +122,7 @@ const command: fc.Arbitrary<Command> = fc.oneof(
     tokens: fc.array(fc.string()),
   }),
   fc.record({ type: fc.constant('collect' as const), store: fc.nat() }),
+  fc.constant({ type: 'collectRange' as const }),
   fc.record({
     type: fc.constant('restore' as const),
     token: fc.string(),

@@ -72,7 +72,6 @@ describe.each(removals.map(([name, commands, ttl]) => ({ name, commands, ttl }))
       const time = machine.state.time + 2000
       const bytesBefore = machine.state.store(store)?.reach?.bytes
       await machine.runAt(time, ...commands, { type: 'expire', ...(await machine.state.due(time, 10)) })
-      await machine.state.settled()
       expect(machine.state.store(store)?.keys).toBe(0)
       return { ...bed, bytesBefore }
     }

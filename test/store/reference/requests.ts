@@ -35,7 +35,8 @@ const remembered = new Set([
 
 export function execute(model: Model, command: Command): Outcome {
   if (command.type === 'expire') return expire(model, command)
-  if (command.type === 'evaluate' || command.type === 'limitHistory') return { type: 'done' }
+  if (command.type === 'evaluate' || command.type === 'limitHistory' || command.type === 'collectRange')
+    return { type: 'done' }
   if (command.type === 'trimHistory') {
     const store = model.stores.find(({ number }) => number === command.store)
     if (store !== undefined) model.pastOf(store.number).trim(store.definition, model.time, command.maxBytes)

@@ -1,0 +1,38 @@
+// Opens a state that release 0.3.0 has left within a range delete. That release removed the rows in several batches, and named the ranges
+// in the first row until the last one. The remaining rows are removed here, before anything is read or applied.
+
+import type { Clock } from '../../../runtime/clock.ts'
+import { TimeSlice } from '../../../runtime/time-slice.ts'
+import { checkRecord, RecordView, rowName, StateDamagedError } from '../../rows/record.ts'
+import { keySizeOfRecord, type Meta } from '../../rows/rows.ts'
+import { boundsOf, hides } from '../../rows/tombstone.ts'
+import type { AppliedState } from '../apply.ts'
+import { type RowSource, rowsWithin } from '../ranges.ts'
+
+/** The changes wait in memory for the next batch. */
+export async function finishInterimBatch(
+  { unfinished }: Meta,
+  { stores, changes }: Pick<AppliedState, 'stores' | 'changes'>,
+  source: RowSource & { readonly clock: Clock },
+): Promise<void> {
+  const slice = new TimeSlice(source.clock)
+  for (const removal of unfinished?.removals ?? []) {
+    for (const range of removal.ranges) {
+      const store = stores.numbered(range.store)
+      if (store === undefined)
+        throw new StateDamagedError(
+          `The state on this disk is corrupt: the store ${range.store} of a deleted range is missing.`,
+        )
+      for await (const page of rowsWithin(source, boundsOf(range))) {
+        for (const { key, value } of page) {
+          const [name, record] = [rowName(key), new RecordView(checkRecord(key, value))]
+          if (!hides(removal, name, record)) continue
+          changes.removeRow({ key, name }, record, range.isKept ? removal.stamp : undefined)
+          // That release counted the keys with the command, and the bytes with each row.
+          stores.count(store, { keys: 0, bytes: -keySizeOfRecord(key) - record.size })
+          if (slice.isOverAfter(value.length)) await slice.pause()
+        }
+      }
+    }
+  }
+}

@@ -1,0 +1,29 @@
+// What a delete leaves in the first row before command version 9. The digest covers it, so it must stay as release 0.3.0 has it.
+//
+// Such a log has no tombstones: each range delete removes all its rows before the next command.
+
+import { supports } from '../../model/features.ts'
+import type { ReadContext } from '../steps.ts'
+
+const removedKeysPerMs = 5
+const deleteCost = { keyCopies: 3, fixedBytes: 150, valueBytes: 2048 } as const
+
+/** `Meta.checkpointAfter` after a command that has deleted so many keys by range, at this log time. */
+export function nextCheckpointAfter(
+  present: number | undefined,
+  { keys, time }: { readonly keys: number; readonly time: number },
+  { commandVersion, limits }: ReadContext,
+): number | undefined {
+  const isNoted = supports(commandVersion, 'largeRanges') && !supports(commandVersion, 'tombstones')
+  if (!isNoted || keys <= limits.smallRangeKeys) return present
+  return Math.max(present ?? 0, time + Math.ceil(keys / removedKeysPerMs))
+}
+
+/** What so many deletes take of the budget for histories. The sizes are those of all keys, and a bound for all values. */
+export function estimatedCost(
+  keys: number,
+  { keyBytes, valueBytes }: { readonly keyBytes: number; readonly valueBytes: number },
+): number {
+  const values = Math.min(valueBytes, keys * deleteCost.valueBytes)
+  return keys * deleteCost.fixedBytes + deleteCost.keyCopies * keyBytes + values
+}

@@ -1,0 +1,255 @@
+// A large range is deleted by one tombstone. Later commands in the log remove its rows (rule 22).
+
+import { setImmediate as turn } from 'node:timers/promises'
+import { describe, expect, it } from 'vitest'
+import { TrivetError } from '../../../src/protocol/errors.ts'
+import { encodeCommand } from '../../../src/store/commands/commands.ts'
+import type { StateLevel } from '../../../src/store/engine/level.ts'
+import { commandVersion } from '../../../src/store/model/features.ts'
+import { formatLimits } from '../../../src/store/model/limits.ts'
+import { ListingDigest } from '../../../src/store/model/programs.ts'
+import type { Command } from '../../../src/store/model/types.ts'
+import { tableOf } from '../../../src/store/rows/rows.ts'
+import { StateLoader } from '../../../src/store/snapshots/loader.ts'
+import {
+  bytes,
+  del,
+  dump,
+  founding,
+  type Machine,
+  memory,
+  rows,
+  set,
+  TestStates,
+  tokens,
+  transfer,
+} from '../fixtures.ts'
+import { transaction } from '../logs.ts'
+
+const token = tokens.admin.hash
+const store = 'data'
+const range = { type: 'deleteRange', token, store, prefix: bytes('r/') } satisfies Command
+const collect: Command = { type: 'collectRange' }
+const size = { limit: 10, maxBytes: 1000 }
+const options = {
+  founding: { ...founding, stores: [{ name: 'default' }, { name: store, history: 60_000 }], commandVersion },
+  limits: { ...formatLimits, smallRangeKeys: 10, smallRangeBytes: 2000, collectedKeys: 20, tombstones: 2 },
+}
+
+function fill(count: number, value = 'v', more = {}): readonly Command[] {
+  return Array.from({ length: count }, (_, n) => ({ ...set(`r/${n}`, value, { store }), ...more }))
+}
+
+/** A state with 50 keys in the range, and one beside it. The range is deleted at revision 52. */
+async function setUp(testStates: TestStates, more = {}) {
+  const level = await memory()
+  const machine = await testStates.open(level, options)
+  machine.understood = commandVersion
+  await machine.run(...fill(50, 'v', more), set('other', 'v', { store }))
+  expect(await machine.run(range)).toEqual([{ type: 'rangeDeleted', revision: 52, deleted: 50 }])
+  return { level, machine, state: machine.state }
+}
+
+/** Returns the number of steps. */
+async function collectAll(machine: Machine): Promise<number> {
+  let steps = 0
+  for (; machine.state.tombstones > 0; steps++) await machine.run(collect)
+  await machine.state.flush()
+  await machine.state.recompute()
+  return steps
+}
+
+async function rowsIn(table: string, level: StateLevel): Promise<number> {
+  return (await rows(level)).filter(([key]) => tableOf(key) === table).length
+}
+
+/** Whether it has resolved once everything else had its turn many times over. */
+async function isDone(work: Promise<unknown>): Promise<boolean> {
+  let done = false
+  void work.then(() => {
+    done = true
+  })
+  for (let turns = 0; turns < 100; turns++) await turn()
+  return done
+}
+
+describe('a tombstone', () => {
+  it('hides its rows and frees their counts at once, and bounded steps remove them', async () => {
+    await using testStates = new TestStates()
+    const { level, machine, state } = await setUp(testStates)
+    expect(await machine.text('r/49', store)).toBeUndefined()
+    expect(state.store(store)).toMatchObject({ keys: 1, bytes: 6 })
+    expect((await state.list({ store, ...size })).items).toHaveLength(1)
+    expect([await rowsIn('records', level), state.digest.index]).toEqual([51, 2])
+    expect(await collectAll(machine)).toBe(3)
+    expect([await rowsIn('records', level), await rowsIn('tombstones', level)]).toEqual([1, 0])
+    expect([state.revision, state.store(store)]).toMatchObject([52, { keys: 1, bytes: 6 }])
+  })
+
+  const absent = { store, conditions: [{ type: 'absent' }] } as const
+  const read = transaction([], [{ type: 'get', store, key: bytes('r/3') }])
+  const expected = [{ type: 'listing', key: bytes('r/'), digest: new ListingDigest().finish() }] as const
+
+  it.each<readonly [string, Command, object, number]>([
+    ['a write', set('r/1', 'w', absent), { type: 'set', created: true }, 2],
+    ['a delete', del('r/2', { store }), { type: 'deleted', deleted: false }, 1],
+    ['a range around it', { ...range, prefix: bytes('') }, { deleted: 1 }, 0],
+    ['a transaction', { ...read, token }, { results: [{ type: 'get', item: undefined }] }, 1],
+    [
+      'a program that lists',
+      { type: 'effects', token, store, expected, steps: [], reply: bytes('') },
+      { type: 'committed' },
+      1,
+    ],
+  ])('hides its rows from %s', async (_, command, outcome, left) => {
+    await using testStates = new TestStates()
+    const { level, machine } = await setUp(testStates)
+    expect(await machine.run(command)).toMatchObject([outcome])
+    await collectAll(machine)
+    expect([await rowsIn('records', level), machine.state.store(store)?.keys]).toEqual([left, left])
+  })
+
+  it('is left by large values, and a step ends after their bytes', async () => {
+    await using testStates = new TestStates()
+    const machine = await testStates.open(await memory(), options)
+    await machine.run(...fill(6, 'v'.repeat(1000)), range)
+    expect(await collectAll(machine)).toBe(3)
+  })
+
+  it('bounds a step also among newer keys', async () => {
+    await using testStates = new TestStates()
+    const { machine, state } = await setUp(testStates)
+    await machine.run(...fill(100))
+    expect([await collectAll(machine), state.store(store)?.keys]).toEqual([5, 101])
+  })
+
+  it.each([
+    ['a small range', commandVersion, 10, 0],
+    ['an earlier version', 8, 50, 0],
+    ['the limit of tombstones', commandVersion, 50, 2],
+  ])('is not left with %s', async (_, version, keys, earlier) => {
+    await using testStates = new TestStates()
+    const level = await memory()
+    const machine = await testStates.open(level, {
+      ...options,
+      founding: { ...options.founding, commandVersion: version },
+    })
+    for (let n = 0; n <= earlier; n++) await machine.run(...fill(keys), range)
+    await machine.state.flush()
+    expect([machine.state.tombstones, await rowsIn('records', level)]).toEqual([earlier, 0])
+  })
+
+  it('goes on after a restart and after a snapshot, to the same rows', async () => {
+    await using testStates = new TestStates()
+    const { level, machine, state } = await setUp(testStates)
+    await machine.run(collect, set('r/9', 'new', { store }))
+    const [snapshot, received] = [await state.copies.snapshot(), await memory()]
+    const loader = await StateLoader.open({ level: received, expected: snapshot })
+    await transfer(snapshot, loader, 4096)
+    await loader.finish()
+    await state.close()
+    const levels = [await level.reopened(1), received]
+    for (const one of levels) {
+      const next = machine.on((await testStates.open(one, options)).state)
+      expect([await next.text('r/8', store), await next.text('r/9', store)]).toEqual([undefined, 'new'])
+      expect(await collectAll(next)).toBe(2)
+    }
+    expect(await dump(received)).toEqual(await dump(levels[0] ?? level))
+  })
+
+  it('outlives its store', async () => {
+    await using testStates = new TestStates()
+    const { level, machine, state } = await setUp(testStates)
+    await machine.run({ type: 'dropStore', token, name: store }, { type: 'collect', store: 2 })
+    expect(state.dropped()).toEqual([])
+    await machine.run({ type: 'trimHistory', store: 2, maxBytes: 1 })
+    await collectAll(machine)
+    expect([await rowsIn('records', level), await rowsIn('historyChanges', level)]).toEqual([0, 0])
+  })
+
+  it('adds nothing to a history that was trimmed past it (rule 32)', async () => {
+    await using testStates = new TestStates()
+    const { level, machine, state } = await setUp(testStates)
+    await machine.run(collect, { type: 'trimHistory', store: 2, maxBytes: 1 })
+    await collectAll(machine)
+    expect([await rowsIn('historyChanges', level), state.store(store)?.reach?.bytes]).toEqual([0, 0])
+  })
+
+  it('lets an expiry remove a hidden row that is due, without a revision', async () => {
+    await using testStates = new TestStates()
+    const { machine, state } = await setUp(testStates, { ttl: 100 })
+    const time = state.time + 100
+    await machine.runAt(time, { type: 'expire', ...(await state.due(time, 100)) })
+    expect([(await state.due(time, 100)).records, state.revision]).toEqual([[], 52])
+  })
+
+  it('keeps the bytes of the command that collects it (rule 21)', () => {
+    expect(Buffer.from(encodeCommand(collect)).toString('hex')).toBe('92091c')
+  })
+})
+
+it('lists beyond very many hidden rows in a copy, and without one on a full disk (rule 28)', async () => {
+  await using testStates = new TestStates()
+  const level = await memory()
+  const machine = await testStates.open(level, { founding: { ...founding, commandVersion } })
+  const keys = Array.from({ length: 22_000 }, (_, n) => set(`r/${n}`, ''))
+  await machine.run(...keys, set('s', ''), { ...range, store: 'default' })
+  let copies = 0
+  const freeze = level.freeze.bind(level)
+  level.freeze = () => (++copies === 1 ? freeze() : Promise.reject(new TrivetError('storage-full', 'Full')))
+  const list = () => machine.state.list({ store: 'default', ...size })
+  const page = { items: [{ revision: 22_001 }], more: false }
+  expect([await list(), await list(), copies]).toMatchObject([page, page, 2])
+})
+
+describe('the batch of a large command', () => {
+  const overlayBytes = 20_000
+  const options = { founding: { ...founding, valueBytes: 2 ** 20 }, overlayBytes, flushEveryMs: 60_000 }
+  const keys = Array.from({ length: 300 }, (_, n) => `r/${n}`)
+  const prefix: Command = {
+    token,
+    ...transaction([], [{ type: 'deletePrefix', store: 'default', prefix: bytes('r/') }]),
+  }
+
+  /** Applies the command. Its batch is not written until `goOn` is called. */
+  async function holdBatchOf(testStates: TestStates, command: Command) {
+    const level = await memory()
+    const machine = await testStates.open(level, options)
+    await machine.run(...keys.map((key) => set(key, 'v')))
+    await machine.state.flush()
+    const { promise, resolve: goOn } = Promise.withResolvers<void>()
+    const write = level.write.bind(level)
+    level.write = (rows, clock) => promise.then(() => write(rows, clock))
+    const isApplied = await isDone(machine.run(command))
+    return { machine, isApplied, goOn }
+  }
+
+  it.each([
+    ['a range', { ...range, store: 'default' }],
+    ['a transaction', prefix],
+  ])('delays other writes only when these fill the buffer themselves: %s (rule 22)', async (_, command) => {
+    await using testStates = new TestStates()
+    const { machine, isApplied, goOn } = await holdBatchOf(testStates, command)
+    const write = (bytes: number) => machine.run(set('other', 'v'.repeat(bytes)))
+    const isSmallDone = isApplied && (await isDone(write(overlayBytes / 2)))
+    const filling = isSmallDone ? write(overlayBytes) : Promise.resolve()
+    const results = [isSmallDone, await isDone(filling)]
+    goOn()
+    expect(results).toEqual([true, false])
+    await filling
+    await machine.state.flush()
+    expect(machine.state.overlay).toEqual({ bytes: 0, bound: overlayBytes })
+  })
+
+  it('is written before a large entry begins', async () => {
+    await using testStates = new TestStates()
+    const { machine, goOn } = await holdBatchOf(testStates, prefix)
+    const { revision } = machine.state
+    const running = machine.run(set('large', 'v'.repeat(300_000)))
+    await isDone(running)
+    const meanwhile = machine.state.revision
+    goOn()
+    await running
+    expect([meanwhile, machine.state.revision]).toEqual([revision, revision + 1])
+  })
+})
