@@ -554,6 +554,7 @@ export class StateMachine implements LocalState {
   #capture(): CapturedRows {
     const meta = this.#applied.meta()
     this.#digest = digestOf(meta)
+    this.#ledger.overlay.givesHashes = supports(meta.commandVersion, 'hashedPointers')
     const own = this.#watchLog.takeRows(meta.revision, meta.time)
     return { lastApplied: meta.lastApplied, meta: encodeMeta(meta), own }
   }

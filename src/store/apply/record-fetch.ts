@@ -200,7 +200,7 @@ export class RecordFetch {
       if (location === undefined) continue
       const record = this.records.get(location.name)
       if (record === undefined || record.known !== undefined || wanted.has(record)) continue
-      if (record.size > left) continue
+      if (record.size > left || (record.hash !== undefined && !record.isReadable)) continue
       left -= record.size
       wanted.set(record, location)
       wantedBytes += record.size
@@ -313,7 +313,7 @@ export class RecordFetch {
   /** `stored` is the checked row, or the pointer to it. */
   #add(location: RowLocation, head: RecordHead, stored: Uint8Array): void {
     if (hiding(this.#source.known.tombstones.all, location.name, head) !== undefined) return
-    const record = new FetchedRecord(location, head, this.#source.values)
+    const record = new FetchedRecord(location, head, stored, this.#source.values)
     this.records.set(location.name, record)
     if (!isPointer(stored)) this.#keep(record, location.key, stored, this.#asked.has(location.name))
   }

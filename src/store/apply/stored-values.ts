@@ -17,7 +17,7 @@ import {
   type StoredRecord,
 } from '../rows/record.ts'
 import { hashRow, type RowHash } from '../rows/row-hash.ts'
-import { isPointer } from '../values/value-pointer.ts'
+import { hashBehind, isPointer } from '../values/value-pointer.ts'
 import { headOf, type RecordHead } from './ranges.ts'
 
 type StoredValuesOptions = {
@@ -53,10 +53,14 @@ export class FetchedRecord {
   isReadable = false
   /** The row, or its hash if the row was read and is not kept. */
   known: Uint8Array | RowHash | undefined
+  /** From its pointer. With it the record can be replaced without being read. */
+  readonly hash: RowHash | undefined
   readonly #location: RowLocation
   readonly #values: StoredValues
 
-  constructor(location: RowLocation, head: RecordHead, values: StoredValues) {
+  /** `stored` is its checked row, or the pointer to it. */
+  constructor(location: RowLocation, head: RecordHead, stored: Uint8Array, values: StoredValues) {
+    this.hash = hashBehind(stored)
     this.revision = head.revision
     this.createdRevision = head.createdRevision
     this.expires = head.expires
@@ -75,7 +79,7 @@ export class FetchedRecord {
   }
 
   get row(): Uint8Array | RowHash {
-    this.known ??= hashRow(this.#location.key, this.#values.row(this.#location, this.revision))
+    this.known ??= this.hash ?? hashRow(this.#location.key, this.#values.row(this.#location, this.revision))
     return this.known
   }
 }
@@ -105,7 +109,7 @@ export class StoredValues {
       if (stored === undefined) return undefined
       if (!isPointer(stored)) return new RecordView(checkRecord(key, stored))
       const head = headOf(key, stored)
-      if (head !== undefined) return new FetchedRecord(location, head, this)
+      if (head !== undefined) return new FetchedRecord(location, head, stored, this)
       return new RecordView(checkRecord(key, level.getSync(key) ?? stored))
     } catch (error) {
       throw onError(error)
@@ -124,7 +128,8 @@ export class StoredValues {
     const unwritten = this.#options.overlay.unwritten(location.name)
     if (unwritten instanceof Uint8Array) return unwritten
     const origin = this.#originOf(location, revision)
-    return deferred(location.name, origin, { revision, expires, leased }, recordSize(contentType, size))
+    const hash = row instanceof Uint8Array ? undefined : row
+    return deferred(location.name, origin, { revision, expires, leased }, recordSize(contentType, size), hash)
   }
 
   /**
@@ -169,7 +174,13 @@ export class StoredValues {
 }
 
 /** The row with the value of `origin` and this head. */
-function deferred(name: string, origin: Origin, head: TouchedFields, length: number): DeferredRow {
+function deferred(
+  name: string,
+  origin: Origin,
+  head: TouchedFields,
+  length: number,
+  movedHash?: RowHash,
+): DeferredRow {
   const load = () => {
     const stored = origin(head.revision)
     const read = readRecord(stored)
@@ -177,5 +188,5 @@ function deferred(name: string, origin: Origin, head: TouchedFields, length: num
       read.revision === head.revision && read.expires === head.expires && read.leased === head.leased
     return isSame ? stored : encodeRecord(Buffer.from(name, 'latin1'), { ...read, ...head })
   }
-  return new DeferredRow({ name, length, load })
+  return new DeferredRow({ name, length, movedHash, load })
 }

@@ -1,5 +1,7 @@
 // A row that waits for a batch without its bytes, because they can be made from a record that LevelDB has.
 
+import type { RowHash } from '../rows/row-hash.ts'
+
 /** A smaller row is never deferred, because it takes no more memory than its replacement would. In bytes. */
 export const minDeferredBytes = 256
 
@@ -10,6 +12,8 @@ export const minDeferredBytes = 256
 export class DeferredRow {
   /** The size of `value` in bytes. */
   readonly length: number
+  /** The hash of `value` under its first name, if that is known. So a batch can move the row without reading it. */
+  readonly movedHash: RowHash | undefined
   readonly #name: string
   readonly #formerName: string | undefined
   readonly #load: () => Uint8Array
@@ -18,11 +22,13 @@ export class DeferredRow {
     readonly name: string
     readonly formerName?: string
     readonly length: number
+    readonly movedHash?: RowHash | undefined
     readonly load: () => Uint8Array
   }) {
     this.#name = options.name
     this.#formerName = options.formerName
     this.length = options.length
+    this.movedHash = options.movedHash
     this.#load = options.load
   }
 
@@ -42,6 +48,7 @@ export class DeferredRow {
 
   /** The same bytes under another name. */
   movedTo(name: string): DeferredRow {
-    return new DeferredRow({ name, formerName: this.#name, length: this.length, load: this.#load })
+    const { length, movedHash } = this
+    return new DeferredRow({ name, formerName: this.#name, length, movedHash, load: this.#load })
   }
 }

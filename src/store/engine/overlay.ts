@@ -24,6 +24,8 @@ export type Row = {
   readonly movedFrom?: Uint8Array | undefined
   /** The size of the row that it replaces in LevelDB, 0 if there is none; undefined if that is not known. */
   readonly replacedBytes?: number | undefined
+  /** Its hash in the digest, if the pointer to its value may have that. */
+  readonly hash?: RowHash | undefined
 }
 
 /** The present content of a row. `value` is undefined if there is no such row, or if it is to be deleted. */
@@ -82,6 +84,9 @@ const readRows = { share: 4, largest: 16 * 1024, together: 256 } as const
 /** So many rows of a batch are taken or settled between two chances to pause. */
 const pieceRows = 1024
 
+/** A smaller row is quick to read and hash again. In bytes. */
+const minHashedBytes = 512
+
 const nothing: RowHash = [0, 0, 0, 0]
 
 /**
@@ -91,6 +96,8 @@ const nothing: RowHash = [0, 0, 0, 0]
 export class Overlay {
   /** At most so many rows are remembered. */
   cachedRows = defaultThresholds.cachedRows
+  /** Whether the large rows of a batch have their `hash`. */
+  givesHashes = false
   readonly #entries = new Map<string, OverlayRow>()
   /** The number of the next batch, counted from 1 since the start. `#fresh` holds the rows that wait for it. */
   #next = 1
@@ -275,9 +282,12 @@ export class Overlay {
     // These are noted at once, because later commands change the objects.
     const values = this.#leaving.map(({ value }) => value)
     const replaced = this.#leaving.map(({ replacedBytes }) => replacedBytes)
+    const hashes = this.#leaving.map(({ value, a, b, c, d }): RowHash | undefined =>
+      this.givesHashes && (value?.length ?? 0) >= minHashedBytes ? [a, b, c, d] : undefined,
+    )
     return rowsOfBatch(this.#leavingAppended, this.#leaving, ({ name }, at) => {
       const value = values[at]
-      return value instanceof DeferredRow ? value : new NamedRow(name, value, replaced[at])
+      return value instanceof DeferredRow ? value : new NamedRow(name, value, replaced[at], hashes[at])
     })
   }
 
@@ -379,9 +389,16 @@ function unpacked(appended: readonly AppendedRows[]): Row[] {
 class NamedRow {
   readonly value: Uint8Array | undefined
   readonly replacedBytes: number | undefined
+  readonly hash: RowHash | undefined
   readonly #name: string
 
-  constructor(name: string, value: Uint8Array | undefined, replacedBytes: number | undefined) {
+  constructor(
+    name: string,
+    value: Uint8Array | undefined,
+    replacedBytes: number | undefined,
+    hash: RowHash | undefined,
+  ) {
+    this.hash = hash
     this.#name = name
     this.replacedBytes = replacedBytes
     this.value = value

@@ -74,6 +74,8 @@ export const featureVersions = {
   tombstones: 9,
   /** A delete takes of the budget for histories what it writes. */
   exactHistoryCost: 9,
+  /** The pointer to a large record has its hash. No replicated row changes, but other members get such pointers in snapshots. */
+  hashedPointers: 9,
 } as const
 
 /** Whether a member, a command or a state of this command version has a feature. */

@@ -34,6 +34,8 @@ import {
   encodePointer,
   encodeValueFile,
   type FileBytes,
+  firstBytesOf,
+  hashBehind,
   isPointer,
   pointsTo,
   type ValueLocation,
@@ -73,7 +75,7 @@ export type ValueLevelOptions = {
 }
 
 /** `source` is the row of the batch, which may make its key only when asked. */
-type LargeRow = StoredRow & { readonly source?: Pick<Row, 'key'> }
+type LargeRow = StoredRow & { readonly source?: Pick<Row, 'key'> } & Pick<Row, 'hash'>
 
 /** It has no key of its own, so that a large batch does not hold all keys once more. */
 class PointerRow {
@@ -318,7 +320,15 @@ export class ValueLevel implements StateLevel {
         small.push(row)
         continue
       }
-      const { key, value, movedFrom = isHistoryValue(key) ? sealedKey(key) : undefined } = row
+      const { key, movedFrom = isHistoryValue(key) ? sealedKey(key) : undefined } = row
+      const moved = row instanceof DeferredRow && movedFrom ? this.#movedUnread(row, movedFrom) : undefined
+      if (moved !== undefined) {
+        small.push(moved.pointer)
+        count(movedFrom ?? key, moved.location, -1)
+        if (slice.isOverAfter(key.length)) await slice.pause()
+        continue
+      }
+      const { value, hash }: Row = row
       if (slice.isOverAfter(key.length + (value?.length ?? 0))) await slice.pause()
       if (value === undefined && this.#erasing.size > 0) this.#eraseFileOf(key)
       if (mayReplacePointer && mayBeLarge(key)) count(key, this.#locationUnder(key), 1)
@@ -338,7 +348,7 @@ export class ValueLevel implements StateLevel {
         count(movedFrom ?? key, location, -1)
         continue
       }
-      large.push({ key, value, source: row })
+      large.push({ key, value, hash, source: row })
       largeBytes += key.length + value.length
       if (largeBytes < appendStep.bytes && large.length < appendStep.rows) continue
       for (const pointer of await this.#stored(large.splice(0))) small.push(pointer)
@@ -360,8 +370,21 @@ export class ValueLevel implements StateLevel {
     return [...pointers, ...this.#files.takeChanges().map((changes) => encodeValueFile(...changes))]
   }
 
-  #pointerRow({ key, value, source = { key } }: LargeRow, location: ValueLocation): Row {
-    return new PointerRow(source, this.#slabs.keep(encodePointer(key, location, value)))
+  #pointerRow({ key, value, hash, source = { key } }: LargeRow, location: ValueLocation): Row {
+    return new PointerRow(source, this.#slabs.keep(encodePointer(key, location, value, hash)))
+  }
+
+  /** Takes over the pointer under `from` if its hash says that it leads to this row. Then the value is not read. */
+  #movedUnread(row: DeferredRow, from: Uint8Array): { pointer: Row; location: ValueLocation } | undefined {
+    const pointer = row.movedHash && this.#level.getSync(from)
+    if (
+      pointer === undefined ||
+      hashBehind(pointer)?.every((lane, at) => lane === row.movedHash?.[at]) !== true
+    )
+      return undefined
+    const location = decodePointer(from, pointer)
+    const head = { key: row.key, value: firstBytesOf(pointer), source: row }
+    return { pointer: this.#pointerRow(head, location), location }
   }
 
   /** The place of this row, if LevelDB has it under `key`. */
@@ -396,13 +419,14 @@ export class ValueLevel implements StateLevel {
   }
 
   async #moveAway(rows: readonly NeededRow[]): Promise<void> {
-    const moving: StoredRow[] = []
+    const moving: LargeRow[] = []
     const lost: Row[] = []
     for (const row of rows) {
       const key = this.#pointerTo(row)
       if (key === undefined) continue
       try {
-        moving.push({ key, value: this.#checkRow(key, await this.#files.read(row.location)) })
+        const value = this.#checkRow(key, await this.#files.read(row.location))
+        moving.push({ key, value, hash: hashBehind(this.#level.getSync(key) ?? value) })
       } catch (error) {
         if (!(error instanceof StateDamagedError) || !isReplaced(key)) throw error
         // No key needs this row. A reader of the history finds that it is gone.

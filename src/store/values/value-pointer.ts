@@ -3,6 +3,7 @@
 import { asBuffer } from '../../runtime/bytes.ts'
 import type { ItemHead } from '../model/types.ts'
 import { isRecordRow, readRecord, revisionOf, seal, sealSize, unseal } from '../rows/record.ts'
+import type { RowHash } from '../rows/row-hash.ts'
 import { type SealedRow, valueFilesRange } from '../rows/rows.ts'
 
 /** Where a row lies: the number of the file, the position of its first byte, and its size in bytes. */
@@ -16,23 +17,24 @@ export type FileBytes = {
   readonly isUndercounted?: boolean
 }
 
-/** No other row of the state has this format. */
+/** No other row of the state has these formats. */
 const pointerFormat = 16
+const hashedFormat = 17
 
 /**
  * This many leading bytes distinguish a row from every other row of its key: they have its checksum and its revision.
  */
 export const headSize: number = sealSize + 6
 
-// seal | file u32 | position u48 | size u32 | the first bytes of the row
+// seal | file u32 | position u48 | size u32 | in format 17: the row's hash in the digest | the first bytes of the row
 //
 // The first bytes are all that precedes the value, so that a listing needs no value file. Older pointers have only `headSize` of them.
-// A version that expects those reads the longer ones too.
-const locationSize = 4 + 6 + 4
-const headAt = sealSize + locationSize
+// A version that expects those reads the longer ones too. With the hash a delete needs no value file either.
+const hashAt = sealSize + 4 + 6 + 4
+const hashSize = 16
 
 export function isPointer(row: Uint8Array): boolean {
-  return row[0] === pointerFormat
+  return row[0] === pointerFormat || row[0] === hashedFormat
 }
 
 /** `row` is the whole row, or its first `headSize` bytes. */
@@ -40,24 +42,42 @@ export function encodePointer(
   key: Uint8Array,
   { file, position, size }: ValueLocation,
   row: Uint8Array,
+  hash?: RowHash,
 ): Buffer {
   const head = row.subarray(0, recordHeadSize(row) ?? headSize)
-  const pointer = Buffer.allocUnsafe(headAt + head.length)
+  const pointer = Buffer.allocUnsafe(hashAt + (hash === undefined ? 0 : hashSize) + head.length)
   let at = pointer.writeUInt32BE(file, sealSize)
   at = pointer.writeUIntBE(position, at, 6)
   at = pointer.writeUInt32BE(size, at)
+  for (const lane of hash ?? []) at = pointer.writeInt32BE(lane, at)
   pointer.set(head, at)
-  return seal(key, pointerFormat, pointer)
+  return seal(key, hash === undefined ? pointerFormat : hashedFormat, pointer)
+}
+
+function checked(key: Uint8Array, pointer: Uint8Array): Buffer {
+  return unseal(key, pointer[0] === hashedFormat ? hashedFormat : pointerFormat, pointer)
 }
 
 /** Throws `StateDamagedError` if the pointer is not what was written. */
 export function decodePointer(key: Uint8Array, pointer: Uint8Array): ValueLocation {
-  const buffer = unseal(key, pointerFormat, pointer)
+  const buffer = checked(key, pointer)
   return {
     file: buffer.readUInt32BE(sealSize),
     position: buffer.readUIntBE(sealSize + 4, 6),
     size: buffer.readUInt32BE(sealSize + 10),
   }
+}
+
+/** The hash of the row behind a checked pointer; undefined if this is no such pointer, or has no hash. */
+export function hashBehind(pointer: Uint8Array): RowHash | undefined {
+  if (pointer[0] !== hashedFormat) return undefined
+  const lane = (n: number) => asBuffer(pointer).readInt32BE(hashAt + 4 * n)
+  return [lane(0), lane(1), lane(2), lane(3)]
+}
+
+/** The first bytes of the row that the pointer stands for: at least `headSize`. */
+export function firstBytesOf(pointer: Uint8Array): Buffer {
+  return asBuffer(pointer).subarray(hashAt + (pointer[0] === hashedFormat ? hashSize : 0))
 }
 
 /** The position of the length of the content type in a record (`record.ts`). */
@@ -71,7 +91,7 @@ function recordHeadSize(row: Uint8Array): number | undefined {
 
 /** The record behind a pointer, without its value; undefined for an older pointer. Throws like `decodePointer`. */
 export function headBehind(key: Uint8Array, pointer: Uint8Array): Omit<ItemHead, 'key'> | undefined {
-  const head = unseal(key, pointerFormat, pointer).subarray(headAt)
+  const head = firstBytesOf(checked(key, pointer))
   if (head.length === headSize) return undefined
   const { revision, createdRevision, expires, contentType, leased } = readRecord(head)
   return {
@@ -86,7 +106,7 @@ export function headBehind(key: Uint8Array, pointer: Uint8Array): Omit<ItemHead,
 
 /** The revision of the record behind a pointer. Throws like `decodePointer`. */
 export function revisionBehind(key: Uint8Array, pointer: Uint8Array): number {
-  return revisionOf(unseal(key, pointerFormat, pointer).subarray(headAt))
+  return revisionOf(firstBytesOf(checked(key, pointer)))
 }
 
 const fileFormat = 1
@@ -129,7 +149,7 @@ export function sizeBehind(pointer: Uint8Array): number {
 
 /** The first `headSize` bytes of the row that the pointer stands for. */
 export function headOf(pointer: Uint8Array): Buffer {
-  return asBuffer(pointer).subarray(headAt, headAt + headSize)
+  return firstBytesOf(pointer).subarray(0, headSize)
 }
 
 /** Whether the pointer stands for this row. Both must belong to the same record. */

@@ -5,6 +5,7 @@ import { openLevel } from '../../../src/store/apply/open.ts'
 import type { StateLevel } from '../../../src/store/engine/level.ts'
 import { formatLimits } from '../../../src/store/model/limits.ts'
 import type { Command, Operation } from '../../../src/store/model/types.ts'
+import { recordKey } from '../../../src/store/rows/rows.ts'
 import { sizeBehind } from '../../../src/store/values/value-pointer.ts'
 import { bytes, del, founding, memory, set, TestStates, tokens } from '../fixtures.ts'
 import { transaction } from '../logs.ts'
@@ -75,6 +76,53 @@ describe('values of 1 MiB', () => {
     expect(read()).toBeLessThan(2 ** 20)
     await machine.run({ ...transaction([], all('get').slice(0, 8)), token })
     expect(Math.round(read() / 2 ** 20)).toBe(4)
+  })
+
+  const range = { type: 'deleteRange', token, store, prefix: bytes('file/') } as const
+  const removals: Record<string, readonly Command[]> = {
+    deletes: times((key) => del(key)),
+    'writes over them': times((key) => set(key, '')),
+    'a transaction': [{ ...transaction([], all('delete')), token }],
+    'a prefix': [
+      { ...transaction([], [deletePrefix]), token },
+      { type: 'collectRange' },
+      { type: 'collectRange' },
+    ],
+    'a tombstone': [range, set('file/0', ''), { type: 'collectRange' }],
+  }
+
+  it.each(Object.entries(removals))('are not read when they are removed by %s (rule 22)', async (_, list) => {
+    for (const stores of [[{ name: store }], [{ name: store, history: 60_000 }]]) {
+      await using testStates = new TestStates()
+      const level = await openLevel(await testStates.directory())
+      const machine = await testStates.open(level, {
+        founding: { ...current, stores, commandVersion: 9 },
+        limits: { ...formatLimits, smallRangeBytes: 3 * 2 ** 20 },
+      })
+      await machine.run(...[0, 1, 2, 3].map((n) => set(`file/${n}`, Buffer.alloc(2 ** 20, n))))
+      await machine.state.flush()
+      const read = countBytes(level)
+      await machine.run(...list)
+      await machine.state.flush()
+      expect([read() < 2 ** 20, machine.state.store(store)?.bytes ?? 0, machine.state.tombstones]).toEqual([
+        true,
+        expect.toSatisfy((bytes) => bytes < 100),
+        0,
+      ])
+      await machine.state.recompute()
+    }
+  })
+
+  it.each([
+    [8, 16],
+    [9, 17],
+  ])('have pointers that all members of version %i can read (rule 21)', async (commandVersion, format) => {
+    await using testStates = new TestStates()
+    const level = await openLevel(await testStates.directory())
+    const machine = await testStates.open(level, { founding: { ...current, commandVersion } })
+    await machine.run(set('file', Buffer.alloc(2 ** 20)))
+    await machine.state.flush()
+    expect(level.stored?.getSync(recordKey(1, bytes('file')))?.[0]).toBe(format)
   })
 })
 

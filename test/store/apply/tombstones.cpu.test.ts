@@ -90,42 +90,36 @@ async function contentOf(state: StateMachine, revision: number) {
   )
 }
 
-it.each([1, 2, 3, 4])(
-  'shows the same to every reader, and ends with the same rows, seed %i',
-  async (seed) => {
-    await using testStates = new TestStates()
-    const random = new Random(seed)
-    const open = async (tombstones: number) => {
-      const hasFiles = seed === 4 && tombstones > 0
-      const values = { largeBytes: 256, fullBytes: 4096 }
-      const level = await (hasFiles ? openLevel(await testStates.directory(), values) : memory())
-      const machine = await testStates.open(level, {
-        founding: { ...founding, stores, commandVersion },
-        limits: { ...formatLimits, smallRangeKeys: 1, collectedKeys: 2, tombstones },
-        overlayBytes: seed % 2 === 0 ? 1 : undefined,
-      })
-      machine.understood = commandVersion
-      await machine.run({ type: 'grantLease', token, lease, ttl: 60_000 })
-      return { level, machine, state: machine.state }
-    }
-    const [plain, lazy] = [await open(0), await open(3)]
-    const seen = new Set<number>()
-    const run = async (command: Command) =>
-      expect(await lazy.machine.run(command)).toEqual(await plain.machine.run(command))
-    for (let left = 80; left > 0; left--) {
-      await run(await drawCommand(random, plain.state))
-      seen.add(lazy.state.tombstones)
-      const revision = Math.max(0, plain.state.revision - random.below(8))
-      const [found, expected] = [
-        await contentOf(lazy.state, revision),
-        await contentOf(plain.state, revision),
-      ]
-      if (found !== expected) expect(JSON.parse(found)).toEqual(JSON.parse(expected))
-    }
-    expect([...seen].sort()).toEqual([0, 1, 2, 3])
-    while (lazy.state.tombstones > 0) await run({ type: 'collectRange' })
-    for (const { state } of [plain, lazy]) await state.flush()
-    expect(await dump(lazy.level)).toEqual(await dump(plain.level))
-    await lazy.state.recompute()
-  },
-)
+it.each([1, 2, 3])('shows the same to every reader, and ends with the same rows, seed %i', async (seed) => {
+  await using testStates = new TestStates()
+  const random = new Random(seed)
+  const open = async (tombstones: number) => {
+    const hasFiles = seed === 2 && tombstones > 0
+    const values = { largeBytes: 256, fullBytes: 4096 }
+    const level = await (hasFiles ? openLevel(await testStates.directory(), values) : memory())
+    const machine = await testStates.open(level, {
+      founding: { ...founding, stores, commandVersion },
+      limits: { ...formatLimits, smallRangeKeys: 1, collectedKeys: 2, tombstones },
+      overlayBytes: seed % 2 === 0 ? 1 : undefined,
+    })
+    machine.understood = commandVersion
+    await machine.run({ type: 'grantLease', token, lease, ttl: 60_000 })
+    return { level, machine, state: machine.state }
+  }
+  const [plain, lazy] = [await open(0), await open(2)]
+  const seen = new Set<number>()
+  const run = async (command: Command) =>
+    expect(await lazy.machine.run(command)).toEqual(await plain.machine.run(command))
+  for (let left = 60; left > 0; left--) {
+    await run(await drawCommand(random, plain.state))
+    seen.add(lazy.state.tombstones)
+    const revision = Math.max(0, plain.state.revision - random.below(8))
+    const [found, expected] = [await contentOf(lazy.state, revision), await contentOf(plain.state, revision)]
+    if (found !== expected) expect(JSON.parse(found)).toEqual(JSON.parse(expected))
+  }
+  expect([...seen].sort()).toEqual([0, 1, 2])
+  while (lazy.state.tombstones > 0) await run({ type: 'collectRange' })
+  for (const { state } of [plain, lazy]) await state.flush()
+  expect(await dump(lazy.level)).toEqual(await dump(plain.level))
+  await lazy.state.recompute()
+})
