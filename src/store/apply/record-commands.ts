@@ -285,11 +285,8 @@ export class RecordCommands {
       if (lease !== undefined) this.#known.leases.remove(lease)
       if (isSeen) this.revision += 1
       this.#mutate(many, found, 'expire')
-      for (const hash of tokens) {
-        const token = this.#known.tokens.get(hash)
-        if (token?.expires !== undefined && token.expires <= this.#logTime) this.#known.tokens.remove(token)
-      }
-      if (tokens.length > 0) this.#feed.authorityEnded({ secrets: tokens.map((hash) => ({ hash })) })
+      const ended = tokens.flatMap((hash) => this.#known.tokens.expire(hash, this.#logTime) ?? [])
+      if (ended.length > 0) this.#feed.authorityEnded({ tokens: ended })
     }
     return { outcome: { type: 'done' }, execute }
   }

@@ -70,6 +70,10 @@ export const featureVersions = {
 
   /** The configuration names the log of each member, and its latest start (`raft/log-identity.ts`). */
   namedLogs: 9,
+  /** A token has all its secrets in one row, and a rotation shortens them all. `updateToken`, `logIn`, and the `ttl` of a rotation. */
+  tokenSecrets: 9,
+  /** A history keeps the minters of the token that made a change. */
+  recordedMinters: 9,
   /** A large range delete leaves a tombstone, and `collectRange` removes its rows. */
   tombstones: 9,
   /** A delete takes of the budget for histories what it writes. */
