@@ -134,6 +134,7 @@ export class CommandSource {
       increment: [2, single('increment')],
       touch: [3, single('touch')],
       deleteRange: [8, () => this.#deleteRange()],
+      collectRange: [0, () => ({ type: 'collectRange' })],
       transaction: [10, () => this.#transaction()],
       effects: [4, () => this.#effects()],
       evaluate: [
@@ -180,6 +181,27 @@ export class CommandSource {
           name: random.pick(names),
           hash: hash(),
           overlap: random.pick([0, 50]),
+        }),
+      ],
+      updateToken: [
+        1,
+        () => ({
+          type: 'updateToken',
+          ...byAnyone(),
+          name: random.pick(names),
+          ...random.pick([{ principal: this.#principal() }, { ttl: 50 }]),
+        }),
+      ],
+      logIn: [
+        1,
+        () => ({
+          type: 'logIn',
+          ...byAnyone(),
+          name: random.pick(names),
+          hash: hash(),
+          grants: [{ store: this.#target.store, access: 'read-write' }],
+          ttl: 50,
+          ...random.pick([{}, { forget: 100 }]),
         }),
       ],
       removeApp: [1, () => ({ type: 'removeApp', ...byAdmin(), app: random.pick(apps) })],

@@ -98,7 +98,6 @@ export async function comesTo(
 
 /** Compares everything that can be read. Of the past, only every so many-th revision is read. */
 export async function agrees(state: StateMachine, model: Model, step = 3): Promise<void> {
-  await state.settled()
   same(state.revision, model.revision, 'the revision')
   same(
     state.audit({ limit: 1000 }).entries.map(({ details, store, ...entry }) => entry),
@@ -127,7 +126,9 @@ export async function agrees(state: StateMachine, model: Model, step = 3): Promi
     'the dropped stores',
   )
   const byHash = (left: { hash: string }, right: { hash: string }) => (left.hash < right.hash ? -1 : 1)
-  same([...state.tokens()].sort(byHash), [...model.live()].sort(byHash), 'the tokens')
+  const listed = model.live().filter(({ login, replaced }) => !(login && replaced))
+  same([...state.tokens()].sort(byHash), listed.sort(byHash), 'the tokens')
+  for (const token of model.live()) same(state.token(token.hash), token, 'the token of a secret')
   same(
     (await state.leases({ limit: 1000 })).map(({ id, owner, team, ttl, expires }) => [
       id,

@@ -17,20 +17,30 @@ const limitsOfFormat = {
   rangeKeys: 100_000,
   /** The bytes of these keys together, because a batch holds each key about a dozen times. */
   rangeKeyBytes: 32 * mebibyte,
-  /** A command whose ranges have more keys, or whose prefixes have more bytes of values, is large (the feature `largeRanges`). */
+  /** A command whose ranges have more keys or bytes is large: it leaves a tombstone. */
   smallRangeKeys: 2000,
   smallRangeBytes: 8 * mebibyte,
+  /** While so many tombstones exist, a large command removes its rows itself, as a small one does. */
+  tombstones: 16,
   /** The bytes of values that one branch of a transaction may read. */
   readBytes: maxReadBytes,
   /** The keys in all listings of a program. */
   listedKeys: maxProgramKeys,
-  /** One `collect` removes at most so many records. It stops earlier once their values have `collectedBytes`. */
+  /**
+   * One `collect` or `collectRange` looks at no more records. It stops earlier once their values have `collectedBytes`, or
+   * `smallRangeBytes` for a range.
+   */
   collectedKeys: 1000,
   collectedBytes: 64 * mebibyte,
   /** The secrets of tokens of one team, including replaced ones. Before command version 8, those of the cluster. */
   tokens: 100_000,
   clusterTokens: 120_000,
-  /** The size of their grants (`grantBytesOf`). */
+  /** The secrets of one token. */
+  tokenSecrets: 32,
+  /** The subjects that have a token. Each counts as one secret above. */
+  ruleLogins: 50_000,
+  clusterLogins: 100_000,
+  /** The size of the grants of these secrets (`grantBytesOf`). */
   teamGrantBytes: 32 * mebibyte,
   clusterGrantBytes: 64 * mebibyte,
   /** A session expires if it is not used for so long, in log time. */
