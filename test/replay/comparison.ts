@@ -43,9 +43,11 @@ function same(expected: string | undefined, found: string | undefined, what: str
 
 class Comparison {
   readonly #compared: Compared
+  readonly #hasTouches: boolean
 
   constructor(compared: Compared) {
     this.#compared = compared
+    this.#hasTouches = textOf(compared.written.moments.map(({ applied }) => applied)).includes('touched')
   }
 
   async step(): Promise<void> {
@@ -79,7 +81,8 @@ class Comparison {
     const changed = (some: readonly ChangeEvent[]) => events.push(...some.map(seen))
     const unfollow = random.happens(0.5) ? state.follow({ changed }) : undefined
     const reads = [
-      () => state.getAll('default', readKeys),
+      () => this.#checkKeys(),
+      () => this.#checkKeys(),
       () => this.#checkGlance(from, to),
       ...(random.happens(0.3) ? [await this.#readOfPast()] : []),
     ].filter(() => random.happens(0.25))
@@ -108,6 +111,28 @@ class Comparison {
       same(textOf(one), textOf(found[at]), `the ${command?.type} in entry ${one.index}`)
     }
     assert.equal(found.length, expected.length, 'the number of outcomes')
+  }
+
+  /** A read sees every change before it began, and misses no key that nothing has touched. */
+  async #checkKeys(): Promise<void> {
+    const { member, written, random } = this.#compared
+    const { state } = member
+    const [store, begun] = [state.store('default')?.number, state.revision]
+    const keys = random.shuffled(readKeys).slice(0, random.pick([1, 8]))
+    const items = await (random.happens(0.5)
+      ? state.getAll('default', keys)
+      : Promise.all(keys.map((key) => state.get('default', key))))
+    if (state.store('default')?.number !== store) return
+    const events = written.moments.flatMap((moment) => moment.events).filter((event) => event.store === store)
+    for (const [at, item] of items.entries()) {
+      const key = textOf(keys[at])
+      const own = events.filter((event) => event.key === key)
+      const last = own.findLast(({ revision }) => revision <= begun)
+      const isStale = item !== undefined && item.revision < (last?.revision ?? 0)
+      const isLost = item === undefined && last?.type === 'set' && last.lasts && last === own.at(-1)
+      // A touch without an event may have given it a lifetime.
+      assert(!isStale && !(isLost && !this.#hasTouches), `${key} is ${textOf(item)} after ${last?.text}`)
+    }
   }
 
   async #checkGlance(from: number, to: number): Promise<void> {

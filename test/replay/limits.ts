@@ -26,7 +26,7 @@ const limitChoices: Choices<Limits> = {
   rangeKeys: few,
   rangeKeyBytes: keyBytes,
   smallRangeKeys: [0, ...fewer],
-  smallRangeBytes: [0, 1, 64],
+  smallRangeBytes: [1, 64, 2048],
   tombstones: fewer,
   readBytes: valueBytes,
   listedKeys: fewer,
@@ -95,7 +95,12 @@ export function drawLimits(random: Random): Limits {
 
 /** The limits under which most of the commands of `scenes.ts` would be refused. */
 export function withRoomForScenes(limits: Limits, random: Random): Limits {
-  const wider = { rangeKeys: random.pick([7, 20, 1000, 1000]), rangeKeyBytes: random.pick([60, 1000, 1000]) }
+  const wider = {
+    tombstones: random.pick([1, 2, 4, 16]),
+    smallRangeKeys: random.pick([0, 1, 3, 6]),
+    rangeKeys: random.pick([7, 20, 1000, 1000]),
+    rangeKeyBytes: random.pick([60, 1000, 1000]),
+  }
   const { tokens, clusterTokens, teamGrantBytes, clusterGrantBytes, stores, apps } = formatLimits
   return {
     ...limits,

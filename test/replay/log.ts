@@ -29,7 +29,10 @@ export type PlannedEntry = {
   readonly commands: readonly (readonly [number, Command])[]
 }
 
-export type SeenEvent = Pick<ChangeEvent, 'revision' | 'store'> & { readonly text: string }
+export type SeenEvent = Pick<ChangeEvent, 'revision' | 'store' | 'type'> & {
+  readonly key: string
+  readonly lasts: boolean
+} & { readonly text: string }
 
 /** What an entry has led to. */
 export type Moment = {
@@ -60,7 +63,15 @@ function encodeEntry({ time, acked, commands }: PlannedEntry, index: number, und
 }
 
 export function seen(event: ChangeEvent): SeenEvent {
-  return { revision: event.revision, store: event.store, text: textOf(event) }
+  const { revision, store, type, key, record } = event
+  return {
+    revision,
+    store,
+    type,
+    key: textOf(key),
+    lasts: record?.expires === undefined,
+    text: textOf(event),
+  }
 }
 
 export class LogWriter implements AsyncDisposable {

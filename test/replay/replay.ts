@@ -1,8 +1,9 @@
 // The replay test: one generated log is applied under several schedules, and all that it leads to must be equal (`safety.md`, rule 21).
 //
-// Members that agree can all be wrong. So a log is also held against the model, or against a release.
+// Members that agree can all be wrong. So a log is also held against the model, against a member that leaves no tombstones, or against a release.
 
 import assert from 'node:assert/strict'
+import { commandVersionOf, encodeCommand } from '../../src/store/commands/commands.ts'
 import type { StateLevel } from '../../src/store/engine/level.ts'
 import { commandVersion, featureVersions } from '../../src/store/model/features.ts'
 import { formatLimits } from '../../src/store/model/limits.ts'
@@ -42,52 +43,89 @@ export async function replay(seed: number): Promise<Replayed> {
   const version = random.happens(hasScenes ? 0.2 : 0.5) ? earlier : commandVersion
   const upgradedAt = version === commandVersion ? 0 : random.below(2 * entriesOfLog.plain)
   // The model knows no restore, no budget of the history, and no purge in several steps.
-  const hasModel = hasScenes && random.happens(0.4)
+  const hasModel = hasScenes && random.happens(0.3)
+  const hasTwin = hasScenes && !hasModel && random.happens(0.7)
   const drawn = drawCluster(random, version, hasScenes)
   const plan: LogPlan = {
     cluster: hasModel ? { ...drawn, limits: withinModel(drawn.limits) } : drawn,
     hasScenes,
     hasRestores: !hasModel,
     understood: (index) => (index > upgradedAt ? commandVersion : version),
-    adapt: (command) => (hasModel && unmodelled.includes(command.type) ? del('none') : command),
+    adapt: (command) =>
+      hasModel
+        ? unmodelled.includes(command.type)
+          ? del('none')
+          : command
+        : hasTwin
+          ? withoutSizesOfHistory(command)
+          : command,
   }
   return judged(plan, random, async (writer, written, happened) => {
     const log = encodeLog(written.entries, plan.understood)
     if (hasModel) await checkModel(plan, written, writer.state)
     if (hasScenes) await checkNothingIsLeft(writer.state, writer.level)
-    for (let left = hasScenes ? 2 : 3; left > 0; left--) {
+    if (hasTwin) {
+      const cluster = { ...plan.cluster, limits: { ...plan.cluster.limits, tombstones: 0 } }
+      const member = new Member(cluster, new Random(random.below(2 ** 31)), { happened })
+      await compare({ member, written, log, random, isExact: false })
+    }
+    for (let left = hasTwin ? 1 : 2; left > 0; left--) {
       const member = new Member(plan.cluster, new Random(random.below(2 ** 31)), { happened })
       await compare({ member, written, log, random, isExact: true })
     }
   })
 }
 
+/** A history grows when the rows of a range are removed. So a trim to some size may end elsewhere if that happens later. */
+function withoutSizesOfHistory(command: Command): Command {
+  if (command.type === 'trimHistory' && command.maxBytes > 1) return { ...command, maxBytes: 2 ** 40 }
+  if (command.type !== 'updateStore' && command.type !== 'updateApp') return command
+  return { ...command, changes: { ...command.changes, historyBytes: null } }
+}
+
 const unmodelled: readonly Command['type'][] = ['restore', 'limitHistory', 'purgeHistory']
 
-/** Applies a log with the `StateMachine` of a release too. Before command version 8 a release knows only the real limits. */
+/**
+ * Applies a log with the `StateMachine` of a release too. With an even seed both have the release's rules, as in a mixed cluster, and the
+ * same rows. With an odd seed this side has the newest rules, and clients must not notice that. Before command version 8 a release knows
+ * only the real limits.
+ */
 export async function replayOnRelease(seed: number, { Machine, version }: Release): Promise<Replayed> {
   const random = new Random(Math.imul(seed, 0x9e3779b1))
-  const hasScenes = seed % 4 !== 0
+  const hasScenes = seed % 8 !== 0
   const isShrunk = version >= featureVersions.historyLimit
+  const isExact = seed % 2 === 0 || !isShrunk
   const drawn = drawCluster(random, version, hasScenes)
+  const cluster = isShrunk ? drawn : { ...drawn, limits: formatLimits }
+  // No leader proposes a command that a member cannot read. This one changes nothing either.
+  const readable = (command: Command): Command =>
+    (commandVersionOf(encodeCommand(command, version)) ?? 0) > version
+      ? { type: 'collect', store: 2 ** 30 }
+      : command
   const plan: LogPlan = {
-    cluster: isShrunk ? drawn : { ...drawn, limits: formatLimits },
+    cluster: isExact ? cluster : { ...cluster, founding: { ...cluster.founding, commandVersion } },
     hasScenes,
     hasRestores: true,
-    understood: () => version,
-    // No leader proposes a command that a member cannot read.
-    adapt: (command) => (command.type === 'limitHistory' && !isShrunk ? del('none') : command),
+    understood: () => (isExact ? version : commandVersion),
+    adapt: (command) => {
+      if (isExact) return readable(command)
+      return command.type === 'collectRange' ? command : withoutCorrections(readable(command))
+    },
   }
   return judged(plan, random, async (_, written, happened) => {
-    const member = new Member(plan.cluster, new Random(random.below(2 ** 31)), { Machine, happened })
-    await compare({
-      member,
-      written,
-      log: encodeLog(written.entries, plan.understood),
-      random,
-      isExact: true,
-    })
+    const member = new Member(cluster, new Random(random.below(2 ** 31)), { Machine, happened })
+    const entries = written.entries.map((one) => ({
+      ...one,
+      commands: one.commands.map(([number, command]) => [number, readable(command)] as const),
+    }))
+    await compare({ member, written, log: encodeLog(entries, () => version), random, isExact })
   })
+}
+
+/** Leaves out what command version 9 is meant to decide otherwise: the cost of a delete for a history, and rotations. */
+function withoutCorrections(command: Command): Command {
+  if (command.type === 'limitHistory' && command.room) return { ...command, room: 2 ** 30 }
+  return command.type === 'rotateToken' ? del('none') : withoutSizesOfHistory(command)
 }
 
 function drawCluster(random: Random, commandVersion: number, hasScenes: boolean): Cluster {
@@ -164,6 +202,7 @@ async function checkNothingIsLeft(state: StateMachine, level: StateLevel): Promi
     const due = await state.due(time, 1000)
     const upkeep: Command[] = [
       ...(due.records.length > 0 ? [{ type: 'expire', ...due } as const] : []),
+      ...(state.tombstones > 0 ? [{ type: 'collectRange' } as const] : []),
       ...state.dropped().map((store) => ({ type: 'collect', store }) as const),
       ...state.histories.due(time, 0).map((store) => ({ type: 'trimHistory', store, maxBytes: 0 }) as const),
     ]

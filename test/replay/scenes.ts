@@ -19,6 +19,11 @@ const admin = tokens.admin.hash
 const lease = '1'.repeat(32)
 const everything = { limit: 1000, maxBytes: 2 ** 20 }
 
+/** A history names the minters of the token that made a change. */
+const writer = { type: 'component', grants: [{ store: 'default', access: 'read-write' }] } as const
+const boss = { name: 'boss', hash: 'boss'.padEnd(43, '_'), principal: { ...writer, mint: true } } as const
+const worker = { name: 'worker', hash: 'worker'.padEnd(43, '_'), principal: writer }
+
 /** What may meet the rows of a deleted range. */
 const meetings: readonly Command['type'][] = [
   ...([
@@ -33,7 +38,16 @@ const meetings: readonly Command['type'][] = [
     'effects',
   ] as const),
   ...(['deleteRange', 'deleteRange', 'expire', 'expire', 'revokeLease', 'updateStore', 'dropStore'] as const),
-  ...(['trimHistory', 'trimHistory', 'purgeHistory', 'limitHistory', 'collect', 'removeApp'] as const),
+  ...([
+    'trimHistory',
+    'trimHistory',
+    'purgeHistory',
+    'limitHistory',
+    'collect',
+    'removeApp',
+    'collectRange',
+    'collectRange',
+  ] as const),
 ]
 
 export class Scenes {
@@ -46,10 +60,17 @@ export class Scenes {
     this.#state = state
   }
 
-  /** Never ends. */
+  /** Never ends. The leader removes the rows of deleted ranges meanwhile, at some pace. */
   async *all(withRestores: boolean): Scene {
     const kinds = ['range', 'range', 'series', 'chance', 'team', withRestores ? 'restore' : 'range'] as const
-    for (;;) yield* this[this.#random.pick(kinds)]()
+    const random = this.#random
+    const pace = random.pick([0.1, 0.4, 0.9])
+    for (;;) {
+      for await (const commands of this[random.pick(kinds)]()) {
+        const steps = this.#state.tombstones > 0 && random.happens(pace) ? 1 + random.below(4) : 0
+        yield [...Array.from({ length: steps }, () => ({ type: 'collectRange' }) as const), ...commands]
+      }
+    }
   }
 
   async *chance(): Scene {
@@ -161,6 +182,13 @@ export class Scenes {
     const history = this.#random.happens(0.7) ? { history: 60_000 } : {}
     if (store === 'other' && this.#state.store(store) === undefined)
       yield [{ type: 'createStore', token: admin, definition: { name: store, ...history } }]
+    if (store === 'default' && this.#random.happens(0.25)) {
+      yield [
+        { type: 'mintToken', token: admin, minted: boss },
+        { type: 'mintToken', token: boss.hash, minted: worker },
+      ]
+      return { store, token: worker.hash }
+    }
     if (store !== 'self') return { store, token: admin }
     yield [
       { type: 'mintToken', token: admin, minted: appToken },

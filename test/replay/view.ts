@@ -119,7 +119,7 @@ function* readsOf(state: StateMachine, store: Namespace): Generator<[string, () 
           return [changes, next]
         }),
     ]
-  for (const query of [{ from: middle }, { deleted: true }, { by: 'admin' }])
+  for (const query of [{ from: middle }, { deleted: true }, { by: 'admin' }, { by: 'boss' }])
     yield [
       `the changed keys ${textOf(query)}`,
       () =>
