@@ -23,7 +23,7 @@ type MaintenanceOptions = {
   readonly applied: {
     readonly logTime: number
     readonly revision: number
-    readonly deadRows: DeadRows
+    readonly changes: { readonly deadRows: DeadRows }
     readonly histories: { readonly deadRows: DeadRows }
   }
   readonly clock: Clock
@@ -189,7 +189,7 @@ export class StateMaintenance {
     const { level, watchLog, applied } = this.#options
     const { tables } = level
     if (tables === undefined || !this.#hasRoom) return
-    for (const deadRows of [applied.deadRows, applied.histories.deadRows]) {
+    for (const deadRows of [applied.changes.deadRows, applied.histories.deadRows]) {
       if (deadRows.bytes < minDeadBytes) continue
       const share = isLow ? minDeadShare.low : minDeadShare.usual
       const isWorthIt = deadRows.bytes >= share * (await tables.bytesIn(deadRows.span))

@@ -206,7 +206,7 @@ export class StateMachine implements LocalState {
     this.#rangeReads = new RangeReads({
       ...sources,
       tokens: this.#applied.tokens,
-      expiries: this.#applied.expiries,
+      expiries: this.#applied.changes.expiries,
       flush: () => this.flush(),
       freeze: () => this.#copies.freeze(),
     })
@@ -272,7 +272,7 @@ export class StateMachine implements LocalState {
 
   /** False while a command on many records is carried out, because watchers do not know all changes of its revision yet. */
   get isPublished(): boolean {
-    return this.#applied.records.isPublished
+    return this.#applied.commits.isPublished
   }
 
   /**
@@ -371,7 +371,7 @@ export class StateMachine implements LocalState {
 
   /** The log time at which the restore under way is given up, unless another step of it comes; undefined if there is none. */
   get restoreExpiresAt(): number | undefined {
-    return this.#applied.restoreExpiresAt
+    return this.#applied.restore.expiresAt
   }
 
   /** Flushes and closes LevelDB. After a failure it only closes it. Reads under way may reject with `shutting-down`. */
@@ -396,7 +396,7 @@ export class StateMachine implements LocalState {
 
   /** The last boot under which commands of this node were applied; 0 if there were none. */
   bootOf(peer: string): number {
-    return this.#applied.bootOf(peer)
+    return this.#applied.origins.bootOf(peer)
   }
 
   token(hash: string): Token | undefined {
@@ -502,7 +502,7 @@ export class StateMachine implements LocalState {
 
   /** See `NextExpiry.takeWrites`. */
   takeExpiringWrites(): number {
-    return this.#applied.expiries.takeWrites()
+    return this.#applied.changes.expiries.takeWrites()
   }
 
   /** See `dueRecords`. */
@@ -524,7 +524,7 @@ export class StateMachine implements LocalState {
 
   /** How many range deletes still have rows for `collectRange` to remove. */
   get tombstones(): number {
-    return this.#applied.known.tombstones.all.length
+    return this.#applied.tombstones.all.length
   }
 
   /** Calls the follower with everything that is applied from now on, until the returned function is called. */

@@ -18,8 +18,8 @@ const variants: readonly (readonly [name: string, edits: readonly Edit[]])[] = [
     [
       {
         file: 'store/apply/record-commands.ts',
-        find: 'before.expires > this.#logTime',
-        replace: 'before.expires > Date.now()',
+        find: 'isExpired(before, state.logTime)',
+        replace: 'isExpired(before, Date.now())',
       },
     ],
   ],
@@ -28,7 +28,7 @@ const variants: readonly (readonly [name: string, edits: readonly Edit[]])[] = [
     [
       {
         file: 'store/apply/record-commands.ts',
-        find: 'before.expires === undefined || before.expires > this.#logTime',
+        find: '!isExpired(before, state.logTime)',
         replace: 'before.expires === undefined',
       },
     ],
@@ -38,14 +38,9 @@ const variants: readonly (readonly [name: string, edits: readonly Edit[]])[] = [
     [
       {
         file: 'store/apply/transaction.ts',
-        find: "if (result.type === 'refused') return refused({ ...result, index })",
+        find: 'return { outcome: { ...result, index } }',
         replace:
-          "if (result.type === 'refused') return { outcome: { ...result, index }, mutations: view.mutations(), ranges: view.ranges, writes }",
-      },
-      {
-        file: 'store/apply/record-commands.ts',
-        find: "execute: outcome.type === 'refused' ? undefined : execute",
-        replace: 'execute',
+          'return { outcome: { ...result, index }, revision, steps: [{ mutations: yield* view.mutations() }] }',
       },
     ],
   ],
@@ -53,7 +48,7 @@ const variants: readonly (readonly [name: string, edits: readonly Edit[]])[] = [
     'misses rows of a range that have not come to LevelDB',
     [
       {
-        file: 'store/apply/ranges.ts',
+        file: 'store/engine/pages.ts',
         find: 'overlay.within(rowName(gte), rowName(lt))',
         replace: '[]',
       },

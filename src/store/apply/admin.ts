@@ -1,14 +1,14 @@
 // Decides the commands of administrators for stores and apps. `token-commands.ts` has those for tokens.
 
-import type { ErrorCode } from '../../protocol/errors.ts'
 import type { EndedAuthority } from '../model/change.ts'
 import { supports } from '../model/features.ts'
 import type { Limits } from '../model/limits.ts'
 import { isName } from '../model/names.ts'
 import { invalidSetting, maxSettings, type SettingChanges } from '../model/settings.ts'
-import type { CommandOf, Namespace, Outcome, StoreDefinition, Token } from '../model/types.ts'
+import type { CommandOf, Namespace, StoreDefinition, Token } from '../model/types.ts'
 import type { StoreTable } from '../tables/stores.ts'
 import type { TokenTable } from '../tables/tokens.ts'
+import { type Decision, refused } from './commit.ts'
 
 /** The state on which decisions about stores and tokens depend, and which these change. */
 export type AdminState = {
@@ -26,22 +26,11 @@ export type AdminState = {
   readonly time: number
 }
 
-/** Call `execute` once or never. It is undefined if the command is refused. The watchers of what it `ends` are checked again. */
-export type AdminDecision = {
-  readonly outcome: Outcome
-  readonly execute: (() => void) | undefined
-  readonly ends?: EndedAuthority
-}
+/** It has `execute` unless the command is refused. The watchers of what it `ends` are checked again. */
+export type AdminDecision = Pick<Decision, 'outcome' | 'execute'> & { readonly ends?: EndedAuthority }
 
 /** This store always exists. */
 const protectedStore = 'default'
-
-export function refused(
-  code: ErrorCode,
-  more: Omit<Extract<Outcome, { type: 'refused' }>, 'type' | 'code'> = {},
-): AdminDecision {
-  return { outcome: { type: 'refused', code, ...more }, execute: undefined }
-}
 
 export function isAdmin({ principal }: Token): boolean {
   return principal.type === 'admin'

@@ -58,9 +58,8 @@ export function auditRecords(
 ): AuditRecord[] {
   if (outcome.type === 'refused' || outcome.replayed === true) return []
   const { token, tokens, time } = context
-  // The later steps of a large program, and the end of a lease, have not raised the revision yet.
-  const revision =
-    outcome.type === 'committed' || outcome.type === 'leaseRevoked' ? outcome.revision : context.revision
+  // The end of a lease has not raised the revision yet.
+  const revision = outcome.type === 'leaseRevoked' ? outcome.revision : context.revision
   return actionsOf().map(({ action, store, details }) => ({
     time,
     revision,

@@ -72,25 +72,31 @@ export type ChangeContext = {
 /** The change of a store's counts. */
 type Count = { keys: number; bytes: number }
 
-/** All changes of a command on many records, prepared before any of them is visible. */
-export type PreparedMutations = {
+/** The changes of one revision. Each record is named once. */
+export type Changes = Pick<ChangeContext, 'gone'> & {
+  readonly mutations: readonly Mutation[]
+  /** The same by row name, if the caller has that anyway. */
+  readonly byName?: ReadonlyMap<string, Mutation>
+  readonly ranges?: readonly DeletedRange[]
+}
+
+type PreparedChanges = Required<Pick<Changes, 'byName' | 'ranges'>> & {
   readonly all: readonly Mutation[]
-  /** By row name. */
-  readonly byName: ReadonlyMap<string, Mutation>
   readonly counts: ReadonlyMap<OpenStore, Readonly<Count>>
 }
 
-/** Prepares the changes of a command. Each record is named once. Nothing changes yet. `named` saves building `byName` again. */
-export function* prepareMutations(
-  mutations: Iterable<Mutation>,
-  named?: PreparedMutations['byName'],
-): Generator<void, PreparedMutations> {
+/** Does the work that must precede the moment at which many changes become visible. Nothing changes yet. */
+export function* prepare({
+  mutations,
+  byName: named,
+  ranges = [],
+}: Changes): Generator<void, PreparedChanges> {
   const all: Mutation[] = []
   const byName = new Map<string, Mutation>()
   const counts = new Map<OpenStore, Count>()
   for (const mutation of mutations) {
     const { store, location, before, after } = mutation
-    all.push(mutation)
+    if (all.push(mutation) % preparedAtOnce === 0) yield
     if (before === undefined && after === undefined) continue
     if (named === undefined) byName.set(location.name, mutation)
     const { keys, bytes } = countOf(mutation)
@@ -98,9 +104,8 @@ export function* prepareMutations(
     count.keys += keys
     count.bytes += bytes
     counts.set(store, count)
-    if (all.length % preparedAtOnce === 0) yield
   }
-  return { all, byName: named ?? byName, counts }
+  return { all, byName: named ?? byName, counts, ranges }
 }
 
 export class RecordChanges {
@@ -128,9 +133,7 @@ export class RecordChanges {
     this.#histories = options.histories
   }
 
-  /**
-   * Carries out the changes of one command. Each record is named once. Watchers are not notified of a record that was only renewed.
-   */
+  /** Carries out the changes of one revision. */
   execute(mutations: readonly Mutation[], context: ChangeContext): void {
     this.#takeBudget(mutations, context.revision)
     for (const mutation of mutations) {
@@ -147,9 +150,8 @@ export class RecordChanges {
    * done (rule 22).
    */
   *executeSlowly(
-    { all, byName, counts }: PreparedMutations,
+    { all, byName, counts, ranges }: PreparedChanges,
     context: ChangeContext,
-    ranges: readonly DeletedRange[] = [],
   ): Generator<void, void> {
     const { revision, time } = context
     const { overlay } = this.#ledger
@@ -380,7 +382,7 @@ export class RecordChanges {
   }
 }
 
-export function sumOf(ranges: readonly DeletedRange[], size: (range: DeletedRange) => number): number {
+function sumOf(ranges: readonly DeletedRange[], size: (range: DeletedRange) => number): number {
   return ranges.reduce((sum, range) => sum + size(range), 0)
 }
 

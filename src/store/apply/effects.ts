@@ -18,27 +18,15 @@ import type { Namespace, Outcome, Principal } from '../model/types.ts'
 import { encodeRecord, RecordView, type StoredRecord } from '../rows/record.ts'
 import { keyOfRecord } from '../rows/rows.ts'
 import type { OpenStore } from '../tables/stores.ts'
-import type { Mutation, PreviousRecord } from './changes.ts'
-import { type FetchedRows, recordIn } from './fetch.ts'
+import type { Changes, Mutation, PreviousRecord } from './changes.ts'
+import { type Context, type Deciding, refused } from './commit.ts'
+import { recordIn } from './fetch.ts'
 import { refuseGrowth } from './quotas.ts'
 import type { FetchedRange } from './record-fetch.ts'
 import type { ReadContext } from './steps.ts'
 
-export type EffectsContext = {
-  readonly principal: Principal
-  readonly known: ReadContext
-  readonly found: FetchedRows
-  /** The places of its keys (`rowsOfEffects`). */
-  readonly rows: readonly RowLocation[]
-  /** The latest revision of the state. */
-  readonly revision: number
-}
-
-/** `steps` has the changes of each following revision. */
-type EffectsDecision = { readonly outcome: Outcome; readonly steps: readonly StepChanges[] }
-
-/** `byName` also has the deletes of missing keys, which change nothing. */
-type StepChanges = { readonly changes: readonly Mutation[]; readonly byName: ReadonlyMap<string, Mutation> }
+/** `rows` are the places of its keys (`rowsOfEffects`). */
+type EffectsContext = Context & { readonly rows: readonly RowLocation[] }
 
 /** The leases of the keys whose content the program has read, by row name. It modifies those keys, so they keep their leases. */
 type KeptLeases = Map<string, string>
@@ -49,25 +37,22 @@ const piece = { keys: 128, largeBytes: 1024 } as const
 const wholeStore = new Uint8Array()
 
 /** Works in pieces, and changes nothing yet. The reply of the outcome is a view of the command's bytes. */
-export function* decideEffects(
-  command: EffectsCommand,
-  context: EffectsContext,
-): Generator<void, EffectsDecision> {
-  const { principal, known } = context
+export function* decideEffects(command: EffectsCommand, { state, step, found, token }: Context): Deciding {
+  const { principal } = token
   const mayWriteAll = permits(principal, { store: command.store, access: 'read-write', within: wholeStore })
-  if (!mayWriteAll && !(yield* isGranted(command, principal)))
-    return unchanged({ type: 'refused', code: 'access-denied' })
-  const store = known.stores.at(namespaceOf(principal, command.store))
-  if (store === undefined) return unchanged({ type: 'refused', code: 'no-such-store' })
-  const leased: KeptLeases | undefined = known.leases.total.keys === 0 ? undefined : new Map()
+  if (!mayWriteAll && !(yield* isGranted(command, principal))) return refused('access-denied')
+  const store = state.stores.at(namespaceOf(principal, command.store))
+  if (store === undefined) return refused('no-such-store')
+  const context = { state, step, found, token, rows: step.rows ?? found.named }
+  const leased: KeptLeases | undefined = state.leases.total.keys === 0 ? undefined : new Map()
   const conflict = yield* findConflict(command, context, leased)
-  return conflict === undefined ? yield* decideWrites(command, context, store, leased) : unchanged(conflict)
+  return conflict === undefined ? yield* decideWrites(command, context, store, leased) : { outcome: conflict }
 }
 
 /** Fills `leased`. */
 function* findConflict(
   command: EffectsCommand,
-  { principal, known, found, rows }: EffectsContext,
+  { token: { principal }, state: known, found, rows }: EffectsContext,
   leased: KeptLeases | undefined,
 ): Generator<void, Outcome | undefined> {
   const listings = found.ranges.values()
@@ -93,21 +78,21 @@ function* decideWrites(
   context: EffectsContext,
   store: OpenStore,
   leased: KeptLeases | undefined,
-): Generator<void, EffectsDecision> {
-  const { known, found, rows } = context
+): Deciding {
+  const { state: known, found, rows } = context
   const limits = { store: store.definition, valueBytes: known.valueBytes }
   let at = command.expected.length - countOfType(command.expected, 'listing')
   /** By row name, the last write of the earlier steps. */
   const written = command.steps.length > 1 ? new Map<string, Mutation>() : undefined
-  const steps: StepChanges[] = []
-  let { revision } = context
+  const steps: Changes[] = []
+  let { revision } = known
   for (const step of command.steps) {
     revision += 1
     const changes: Mutation[] = []
     const byName = new Map<string, Mutation>()
     for (const effect of step) {
       const location = rowAt(rows, at++)
-      if (byName.has(location.name)) return unchanged({ type: 'refused', code: 'invalid-request' })
+      if (byName.has(location.name)) return refused('invalid-request')
       const last = written?.get(location.name)
       const before = last === undefined ? recordIn(found, location.name) : asPrevious(location, last.after)
       let after: NewRecord | undefined
@@ -117,7 +102,7 @@ function* decideWrites(
           { type, store: command.store, key, value, contentType },
           limits,
         )
-        if (refusal !== undefined) return unchanged(refusal)
+        if (refusal !== undefined) return { outcome: refusal }
         after = {
           value,
           contentType,
@@ -134,15 +119,17 @@ function* decideWrites(
       if ((before ?? after) !== undefined) changes.push(mutation)
       if (at % piece.keys === 0 || last !== undefined) yield
     }
-    steps.push({ changes, byName })
+    steps.push({ mutations: changes, byName })
   }
-  const all = steps.length > 1 ? steps.flatMap(({ changes }) => changes) : (steps[0]?.changes ?? [])
+  const all = steps.length > 1 ? steps.flatMap(({ mutations }) => mutations) : (steps[0]?.mutations ?? [])
   const exceeded = refuseGrowth(all, known)
-  if (exceeded !== undefined) return unchanged(exceeded)
-  return {
-    outcome: { type: 'committed', revision: steps.length > 0 ? revision : 0, reply: command.reply },
-    steps,
-  }
+  if (exceeded !== undefined) return { outcome: exceeded }
+  const outcome = {
+    type: 'committed',
+    revision: steps.length > 0 ? revision : 0,
+    reply: command.reply,
+  } as const
+  return steps.length === 0 ? { outcome } : { outcome, revision: known.revision + 1, steps }
 }
 
 function rowAt(rows: readonly RowLocation[], at: number): RowLocation {
@@ -151,10 +138,6 @@ function rowAt(rows: readonly RowLocation[], at: number): RowLocation {
 
 function live(record: PreviousRecord | undefined, { expiryCutoff }: ReadContext): PreviousRecord | undefined {
   return record === undefined || isExpired(record, expiryCutoff) ? undefined : record
-}
-
-function unchanged(outcome: Outcome): EffectsDecision {
-  return { outcome, steps: [] }
 }
 
 function* isGranted(

@@ -2,13 +2,11 @@
 
 import assert from 'node:assert/strict'
 import { type BackupRow, decodeRows } from '../../protocol/backup.ts'
-import type { ErrorCode } from '../../protocol/errors.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { eachOf, runToCompletion } from '../../runtime/time-slice.ts'
 import type { Row } from '../engine/overlay.ts'
 import { lastExpiry, maxKeyBytes } from '../model/bounds.ts'
 import { supports } from '../model/features.ts'
-import type { Limits } from '../model/limits.ts'
 import { isHolder, isName, isTitle } from '../model/names.ts'
 import { appOf } from '../model/namespaces.ts'
 import { isContentType } from '../model/operations.ts'
@@ -36,30 +34,11 @@ import {
   locationOfRow,
 } from '../snapshots/backup-format.ts'
 import type { OpenStore, StoreTable } from '../tables/stores.ts'
-import type { TokenTable } from '../tables/tokens.ts'
-import type { RecordChanges } from './changes.ts'
-import type { CommandDecision } from './record-commands.ts'
+import { type CommandState, type Context, type Deciding, done, refused } from './commit.ts'
 import { mergeTokens } from './restored-tokens.ts'
 
 /** A restore is given up if no step comes for this long, in milliseconds of log time. */
 export const restoreTimeoutMs = 2 * 60 * 1000
-
-/** The state on which a restore depends, and which it changes. */
-export type RestoreState = {
-  readonly token: Token
-  readonly stores: StoreTable
-  readonly tokens: TokenTable
-  readonly changes: RecordChanges
-  readonly limits: Limits
-  /** The version whose rules are in force. */
-  readonly commandVersion: number
-  /** The largest value that the cluster takes, in bytes. */
-  readonly valueBytes: number
-  /** The revision of the state. */
-  readonly revision: number
-  /** The log time of the entry, in milliseconds since the epoch. */
-  readonly time: number
-}
 
 type Underway = {
   row: RestoreRow
@@ -72,14 +51,10 @@ type Underway = {
   readonly partKeys: Uint8Array[]
 }
 
-const unchanged: CommandDecision = { outcome: { type: 'done' }, execute: undefined }
-
 /** The restore under way, if there is one. There is at most one. */
 export class Restore {
   #underway: Underway | undefined
   #rows: Row[] = []
-  /** The rest of the work of the last step. No reader can see its effect. */
-  #rest: Generator<void, void> | undefined
 
   /** Loads the restore from its rows in LevelDB. */
   static load(rows: readonly Row[], stores: StoreTable): Restore {
@@ -119,17 +94,17 @@ export class Restore {
     if (this.expiresAt !== undefined && time >= this.expiresAt) this.#abandon(stores)
   }
 
-  /** Changes nothing yet. Run `finish` after `execute`. */
-  *decide({ restore, step }: RestoreCommand, state: RestoreState): Generator<void, CommandDecision> {
-    if (state.token.principal.type !== 'admin') return refused('access-denied')
+  /** Changes nothing yet. */
+  *decide({ restore, step }: RestoreCommand, { state, token }: Context): Deciding {
+    if (token.principal.type !== 'admin') return refused('access-denied')
     if (step.type === 'begin') return yield* this.#begin(restore, step.header, state)
     const underway = this.#underway
     if (underway?.row.id !== restore) {
       // This restore does not exist any more, so there is nothing to drop.
-      return step.type === 'drop' ? unchanged : refused('change-in-progress')
+      return step.type === 'drop' ? done : refused('change-in-progress')
     }
     if ('number' in step && step.number !== underway.row.next)
-      return step.number < underway.row.next ? unchanged : refused('invalid-request')
+      return step.number < underway.row.next ? done : refused('invalid-request')
     switch (step.type) {
       case 'tokens':
         return yield* this.#takeTokens(underway, step, state)
@@ -138,16 +113,10 @@ export class Restore {
       case 'link':
         return yield* this.#link(underway, step, state)
       case 'drop':
-        return { ...unchanged, execute: () => this.#abandon(state.stores) }
+        return { ...done, execute: () => this.#abandon(state.stores) }
       default:
         throw new assert.AssertionError({ message: `No meaning for step ${step satisfies never}` })
     }
-  }
-
-  /** Runs the remaining pieces of the last step. */
-  *finish(): Generator<void, void> {
-    if (this.#rest !== undefined) yield* this.#rest
-    this.#rest = undefined
   }
 
   /** The rows that have changed since the last call, for one batch. */
@@ -157,9 +126,9 @@ export class Restore {
     return rows
   }
 
-  *#begin(id: string, bytes: Uint8Array, state: RestoreState): Generator<void, CommandDecision> {
-    const { stores, valueBytes, time } = state
-    if (this.#underway?.row.id === id) return unchanged
+  *#begin(id: string, bytes: Uint8Array, state: CommandState): Deciding {
+    const { stores, valueBytes, logTime: time } = state
+    if (this.#underway?.row.id === id) return done
     if (this.#underway !== undefined) return refused('change-in-progress')
     if (!stores.isEmpty) return refused('condition-failed')
     const header = yield* ifSound(decodeHeaderInSlices(bytes))
@@ -167,9 +136,10 @@ export class Restore {
     if (header === undefined || tokens === undefined) return refused('invalid-request')
     const bounds = boundsOf(state)
     const apps = header.stores.filter(({ name }) => appOf(name) !== undefined).length
-    if (header.stores.length - apps > bounds.stores) return tooMany(bounds.stores, 'stores')
-    if (apps > bounds.apps) return tooMany(bounds.apps, 'apps')
-    if (tokens.size > bounds.tokens) return tooMany(bounds.tokens, 'tokens')
+    if (header.stores.length - apps > bounds.stores)
+      return refused('overloaded', { limit: bounds.stores, field: 'stores' })
+    if (apps > bounds.apps) return refused('overloaded', { limit: bounds.apps, field: 'apps' })
+    if (tokens.size > bounds.tokens) return refused('overloaded', { limit: bounds.tokens, field: 'tokens' })
     const definitions: StoreDefinition[] = []
     yield* eachOf(header.stores, ({ name, ttl, maxValueBytes, ...extended }) =>
       definitions.push({
@@ -202,34 +172,33 @@ export class Restore {
       }
       this.#rows.push(encodeRestorePart(restoreHeaderKey, bytes), encodeRestore(row))
     }
-    return { ...unchanged, execute }
+    return { ...done, execute }
   }
 
   *#takeTokens(
     underway: Underway,
     { number, tokens: bytes }: Extract<RestoreStep, { type: 'tokens' }>,
-    state: RestoreState,
-  ): Generator<void, CommandDecision> {
+    state: CommandState,
+  ): Deciding {
     const decoded = yield* ifSound(decodeTokens(bytes))
     const tokens = decoded && (yield* soundTokens(decoded, underway.tokens))
     if (tokens === undefined) return refused('invalid-request')
     const limit = boundsOf(state).tokens
-    if (underway.tokens.size + tokens.size > limit) return tooMany(limit, 'tokens')
+    if (underway.tokens.size + tokens.size > limit) return refused('overloaded', { limit, field: 'tokens' })
     const execute = (): void => {
       const key = restoreTokensKey(number)
       underway.partKeys.push(key)
       this.#rows.push(encodeRestorePart(key, bytes))
-      this.#advance(underway, { heardAt: state.time })
-      this.#rest = eachOf(tokens, ([hash, token]) => underway.tokens.set(hash, token))
+      this.#advance(underway, { heardAt: state.logTime })
     }
-    return { ...unchanged, execute }
+    return { ...done, execute, rest: eachOf(tokens, ([hash, token]) => underway.tokens.set(hash, token)) }
   }
 
   *#takeRecords(
     underway: Underway,
     { rows, hasEmptyKey }: Extract<RestoreStep, { type: 'rows' }>,
-    { changes, valueBytes, revision, time }: RestoreState,
-  ): Generator<void, CommandDecision> {
+    { changes, valueBytes, revision, logTime: time }: CommandState,
+  ): Deciding {
     const { row, header, stores } = underway
     const digest = new BackupDigest(row.digest)
     const taken = yield* ifSound(
@@ -245,24 +214,24 @@ export class Restore {
         last: last === undefined ? row.last : locationOfRow(last).toString('hex'),
         heardAt: time,
       })
-      this.#rest = eachOf(taken, ({ store: at, key, ...after }) => {
-        const store = stores[at]
-        if (store === undefined) return
-        const rowKey = recordKey(store.number, key)
-        changes.execute(
-          [{ store, location: { key: rowKey, name: rowName(rowKey) }, before: undefined, after }],
-          context,
-        )
-      })
     }
-    return { ...unchanged, execute }
+    const rest = eachOf(taken, ({ store: at, key, ...after }) => {
+      const store = stores[at]
+      if (store === undefined) return
+      const rowKey = recordKey(store.number, key)
+      changes.execute(
+        [{ store, location: { key: rowKey, name: rowName(rowKey) }, before: undefined, after }],
+        context,
+      )
+    })
+    return { ...done, execute, rest }
   }
 
   *#link(
     { row, header, stores: opened, tokens: backedUp }: Underway,
     { rows, digest, keepsBackupTokens }: Extract<RestoreStep, { type: 'link' }>,
-    { stores, tokens, revision, commandVersion, limits }: RestoreState,
-  ): Generator<void, CommandDecision> {
+    { stores, tokens, revision, commandVersion, limits, feed, logTime }: CommandState,
+  ): Deciding {
     const refusal = !stores.isEmpty
       ? refused('condition-failed')
       : row.rows !== rows || row.digest !== digest || header.revision >= maxRevision
@@ -283,8 +252,9 @@ export class Restore {
       }
       tokens.replaceBy(merged)
       this.#forget()
+      feed.restarted(restoredAt, logTime)
     }
-    return { outcome: { type: 'restored', revision: restoredAt }, execute }
+    return { outcome: { type: 'restored', revision: restoredAt }, revision: restoredAt, execute }
   }
 
   /** The records of its stores are removed like those of any dropped store. */
@@ -313,7 +283,7 @@ function boundsOf({
   tokens,
   limits,
   commandVersion,
-}: RestoreState): Record<'stores' | 'apps' | 'tokens', number> {
+}: CommandState): Record<'stores' | 'apps' | 'tokens', number> {
   const raise = (limit: number) =>
     limit + (supports(commandVersion, 'largeRestores') ? 2 * Math.ceil(limit / 10) : 0)
   const maxTokens = raise(supports(commandVersion, 'identities') ? limits.clusterTokens : limits.tokens)
@@ -328,14 +298,6 @@ function withoutBackupRight(token: Token): Token {
   if (token.principal.type !== 'component') return token
   const { backup: _, ...principal } = token.principal
   return { ...token, principal }
-}
-
-function refused(code: ErrorCode): CommandDecision {
-  return { outcome: { type: 'refused', code }, execute: undefined }
-}
-
-function tooMany(limit: number, field: 'stores' | 'apps' | 'tokens'): CommandDecision {
-  return { outcome: { type: 'refused', code: 'overloaded', limit, field }, execute: undefined }
 }
 
 /** Undefined if the decoder refuses its bytes. */

@@ -6,6 +6,7 @@
 import { DeferredRow, minDeferredBytes } from '../engine/deferred-row.ts'
 import type { StateLevel } from '../engine/level.ts'
 import type { Overlay, RowLocation } from '../engine/overlay.ts'
+import type { RecordHead } from '../rows/history-rows.ts'
 import {
   checkRecord,
   encodeRecord,
@@ -17,8 +18,7 @@ import {
   type StoredRecord,
 } from '../rows/record.ts'
 import { hashRow, type RowHash } from '../rows/row-hash.ts'
-import { hashBehind, isPointer } from '../values/value-pointer.ts'
-import { headOf, type RecordHead } from './ranges.ts'
+import { hashBehind, headBehind, isPointer } from '../values/value-pointer.ts'
 
 type StoredValuesOptions = {
   readonly level: Pick<StateLevel, 'getSync' | 'stored'>
@@ -40,6 +40,11 @@ type TouchedFields = Pick<StoredRecord, 'revision' | 'expires' | 'leased'>
 
 /** Returns a row with the value that a key has at this revision. All rows of a series of touches share one origin. */
 type Origin = (revision: number) => Uint8Array
+
+/** Checks a record or the pointer to one. Undefined for a pointer of an earlier version, which has no head. */
+export function headOf(key: Buffer, stored: Uint8Array): RecordHead | undefined {
+  return isPointer(stored) ? headBehind(key, stored) : new RecordView(checkRecord(key, stored))
+}
 
 /** A record whose value and row are read from the disk when they are used, unless they are in memory. */
 export class FetchedRecord {
@@ -108,7 +113,7 @@ export class StoredValues {
       const stored = (level.stored ?? level).getSync(key)
       if (stored === undefined) return undefined
       if (!isPointer(stored)) return new RecordView(checkRecord(key, stored))
-      const head = headOf(key, stored)
+      const head = headBehind(key, stored)
       if (head !== undefined) return new FetchedRecord(location, head, stored, this)
       return new RecordView(checkRecord(key, level.getSync(key) ?? stored))
     } catch (error) {

@@ -12,7 +12,8 @@ import { isHolder, isName, isTitle } from '../model/names.ts'
 import { withExpiry, withSecrets } from '../model/secrets.ts'
 import type { CommandOf, Outcome, Principal, TokenDefinition, TokenRow, Ttl } from '../model/types.ts'
 import { type JoinedToken, type TokenChanges, weightOf } from '../tables/tokens.ts'
-import { type AdminDecision, type AdminState, isAdmin, refused } from './admin.ts'
+import { type AdminDecision, type AdminState, isAdmin } from './admin.ts'
+import { refused } from './commit.ts'
 import { refuseGrowth, refuseSecret, refuseSubject } from './token-limits.ts'
 
 const tokenHash = /^[\w-]{43}$/
@@ -32,7 +33,7 @@ export function mintToken(minted: TokenDefinition, state: AdminState): AdminDeci
   if (supports(commandVersion, 'identities') && tokens.hasMinted(name)) return refused('token-exists')
   const added = withExpiry({ name, hash, principal, ...originOf(name, state) }, expires)
   const full = refuseSecret(added, isAdmin(added) ? 'admin' : 'mint', state)
-  if (full !== undefined) return { outcome: full, execute: undefined }
+  if (full !== undefined) return { outcome: full }
   const app = principal.type === 'app' && !stores.hasApp(principal.app) ? principal.app : undefined
   const limit = limits.apps
   if (app !== undefined && stores.counts.apps >= limit) return refused('overloaded', { limit, field: 'apps' })
@@ -71,7 +72,7 @@ export function logIn(command: CommandOf<'logIn'>, state: AdminState): AdminDeci
   const full =
     (found === undefined ? refuseSubject(renewed, state) : undefined) ??
     refuseGrowth(renewed, growthOf(renewed, found === undefined ? [] : [found]), 'mint', state)
-  if (full !== undefined) return { outcome: full, execute: undefined }
+  if (full !== undefined) return { outcome: full }
   const execute = (): void => {
     if (found !== undefined) tokens.remove(found)
     tokens.add(renewed)
@@ -137,7 +138,7 @@ function rotateIntoOwnRow(
   // Without an overlap the table does not grow.
   if (overlap > 0 || !supports(commandVersion, 'identities')) {
     const full = refuseSecret(found, isAdmin(token) ? 'admin' : 'rotation', state)
-    if (full !== undefined) return { outcome: full, execute: undefined }
+    if (full !== undefined) return { outcome: full }
   }
   const until = overlap === 0 ? undefined : Math.min(time + overlap, found.expires ?? lastExpiry)
   const execute = (): void => {
@@ -182,7 +183,7 @@ function* changeToken(
   const refusal = refuseUpdate(update, { before: found.token, after: updated }, state)
   if (refusal !== undefined) return refusal
   const { token, outcome } = finish(updated)
-  if (outcome.type === 'refused') return { outcome, execute: undefined }
+  if (outcome.type === 'refused') return { outcome }
 
   const changes: TokenChanges = new Map()
   const growth = { secrets: 0, grantBytes: 0 }
@@ -209,7 +210,7 @@ function* changeToken(
     }
   }
   const full = refuseGrowth(token, growth, isAdmin(state.token) ? 'admin' : 'rotation', state)
-  return full === undefined ? changing(changes, outcome, state) : { outcome: full, execute: undefined }
+  return full === undefined ? changing(changes, outcome, state) : { outcome: full }
 }
 
 function refuseUpdate(

@@ -14,44 +14,17 @@ import {
   type Refusal,
   withLifetime,
 } from '../model/operations.ts'
-import type {
-  Command,
-  Operation,
-  OperationResult,
-  Outcome,
-  Principal,
-  TransactionCondition,
-} from '../model/types.ts'
+import type { Command, Operation, OperationResult, Principal, TransactionCondition } from '../model/types.ts'
 import type { OpenStore } from '../tables/stores.ts'
 import type { DeletedRange, Mutation, PreviousRecord } from './changes.ts'
+import { type Context, type Deciding, refused } from './commit.ts'
 import { refuseContent } from './key-checks.ts'
 import { refuseLease } from './leases.ts'
+import { refuseGrowth } from './quotas.ts'
 import type { FetchedRecords } from './record-fetch.ts'
 import { locate, type ReadContext } from './steps.ts'
 
 export type Transaction = Extract<Command, { type: 'transaction' }>
-
-export type TransactionContext = {
-  readonly principal: Principal
-  /** The version of the command's encoding. */
-  readonly version: number
-  readonly known: ReadContext
-  readonly found: FetchedRecords
-  /** The latest revision of the state. */
-  readonly revision: number
-  /** The log time of the entry, in milliseconds since the epoch. */
-  readonly time: number
-}
-
-/** The outcome of a transaction and its changes of records. A refused transaction has no changes. */
-export type TransactionDecision = {
-  readonly outcome: Outcome
-  readonly mutations: Iterable<Mutation>
-  /** Large prefixes, without the records that have a mutation. */
-  readonly ranges: readonly DeletedRange[]
-  /** Whether the transaction takes a revision. It takes none if it only reads and extends lifetimes. */
-  readonly writes: boolean
-}
 
 /** The number of keys in a range that are looked at in one piece. */
 const pieceKeys = 512
@@ -60,51 +33,34 @@ const pieceKeys = 512
  * Checks in the order of the API: first the grants for both branches, then the conditions, then the operations of one branch until one
  * fails. It works in pieces, because a transaction may delete many keys. Nothing changes yet.
  */
-export function* decideTransaction(
-  transaction: Transaction,
-  context: TransactionContext,
-): Generator<void, TransactionDecision> {
-  const { principal } = context
-  const { limits } = context.known
+export function* decideTransaction(transaction: Transaction, context: Context): Deciding {
+  const { state, found, token } = context
   const { if: conditions, then, else: otherwise } = transaction
-  if (
-    !grants(principal, conditions) ||
-    ![...then, ...otherwise].every((one) => permitsOperation(principal, one))
-  ) {
-    return refused({ type: 'refused', code: 'access-denied' })
-  }
-  if ([conditions, then, otherwise].some(({ length }) => length > limits.operations)) {
-    return refused({ type: 'refused', code: 'invalid-request', limit: limits.operations })
-  }
+  const isGranted = [...then, ...otherwise].every((one) => permitsOperation(token.principal, one))
+  if (!isGranted || !grants(token.principal, conditions)) return refused('access-denied')
+  const limit = state.limits.operations
+  if ([conditions, then, otherwise].some(({ length }) => length > limit))
+    return refused('invalid-request', { limit })
   const view = new TransactionView(transaction.token, context)
-  if (conditions.some((condition) => view.locate(condition) === undefined)) {
-    return refused({ type: 'refused', code: 'no-such-store' })
-  }
-  const succeeded = conditionsHold(transaction, context.known, context.found.records)
-  const branch = succeeded ? then : otherwise
-  let writes = false
+  if (conditions.some((condition) => view.locate(condition) === undefined)) return refused('no-such-store')
+  const succeeded = conditionsHold(transaction, state, found.records)
+  // It takes no revision if it only reads and extends lifetimes.
+  let { revision } = state
   const results: OperationResult[] = []
-  for (const [index, operation] of branch.entries()) {
+  for (const [index, operation] of (succeeded ? then : otherwise).entries()) {
     const result =
       operation.type === 'deletePrefix'
         ? yield* view.deletePrefix(operation)
-        : view.take(operation, context.revision + 1)
-    if (result.type === 'refused') return refused({ ...result, index })
-    writes ||= operations[operation.type].takesRevision || 'revision' in result
+        : view.take(operation, state.revision + 1)
+    if (result.type === 'refused') return { outcome: { ...result, index } }
+    if (operations[operation.type].takesRevision || 'revision' in result) revision = state.revision + 1
     results.push(result)
     yield
   }
-  const revision = context.revision + (writes ? 1 : 0)
-  return {
-    outcome: { type: 'transaction', revision, succeeded, results },
-    mutations: view.mutations(),
-    ranges: view.ranges,
-    writes,
-  }
-}
-
-function refused(outcome: Outcome): TransactionDecision {
-  return { outcome, mutations: [], ranges: [], writes: false }
+  const changes = { mutations: yield* view.mutations(), ranges: view.ranges }
+  const exceeded = refuseGrowth(changes.mutations, state, changes.ranges)
+  if (exceeded !== undefined) return { outcome: exceeded }
+  return { outcome: { type: 'transaction', revision, succeeded, results }, revision, steps: [changes] }
 }
 
 function grants(principal: Principal, conditions: readonly TransactionCondition[]): boolean {
@@ -164,30 +120,30 @@ type StagedRecord = {
 class TransactionView {
   readonly ranges: DeletedRange[] = []
   readonly #token: string
-  readonly #context: TransactionContext
+  readonly #context: Context
   /** By row name, in the order of the first write. */
   readonly #staged = new Map<string, StagedRecord>()
   /** Those of them that were written. A range looks at these only, because the others may be 100,000. */
   readonly #written = new Set<StagedRecord>()
   #returnedBytes = 0
 
-  constructor(token: string, context: TransactionContext) {
+  constructor(token: string, context: Context) {
     this.#token = token
     this.#context = context
   }
 
   locate(target: { readonly store: string; readonly key: Uint8Array }): LocatedKey | undefined {
-    return locate(target, this.#token, this.#context.known)
+    return locate(target, this.#token, this.#context.state)
   }
 
   take(operation: KeyOperation, revision: number): OperationResult | Refusal {
     const located = this.locate(operation)
     if (located === undefined) return { type: 'refused', code: 'no-such-store' }
-    const { version, known, time } = this.#context
-    const { valueBytes, commandVersion } = known
+    const { state: known, step, token } = this.#context
+    const { valueBytes, commandVersion, logTime: time } = known
     const invalid =
-      refuseContent(operation, { store: located.store.definition, valueBytes, version }) ??
-      refuseLease(operation, known.tokens.get(this.#token), known.leases)
+      refuseContent(operation, { store: located.store.definition, valueBytes, version: step.version }) ??
+      refuseLease(operation, token, known.leases)
     if (invalid !== undefined) return invalid
     const staged = this.#staged.get(located.name)
     const context = {
@@ -207,17 +163,18 @@ class TransactionView {
   }
 
   /** The change of each record that is different now. */
-  *mutations(): Generator<Mutation, void> {
+  *mutations(): Deciding<readonly Mutation[]> {
+    const all: Mutation[] = []
     for (const { located, before, after } of this.#staged.values()) {
       if (before === undefined && after === undefined) continue
-      const { store, key, name } = located
-      yield { store, location: { key, name }, before, after }
+      if (all.push({ store: located.store, location: located, before, after }) % pieceKeys === 0) yield
     }
+    return all
   }
 
   #at(name: string): CurrentRecord | undefined {
     const staged = this.#staged.get(name)
-    if (staged === undefined) return live(this.#context.found.records.get(name), this.#context.known)
+    if (staged === undefined) return live(this.#context.found.records.get(name), this.#context.state)
     const { before, after } = staged
     if (after === undefined) return undefined
     const { contentType, revision, createdRevision, expires } = after
@@ -238,9 +195,9 @@ class TransactionView {
     if (result.type !== 'get' || result.item === undefined) return result
     const { item } = result
     this.#returnedBytes += item.value.length
-    const limit = this.#context.known.limits.readBytes
+    const limit = this.#context.state.limits.readBytes
     if (this.#returnedBytes > limit) return { type: 'refused', code: 'result-too-large', limit }
-    if (item.revision <= this.#context.revision) return result
+    if (item.revision <= this.#context.state.revision) return result
     // A value that this transaction wrote lies in the entry's buffer, but the response lives longer. So it is copied.
     return { type: 'get', item: { ...item, value: Buffer.from(item.value) } }
   }
@@ -263,7 +220,7 @@ class TransactionView {
     const range = this.#context.found.ranges.get(operation)
     assert(range !== undefined, 'The range of every operation was read')
     if (!range.whole)
-      return { type: 'refused', code: 'range-too-large', limit: this.#context.known.limits.rangeKeys }
+      return { type: 'refused', code: 'range-too-large', limit: this.#context.state.limits.rangeKeys }
     const { store } = within
     let deleted = range.keys.length
     if (range.bounds !== undefined && deleted > 0) this.ranges.push({ ...range, store, bounds: range.bounds })

@@ -137,6 +137,11 @@ export class Histories {
     return [...this.#headers.values()].reduce((max, { bytes }) => Math.max(max, bytes), 0)
   }
 
+  /** See `LimitHistoryCommand`. */
+  limit(room: number | undefined): void {
+    this.room = room
+  }
+
   /** Starts and stops histories as the stores now demand. Call it before each entry and after each command. */
   followStores(): void {
     for (const store of this.#options.stores.takeRedefined()) {

@@ -6,6 +6,7 @@ import type { BackupRow } from '../../protocol/backup.ts'
 import { asBuffer } from '../../runtime/bytes.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import type { RowRange, Rows } from '../engine/level.ts'
+import { pages } from '../engine/pages.ts'
 import { secretsOf } from '../model/secrets.ts'
 import type { Token } from '../model/types.ts'
 import { addressOf, decodeLeasedKey } from '../rows/lease-rows.ts'
@@ -23,7 +24,7 @@ import { hiding, overlapping, type Tombstone } from '../rows/tombstone.ts'
 import { isOpen } from '../tables/stores.ts'
 import { readTombstones } from '../tables/tombstones.ts'
 import { encodeBackup, type HeaderSource } from './backup-format.ts'
-import { pages, readMeta } from './verify.ts'
+import { readMeta } from './verify.ts'
 
 type BackupSource = {
   /** Immutable rows. */

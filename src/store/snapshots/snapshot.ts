@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import type { Configuration } from '../../raft/types.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import type { Rows } from '../engine/level.ts'
+import { pages } from '../engine/pages.ts'
 import { digestOf, type Meta, replicatedRange } from '../rows/rows.ts'
 import {
   type Chunk,
@@ -18,7 +19,7 @@ import {
   type SnapshotPosition,
   sizeOfPiece,
 } from './chunk.ts'
-import { checkRow, pages, Sweep, type VerifiedState, type VerifyOptions, verify } from './verify.ts'
+import { checkRow, Sweep, type VerifiedState, type VerifyOptions, verify } from './verify.ts'
 
 type StateSnapshotOptions = {
   /** Immutable rows. */

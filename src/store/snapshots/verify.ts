@@ -5,8 +5,9 @@ import { TimeSlice } from '../../runtime/time-slice.ts'
 import { isUnreadable } from '../disk/disk.ts'
 import { realDisk } from '../disk/real-disk.ts'
 import { RowSum } from '../engine/digest.ts'
-import type { FrozenRows, Rows, StateLevel } from '../engine/level.ts'
+import type { FrozenRows, Rows } from '../engine/level.ts'
 import { refuseUnreadable } from '../engine/level-readable.ts'
+import { pages, readAhead } from '../engine/pages.ts'
 import { LevelFormatError } from '../leveldb/level-bytes.ts'
 import { checkLevelFiles } from '../leveldb/level-files.ts'
 import { sealedKey } from '../rows/history-keys.ts'
@@ -203,79 +204,6 @@ export async function readMeta(rows: Rows): Promise<Meta> {
     throw new StateDamagedError('The state on this disk is corrupt: its first row is missing.')
   }
   return decodeMeta(row)
-}
-
-type RowRange = {
-  readonly gt?: Uint8Array
-  readonly gte?: Uint8Array
-  readonly lt?: Uint8Array
-}
-
-// LevelDB returns about this many bytes at once, and at most this many rows.
-const pageBytes = 256 * 1024
-const pageRows = 1000
-
-/** The rows of a range page by page. A page has about `bytes` bytes, or `needed` rows if that is less. */
-export async function* pages(
-  rows: Rows,
-  range: RowRange,
-  bytes = pageBytes,
-  needed = () => pageRows,
-): AsyncGenerator<readonly (readonly [Uint8Array, Uint8Array])[], void> {
-  // This option of LevelDB is unknown to abstract-level. Passing it in a variable avoids the check for excess properties.
-  const options = { ...range, highWaterMarkBytes: bytes }
-  const iterator = rows.iterator(options)
-  try {
-    for (;;) {
-      const page = await iterator.nextv(Math.min(pageRows, needed()))
-      if (page.length === 0) return
-      yield page
-    }
-  } finally {
-    await iterator.close()
-  }
-}
-
-/** Like `pages`, for rows that may be written meanwhile. Each page is as of the moment when it is read. */
-export async function* pagesInTurns(
-  level: StateLevel,
-  { gte, lt }: { readonly gte: Uint8Array; readonly lt: Uint8Array },
-  rows: Rows = level,
-): AsyncGenerator<readonly (readonly [Uint8Array, Uint8Array])[], void> {
-  let from: RowRange = { gte }
-  for (;;) {
-    const page = await level.lock.read(() => firstPage(rows, { ...from, lt }))
-    const last = page.at(-1)
-    if (last === undefined) return
-    yield page
-    from = { gt: last[0] }
-  }
-}
-
-/** The first page of a range; empty if there are no rows. */
-export async function firstPage(
-  rows: Rows,
-  range: RowRange,
-): Promise<readonly (readonly [Uint8Array, Uint8Array])[]> {
-  for await (const page of pages(rows, range)) return page
-  return []
-}
-
-/** Reads the next item while the caller works on the present one. */
-export async function* readAhead<T>(source: AsyncGenerator<T, void>): AsyncGenerator<T, void> {
-  try {
-    let next = source.next()
-    for (;;) {
-      const read = await next
-      if (read.done === true) return
-      next = source.next()
-      // If the caller ends the loop early, nobody looks at the error of this read.
-      next.catch(() => {})
-      yield read.value
-    }
-  } finally {
-    await source.return()
-  }
 }
 
 function rest(ms: number, clock: Clock, signal: AbortSignal | undefined): Promise<void> {

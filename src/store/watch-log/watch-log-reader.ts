@@ -5,10 +5,11 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import type { StateLevel } from '../engine/level.ts'
+import { firstPage } from '../engine/pages.ts'
 import { type ChangeEvent, type ChangePosition, isAfter } from '../model/change.ts'
 import { decodeRecord, StateDamagedError } from '../rows/record.ts'
 import { recordKey, watchLogTables } from '../rows/rows.ts'
-import { firstPage, readMeta } from '../snapshots/verify.ts'
+import { readMeta } from '../snapshots/verify.ts'
 import { isPointer, revisionBehind } from '../values/value-pointer.ts'
 import {
   decodeChunk,

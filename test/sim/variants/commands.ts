@@ -7,8 +7,8 @@ export const commands: readonly Variant[] = [
   one(
     'applies a command twice that came twice',
     'store/apply/apply.ts',
-    "if (status.type === 'decided') return",
-    "if (status.type === 'past') return",
+    "if (status?.type === 'decided') return",
+    "if (status?.type === 'past') return",
     under(['leaders of an earlier version', 'transfer', 'break connection', 'weather']),
   ),
   {
@@ -28,7 +28,7 @@ export const commands: readonly Variant[] = [
       {
         file: 'store/apply/apply.ts',
         find: '        this.#logTime = Math.max(',
-        replace: `        if (step.entry.term !== this.#lastAppliedTerm) this.#origins.forget()
+        replace: `        if (step.entry.term !== this.#lastAppliedTerm) this.origins.forget()
         this.#logTime = Math.max(`,
       },
     ],
@@ -150,8 +150,8 @@ export const commands: readonly Variant[] = [
       },
       {
         file: 'store/apply/record-commands.ts',
-        find: 'if (before.expires === undefined || before.expires > this.#logTime) continue',
-        replace: 'if (before.expires === undefined) continue',
+        find: '!isExpired(before, state.logTime)',
+        replace: 'before.expires === undefined',
       },
     ],
     focus: under(['clock jump'], { ttls: [1000, 60_000] }),
@@ -205,8 +205,8 @@ export const commands: readonly Variant[] = [
   one(
     'expires what was renewed after it was found due',
     'store/apply/record-commands.ts',
-    'if (before.expires === undefined || before.expires > this.#logTime) continue',
-    'if (before.expires === undefined) continue',
+    '!isExpired(before, state.logTime)',
+    'before.expires === undefined',
     under(['transfer'], { ttls: [10, 40, 200], keys: ['a', 'b', 'c'], delay: { min: 5, max: 15 } }),
   ),
   one(

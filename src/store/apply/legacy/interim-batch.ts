@@ -3,11 +3,11 @@
 
 import type { Clock } from '../../../runtime/clock.ts'
 import { TimeSlice } from '../../../runtime/time-slice.ts'
+import { type RowSource, rowsWithin } from '../../engine/pages.ts'
 import { checkRecord, RecordView, rowName, StateDamagedError } from '../../rows/record.ts'
 import { keySizeOfRecord, type Meta } from '../../rows/rows.ts'
 import { boundsOf, hides } from '../../rows/tombstone.ts'
 import type { AppliedState } from '../apply.ts'
-import { type RowSource, rowsWithin } from '../ranges.ts'
 
 /** The changes wait in memory for the next batch. */
 export async function finishInterimBatch(

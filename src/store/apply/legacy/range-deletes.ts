@@ -3,20 +3,22 @@
 // Such a log has no tombstones: each range delete removes all its rows before the next command.
 
 import { supports } from '../../model/features.ts'
-import type { ReadContext } from '../steps.ts'
+import type { DeletedRange } from '../changes.ts'
+import type { CommandState } from '../commit.ts'
 
 const removedKeysPerMs = 5
 const deleteCost = { keyCopies: 3, fixedBytes: 150, valueBytes: 2048 } as const
 
-/** `Meta.checkpointAfter` after a command that has deleted so many keys by range, at this log time. */
+/** `Meta.checkpointAfter` after a command that has deleted these ranges. */
 export function nextCheckpointAfter(
   present: number | undefined,
-  { keys, time }: { readonly keys: number; readonly time: number },
-  { commandVersion, limits }: ReadContext,
+  ranges: readonly DeletedRange[],
+  { commandVersion, limits, logTime }: CommandState,
 ): number | undefined {
+  const keys = ranges.reduce((sum, range) => sum + range.keys.length, 0)
   const isNoted = supports(commandVersion, 'largeRanges') && !supports(commandVersion, 'tombstones')
   if (!isNoted || keys <= limits.smallRangeKeys) return present
-  return Math.max(present ?? 0, time + Math.ceil(keys / removedKeysPerMs))
+  return Math.max(present ?? 0, logTime + Math.ceil(keys / removedKeysPerMs))
 }
 
 /** What so many deletes take of the budget for histories. The sizes are those of all keys, and a bound for all values. */

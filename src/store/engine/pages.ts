@@ -1,15 +1,11 @@
-// Reads a range of rows: those of LevelDB, combined with those that are not written yet. It reads page by page, so that other work can run
-// in between.
+// Reads a range of rows page by page, so that other work can run in between: those of LevelDB, alone or with those that are not written yet.
 
 import { asBuffer } from '../../runtime/bytes.ts'
-import { DeferredRow } from '../engine/deferred-row.ts'
-import type { StateLevel } from '../engine/level.ts'
-import type { Overlay, Row } from '../engine/overlay.ts'
-import type { ItemHead } from '../model/types.ts'
-import { checkRecord, RecordView, rowName } from '../rows/record.ts'
+import { rowName } from '../rows/record.ts'
 import { countWhile, type RecordRange } from '../rows/record-range.ts'
-import { pagesInTurns, readAhead } from '../snapshots/verify.ts'
-import { headBehind, isPointer } from '../values/value-pointer.ts'
+import { DeferredRow } from './deferred-row.ts'
+import type { RowRange, Rows, StateLevel } from './level.ts'
+import type { Overlay, Row } from './overlay.ts'
 
 /** The rows come from both. */
 export type RowSource = { readonly level: StateLevel; readonly overlay: Pick<Overlay, 'within'> }
@@ -17,6 +13,70 @@ export type RowSource = { readonly level: StateLevel; readonly overlay: Pick<Ove
 type StoredRows = readonly (readonly [key: Uint8Array, value: Uint8Array])[]
 
 type RangeRow = { readonly key: Buffer; readonly value: Uint8Array }
+
+// LevelDB returns about this many bytes at once, and at most this many rows.
+const pageBytes = 256 * 1024
+const pageRows = 1000
+
+/** The rows of a range page by page. A page has about `bytes` bytes, or `needed` rows if that is less. */
+export async function* pages(
+  rows: Rows,
+  range: RowRange,
+  bytes = pageBytes,
+  needed = () => pageRows,
+): AsyncGenerator<StoredRows, void> {
+  // This option of LevelDB is unknown to abstract-level. Passing it in a variable avoids the check for excess properties.
+  const options = { ...range, highWaterMarkBytes: bytes }
+  const iterator = rows.iterator(options)
+  try {
+    for (;;) {
+      const page = await iterator.nextv(Math.min(pageRows, needed()))
+      if (page.length === 0) return
+      yield page
+    }
+  } finally {
+    await iterator.close()
+  }
+}
+
+/** Like `pages`, for rows that may be written meanwhile. Each page is as of the moment when it is read. */
+async function* pagesInTurns(
+  level: StateLevel,
+  { gte, lt }: { readonly gte: Uint8Array; readonly lt: Uint8Array },
+  rows: Rows = level,
+): AsyncGenerator<StoredRows, void> {
+  let from: RowRange = { gte }
+  for (;;) {
+    const page = await level.lock.read(() => firstPage(rows, { ...from, lt }))
+    const last = page.at(-1)
+    if (last === undefined) return
+    yield page
+    from = { gt: last[0] }
+  }
+}
+
+/** The first page of a range; empty if there are no rows. */
+export async function firstPage(rows: Rows, range: RowRange): Promise<StoredRows> {
+  for await (const page of pages(rows, range)) return page
+  return []
+}
+
+/** Reads the next item while the caller works on the present one. */
+export async function* readAhead<T>(source: AsyncGenerator<T, void>): AsyncGenerator<T, void> {
+  try {
+    let next = source.next()
+    for (;;) {
+      const read = await next
+      if (read.done === true) return
+      next = source.next()
+      // If the caller ends the loop early, nobody looks at the error of this read.
+      next.catch(() => {})
+      yield read.value
+    }
+  } finally {
+    await source.return()
+  }
+}
 
 /** The rows of a range in the order of their keys. The caller checks them. A row that is changed meanwhile may come in any version, or not at all. */
 export function rowsWithin(
@@ -26,20 +86,13 @@ export function rowsWithin(
   return merged(source, bounds, pagesInTurns(source.level, bounds))
 }
 
-/** Like `rowsWithin`, but a record in a value file comes as the pointer to it. Pass each row to `headOf`, which checks it. */
+/** Like `rowsWithin`, but a record in a value file comes as the pointer to it. */
 export function storedWithin(
   source: RowSource,
   bounds: RecordRange,
 ): AsyncGenerator<readonly RangeRow[], void> {
   const { level } = source
   return merged(source, bounds, readAhead(pagesInTurns(level, bounds, level.stored)))
-}
-
-export type RecordHead = Omit<ItemHead, 'key'>
-
-/** Checks a record or the pointer to one. Undefined for a pointer of an earlier version, which has no head. */
-export function headOf(key: Buffer, stored: Uint8Array): RecordHead | undefined {
-  return isPointer(stored) ? headBehind(key, stored) : new RecordView(checkRecord(key, stored))
 }
 
 /**

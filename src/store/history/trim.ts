@@ -6,15 +6,7 @@ import { TimeSlice } from '../../runtime/time-slice.ts'
 import type { StateLevel } from '../engine/level.ts'
 import type { Overlay } from '../engine/overlay.ts'
 import type { PackedRows } from '../engine/packed-rows.ts'
-import type { Histories, HistoryEdit, ObsoleteRow } from '../history/histories.ts'
-import {
-  changeIn,
-  decodeChunkHead,
-  decodeReference,
-  eventsWithRows,
-  referencesTo,
-  type TimelineEvent,
-} from '../history/timeline.ts'
+import { rowsWithin } from '../engine/pages.ts'
 import type { TrimCommand } from '../model/history.ts'
 import type { Limits } from '../model/limits.ts'
 import { changeKeyOf, historyValueKey, timelineEnd, timelineKey } from '../rows/history-keys.ts'
@@ -22,7 +14,15 @@ import { type ChunkHead, decodeChange, type StoredChange } from '../rows/history
 import { recordSize, rowName } from '../rows/record.ts'
 import { hashRow } from '../rows/row-hash.ts'
 import { recordKey, type SealedRow } from '../rows/rows.ts'
-import { rowsWithin } from './ranges.ts'
+import type { Histories, HistoryEdit, ObsoleteRow } from './histories.ts'
+import {
+  changeIn,
+  decodeChunkHead,
+  decodeReference,
+  eventsWithRows,
+  referencesTo,
+  type TimelineEvent,
+} from './timeline.ts'
 
 export type EditSource = {
   readonly level: StateLevel

@@ -5,10 +5,7 @@
 
 import { TimeSlice } from '../../runtime/time-slice.ts'
 import type { Row } from '../engine/overlay.ts'
-import type { ObsoleteRow } from '../history/histories.ts'
-import { missingRow } from '../history/history-view.ts'
-import { runOf } from '../history/key-changes.ts'
-import { changeIn, decodeReference, eraseChange, unindexedIn } from '../history/timeline.ts'
+import { rowsWithin } from '../engine/pages.ts'
 import { changeKey, successorOf, timelineEnd, timelineKey } from '../rows/history-keys.ts'
 import {
   checkHistoryRow,
@@ -19,8 +16,11 @@ import {
 } from '../rows/history-rows.ts'
 import { checkRecord, revisionOf, rowName } from '../rows/record.ts'
 import { keyOfRecord, recordKey, type SealedRow } from '../rows/rows.ts'
-import { type EditSource, movedValue, obsolete, type PlannedEdit, readRows } from './history-trim.ts'
-import { rowsWithin } from './ranges.ts'
+import type { ObsoleteRow } from './histories.ts'
+import { missingRow } from './history-view.ts'
+import { runOf } from './key-changes.ts'
+import { changeIn, decodeReference, eraseChange, unindexedIn } from './timeline.ts'
+import { type EditSource, movedValue, obsolete, type PlannedEdit, readRows } from './trim.ts'
 
 /** A chunk counts for at least so many bytes of a step, because it costs a seek. This must never change. */
 const minChunkBytes = 4096
