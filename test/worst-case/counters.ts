@@ -1,6 +1,7 @@
 // Counts the work of this process from outside, by wrapping LevelDB, the value files and the collections of JavaScript.
 
 import { AsyncLocalStorage } from 'node:async_hooks'
+import { setTimeout as delay } from 'node:timers/promises'
 import { Level } from 'level'
 import { ExpiryProposer } from '../../src/node/maintenance/expiry-proposer.ts'
 import { Replica } from '../../src/node/replica/replica.ts'
@@ -10,7 +11,7 @@ import { realClock } from '../../src/runtime/clock.ts'
 import { wideProgram } from '../../src/service/programs/evaluation.ts'
 import { Overlay } from '../../src/store/engine/overlay.ts'
 import { SlowReadDetector } from '../../src/store/engine/slow-read-detector.ts'
-import { defaultThresholds, formatLimits } from '../../src/store/model/limits.ts'
+import { defaultThresholds } from '../../src/store/model/limits.ts'
 import { StateMachine, type StateMachineOptions } from '../../src/store/state-machine.ts'
 import { SortedSet } from '../../src/store/tables/sorted-set.ts'
 import { ValueFiles } from '../../src/store/values/value-files.ts'
@@ -24,6 +25,9 @@ export const bystander = { waited: 0 }
 
 /** While it `isHeld`, expired keys keep their rows. */
 export const expiry = { isHeld: false }
+
+let state: StateMachine | undefined
+let proposer: ExpiryProposer | undefined
 
 /** Other reads run between the steps of an apply, so the time of a read does not tell whose it is. */
 const inApply = new AsyncLocalStorage<true>()
@@ -170,6 +174,23 @@ function countApply(): void {
   )
 }
 
+function steerUpkeep(): void {
+  wrap(
+    ExpiryProposer.prototype,
+    'tick',
+    (real: ExpiryProposer['tick']) =>
+      async function (this: ExpiryProposer) {
+        proposer = this
+        if (!expiry.isHeld) await real.call(this)
+      },
+  )
+}
+
+/** Resolves when the rows of all deleted ranges are removed. The leader would begin with that only at its next tick. */
+export async function collectRanges(): Promise<void> {
+  while ((state?.tombstones ?? 0) > 0 && !expiry.isHeld) await Promise.all([proposer?.tick(), delay(5)])
+}
+
 /** Periodic work depends on how long a request takes by the clock, so it does not count. The benchmark measures it. */
 function skipPeriodicWork(): void {
   let isTick = false
@@ -196,31 +217,17 @@ function skipPeriodicWork(): void {
   )
 }
 
-/** It cannot be undone, so call it only in a process of its own. `rangeKeys` is the limit of that name. */
-export function startCounting(rangeKeys: number): void {
+/** It cannot be undone, so call it only in a process of its own. */
+export function startCounting(): void {
   countReads()
   countVisits()
   countApply()
   skipPeriodicWork()
-  wrap(
-    ExpiryProposer.prototype,
-    'tick',
-    (real: ExpiryProposer['tick']) =>
-      async function (this: ExpiryProposer) {
-        if (!expiry.isHeld) await real.call(this)
-      },
-  )
+  steerUpkeep()
   // So that the small sizes cross these bounds too, and that of the overlay below.
   Object.assign(defaultThresholds, { pageKeys: 200, readBytes: 128 * 1024, groupBytes: 256 * 1024 })
   Object.assign(pageLimits, { bytes: 256 * 1024 })
   Object.assign(wideProgram, { keys: 100 })
-  Object.assign(formatLimits, {
-    teamGrantBytes: 1024 * 1024,
-    rangeKeys,
-    smallRangeKeys: 50,
-    smallRangeBytes: 128 * 1024,
-    collectedKeys: 100,
-  })
   const now = () =>
     counted.rows / perMs.rows +
     counted.bytes / perMs.bytes +
@@ -228,12 +235,10 @@ export function startCounting(rangeKeys: number): void {
     counted.events / perMs.events
   // Long work pauses by these counts. Deadlines keep the node's own clock.
   Object.assign(realClock, { monotonic: now })
-  wrap(
-    StateMachine,
-    'open',
-    (real: typeof StateMachine.open) => (options: StateMachineOptions) =>
-      real({ ...options, clock: realClock, overlayBytes: 128 * 1024 }),
-  )
+  wrap(StateMachine, 'open', (real: typeof StateMachine.open) => async (options: StateMachineOptions) => {
+    state = await real({ ...options, clock: realClock, overlayBytes: 128 * 1024 })
+    return state
+  })
   // Without a cache, as if the state were far larger than it.
   wrap(Overlay.prototype, 'wasRead', () => () => {})
   wrap(

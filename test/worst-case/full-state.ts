@@ -92,7 +92,9 @@ export function together(rows: readonly Row[]): Row {
   const unlessRefused = (error: unknown): undefined => {
     if (!(error instanceof Refusal)) throw error
   }
+  const [consumes] = rows.flatMap(({ consumes }) => consumes ?? [])
   return {
+    ...(consumes && { consumes }),
     prepare: async (state) => {
       await state.fill(rows.flatMap(({ consumes }) => consumes ?? []))
       const sends: (Send | undefined)[] = []
@@ -147,6 +149,8 @@ const parts = {
     }
   },
   tokens: async (state) => {
+    // A row may have left it with fewer rights.
+    await state.node.open('DELETE /v1/tokens/minter').then((response) => response.toArray())
     const token = await state.mint('minter', { stores: ['small'], mint: true })
     await each(state.sizes.tokens, 64, (n) => state.mint(`minted-${n}`, { stores: ['small'] }, token))
   },
@@ -203,6 +207,7 @@ export class FullState {
     await this.node.work()
     await around(async () => {
       await send()
+      if (row.consumes !== undefined) await this.node.untilCollected()
       await this.revision()
     })
     this.forget(row.consumes)

@@ -14,8 +14,13 @@ export type Measured = {
   readonly waited: number
 }
 
-/** `mayHold` limits the bytes that may be held until the next message. */
-export type ProbeMessage = { readonly mayHold?: number | undefined; readonly holdsExpiry?: boolean }
+/** `mayHold` limits the bytes that may be held until the next message. With `awaitsRanges` it answers only when the rows of
+ * deleted ranges are removed, and goes on counting. */
+export type ProbeMessage = {
+  readonly mayHold?: number | undefined
+  readonly holdsExpiry?: boolean
+  readonly awaitsRanges?: true
+}
 
 const none = (): Work => ({ cpu: 0, rows: 0, bytes: 0, visits: 0, events: 0, applied: 0 })
 
@@ -24,10 +29,19 @@ function cpuSoFar(): Work {
   return { ...none(), cpu: (user + system) / 1000 }
 }
 
+/** The limits shrink first, because some modules read them when they are loaded. */
+async function startCounters(rangeKeys: number) {
+  const { formatLimits } = await import('../../src/store/model/limits.ts')
+  const small = { smallRangeKeys: 50, smallRangeBytes: 128 * 1024, teamGrantBytes: 1024 * 1024 }
+  Object.assign(formatLimits, { rangeKeys, ...small })
+  const counters = await import('./counters.ts')
+  counters.startCounting()
+  return counters
+}
+
 if (isMainThread) {
   const rangeKeys = process.env['TRIVET_TEST_COUNTS']
-  const counters = rangeKeys === undefined ? undefined : await import('./counters.ts')
-  counters?.startCounting(Number(rangeKeys))
+  const counters = rangeKeys === undefined ? undefined : await startCounters(Number(rangeKeys))
   const read = counters === undefined ? cpuSoFar : () => ({ ...counters.counted, cpu: 0 })
   const { bystander = { waited: 0 }, expiry = { isHeld: false } } = counters ?? {}
   const names = Object.keys(none()) as (keyof Work)[]
@@ -46,7 +60,12 @@ if (isMainThread) {
     setImmediate(endTurn).unref()
   }
   endTurn()
-  process.on('message', async ({ mayHold, holdsExpiry = expiry.isHeld }: ProbeMessage) => {
+  process.on('message', async ({ mayHold, holdsExpiry = expiry.isHeld, awaitsRanges }: ProbeMessage) => {
+    if (awaitsRanges) {
+      await counters?.collectRanges()
+      process.send?.({})
+      return
+    }
     expiry.isHeld = holdsExpiry
     // Loaded late, because it changes flags of V8, which the benchmark must not.
     const Held = mayHold !== undefined ? (await import('./held-bytes.ts')).HeldBytes : undefined

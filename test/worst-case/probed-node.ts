@@ -69,6 +69,7 @@ export class ProbedNode implements AsyncDisposable {
   readonly cluster: ProcessCluster
   readonly #nodes: readonly Probed[]
   readonly #redisPort: number
+  readonly #counts: boolean
   readonly #agent = new Agent({ keepAlive: true })
 
   private constructor(cluster: ProcessCluster, options: NodeOptions) {
@@ -76,6 +77,7 @@ export class ProbedNode implements AsyncDisposable {
     this.url = node.http
     this.token = cluster.token
     this.cluster = cluster
+    this.#counts = options.rangeKeys !== undefined
     this.#redisPort = node.redisPort
     this.#nodes = cluster.ids.map((id) => startProbed(cluster, id, options))
   }
@@ -109,6 +111,24 @@ export class ProbedNode implements AsyncDisposable {
       return (await once(child, 'message'))[0]
     })
     return (await Promise.all(all)).reduce((left, right) => (right.turn.cpu > left.turn.cpu ? right : left))
+  }
+
+  /** Resolves when the rows of deleted ranges are removed. */
+  async untilCollected(): Promise<void> {
+    await (this.#counts ? this.work({ awaitsRanges: true }) : this.untilIdle())
+  }
+
+  /** Resolves when the leader has stopped proposing commands of its own, such as those that remove the rows of a dropped store. */
+  async untilIdle(): Promise<void> {
+    let last = { entries: 0, since: performance.now() }
+    const isIdle = async () => {
+      const { headers } = (await this.open('GET /v1/stores/default')).resume()
+      // Each write of a bystander takes a revision, and at most one entry.
+      const entries = Number(headers['trivet-index']) - Number(headers['trivet-revision'])
+      last = { entries, since: entries > last.entries ? performance.now() : last.since }
+      return performance.now() - last.since > 1200 || undefined
+    }
+    await eventually('the node to be idle', isIdle, 120)
   }
 
   /** `line` is a method and a path. The request is the admin's by default. */

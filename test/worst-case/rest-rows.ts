@@ -13,7 +13,7 @@ import {
   times,
   transaction,
 } from './full-state.ts'
-import { type ProbedNode, Refusal } from './probed-node.ts'
+import { Refusal } from './probed-node.ts'
 
 const all = ['rows', 'bytes', 'visits'] as const
 const reader = secretOf('reader')
@@ -100,19 +100,6 @@ async function watchUntil({ node }: FullState, query: string, lastKey: string): 
     if (tail.includes('event: progress') && ++progress > 2) break
   }
   throw new Refusal(`The watch has ended with ${tail.slice(-200)}`)
-}
-
-/** Resolves when the leader has stopped proposing commands of its own, such as those that remove the rows of a dropped store. */
-async function untilIdle(node: ProbedNode): Promise<void> {
-  let last = { entries: Number.NaN, since: 0 }
-  const isIdle = async () => {
-    const { headers } = (await node.open('GET /v1/stores/default')).resume()
-    // Each write of the benchmark's other client takes one entry and one revision.
-    const entries = Number(headers['trivet-index']) - Number(headers['trivet-revision'])
-    if (entries !== last.entries) last = { entries, since: performance.now() }
-    return performance.now() - last.since > 1200 || undefined
-  }
-  await eventually('the node to be idle', isIdle, 120)
 }
 
 async function untilEmpty({ node }: FullState, store: string): Promise<void> {
@@ -373,8 +360,17 @@ const tableRows = {
       const store = state.newName()
       await state.createStore(store)
       await state.node.work({ holdsExpiry: true })
-      // More than a page, because one page of expiries may be read.
-      await state.setKeys(1000 + state.sizes.keys, (n) => ({ store, key: `${n}`, text: 'v', ttl: '1ms' }))
+      const { leaseKeys, operations } = state.sizes
+      await each(leaseKeys / operations, 1, (page) => {
+        const sets = times(operations, (n) => ({
+          op: 'set',
+          store,
+          key: `${page}/${n}`,
+          text: 'v',
+          ttl: '1ms',
+        }))
+        return state.node.send('POST /v1/batch', { body: { operations: sets } })
+      })
       state.afterRow(() => state.node.work({ holdsExpiry: false }).then(() => untilEmpty(state, store)))
       return () => state.node.send('DELETE /v1/stores/scratch/keys?prefix=none/')
     },
@@ -514,7 +510,7 @@ export const removingRows = {
       ({ node }) =>
       async () => {
         await node.send('DELETE /v1/stores/small')
-        await untilIdle(node)
+        await node.untilIdle()
       },
   },
   'mint large tokens until refused': {
@@ -544,7 +540,7 @@ export const removingRows = {
       await node.send('DELETE /v1/tokens/minter')
       const { stores } = await node.json<{ stores: { name: string; keys: number }[] }>('GET /v1/stores')
       for (const { name, keys } of stores) if (keys > 0) await node.send(`DELETE /v1/stores/${name}`)
-      await untilIdle(node)
+      await node.untilIdle()
       return () =>
         node.send('POST /v1/restore', { body, headers: { 'content-type': 'application/octet-stream' } })
     },
