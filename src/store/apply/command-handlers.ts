@@ -42,15 +42,18 @@ import {
 } from './fetch.ts'
 import { decideLease } from './leases.ts'
 import { decideCollect, decideCollectRange, decideExpire, decideKey, decideRange } from './record-commands.ts'
+import type { Restore } from './restore.ts'
 import { clientOf } from './steps.ts'
 import { logIn, mintToken, revokeToken, rotateToken, updateToken } from './token-commands.ts'
 import { decideTransaction } from './transaction.ts'
+
+type WithRestore = { readonly state: { readonly restore: Restore } }
 
 type Handler<C> = CommandFetch<C> & {
   /** The entries for a command that took effect (`safety.md`, rule 35). */
   audit?(command: C, outcome: Outcome, context: AuditContext): readonly AuditedAction[]
 } & (
-    | { readonly needsToken?: true; decide(command: C, context: Context): Decision | Deciding }
+    | { readonly needsToken?: true; decide(command: C, context: Context & WithRestore): Decision | Deciding }
     | { readonly needsToken: false; decide(command: C, context: Omit<Context, 'token'>): Decision | Deciding }
   )
 
@@ -121,7 +124,7 @@ const handlers: { readonly [Type in Command['type']]: Handler<CommandOf<Type>> }
   // Logins are routine, and would push the other entries out of the audit log.
   logIn: { decide: administer(logIn) },
   restore: {
-    decide: (command: CommandOf<'restore'>, context: Context) =>
+    decide: (command: CommandOf<'restore'>, context: Context & WithRestore) =>
       context.state.restore.decide(command, context),
     audit: ({ step }, outcome) =>
       step.type === 'link' && outcome.type === 'restored'

@@ -6,9 +6,8 @@ import type { Meta } from '../rows/rows.ts'
 import type { ClientOutcomeTable } from '../tables/client-deduplication.ts'
 import type { ChangeFeed } from '../watch-log/change-feed.ts'
 import { type ChangeContext, type Changes, prepare, type RecordChanges } from './changes.ts'
-import type { FetchedRows } from './fetch.ts'
 import { nextCheckpointAfter } from './legacy/range-deletes.ts'
-import type { Restore } from './restore.ts'
+import type { FetchedRows } from './record-fetch.ts'
 import type { CommandStep, ReadContext } from './steps.ts'
 
 /** The parts of the state that commands read and change. */
@@ -18,7 +17,6 @@ export type CommandState = ReadContext & {
   readonly logTime: number
   readonly changes: RecordChanges
   readonly histories: Histories
-  readonly restore: Restore
   readonly clientOutcomes: ClientOutcomeTable
   readonly feed: ChangeFeed
   /** Called after each change of tokens, because the first row cannot pause for the rows of very many. */

@@ -8,6 +8,7 @@ import type { Overlay, RowLocation } from '../engine/overlay.ts'
 import { narrowedTo, type RowSource, storedWithin } from '../engine/pages.ts'
 import type { SlowReadDetector } from '../engine/slow-read-detector.ts'
 import { costOfDelete } from '../history/histories.ts'
+import type { PlannedEdit } from '../history/trim.ts'
 import { isExpired } from '../model/expiry.ts'
 import type { RecordHead } from '../rows/history-rows.ts'
 import { checkRecord, RecordView, rowName } from '../rows/record.ts'
@@ -60,6 +61,14 @@ export type FetchedRecords = {
   /** Its range, or that of each operation or expected listing, in order. */
   readonly ranges: ReadonlyMap<object, FetchedRange>
   readonly hidden?: Readonly<HiddenRows> | undefined
+}
+
+/** The rows that the commands of a group need. `rows` is kept up to date while the commands are applied. */
+export type FetchedRows = FetchedRecords & {
+  /** Rows by name; undefined if there is no such row. The checksums of records have been checked. Read records by `recordIn`. */
+  readonly rows: Map<string, Uint8Array | undefined>
+  /** For a trim or a purge: what it changes. */
+  readonly historyEdit?: PlannedEdit | undefined
 }
 
 /** `bytes` counts values. */

@@ -3,8 +3,8 @@
 // Such a log has no tombstones: each range delete removes all its rows before the next command.
 
 import { supports } from '../../model/features.ts'
-import type { DeletedRange } from '../changes.ts'
-import type { CommandState } from '../commit.ts'
+import type { KeyList } from '../key-list.ts'
+import type { ReadContext } from '../steps.ts'
 
 const removedKeysPerMs = 5
 const deleteCost = { keyCopies: 3, fixedBytes: 150, valueBytes: 2048 } as const
@@ -12,8 +12,8 @@ const deleteCost = { keyCopies: 3, fixedBytes: 150, valueBytes: 2048 } as const
 /** `Meta.checkpointAfter` after a command that has deleted these ranges. */
 export function nextCheckpointAfter(
   present: number | undefined,
-  ranges: readonly DeletedRange[],
-  { commandVersion, limits, logTime }: CommandState,
+  ranges: readonly { readonly keys: KeyList }[],
+  { commandVersion, limits, logTime }: ReadContext & { readonly logTime: number },
 ): number | undefined {
   const keys = ranges.reduce((sum, range) => sum + range.keys.length, 0)
   const isNoted = supports(commandVersion, 'largeRanges') && !supports(commandVersion, 'tombstones')
