@@ -166,8 +166,10 @@ class Comparison {
     const index = member.state.lastApplied
     const { view } = this.#moment(index)
     if (view === undefined) return
+    // Before command version 9 a history does not know the minters of a token.
+    const isCorrected = (name: string) => member.isReleased && !isExact && name.includes('by:')
     for (const [name, found] of await viewOf(member.state, isExact))
-      same(view.get(name), found, `${name} after entry ${index}`)
+      if (!isCorrected(name)) same(view.get(name), found, `${name} after entry ${index}`)
     await this.#checkWatchLog()
   }
 
