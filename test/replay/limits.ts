@@ -84,7 +84,7 @@ const thresholdChoices: Choices<Thresholds> = {
   syncReadKeys: few,
   warmReadKeys: few,
   eagerValueBytes: bytes,
-  pageKeys: few,
+  tombstoneSurvivors: [0, 1, 3, 1000],
   pieceRecords: few,
   cachedRows: few,
 }

@@ -225,7 +225,7 @@ export function startCounting(): void {
   skipPeriodicWork()
   steerUpkeep()
   // So that the small sizes cross these bounds too, and that of the overlay below.
-  Object.assign(defaultThresholds, { pageKeys: 200, readBytes: 128 * 1024, groupBytes: 256 * 1024 })
+  Object.assign(defaultThresholds, { readBytes: 128 * 1024, groupBytes: 256 * 1024 })
   Object.assign(pageLimits, { bytes: 256 * 1024 })
   Object.assign(wideProgram, { keys: 100 })
   const now = () =>

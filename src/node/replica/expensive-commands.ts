@@ -158,7 +158,7 @@ export class ExpensiveCommands {
     }
     this.#proposed.delete(command)
     const tookMs = mayBeInLog ? restMs.max : Math.min(clock.monotonic() - begunAt, restMs.max)
-    if (command.work > 1 && tookMs >= restMs.min) this.#restsUntil = clock.monotonic() + tookMs
+    if (command.work >= 1 && tookMs >= restMs.min) this.#restsUntil = clock.monotonic() + tookMs
     // Also behind the teams that have come meanwhile.
     this.#sendBack(command.team)
     this.#proposeNext()
@@ -188,7 +188,7 @@ function costOf(bytes: Uint8Array, state: State | undefined): Cost | undefined {
   return { team, work: ranges + values, mayLeaveTombstone: ranges > 1 }
 }
 
-/** A range also passes over the rows that tombstones hide, which no store counts. */
+/** A range may also have to pass over the rows that tombstones hide, which no store counts. */
 function minRangeWork({ tombstones }: State): number {
   return tombstones > 0 ? 1 : 1 / 64
 }

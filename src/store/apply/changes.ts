@@ -48,6 +48,8 @@ export type DeletedRange = {
   readonly keys: KeyList
   readonly bytes: number
   readonly historyCost: number
+  readonly locations: readonly RowLocation[]
+  readonly expired: readonly string[]
 }
 
 /** A piece ends with a value of more bytes, because its row may be read, copied and hashed. */
@@ -194,7 +196,7 @@ export class RecordChanges {
     { revision, time, expiryCutoff }: ChangeContext,
   ): Generator<void, void> | undefined {
     if (ranges.length === 0) return undefined
-    const { stores, tombstones, limits, commandVersion } = this.#known
+    const { stores, tombstones, limits, thresholds, commandVersion } = this.#known
     for (const { store, keys, bytes } of ranges) stores.count(store, { keys: -keys.length, bytes: -bytes })
     const stamp = { type: 'delete', revision, time, by: this.#feed.author } as const
     const tombstone = { stamp, expiryCutoff, ranges: outermost(ranges.map(({ bounds }) => bounds)) }
@@ -203,7 +205,11 @@ export class RecordChanges {
       sumOf(ranges, ({ bytes }) => bytes) > limits.smallRangeBytes
     if (!isLarge || !supports(commandVersion, 'tombstones') || tombstones.all.length >= limits.tombstones)
       return this.removeRows(ranges, tombstones.addForNow(tombstone))
-    tombstones.add(tombstone)
+    const others = ranges.flatMap(({ locations, expired }) => [
+      ...locations.map(({ name }) => name),
+      ...expired,
+    ])
+    tombstones.add(tombstone, others, thresholds.tombstoneSurvivors)
     return undefined
   }
 
@@ -294,6 +300,7 @@ export class RecordChanges {
     const isKept = isChange && this.#histories.keeps(store, context.revision)
     this.#moveToWatchLog(mutation)
     this.#known.leases.track(name, after)
+    if (after !== undefined) this.#known.tombstones.wrote(name)
     const row = rowOf(mutation)
     const replaced = this.#write(mutation, row, isKept)
     if (rows.has(name)) rows.set(name, row)

@@ -47,6 +47,8 @@ export type FetchedRange = {
   /** The size of these keys and their values, and what their deletes would add to a history, in bytes. */
   readonly bytes: number
   readonly historyCost: number
+  /** The names of those that have expired, up to one more than `tombstoneSurvivors`. */
+  readonly expired: readonly string[]
 }
 
 /** The row keys for one `collectRange`, and the name at which the next one begins; undefined if none is needed. */
@@ -229,11 +231,13 @@ export class RecordFetch {
     limit: RangeLimit,
     needsHead: (name: string) => boolean = () => false,
   ): Promise<void> {
-    const { tombstones, expiryCutoff } = this.#source.known
-    const source = this.#narrowedTo(ranges.flatMap(([, bounds]) => bounds ?? []))
+    const { tombstones, expiryCutoff, thresholds } = this.#source.known
+    const parts = ranges.map(([, bounds]) => (bounds === undefined ? [] : tombstones.partsToRead(bounds)))
+    const source = this.#narrowedTo(parts.flat())
     const seen = ranges.length > 1 ? new Set<string>() : undefined
     let { keys, keyBytes = Number.POSITIVE_INFINITY, bytes = Number.POSITIVE_INFINITY } = limit
-    for (const [owner, bounds] of ranges) {
+    for (const [at, [owner, bounds]] of ranges.entries()) {
+      const expired: string[] = []
       const range = { locations: [] as RowLocation[], keys: new KeyList(), bytes: 0, historyCost: 0 }
       const take: Visit = (location, head, row) => {
         const { key, name } = location
@@ -246,7 +250,9 @@ export class RecordFetch {
         if (needsHead(name)) {
           if (!this.records.has(name)) this.#add(location, head, row)
           range.locations.push(location)
-        } else if (!isExpired(head, expiryCutoff) && seen?.has(name) !== true) {
+        } else if (isExpired(head, expiryCutoff)) {
+          if (expired.length <= thresholds.tombstoneSurvivors) expired.push(name)
+        } else if (seen?.has(name) !== true) {
           seen?.add(name)
           range.keys.push(key)
           range.bytes += keySize + head.size
@@ -254,8 +260,8 @@ export class RecordFetch {
         }
         return true
       }
-      const whole = bounds === undefined || (await this.#eachHead(source, bounds, take))
-      this.ranges.set(owner, { ...range, bounds, whole })
+      const whole = await this.#eachHead(source, parts[at] ?? [], take)
+      this.ranges.set(owner, { ...range, expired, bounds, whole })
       if (!whole) return
     }
   }
@@ -287,7 +293,7 @@ export class RecordFetch {
       rows -= 1
       return hidden.next === undefined
     }
-    for (const bounds of ranges) if (!(await this.#eachHead(source, bounds, take))) break
+    await this.#eachHead(source, ranges, take)
     this.hidden = hidden
   }
 
@@ -296,8 +302,8 @@ export class RecordFetch {
   }
 
   /** Returns whether all records were taken. */
-  async #eachHead(source: RowSource, bounds: RecordRange, take: Visit): Promise<boolean> {
-    for await (const page of storedWithin(source, bounds)) {
+  async #eachHead(source: RowSource, ranges: readonly RecordRange[], take: Visit): Promise<boolean> {
+    for await (const page of storedWithin(source, ranges)) {
       for (const { key, value: stored } of page) {
         const head = headOf(key, stored)
         const row = head === undefined ? await this.#readWhole(key) : stored

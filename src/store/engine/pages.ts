@@ -4,7 +4,7 @@ import { asBuffer } from '../../runtime/bytes.ts'
 import { rowName } from '../rows/record.ts'
 import { countWhile, type RecordRange } from '../rows/record-range.ts'
 import { DeferredRow } from './deferred-row.ts'
-import type { RowRange, Rows, StateLevel } from './level.ts'
+import type { RowIterator, RowRange, Rows, StateLevel } from './level.ts'
 import type { Overlay, Row } from './overlay.ts'
 
 /** The rows come from both. */
@@ -86,13 +86,36 @@ export function rowsWithin(
   return merged(source, bounds, pagesInTurns(source.level, bounds))
 }
 
-/** Like `rowsWithin`, but a record in a value file comes as the pointer to it. */
-export function storedWithin(
+/** Like `rowsWithin`, for several ranges. A record in a value file comes as the pointer to it. */
+export async function* storedWithin(
   source: RowSource,
-  bounds: RecordRange,
+  ranges: readonly RecordRange[],
 ): AsyncGenerator<readonly RangeRow[], void> {
   const { level } = source
-  return merged(source, bounds, readAhead(pagesInTurns(level, bounds, level.stored)))
+  for (const bounds of ranges)
+    yield* merged(source, bounds, readAhead(pagesInTurns(level, bounds, level.stored)))
+}
+
+/** Reads several ranges like one, in the order of `options`. */
+export function iteratorOver(
+  rows: { iterator(range: RowRange): Pick<RowIterator, 'nextv' | 'close'> },
+  ranges: readonly RecordRange[],
+  options: RowRange,
+): Pick<RowIterator, 'nextv' | 'close'> {
+  const left = options.reverse === true ? [...ranges] : ranges.toReversed()
+  const open = (range = left.pop()) => range && rows.iterator({ ...range, ...options })
+  let iterator = open()
+  return {
+    async nextv(size) {
+      for (; iterator !== undefined; iterator = open()) {
+        const page = await iterator.nextv(size)
+        if (page.length > 0 || left.length === 0) return page
+        await iterator.close()
+      }
+      return []
+    },
+    close: async () => iterator?.close(),
+  }
 }
 
 /**

@@ -102,8 +102,8 @@ export const defaultThresholds = {
   warmReadKeys: 16,
   /** A value of up to so many bytes is read with the other rows of its group, even if no command turns out to need it. */
   eagerValueBytes: 64 * 1024,
-  /** The keys in one page of a range. */
-  pageKeys: 2000,
+  /** A scan jumps over the ranges of a tombstone while it knows all other rows in them, and they are no more than this. */
+  tombstoneSurvivors: 1000,
   /** A command changes so many records between two chances to pause. */
   pieceRecords: 128,
   /** The overlay remembers at most so many rows that LevelDB has. */

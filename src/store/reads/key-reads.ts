@@ -24,7 +24,7 @@ export type KeyReadsOptions = {
   readonly level: StateLevel
   readonly overlay: Omit<Overlay, 'put'>
   readonly stores: StoreTable
-  readonly tombstones: Pick<TombstoneTable, 'all'>
+  readonly tombstones: Pick<TombstoneTable, 'all' | 'partsToRead'>
   /** Records that expire at this log time or before have expired now (`expiry.ts`). */
   readonly expiryCutoff: () => number
   /** Runs a read of LevelDB. If the read finds damage, the state machine ends. Throws if nothing may be read any more. */

@@ -2,6 +2,7 @@
 
 import { asBuffer } from '../../runtime/bytes.ts'
 import type { RowIterator, RowRange } from '../engine/level.ts'
+import { iteratorOver } from '../engine/pages.ts'
 import { commonPrefix } from '../model/delimiters.ts'
 import { isExpired } from '../model/expiry.ts'
 import type { KeyPrefix } from '../model/namespaces.ts'
@@ -14,6 +15,7 @@ import {
   valueSize,
 } from '../model/types.ts'
 import { decodeRecord, rowName } from '../rows/record.ts'
+import type { RecordRange } from '../rows/record-range.ts'
 import { keyOfRecord, recordKey, recordsWith } from '../rows/rows.ts'
 import { hiding, overlapping, type Tombstone } from '../rows/tombstone.ts'
 import { headBehind, isPointer } from '../values/value-pointer.ts'
@@ -34,6 +36,8 @@ type PageQuery = ListQuery &
     readonly expiryCutoff: number
     /** Those of the state whose rows are read. */
     readonly tombstones: readonly Tombstone[]
+    /** See `TombstoneTable.partsToRead`. Default: the whole range. */
+    readonly partsToRead?: (range: RecordRange) => readonly RecordRange[]
     readonly maxSeeks?: number
     /** The page ends after so many hidden rows, even if it is empty. Default: no bound. */
     readonly maxHidden?: number
@@ -64,7 +68,11 @@ export async function readPage(
     reverse: query.reverse === true,
     follows: pointerFilter(part, query, isHidden),
   }
-  let iterator = rows.iterator({ ...range, ...options })
+  const open = (within: RecordRange) =>
+    tombstones.length === 0 || query.partsToRead === undefined
+      ? rows.iterator({ ...within, ...options })
+      : iteratorOver(rows, query.partsToRead(within), options)
+  let iterator = open(range)
   const items: LimitedItem[] = []
   let droppedBytes = 0
   let left = query.valueBytes ?? Number.POSITIVE_INFINITY
@@ -107,7 +115,7 @@ export async function readPage(
       if (listed === undefined) continue
       // A new iterator, because `seek` of classic-level reads the disk on the event loop.
       await iterator.close()
-      iterator = rows.iterator({ ...rowRange(part, { ...query, after: listed }), ...options })
+      iterator = open(rowRange(part, { ...query, after: listed }))
       seeks += 1
     }
   } finally {

@@ -20,6 +20,7 @@ import type {
   PageSize,
 } from '../model/types.ts'
 import { rowName } from '../rows/record.ts'
+import type { RecordRange } from '../rows/record-range.ts'
 import { allExpiries, decodeExpiry, type ExpiryRow } from '../rows/rows.ts'
 import type { Tombstone } from '../rows/tombstone.ts'
 import type { HeldRows } from '../snapshots/frozen-states.ts'
@@ -45,6 +46,7 @@ type Moment = {
   readonly revision: number
   readonly expiryCutoff: number
   readonly tombstones: readonly Tombstone[]
+  readonly partsToRead: (range: RecordRange) => readonly RecordRange[]
 }
 
 /** A read that batches wait for passes over at most so many hidden rows. */
@@ -94,10 +96,12 @@ export class RangeReads {
 
   async #momentOf(rows: Rows): Promise<Moment> {
     const meta = await readMeta(rows)
+    const tombstones = await readTombstones(rows, meta, this.#options.tombstones.all)
     return {
       revision: meta.revision,
       expiryCutoff: expiryCutoff({ version: meta.commandVersion, logTime: meta.time }),
-      tombstones: await readTombstones(rows, meta, this.#options.tombstones.all),
+      tombstones,
+      partsToRead: (range) => this.#options.tombstones.partsToRead(range, tombstones),
     }
   }
 

@@ -3,14 +3,30 @@
 import assert from 'node:assert/strict'
 import type { Ledger } from '../engine/digest.ts'
 import type { Rows } from '../engine/level.ts'
-import { StateDamagedError } from '../rows/record.ts'
+import { rowName, StateDamagedError } from '../rows/record.ts'
+import type { RecordRange } from '../rows/record-range.ts'
 import type { Meta } from '../rows/rows.ts'
-import { decodeTombstone, encodeTombstone, type Tombstone, tombstoneKey } from '../rows/tombstone.ts'
+import {
+  boundsOf,
+  contains,
+  decodeTombstone,
+  encodeTombstone,
+  type NameRange,
+  overlapping,
+  type Tombstone,
+  tombstoneKey,
+} from '../rows/tombstone.ts'
+import { compareText } from './sorted-set.ts'
 
 export class TombstoneTable {
   readonly #ledger: Ledger
   #all: readonly Tombstone[] = []
   #collectedTo: string | undefined
+  /**
+   * For a tombstone that this process has added: the names of all rows in its ranges that may not be hidden, while they are few. Without
+   * them, every listing and delete of such a range would read all its hidden rows again. No outcome depends on this.
+   */
+  readonly #survivors = new WeakMap<Tombstone, { readonly names: Set<string>; readonly max: number }>()
 
   constructor(ledger: Ledger, collectedTo?: string) {
     this.#ledger = ledger
@@ -32,9 +48,34 @@ export class TombstoneTable {
     this.#all = [...this.#all, decodeTombstone(key, value)]
   }
 
-  add(tombstone: Tombstone): void {
+  /** `names` has every row in its ranges that it does not hide, or more than `max` of them. */
+  add(tombstone: Tombstone, names: readonly string[], max: number): void {
     this.#all = [...this.#all, tombstone]
     this.#ledger.write(encodeTombstone(tombstone))
+    if (names.length <= max) this.#survivors.set(tombstone, { names: new Set(names), max })
+  }
+
+  /** Called for every record that is written. */
+  wrote(name: string): void {
+    for (const tombstone of this.#all) {
+      const survivors = contains(tombstone.ranges, name) ? this.#survivors.get(tombstone) : undefined
+      if (survivors !== undefined && survivors.names.add(name).size > survivors.max)
+        this.#survivors.delete(tombstone)
+    }
+  }
+
+  /** The parts of a range outside which all rows are hidden, in order. `among` are the tombstones of the state that is read. */
+  partsToRead(range: RecordRange, among = this.#all): readonly RecordRange[] {
+    const skipped = overlapping(among, range).flatMap((tombstone) => {
+      const names = this.#survivors.get(tombstone)?.names
+      if (names === undefined) return []
+      // The name after a name has a zero byte more.
+      const kept = [...names].sort().map((from) => ({ from, to: `${from}\0` }))
+      return without(tombstone.ranges, kept)
+    })
+    if (skipped.length === 0) return [range]
+    skipped.sort((left, right) => compareText(left.from, right.from))
+    return without([{ from: rowName(range.gte), to: rowName(range.lt) }], skipped).map(boundsOf)
   }
 
   /** For a command that removes its rows itself: hides them until it calls the returned function. No row is written. */
@@ -55,6 +96,23 @@ export class TombstoneTable {
     this.#all = others
     this.#ledger.write({ key: tombstoneKey(oldest.stamp.revision), value: undefined })
   }
+}
+
+/** What is left of ranges that are apart from each other. Both lists are in the order of their beginnings. */
+function without(ranges: readonly NameRange[], removed: readonly NameRange[]): NameRange[] {
+  const left: NameRange[] = []
+  /** Everything before this name is dealt with. */
+  let done = ''
+  let at = 0
+  for (const { from, to } of ranges) {
+    if (compareText(done, from) < 0) done = from
+    for (let next = removed[at]; next !== undefined && next.from < to; next = removed[++at]) {
+      if (done < next.from) left.push({ from: done, to: next.from })
+      if (compareText(done, next.to) < 0) done = next.to
+    }
+    if (done < to) left.push({ from: done, to })
+  }
+  return left
 }
 
 /** The tombstones of the state with this first row, oldest first. Those in `loaded` need not be read. */

@@ -6,7 +6,7 @@ import { TrivetError } from '../../../src/protocol/errors.ts'
 import { encodeCommand } from '../../../src/store/commands/commands.ts'
 import type { StateLevel } from '../../../src/store/engine/level.ts'
 import { commandVersion } from '../../../src/store/model/features.ts'
-import { formatLimits } from '../../../src/store/model/limits.ts'
+import { defaultThresholds, formatLimits } from '../../../src/store/model/limits.ts'
 import { ListingDigest } from '../../../src/store/model/programs.ts'
 import type { Command } from '../../../src/store/model/types.ts'
 import { tableOf } from '../../../src/store/rows/rows.ts'
@@ -183,6 +183,33 @@ describe('a tombstone', () => {
     expect([(await state.due(time, 100)).records, state.revision]).toEqual([[], 52])
   })
 
+  it('is not read again by listings and deletes of its range, which find the keys written since', async () => {
+    await using testStates = new TestStates()
+    const { level, machine, state } = await setUp(testStates)
+    await machine.run(set('r/25', 'new', { store }), set('r/new', 'new', { store }))
+    await state.flush()
+    let read = 0
+    const iterator: StateLevel['iterator'] = level.iterator.bind(level)
+    const counted: StateLevel = level
+    counted.iterator = (options) => {
+      const opened = iterator(options)
+      const nextv = opened.nextv.bind(opened)
+      opened.nextv = async (size) => {
+        const page = await nextv(size)
+        read += page.length
+        return page
+      }
+      return opened
+    }
+    const listed = async (reverse: boolean) =>
+      (await state.list({ store, ...size, reverse })).items.map(({ key }) => String(Buffer.from(key)))
+    expect([await listed(false), await listed(true)]).toEqual([
+      ['other', 'r/25', 'r/new'],
+      ['r/new', 'r/25', 'other'],
+    ])
+    expect([await machine.run(range), read]).toMatchObject([[{ deleted: 2 }], 3 + 3 + 2])
+  })
+
   it('keeps the bytes of the command that collects it (rule 21)', () => {
     expect(Buffer.from(encodeCommand(collect)).toString('hex')).toBe('92091c')
   })
@@ -191,7 +218,10 @@ describe('a tombstone', () => {
 it('lists beyond very many hidden rows in a copy, and without one on a full disk (rule 28)', async () => {
   await using testStates = new TestStates()
   const level = await memory()
-  const machine = await testStates.open(level, { founding: { ...founding, commandVersion } })
+  const machine = await testStates.open(level, {
+    founding: { ...founding, commandVersion },
+    thresholds: { ...defaultThresholds, tombstoneSurvivors: -1 },
+  })
   const keys = Array.from({ length: 22_000 }, (_, n) => set(`r/${n}`, ''))
   await machine.run(...keys, set('s', ''), { ...range, store: 'default' })
   let copies = 0
