@@ -146,7 +146,7 @@ export class ActiveNode {
     const { settings, members, storage, dependencies } = this.#options
     const machine = storage.opened?.machine
     if (machine === undefined) return
-    const differs = differences(settings, members.present, machine)
+    const differs = differences(settings, members.present, machine.catalog)
     if (differs.length === 0) return
     dependencies.logger.warn(
       `${differs.join(', ')} in the configuration file differ from the cluster's own state, which takes precedence: the file seeds a cluster ` +

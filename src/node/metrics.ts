@@ -68,8 +68,8 @@ export function gatherMetrics(dependencies: {
     },
     snapshots: supervisor?.snapshots ?? { sentBytes: 0, receivedBytes: 0, installed: 0 },
     frozenStates: storage.opened?.machine.copies.frozenStates ?? 0,
-    leases: storage.opened?.machine.leaseUsage,
-    expiringTokens: storage.opened?.machine
+    leases: storage.opened?.machine.catalog.leaseUsage,
+    expiringTokens: storage.opened?.machine.catalog
       .expiringTokens(maxExpiringTokens)
       .map(({ name, expires }) => ({ name, leftMs: expires - dependencies.time })),
     repairs: {

@@ -78,19 +78,19 @@ export class NodeState implements LocalState {
 
   /** `#rights` rises by more than the changes of the earlier state, so the sum never repeats. */
   get storeChanges(): number {
-    return this.#rights + (this.#machine?.storeChanges ?? 0)
+    return this.#rights + (this.#machine?.catalog.storeChanges ?? 0)
   }
 
   changedStores(since: number): readonly string[] | undefined {
-    return since < this.#rights ? undefined : this.#machine?.changedStores(since - this.#rights)
+    return since < this.#rights ? undefined : this.#machine?.catalog.changedStores(since - this.#rights)
   }
 
   storeNames(): readonly string[] {
-    return this.#shown().storeNames()
+    return this.#shown().catalog.storeNames()
   }
 
   get rights(): number {
-    return this.#rights + (this.#machine?.rights ?? 0)
+    return this.#rights + (this.#machine?.catalog.rights ?? 0)
   }
 
   get clusterId(): string {
@@ -98,75 +98,72 @@ export class NodeState implements LocalState {
   }
 
   token(hash: string): Token | undefined {
-    const token = this.#shown().token(hash)
+    const token = this.#shown().catalog.token(hash)
     return token === undefined || isExpired(token, this.#leaderClock.leaderTime) ? undefined : token
   }
 
   hashOfToken(name: string): string | undefined {
-    return this.#shown().hashOfToken(name)
+    return this.#shown().catalog.hashOfToken(name)
   }
 
   tokens(page?: TokenPage): readonly Token[] {
-    return this.#shown().tokens(page)
+    return this.#shown().catalog.tokens(page)
   }
 
   store(store: Namespace): StoreStatus | undefined {
-    return this.#shown().store(store)
+    return this.#shown().catalog.store(store)
   }
 
   stores(): readonly StoreStatus[] {
-    return this.#shown().stores()
+    return this.#shown().catalog.stores()
   }
 
   apps(): readonly AppStatus[] {
-    return this.#shown().apps()
+    return this.#shown().catalog.apps()
   }
 
-  async get(store: Namespace, key: Uint8Array): Promise<Item | undefined> {
-    try {
-      this.#read(1)
-      const { leaderTime } = this.#leaderClock
-      if (this.#hasDueLease) await this.#leaderClock.reach(leaderTime)
-      const item = await this.#shown().get(store, key)
-      if (item === undefined || !isExpired(item, leaderTime)) return item
-      await this.#leaderClock.reach(leaderTime)
-      return await this.#shown().get(store, key)
-    } catch (error) {
-      throw readerError(error)
-    }
+  get(store: Namespace, key: Uint8Array): Promise<Item | undefined> {
+    this.#read(1)
+    return this.#unexpired(
+      (reads) => reads.get(store, key),
+      (item) => [item],
+    )
   }
 
-  async getAll(
-    store: Namespace,
-    keys: KeyList,
-    budget: ValueBudget = {},
-  ): Promise<(LimitedItem | undefined)[]> {
-    try {
-      this.#read(keys.length)
-      const { leaderTime } = this.#leaderClock
-      if (this.#hasDueLease) await this.#leaderClock.reach(leaderTime)
-      const items = await this.#shown().getAll(store, keys, budget)
-      if (!items.some((item) => item !== undefined && isExpired(item, leaderTime))) return items
-      items.length = 0
-      await this.#leaderClock.reach(leaderTime)
-      return await this.#shown().getAll(store, keys, budget)
-    } catch (error) {
-      throw readerError(error)
-    }
+  getAll(store: Namespace, keys: KeyList, budget?: ValueBudget): Promise<(LimitedItem | undefined)[]> {
+    this.#read(keys.length)
+    return this.#unexpired(
+      (reads) => reads.getAll(store, keys, budget),
+      (items) => items,
+    )
   }
 
   async list<Query extends ListQuery>(
     query: Query,
     options?: { signal?: AbortSignal | undefined },
   ): Promise<ListPage<ItemFor<Query>>> {
+    const page = await this.#unexpired(
+      (reads) => reads.list(query, options),
+      ({ items }) => items,
+    )
+    this.#read(page.items.length)
+    return page
+  }
+
+  /** If the read finds an item that has expired by the leader's time, it reads again once the log has reached that time (rule 23). */
+  async #unexpired<Found>(
+    read: (reads: StateMachine['reads']) => Promise<Found>,
+    itemsOf: (found: Found) => readonly (LimitedItem | undefined)[],
+  ): Promise<Found> {
     try {
       const { leaderTime } = this.#leaderClock
       if (this.#hasDueLease) await this.#leaderClock.reach(leaderTime)
-      const page = await this.#shown().list(query, options)
-      this.#read(page.items.length)
-      if (!page.items.some((item) => isExpired(item, leaderTime))) return page
+      let found: Found | undefined = await read(this.#shown().reads)
+      if (!itemsOf(found).some((item) => item !== undefined && isExpired(item, leaderTime))) return found
+      // Memory is reserved for the values of one read only.
+      found = undefined
       await this.#leaderClock.reach(leaderTime)
-      return await this.#shown().list(query, options)
+      return await read(this.#shown().reads)
     } catch (error) {
       throw readerError(error)
     }
@@ -178,7 +175,7 @@ export class NodeState implements LocalState {
   ): Promise<ConsistentRead<ItemFor<Size>>> {
     try {
       await this.settle()
-      const read = await this.#shown().openRead(ranges, size)
+      const read = await this.#shown().reads.openRead(ranges, size)
       return {
         revision: read.revision,
         pages: (options) => forReader(read.pages(options)),
@@ -201,7 +198,7 @@ export class NodeState implements LocalState {
       await this.#leaderClock.reach(time + 1)
       if (time < leaderTime && time >= this.#shown().time)
         throw new TrivetError('not-ready', 'The log of this node has not reached that time: try again')
-      return await this.#shown().readHistory(query, options)
+      return await this.#shown().reads.readHistory(query, options)
     } catch (error) {
       throw readerError(error)
     }
@@ -213,22 +210,22 @@ export class NodeState implements LocalState {
     if (this.#hasDueLease) await this.#leaderClock.reach(leaderTime)
     const machine = this.#shown()
     if (machine.time >= leaderTime) return
-    const { records } = await machine.due(leaderTime, 1)
+    const { records } = await machine.upkeep.due(leaderTime, 1)
     if (records.length > 0) await this.#leaderClock.reach(leaderTime)
   }
 
   async leases(query: LeaseQuery): Promise<readonly LeaseStatus[]> {
     if (this.#hasDueLease) await this.#leaderClock.reach(this.#leaderClock.leaderTime)
-    return this.#shown().leases(query)
+    return this.#shown().catalog.leases(query)
   }
 
   /** A record does not name its lease, so every read waits for the end of such a lease (rule 34). */
   get #hasDueLease(): boolean {
-    return this.#shown().hasDueLease(this.#leaderClock.leaderTime)
+    return this.#shown().upkeep.hasDueLease(this.#leaderClock.leaderTime)
   }
 
   audit(query: AuditQuery<number>): AuditPage<number> {
-    return this.#shown().audit(query)
+    return this.#shown().catalog.audit(query)
   }
 
   #shown(): StateMachine {

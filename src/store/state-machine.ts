@@ -1,6 +1,5 @@
 // The replicated state: applies committed entries in memory, answers at once, and writes LevelDB afterwards. README.md in this folder explains it.
 
-import type { AuditPage, AuditQuery } from '../protocol/audit.ts'
 import type { Configuration, Entry } from '../raft/types.ts'
 import { type Clock, realClock } from '../runtime/clock.ts'
 import { AppliedState } from './apply/apply.ts'
@@ -14,59 +13,21 @@ import type { StateLevel } from './engine/level.ts'
 import type { WriteObserver } from './engine/read-write-lock.ts'
 import { StateGuard } from './engine/state-guard.ts'
 import { type CapturedRows, StateWriter, writeBatch } from './engine/writer.ts'
-import type { Histories } from './history/histories.ts'
 import { type DiskSpace, StateMaintenance } from './maintenance.ts'
 import type { ChangeFollower } from './model/change.ts'
 import { supports } from './model/features.ts'
-import type { LeaseQuery, LeaseStatus } from './model/leases.ts'
 import { defaultThresholds, formatLimits, type Limits, type Thresholds } from './model/limits.ts'
-import type {
-  AppliedCommand,
-  AppStatus,
-  CommandId,
-  ConsistentRead,
-  Due,
-  DueRecord,
-  Founding,
-  HistoryQuery,
-  HistoryResults,
-  Item,
-  ItemFor,
-  KeyList,
-  KeyRange,
-  LimitedItem,
-  ListPage,
-  ListQuery,
-  LocalState,
-  Namespace,
-  PageSize,
-  StoreStatus,
-  Token,
-  TokenPage,
-  ValueBudget,
-} from './model/types.ts'
-import { type DueRecordsQuery, dueRecords } from './reads/due-records.ts'
-import { HistoryReads } from './reads/history-reads.ts'
-import { KeyReads, type KeyReadsOptions } from './reads/key-reads.ts'
+import type { AppliedCommand, CommandId, Founding } from './model/types.ts'
+import { Catalog } from './reads/catalog.ts'
 import { RangeReads } from './reads/range-reads.ts'
+import { type Reads, readsOf } from './reads/reads.ts'
 import { closedKey, type Digest, digestOf, encodeMark, encodeMeta } from './rows/rows.ts'
 import { FrozenStates } from './snapshots/frozen-states.ts'
 import { StateCopies } from './snapshots/state-copies.ts'
 import type { VerifiedState, VerifyOptions } from './snapshots/verify.ts'
-import type { LeaseUsage } from './tables/leases.ts'
-import { statusOf } from './tables/stores.ts'
+import { Upkeep } from './upkeep.ts'
 import { ChangeFeed } from './watch-log/change-feed.ts'
 import { WatchLog, type WatchLogLimits, watchLogLimits } from './watch-log/watch-log.ts'
-import {
-  openWatchLog,
-  type WatchLogLoss,
-  type WatchLogPage,
-  type WatchLogQuery,
-  type WatchLogReader,
-} from './watch-log/watch-log-reader.ts'
-
-/** The share of the overlay that a backlog of upkeep may fill. */
-const backlogShare = 1 / 8
 
 export type StateMachineOptions = {
   /** An open LevelDB with byte keys and values (`openLevel`). The state machine closes it, even if opening fails. */
@@ -95,21 +56,20 @@ export type StateMachineOptions = {
  * Applies the log, one `apply` at a time, and reads the result. The bytes that it returns are views of rows that never change. It copies
  * the bytes that it takes, so the buffer of an entry is free once `apply` has resolved.
  */
-export class StateMachine implements LocalState {
+export class StateMachine {
+  readonly reads: Reads
+  readonly catalog: Catalog
+  readonly upkeep: Upkeep
   readonly #level: StateLevel
   readonly #ledger: Ledger
   readonly #writer: StateWriter
   readonly #clock: Clock
   readonly #applied: AppliedState
   readonly #watchLog: WatchLog
-  readonly #watchLogLoss: WatchLogLoss = { through: 0, ofStores: new Map() }
   readonly #feed: ChangeFeed
   readonly #guard: StateGuard
   readonly #applier: EntryApplier
   readonly #maintenance: StateMaintenance
-  readonly #keyReads: KeyReads
-  readonly #rangeReads: RangeReads
-  readonly #historyReads: HistoryReads
   readonly #copies: StateCopies
   readonly #frozen: FrozenStates
   /** The digest of the last batch. */
@@ -188,38 +148,27 @@ export class StateMachine implements LocalState {
     this.#feed.follow({ purged: (purge) => this.#maintenance.erase(purge) })
     this.#frozen = new FrozenStates(options.level)
     this.#copies = new StateCopies({ ...base, frozen: this.#frozen })
-    const sources: KeyReadsOptions = {
-      level: options.level,
+    const applied = this.#applied
+    const { stores, tokens, tombstones, audit } = applied
+    const sources = {
+      ...base,
       overlay: ledger.overlay,
-      stores: this.#applied.stores,
-      tombstones: state.tombstones,
-      expiryCutoff: () => this.#applied.expiryCutoff,
-      reading: (read) => this.#guard.usable(read),
-      clock: this.#clock,
+      stores,
+      tombstones,
+      expiryCutoff: () => applied.expiryCutoff,
+      reading: <T>(read: () => Promise<T>) => this.#guard.usable(read),
     }
-    this.#keyReads = new KeyReads(sources)
-    this.#historyReads = new HistoryReads({
-      ...sources,
-      audit: this.#applied.audit,
-      flush: () => this.flush(),
-    })
-    this.#rangeReads = new RangeReads({
-      ...sources,
-      tokens: this.#applied.tokens,
-      expiries: this.#applied.changes.expiries,
-      flush: () => this.flush(),
-      freeze: () => this.#copies.freeze(),
-    })
+    const freeze = () => this.#copies.freeze()
+    const ranges = new RangeReads({ ...sources, tokens, expiries: applied.changes.expiries, freeze })
+    this.reads = readsOf({ ...sources, audit, ranges, checkUsable: () => this.#guard.checkUsable() })
+    this.catalog = new Catalog(applied)
+    const overlayShare = () => ledger.overlay.bytes / this.#applier.overlayBound
+    this.upkeep = new Upkeep({ ...sources, applied, ranges, overlayShare })
   }
 
   /** Snapshots, backups and the files of the state. */
   get copies(): Omit<StateCopies, 'recompute' | 'freeze'> {
     return this.#copies
-  }
-
-  /** What the leader needs to keep the histories of stores within their limits. */
-  get histories(): Readonly<Pick<Histories, 'isEmpty' | 'largestBytes' | 'room' | 'due' | 'takeGrowth'>> {
-    return this.#applied.histories
   }
 
   /** The index of the last entry that was applied as a whole. */
@@ -299,23 +248,6 @@ export class StateMachine implements LocalState {
     return this.#applied.checkpoint
   }
 
-  get storeChanges(): number {
-    return this.#applied.stores.changes
-  }
-
-  changedStores(since: number): readonly string[] | undefined {
-    return this.#applied.stores.changedSince(since)
-  }
-
-  storeNames(): readonly string[] {
-    return this.#applied.stores.names()
-  }
-
-  get rights(): number {
-    const { tokens, stores } = this.#applied
-    return tokens.changes + stores.changes
-  }
-
   get clusterId(): string {
     return this.#applied.clusterId
   }
@@ -351,12 +283,6 @@ export class StateMachine implements LocalState {
     await this.#writer.flush()
   }
 
-  /** Call it between the steps of a backlog, which would otherwise fill the overlay and make every write wait for a large batch. */
-  async awaitBacklogRoom(): Promise<void> {
-    const { bytes, bound } = this.overlay
-    if (bytes > bound * backlogShare && !this.#guard.isStopped) await this.#writer.flush()
-  }
-
   /**
    * Reads every row in LevelDB, in parallel with everything else, and compares the sum with the digest. If it finds damage, the state
    * machine ends. Otherwise the state is `verified`. The rows that it reads stay on the disk until it is done.
@@ -367,11 +293,6 @@ export class StateMachine implements LocalState {
     this.#guard.checkUsable()
     this.#verified = true
     return verified
-  }
-
-  /** The log time at which the restore under way is given up, unless another step of it comes; undefined if there is none. */
-  get restoreExpiresAt(): number | undefined {
-    return this.#applied.restore.expiresAt
   }
 
   /** Flushes and closes LevelDB. After a failure it only closes it. Reads under way may reject with `shutting-down`. */
@@ -399,147 +320,9 @@ export class StateMachine implements LocalState {
     return this.#applied.origins.bootOf(peer)
   }
 
-  token(hash: string): Token | undefined {
-    return this.#applied.tokenOf(hash)
-  }
-
-  hashOfToken(name: string): string | undefined {
-    return this.#applied.tokens.named(name)?.hash
-  }
-
-  tokens(page?: TokenPage): readonly Token[] {
-    return this.#applied.tokens.list(this.#applied.expiryCutoff, page)
-  }
-
-  store(namespace: Namespace): StoreStatus | undefined {
-    const store = this.#applied.stores.at(namespace)
-    return store === undefined ? undefined : this.#withReach(statusOf(store))
-  }
-
-  stores(): readonly StoreStatus[] {
-    return this.#applied.stores.statuses().map((status) => this.#withReach(status))
-  }
-
-  #withReach(status: StoreStatus): StoreStatus {
-    return status.history === undefined
-      ? status
-      : Object.assign(status, { reach: this.#applied.histories.reach(status.number) })
-  }
-
-  apps(): readonly AppStatus[] {
-    return this.#applied.stores.apps()
-  }
-
-  async leases(query: LeaseQuery): Promise<readonly LeaseStatus[]> {
-    return this.#applied.leases.find(query, this.#applied.stores)
-  }
-
-  /** See `TokenTable.nextToExpire`. */
-  expiringTokens(limit: number): readonly { readonly name: string; readonly expires: number }[] {
-    return this.#applied.tokens.nextToExpire(limit)
-  }
-
-  get leaseUsage(): LeaseUsage {
-    return { ...this.#applied.leases.total }
-  }
-
-  /** Whether an entry with this log time would end a lease. */
-  hasDueLease(time: number): boolean {
-    return this.#applied.leases.hasDue(time)
-  }
-
-  audit(query: AuditQuery<number>): AuditPage<number> {
-    return { ...this.#applied.audit.page(query), recording: supports(this.commandVersion, 'audit') }
-  }
-
-  /** The numbers of dropped stores whose records must still be removed. */
-  dropped(): readonly number[] {
-    return this.#applied.stores.dropped()
-  }
-
-  async get(namespace: Namespace, key: Uint8Array): Promise<Item | undefined> {
-    this.#guard.checkUsable()
-    return this.#keyReads.get(namespace, key)
-  }
-
-  async getAll(
-    store: Namespace,
-    keys: KeyList,
-    budget: ValueBudget = {},
-  ): Promise<(LimitedItem | undefined)[]> {
-    this.#guard.checkUsable()
-    return this.#keyReads.getAll(store, keys, budget)
-  }
-
-  async list<Query extends ListQuery>(
-    query: Query,
-    options: { signal?: AbortSignal | undefined } = {},
-  ): Promise<ListPage<ItemFor<Query>>> {
-    this.#guard.checkUsable()
-    return this.#rangeReads.list(query, options)
-  }
-
-  async openRead<Size extends PageSize>(
-    ranges: readonly KeyRange[],
-    size: Size,
-  ): Promise<ConsistentRead<ItemFor<Size>>> {
-    this.#guard.checkUsable()
-    return this.#rangeReads.openRead(ranges, size)
-  }
-
-  async readHistory<Query extends HistoryQuery>(
-    query: Query,
-    { signal }: { signal?: AbortSignal | undefined } = {},
-  ): Promise<HistoryResults[Query['type']]> {
-    this.#guard.checkUsable()
-    return (await this.#historyReads.read(query, signal)) as HistoryResults[Query['type']]
-  }
-
-  /** See `HistoryReads.events`. */
-  historyEvents(query: WatchLogQuery, through: number): AsyncIterable<WatchLogPage> {
-    return this.#historyReads.events(query, through)
-  }
-
-  /** See `NextExpiry.takeWrites`. */
-  takeExpiringWrites(): number {
-    return this.#applied.changes.expiries.takeWrites()
-  }
-
-  /** See `dueRecords`. */
-  async *dueRecords(now: number, query: DueRecordsQuery): AsyncGenerator<readonly DueRecord[], void> {
-    const pages = dueRecords(
-      { level: this.#level, overlay: this.#ledger.overlay, clock: this.#clock },
-      now,
-      query,
-    )
-    const next = () => this.#guard.usable(() => pages.next())
-    for (let page = await next(); page.done !== true; page = await next()) yield page.value
-  }
-
-  /** At most `limit` records and tokens that expire at `now` or before, in milliseconds since the epoch. The earliest come first. */
-  async due(now: number, limit: number): Promise<Due> {
-    this.#guard.checkUsable()
-    return this.#rangeReads.due(now, limit)
-  }
-
-  /** How many range deletes still have rows for `collectRange` to remove. */
-  get tombstones(): number {
-    return this.#applied.tombstones.all.length
-  }
-
   /** Calls the follower with everything that is applied from now on, until the returned function is called. */
   follow(follower: ChangeFollower): () => void {
     return this.#feed.follow(follower)
-  }
-
-  /** The watch log, up to everything applied so far. With `store` it begins where all values of that store are kept. */
-  async openWatchLog(store?: number): Promise<WatchLogReader> {
-    await this.flush()
-    const reading = <T>(read: () => Promise<T>): Promise<T> => this.#guard.usable(read)
-    const historyValues = this.#historyReads.writtenValues.bind(this.#historyReads)
-    return reading(() =>
-      openWatchLog({ level: this.#level, reading, loss: this.#watchLogLoss, historyValues }, store),
-    )
   }
 
   /** Removes the mark of a clean close. If this process ends without `close`, the next start sees that. */

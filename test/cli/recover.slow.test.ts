@@ -95,7 +95,7 @@ describe('trivet recover', () => {
     const storage = await open(data, peer)
     expect(storage.opened?.wal.base.configuration.members.map(({ id }) => id)).toEqual(['n1'])
     expect(storage.opened?.machine.clusterId).not.toBe(founding.clusterId)
-    expect(storage.opened?.machine.store('default')).toBeDefined()
+    expect(storage.opened?.machine.catalog.store('default')).toBeDefined()
     await storage.close()
     const again = await recover(data, '--force')
     expect(again).toMatchObject({ status: 1 })

@@ -96,7 +96,7 @@ it('applies the commands that stopped earlier versions, and remembers them after
   await before.run(openSession(1), farAhead, longLived)
   await before.state.flush()
   const after = before.on((await testStates.open(await level.restart())).state)
-  expect((await after.state.get('default', target.key))?.expires).toBeGreaterThan(
+  expect((await after.state.reads.get('default', target.key))?.expires).toBeGreaterThan(
     founding.foundedAt + maxTtlMs,
   )
   expect(await after.run(farAhead)).toMatchObject([{ type: 'set', replayed: true }])

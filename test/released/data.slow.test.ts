@@ -141,7 +141,7 @@ async function expectWhole(opened: Opened<Told>): Promise<void> {
   )
   const { json } = await ask(url, 'GET', '/v1/stores/due/keys', { token: told.admin })
   expect(json).toMatchObject({ keys: [{ key: 'touched' }] })
-  await eventually(() => expect(node.inside?.machine?.dropped()).toEqual([]), often)
+  await eventually(() => expect(node.inside?.machine?.upkeep.dropped()).toEqual([]), often)
   expectNoTrouble(opened)
 }
 

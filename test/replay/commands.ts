@@ -40,7 +40,12 @@ export const appToken = {
 
 /** What the commands are for. */
 export type CommandTarget = {
-  readonly state: () => Pick<StateMachine, 'time' | 'tokens' | 'get' | 'list' | 'due' | 'dropped'>
+  readonly state: () => {
+    readonly time: number
+    readonly reads: Pick<StateMachine['reads'], 'get' | 'list'>
+    readonly catalog: Pick<StateMachine['catalog'], 'tokens'>
+    readonly upkeep: Pick<StateMachine['upkeep'], 'due' | 'dropped'>
+  }
   /** The hash of a token that is never revoked. */
   readonly admin: string
   /** Most keys are in this store. Some are in the store `other`, which may be dropped. */
@@ -227,10 +232,10 @@ export class CommandSource {
         1,
         async () => ({
           type: 'expire',
-          ...(await state().due(state().time + random.pick([0, 30]), 1 + random.below(4))),
+          ...(await state().upkeep.due(state().time + random.pick([0, 30]), 1 + random.below(4))),
         }),
       ],
-      collect: [1, () => ({ type: 'collect', store: state().dropped()[0] ?? 2 })],
+      collect: [1, () => ({ type: 'collect', store: state().upkeep.dropped()[0] ?? 2 })],
       trimHistory: [
         2,
         () => ({
@@ -306,7 +311,7 @@ export class CommandSource {
     const { admin, writer = admin, state } = this.#target
     return this.#random.happens(this.#share.admin)
       ? { hash: writer, principal: { type: 'admin' } }
-      : this.#random.pick(state().tokens())
+      : this.#random.pick(state().catalog.tokens())
   }
 
   #client() {
@@ -412,12 +417,13 @@ export class CommandSource {
       if (random.happens(0.3)) {
         const prefix = this.#prefix()
         const digest = new ListingDigest()
-        for (const { key } of (await state.list({ store, prefix, limit: 100, maxBytes: 2 ** 20 })).items)
+        for (const { key } of (await state.reads.list({ store, prefix, limit: 100, maxBytes: 2 ** 20 }))
+          .items)
           digest.add(key)
         return { type: 'listing', key: prefix, digest: digest.finish() }
       }
       const key = this.#key()
-      const item = await state.get(store, key)
+      const item = await state.reads.get(store, key)
       if (item === undefined) return { type: 'exists', key, exists: false }
       const { revision, expires, contentType, value } = item
       return random.happens(0.5)

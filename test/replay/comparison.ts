@@ -117,12 +117,12 @@ class Comparison {
   async #checkKeys(): Promise<void> {
     const { member, written, random } = this.#compared
     const { state } = member
-    const [store, begun] = [state.store('default')?.number, state.revision]
+    const [store, begun] = [state.catalog.store('default')?.number, state.revision]
     const keys = random.shuffled(readKeys).slice(0, random.pick([1, 8]))
     const items = await (random.happens(0.5)
-      ? state.getAll('default', keys)
-      : Promise.all(keys.map((key) => state.get('default', key))))
-    if (state.store('default')?.number !== store) return
+      ? state.reads.getAll('default', keys)
+      : Promise.all(keys.map((key) => state.reads.get('default', key))))
+    if (state.catalog.store('default')?.number !== store) return
     const events = written.moments.flatMap((moment) => moment.events).filter((event) => event.store === store)
     for (const [at, item] of items.entries()) {
       const key = textOf(keys[at])
@@ -152,7 +152,7 @@ class Comparison {
     const { state } = this.#compared.member
     const at = { revision: Math.max(0, state.revision - this.#compared.random.below(3)) }
     const query = { type: 'list', store: 'default', at, limit: 1000, maxBytes: 2 ** 20 } as const
-    const read = () => resultOf(() => state.readHistory(query))
+    const read = () => resultOf(() => state.reads.readHistory(query))
     const before = await read()
     return async () => {
       const found = await read()
@@ -177,8 +177,8 @@ class Comparison {
   async #checkWatchLog(): Promise<void> {
     const { member, written } = this.#compared
     const { state } = member
-    const store = state.store('default')?.number ?? 0
-    const { since, pages } = await state.openWatchLog(store)
+    const store = state.catalog.store('default')?.number ?? 0
+    const { since, pages } = await state.reads.openWatchLog(store)
     const query = { store, after: { revision: since }, matches: () => true, values: true }
     const found = await eventsIn(pages(query)).catch((error: Error) => {
       if (error.name === 'WatchLogGoneError' || Reflect.get(error, 'code') === 'compacted') return undefined

@@ -14,14 +14,17 @@ const enoughSeeds = 1000
 async function load(main: string): Promise<Release> {
   const fromStore = (path: string) => import(pathToFileURL(resolve(main, '../../store', path)).href)
   const { StateMachine: Machine } = await fromStore('state-machine.ts')
+  // A released state machine has the members of these parts itself.
+  const itself = {
+    get(this: unknown) {
+      return this
+    },
+  }
+  Object.defineProperties(Machine.prototype, { reads: itself, catalog: itself, upkeep: itself })
   // Up to fb09df3 a state machine has the methods of `copies` itself, and there is no table of features.
   if ('copies' in Machine.prototype)
     return { Machine, version: (await fromStore('model/features.ts')).commandVersion }
-  Object.defineProperty(Machine.prototype, 'copies', {
-    get() {
-      return this
-    },
-  })
+  Object.defineProperty(Machine.prototype, 'copies', itself)
   return { Machine, version: featureVersions.versionedRules }
 }
 

@@ -189,22 +189,24 @@ async function checkNothingIsLeft(state: StateMachine, level: StateLevel): Promi
   const token = tokens.admin.hash
   // Everything has expired by then, also an unfinished restore.
   const time = state.time + 3_600_000
-  const { items } = await state.list({ store: 'default', limit: 1000, maxBytes: 2 ** 20 })
+  const { items } = await state.reads.list({ store: 'default', limit: 1000, maxBytes: 2 ** 20 })
   await machine.runAt(
     time,
     { type: 'deleteRange', token, store: 'default', prefix: bytes('a/') },
     ...items.map(({ key }) => del(key)),
     { type: 'updateStore', token, name: 'default', changes: { history: null } },
-    ...state.stores().map(({ name }): Command => ({ type: 'dropStore', token, name })),
-    ...state.apps().map(({ id }): Command => ({ type: 'removeApp', token, app: id })),
+    ...state.catalog.stores().map(({ name }): Command => ({ type: 'dropStore', token, name })),
+    ...state.catalog.apps().map(({ id }): Command => ({ type: 'removeApp', token, app: id })),
   )
   for (let left = 1000; ; left--) {
-    const due = await state.due(time, 1000)
+    const due = await state.upkeep.due(time, 1000)
     const upkeep: Command[] = [
       ...(due.records.length > 0 ? [{ type: 'expire', ...due } as const] : []),
-      ...(state.tombstones > 0 ? [{ type: 'collectRange' } as const] : []),
-      ...state.dropped().map((store) => ({ type: 'collect', store }) as const),
-      ...state.histories.due(time, 0).map((store) => ({ type: 'trimHistory', store, maxBytes: 0 }) as const),
+      ...(state.upkeep.tombstones > 0 ? [{ type: 'collectRange' } as const] : []),
+      ...state.upkeep.dropped().map((store) => ({ type: 'collect', store }) as const),
+      ...state.upkeep.histories
+        .due(time, 0)
+        .map((store) => ({ type: 'trimHistory', store, maxBytes: 0 }) as const),
     ]
     if (upkeep.length === 0) break
     assert(left > 0, `The upkeep does not end: ${textOf(upkeep)}`)
@@ -213,7 +215,11 @@ async function checkNothingIsLeft(state: StateMachine, level: StateLevel): Promi
   await state.flush()
   const tables = new Set((await rows(level)).map(([key]) => tableOf(key)))
   const left = [...tables].filter((table) => !lasting.includes(table))
-  assert.equal(textOf([left, state.store('default')?.bytes]), '[[],0]', `Rows or bytes are left: ${left}`)
+  assert.equal(
+    textOf([left, state.catalog.store('default')?.bytes]),
+    '[[],0]',
+    `Rows or bytes are left: ${left}`,
+  )
   await state.recompute()
 }
 

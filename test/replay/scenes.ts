@@ -67,7 +67,7 @@ export class Scenes {
     const pace = random.pick([0.1, 0.4, 0.9])
     for (;;) {
       for await (const commands of this[random.pick(kinds)]()) {
-        const steps = this.#state.tombstones > 0 && random.happens(pace) ? 1 + random.below(4) : 0
+        const steps = this.#state.upkeep.tombstones > 0 && random.happens(pace) ? 1 + random.below(4) : 0
         yield [...Array.from({ length: steps }, () => ({ type: 'collectRange' }) as const), ...commands]
       }
     }
@@ -162,17 +162,17 @@ export class Scenes {
     const state = this.#state
     yield [
       { type: 'deleteRange', token: admin, store: 'default', prefix: bytes('') },
-      ...state.stores().map(({ name }): Command => ({ type: 'dropStore', token: admin, name })),
-      ...state.apps().map(({ id }): Command => ({ type: 'removeApp', token: admin, app: id })),
+      ...state.catalog.stores().map(({ name }): Command => ({ type: 'dropStore', token: admin, name })),
+      ...state.catalog.apps().map(({ id }): Command => ({ type: 'removeApp', token: admin, app: id })),
     ]
-    if (state.store('default')?.keys === 0) return
+    if (state.catalog.store('default')?.keys === 0) return
     // The range was too large, or has spared keys that had expired.
-    const { items } = await state.list({ store: 'default', ...everything })
+    const { items } = await state.reads.list({ store: 'default', ...everything })
     yield [
       ...items.map(
         ({ key }): Command => ({ type: 'delete', token: admin, store: 'default', key, conditions: [] }),
       ),
-      { type: 'expire', ...(await state.due(state.time, 1000)) },
+      { type: 'expire', ...(await state.upkeep.due(state.time, 1000)) },
     ]
   }
 
@@ -180,7 +180,7 @@ export class Scenes {
   async *#place(): AsyncGenerator<readonly Command[], Place> {
     const store = this.#random.pick(['default', 'default', 'default', 'other', 'self'])
     const history = this.#random.happens(0.7) ? { history: 60_000 } : {}
-    if (store === 'other' && this.#state.store(store) === undefined)
+    if (store === 'other' && this.#state.catalog.store(store) === undefined)
       yield [{ type: 'createStore', token: admin, definition: { name: store, ...history } }]
     if (store === 'default' && this.#random.happens(0.25)) {
       yield [
@@ -218,7 +218,7 @@ export class Scenes {
   /** A quota or a budget that the store has just reached, so that it decides what follows. */
   #limit({ store: name }: Place): Command {
     const random = this.#random
-    const { keys = 0, bytes = 0 } = this.#state.store(name) ?? {}
+    const { keys = 0, bytes = 0 } = this.#state.catalog.store(name) ?? {}
     if (random.happens(0.35)) return { type: 'limitHistory', room: random.pick([1000, 5000, 20_000]) }
     const changes = random.happens(0.7)
       ? { maxBytes: Math.max(1, bytes + random.pick([-50, 0, 1, 50, 500])) }

@@ -43,14 +43,15 @@ export async function resultOf(read: () => Promise<unknown>): Promise<string> {
 
 /** Reads that see the state after some entry, even while others are applied. */
 export const glances = {
-  listing: (state: StateMachine) => state.list({ store: 'default', ...size }),
-  'last keys': (state: StateMachine) => state.list({ store: 'default', ...size, limit: 3, reverse: true }),
+  listing: (state: StateMachine) => state.reads.list({ store: 'default', ...size }),
+  'last keys': (state: StateMachine) =>
+    state.reads.list({ store: 'default', ...size, limit: 3, reverse: true }),
   stream: (state: StateMachine) => streamOf(state, 'default'),
   backup: async (state: StateMachine) => Buffer.concat(await Array.fromAsync(state.copies.backup())),
 }
 
 async function streamOf(state: StateMachine, store: Namespace): Promise<unknown> {
-  const read = await state.openRead([{ store }], { ...size, limit: 7 })
+  const read = await state.reads.openRead([{ store }], { ...size, limit: 7 })
   try {
     return [read.revision, (await Array.fromAsync(read.pages())).flat()]
   } finally {
@@ -63,31 +64,42 @@ export async function viewOf(state: StateMachine, isExact: boolean): Promise<Vie
   const view = new Map<string, string>()
   const note = async (name: string, read: () => Promise<unknown>) => view.set(name, await resultOf(read))
   const stores: Namespace[] = [
-    ...state.stores().map(({ name }) => name),
-    ...state.apps().map(({ id }) => ({ app: id, prefix: new Uint8Array() })),
+    ...state.catalog.stores().map(({ name }) => name),
+    ...state.catalog.apps().map(({ id }) => ({ app: id, prefix: new Uint8Array() })),
   ]
   // These come first, because a listing writes what waits in memory.
   for (const store of stores) {
-    await note(`the keys of ${textOf(store)}`, () => state.getAll(store, keys))
-    await note(`the heads of ${textOf(store)}`, () => state.getAll(store, keys, { maxBytes: 0 }))
-    await note(`a key of ${textOf(store)}`, () => state.get(store, bytes('a/1')))
+    await note(`the keys of ${textOf(store)}`, () => state.reads.getAll(store, keys))
+    await note(`the heads of ${textOf(store)}`, () => state.reads.getAll(store, keys, { maxBytes: 0 }))
+    await note(`a key of ${textOf(store)}`, () => state.reads.get(store, bytes('a/1')))
   }
   await note('the backup', () => glances.backup(state))
-  await note('the tables', async () => [state.apps(), state.tokens(), state.audit({ limit: 1000 })])
-  await note('the leases', async () => [state.leaseUsage, await state.leases({ limit: 1000 })])
+  await note('the tables', async () => [
+    state.catalog.apps(),
+    state.catalog.tokens(),
+    state.catalog.audit({ limit: 1000 }),
+  ])
+  await note('the leases', async () => [
+    state.catalog.leaseUsage,
+    await state.catalog.leases({ limit: 1000 }),
+  ])
   for (const store of stores)
     for (const [name, read] of readsOf(state, store)) await note(`${name} of ${textOf(store)}`, read)
   if (!isExact) return view
-  await note('the upkeep', async () => [state.stores(), state.dropped(), await state.due(2 ** 47, 1000)])
+  await note('the upkeep', async () => [
+    state.catalog.stores(),
+    state.upkeep.dropped(),
+    await state.upkeep.due(2 ** 47, 1000),
+  ])
   return view
 }
 
 function* readsOf(state: StateMachine, store: Namespace): Generator<[string, () => Promise<unknown>]> {
-  const { reach, ...status } = state.store(store) ?? {}
+  const { reach, ...status } = state.catalog.store(store) ?? {}
   yield ['the status', async () => [status, reach?.revision, reach?.time]]
-  yield ['the listing', () => state.list({ store, ...size })]
-  yield ['the last heads', () => state.list({ store, ...size, limit: 2, reverse: true, valueBytes: 0 })]
-  yield ['the folders', () => state.list({ store, ...size, delimiters: [bytes('/')] })]
+  yield ['the listing', () => state.reads.list({ store, ...size })]
+  yield ['the last heads', () => state.reads.list({ store, ...size, limit: 2, reverse: true, valueBytes: 0 })]
+  yield ['the folders', () => state.reads.list({ store, ...size, delimiters: [bytes('/')] })]
   yield ['the stream', () => streamOf(state, store)]
   if (reach === undefined) return
   const page = { store, limit: 1000, values: true }
@@ -102,12 +114,12 @@ function* readsOf(state: StateMachine, store: Namespace): Generator<[string, () 
     const at = { revision }
     yield [
       `the keys at ${revision}`,
-      () => state.readHistory({ type: 'get', store, at, keys: keys.slice(0, 9) }),
+      () => state.reads.readHistory({ type: 'get', store, at, keys: keys.slice(0, 9) }),
     ]
     const reverse = revision % 2 === 0
     yield [
       `the listing at ${revision}`,
-      () => state.readHistory({ type: 'list', store, at, ...size, reverse }),
+      () => state.reads.readHistory({ type: 'list', store, at, ...size, reverse }),
     ]
   }
   for (const query of [{ order: 'oldest' }, { order: 'newest', key: bytes('a/1') }] as const)
@@ -115,7 +127,12 @@ function* readsOf(state: StateMachine, store: Namespace): Generator<[string, () 
       `the changes ${textOf(query)}`,
       () =>
         allPages(async (after: { revision: number; n: number } | undefined) => {
-          const { changes, next } = await state.readHistory({ type: 'changes', ...page, ...query, after })
+          const { changes, next } = await state.reads.readHistory({
+            type: 'changes',
+            ...page,
+            ...query,
+            after,
+          })
           return [changes, next]
         }),
     ]
@@ -124,12 +141,22 @@ function* readsOf(state: StateMachine, store: Namespace): Generator<[string, () 
       `the changed keys ${textOf(query)}`,
       () =>
         allPages(async (after: Uint8Array | undefined) => {
-          const { keys, next } = await state.readHistory({ type: 'changedKeys', ...page, ...query, after })
+          const { keys, next } = await state.reads.readHistory({
+            type: 'changedKeys',
+            ...page,
+            ...query,
+            after,
+          })
           return [keys, next]
         }),
     ]
-  const watched = { store: state.store(store)?.number ?? 0, after: middle, matches: () => true, values: true }
-  yield ['the past events', () => eventsIn(state.historyEvents(watched, state.revision))]
+  const watched = {
+    store: state.catalog.store(store)?.number ?? 0,
+    after: middle,
+    matches: () => true,
+    values: true,
+  }
+  yield ['the past events', () => eventsIn(state.reads.historyEvents(watched, state.revision))]
 }
 
 /** Where a page ends depends on the work of reading it. */

@@ -136,7 +136,9 @@ export const garbling = { meant: 'right', garbled: 'wrong' } as const
 
 export function hasWrongState({ node }: Machine): boolean {
   return (
-    node?.inside?.machine?.stores().some(({ name, keys }) => name === garbling.garbled && keys > 0) === true
+    node?.inside?.machine?.catalog
+      .stores()
+      .some(({ name, keys }) => name === garbling.garbled && keys > 0) === true
   )
 }
 

@@ -420,11 +420,11 @@ class Story {
     if (found !== undefined) this.#cluster.observer.accuse('all replicas hold the same', found)
     const [first] = this.#machines
     if (first === undefined) return
-    const { items } = await first.list({ store: 'default', limit: 1000, maxBytes: 2 ** 20 })
+    const { items } = await first.reads.list({ store: 'default', limit: 1000, maxBytes: 2 ** 20 })
     const wrong =
       this.#cluster.witness.difference(items) ??
       this.#cluster.witness.tableDifference(first) ??
-      this.#cluster.witness.auditDifference(first.audit({ limit: 100 }).entries)
+      this.#cluster.witness.auditDifference(first.catalog.audit({ limit: 100 }).entries)
     if (wrong !== undefined) this.#cluster.observer.accuse('the log leads every state to what it says', wrong)
   }
 

@@ -44,11 +44,9 @@ export class TenantClients {
       const { state, inside, time } = cluster.node(id)
       return {
         time: inside?.machine?.time ?? time,
-        tokens: () => state.tokens(),
-        get: (store, key) => state.get(store, key),
-        list: (query) => state.list(query),
-        due: async () => ({ records: [], tokens: [] }),
-        dropped: () => [],
+        catalog: state,
+        reads: state,
+        upkeep: { due: async () => ({ records: [], tokens: [] }), dropped: () => [] },
       }
     }
     while (!this.#isStopped) {

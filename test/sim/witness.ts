@@ -133,7 +133,7 @@ export class Witness {
         ...tokens.map(({ hash }) => hash).sort(),
         `${leases} leases`,
       ].join(', ')
-    const found = summary(state.stores(), state.tokens(), state.leaseUsage.leases)
+    const found = summary(state.catalog.stores(), state.catalog.tokens(), state.catalog.leaseUsage.leases)
     const named = model.contents().filter(({ app }) => app === undefined)
     const expected = summary(named, model.live(), model.leases.size)
     return found === expected ? undefined : `${found} instead of ${expected}`

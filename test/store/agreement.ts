@@ -100,7 +100,7 @@ export async function comesTo(
 export async function agrees(state: StateMachine, model: Model, step = 3): Promise<void> {
   same(state.revision, model.revision, 'the revision')
   same(
-    state.audit({ limit: 1000 }).entries.map(({ details, store, ...entry }) => entry),
+    state.catalog.audit({ limit: 1000 }).entries.map(({ details, store, ...entry }) => entry),
     model.audit.entries,
     'the audit log',
   )
@@ -108,7 +108,7 @@ export async function agrees(state: StateMachine, model: Model, step = 3): Promi
   const contents = model.contents()
   const named = contents.filter(({ app }) => app === undefined)
   same(
-    state.stores().map(({ name, number, keys, bytes }) => ({ name, number, keys, bytes })),
+    state.catalog.stores().map(({ name, number, keys, bytes }) => ({ name, number, keys, bytes })),
     named.map(({ name, number, keys, bytes }) => ({ name, number, keys, bytes })),
     'the stores and their counts',
   )
@@ -116,21 +116,21 @@ export async function agrees(state: StateMachine, model: Model, step = 3): Promi
     app === undefined ? [] : [{ id: app, keys, bytes }],
   )
   same(
-    state.apps().map(({ id, keys, bytes }) => ({ id, keys, bytes })),
+    state.catalog.apps().map(({ id, keys, bytes }) => ({ id, keys, bytes })),
     apps.sort((left, right) => (left.id < right.id ? -1 : 1)),
     'the apps and their counts',
   )
   same(
-    state.dropped(),
+    state.upkeep.dropped(),
     [...model.dropped()].sort((left, right) => left - right),
     'the dropped stores',
   )
   const byHash = (left: { hash: string }, right: { hash: string }) => (left.hash < right.hash ? -1 : 1)
   const listed = model.live().filter(({ login, replaced }) => !(login && replaced))
-  same([...state.tokens()].sort(byHash), listed.sort(byHash), 'the tokens')
-  for (const token of model.live()) same(state.token(token.hash), token, 'the token of a secret')
+  same([...state.catalog.tokens()].sort(byHash), listed.sort(byHash), 'the tokens')
+  for (const token of model.live()) same(state.catalog.token(token.hash), token, 'the token of a secret')
   same(
-    (await state.leases({ limit: 1000 })).map(({ id, owner, team, ttl, expires }) => [
+    (await state.catalog.leases({ limit: 1000 })).map(({ id, owner, team, ttl, expires }) => [
       id,
       { owner, team, ttl, expires },
     ]),
@@ -139,16 +139,16 @@ export async function agrees(state: StateMachine, model: Model, step = 3): Promi
   )
   const far = Number.MAX_SAFE_INTEGER
   for (const now of [model.time, far]) {
-    const [found, expected] = [await state.due(now, 1000), model.due(now, 1000)]
+    const [found, expected] = [await state.upkeep.due(now, 1000), model.due(now, 1000)]
     // A hidden record stays due until its row is removed.
-    if (state.tombstones === 0) same(found.records, expected.records, 'the records that are due')
+    if (state.upkeep.tombstones === 0) same(found.records, expected.records, 'the records that are due')
     same([...found.tokens].sort(), [...expected.tokens].sort(), 'the tokens that are due')
   }
   const size = { limit: 1000, maxBytes: 1 << 20 } as const
   for (const { app, name, records } of contents) {
     // The whole of an app's store: no holder's part begins with more than nothing.
     const store = app === undefined ? name : { app, prefix: new Uint8Array() }
-    const page = await state.list({ store, ...size })
+    const page = await state.reads.list({ store, ...size })
     same(
       page.items.map(({ key, ...rest }) => [key, rest]),
       records,
@@ -156,7 +156,7 @@ export async function agrees(state: StateMachine, model: Model, step = 3): Promi
     )
     // Small pages take the code path of long reads.
     for (const limit of [1000, 2]) {
-      const read = await state.openRead([{ store }], { ...size, limit })
+      const read = await state.reads.openRead([{ store }], { ...size, limit })
       same(read.revision, model.revision, 'the revision of a consistent read')
       const items: Item[] = []
       for await (const some of read.pages()) items.push(...some)
@@ -164,6 +164,6 @@ export async function agrees(state: StateMachine, model: Model, step = 3): Promi
       same(items, page.items, `the records of ${name}, read consistently`)
     }
     const keys = [...page.items.map(({ key }) => key), Buffer.from('absent')]
-    same(await state.getAll(store, keys), [...page.items, undefined], `each record of ${name}`)
+    same(await state.reads.getAll(store, keys), [...page.items, undefined], `each record of ${name}`)
   }
 }

@@ -61,7 +61,7 @@ function mint(
 }
 
 async function expireAt(time: number): Promise<Outcome | undefined> {
-  const due = await machine.state.due(time, 1000)
+  const due = await machine.state.upkeep.due(time, 1000)
   return (await machine.runAt(time, { type: 'expire', ...due }))[0]
 }
 
@@ -70,8 +70,8 @@ describe('a record with a time to live', () => {
     await machine.runAt(foundedAt, lasting('a', 10))
     await machine.runAt(foundedAt + 1000, set('other', ''))
     expect(await machine.text('a')).toBe('value')
-    expect(await machine.state.due(foundedAt + 9, 10)).toEqual({ records: [], tokens: [] })
-    const { records } = await machine.state.due(foundedAt + 10, 10)
+    expect(await machine.state.upkeep.due(foundedAt + 9, 10)).toEqual({ records: [], tokens: [] })
+    const { records } = await machine.state.upkeep.due(foundedAt + 10, 10)
     expect(records.map(({ key }) => Buffer.from(key).toString())).toEqual(['a'])
     await expireAt(foundedAt + 1000)
     expect(await machine.text('a')).toBeUndefined()
@@ -80,7 +80,7 @@ describe('a record with a time to live', () => {
 
   it('does not expire before the log time reaches its expiry, whatever a leader finds due (rule 23)', async () => {
     await machine.runAt(foundedAt, lasting('a', 10))
-    const due = await machine.state.due(Number.MAX_SAFE_INTEGER, 10)
+    const due = await machine.state.upkeep.due(Number.MAX_SAFE_INTEGER, 10)
     await machine.runAt(foundedAt + 9, { type: 'expire', ...due })
     expect(await machine.text('a')).toBe('value')
     expect(machine.state.revision).toBe(1)
@@ -88,7 +88,7 @@ describe('a record with a time to live', () => {
 
   it('survives if it was renewed, rewritten or made permanent after it was found due (rule 23)', async () => {
     await machine.runAt(foundedAt, lasting('renewed', 10), lasting('written', 10), lasting('lasting', 10))
-    const due = await machine.state.due(foundedAt + 20, 10)
+    const due = await machine.state.upkeep.due(foundedAt + 20, 10)
     expect(due.records).toHaveLength(3)
     await machine.runAt(foundedAt + 11, touch('renewed', 10), lasting('written', 5), touch('lasting', 'none'))
     await machine.runAt(foundedAt + 20, { type: 'expire', ...due })
@@ -104,9 +104,9 @@ describe('a record with a time to live', () => {
     await machine.runAt(foundedAt, { ...set('n', '1'), ttl: 100 } as Command)
     const [renewed] = await machine.runAt(foundedAt + 50, touch('n', 100))
     expect(renewed).toEqual({ type: 'touched', expires: foundedAt + 150 })
-    expect((await machine.state.get('default', bytes('n')))?.revision).toBe(1)
+    expect((await machine.state.reads.get('default', bytes('n')))?.revision).toBe(1)
     await machine.runAt(foundedAt + 60, increment('n', 1n, { ttl: 5 }))
-    const item = await machine.state.get('default', bytes('n'))
+    const item = await machine.state.reads.get('default', bytes('n'))
     expect(item).toMatchObject({ revision: 2, expires: foundedAt + 150, contentType: 'text/plain' })
   })
 })
@@ -154,9 +154,9 @@ describe('a range', () => {
     expect(await machine.run({ ...transaction([], [inside]), ...admin })).toEqual([
       { type: 'refused', code: 'range-too-large', limit: max, index: 0 },
     ])
-    expect(machine.state.store('default')?.keys).toBe(max + 2)
+    expect(machine.state.catalog.store('default')?.keys).toBe(max + 2)
     expect(await machine.run(del('r/one more'), range('r/'))).toMatchObject([{}, { deleted: max }])
-    expect(machine.state.store('default')).toMatchObject({ keys: 1, bytes: 1 })
+    expect(machine.state.catalog.store('default')).toMatchObject({ keys: 1, bytes: 1 })
     expect(await machine.state.recompute()).toMatchObject({ rows: expect.any(Number) })
   })
 
@@ -167,7 +167,7 @@ describe('a range', () => {
     await waiting.state.flush()
     await waiting.run(del('r/gone'), set('r/changed', 'new'), set('r/waiting', ''))
     expect(await waiting.run(set('r/same entry', ''), range('r/'))).toMatchObject([{}, { deleted: 4 }])
-    expect(waiting.state.store('default')).toMatchObject({ keys: 1, bytes: 1 })
+    expect(waiting.state.catalog.store('default')).toMatchObject({ keys: 1, bytes: 1 })
     expect(await waiting.state.recompute()).toBeDefined()
   })
 })
@@ -271,15 +271,15 @@ describe('a dropped store', () => {
     }))
     await machine.run(create, ...(writes as Command[]))
     await machine.run(drop, create, set('k1', 'anew', { store: 'many' }))
-    const [first] = machine.state.dropped()
-    expect(machine.state.store('many')).toMatchObject({ keys: 1, number: 4 })
+    const [first] = machine.state.upkeep.dropped()
+    expect(machine.state.catalog.store('many')).toMatchObject({ keys: 1, number: 4 })
     expect(first).toBe(3)
     for (const left of [[3], [3], []]) {
       await machine.run({ type: 'collect', store: 3 })
-      expect(machine.state.dropped()).toEqual(left)
+      expect(machine.state.upkeep.dropped()).toEqual(left)
     }
     expect(await machine.text('k1', 'many')).toBe('anew')
-    expect(await machine.state.due(Number.MAX_SAFE_INTEGER, 10)).toEqual({ records: [], tokens: [] })
+    expect(await machine.state.upkeep.due(Number.MAX_SAFE_INTEGER, 10)).toEqual({ records: [], tokens: [] })
     expect(await machine.state.recompute()).toBeDefined()
   })
 
@@ -287,8 +287,8 @@ describe('a dropped store', () => {
     await machine.run(set('a', '1', { store: 'sessions' }), set('b', '2', { store: 'sessions' }))
     const ranges = [{ store: 'sessions' }]
     const reads = [
-      await machine.state.openRead(ranges, { limit: 10, maxBytes: 1000 }),
-      await machine.state.openRead(ranges, { limit: 1, maxBytes: 1000 }),
+      await machine.state.reads.openRead(ranges, { limit: 10, maxBytes: 1000 }),
+      await machine.state.reads.openRead(ranges, { limit: 1, maxBytes: 1000 }),
     ]
     await machine.run({ type: 'dropStore', ...admin, name: 'sessions' })
     await machine.run({ type: 'collect', store: 2 })
@@ -299,7 +299,7 @@ describe('a dropped store', () => {
       expect(names).toEqual(['a', 'b'])
       await read.close()
     }
-    expect(machine.state.store('sessions')).toBeUndefined()
+    expect(machine.state.catalog.store('sessions')).toBeUndefined()
   })
 })
 
@@ -367,7 +367,7 @@ describe('a token', () => {
         { type: 'revokeToken', ...admin, name: 'minter' },
       ),
     ).toEqual([denied, denied, { type: 'tokenRevoked' }])
-    expect(machine.state.tokens().map(({ name }) => name)).toEqual(['admin', 'cart', 'monitor'])
+    expect(machine.state.catalog.tokens().map(({ name }) => name)).toEqual(['admin', 'cart', 'monitor'])
   })
 
   it("of an app reaches only its holder's keys, and is removed with the app", async () => {
@@ -387,15 +387,15 @@ describe('a token', () => {
       { code: 'access-denied' },
     ])
     const own = namespaceOf(holder('u1'), 'self')
-    const page = await machine.state.list({ store: own, limit: 10, maxBytes: 1000 })
+    const page = await machine.state.reads.list({ store: own, limit: 10, maxBytes: 1000 })
     expect(
       page.items.map(({ key, value }) => [Buffer.from(key).toString(), Buffer.from(value).toString()]),
     ).toEqual([['k', 'of two']])
-    expect(machine.state.apps()).toMatchObject([{ id: 'poll', keys: 2 }])
+    expect(machine.state.catalog.apps()).toMatchObject([{ id: 'poll', keys: 2 }])
     expect(await machine.run({ type: 'removeApp', ...admin, app: 'poll' })).toEqual([{ type: 'appRemoved' }])
     expect(await machine.run(set('k', '', one))).toEqual([{ type: 'refused', code: 'unauthenticated' }])
-    expect(machine.state.apps()).toEqual([])
-    expect(machine.state.dropped()).toEqual([3])
+    expect(machine.state.catalog.apps()).toEqual([])
+    expect(machine.state.upkeep.dropped()).toEqual([3])
   })
 })
 

@@ -176,7 +176,7 @@ describe('reading rows one by one', () => {
     const clock = { ...realClock, monotonic: () => (now += step) }
     const { state } = await testStates.open(level, { clock })
     const found = async () =>
-      (await state.getAll('default', keys)).filter((item) => item !== undefined).length
+      (await state.reads.getAll('default', keys)).filter((item) => item !== undefined).length
     expect([await found(), read.atOnce]).toEqual([100, 100])
     step = 1
     read.atOnce = 0
@@ -283,8 +283,8 @@ describe('a failing write', () => {
       const { writes } = level
       await expect(state.apply(log(4).slice(3))).rejects.toThrow('can no longer be written')
       await expect(state.flush()).rejects.toThrow('can no longer be written')
-      await expect(state.get('default', bytes('shared'))).rejects.toThrow('can no longer be written')
-      await expect(state.list({ store: 'default', limit: 1, maxBytes: 1 })).rejects.toThrow(
+      await expect(state.reads.get('default', bytes('shared'))).rejects.toThrow('can no longer be written')
+      await expect(state.reads.list({ store: 'default', limit: 1, maxBytes: 1 })).rejects.toThrow(
         'can no longer be written',
       )
       expect(testStates.failures).toHaveLength(1)
@@ -350,7 +350,7 @@ describe('a failing write', () => {
     const { state } = await testStates.open(level, { overlayBytes: 10_000, flushEveryMs: 60_000 })
     level.failWrite(1, 'EIO')
     await state.apply(log(1))
-    const listing = state.list({ store: 'default', limit: 1, maxBytes: 1 })
+    const listing = state.reads.list({ store: 'default', limit: 1, maxBytes: 1 })
     const applying = state.apply(log(40).slice(1))
     await expect(listing).rejects.toThrow('Input/output error')
     await expect(applying).rejects.toThrow('Input/output error')
@@ -373,14 +373,16 @@ describe('a damaged row', () => {
 
   it('is never read, and stops all reading', async () => {
     const state = await damaged('shared')
-    await expect(state.get('default', bytes('shared'))).rejects.toThrow(StateDamagedError)
-    await expect(state.get('default', bytes('key-1'))).rejects.toThrow(StateDamagedError)
+    await expect(state.reads.get('default', bytes('shared'))).rejects.toThrow(StateDamagedError)
+    await expect(state.reads.get('default', bytes('key-1'))).rejects.toThrow(StateDamagedError)
     expect(testStates.failures).toHaveLength(1)
   })
 
   it('is never listed', async () => {
     const state = await damaged('shared')
-    await expect(state.list({ store: 'default', limit: 9, maxBytes: 999 })).rejects.toThrow(StateDamagedError)
+    await expect(state.reads.list({ store: 'default', limit: 9, maxBytes: 999 })).rejects.toThrow(
+      StateDamagedError,
+    )
     expect(testStates.failures).toHaveLength(1)
   })
 
@@ -442,7 +444,7 @@ describe('a disk that hangs', () => {
     expect(stopped).toBeGreaterThan(0)
     expect(stopped).toBeLessThan(entries.length)
     // The applied value can be read although LevelDB does not have it yet.
-    const item = await state.get('default', bytes('shared'))
+    const item = await state.reads.get('default', bytes('shared'))
     expect(Buffer.from(item?.value ?? []).toString()).toBe(`${stopped}`)
     release()
     expect(await applying).toHaveLength(600)

@@ -222,7 +222,7 @@ export class Machine {
   }
 
   async text(key: string, store = 'default'): Promise<string | undefined> {
-    const item = await this.state.get(store, bytes(key))
+    const item = await this.state.reads.get(store, bytes(key))
     return item === undefined ? undefined : Buffer.from(item.value).toString()
   }
 }

@@ -110,14 +110,14 @@ describe('a lease', () => {
 
     const reads: Promise<unknown>[] = []
     state.follow({
-      changed: () => void reads.push(state.getAll('default', [bytes('0'), bytes('99')])),
+      changed: () => void reads.push(state.reads.getAll('default', [bytes('0'), bytes('99')])),
     })
     await machine.runAt(founding.foundedAt + 1998)
-    expect(state.store('default')?.keys).toBe(600)
+    expect(state.catalog.store('default')?.keys).toBe(600)
     const [outcome] = await machine.runAt(founding.foundedAt + 1999, { type: 'renewLease', token, lease })
     expect([outcome, state.revision]).toEqual([{ type: 'refused', code: 'no-such-lease' }, 601])
     expect(await Promise.all(reads)).toEqual(Array(5).fill([undefined, undefined]))
-    expect(state.leaseUsage).toEqual({ leases: 0, keys: 0, keyBytes: 0, valueBytes: 0 })
+    expect(state.catalog.leaseUsage).toEqual({ leases: 0, keys: 0, keyBytes: 0, valueBytes: 0 })
   })
 
   it.each([
@@ -204,7 +204,7 @@ it('backs up the settings of a store but no leased key, and restores a store tha
             : { type: 'begin', header: part.bytes },
     })
   }
-  expect(restored.state.store('default')).toMatchObject(expected)
+  expect(restored.state.catalog.store('default')).toMatchObject(expected)
 })
 
 it('frees the bytes of a deleted range for the very next command (rule 33)', async () => {

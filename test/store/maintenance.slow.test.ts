@@ -72,7 +72,7 @@ describe.each([
     machine.state.maintain(ample)
     clock.ms += watchLogLimits.ageMs - 1000
     machine.state.maintain(ample)
-    expect(await machine.state.openWatchLog()).toMatchObject({ since: 0 })
+    expect(await machine.state.reads.openWatchLog()).toMatchObject({ since: 0 })
     await shrinks(ample, { stepMs: 10_000, maxBytes: MiB })
   })
 
@@ -120,14 +120,14 @@ describe('under an alarm', () => {
     clock.ms += laterMs
     machine.state.maintain(ample)
     await machine.run(deleteAll)
-    expect(await machine.state.openWatchLog()).toMatchObject({ since })
+    expect(await machine.state.reads.openWatchLog()).toMatchObject({ since })
   })
 
   it('the latest changes stay in the history', async () => {
     await using testStates = new TestStates()
     const { machine } = await filled(testStates, { count: 10, size: 4 * KiB })
     machine.state.maintain(low)
-    expect(await machine.state.openWatchLog()).toMatchObject({ since: 0 })
+    expect(await machine.state.reads.openWatchLog()).toMatchObject({ since: 0 })
   })
 })
 

@@ -89,7 +89,7 @@ async function load(Level: typeof LevelOnDisk, seed: number): Promise<Found> {
     if (index % lookEvery !== 0) continue
     await endReads()
     for (const [key, expected] of newest) {
-      const item = await state.get('default', keyOf(key))
+      const item = await state.reads.get('default', keyOf(key))
       const found = item === undefined ? 0 : Buffer.from(item.value).readUInt32LE(0)
       if (found !== expected) wrong.push(`${keyOf(key)} is ${found}, not ${expected}`)
     }
@@ -110,7 +110,7 @@ async function load(Level: typeof LevelOnDisk, seed: number): Promise<Found> {
       await iterator.next()
       return () => iterator.close()
     }
-    const read = await state.openRead([{ store: 'default' }], { limit: 100, maxBytes: 65_536 })
+    const read = await state.reads.openRead([{ store: 'default' }], { limit: 100, maxBytes: 65_536 })
     await read.pages().next()
     const snapshot = await state.copies.snapshot()
     await snapshot.chunk(undefined, 65_536)

@@ -114,7 +114,10 @@ class Walk {
 
   async #list({ leaves }: { readonly leaves: boolean }): Promise<void> {
     const expected = new Map(this.#model)
-    const read = await this.#machine.state.openRead([{ store: 'default' }], { limit: 15, maxBytes: 2 ** 21 })
+    const read = await this.#machine.state.reads.openRead([{ store: 'default' }], {
+      limit: 15,
+      maxBytes: 2 ** 21,
+    })
     const found = new Map<string, string>()
     const readAll = async () => {
       for await (const page of read.pages())
@@ -140,7 +143,7 @@ class Walk {
   }
 
   async #readHistory(): Promise<void> {
-    const { since, pages } = await this.#machine.state.openWatchLog()
+    const { since, pages } = await this.#machine.state.reads.openWatchLog()
     try {
       for await (const { events } of pages({
         after: { revision: since },

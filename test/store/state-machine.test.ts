@@ -40,7 +40,12 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
   }
 
   async function keys(query: Partial<ListQuery> = {}): Promise<readonly string[]> {
-    const page = await machine.state.list({ store: 'default', limit: 1000, maxBytes: 1 << 20, ...query })
+    const page = await machine.state.reads.list({
+      store: 'default',
+      limit: 1000,
+      maxBytes: 1 << 20,
+      ...query,
+    })
     return page.items.map(({ key }) => Buffer.from(key).toString())
   }
 
@@ -51,12 +56,12 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
       expect(state.time).toBe(founding.foundedAt)
       expect(state.clusterId).toBe(founding.clusterId)
       expect(state.configuration).toEqual(founding.configuration)
-      expect(state.stores()).toEqual([
+      expect(state.catalog.stores()).toEqual([
         { name: 'default', number: 1, keys: 0, bytes: 0 },
         { name: 'sessions', ttl: 60_000, maxValueBytes: 16, number: 2, keys: 0, bytes: 0 },
       ])
-      for (const token of founding.tokens) expect(state.token(token.hash)).toEqual(token)
-      expect(state.token('unknown')).toBeUndefined()
+      for (const token of founding.tokens) expect(state.catalog.token(token.hash)).toEqual(token)
+      expect(state.catalog.token('unknown')).toBeUndefined()
     }
   })
 
@@ -82,12 +87,12 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
     ])
     await first.state.close()
     const again = await testStates.open(await own.open(), options)
-    expect(again.state.apps()).toMatchObject([
+    expect(again.state.catalog.apps()).toMatchObject([
       { id: 'polls', keys: 1 },
       { id: 'todo', keys: 2 },
     ])
     for (const { principal, name } of apps) {
-      expect(await again.state.get(namespaceOf(principal, 'self'), bytes('list'))).toMatchObject({
+      expect(await again.state.reads.get(namespaceOf(principal, 'self'), bytes('list'))).toMatchObject({
         value: bytes(name),
       })
     }
@@ -115,9 +120,9 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
       createdRevision: 1,
       expires: undefined,
     }
-    expect(await machine.state.get('default', bytes('a'))).toEqual(item)
+    expect(await machine.state.reads.get('default', bytes('a'))).toEqual(item)
     await machine.state.flush()
-    expect(await machine.state.get('default', bytes('a'))).toEqual(item)
+    expect(await machine.state.reads.get('default', bytes('a'))).toEqual(item)
   })
 
   it('reports a set of the same bytes and type as unchanged, but still gives it a revision', async () => {
@@ -136,16 +141,16 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
       { type: 'set', revision: 4, created: true, changed: true },
     ])
     expect(machine.state.revision).toBe(4)
-    expect((await machine.state.get('default', bytes('a')))?.createdRevision).toBe(4)
+    expect((await machine.state.reads.get('default', bytes('a')))?.createdRevision).toBe(4)
   })
 
   it('finds nothing if the key or the store is missing', async () => {
     await machine.run(set('a', '1'))
-    expect(await machine.state.get('default', bytes('b'))).toBeUndefined()
-    expect(await machine.state.get('sessions', bytes('a'))).toBeUndefined()
-    expect(await machine.state.get('none', bytes('a'))).toBeUndefined()
+    expect(await machine.state.reads.get('default', bytes('b'))).toBeUndefined()
+    expect(await machine.state.reads.get('sessions', bytes('a'))).toBeUndefined()
+    expect(await machine.state.reads.get('none', bytes('a'))).toBeUndefined()
     await machine.run(del('a'))
-    expect(await machine.state.get('default', bytes('a'))).toBeUndefined()
+    expect(await machine.state.reads.get('default', bytes('a'))).toBeUndefined()
   })
 
   it('checks write conditions and reports the current revision', async () => {
@@ -231,10 +236,10 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
   it("gives keys their store's time to live, from the stamp of the entry", async () => {
     const command = set('a', '1', { store: 'sessions' })
     await machine.apply(entry(1, [batch([[1, command]])], 5_000_000))
-    expect((await machine.state.get('sessions', bytes('a')))?.expires).toBe(5_060_000)
+    expect((await machine.state.reads.get('sessions', bytes('a')))?.expires).toBe(5_060_000)
     await machine.apply(entry(2, [batch([[2, command]])], 4_000_000))
     expect(machine.state.time).toBe(5_000_000)
-    expect((await machine.state.get('sessions', bytes('a')))?.expires).toBe(5_060_000)
+    expect((await machine.state.reads.get('sessions', bytes('a')))?.expires).toBe(5_060_000)
   })
 
   it('counts keys and bytes of every store', async () => {
@@ -245,12 +250,12 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
       set('x', 'y', { store: 'sessions' }),
       del('none'),
     )
-    expect(machine.state.store('default')).toMatchObject({ keys: 2, bytes: 4 })
-    expect(machine.state.store('sessions')).toMatchObject({ keys: 1, bytes: 2 })
+    expect(machine.state.catalog.store('default')).toMatchObject({ keys: 2, bytes: 4 })
+    expect(machine.state.catalog.store('sessions')).toMatchObject({ keys: 1, bytes: 2 })
     await machine.run(del('bb'))
     machine = await reopen()
-    expect(machine.state.store('default')).toMatchObject({ keys: 1, bytes: 2 })
-    expect(machine.state.store('sessions')).toMatchObject({ keys: 1, bytes: 2 })
+    expect(machine.state.catalog.store('default')).toMatchObject({ keys: 1, bytes: 2 })
+    expect(machine.state.catalog.store('sessions')).toMatchObject({ keys: 1, bytes: 2 })
   })
 
   it('applies each command number of an origin only once (rule 16)', async () => {
@@ -361,7 +366,7 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
   it('ends a page at its count or its bytes and says whether more follow', async () => {
     await machine.run(...['a', 'b', 'c', 'd'].map((key) => set(key, '123456789')))
     const page = (query: Partial<ListQuery>) =>
-      machine.state.list({ store: 'default', limit: 1000, maxBytes: 1 << 20, ...query })
+      machine.state.reads.list({ store: 'default', limit: 1000, maxBytes: 1 << 20, ...query })
     expect(await page({ limit: 4 })).toMatchObject({ items: { length: 4 }, more: false, revision: 4 })
     expect(await page({ limit: 3 })).toMatchObject({ items: { length: 3 }, more: true })
     expect(await page({ maxBytes: 10 })).toMatchObject({ items: { length: 2 }, more: true })
@@ -372,7 +377,7 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
   it('lists what has been applied when it is called, at one revision', async () => {
     for (let round = 1; round <= 30; round++) {
       await machine.run(set('a', `${round}`), set('b', `${round}`))
-      const listing = machine.state.list({ store: 'default', limit: 10, maxBytes: 1000 })
+      const listing = machine.state.reads.list({ store: 'default', limit: 10, maxBytes: 1000 })
       const writing = machine.run(set('a', 'x'), set('b', 'x'))
       const { items, revision } = await listing
       await writing
@@ -387,14 +392,14 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
 
   it('refuses to list a missing store, and stops a listing on abort', async () => {
     const query = { store: 'default', limit: 10, maxBytes: 1000 }
-    await expect(machine.state.list({ ...query, store: 'none' })).rejects.toMatchObject({
+    await expect(machine.state.reads.list({ ...query, store: 'none' })).rejects.toMatchObject({
       code: 'no-such-store',
     })
     const reason = new Error('enough')
-    await expect(machine.state.list(query, { signal: AbortSignal.abort(reason) })).rejects.toBe(reason)
+    await expect(machine.state.reads.list(query, { signal: AbortSignal.abort(reason) })).rejects.toBe(reason)
     await machine.run(set('a', '1'))
     const stop = new AbortController()
-    const listing = machine.state.list(query, { signal: stop.signal })
+    const listing = machine.state.reads.list(query, { signal: stop.signal })
     stop.abort(reason)
     await expect(listing).rejects.toBe(reason)
     expect(await keys()).toEqual(['a'])
@@ -441,7 +446,7 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
     expect(applied).toHaveLength(3001)
     expect(applied.filter(({ outcome }) => outcome.type === 'set' && outcome.created)).toHaveLength(1500)
     machine = await reopen()
-    expect(machine.state.store('default')?.keys).toBe(1499)
+    expect(machine.state.catalog.store('default')?.keys).toBe(1499)
     expect(await machine.text('k1')).toBe('1501')
   })
 
@@ -449,7 +454,7 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
     await machine.state.close()
     const closed = { code: 'shutting-down' }
     await expect(machine.run(set('a', '1'))).rejects.toMatchObject(closed)
-    await expect(machine.state.get('default', bytes('a'))).rejects.toMatchObject(closed)
+    await expect(machine.state.reads.get('default', bytes('a'))).rejects.toMatchObject(closed)
     await expect(machine.state.flush()).rejects.toMatchObject(closed)
     expect(testStates.failures).toEqual([])
   })

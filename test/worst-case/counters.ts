@@ -188,7 +188,8 @@ function steerUpkeep(): void {
 
 /** Resolves when the rows of all deleted ranges are removed. The leader would begin with that only at its next tick. */
 export async function collectRanges(): Promise<void> {
-  while ((state?.tombstones ?? 0) > 0 && !expiry.isHeld) await Promise.all([proposer?.tick(), delay(5)])
+  while ((state?.upkeep.tombstones ?? 0) > 0 && !expiry.isHeld)
+    await Promise.all([proposer?.tick(), delay(5)])
 }
 
 /** Periodic work depends on how long a request takes by the clock, so it does not count. The benchmark measures it. */

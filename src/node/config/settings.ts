@@ -123,7 +123,7 @@ export function composeFounding(
 export function differences(
   { nodes, stores, tokens, foundWithout }: NodeSettings,
   members: readonly Member[],
-  state: LocalState,
+  state: Pick<LocalState, 'stores' | 'token'>,
 ): readonly string[] {
   const differs: string[] = []
   const known = new Map(members.map((member) => [member.id, member]))

@@ -15,16 +15,7 @@ import type { WaitOptions } from '../node-api.ts'
 /** The parts of a replica that are used here. */
 type ExpiringReplica = {
   readonly raft: { readonly role: string }
-  readonly machine:
-    | (Pick<
-        StateMachine,
-        'due' | 'dueRecords' | 'dropped' | 'tombstones' | 'takeExpiringWrites' | 'awaitBacklogRoom'
-      > & {
-        readonly restoreExpiresAt: number | undefined
-        readonly commandVersion: number
-        hasDueLease(time: number): boolean
-      })
-    | undefined
+  readonly machine: Pick<StateMachine, 'upkeep' | 'commandVersion'> | undefined
   /** Every member understands commands up to this version. */
   readonly commandVersion: number
   /** The log time that an entry would get now. */
@@ -105,19 +96,19 @@ export class ExpiryProposer {
     const { replica } = this.#options
     const { machine } = replica
     // Taken on every node, because a new leader must not count the writes of hours.
-    const writes = machine?.takeExpiringWrites() ?? 0
+    const writes = machine?.upkeep.takeExpiringWrites() ?? 0
     if (machine === undefined || !this.#leads) return
     const logTime = replica.logTime()
-    const { records, tokens } = await machine.due(logTime, maxDue)
+    const { records, tokens } = await machine.upkeep.due(logTime, maxDue)
     // This ends a restore that has waited too long for its next step: the log time of the entry is enough.
-    const over = machine.restoreExpiresAt !== undefined && machine.restoreExpiresAt <= logTime
+    const over = machine.upkeep.restoreExpiresAt !== undefined && machine.upkeep.restoreExpiresAt <= logTime
     // The first command of a version puts the rules of that version in force.
     const version = expireVersion(replica.commandVersion)
     const isNew = supports(version, 'exactExpiry') && version > machine.commandVersion
-    if (over || isNew || machine.hasDueLease(logTime) || records.length + tokens.length > 0)
+    if (over || isNew || machine.upkeep.hasDueLease(logTime) || records.length + tokens.length > 0)
       yield { type: 'expire', records, tokens }
     if (records.length + tokens.length >= maxDue && writes > maxDue / 2) {
-      const pages = machine.dueRecords(logTime, { besides: records, pageSize: maxDue })
+      const pages = machine.upkeep.dueRecords(logTime, { besides: records, pageSize: maxDue })
       let [count, bytes] = [0, 0]
       for await (const page of pages) {
         if (!this.#leads) return
@@ -127,11 +118,11 @@ export class ExpiryProposer {
         if (count >= writes || bytes >= maxFurtherBytes) break
       }
     }
-    const [store] = machine.dropped()
-    if (store === undefined && machine.tombstones === 0) return
-    await machine.awaitBacklogRoom()
+    const [store] = machine.upkeep.dropped()
+    if (store === undefined && machine.upkeep.tombstones === 0) return
+    await machine.upkeep.awaitBacklogRoom()
     // Tombstones come first, because a `collect` would pass over all rows that they hide.
-    yield store === undefined || machine.tombstones > 0
+    yield store === undefined || machine.upkeep.tombstones > 0
       ? { type: 'collectRange' }
       : { type: 'collect', store }
   }

@@ -5,7 +5,7 @@ import { TrivetError } from '../../protocol/errors.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import { supports } from '../../store/model/features.ts'
 import type { Command } from '../../store/model/types.ts'
-import type { StateMachine } from '../../store/state-machine.ts'
+import type { Upkeep } from '../../store/upkeep.ts'
 import { spaceThresholds } from '../monitoring/free-space.ts'
 import type { WaitOptions } from '../node-api.ts'
 
@@ -15,7 +15,7 @@ type HistoryBudgetOptions = {
     readonly machine:
       | {
           readonly commandVersion: number
-          readonly histories: Pick<StateMachine['histories'], 'isEmpty' | 'room'>
+          readonly upkeep: { readonly histories: Pick<Upkeep['histories'], 'isEmpty' | 'room'> }
         }
       | undefined
     execute(command: Command, options: WaitOptions): Promise<unknown>
@@ -60,10 +60,14 @@ export class HistoryBudget {
     const { machine } = replica
     if (this.#isProposing || replica.raft.role !== 'leader' || machine === undefined) return
     const free = freeBytes()
-    if (free === undefined || machine.histories.isEmpty || !supports(machine.commandVersion, 'historyLimit'))
+    if (
+      free === undefined ||
+      machine.upkeep.histories.isEmpty ||
+      !supports(machine.commandVersion, 'historyLimit')
+    )
       return
-    const room = roomFor(free, machine.histories.room)
-    if (!this.#isDue(room, machine.histories.room)) return
+    const room = roomFor(free, machine.upkeep.histories.room)
+    if (!this.#isDue(room, machine.upkeep.histories.room)) return
     this.#isProposing = true
     try {
       await replica.execute({ type: 'limitHistory', room }, { deadline: clock.monotonic() + timeoutMs })

@@ -7,17 +7,17 @@ import type { Logger } from 'pino'
 import { TrivetError } from '../../protocol/errors.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import type { Command } from '../../store/model/types.ts'
-import type { StateMachine } from '../../store/state-machine.ts'
+import type { Upkeep } from '../../store/upkeep.ts'
 import type { WaitOptions } from '../node-api.ts'
+
+type TrimmedState = Pick<Upkeep, 'awaitBacklogRoom'> & {
+  readonly histories: Pick<Upkeep['histories'], 'due' | 'takeGrowth' | 'largestBytes'>
+}
 
 type TrimmerOptions = {
   readonly replica: {
     readonly raft: { readonly role: string; readonly log: { readonly unappliedBytes: number } }
-    readonly machine:
-      | (Pick<StateMachine, 'awaitBacklogRoom'> & {
-          readonly histories: Pick<StateMachine['histories'], 'due' | 'takeGrowth' | 'largestBytes'>
-        })
-      | undefined
+    readonly machine: { readonly upkeep: TrimmedState } | undefined
     logTime(): number
     execute(command: Command, options: WaitOptions): Promise<unknown>
   }
@@ -76,20 +76,20 @@ export class HistoryTrimmer {
     const { replica, clock } = this.#options
     const begunAt = clock.monotonic()
     // Taken at every look, because only recent growth needs more steps.
-    let growth = replica.machine?.histories.takeGrowth()
+    let growth = replica.machine?.upkeep.histories.takeGrowth()
     if (!this.#leads) return
     // One time for the round, because under steady writes something would always be due.
     const time = replica.logTime()
     const maxBytes = this.#takeMaxBytes()
     while (this.#leads && clock.monotonic() - begunAt < timeoutMs) {
-      const stores = this.#stepsFor(replica.machine?.histories.due(time, maxBytes) ?? [], growth)
+      const stores = this.#stepsFor(replica.machine?.upkeep.histories.due(time, maxBytes) ?? [], growth)
       if (stores.length === 0) return
       const wait = { deadline: clock.monotonic() + timeoutMs }
       await Promise.all(
         stores.map((store) => replica.execute({ type: 'trimHistory', store, maxBytes }, wait)),
       )
-      if (stores.length === 1) await replica.machine?.awaitBacklogRoom()
-      growth = replica.machine?.histories.takeGrowth()
+      if (stores.length === 1) await replica.machine?.upkeep.awaitBacklogRoom()
+      growth = replica.machine?.upkeep.histories.takeGrowth()
     }
   }
 
@@ -119,7 +119,7 @@ export class HistoryTrimmer {
     if (!isFull() || clock.monotonic() < this.#nextStepAt) return Number.MAX_SAFE_INTEGER
     const { bytes, pauseMs } = fullDiskStep
     this.#nextStepAt = clock.monotonic() + pauseMs
-    const largest = replica.machine?.histories.largestBytes ?? 0
+    const largest = replica.machine?.upkeep.histories.largestBytes ?? 0
     const maxBytes = Math.max(bytes, largest - bytes)
     if (largest > maxBytes) logger.warn({ maxBytes }, 'shortening the largest history: the disks are full')
     return maxBytes

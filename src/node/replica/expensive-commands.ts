@@ -12,7 +12,10 @@ import type { StateMachine } from '../../store/state-machine.ts'
 import type { CommandResult, SettledResult, WaitOptions } from '../node-api.ts'
 import { EarliestDeadline, Waiter } from './waiters.ts'
 
-type State = Pick<StateMachine, 'token' | 'store' | 'tombstones'>
+type State = {
+  readonly catalog: Pick<StateMachine['catalog'], 'token' | 'store'>
+  readonly upkeep: Pick<StateMachine['upkeep'], 'tombstones'>
+}
 
 type Results = readonly SettledResult<CommandResult>[]
 
@@ -125,7 +128,7 @@ export class ExpensiveCommands {
   #proposeNext(): void {
     const { machine, clock } = this.#options
     if (this.#waiting === 0 || clock.monotonic() < this.#restsUntil) return
-    const mayAddTombstone = (machine()?.tombstones ?? 0) < maxTombstones
+    const mayAddTombstone = (machine()?.upkeep.tombstones ?? 0) < maxTombstones
     for (const [team, queue] of this.#queues) {
       const [first] = queue
       if (first === undefined || (first.mayLeaveTombstone && !mayAddTombstone)) continue
@@ -171,7 +174,7 @@ function costOf(bytes: Uint8Array, state: State | undefined): Cost | undefined {
   if (state === undefined || (type !== 'deleteRange' && type !== 'transaction' && type !== 'purgeHistory'))
     return undefined
   const command = decodeCommand(bytes) as CommandOf<typeof type>
-  const token = state.token(command.token)
+  const token = state.catalog.token(command.token)
   if (token === undefined) return undefined
   const team = teamOf(token)
   if (command.type === 'purgeHistory') return { team, work: 1, mayLeaveTombstone: false }
@@ -179,7 +182,8 @@ function costOf(bytes: Uint8Array, state: State | undefined): Cost | undefined {
   const stores = new Map<string, StoreStatus | undefined>()
   let [ranges, values] = [0, 0]
   for (const part of parts) {
-    if (!stores.has(part.store)) stores.set(part.store, state.store(namespaceOf(token.principal, part.store)))
+    if (!stores.has(part.store))
+      stores.set(part.store, state.catalog.store(namespaceOf(token.principal, part.store)))
     const { keys = 0, bytes = 0 } = stores.get(part.store) ?? {}
     if ('key' in part) values += bytes / Math.max(1, keys) / inLog.bytes
     else ranges += Math.max(minRangeWork(state), keys / inLog.keys, bytes / inLog.bytes)
@@ -189,7 +193,7 @@ function costOf(bytes: Uint8Array, state: State | undefined): Cost | undefined {
 }
 
 /** A range may also have to pass over the rows that tombstones hide, which no store counts. */
-function minRangeWork({ tombstones }: State): number {
+function minRangeWork({ upkeep: { tombstones } }: State): number {
   return tombstones > 0 ? 1 : 1 / 64
 }
 

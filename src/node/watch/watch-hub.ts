@@ -23,10 +23,10 @@ import { Groups, WatchIndex } from './watch-index.ts'
 import { Watcher } from './watcher.ts'
 
 /** The parts of a state machine that are used here. */
-export type WatchedState = Pick<
-  StateMachine,
-  'revision' | 'isPublished' | 'token' | 'store' | 'follow' | 'openWatchLog' | 'openRead' | 'historyEvents'
->
+export type WatchedState = Pick<StateMachine, 'revision' | 'isPublished' | 'follow'> & {
+  readonly catalog: Pick<StateMachine['catalog'], 'token' | 'store'>
+  readonly reads: Pick<StateMachine['reads'], 'openWatchLog' | 'openRead' | 'historyEvents'>
+}
 
 export type WatchHubOptions = {
   readonly clock: Clock
@@ -223,14 +223,14 @@ export class WatchHub {
 
   /** A token that is gone counts by itself. */
   #teamOf(hash: string): string {
-    const token = this.#state?.token(hash)
+    const token = this.#state?.catalog.token(hash)
     return token === undefined ? hash : teamOf(token)
   }
 
   // ── permissions ──────────────────────────────────────────────────────────────────────────────────────────────
 
   #admit(state: WatchedState, query: WatchQuery): { readonly store: number; readonly filter: WatchFilter } {
-    const token = state.token(query.token)
+    const token = state.catalog.token(query.token)
     if (token === undefined) {
       throw new TrivetError('unauthenticated', 'The token is unknown, expired or revoked')
     }
@@ -241,7 +241,7 @@ export class WatchHub {
       )
     }
     const namespace = namespaceOf(token.principal, query.store)
-    const status = state.store(namespace)
+    const status = state.catalog.store(namespace)
     if (status === undefined) throw new TrivetError('no-such-store', `There is no store ${query.store}`)
     const prefix = typeof namespace === 'string' ? new Uint8Array() : namespace.prefix
     return { store: status.number, filter: new WatchFilter(prefix, query) }
@@ -403,7 +403,7 @@ export class WatchHub {
     await this.#settle()
     const store = namespaceIn(state, watcher)
     const ranges = watcher.filter.ranges.map((range) => rangeOf(store, range))
-    const read = await state.openRead(ranges, {
+    const read = await state.reads.openRead(ranges, {
       ...page,
       valueBytes: watcher.query.values ? Number.POSITIVE_INFINITY : 0,
     })
@@ -436,12 +436,12 @@ export class WatchHub {
       isLive = state.revision - position.revision <= nearRevisions
       if (isLive) this.#index.add(watcher)
       if (position.n === undefined && position.revision >= state.revision && state.isPublished) break
-      const watchLog = await state.openWatchLog(watcher.store)
+      const watchLog = await state.reads.openWatchLog(watcher.store)
       const { revision, n } = position
       const isKept = n === undefined ? revision >= watchLog.since : revision > watchLog.since
       const query = queryOf(watcher, position)
       // The history of the store reaches further back, and is slower to read.
-      if (!isKept && state.store(namespaceIn(state, watcher))?.reach === undefined) {
+      if (!isKept && state.catalog.store(namespaceIn(state, watcher))?.reach === undefined) {
         throw new StreamEnded(
           position === from ? { type: 'compacted', oldest: watchLog.since } : { type: 'lagged' },
         )
@@ -450,12 +450,12 @@ export class WatchHub {
         yield* this.#watchEvents(
           watcher,
           position,
-          isKept ? watchLog.pages(query) : state.historyEvents(query, watchLog.through),
+          isKept ? watchLog.pages(query) : state.reads.historyEvents(query, watchLog.through),
         )
       } catch (error) {
         if (!(error instanceof TrivetError) || error.code !== 'compacted') throw error
         const { revision: lost = watchLog.since } = error
-        const reach = state.store(namespaceIn(state, watcher))?.reach?.revision ?? watchLog.through
+        const reach = state.catalog.store(namespaceIn(state, watcher))?.reach?.revision ?? watchLog.through
         throw new StreamEnded({
           type: 'compacted',
           oldest: isKept ? Math.max(lost, reach) : Math.min(watchLog.since, lost),
@@ -469,7 +469,7 @@ export class WatchHub {
   async *#watchEvents(
     watcher: Watcher,
     after: ChangePosition,
-    pages: ReturnType<Awaited<ReturnType<WatchedState['openWatchLog']>>['pages']>,
+    pages: ReturnType<Awaited<ReturnType<WatchedState['reads']['openWatchLog']>>['pages']>,
   ): AsyncGenerator<readonly WatchEvent[], void> {
     const until = this.#clock.monotonic() + readingMs
     let progressAt = this.#clock.monotonic() + progressMs
@@ -519,14 +519,14 @@ function queryOf(watcher: Watcher, after: ChangePosition) {
 
 /** The reason for which a stream must end; undefined if there is none. */
 function reauthorize(state: WatchedState, { query, store }: Watcher): WatchEnd | undefined {
-  const token = state.token(query.token)
+  const token = state.catalog.token(query.token)
   if (token === undefined || !isPermitted(state, query)) return { type: 'revoked' }
-  const status = state.store(namespaceOf(token.principal, query.store))
+  const status = state.catalog.store(namespaceOf(token.principal, query.store))
   return status?.number === store ? undefined : { type: 'store-dropped' }
 }
 
 function isPermitted(state: WatchedState, { token: hash, store, prefixes, keys }: WatchQuery): boolean {
-  const token = state.token(hash)
+  const token = state.catalog.token(hash)
   if (token === undefined) return false
   const all = [...prefixes, ...keys]
   return (all.length === 0 ? [new Uint8Array()] : all).every((within) =>
@@ -535,7 +535,7 @@ function isPermitted(state: WatchedState, { token: hash, store, prefixes, keys }
 }
 
 function namespaceIn(state: WatchedState, { query }: Watcher) {
-  const token = state.token(query.token)
+  const token = state.catalog.token(query.token)
   if (token === undefined) throw new StreamEnded({ type: 'revoked' })
   return namespaceOf(token.principal, query.store)
 }

@@ -108,8 +108,8 @@ describe('the expiry proposer', () => {
       [1000, 0],
       [101, 0],
     ])
-    expect(machine.state.store('default')).toMatchObject({ keys: 0, bytes: 0 })
-    expect(machine.state.token('s'.repeat(43))).toBeUndefined()
+    expect(machine.state.catalog.store('default')).toMatchObject({ keys: 0, bytes: 0 })
+    expect(machine.state.catalog.token('s'.repeat(43))).toBeUndefined()
   })
 
   it('proposes as many commands at once as writers have caused, and one for an older backlog (rule 27)', async () => {
@@ -128,7 +128,7 @@ describe('the expiry proposer', () => {
     await eventually(() => expect(replica.mostAtOnce).toBe(3))
     queue.resolve()
     expect(await ended).toHaveLength(3)
-    expect(machine.state.store('default')).toMatchObject({ keys: 0 })
+    expect(machine.state.catalog.store('default')).toMatchObject({ keys: 0 })
   })
 
   it('collects a dropped store while keys expire in every round', async () => {
@@ -146,7 +146,7 @@ describe('the expiry proposer', () => {
     await machine.runAt(foundedAt, ...lasting(1500, 1_000_000, 'sessions'))
     await machine.run({ type: 'dropStore', token: tokens.admin.hash, name: 'sessions' })
     expect((await round()).map(({ type }) => type)).toEqual(['collect', 'collect'])
-    expect(machine.state.dropped()).toEqual([])
+    expect(machine.state.upkeep.dropped()).toEqual([])
     replica.time = foundedAt + 2_000_000
     expect(await round()).toEqual([])
   })

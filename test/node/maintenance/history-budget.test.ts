@@ -8,7 +8,10 @@ import { realClock } from '../../../src/runtime/clock.ts'
 const MiB = 2 ** 20
 
 it('follows the free space, refills the used budget slowly, and logs nothing while idle (rule 27)', async () => {
-  const machine = { commandVersion: 7, histories: { isEmpty: false, room: undefined as number | undefined } }
+  const machine = {
+    commandVersion: 7,
+    upkeep: { histories: { isEmpty: false, room: undefined as number | undefined } },
+  }
   const proposed: (number | undefined)[] = []
   let [now, free] = [0, 0]
   const room = new HistoryBudget({
@@ -16,8 +19,8 @@ it('follows the free space, refills the used budget slowly, and logs nothing whi
       raft: { role: 'leader' },
       machine,
       execute: async (command) => {
-        if (command.type === 'limitHistory') machine.histories.room = command.room
-        proposed.push(machine.histories.room && machine.histories.room / MiB)
+        if (command.type === 'limitHistory') machine.upkeep.histories.room = command.room
+        proposed.push(machine.upkeep.histories.room && machine.upkeep.histories.room / MiB)
       },
     },
     freeBytes: () => free * MiB,
@@ -34,7 +37,7 @@ it('follows the free space, refills the used budget slowly, and logs nothing whi
   expect(await after(1, 5000)).toEqual([])
   expect(await after(30, 1060)).toEqual([300])
   expect(await after(1, 250)).toEqual([30])
-  machine.histories.room = 0
+  machine.upkeep.histories.room = 0
   expect(await after(9, 250)).toEqual([])
   expect(await after(1, 250)).toEqual([30])
   expect(await after(1, 10)).toEqual([4])

@@ -17,12 +17,14 @@ it('shrinks only the largest history, in steps, while writes are refused (rule 2
     replica: {
       raft: { role: 'leader', log: { unappliedBytes: 0 } },
       machine: {
-        awaitBacklogRoom: async () => {},
-        histories: {
-          due: (_, maxBytes) => sizes.flatMap((size, store) => (size > maxBytes ? [store] : [])),
-          takeGrowth: () => new Map(),
-          get largestBytes() {
-            return Math.max(...sizes)
+        upkeep: {
+          awaitBacklogRoom: async () => {},
+          histories: {
+            due: (_, maxBytes) => sizes.flatMap((size, store) => (size > maxBytes ? [store] : [])),
+            takeGrowth: () => new Map(),
+            get largestBytes() {
+              return Math.max(...sizes)
+            },
           },
         },
       },
@@ -57,7 +59,7 @@ it('keeps pace with writers that put several steps of changes ahead of every rou
     if (sizes.length < 3) await write()
     round = undefined
     await machine.run(...commands)
-    sizes.push(machine.state.histories.largestBytes)
+    sizes.push(machine.state.upkeep.histories.largestBytes)
   }
   const trimmer = new HistoryTrimmer({
     replica: {
@@ -76,7 +78,7 @@ it('keeps pace with writers that put several steps of changes ahead of every rou
     logger: pino({ level: 'silent' }),
   })
   await write()
-  const written = machine.state.histories.largestBytes
+  const written = machine.state.upkeep.histories.largestBytes
   await trimmer.tick()
   expect(Math.max(...sizes)).toBeLessThan(written)
   expect(sizes.at(-1)).toBeLessThanOrEqual(MiB)

@@ -99,6 +99,6 @@ describe('a key count', () => {
     replica.stamp = foundedAt + 10
     await reads.clear({ deadline })
     expect(replica.proposed).toHaveLength(2)
-    expect(machine.state.store('default')).toMatchObject({ keys: 1 })
+    expect(machine.state.catalog.store('default')).toMatchObject({ keys: 1 })
   })
 })

@@ -35,7 +35,7 @@ async function restoreInto(
   }
   const parts = {
     execute,
-    state,
+    state: { stores: () => state.catalog.stores(), apps: () => state.catalog.apps(), list: state.reads.list },
     present: async () => ({ time, commandVersion: state.commandVersion }),
     clock: { ...realClock, monotonic: () => 0, sleep: () => Promise.resolve() },
   }
@@ -83,8 +83,8 @@ it('reuses no revision when a backup is restored twice, and keeps the revisions 
   await first.run(set('a', 'lost'), set('b', 'lost'))
   const { revision } = await restoreInto(second, backupWith(), today + 1)
   expect(revision).toBeGreaterThan(first.state.revision)
-  expect(await second.state.get('default', bytes('a'))).toMatchObject({ revision: 5 })
-  expect(await second.state.openWatchLog()).toMatchObject({ since: revision })
+  expect(await second.state.reads.get('default', bytes('a'))).toMatchObject({ revision: 5 })
+  expect(await second.state.reads.openWatchLog()).toMatchObject({ since: revision })
 })
 
 describe('a state at the limits of its tokens', () => {
@@ -107,7 +107,7 @@ describe('a state at the limits of its tokens', () => {
         minted: { name: `t${n}`, hash: hashOf(n), principal },
       })
     }
-    expect(source.state.tokens()).toHaveLength(11)
+    expect(source.state.catalog.tokens()).toHaveLength(11)
     let level = await memory()
     let target = await testStates.open(level, options)
     const restarting = {
@@ -125,7 +125,7 @@ describe('a state at the limits of its tokens', () => {
     const { versions } = await restoreInto(restarting, source.state.copies.backup())
     expect(versions).toEqual([3, 8, 8, 8, 3])
     const listed = ({ state }: Machine) =>
-      state.tokens().map(({ name, hash, principal }) => ({ name, hash, principal }))
+      state.catalog.tokens().map(({ name, hash, principal }) => ({ name, hash, principal }))
     expect(listed(target)).toEqual(listed(source))
     await target.state.flush()
     await target.state.recompute()
@@ -145,7 +145,10 @@ describe('a state at the limits of its tokens', () => {
       principal: { type: 'component', grants } as const,
     }))
     await expect(restoreInto(target, backupWith({ tokens: many }))).rejects.toMatchObject({ code })
-    expect([target.state.tokens().length, target.state.restoreExpiresAt]).toEqual([1, undefined])
+    expect([target.state.catalog.tokens().length, target.state.upkeep.restoreExpiresAt]).toEqual([
+      1,
+      undefined,
+    ])
   })
 })
 

@@ -26,15 +26,17 @@ const reads = (store: string, length: number): Command => {
 
 function setUp({ maxWaiting = 100, maxBytes = MiB } = {}) {
   const machine = {
-    tombstones: 0,
-    token: (hash: string) => Object.values(tokens).find((one) => one.hash === hash),
-    store: (name: Namespace) => ({
-      name: String(name),
-      number: 1,
-      keys: 0,
-      bytes: 0,
-      ...sizes[String(name)],
-    }),
+    upkeep: { tombstones: 0 },
+    catalog: {
+      token: (hash: string) => Object.values(tokens).find((one) => one.hash === hash),
+      store: (name: Namespace) => ({
+        name: String(name),
+        number: 1,
+        keys: 0,
+        bytes: 0,
+        ...sizes[String(name)],
+      }),
+    },
   }
   let now = 0
   const clock = { monotonic: () => now }
@@ -121,19 +123,19 @@ it('gives a client nothing for hanging up while its command is in the log', asyn
 
 it('adds no tombstone to four, but lets other commands pass', async () => {
   const { machine, add, answer, tick, names } = setUp()
-  machine.tombstones = 4
+  machine.upkeep.tombstones = 4
   void add('large')
   void add('small', range('few', tokens.cart.hash))
   await answer()
   expect(names).toEqual(['small'])
-  machine.tombstones = 3
+  machine.upkeep.tombstones = 3
   tick(1)
   expect(names).toEqual(['small', 'large'])
 })
 
 it('never proposes a command that it has refused, or whose client has left (rule 17)', async () => {
   const { machine, commands, add, tick, names } = setUp({ maxWaiting: 3 })
-  machine.tombstones = 4
+  machine.upkeep.tombstones = 4
   const gone = new AbortController()
   const late = add('late', range(), { deadline: 5 })
   const left = add('left', range(), { signal: gone.signal })
@@ -146,14 +148,14 @@ it('never proposes a command that it has refused, or whose client has left (rule
   expect(commands.waiting).toBe(1)
   commands.close(new TrivetError('shutting-down', 'Stopped'))
   expect(await stopped).toMatchObject([{ error: { code: 'shutting-down' } }])
-  machine.tombstones = 0
+  machine.upkeep.tombstones = 0
   tick(1)
   expect(names).toEqual([])
 })
 
 it('holds a bounded number of bytes, but one command of any other team (rule 25)', async () => {
   const { machine, commands, add, tick } = setUp({ maxBytes: 2 * encodeCommand(range()).length })
-  machine.tombstones = 4
+  machine.upkeep.tombstones = 4
   void add('stays')
   const late = add('late', range(), { deadline: 5 })
   expect(await add('too large')).toMatchObject([{ error: { code: 'overloaded' } }])

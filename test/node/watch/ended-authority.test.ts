@@ -56,6 +56,6 @@ it('ends the streams of an expired token, and those of a replaced secret after i
   readers.push(...(await watchAs(bed, ['next'])))
   expect(await nextOf(bed, readers)).toEqual(['progress', 'progress', 'progress'])
   const later = founding.foundedAt + 1e6
-  await bed.machine.runAt(later, { type: 'expire', ...(await bed.machine.state.due(later, 10)) })
+  await bed.machine.runAt(later, { type: 'expire', ...(await bed.machine.state.upkeep.due(later, 10)) })
   expect(await nextOf(bed, readers)).toEqual(['revoked', 'revoked', 'progress'])
 })

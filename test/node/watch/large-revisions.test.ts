@@ -161,7 +161,7 @@ it('checks only the watchers of a token or store that ends', async () => {
   for (let count = 0; count < 50; count++) await bed.watch().read()
   const [hash, next] = ['w'.repeat(43), 'x'.repeat(43)]
   const principal = { type: 'component', grants: [{ store: 'default', access: 'read' }] } as const
-  const checks = vi.spyOn(bed.machine.state, 'token')
+  const checks = vi.spyOn(bed.machine.state.catalog, 'token')
   await bed.machine.run(
     { type: 'mintToken', token: admin, minted: { name: 'watcher', hash, principal } },
     { type: 'createStore', token: admin, definition: { name: 'brief' } },

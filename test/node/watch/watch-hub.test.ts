@@ -313,7 +313,7 @@ describe('a revision of several changes', () => {
     const reader = bed.watch({ store: 'sessions' })
     await reader.read()
     await bed.machine.run(set('x', '1', { store: 'sessions' }), set('y', '2', { store: 'sessions' }))
-    const due = await bed.machine.state.due(founding.foundedAt + 1e6, 10)
+    const due = await bed.machine.state.upkeep.due(founding.foundedAt + 1e6, 10)
     await bed.machine.runAt(founding.foundedAt + 1e6, { type: 'expire', ...due })
     await reader.until(({ types }) => types.filter((type) => type === 'expire').length === 2)
     expect(told(reader)).toEqual(['progress', 'set x 1', 'set y 2', 'expire x', 'expire y'])

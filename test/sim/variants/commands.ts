@@ -166,9 +166,10 @@ export const commands: readonly Variant[] = [
       },
       {
         file: 'node/node-state.ts',
-        find: '    if (item === undefined || !isExpired(item, leaderTime)) return item\n',
-        replace:
-          '    if (item === undefined || !isExpired(item, this.clock())) return item\n    return undefined\n',
+        find: '    this.#read(1)\n',
+        replace: `    return this.#unexpired((reads) => reads.get(store, key), () => [])
+      .then((item) => (item && isExpired(item, this.clock()) ? undefined : item))
+`,
       },
     ],
     focus: under(['clock jump'], { ttls: [1000, 60_000] }),
@@ -176,8 +177,8 @@ export const commands: readonly Variant[] = [
   one(
     'takes the word of the leader for what has expired, without the log',
     'node/node-state.ts',
-    '    if (item === undefined || !isExpired(item, leaderTime)) return item\n',
-    '    if (item === undefined || !isExpired(item, leaderTime)) return item\n    return undefined\n',
+    '      found = undefined\n',
+    "      if ('revision' in found && 'value' in found) return undefined\n",
   ),
   {
     name: 'decides by the clock of each member whether a key has expired',

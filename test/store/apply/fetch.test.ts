@@ -104,11 +104,11 @@ describe('values of 1 MiB', () => {
       const read = countBytes(level)
       await machine.run(...list)
       await machine.state.flush()
-      expect([read() < 2 ** 20, machine.state.store(store)?.bytes ?? 0, machine.state.tombstones]).toEqual([
-        true,
-        expect.toSatisfy((bytes) => bytes < 100),
-        0,
-      ])
+      expect([
+        read() < 2 ** 20,
+        machine.state.catalog.store(store)?.bytes ?? 0,
+        machine.state.upkeep.tombstones,
+      ]).toEqual([true, expect.toSatisfy((bytes) => bytes < 100), 0])
       await machine.state.recompute()
     }
   })

@@ -29,14 +29,14 @@ function drawOperation(random: Random, lease: string): Operation {
 
 /** The keys of each store now, its counts, and the keys of the store with history one revision ago. */
 async function contentOf(state: StateMachine) {
-  const present = await Promise.all(stores.map(({ name }) => state.list({ store: name, ...page })))
+  const present = await Promise.all(stores.map(({ name }) => state.reads.list({ store: name, ...page })))
   const at = { revision: Math.max(0, state.revision - 1) }
-  const past = await state.readHistory({ type: 'list', store: 'default', at, ...page })
+  const past = await state.reads.readHistory({ type: 'list', store: 'default', at, ...page })
   return {
     present,
     past,
-    counts: state.stores().map(({ keys, bytes }) => [keys, bytes]),
-    ...state.leaseUsage,
+    counts: state.catalog.stores().map(({ keys, bytes }) => [keys, bytes]),
+    ...state.catalog.leaseUsage,
   }
 }
 
@@ -62,5 +62,5 @@ it.each([1, 2, 3])('has the same outcomes and leaves the same keys, seed %i', as
     command = { token, ...transaction([], operations) }
   }
   expect(large.state.digest).not.toEqual(small.state.digest)
-  expect(await large.state.leases({ limit: 2 })).toHaveLength(1)
+  expect(await large.state.catalog.leases({ limit: 2 })).toHaveLength(1)
 })

@@ -23,7 +23,7 @@ it.each<Command>([
   const keysLeft = async (...keys: readonly string[]) => {
     await machine.run(...keys.map((key) => set(key, 'v')))
     const [outcome] = await machine.run(command)
-    return [outcome?.type === 'refused' ? outcome.code : 'done', machine.state.store(store)?.keys]
+    return [outcome?.type === 'refused' ? outcome.code : 'done', machine.state.catalog.store(store)?.keys]
   }
   const fitting = ['a'.repeat(100), 'b'.repeat(100)]
   expect(await keysLeft(...fitting, 'c')).toEqual(['done', 0])
@@ -41,9 +41,9 @@ it('leaves the events of a delete with large keys to the history of its store (r
   await machine.run(update({ history: hour }))
   const after = { revision: state.revision }
   await machine.run({ type: 'deleteRange', token, store, prefix: bytes('') })
-  expect((await state.openWatchLog()).since).toBe(state.revision)
+  expect((await state.reads.openWatchLog()).since).toBe(state.revision)
   let count = 0
   const query = { after, store: 1, matches: () => true, values: false }
-  for await (const { events } of state.historyEvents(query, state.revision)) count += events.length
+  for await (const { events } of state.reads.historyEvents(query, state.revision)) count += events.length
   expect(count).toBe(4200)
 })

@@ -95,16 +95,20 @@ describe.each(backends)('a restore on $name', ({ make }) => {
 
   /** Expects only what the founding has created. */
   function expectNothing(): void {
-    expect(target.state.stores().map(({ name, keys }) => [name, keys])).toEqual([
+    expect(target.state.catalog.stores().map(({ name, keys }) => [name, keys])).toEqual([
       ['default', 0],
       ['spare', 0],
     ])
-    expect(target.state.apps()).toEqual([])
-    expect(target.state.tokens().map(({ name }) => name)).toEqual(['admin', 'minted'])
+    expect(target.state.catalog.apps()).toEqual([])
+    expect(target.state.catalog.tokens().map(({ name }) => name)).toEqual(['admin', 'minted'])
   }
 
   async function collectAll(): Promise<void> {
-    for (let [store] = target.state.dropped(); store !== undefined; [store] = target.state.dropped()) {
+    for (
+      let [store] = target.state.upkeep.dropped();
+      store !== undefined;
+      [store] = target.state.upkeep.dropped()
+    ) {
       await target.run({ type: 'collect', store })
     }
   }
@@ -118,7 +122,7 @@ describe.each(backends)('a restore on $name', ({ make }) => {
     const keeping = step({ ...parts.end, keepsBackupTokens: true } as RestoreStep)
     expect(decodeCommand(encodeCommand(keeping, 6))).toEqual(keeping)
     await target.run(decodeCommand(encodeCommand(keeping, 5)))
-    expect(target.state.token(minted.hash)?.principal).toEqual({ type: 'component', grants: [] })
+    expect(target.state.catalog.token(minted.hash)?.principal).toEqual({ type: 'component', grants: [] })
   })
 
   it('is invisible until it is linked, and then appears atomically', async () => {
@@ -126,30 +130,30 @@ describe.each(backends)('a restore on $name', ({ make }) => {
     expectNothing()
     await reopen()
     expectNothing()
-    expect(target.state.dropped()).toEqual([])
+    expect(target.state.upkeep.dropped()).toEqual([])
     expect(await link()).toEqual({ type: 'restored', revision: source.state.revision })
     await target.state.recompute()
     for (const again of [false, true]) {
       if (again) await reopen()
       expect(await listing(target)).toEqual(await listing(source))
       expect(target.state.revision).toBe(source.state.revision)
-      expect(target.state.stores().map(({ name, ttl, keys }) => ({ name, ttl, keys }))).toEqual([
+      expect(target.state.catalog.stores().map(({ name, ttl, keys }) => ({ name, ttl, keys }))).toEqual([
         { name: 'spare', ttl: undefined, keys: 0 },
         { name: 'default', ttl: undefined, keys: 3 },
         { name: 'sessions', ttl: 60_000, keys: 1 },
       ])
-      expect(target.state.apps()).toEqual(source.state.apps())
+      expect(target.state.catalog.apps()).toEqual(source.state.catalog.apps())
     }
   })
 
   it('imports the tokens, and renames existing ones whose names conflict', async () => {
     await bringIn()
     await link()
-    expect(target.state.token(token)).toEqual(tokens.admin)
-    expect(target.state.token(tokens.cart.hash)).toEqual(tokens.cart)
-    expect(target.state.token('b'.repeat(43))).toMatchObject({ name: 'bot', principal: app })
-    expect(target.state.token(ownAdmin.hash)).toEqual({ ...ownAdmin, name: 'admin-2' })
-    expect(target.state.token('m'.repeat(43))).toMatchObject({ name: 'minted', mintedBy: 'admin-2' })
+    expect(target.state.catalog.token(token)).toEqual(tokens.admin)
+    expect(target.state.catalog.token(tokens.cart.hash)).toEqual(tokens.cart)
+    expect(target.state.catalog.token('b'.repeat(43))).toMatchObject({ name: 'bot', principal: app })
+    expect(target.state.catalog.token(ownAdmin.hash)).toEqual({ ...ownAdmin, name: 'admin-2' })
+    expect(target.state.catalog.token('m'.repeat(43))).toMatchObject({ name: 'minted', mintedBy: 'admin-2' })
   })
 
   it('sends watchers no events, and invalidates their positions', async () => {
@@ -164,17 +168,17 @@ describe.each(backends)('a restore on $name', ({ make }) => {
     await bringIn()
     await link()
     expect({ told, restores }).toEqual({ told: [], restores: 1 })
-    const history = await target.state.openWatchLog()
+    const history = await target.state.reads.openWatchLog()
     expect(history.since).toBe(source.state.revision)
     await reopen()
-    const again = await target.state.openWatchLog()
+    const again = await target.state.reads.openWatchLog()
     expect(again.since).toBe(source.state.revision)
   })
 
   it('lets restored keys expire, and continues the revisions', async () => {
     await bringIn()
     await link()
-    const due = await target.state.due(Number.MAX_SAFE_INTEGER, 10)
+    const due = await target.state.upkeep.due(Number.MAX_SAFE_INTEGER, 10)
     expect(due.records).toHaveLength(2)
     const revision = target.state.revision + 1
     expect(await target.run(set('new', 'n'))).toMatchObject([{ type: 'set', revision, created: true }])
@@ -241,23 +245,23 @@ describe.each(backends)('a restore on $name', ({ make }) => {
     expect(await link()).toEqual({ type: 'refused', code: 'change-in-progress' })
     await bringIn('r2')
     await reopen()
-    const over = target.state.restoreExpiresAt ?? 0
+    const over = target.state.upkeep.restoreExpiresAt ?? 0
     expect(over).toBeGreaterThan(founding.foundedAt + restoreTimeoutMs)
     await target.runAt(over - 1, openSession(1, ownAdmin.hash))
-    expect(target.state.restoreExpiresAt).toBe(over)
+    expect(target.state.upkeep.restoreExpiresAt).toBe(over)
     await target.runAt(over, openSession(2, ownAdmin.hash))
-    expect(target.state.restoreExpiresAt).toBeUndefined()
-    expect(target.state.dropped().length).toBeGreaterThan(0)
+    expect(target.state.upkeep.restoreExpiresAt).toBeUndefined()
+    expect(target.state.upkeep.dropped().length).toBeGreaterThan(0)
     await collectAll()
     expectNothing()
   })
 
   it('hides keys that expire meanwhile, and still matches its digest', async () => {
     await bringIn()
-    const { records } = await target.state.due(Number.MAX_SAFE_INTEGER, 10)
+    const { records } = await target.state.upkeep.due(Number.MAX_SAFE_INTEGER, 10)
     await target.runAt(founding.foundedAt + 100_000, { type: 'expire', records, tokens: [] })
     expect(await link()).toMatchObject({ type: 'restored' })
-    expect(await target.state.get('sessions', bytes('s'))).toBeUndefined()
+    expect(await target.state.reads.get('sessions', bytes('s'))).toBeUndefined()
     expect(await target.text('lasting')).toBe('y')
   })
 
@@ -297,6 +301,6 @@ async function partsOf(machine: Machine) {
 
 async function listing(machine: Machine) {
   const places = ['default', 'sessions', { app: 'todo', prefix: new Uint8Array() }] as const
-  const pages = places.map((store) => machine.state.list({ store, limit: 100, maxBytes: 1 << 20 }))
+  const pages = places.map((store) => machine.state.reads.list({ store, limit: 100, maxBytes: 1 << 20 }))
   return (await Promise.all(pages)).map(({ items }) => items)
 }

@@ -81,7 +81,7 @@ function peaks(level: StateLevel): { readonly batch: number; readonly read: numb
 }
 
 async function eventsOf({ state }: Machine): Promise<readonly string[]> {
-  const history = await state.openWatchLog()
+  const history = await state.reads.openWatchLog()
   const all: string[] = []
   for await (const { events } of history.pages({
     after: { revision: 0 },
@@ -248,7 +248,9 @@ describe.each(backends)('a member with little memory, on $name', ({ make }) => {
         // The next entry is applied while this batch is written.
         if (below(2) === 0) flushes.push(little.state.flush())
         const read = bytes(key())
-        expect(text(await little.state.get(store, read))).toBe(text(await much.state.get(store, read)))
+        expect(text(await little.state.reads.get(store, read))).toBe(
+          text(await much.state.reads.get(store, read)),
+        )
       }
       await Promise.all(flushes)
       expect(await eventsOf(little)).toEqual(await eventsOf(much))

@@ -62,7 +62,8 @@ async function setUp(testStates: TestStates, limits: Partial<Limits> = {}, comma
     state: machine.state,
     run: async (...commands: readonly Command[]) => (await machine.run(...commands)).map(brief),
     wait: (ms: number) => machine.runAt(machine.state.time + ms),
-    valid: (...keys: string[]) => keys.filter((key) => machine.state.token(secret(key)) !== undefined),
+    valid: (...keys: string[]) =>
+      keys.filter((key) => machine.state.catalog.token(secret(key)) !== undefined),
   }
 }
 
@@ -100,12 +101,12 @@ describe('an update', () => {
     await using testStates = new TestStates()
     const { run, state } = await setUp(testStates, { teamGrantBytes: 1000 })
     await run(...['a', 'b', 'c', 'd', 'e', 'f', 'g', 'h'].map((name) => mint(name, secret('web'))))
-    const before = state.tokens()
+    const before = state.catalog.tokens()
     const narrow = (principal: Principal) =>
       run({ type: 'updateToken', token: admin, name: 'web', principal })
     for (const prefixes of ['12', '123456789'])
       expect(await narrow(minter(...prefixes))).toEqual(['bytes of grants of a team'])
-    expect(state.tokens()).toEqual(before)
+    expect(state.catalog.tokens()).toEqual(before)
     expect(await narrow(minter('1'))).toEqual(['ok'])
   })
 
@@ -185,7 +186,7 @@ describe('a login', () => {
     }
     await wait(1000)
     expect(await run(logIn('ann', '4'), ...uses('4'))).toEqual(['ok', 'lease', 'session-expired', 'ok'])
-    expect(state.audit({}).entries.map(({ action }) => action)).toEqual(['token-create'])
+    expect(state.catalog.audit({}).entries.map(({ action }) => action)).toEqual(['token-create'])
   })
 
   it('is refused for a new subject beyond the limits, while known subjects go on', async () => {

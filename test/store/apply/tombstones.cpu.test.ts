@@ -40,7 +40,7 @@ async function drawCommand(random: Random, state: StateMachine): Promise<Command
       write,
     ])()
   const some = <One>(make: () => One, most: number) => Array.from({ length: 1 + random.below(most) }, make)
-  const due = await state.due(state.time, 100)
+  const due = await state.upkeep.due(state.time, 100)
   const fill = () => ({ token, ...transaction([], some(write, 12)) })
   return random.pick<() => Command>([
     fill,
@@ -58,16 +58,16 @@ async function drawCommand(random: Random, state: StateMachine): Promise<Command
 /** What readers find now, and at one revision of the past. */
 async function contentOf(state: StateMachine, revision: number) {
   const [store, at] = ['default', { revision }]
-  const readHistory = state.readHistory.bind(state)
+  const readHistory = state.reads.readHistory.bind(state)
   const changes = { type: 'changes', store, from: at, values: true, limit: 1000 } as const
   const changedKeys = { type: 'changedKeys', store, from: at, values: true, limit: 100 } as const
   const watched = { store: 1, after: at, matches: () => true, values: true }
   const reads = [
     ...stores.flatMap(({ name }) => [
-      state.list({ store: name, ...page }),
-      state.list({ store: name, ...page, limit: 2, reverse: true }),
-      state.getAll(name, keys),
-      ...keys.map((key) => state.get(name, key)),
+      state.reads.list({ store: name, ...page }),
+      state.reads.list({ store: name, ...page, limit: 2, reverse: true }),
+      state.reads.getAll(name, keys),
+      ...keys.map((key) => state.reads.get(name, key)),
     ]),
     readHistory({ type: 'list', store, at, ...page }),
     ...keys.map((key) => readHistory({ type: 'get', store, at, keys: [key] })),
@@ -76,12 +76,12 @@ async function contentOf(state: StateMachine, revision: number) {
     readHistory(changedKeys),
     readHistory({ ...changedKeys, deleted: true }),
     readHistory({ ...changedKeys, by: 'admin' }),
-    state.flush().then(() => Array.fromAsync(state.historyEvents(watched, state.revision))),
+    state.flush().then(() => Array.fromAsync(state.reads.historyEvents(watched, state.revision))),
     Array.fromAsync(state.copies.backup()),
   ]
-  const counts = state.stores().map(({ keys, bytes }) => [keys, bytes])
+  const counts = state.catalog.stores().map(({ keys, bytes }) => [keys, bytes])
   const found = await Promise.all(reads.map((read) => read.catch(String)))
-  return JSON.stringify([found, counts, state.leaseUsage], (_, one) =>
+  return JSON.stringify([found, counts, state.catalog.leaseUsage], (_, one) =>
     one?.type === 'Buffer'
       ? String(Buffer.from(one.data))
       : one instanceof Uint8Array
@@ -112,13 +112,13 @@ it.each([1, 2, 3])('shows the same to every reader, and ends with the same rows,
     expect(await lazy.machine.run(command)).toEqual(await plain.machine.run(command))
   for (let left = 60; left > 0; left--) {
     await run(await drawCommand(random, plain.state))
-    seen.add(lazy.state.tombstones)
+    seen.add(lazy.state.upkeep.tombstones)
     const revision = Math.max(0, plain.state.revision - random.below(8))
     const [found, expected] = [await contentOf(lazy.state, revision), await contentOf(plain.state, revision)]
     if (found !== expected) expect(JSON.parse(found)).toEqual(JSON.parse(expected))
   }
   expect([...seen].sort()).toEqual([0, 1, 2])
-  while (lazy.state.tombstones > 0) await run({ type: 'collectRange' })
+  while (lazy.state.upkeep.tombstones > 0) await run({ type: 'collectRange' })
   for (const { state } of [plain, lazy]) await state.flush()
   expect(await dump(lazy.level)).toEqual(await dump(plain.level))
   await lazy.state.recompute()

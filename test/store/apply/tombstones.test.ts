@@ -53,7 +53,7 @@ async function setUp(testStates: TestStates, more = {}) {
 /** Returns the number of steps. */
 async function collectAll(machine: Machine): Promise<number> {
   let steps = 0
-  for (; machine.state.tombstones > 0; steps++) await machine.run(collect)
+  for (; machine.state.upkeep.tombstones > 0; steps++) await machine.run(collect)
   await machine.state.flush()
   await machine.state.recompute()
   return steps
@@ -78,12 +78,12 @@ describe('a tombstone', () => {
     await using testStates = new TestStates()
     const { level, machine, state } = await setUp(testStates)
     expect(await machine.text('r/49', store)).toBeUndefined()
-    expect(state.store(store)).toMatchObject({ keys: 1, bytes: 6 })
-    expect((await state.list({ store, ...size })).items).toHaveLength(1)
+    expect(state.catalog.store(store)).toMatchObject({ keys: 1, bytes: 6 })
+    expect((await state.reads.list({ store, ...size })).items).toHaveLength(1)
     expect([await rowsIn('records', level), state.digest.index]).toEqual([51, 2])
     expect(await collectAll(machine)).toBe(3)
     expect([await rowsIn('records', level), await rowsIn('tombstones', level)]).toEqual([1, 0])
-    expect([state.revision, state.store(store)]).toMatchObject([52, { keys: 1, bytes: 6 }])
+    expect([state.revision, state.catalog.store(store)]).toMatchObject([52, { keys: 1, bytes: 6 }])
   })
 
   const absent = { store, conditions: [{ type: 'absent' }] } as const
@@ -106,7 +106,7 @@ describe('a tombstone', () => {
     const { level, machine } = await setUp(testStates)
     expect(await machine.run(command)).toMatchObject([outcome])
     await collectAll(machine)
-    expect([await rowsIn('records', level), machine.state.store(store)?.keys]).toEqual([left, left])
+    expect([await rowsIn('records', level), machine.state.catalog.store(store)?.keys]).toEqual([left, left])
   })
 
   it('is left by large values, and a step ends after their bytes', async () => {
@@ -120,7 +120,7 @@ describe('a tombstone', () => {
     await using testStates = new TestStates()
     const { machine, state } = await setUp(testStates)
     await machine.run(...fill(100))
-    expect([await collectAll(machine), state.store(store)?.keys]).toEqual([5, 101])
+    expect([await collectAll(machine), state.catalog.store(store)?.keys]).toEqual([5, 101])
   })
 
   it.each([
@@ -136,7 +136,7 @@ describe('a tombstone', () => {
     })
     for (let n = 0; n <= earlier; n++) await machine.run(...fill(keys), range)
     await machine.state.flush()
-    expect([machine.state.tombstones, await rowsIn('records', level)]).toEqual([earlier, 0])
+    expect([machine.state.upkeep.tombstones, await rowsIn('records', level)]).toEqual([earlier, 0])
   })
 
   it('goes on after a restart and after a snapshot, to the same rows', async () => {
@@ -161,7 +161,7 @@ describe('a tombstone', () => {
     await using testStates = new TestStates()
     const { level, machine, state } = await setUp(testStates)
     await machine.run({ type: 'dropStore', token, name: store }, { type: 'collect', store: 2 })
-    expect(state.dropped()).toEqual([])
+    expect(state.upkeep.dropped()).toEqual([])
     await machine.run({ type: 'trimHistory', store: 2, maxBytes: 1 })
     await collectAll(machine)
     expect([await rowsIn('records', level), await rowsIn('historyChanges', level)]).toEqual([0, 0])
@@ -172,15 +172,15 @@ describe('a tombstone', () => {
     const { level, machine, state } = await setUp(testStates)
     await machine.run(collect, { type: 'trimHistory', store: 2, maxBytes: 1 })
     await collectAll(machine)
-    expect([await rowsIn('historyChanges', level), state.store(store)?.reach?.bytes]).toEqual([0, 0])
+    expect([await rowsIn('historyChanges', level), state.catalog.store(store)?.reach?.bytes]).toEqual([0, 0])
   })
 
   it('lets an expiry remove a hidden row that is due, without a revision', async () => {
     await using testStates = new TestStates()
     const { machine, state } = await setUp(testStates, { ttl: 100 })
     const time = state.time + 100
-    await machine.runAt(time, { type: 'expire', ...(await state.due(time, 100)) })
-    expect([(await state.due(time, 100)).records, state.revision]).toEqual([[], 52])
+    await machine.runAt(time, { type: 'expire', ...(await state.upkeep.due(time, 100)) })
+    expect([(await state.upkeep.due(time, 100)).records, state.revision]).toEqual([[], 52])
   })
 
   it('is not read again by listings and deletes of its range, which find the keys written since', async () => {
@@ -202,7 +202,7 @@ describe('a tombstone', () => {
       return opened
     }
     const listed = async (reverse: boolean) =>
-      (await state.list({ store, ...size, reverse })).items.map(({ key }) => String(Buffer.from(key)))
+      (await state.reads.list({ store, ...size, reverse })).items.map(({ key }) => String(Buffer.from(key)))
     expect([await listed(false), await listed(true)]).toEqual([
       ['other', 'r/25', 'r/new'],
       ['r/new', 'r/25', 'other'],
@@ -227,7 +227,7 @@ it('lists beyond very many hidden rows in a copy, and without one on a full disk
   let copies = 0
   const freeze = level.freeze.bind(level)
   level.freeze = () => (++copies === 1 ? freeze() : Promise.reject(new TrivetError('storage-full', 'Full')))
-  const list = () => machine.state.list({ store: 'default', ...size })
+  const list = () => machine.state.reads.list({ store: 'default', ...size })
   const page = { items: [{ revision: 22_001 }], more: false }
   expect([await list(), await list(), copies]).toMatchObject([page, page, 2])
 })

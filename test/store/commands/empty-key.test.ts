@@ -63,14 +63,14 @@ it('is written, read, listed, expired and deleted', async () => {
   expect(written).toMatchObject([{ created: true }, { created: true }, { created: true }])
   expect(await machine.text('')).toBe('a value')
   const list = async (more: object = {}) => {
-    const page = await machine.state.list({ store: 'default', limit: 1, maxBytes: 1000, ...more })
+    const page = await machine.state.reads.list({ store: 'default', limit: 1, maxBytes: 1000, ...more })
     return [page.items.map(({ key }) => Buffer.from(key).toString()), page.more]
   }
   expect(await list()).toEqual([[''], true])
   expect(await list({ after: bytes('') })).toEqual([['a'], false])
   expect(await list({ after: bytes('a'), reverse: true })).toEqual([[''], false])
   await machine.runAt(foundedAt, { ...set('', 'brief'), ttl: 5 } as Command)
-  const { records } = await machine.state.due(foundedAt + 5, 10)
+  const { records } = await machine.state.upkeep.due(foundedAt + 5, 10)
   expect(records).toMatchObject([{ key: bytes('') }])
   await machine.runAt(foundedAt + 5, { type: 'expire', records, tokens: [] })
   expect(await machine.text('')).toBeUndefined()

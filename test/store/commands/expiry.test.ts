@@ -98,9 +98,9 @@ describe('an expired record', () => {
       ['expire', 2, 1],
       ['set', 2, 2],
     ])
-    const item = await machine.state.get('default', bytes('k'))
+    const item = await machine.state.reads.get('default', bytes('k'))
     expect(item).toMatchObject({ revision: 2, createdRevision: 2 })
-    expect(machine.state.store('default')).toMatchObject({ keys: 1, bytes: 4 })
+    expect(machine.state.catalog.store('default')).toMatchObject({ keys: 1, bytes: 4 })
     await machine.state.flush()
     expect(await machine.state.recompute()).toMatchObject({ digest: machine.state.digest.digest })
   })

@@ -21,7 +21,7 @@ describe.each<[string, Command]>([
     const machine = await testStates.open(await memory())
     const expiresAfter = async (ms: number, ...before: Command[]) => {
       await machine.runAt(founding.foundedAt + ms, ...before, keep)
-      const expires = (await machine.state.get('sessions', key))?.expires
+      const expires = (await machine.state.reads.get('sessions', key))?.expires
       return expires && expires - founding.foundedAt
     }
     expect(await expiresAfter(0)).toBe(60_000)

@@ -217,12 +217,12 @@ describe('an altered row', () => {
   it('stops the state machine as damaged, and nothing more is served', async () => {
     const level = await killed(9)
     const { state } = await testStates.open(await level.altered(recordKey(1, bytes('key-9')), undefined))
-    expect((await state.list({ store: 'default', limit: 9, maxBytes: 999 })).items).toHaveLength(4)
+    expect((await state.reads.list({ store: 'default', limit: 9, maxBytes: 999 })).items).toHaveLength(4)
     await expect(state.recompute()).rejects.toThrow(StateDamagedError)
     expect(testStates.failures.map(({ type }) => type)).toEqual(['damaged'])
     expect(state.failure?.type).toBe('damaged')
     expect(state.verified).toBe(false)
-    await expect(state.get('default', bytes('shared'))).rejects.toThrow(StateDamagedError)
+    await expect(state.reads.get('default', bytes('shared'))).rejects.toThrow(StateDamagedError)
   })
 
   it('of an unknown table is refused at open, but not reported as damage', async () => {

@@ -32,7 +32,7 @@ export async function pastAgrees(state: StateMachine, model: Model, step = 3): P
   for (const { number, app, definition, dropped, records } of model.stores) {
     if (dropped) continue
     const store = app === undefined ? definition.name : { app, prefix: new Uint8Array() }
-    const reach = state.store(store)?.reach
+    const reach = state.catalog.store(store)?.reach
     assert.equal(reach === undefined, definition.history === undefined)
     if (reach === undefined) continue
     const past = model.pastOf(number)
@@ -42,11 +42,12 @@ export async function pastAgrees(state: StateMachine, model: Model, step = 3): P
     const kept = past.changes.filter(({ revision }) => revision > since)
     const subject = { state, store, number, past, records, since, kept }
     const earlier = { time: reach.time - 1 }
-    const isAudited = state.audit({ action: 'store-create', store: definition.name }).entries.length > 0
+    const isAudited =
+      state.catalog.audit({ action: 'store-create', store: definition.name }).entries.length > 0
     const isComplete = since === 0 || (since === past.createdAt && isAudited)
     if (isComplete && earlier.time < model.time) await compareAt(subject, earlier, true)
     for (const at of [{ revision: since - 1 }, ...(isComplete ? [] : [earlier])])
-      await assert.rejects(state.readHistory({ type: 'get', store, at, keys: [] }), {
+      await assert.rejects(state.reads.readHistory({ type: 'get', store, at, keys: [] }), {
         code: 'compacted',
         revision: since,
       })
@@ -92,7 +93,7 @@ async function compareAt(
   const listed: LimitedItem[] = []
   const limit = 2 + (expected.size >> 2)
   for (let more = true; more; ) {
-    const page = await state.readHistory({
+    const page = await state.reads.readHistory({
       type: 'list',
       store,
       at,
@@ -107,7 +108,7 @@ async function compareAt(
   const purged = [...expected].filter((pair) => past.isPurged(...pair)).map(([key]) => key)
   for (const key of purged) {
     expected.delete(key)
-    await assert.rejects(state.readHistory({ type: 'get', store, at, keys: [bytesOf(key)] }), {
+    await assert.rejects(state.reads.readHistory({ type: 'get', store, at, keys: [bytesOf(key)] }), {
       code: 'compacted',
     })
   }
@@ -116,7 +117,7 @@ async function compareAt(
     [...expected].map((pair) => described(...pair)),
   )
   const keys = [...new Set(past.changes.map(({ key }) => key))].filter((key) => !purged.includes(key))
-  const { items } = await state.readHistory({ type: 'get', store, at, keys: keys.map(bytesOf) })
+  const { items } = await state.reads.readHistory({ type: 'get', store, at, keys: keys.map(bytesOf) })
   assert.deepEqual(
     keys.map((key, n) => described(key, items[n])),
     keys.map((key) => described(key, expected.get(key))),
@@ -148,7 +149,7 @@ async function compareChanges(
     const found: unknown[][] = []
     let next: Position | undefined
     do {
-      const page = await state.readHistory({
+      const page = await state.reads.readHistory({
         ...query,
         type: 'changes',
         store,
@@ -196,7 +197,7 @@ async function compareChangedKeys(
   const limit = 2 + (expected.length >> 1)
   let after: Uint8Array | undefined
   do {
-    const page = await state.readHistory({
+    const page = await state.reads.readHistory({
       ...query,
       type: 'changedKeys',
       store,
@@ -221,7 +222,7 @@ async function compareChangedKeys(
 
 /** A late watcher must get the same events from both histories, as far as both reach back. */
 async function compareEvents({ state, number, since }: Subject, model: Model): Promise<void> {
-  const local = await state.openWatchLog(number)
+  const local = await state.reads.openWatchLog(number)
   const query = {
     store: number,
     after: { revision: Math.max(since, local.since) },
@@ -229,7 +230,7 @@ async function compareEvents({ state, number, since }: Subject, model: Model): P
     values: true,
   }
   const [ofNode, ofStore] = await Promise.all(
-    [local.pages(query), state.historyEvents(query, model.revision)].map(async (pages) =>
+    [local.pages(query), state.reads.historyEvents(query, model.revision)].map(async (pages) =>
       (await all(pages))
         .flatMap(({ events }) => events)
         .map(({ key, record, ...event }) => ({

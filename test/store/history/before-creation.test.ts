@@ -93,20 +93,22 @@ class Subject extends TestStates {
     const { store, machine } = this
     const page = { store, limit: 100, values: false }
     const reads = [
-      machine.state
+      machine.state.reads
         .readHistory({ type: 'get', store, at: from, keys: [bytes('kept')] })
         .then(({ items }) => items.filter(Boolean)),
-      machine.state
+      machine.state.reads
         .readHistory({ type: 'list', ...page, at: from, maxBytes: 1000 })
         .then(({ items }) => items),
-      machine.state.readHistory({ type: 'changes', ...page, to: from }).then(({ changes }) => changes),
-      machine.state
+      machine.state.reads
+        .readHistory({ type: 'changes', ...page, to: from, order: 'oldest' })
+        .then(({ changes }) => changes),
+      machine.state.reads
         .readHistory({ type: 'changedKeys', ...page, from, deleted: true })
         .then(({ keys }) => keys),
-      machine.state
+      machine.state.reads
         .readHistory({ type: 'changedKeys', ...page, from, fromField: 'to', by: 'admin' })
         .then(({ keys }) => keys),
-      machine.state
+      machine.state.reads
         .readHistory({ type: 'changedKeys', ...page, from, fromField: 'to' })
         .then(({ keys }) => keys),
     ]
@@ -171,7 +173,7 @@ const cases: readonly Case[] = [
     'a trim',
     refused,
     async (one) => {
-      const store = one.machine.state.store(one.store)?.number ?? 0
+      const store = one.machine.state.catalog.store(one.store)?.number ?? 0
       await one.run({ type: 'trimHistory', store, maxBytes: 1 })
     },
   ],

@@ -70,9 +70,12 @@ describe.each(removals.map(([name, commands, ttl]) => ({ name, commands, ttl }))
       const bed = await setUp(testStates, room, ttl)
       const { machine } = bed
       const time = machine.state.time + 2000
-      const bytesBefore = machine.state.store(store)?.reach?.bytes
-      await machine.runAt(time, ...commands, { type: 'expire', ...(await machine.state.due(time, 10)) })
-      expect(machine.state.store(store)?.keys).toBe(0)
+      const bytesBefore = machine.state.catalog.store(store)?.reach?.bytes
+      await machine.runAt(time, ...commands, {
+        type: 'expire',
+        ...(await machine.state.upkeep.due(time, 10)),
+      })
+      expect(machine.state.catalog.store(store)?.keys).toBe(0)
       return { ...bed, bytesBefore }
     }
 
@@ -80,18 +83,21 @@ describe.each(removals.map(([name, commands, ttl]) => ({ name, commands, ttl }))
       await using testStates = new TestStates()
       const { machine, notices, before } = await remove(testStates, 6000)
       expect(await textAt(machine, 'k4', before)).toBe(value)
-      expect(machine.state.histories.room).toBe(6000 - 5 * (150 + 3 * 2 + 1000))
+      expect(machine.state.upkeep.histories.room).toBe(6000 - 5 * (150 + 3 * 2 + 1000))
       expect(notices).toEqual([])
     })
 
     it('writes no history without space, and the history of its store starts over (rule 27)', async () => {
       await using testStates = new TestStates()
       const { machine, notices, before, bytesBefore } = await remove(testStates, 5000)
-      expect(machine.state.store(store)?.reach).toMatchObject({ revision: before + 1, bytes: bytesBefore })
+      expect(machine.state.catalog.store(store)?.reach).toMatchObject({
+        revision: before + 1,
+        bytes: bytesBefore,
+      })
       await expect(textAt(machine, 'k4', before)).rejects.toMatchObject({ code: 'compacted' })
       expect(notices).toEqual([expect.stringContaining('the history of the store default begins again')])
       await trim(machine)
-      expect(machine.state.store(store)?.reach?.bytes).toBe(0)
+      expect(machine.state.catalog.store(store)?.reach?.bytes).toBe(0)
       await machine.run(set('k0', 'a'), set('k0', 'b'), set('kept', 'new', { store: 'other' }))
       expect(await textAt(machine, 'k0', before + 1)).toBeUndefined()
       expect(await textAt(machine, 'k0', before + 2)).toBe('a')
@@ -109,7 +115,7 @@ it('counts single deletes together, also across a restart, until the limit is li
   const machine = first.on((await testStates.open(await level.reopened(1), { founding })).state)
   expect(await textAt(machine, 'k0', before)).toBe(value)
   await machine.run(del('k2'), limit(undefined), del('k3'))
-  expect(machine.state.store(store)?.reach?.revision).toBe(before + 3)
+  expect(machine.state.catalog.store(store)?.reach?.revision).toBe(before + 3)
   expect(await textAt(machine, 'k3', before + 3)).toBe(value)
 })
 

@@ -88,7 +88,7 @@ describe('the history of a store', () => {
     await machine.run(set('a', 'x'.repeat(3000), { store: 'other' }), del('a', { store: 'other' }))
     await machine.run(update({ historyBytes: 50_000 }), ...times(9500, (n) => set(`k${n % 50}`, `${n}`)))
     expect(await trim(machine)).toBe(2)
-    expect(machine.state.store(store)?.reach?.bytes).toSatisfy(
+    expect(machine.state.catalog.store(store)?.reach?.bytes).toSatisfy(
       (size: number) => size > 10_000 && size <= 50_000,
     )
     expect(await textAt(machine, 'a', 1, 'other')).toHaveLength(3000)
@@ -117,7 +117,7 @@ describe('the history of a store', () => {
     await state.flush()
     const opened = iterators(level)
     for (const reverse of [false, true]) {
-      const { items } = await state.readHistory({
+      const { items } = await state.reads.readHistory({
         type: 'list',
         store,
         at: { revision: 700 },
@@ -128,7 +128,7 @@ describe('the history of a store', () => {
       expect(items.map(({ value }) => String(value))).toEqual(Array(601).fill('first').with(300, '99'))
     }
     expect(opened()).toBeLessThan(60)
-    const { keys } = await state.readHistory({
+    const { keys } = await state.reads.readHistory({
       type: 'changedKeys',
       store,
       by: 'cart',

@@ -71,7 +71,7 @@ async function revisionsOf({ state }: Machine, query: Pick<ChangesQuery, 'key' |
   const revisions: number[] = []
   let after: Position | undefined
   do {
-    const page = await state.readHistory({ ...query, type: 'changes', store, values: false, after })
+    const page = await state.reads.readHistory({ ...query, type: 'changes', store, values: false, after })
     revisions.push(...page.changes.map(({ revision }) => revision))
     after = page.next
   } while (after !== undefined)
@@ -133,7 +133,7 @@ describe('a store with few keys and many changes', () => {
     expect(await revisionsOf(machine, { key, order: 'oldest', limit: 1000 })).toEqual(revisions)
     expect(await revisionsOf(machine, { key, order: 'newest', limit: 333 })).toEqual(revisions.toReversed())
     expect(await revisionsOf(machine, { key, order: 'oldest', limit: 5, by: 'cart' })).toEqual([29_000])
-    const { keys } = await state.readHistory({
+    const { keys } = await state.reads.readHistory({
       type: 'changedKeys',
       store,
       by: 'cart',
@@ -163,9 +163,9 @@ describe('a store with few keys and many changes', () => {
     for (let n = 0; n < 70; n++) await machine.run(...times(1000, (at) => set(`k${100 + n}/${at}`, '')))
     await machine.run(set('k169/5', 'new'), del('k169/6'))
     const query = { type: 'changedKeys', store, from: { revision: 70_000 }, values: false, limit: 9 } as const
-    const first = await machine.state.readHistory(query)
+    const first = await machine.state.reads.readHistory(query)
     expect(first).toMatchObject({ keys: [], next: expect.any(Uint8Array) })
-    const rest = await machine.state.readHistory({ ...query, after: first.next })
+    const rest = await machine.state.reads.readHistory({ ...query, after: first.next })
     expect(rest).toMatchObject({
       keys: [{ key: bytes('k169/5') }, { key: bytes('k169/6') }],
       next: undefined,
@@ -200,7 +200,7 @@ describe('a watcher that resumes on a store with history', () => {
     const machine = await testStates.open(level, { founding })
     for (const round of [0, 1, 2])
       await machine.run(...times(1500, (n) => set(`k${n}`, `${round}`.padEnd(400))))
-    const history = await machine.state.openWatchLog(1)
+    const history = await machine.state.reads.openWatchLog(1)
     const opened = iterators(level)
     const pages = await all(
       history.pages({ store: 1, after: { revision: 1500 }, matches: () => true, values: true }),

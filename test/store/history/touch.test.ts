@@ -17,7 +17,7 @@ const together = (...then: Operation[]): Command => ({ type: 'transaction', toke
 const leases = ['a'.repeat(32), 'b'.repeat(32)] as const
 
 async function pastOf({ state }: Machine, revision: number) {
-  return (await state.readHistory({ type: 'get', store, keys: [key], at: { revision } })).items[0]
+  return (await state.reads.readHistory({ type: 'get', store, keys: [key], at: { revision } })).items[0]
 }
 
 describe.each([
@@ -50,7 +50,7 @@ describe.each([
     }
     expect(revisions).toEqual([2, 2, 2, 3, 3, 4, 4, 5, 6])
     expect(await pastOf(machine, 1)).toMatchObject({ revision: 1, expires: undefined })
-    const { changes } = await machine.state.readHistory({
+    const { changes } = await machine.state.reads.readHistory({
       type: 'changes',
       store,
       key,

@@ -265,14 +265,14 @@ it.each(['wide', 'deep', 'app'])(
     const seen: string[] = []
     look = () =>
       seen.push(
-        `${state().tokens().length} ${[0, count - 1].map((at) => state().token(secret(`t${at}`)) !== undefined)}`,
+        `${state().catalog.tokens().length} ${[0, count - 1].map((at) => state().catalog.token(secret(`t${at}`)) !== undefined)}`,
       )
     await run(shape === 'app' ? { type: 'removeApp', token: admin, app: 'todo' } : revoke('t0'))
     const pauses = Map.groupBy(seen, (one) => one)
     expect([...pauses.keys()]).toEqual([`${count + 1} true,true`, '1 false,false'])
     for (const { length } of pauses.values()) expect(length).toBeGreaterThan(count / 10)
     await restart()
-    expect(state().tokens()).toEqual([tokens.admin])
+    expect(state().catalog.tokens()).toEqual([tokens.admin])
   },
 )
 
@@ -282,9 +282,9 @@ it('lists tokens in pages that add up to the whole list', async () => {
   await run(mint('b'), mint('a'), rotate('a', 'one', 5000), rotate('a', 'two', 9000), mint('c'))
   const pages: (readonly Token[])[] = []
   while (pages.at(-1)?.length !== 0)
-    pages.push(state().tokens({ after: pages.at(-1)?.at(-1), maxBytes: 1000 }))
+    pages.push(state().catalog.tokens({ after: pages.at(-1)?.at(-1), maxBytes: 1000 }))
   expect(pages.map(({ length }) => length)).toEqual([2, 2, 2, 0])
-  expect(pages.flat()).toEqual(state().tokens())
+  expect(pages.flat()).toEqual(state().catalog.tokens())
 })
 
 describe('a full store', () => {

@@ -43,7 +43,7 @@ describe.each([0.2, 3])('a read of many keys that pauses, with steps of %d ms (r
         }
       })()
       while (seen.length < 3 || turn < 4) {
-        const items = await machine.state.getAll('default', keys, { maxBytes: 4 * keys.length })
+        const items = await machine.state.reads.getAll('default', keys, { maxBytes: 4 * keys.length })
         seen.push([items[0], items.at(-1)].map((item) => `${item?.revision} ${item?.value}`))
         await realClock.turn()
       }

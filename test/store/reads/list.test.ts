@@ -3,7 +3,8 @@
 import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import type { Rows } from '../../../src/store/engine/level.ts'
-import type { Command, LimitedItem, ListQuery, StateReader } from '../../../src/store/model/types.ts'
+import type { Command, LimitedItem, ListQuery } from '../../../src/store/model/types.ts'
+import type { StateMachine } from '../../../src/store/state-machine.ts'
 import { MemoryState } from '../../../src/testing/simulator/storage/memory-state.ts'
 import { bytes, del, founding, set, TestStates, tokens } from '../fixtures.ts'
 
@@ -11,8 +12,8 @@ const level = { store: 'default', delimiters: [bytes('/')], limit: 1000, maxByte
 
 const namesOf = (items: readonly LimitedItem[]) => items.map(({ key }) => Buffer.from(key).toString())
 
-async function allPages(state: StateReader, query: ListQuery): Promise<string[]> {
-  const { items, more } = await state.list(query)
+async function allPages(state: StateMachine, query: ListQuery): Promise<string[]> {
+  const { items, more } = await state.reads.list(query)
   if (!more) return namesOf(items)
   expect(items).toHaveLength(query.limit)
   return [...namesOf(items), ...(await allPages(state, { ...query, after: items.at(-1)?.key }))]

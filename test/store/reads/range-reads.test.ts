@@ -65,7 +65,7 @@ async function filled(testStates: TestStates, { isCold = false, isOld = false })
     value: encodePointer(key, decodePointer(key, row), headOf(row)),
   }))
   if (isOld) await level.write(shortened, clock)
-  for (let n = 0; n < 12; n++) await state.get('default', Buffer.from('missing'))
+  for (let n = 0; n < 12; n++) await state.reads.get('default', Buffer.from('missing'))
   reads.count = 0
   return { state, reads }
 }
@@ -82,11 +82,11 @@ describe.each([{}, { isCold: true }, { isOld: true }, { isCold: true, isOld: tru
     it('reads no value beyond the limit', async () => {
       await using testStates = new TestStates()
       const { state, reads } = await filled(testStates, how)
-      expect(shown(await readUpTo(state, 'default', keys, 50_000))).toBe(
+      expect(shown(await readUpTo(state.reads, 'default', keys, 50_000))).toBe(
         'value 30000, head 90000, value 20000',
       )
       expect(reads.count).toBe(how.isOld === true ? 3 : 2)
-      expect(shown((await state.list({ ...query, valueBytes: 50_000 })).items)).toBe(
+      expect(shown((await state.reads.list({ ...query, valueBytes: 50_000 })).items)).toBe(
         'value 30000, head 90000, head 20000',
       )
       expect(reads.count).toBe(how.isOld === true ? 6 : 3)
@@ -95,9 +95,9 @@ describe.each([{}, { isCold: true }, { isOld: true }, { isCold: true, isOld: tru
     it('lists keys without reading their values', async () => {
       await using testStates = new TestStates()
       const { state, reads } = await filled(testStates, how)
-      const heads = await state.list({ ...query, valueBytes: 0 })
+      const heads = await state.reads.list({ ...query, valueBytes: 0 })
       expect(reads.count).toBe(how.isOld === true ? 3 : 0)
-      const { items } = await state.list(query)
+      const { items } = await state.reads.list(query)
       expect(heads.items).toEqual(items.map(({ value, ...head }) => ({ ...head, size: value.length })))
     })
   },

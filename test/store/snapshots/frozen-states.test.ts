@@ -12,7 +12,7 @@ it('reports a frozen state that is closed during a read as closed, not damaged',
   const machine = await testStates.open(level)
   await machine.run(...Array.from({ length: 600 }, (_, n) => set(`key-${n}`, 'x'.repeat(1000))))
   for (let turns = 0; turns < 8; turns++) {
-    const read = await machine.state.openRead([{ store: 'default' }], { limit: 500, maxBytes: 2 ** 20 })
+    const read = await machine.state.reads.openRead([{ store: 'default' }], { limit: 500, maxBytes: 2 ** 20 })
     const pages = Promise.allSettled([Readable.from(read.pages()).toArray()])
     for (let n = 0; n < turns; n++) await turn()
     await read.close()

@@ -75,9 +75,9 @@ async function salvaged(name: string, harm: (path: string) => Promise<void>) {
     expect(losses.some(covers), `${key} with harm to ${name}`).toBe(true)
   }
   if (survey.isComplete) expect(wrong).toBe(0)
-  expect(machine.state.store('default')?.keys).toBe(keys)
-  const { records } = await machine.state.due(founding.foundedAt + 100_000, 100)
-  expect(records).toHaveLength(machine.state.store('sessions')?.keys ?? 0)
+  expect(machine.state.catalog.store('default')?.keys).toBe(keys)
+  const { records } = await machine.state.upkeep.due(founding.foundedAt + 100_000, 100)
+  expect(records).toHaveLength(machine.state.catalog.store('sessions')?.keys ?? 0)
   return { wrong, losses, isComplete: survey.isComplete, flawedLog: await findFlawedLog(realDisk, directory) }
 }
 

@@ -127,7 +127,7 @@ describe.each(backends)('a snapshot on $name', ({ make }) => {
     expect(await transfer(snapshot, loader, 256 * 1024)).toBe(256 * 1024)
     await loader.finish()
     const { state } = await testStates.open(level, { founding: large })
-    expect(Buffer.compare((await state.get('default', bytes('b')))?.value ?? bytes(''), value)).toBe(0)
+    expect(Buffer.compare((await state.reads.get('default', bytes('b')))?.value ?? bytes(''), value)).toBe(0)
     expect(state.digest.digest).toBe(snapshot.digest)
   })
 

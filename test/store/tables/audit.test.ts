@@ -65,7 +65,7 @@ describe('the audit log (rule 35)', () => {
       },
       { type: 'revokeToken', token, name: 'admin' },
     )
-    const lines = machine.state
+    const lines = machine.state.catalog
       .audit({})
       .entries.map((one) =>
         `${one.token} ${one.action} ${one.store ?? '-'} ${formatDetails(one.details)}`.trim(),
@@ -103,7 +103,7 @@ describe('the audit log (rule 35)', () => {
     await refound(restarted, recovered, realClock)
     const { state } = await testStates.open(restarted, { founding: recovered })
     await state.recompute()
-    expect(state.audit({}).entries).toHaveLength(1)
+    expect(state.catalog.audit({}).entries).toHaveLength(1)
   })
 
   it('records a retry once, and a refusal never', async () => {
@@ -116,7 +116,7 @@ describe('the audit log (rule 35)', () => {
       entry(3, [batch([[2, retried]])]),
       entry(4, [batch([[3, deleteRange('a', tokens.cart.hash)]])]),
     ])
-    expect(state.audit({}).entries).toHaveLength(1)
+    expect(state.catalog.audit({}).entries).toHaveLength(1)
   })
 
   it('gives records for log lines, but writes no row, while older members remain', async () => {
@@ -124,7 +124,7 @@ describe('the audit log (rule 35)', () => {
     const { state } = await testStates.open(new MemoryState())
     const [applied] = await state.apply([entry(1, [batch([[1, deleteRange('a')]])])])
     expect(applied?.audit).toMatchObject([{ token: 'admin', action: 'range-delete' }])
-    expect(state.audit({})).toEqual({ entries: [], recording: false })
+    expect(state.catalog.audit({})).toEqual({ entries: [], recording: false })
   })
 
   it('accepts a report only from a token that may do what it reports', async () => {
@@ -141,7 +141,9 @@ describe('the audit log (rule 35)', () => {
     ]
     const outcomes = await machine.run(...reports.map((one) => report(tokens.cart.hash, one)))
     expect(outcomes.map(({ type }) => type)).toEqual(['refused', 'refused', 'refused', 'refused', 'done'])
-    expect(machine.state.audit({}).entries).toMatchObject([{ token: 'cart', details: { prefix: 'cart/' } }])
+    expect(machine.state.catalog.audit({}).entries).toMatchObject([
+      { token: 'cart', details: { prefix: 'cart/' } },
+    ])
     for (const malformed of [
       { action: 'store-drop' },
       { details: { prefix: '' } },
@@ -177,8 +179,10 @@ describe('the audit log (rule 35)', () => {
     machine = machine.on((await testStates.open(restarted, current)).state)
     await machine.run(...flood)
     await machine.state.flush()
-    expect(machine.state.audit({ before: 100 }).entries.map(({ id }) => id)).toEqual([7, 6, 5, 4, 3, 2, 1])
-    expect(machine.state.audit({ limit: 1 })).toMatchObject({
+    expect(machine.state.catalog.audit({ before: 100 }).entries.map(({ id }) => id)).toEqual([
+      7, 6, 5, 4, 3, 2, 1,
+    ])
+    expect(machine.state.catalog.audit({ limit: 1 })).toMatchObject({
       entries: [{ id: 257, details: { tokenMintedBy: 'minter' } }],
       next: 257,
     })

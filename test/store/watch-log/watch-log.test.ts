@@ -18,7 +18,7 @@ async function all<T>(pages: AsyncIterable<T>): Promise<readonly T[]> {
 }
 
 async function read({ state }: Machine, { after = 0, values = true } = {}): Promise<readonly WatchLogPage[]> {
-  const history = await state.openWatchLog()
+  const history = await state.reads.openWatchLog()
   return all(history.pages({ after: { revision: after }, store: 1, matches: () => true, values }))
 }
 
@@ -73,13 +73,13 @@ describe.each(backends)('the watch log on $name', ({ make }) => {
     const at = founding.foundedAt
     await machine.runAt(at, set('a', '1'))
     await machine.runAt(at, set('a', '2'))
-    const reader = await machine.state.openWatchLog()
+    const reader = await machine.state.reads.openWatchLog()
     await machine.runAt(at + 5000, set('a', '3'))
     await machine.runAt(at + 10_000, set('a', '4'))
     await machine.state.flush()
     const rows = () => level.keys({ gte: Buffer.of(0, 0x83), lt: Buffer.of(0, 0x85) }).all()
     await eventually(async () => expect((await rows()).length).toBe(1))
-    const later = await machine.state.openWatchLog()
+    const later = await machine.state.reads.openWatchLog()
     expect([later.since, later.through]).toEqual([3, 4])
     const query = { after: { revision: 0 }, store: 1, matches: () => true, values: true }
     await expect(all(reader.pages(query))).rejects.toThrow(WatchLogGoneError)
@@ -120,7 +120,7 @@ it('starts after an unreadable replaced value, and the state keeps running', asy
   await using testStates = new TestStates()
   const machine = await withFlawIn(testStates, watchLogTables.replaced)
   await expect(read(machine)).rejects.toThrow(WatchLogGoneError)
-  expect((await machine.state.openWatchLog()).since).toBe(1)
+  expect((await machine.state.reads.openWatchLog()).since).toBe(1)
   expect((await read(machine, { after: 1 })).flatMap(text)).toEqual(['set a 2'])
   expect(testStates.failures).toEqual([])
 })

@@ -1,0 +1,82 @@
+// Reads what the state keeps in memory: tokens, stores, leases and the audit log. `LocalState` describes the members that it has too.
+
+import type { AuditPage, AuditQuery } from '../../protocol/audit.ts'
+import type { AppliedState } from '../apply/apply.ts'
+import { supports } from '../model/features.ts'
+import type { LeaseQuery, LeaseStatus } from '../model/leases.ts'
+import type { AppStatus, Namespace, StoreStatus, Token, TokenPage } from '../model/types.ts'
+import type { LeaseUsage } from '../tables/leases.ts'
+import { statusOf } from '../tables/stores.ts'
+
+export class Catalog {
+  readonly #applied: AppliedState
+
+  constructor(applied: AppliedState) {
+    this.#applied = applied
+  }
+
+  get storeChanges(): number {
+    return this.#applied.stores.changes
+  }
+
+  changedStores(since: number): readonly string[] | undefined {
+    return this.#applied.stores.changedSince(since)
+  }
+
+  storeNames(): readonly string[] {
+    return this.#applied.stores.names()
+  }
+
+  get rights(): number {
+    const { tokens, stores } = this.#applied
+    return tokens.changes + stores.changes
+  }
+
+  token(hash: string): Token | undefined {
+    return this.#applied.tokenOf(hash)
+  }
+
+  hashOfToken(name: string): string | undefined {
+    return this.#applied.tokens.named(name)?.hash
+  }
+
+  tokens(page?: TokenPage): readonly Token[] {
+    return this.#applied.tokens.list(this.#applied.expiryCutoff, page)
+  }
+
+  store(namespace: Namespace): StoreStatus | undefined {
+    const store = this.#applied.stores.at(namespace)
+    return store === undefined ? undefined : this.#withReach(statusOf(store))
+  }
+
+  stores(): readonly StoreStatus[] {
+    return this.#applied.stores.statuses().map((status) => this.#withReach(status))
+  }
+
+  #withReach(status: StoreStatus): StoreStatus {
+    return status.history === undefined
+      ? status
+      : Object.assign(status, { reach: this.#applied.histories.reach(status.number) })
+  }
+
+  apps(): readonly AppStatus[] {
+    return this.#applied.stores.apps()
+  }
+
+  async leases(query: LeaseQuery): Promise<readonly LeaseStatus[]> {
+    return this.#applied.leases.find(query, this.#applied.stores)
+  }
+
+  /** See `TokenTable.nextToExpire`. */
+  expiringTokens(limit: number): readonly { readonly name: string; readonly expires: number }[] {
+    return this.#applied.tokens.nextToExpire(limit)
+  }
+
+  get leaseUsage(): LeaseUsage {
+    return { ...this.#applied.leases.total }
+  }
+
+  audit(query: AuditQuery<number>): AuditPage<number> {
+    return { ...this.#applied.audit.page(query), recording: supports(this.#applied.commandVersion, 'audit') }
+  }
+}

@@ -1,0 +1,57 @@
+// The reads of keys, of their past and of the watch log. Each rejects once the state has failed or is being closed.
+
+import type { HistoryQuery, HistoryResults, LocalState } from '../model/types.ts'
+import { openWatchLog, type WatchLogLoss, type WatchLogReader } from '../watch-log/watch-log-reader.ts'
+import { HistoryReads } from './history-reads.ts'
+import { KeyReads } from './key-reads.ts'
+import type { RangeReads } from './range-reads.ts'
+
+export type Reads = Pick<LocalState, 'get' | 'getAll' | 'list' | 'openRead' | 'readHistory'> & {
+  readonly historyEvents: HistoryReads['events']
+  /** The watch log, up to everything applied so far. With `store` it begins where all values of that store are kept. */
+  openWatchLog(store?: number): Promise<WatchLogReader>
+}
+
+type ReadsOptions = ConstructorParameters<typeof KeyReads>[0] &
+  ConstructorParameters<typeof HistoryReads>[0] & {
+    readonly ranges: RangeReads
+    /** Throws if nothing may be read any more. */
+    readonly checkUsable: () => void
+  }
+
+export function readsOf(options: ReadsOptions): Reads {
+  const { level, reading, flush, ranges, checkUsable } = options
+  const [keys, history] = [new KeyReads(options), new HistoryReads(options)]
+  const loss: WatchLogLoss = { through: 0, ofStores: new Map() }
+  const historyValues = history.writtenValues.bind(history)
+  return {
+    async get(store, key) {
+      checkUsable()
+      return keys.get(store, key)
+    },
+    async getAll(store, list, budget = {}) {
+      checkUsable()
+      return keys.getAll(store, list, budget)
+    },
+    async list(query, options) {
+      checkUsable()
+      return ranges.list(query, options)
+    },
+    async openRead(list, size) {
+      checkUsable()
+      return ranges.openRead(list, size)
+    },
+    async readHistory<Query extends HistoryQuery>(
+      query: Query,
+      options?: { signal?: AbortSignal | undefined },
+    ) {
+      checkUsable()
+      return (await history.read(query, options?.signal)) as HistoryResults[Query['type']]
+    },
+    historyEvents: (query, through) => history.events(query, through),
+    async openWatchLog(store) {
+      await flush()
+      return reading(() => openWatchLog({ level, reading, loss, historyValues }, store))
+    },
+  }
+}

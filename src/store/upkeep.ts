@@ -1,0 +1,77 @@
+// Tells the leader what it must remove from the state: what has expired, was deleted or dropped, or exceeds a history.
+
+import type { Clock } from '../runtime/clock.ts'
+import type { AppliedState } from './apply/apply.ts'
+import type { RowSource } from './engine/pages.ts'
+import type { StateGuard } from './engine/state-guard.ts'
+import type { Histories } from './history/histories.ts'
+import type { Due, DueRecord } from './model/types.ts'
+import { type DueRecordsQuery, dueRecords } from './reads/due-records.ts'
+import type { RangeReads } from './reads/range-reads.ts'
+
+type UpkeepOptions = RowSource & {
+  readonly applied: AppliedState
+  readonly ranges: RangeReads
+  readonly guard: StateGuard
+  readonly clock: Clock
+  /** The share of the overlay that is in use. */
+  readonly overlayShare: () => number
+  readonly flush: () => Promise<void>
+}
+
+/** The share of the overlay that a backlog may fill. */
+const backlogShare = 1 / 8
+
+export class Upkeep {
+  readonly histories: Readonly<Pick<Histories, 'isEmpty' | 'largestBytes' | 'room' | 'due' | 'takeGrowth'>>
+  readonly #options: UpkeepOptions
+
+  constructor(options: UpkeepOptions) {
+    this.histories = options.applied.histories
+    this.#options = options
+  }
+
+  /** At most `limit` records and tokens that expire at `now` or before, in milliseconds since the epoch. The earliest come first. */
+  async due(now: number, limit: number): Promise<Due> {
+    this.#options.guard.checkUsable()
+    return this.#options.ranges.due(now, limit)
+  }
+
+  /** See `dueRecords`. */
+  async *dueRecords(now: number, query: DueRecordsQuery): AsyncGenerator<readonly DueRecord[], void> {
+    const pages = dueRecords(this.#options, now, query)
+    const next = () => this.#options.guard.usable(() => pages.next())
+    for (let page = await next(); page.done !== true; page = await next()) yield page.value
+  }
+
+  /** See `NextExpiry.takeWrites`. */
+  takeExpiringWrites(): number {
+    return this.#options.applied.changes.expiries.takeWrites()
+  }
+
+  /** Whether an entry with this log time would end a lease. */
+  hasDueLease(time: number): boolean {
+    return this.#options.applied.leases.hasDue(time)
+  }
+
+  /** The log time at which the restore under way is given up, unless another step of it comes; undefined if there is none. */
+  get restoreExpiresAt(): number | undefined {
+    return this.#options.applied.restore.expiresAt
+  }
+
+  /** How many range deletes still have rows for `collectRange` to remove. */
+  get tombstones(): number {
+    return this.#options.applied.tombstones.all.length
+  }
+
+  /** The numbers of dropped stores whose records must still be removed. */
+  dropped(): readonly number[] {
+    return this.#options.applied.stores.dropped()
+  }
+
+  /** Call it between the steps of a backlog, which would otherwise fill the overlay and make every write wait for a large batch. */
+  async awaitBacklogRoom(): Promise<void> {
+    const { overlayShare, guard, flush } = this.#options
+    if (overlayShare() > backlogShare && !guard.isStopped) await flush()
+  }
+}
