@@ -108,9 +108,15 @@ class Comparison {
     for (const [at, one] of expected.entries()) {
       const { commands = [] } = this.#compared.written.entries[one.index - 1] ?? {}
       const [, command] = commands.find(([number]) => number === one.id.number) ?? []
-      same(textOf(one), textOf(found[at]), `the ${command?.type} in entry ${one.index}`)
+      same(this.#textOf(one), this.#textOf(found[at]), `the ${command?.type} in entry ${one.index}`)
     }
     assert.equal(found.length, expected.length, 'the number of outcomes')
+  }
+
+  /** Before command version 9 a refused mint does not name its field. */
+  #textOf(applied: AppliedCommand | undefined): string {
+    const { member, isExact } = this.#compared
+    return member.isReleased && !isExact ? textOf(applied).replace('field:grants,', '') : textOf(applied)
   }
 
   /** A read sees every change before it began, and misses no key that nothing has touched. */
@@ -181,7 +187,8 @@ class Comparison {
     const { since, pages } = await state.openWatchLog(store)
     const query = { store, after: { revision: since }, matches: () => true, values: true }
     const found = await eventsIn(pages(query)).catch((error: Error) => {
-      if (error.name === 'WatchLogGoneError' || Reflect.get(error, 'code') === 'compacted') return undefined
+      // The history of the store had a value, and has lost it.
+      if (Reflect.get(error, 'code') === 'compacted') return undefined
       throw error
     })
     const expected = written.moments

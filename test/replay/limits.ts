@@ -110,9 +110,9 @@ export function withRoomForScenes(limits: Limits, random: Random): Limits {
   }
 }
 
-/** The model evicts no audit entries, and counts an idempotency key also if its refusal is not kept. */
+/** The model evicts no audit entries, counts an idempotency key also if its refusal is not kept, and names another `readBytes`. */
 export function withinModel(limits: Limits): Limits {
-  return limitNames.filter((name) => /audit|IdempotencyKeys/.test(name)).reduce(withRealLimit, limits)
+  return limitNames.filter((name) => /audit|IdempotencyKeys|readBytes/.test(name)).reduce(withRealLimit, limits)
 }
 
 export function drawThresholds(random: Random): Thresholds {

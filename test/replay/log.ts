@@ -1,5 +1,6 @@
 // Generates a log while one member applies it in the plainest way: each entry alone, with the usual thresholds, and written at once.
 
+import assert from 'node:assert/strict'
 import type { Entry } from '../../src/raft/types.ts'
 import type { ChangeEvent } from '../../src/store/model/change.ts'
 import type { AppliedCommand, Command } from '../../src/store/model/types.ts'
@@ -145,6 +146,7 @@ export class LogWriter implements AsyncDisposable {
 
   async #note(applied: readonly AppliedCommand[], hasView: boolean): Promise<void> {
     const { state } = this
+    assert(state.tombstones <= this.#plan.cluster.limits.tombstones, 'There are too many tombstones')
     await state.flush()
     this.#moments.push({
       applied,

@@ -4,20 +4,19 @@
 
 import assert from 'node:assert/strict'
 import { commandVersionOf, encodeCommand } from '../../src/store/commands/commands.ts'
-import type { StateLevel } from '../../src/store/engine/level.ts'
 import { commandVersion, featureVersions } from '../../src/store/model/features.ts'
 import { formatLimits } from '../../src/store/model/limits.ts'
 import type { Command, Founding } from '../../src/store/model/types.ts'
-import { tableOf } from '../../src/store/rows/rows.ts'
 import { StateMachine } from '../../src/store/state-machine.ts'
 import { Random } from '../../src/testing/simulator/random.ts'
 import { agrees, sameAnswers } from '../store/agreement.ts'
-import { batch, bytes, del, founding, Machine, memory, rows, tokens } from '../store/fixtures.ts'
+import { batch, del, founding, memory } from '../store/fixtures.ts'
 import { Model } from '../store/reference/state.ts'
 import { compare } from './comparison.ts'
 import { drawLimits, withinModel, withRealLimit, withRoomForScenes } from './limits.ts'
 import { encodeLog, entriesOfLog, type LogPlan, LogWriter, type Written } from './log.ts'
 import { type Cluster, Member } from './member.ts'
+import { checkRemoval } from './removal.ts'
 import { textOf } from './view.ts'
 
 /** `difference` is undefined if all members agree. */
@@ -40,7 +39,7 @@ export async function replay(seed: number): Promise<Replayed> {
   const random = new Random(Math.imul(seed, 0x9e3779b1))
   const hasScenes = seed % 2 === 1
   const earlier = hasScenes ? featureVersions.largeRanges : featureVersions.versionedRules
-  const version = random.happens(hasScenes ? 0.2 : 0.5) ? earlier : commandVersion
+  const version = random.happens(hasScenes ? 0.1 : 0.5) ? earlier : commandVersion
   const upgradedAt = version === commandVersion ? 0 : random.below(2 * entriesOfLog.plain)
   // The model knows no restore, no budget of the history, and no purge in several steps.
   const hasModel = hasScenes && random.happens(0.3)
@@ -63,7 +62,7 @@ export async function replay(seed: number): Promise<Replayed> {
   return judged(plan, random, async (writer, written, happened) => {
     const log = encodeLog(written.entries, plan.understood)
     if (hasModel) await checkModel(plan, written, writer.state)
-    if (hasScenes) await checkNothingIsLeft(writer.state, writer.level)
+    if (hasScenes) await checkRemoval(writer, plan.cluster.limits)
     if (hasTwin) {
       const cluster = { ...plan.cluster, limits: { ...plan.cluster.limits, tombstones: 0 } }
       const member = new Member(cluster, new Random(random.below(2 ** 31)), { happened })
@@ -129,7 +128,7 @@ function withoutCorrections(command: Command): Command {
 }
 
 function drawCluster(random: Random, commandVersion: number, hasScenes: boolean): Cluster {
-  const history = random.happens(hasScenes ? 0.8 : 0.6) ? { history: 60_000 } : {}
+  const history = random.happens(0.65) ? { history: 60_000 } : {}
   const stores = ['default', 'other'].map((name) => ({ name, ...history }))
   const founded: Founding = { ...founding, stores, commandVersion }
   const limits = drawLimits(random)
@@ -181,40 +180,3 @@ async function checkModel(
   }
   await agrees(state, model, 17)
 }
-
-/** Deletes everything, and does the leader's upkeep. No reader shows a row that is left behind, so this looks at the rows. */
-async function checkNothingIsLeft(state: StateMachine, level: StateLevel): Promise<void> {
-  const machine = new Machine(state)
-  machine.understood = commandVersion
-  const token = tokens.admin.hash
-  // Everything has expired by then, also an unfinished restore.
-  const time = state.time + 3_600_000
-  const { items } = await state.list({ store: 'default', limit: 1000, maxBytes: 2 ** 20 })
-  await machine.runAt(
-    time,
-    { type: 'deleteRange', token, store: 'default', prefix: bytes('a/') },
-    ...items.map(({ key }) => del(key)),
-    { type: 'updateStore', token, name: 'default', changes: { history: null } },
-    ...state.stores().map(({ name }): Command => ({ type: 'dropStore', token, name })),
-    ...state.apps().map(({ id }): Command => ({ type: 'removeApp', token, app: id })),
-  )
-  for (let left = 1000; ; left--) {
-    const due = await state.due(time, 1000)
-    const upkeep: Command[] = [
-      ...(due.records.length > 0 ? [{ type: 'expire', ...due } as const] : []),
-      ...(state.tombstones > 0 ? [{ type: 'collectRange' } as const] : []),
-      ...state.dropped().map((store) => ({ type: 'collect', store }) as const),
-      ...state.histories.due(time, 0).map((store) => ({ type: 'trimHistory', store, maxBytes: 0 }) as const),
-    ]
-    if (upkeep.length === 0) break
-    assert(left > 0, `The upkeep does not end: ${textOf(upkeep)}`)
-    await machine.runAt(time, ...upkeep, ...upkeep, ...upkeep)
-  }
-  await state.flush()
-  const tables = new Set((await rows(level)).map(([key]) => tableOf(key)))
-  const left = [...tables].filter((table) => !lasting.includes(table))
-  assert.equal(textOf([left, state.store('default')?.bytes]), '[[],0]', `Rows or bytes are left: ${left}`)
-  await state.recompute()
-}
-
-const lasting = ['meta', 'stores', 'tokens', 'origins', 'outcomes', 'sessions', 'idempotencyKeys', 'audit']

@@ -100,11 +100,29 @@ export class Scenes {
     const step = (): Command[] => {
       const at = random.below(keysOfScenes.length)
       const [start = '', end = 'z'] = [keysOfScenes[at], keysOfScenes[at + 2 + random.below(8)]]
-      const inside = set(keysOfScenes[at + random.below(3)] ?? start, 'again', place)
-      return [
-        { type: 'deleteRange', ...place, prefix: bytes(''), start: bytes(start), end: bytes(end) },
-        ...random.pick([[], [inside], [inside], [this.#limit(place)]]),
+      const key = keysOfScenes[at + random.below(2)] ?? start
+      const purge: Command = {
+        type: 'purgeHistory',
+        token: admin,
+        store: place.store,
+        purgedKey: bytes(key),
+        after: 0,
+      }
+      const inside = [
+        [],
+        [set(key, 'again', place)],
+        [set(key, 'again', place)],
+        [purge],
+        [this.#limit(place)],
       ]
+      const range: Command = {
+        type: 'deleteRange',
+        ...place,
+        prefix: bytes(''),
+        start: bytes(start),
+        end: bytes(end),
+      }
+      return [random.happens(0.8) ? range : this.#prefixes(place), ...random.pick(inside)]
     }
     yield [
       { type: 'limitHistory', room: random.happens(0.3) ? undefined : random.pick([5000, 2 ** 30]) },
@@ -204,7 +222,11 @@ export class Scenes {
       ['none', 'none', 15, 60, 500],
       ['none', 'none', { lease }, 60],
     ] as const)
-    const sizes = random.pick([[1], [0, 1, 30], [1, 30, 600, 1000]])
+    const sizes = random.pick([
+      [0, 1, 30],
+      [1, 30, 600, 1000],
+      [1, 600],
+    ])
     const share = random.pick([0.4, 0.9])
     const sets = keysOfScenes
       .filter(() => random.happens(share))
