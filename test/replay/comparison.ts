@@ -108,27 +108,35 @@ class Comparison {
     for (const [at, one] of expected.entries()) {
       const { commands = [] } = this.#compared.written.entries[one.index - 1] ?? {}
       const [, command] = commands.find(([number]) => number === one.id.number) ?? []
-      same(this.#textOf(one), this.#textOf(found[at]), `the ${command?.type} in entry ${one.index}`)
+      same(
+        this.#comparable(textOf(one)),
+        this.#comparable(textOf(found[at])),
+        `the ${command?.type} in entry ${one.index}`,
+      )
     }
     assert.equal(found.length, expected.length, 'the number of outcomes')
   }
 
-  /** Before command version 9 a refused mint does not name its field. */
-  #textOf(applied: AppliedCommand | undefined): string {
+  /** Leaves out what is meant to differ. */
+  #comparable(text = ''): string {
     const { member, isExact } = this.#compared
-    return member.isReleased && !isExact ? textOf(applied).replace('field:grants,', '') : textOf(applied)
+    if (isExact) return text
+    // A hidden value that lies before the beginning of its history never gets there, so no purge counts it.
+    const uncounted = text.replace(/purged:\d+/g, '')
+    // Before command version 9 a refused mint does not name its field.
+    return member.isReleased ? uncounted.replace('field:grants,', '') : uncounted
   }
 
   /** A read sees every change before it began, and misses no key that nothing has touched. */
   async #checkKeys(): Promise<void> {
     const { member, written, random } = this.#compared
     const { state } = member
-    const [store, begun] = [state.store('default')?.number, state.revision]
+    const [store, begun] = [state.catalog.store('default')?.number, state.revision]
     const keys = random.shuffled(readKeys).slice(0, random.pick([1, 8]))
     const items = await (random.happens(0.5)
-      ? state.getAll('default', keys)
-      : Promise.all(keys.map((key) => state.get('default', key))))
-    if (state.store('default')?.number !== store) return
+      ? state.reads.getAll('default', keys)
+      : Promise.all(keys.map((key) => state.reads.get('default', key))))
+    if (state.catalog.store('default')?.number !== store) return
     const events = written.moments.flatMap((moment) => moment.events).filter((event) => event.store === store)
     for (const [at, item] of items.entries()) {
       const key = textOf(keys[at])
@@ -158,7 +166,7 @@ class Comparison {
     const { state } = this.#compared.member
     const at = { revision: Math.max(0, state.revision - this.#compared.random.below(3)) }
     const query = { type: 'list', store: 'default', at, limit: 1000, maxBytes: 2 ** 20 } as const
-    const read = () => resultOf(() => state.readHistory(query))
+    const read = () => resultOf(() => state.reads.readHistory(query))
     const before = await read()
     return async () => {
       const found = await read()
@@ -175,7 +183,8 @@ class Comparison {
     // Before command version 9 a history does not know the minters of a token.
     const isCorrected = (name: string) => member.isReleased && !isExact && name.includes('by:')
     for (const [name, found] of await viewOf(member.state, isExact))
-      if (!isCorrected(name)) same(view.get(name), found, `${name} after entry ${index}`)
+      if (!isCorrected(name))
+        same(this.#comparable(view.get(name)), this.#comparable(found), `${name} after entry ${index}`)
     await this.#checkWatchLog()
   }
 
@@ -183,8 +192,8 @@ class Comparison {
   async #checkWatchLog(): Promise<void> {
     const { member, written } = this.#compared
     const { state } = member
-    const store = state.store('default')?.number ?? 0
-    const { since, pages } = await state.openWatchLog(store)
+    const store = state.catalog.store('default')?.number ?? 0
+    const { since, pages } = await state.reads.openWatchLog(store)
     const query = { store, after: { revision: since }, matches: () => true, values: true }
     const found = await eventsIn(pages(query)).catch((error: Error) => {
       // The history of the store had a value, and has lost it.

@@ -84,7 +84,7 @@ const thresholdChoices: Choices<Thresholds> = {
   syncReadKeys: few,
   warmReadKeys: few,
   eagerValueBytes: bytes,
-  pageKeys: few,
+  tombstoneSurvivors: [0, 1, 3, 1000],
   pieceRecords: few,
   cachedRows: few,
 }
@@ -102,9 +102,12 @@ export function withRoomForScenes(limits: Limits, random: Random): Limits {
     rangeKeyBytes: random.pick([60, 1000, 1000]),
   }
   const { tokens, clusterTokens, teamGrantBytes, clusterGrantBytes, stores, apps } = formatLimits
+  const steps = random.happens(0.5) ? formatLimits : { ...limits, historyStepChanges: random.pick(fewer) }
   return {
     ...limits,
     ...wider,
+    historyStepChanges: steps.historyStepChanges,
+    historyStepBytes: steps.historyStepBytes,
     ...{ tokens, clusterTokens, teamGrantBytes, clusterGrantBytes, stores, apps },
     leases: random.happens(0.7) ? leases : limits.leases,
   }
@@ -112,7 +115,9 @@ export function withRoomForScenes(limits: Limits, random: Random): Limits {
 
 /** The model evicts no audit entries, counts an idempotency key also if its refusal is not kept, and names another `readBytes`. */
 export function withinModel(limits: Limits): Limits {
-  return limitNames.filter((name) => /audit|IdempotencyKeys|readBytes/.test(name)).reduce(withRealLimit, limits)
+  return limitNames
+    .filter((name) => /audit|IdempotencyKeys|readBytes/.test(name))
+    .reduce(withRealLimit, limits)
 }
 
 export function drawThresholds(random: Random): Thresholds {

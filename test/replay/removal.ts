@@ -30,7 +30,11 @@ export async function checkRemoval({ state, level }: LogWriter, limits: Limits):
   await state.flush()
   const tables = new Set((await rows(level)).map(([key]) => tableOf(key)))
   const left = [...tables].filter((table) => !lasting.includes(table))
-  assert.equal(textOf([left, state.store('default')?.bytes]), '[[],0]', `Rows or bytes are left: ${left}`)
+  assert.equal(
+    textOf([left, state.catalog.store('default')?.bytes]),
+    '[[],0]',
+    `Rows or bytes are left: ${left}`,
+  )
   await state.recompute()
 }
 
@@ -44,11 +48,11 @@ async function checkBudget(machine: Machine): Promise<void> {
     room,
   })
   const prefix = bytes('a/')
-  const { items } = await state.list({ ...everything, prefix })
+  const { items } = await state.reads.list({ ...everything, prefix })
   const [outcome] = await machine.runAt(state.time, { type: 'deleteRange', token, store: 'default', prefix })
-  if (outcome?.type !== 'rangeDeleted' || state.store('default')?.history === undefined) return
+  if (outcome?.type !== 'rangeDeleted' || state.catalog.store('default')?.history === undefined) return
   const costs = items.map((item) => costOfDelete(item.key.length, { ...item, size: item.value.length }))
-  const taken = room - (state.histories.room ?? 0)
+  const taken = room - (state.upkeep.histories.room ?? 0)
   assert.equal(
     taken,
     costs.reduce((sum, cost) => sum + cost, 0),
@@ -61,21 +65,23 @@ async function deleteEverything(machine: Machine): Promise<void> {
   const { state } = machine
   // Everything has expired by then, also an unfinished restore.
   const time = state.time + 3_600_000
-  const { items } = await state.list(everything)
+  const { items } = await state.reads.list(everything)
   await machine.runAt(
     time,
     ...items.map(({ key }) => del(key)),
     { type: 'updateStore', token, name: 'default', changes: { history: null } },
-    ...state.stores().map(({ name }): Command => ({ type: 'dropStore', token, name })),
-    ...state.apps().map(({ id }): Command => ({ type: 'removeApp', token, app: id })),
+    ...state.catalog.stores().map(({ name }): Command => ({ type: 'dropStore', token, name })),
+    ...state.catalog.apps().map(({ id }): Command => ({ type: 'removeApp', token, app: id })),
   )
   for (let left = 1000; ; left--) {
-    const due = await state.due(time, 1000)
+    const due = await state.upkeep.due(time, 1000)
     const upkeep: Command[] = [
       ...(due.records.length > 0 ? [{ type: 'expire', ...due } as const] : []),
-      ...(state.tombstones > 0 ? [{ type: 'collectRange' } as const] : []),
-      ...state.dropped().map((store) => ({ type: 'collect', store }) as const),
-      ...state.histories.due(time, 0).map((store) => ({ type: 'trimHistory', store, maxBytes: 0 }) as const),
+      ...(state.upkeep.tombstones > 0 ? [{ type: 'collectRange' } as const] : []),
+      ...state.upkeep.dropped().map((store) => ({ type: 'collect', store }) as const),
+      ...state.upkeep.histories
+        .due(time, 0)
+        .map((store) => ({ type: 'trimHistory', store, maxBytes: 0 }) as const),
     ]
     if (upkeep.length === 0) break
     assert(left > 0, `The upkeep does not end: ${textOf(upkeep)}`)

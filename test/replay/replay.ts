@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict'
 import { commandVersionOf, encodeCommand } from '../../src/store/commands/commands.ts'
 import { commandVersion, featureVersions } from '../../src/store/model/features.ts'
-import { formatLimits } from '../../src/store/model/limits.ts'
+import { formatLimits, type Limits } from '../../src/store/model/limits.ts'
 import type { Command, Founding } from '../../src/store/model/types.ts'
 import { StateMachine } from '../../src/store/state-machine.ts'
 import { Random } from '../../src/testing/simulator/random.ts'
@@ -50,14 +50,10 @@ export async function replay(seed: number): Promise<Replayed> {
     hasScenes,
     hasRestores: !hasModel,
     understood: (index) => (index > upgradedAt ? commandVersion : version),
-    adapt: (command) =>
-      hasModel
-        ? unmodelled.includes(command.type)
-          ? del('none')
-          : command
-        : hasTwin
-          ? withoutSizesOfHistory(command)
-          : command,
+    adapt: (command) => {
+      if (hasModel) return unmodelled.includes(command.type) ? del('none') : command
+      return hasTwin ? withoutSizesOfHistory(command, drawn.limits) : command
+    },
   }
   return judged(plan, random, async (writer, written, happened) => {
     const log = encodeLog(written.entries, plan.understood)
@@ -75,8 +71,13 @@ export async function replay(seed: number): Promise<Replayed> {
   })
 }
 
-/** A history grows when the rows of a range are removed. So a trim to some size may end elsewhere if that happens later. */
-function withoutSizesOfHistory(command: Command): Command {
+/**
+ * A history grows when the rows of a range are removed. So a trim to some size, or a step of a purge, may end elsewhere if that happens
+ * later.
+ */
+function withoutSizesOfHistory(command: Command, { historyStepChanges }: Limits): Command {
+  if (command.type === 'purgeHistory' && historyStepChanges < formatLimits.historyStepChanges)
+    return del('none')
   if (command.type === 'trimHistory' && command.maxBytes > 1) return { ...command, maxBytes: 2 ** 40 }
   if (command.type !== 'updateStore' && command.type !== 'updateApp') return command
   return { ...command, changes: { ...command.changes, historyBytes: null } }
@@ -108,7 +109,7 @@ export async function replayOnRelease(seed: number, { Machine, version }: Releas
     understood: () => (isExact ? version : commandVersion),
     adapt: (command) => {
       if (isExact) return readable(command)
-      return command.type === 'collectRange' ? command : withoutCorrections(readable(command))
+      return command.type === 'collectRange' ? command : withoutCorrections(readable(command), cluster.limits)
     },
   }
   return judged(plan, random, async (_, written, happened) => {
@@ -122,9 +123,9 @@ export async function replayOnRelease(seed: number, { Machine, version }: Releas
 }
 
 /** Leaves out what command version 9 is meant to decide otherwise: the cost of a delete for a history, and rotations. */
-function withoutCorrections(command: Command): Command {
+function withoutCorrections(command: Command, limits: Limits): Command {
   if (command.type === 'limitHistory' && command.room) return { ...command, room: 2 ** 30 }
-  return command.type === 'rotateToken' ? del('none') : withoutSizesOfHistory(command)
+  return command.type === 'rotateToken' ? del('none') : withoutSizesOfHistory(command, limits)
 }
 
 function drawCluster(random: Random, commandVersion: number, hasScenes: boolean): Cluster {

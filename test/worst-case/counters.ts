@@ -188,7 +188,8 @@ function steerUpkeep(): void {
 
 /** Resolves when the rows of all deleted ranges are removed. The leader would begin with that only at its next tick. */
 export async function collectRanges(): Promise<void> {
-  while ((state?.tombstones ?? 0) > 0 && !expiry.isHeld) await Promise.all([proposer?.tick(), delay(5)])
+  while ((state?.upkeep.tombstones ?? 0) > 0 && !expiry.isHeld)
+    await Promise.all([proposer?.tick(), delay(5)])
 }
 
 /** Periodic work depends on how long a request takes by the clock, so it does not count. The benchmark measures it. */
@@ -225,7 +226,7 @@ export function startCounting(): void {
   skipPeriodicWork()
   steerUpkeep()
   // So that the small sizes cross these bounds too, and that of the overlay below.
-  Object.assign(defaultThresholds, { pageKeys: 200, readBytes: 128 * 1024, groupBytes: 256 * 1024 })
+  Object.assign(defaultThresholds, { readBytes: 128 * 1024, groupBytes: 256 * 1024 })
   Object.assign(pageLimits, { bytes: 256 * 1024 })
   Object.assign(wideProgram, { keys: 100 })
   const now = () =>
