@@ -108,9 +108,23 @@ class Comparison {
     for (const [at, one] of expected.entries()) {
       const { commands = [] } = this.#compared.written.entries[one.index - 1] ?? {}
       const [, command] = commands.find(([number]) => number === one.id.number) ?? []
-      same(textOf(one), textOf(found[at]), `the ${command?.type} in entry ${one.index}`)
+      same(
+        this.#comparable(textOf(one)),
+        this.#comparable(textOf(found[at])),
+        `the ${command?.type} in entry ${one.index}`,
+      )
     }
     assert.equal(found.length, expected.length, 'the number of outcomes')
+  }
+
+  /** Leaves out what is meant to differ. */
+  #comparable(text = ''): string {
+    const { member, isExact } = this.#compared
+    if (isExact) return text
+    // A hidden value that lies before the beginning of its history never gets there, so no purge counts it.
+    const uncounted = text.replace(/purged:\d+/g, '')
+    // Before command version 9 a refused mint does not name its field.
+    return member.isReleased ? uncounted.replace('field:grants,', '') : uncounted
   }
 
   /** A read sees every change before it began, and misses no key that nothing has touched. */
@@ -169,7 +183,8 @@ class Comparison {
     // Before command version 9 a history does not know the minters of a token.
     const isCorrected = (name: string) => member.isReleased && !isExact && name.includes('by:')
     for (const [name, found] of await viewOf(member.state, isExact))
-      if (!isCorrected(name)) same(view.get(name), found, `${name} after entry ${index}`)
+      if (!isCorrected(name))
+        same(this.#comparable(view.get(name)), this.#comparable(found), `${name} after entry ${index}`)
     await this.#checkWatchLog()
   }
 
@@ -181,7 +196,8 @@ class Comparison {
     const { since, pages } = await state.reads.openWatchLog(store)
     const query = { store, after: { revision: since }, matches: () => true, values: true }
     const found = await eventsIn(pages(query)).catch((error: Error) => {
-      if (error.name === 'WatchLogGoneError' || Reflect.get(error, 'code') === 'compacted') return undefined
+      // The history of the store had a value, and has lost it.
+      if (Reflect.get(error, 'code') === 'compacted') return undefined
       throw error
     })
     const expected = written.moments

@@ -102,17 +102,22 @@ export function withRoomForScenes(limits: Limits, random: Random): Limits {
     rangeKeyBytes: random.pick([60, 1000, 1000]),
   }
   const { tokens, clusterTokens, teamGrantBytes, clusterGrantBytes, stores, apps } = formatLimits
+  const steps = random.happens(0.5) ? formatLimits : { ...limits, historyStepChanges: random.pick(fewer) }
   return {
     ...limits,
     ...wider,
+    historyStepChanges: steps.historyStepChanges,
+    historyStepBytes: steps.historyStepBytes,
     ...{ tokens, clusterTokens, teamGrantBytes, clusterGrantBytes, stores, apps },
     leases: random.happens(0.7) ? leases : limits.leases,
   }
 }
 
-/** The model evicts no audit entries, and counts an idempotency key also if its refusal is not kept. */
+/** The model evicts no audit entries, counts an idempotency key also if its refusal is not kept, and names another `readBytes`. */
 export function withinModel(limits: Limits): Limits {
-  return limitNames.filter((name) => /audit|IdempotencyKeys/.test(name)).reduce(withRealLimit, limits)
+  return limitNames
+    .filter((name) => /audit|IdempotencyKeys|readBytes/.test(name))
+    .reduce(withRealLimit, limits)
 }
 
 export function drawThresholds(random: Random): Thresholds {
