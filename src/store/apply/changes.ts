@@ -15,7 +15,7 @@ import type { RecordChange } from '../rows/record-change.ts'
 import type { RecordRange } from '../rows/record-range.ts'
 import { hashRow, type RowHash } from '../rows/row-hash.ts'
 import { encodeExpiry, keySizeOfRecord, storeOfRecord } from '../rows/rows.ts'
-import { contains, hiding, outermost } from '../rows/tombstone.ts'
+import { hiding, isInAny, joined, namesOf } from '../rows/tombstone.ts'
 import { isOpen, type OpenStore } from '../tables/stores.ts'
 import type { ChangeFeed } from '../watch-log/change-feed.ts'
 import type { KeyList } from './key-list.ts'
@@ -199,7 +199,7 @@ export class RecordChanges {
     const { stores, tombstones, limits, thresholds, commandVersion } = this.#known
     for (const { store, keys, bytes } of ranges) stores.count(store, { keys: -keys.length, bytes: -bytes })
     const stamp = { type: 'delete', revision, time, by: this.#feed.author } as const
-    const tombstone = { stamp, expiryCutoff, ranges: outermost(ranges.map(({ bounds }) => bounds)) }
+    const tombstone = { stamp, expiryCutoff, ranges: joined(ranges.map(({ bounds }) => namesOf(bounds))) }
     const isLarge =
       sumOf(ranges, ({ keys }) => keys.length) > limits.smallRangeKeys ||
       sumOf(ranges, ({ bytes }) => bytes) > limits.smallRangeBytes
@@ -229,7 +229,7 @@ export class RecordChanges {
   /** Removes the row at this place if a tombstone hides it. Returns the size of its value in bytes, or 0. */
   removeHidden(location: RowLocation): number {
     const { tombstones, stores } = this.#known
-    if (!tombstones.all.some(({ ranges }) => contains(ranges, location.name))) return 0
+    if (!isInAny(tombstones.all, location.name)) return 0
     const record = this.#values.record(location)
     const stamp = record && hiding(tombstones.all, location.name, record)?.stamp
     if (record === undefined || stamp === undefined) return 0

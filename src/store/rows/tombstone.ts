@@ -27,8 +27,21 @@ export function hides({ stamp, expiryCutoff, ranges }: Tombstone, name: string, 
 
 /** The tombstone that has deleted this record, of a list with the oldest first. */
 export function hiding(all: readonly Tombstone[], name: string, record: Head): Tombstone | undefined {
-  for (const tombstone of all) if (hides(tombstone, name, record)) return tombstone
-  return undefined
+  return isInAny(all, name) ? all.find((tombstone) => hides(tombstone, name, record)) : undefined
+}
+
+/** By list of tombstones, all their ranges together. So the many rows outside them cost one search. */
+const unions = new WeakMap<readonly Tombstone[], readonly NameRange[]>()
+
+/** Whether the name lies in a range of one of these tombstones. The list must never change. */
+export function isInAny(all: readonly Tombstone[], name: string): boolean {
+  if (all.length < 2) return all[0] !== undefined && contains(all[0].ranges, name)
+  let union = unions.get(all)
+  if (union === undefined) {
+    union = joined(all.flatMap(({ ranges }) => ranges))
+    unions.set(all, union)
+  }
+  return contains(union, name)
 }
 
 export function contains(ranges: readonly NameRange[], name: string): boolean {
@@ -43,15 +56,19 @@ export function overlapping(all: readonly Tombstone[], { gte, lt }: RecordRange)
   return all.filter(({ ranges }) => (ranges[countWhile(ranges, ({ to }) => to <= start)]?.from ?? end) < end)
 }
 
-/** The ranges of a tombstone. Two of these must be apart, or one must lie within the other, as prefixes do. */
-export function outermost(ranges: readonly RecordRange[]): readonly NameRange[] {
-  const outer: NameRange[] = []
-  const sorted = ranges.toSorted((left, right) => left.gte.compare(right.gte) || right.lt.compare(left.lt))
-  for (const { gte, lt } of sorted) {
-    const from = rowName(gte)
-    if (from >= (outer.at(-1)?.to ?? '')) outer.push({ from, to: rowName(lt) })
+/** The same names as ranges that are in order, and apart from each other. */
+export function joined(ranges: readonly NameRange[]): readonly NameRange[] {
+  const all: { from: string; to: string }[] = []
+  for (const { from, to } of ranges.toSorted((left, right) => (left.from < right.from ? -1 : 1))) {
+    const last = all.at(-1)
+    if (last === undefined || from > last.to) all.push({ from, to })
+    else if (to > last.to) last.to = to
   }
-  return outer
+  return all
+}
+
+export function namesOf({ gte, lt }: RecordRange): NameRange {
+  return { from: rowName(gte), to: rowName(lt) }
 }
 
 export function boundsOf({ from, to }: NameRange): RecordRange {

@@ -121,10 +121,10 @@ async function* withoutDeleted(
   rows: AsyncIterable<SealedRow>,
   { unfinished }: Meta,
 ): AsyncGenerator<SealedRow, void> {
-  const tombstones: Tombstone[] = [...(unfinished?.removals ?? [])]
+  let tombstones: readonly Tombstone[] = unfinished?.removals ?? []
   for await (const row of rows) {
     const { key, value } = row
-    if (tableOf(key) === 'tombstones') tombstones.push(decodeTombstone(key, value))
+    if (tableOf(key) === 'tombstones') tombstones = [...tombstones, decodeTombstone(key, value)]
     else if (!isRecord(key) || hiding(tombstones, rowName(key), new RecordView(value)) === undefined)
       yield row
   }

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import type { Ledger } from '../engine/digest.ts'
 import type { Rows } from '../engine/level.ts'
-import { rowName, StateDamagedError } from '../rows/record.ts'
+import { StateDamagedError } from '../rows/record.ts'
 import type { RecordRange } from '../rows/record-range.ts'
 import type { Meta } from '../rows/rows.ts'
 import {
@@ -11,7 +11,10 @@ import {
   contains,
   decodeTombstone,
   encodeTombstone,
+  isInAny,
+  joined,
   type NameRange,
+  namesOf,
   overlapping,
   type Tombstone,
   tombstoneKey,
@@ -57,6 +60,7 @@ export class TombstoneTable {
 
   /** Called for every record that is written. */
   wrote(name: string): void {
+    if (!isInAny(this.#all, name)) return
     for (const tombstone of this.#all) {
       const survivors = contains(tombstone.ranges, name) ? this.#survivors.get(tombstone) : undefined
       if (survivors !== undefined && survivors.names.add(name).size > survivors.max)
@@ -74,8 +78,7 @@ export class TombstoneTable {
       return without(tombstone.ranges, kept)
     })
     if (skipped.length === 0) return [range]
-    skipped.sort((left, right) => compareText(left.from, right.from))
-    return without([{ from: rowName(range.gte), to: rowName(range.lt) }], skipped).map(boundsOf)
+    return without([namesOf(range)], joined(skipped)).map(boundsOf)
   }
 
   /** For a command that removes its rows itself: hides them until it calls the returned function. No row is written. */
