@@ -8,6 +8,7 @@ import type { Histories } from './history/histories.ts'
 import type { Due, DueRecord } from './model/types.ts'
 import { type DueRecordsQuery, dueRecords } from './reads/due-records.ts'
 import type { RangeReads } from './reads/range-reads.ts'
+import { recordsWith } from './rows/rows.ts'
 
 type UpkeepOptions = RowSource & {
   readonly applied: AppliedState
@@ -62,6 +63,11 @@ export class Upkeep {
   /** How many range deletes still have rows for `collectRange` to remove. */
   get tombstones(): number {
     return this.#options.applied.tombstones.all.length
+  }
+
+  /** Whether a range in the store with this number may have to read many hidden rows. */
+  isSlowToScan(store: number): boolean {
+    return this.#options.applied.tombstones.isSlowToScan(recordsWith(store, new Uint8Array()))
   }
 
   /** The numbers of dropped stores whose records must still be removed. */

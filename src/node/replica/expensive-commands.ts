@@ -14,13 +14,18 @@ import { EarliestDeadline, Waiter } from './waiters.ts'
 
 type State = {
   readonly catalog: Pick<StateMachine['catalog'], 'token' | 'store'>
-  readonly upkeep: Pick<StateMachine['upkeep'], 'tombstones'>
+  readonly upkeep: Pick<StateMachine['upkeep'], 'tombstones' | 'isSlowToScan'>
 }
 
 type Results = readonly SettledResult<CommandResult>[]
 
-/** `work` is an estimate, as a share of what a node may have in the log. */
-type Cost = { readonly team: string; readonly work: number; readonly mayLeaveTombstone: boolean }
+/** `work` is an estimate, as a share of what a node may have in the log. `scanned` has the stores of its ranges. */
+type Cost = {
+  readonly team: string
+  readonly work: number
+  readonly mayLeaveTombstone: boolean
+  readonly scanned: ReadonlySet<number>
+}
 
 type WaitingCommand = Cost & {
   readonly waiter: Waiter<Results>
@@ -128,10 +133,9 @@ export class ExpensiveCommands {
   #proposeNext(): void {
     const { machine, clock } = this.#options
     if (this.#waiting === 0 || clock.monotonic() < this.#restsUntil) return
-    const mayAddTombstone = (machine()?.upkeep.tombstones ?? 0) < maxTombstones
     for (const [team, queue] of this.#queues) {
       const [first] = queue
-      if (first === undefined || (first.mayLeaveTombstone && !mayAddTombstone)) continue
+      if (first === undefined || waitsForCollector(first, machine())) continue
       const work = [...this.#proposed].reduce((sum, one) => sum + one.work, first.work)
       if (this.#proposed.size > 0 && work > 1) return
       this.#remove(first)
@@ -177,19 +181,28 @@ function costOf(bytes: Uint8Array, state: State | undefined): Cost | undefined {
   const token = state.catalog.token(command.token)
   if (token === undefined) return undefined
   const team = teamOf(token)
-  if (command.type === 'purgeHistory') return { team, work: 1, mayLeaveTombstone: false }
+  const scanned = new Set<number>()
+  if (command.type === 'purgeHistory') return { team, work: 1, mayLeaveTombstone: false, scanned }
   const parts = command.type === 'transaction' ? [...command.if, ...command.then, ...command.else] : [command]
   const stores = new Map<string, StoreStatus | undefined>()
   let [ranges, values] = [0, 0]
   for (const part of parts) {
     if (!stores.has(part.store))
       stores.set(part.store, state.catalog.store(namespaceOf(token.principal, part.store)))
-    const { keys = 0, bytes = 0 } = stores.get(part.store) ?? {}
+    const { number = 0, keys = 0, bytes = 0 } = stores.get(part.store) ?? {}
     if ('key' in part) values += bytes / Math.max(1, keys) / inLog.bytes
     else ranges += Math.max(minRangeWork(state), keys / inLog.keys, bytes / inLog.bytes)
+    if (!('key' in part)) scanned.add(number)
   }
   if (ranges === 0 && values < minWork) return undefined
-  return { team, work: ranges + values, mayLeaveTombstone: ranges > 1 }
+  return { team, work: ranges + values, mayLeaveTombstone: ranges > 1, scanned }
+}
+
+function waitsForCollector({ mayLeaveTombstone, scanned }: Cost, state: State | undefined): boolean {
+  if (state === undefined || state.upkeep.tombstones === 0) return false
+  const { upkeep } = state
+  if (mayLeaveTombstone && upkeep.tombstones >= maxTombstones) return true
+  return [...scanned].some((store) => upkeep.isSlowToScan(store))
 }
 
 /** A range may also have to pass over the rows that tombstones hide, which no store counts. */

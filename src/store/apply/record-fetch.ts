@@ -15,7 +15,7 @@ import { checkRecord, RecordView, rowName } from '../rows/record.ts'
 import { narrowed, type RecordRange } from '../rows/record-range.ts'
 import { hashRow } from '../rows/row-hash.ts'
 import { keySizeOfRecord } from '../rows/rows.ts'
-import { boundsOf, hides, hiding } from '../rows/tombstone.ts'
+import { boundsOf, hides, hiding, joined, type NameRange, namesOf, without } from '../rows/tombstone.ts'
 import { isPointer } from '../values/value-pointer.ts'
 import type { KeptRecord } from '../watch-log/watch-log.ts'
 import type { PreviousRecord } from './changes.ts'
@@ -79,6 +79,9 @@ export type RangeLimit = { readonly keys: number; readonly keyBytes?: number; re
 /** `row` is the record or the pointer to it. Returns whether to go on. */
 type Visit = (location: RowLocation, head: RecordHead, row: Uint8Array) => boolean
 
+/** Fewer hidden rows in a row are read again, because a seek costs as much. */
+const minRunRows = 16
+
 /** How many records one read of LevelDB may name. */
 function keysPerRead({ valueBytes, thresholds: { readKeys, readBytes } }: ReadContext): number {
   return Math.max(1, Math.min(readKeys, Math.floor(readBytes / valueBytes)))
@@ -140,6 +143,8 @@ export class RecordFetch {
   readonly #asked = new Map<string, RowLocation>()
   /** The size of the rows that `records` hold. */
   #heldBytes = 0
+  /** Ranges that have only hidden rows, in order. Undefined before the first scan. */
+  #hiddenRuns: readonly NameRange[] | undefined
 
   constructor(source: RecordSource) {
     this.#source = source
@@ -231,17 +236,15 @@ export class RecordFetch {
     limit: RangeLimit,
     needsHead: (name: string) => boolean = () => false,
   ): Promise<void> {
-    const { tombstones, expiryCutoff, thresholds } = this.#source.known
-    const parts = ranges.map(([, bounds]) => (bounds === undefined ? [] : tombstones.partsToRead(bounds)))
-    const source = this.#narrowedTo(parts.flat())
+    const { expiryCutoff, thresholds } = this.#source.known
+    const source = this.#narrowedTo(ranges.flatMap(([, bounds]) => bounds ?? []))
     const seen = ranges.length > 1 ? new Set<string>() : undefined
     let { keys, keyBytes = Number.POSITIVE_INFINITY, bytes = Number.POSITIVE_INFINITY } = limit
-    for (const [at, [owner, bounds]] of ranges.entries()) {
+    for (const [owner, bounds] of ranges) {
       const expired: string[] = []
       const range = { locations: [] as RowLocation[], keys: new KeyList(), bytes: 0, historyCost: 0 }
       const take: Visit = (location, head, row) => {
         const { key, name } = location
-        if (hiding(tombstones.all, name, head) !== undefined) return true
         const keySize = keySizeOfRecord(key)
         keyBytes -= keySize
         if (keys <= 0 || keyBytes < 0 || bytes <= 0) return false
@@ -260,7 +263,7 @@ export class RecordFetch {
         }
         return true
       }
-      const whole = await this.#eachHead(source, parts[at] ?? [], take)
+      const whole = bounds === undefined || (await this.#eachVisible(source, bounds, take))
       this.ranges.set(owner, { ...range, expired, bounds, whole })
       if (!whole) return
     }
@@ -299,6 +302,32 @@ export class RecordFetch {
 
   #narrowedTo(ranges: readonly RecordRange[]): RowSource {
     return { level: this.#source.level, overlay: narrowedTo(this.#source.overlay, ranges) }
+  }
+
+  /** Like `#eachHead`, without hidden records. A command may name one range a thousand times, so it reads no long run of them twice. */
+  async #eachVisible(source: RowSource, bounds: RecordRange, take: Visit): Promise<boolean> {
+    const { tombstones } = this.#source.known
+    const runs = [...(this.#hiddenRuns ?? [])]
+    const parts =
+      this.#hiddenRuns === undefined
+        ? tombstones.partsToRead(bounds)
+        : without([namesOf(bounds)], runs).map(boundsOf)
+    let run = { from: '', rows: 0 }
+    const endRun = (to: string): void => {
+      if (run.rows >= minRunRows) runs.push({ from: run.from, to })
+      run = { from: '', rows: 0 }
+    }
+    const whole = await this.#eachHead(source, parts, (location, head, row) => {
+      if (hiding(tombstones.all, location.name, head) === undefined) {
+        if (run.rows > 0) endRun(location.name)
+        return take(location, head, row)
+      }
+      if (run.rows++ === 0) run.from = location.name
+      return true
+    })
+    endRun(rowName(bounds.lt))
+    this.#hiddenRuns = joined(runs)
+    return whole
   }
 
   /** Returns whether all records were taken. */

@@ -126,7 +126,6 @@ export function narrowedTo(
   overlay: RowSource['overlay'],
   ranges: readonly RecordRange[],
 ): RowSource['overlay'] {
-  if (ranges.length < 2) return overlay
   const starts = ranges.map(({ gte }) => rowName(gte)).sort()
   const ends = ranges.map(({ lt }) => rowName(lt)).sort()
   const isInRange = (name: string) =>

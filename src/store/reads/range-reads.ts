@@ -50,12 +50,15 @@ type Moment = {
 }
 
 /** A read that batches wait for passes over at most so many hidden rows. */
-const maxHidden = 20_000
+const maxHidden = 2000
 
 export class RangeReads {
   readonly #options: RangeReadsOptions
   // The rows of older versions must be read to learn their heads, and no memory is reserved for that. So few do it at a time.
   readonly #pageReads = new Semaphore(8)
+
+  // Reads of very many hidden rows take turns, because together they would keep the leader from removing these rows.
+  readonly #hiddenReads = new Semaphore(1)
 
   constructor(options: RangeReadsOptions) {
     this.#options = options
@@ -78,20 +81,32 @@ export class RangeReads {
       const { revision, ...moment } = await this.#momentOf(rows)
       const { isCut, ...page } = await readPage(rows, part, { ...query, ...limits, ...moment }, signal)
       this.#checkStoreExists(query.store, part)
-      return { isCut, page: { ...page, revision } as ListPage<ItemFor<Query>> }
+      return {
+        isCut,
+        hasTombstones: moment.tombstones.length > 0,
+        page: { ...page, revision } as ListPage<ItemFor<Query>>,
+      }
     }
-    const { isCut, page } = await reading(() => level.lock.read(() => read(level, { maxHidden })))
+    const { isCut, hasTombstones, page } = await reading(() =>
+      level.lock.read(() => read(level, { maxHidden })),
+    )
     if (isCut !== true) return page
     // Many large prefixes or hidden rows take longer than a batch may wait.
-    let copy: HeldRows
-    try {
-      copy = await freeze()
-    } catch (error) {
-      if (!(error instanceof TrivetError) || error.code !== 'storage-full') throw error
-      // A caller continues after the last item, so the page must have one.
-      return page.items.length > 0 ? page : (await reading(() => level.lock.read(() => read(level, {})))).page
+    const readCopy = async () => {
+      signal?.throwIfAborted()
+      let copy: HeldRows
+      try {
+        copy = await freeze()
+      } catch (error) {
+        if (!(error instanceof TrivetError) || error.code !== 'storage-full') throw error
+        // A caller continues after the last item, so the page must have one.
+        return page.items.length > 0
+          ? page
+          : (await reading(() => level.lock.read(() => read(level, {})))).page
+      }
+      return (await reading(() => read(copy.rows, { maxSeeks: query.limit })).finally(copy.close)).page
     }
-    return (await reading(() => read(copy.rows, { maxSeeks: query.limit })).finally(copy.close)).page
+    return hasTombstones ? this.#hiddenReads.run(readCopy) : readCopy()
   }
 
   async #momentOf(rows: Rows): Promise<Moment> {

@@ -67,6 +67,23 @@ export function joined(ranges: readonly NameRange[]): readonly NameRange[] {
   return all
 }
 
+/** What is left of ranges that are apart from each other. Both lists are in the order of their beginnings. */
+export function without(ranges: readonly NameRange[], removed: readonly NameRange[]): NameRange[] {
+  const left: NameRange[] = []
+  /** Everything before this name is dealt with. */
+  let done = ''
+  let at = 0
+  for (const { from, to } of ranges) {
+    if (done < from) done = from
+    for (let next = removed[at]; next !== undefined && next.from < to; next = removed[++at]) {
+      if (done < next.from) left.push({ from: done, to: next.from })
+      if (done < next.to) done = next.to
+    }
+    if (done < to) left.push({ from: done, to })
+  }
+  return left
+}
+
 export function namesOf({ gte, lt }: RecordRange): NameRange {
   return { from: rowName(gte), to: rowName(lt) }
 }

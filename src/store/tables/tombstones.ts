@@ -13,13 +13,12 @@ import {
   encodeTombstone,
   isInAny,
   joined,
-  type NameRange,
   namesOf,
   overlapping,
   type Tombstone,
   tombstoneKey,
+  without,
 } from '../rows/tombstone.ts'
-import { compareText } from './sorted-set.ts'
 
 export class TombstoneTable {
   readonly #ledger: Ledger
@@ -68,6 +67,11 @@ export class TombstoneTable {
     }
   }
 
+  /** Whether a scan of this range may have to read hidden rows, because `partsToRead` cannot leave them out. */
+  isSlowToScan(range: RecordRange): boolean {
+    return overlapping(this.#all, range).some((tombstone) => !this.#survivors.has(tombstone))
+  }
+
   /** The parts of a range outside which all rows are hidden, in order. `among` are the tombstones of the state that is read. */
   partsToRead(range: RecordRange, among = this.#all): readonly RecordRange[] {
     const skipped = overlapping(among, range).flatMap((tombstone) => {
@@ -99,23 +103,6 @@ export class TombstoneTable {
     this.#all = others
     this.#ledger.write({ key: tombstoneKey(oldest.stamp.revision), value: undefined })
   }
-}
-
-/** What is left of ranges that are apart from each other. Both lists are in the order of their beginnings. */
-function without(ranges: readonly NameRange[], removed: readonly NameRange[]): NameRange[] {
-  const left: NameRange[] = []
-  /** Everything before this name is dealt with. */
-  let done = ''
-  let at = 0
-  for (const { from, to } of ranges) {
-    if (compareText(done, from) < 0) done = from
-    for (let next = removed[at]; next !== undefined && next.from < to; next = removed[++at]) {
-      if (done < next.from) left.push({ from: done, to: next.from })
-      if (compareText(done, next.to) < 0) done = next.to
-    }
-    if (done < to) left.push({ from: done, to })
-  }
-  return left
 }
 
 /** The tombstones of the state with this first row, oldest first. Those in `loaded` need not be read. */

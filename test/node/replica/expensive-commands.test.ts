@@ -26,7 +26,7 @@ const reads = (store: string, length: number): Command => {
 
 function setUp({ maxWaiting = 100, maxBytes = MiB } = {}) {
   const machine = {
-    upkeep: { tombstones: 0 },
+    upkeep: { tombstones: 0, isSlowToScan: (_: number): boolean => false },
     catalog: {
       token: (hash: string) => Object.values(tokens).find((one) => one.hash === hash),
       store: (name: Namespace) => ({
@@ -131,6 +131,18 @@ it('adds no tombstone to four, but lets other commands pass', async () => {
   machine.upkeep.tombstones = 3
   tick(1)
   expect(names).toEqual(['small', 'large'])
+})
+
+it('lets no range read hidden rows that the leader is removing', async () => {
+  const { machine, add, answer, tick, names } = setUp()
+  machine.upkeep = { tombstones: 1, isSlowToScan: (store) => store === 1 }
+  void add('range', range('few'))
+  void add('values', { ...reads('files', 2), token: tokens.cart.hash } as Command)
+  await answer()
+  expect(names).toEqual(['values'])
+  machine.upkeep.tombstones = 0
+  tick(1)
+  expect(names).toEqual(['values', 'range'])
 })
 
 it('never proposes a command that it has refused, or whose client has left (rule 17)', async () => {

@@ -63,6 +63,23 @@ async function rowsIn(table: string, level: StateLevel): Promise<number> {
   return (await rows(level)).filter(([key]) => tableOf(key) === table).length
 }
 
+/** Counts the rows that iterators return from now on. */
+function countRows(level: StateLevel): () => number {
+  let read = 0
+  const iterator = level.iterator.bind(level)
+  level.iterator = (options) => {
+    const opened = iterator(options)
+    const nextv = opened.nextv.bind(opened)
+    opened.nextv = async (size) => {
+      const page = await nextv(size)
+      read += page.length
+      return page
+    }
+    return opened
+  }
+  return () => read
+}
+
 /** Whether it has resolved once everything else had its turn many times over. */
 async function isDone(work: Promise<unknown>): Promise<boolean> {
   let done = false
@@ -152,6 +169,7 @@ describe('a tombstone', () => {
     for (const one of levels) {
       const next = machine.on((await testStates.open(one, options)).state)
       expect([await next.text('r/8', store), await next.text('r/9', store)]).toEqual([undefined, 'new'])
+      expect([1, 2].map((number) => next.state.upkeep.isSlowToScan(number))).toEqual([false, true])
       expect(await collectAll(next)).toBe(2)
     }
     expect(await dump(received)).toEqual(await dump(levels[0] ?? level))
@@ -188,26 +206,26 @@ describe('a tombstone', () => {
     const { level, machine, state } = await setUp(testStates)
     await machine.run(set('r/25', 'new', { store }), set('r/new', 'new', { store }))
     await state.flush()
-    let read = 0
-    const iterator: StateLevel['iterator'] = level.iterator.bind(level)
-    const counted: StateLevel = level
-    counted.iterator = (options) => {
-      const opened = iterator(options)
-      const nextv = opened.nextv.bind(opened)
-      opened.nextv = async (size) => {
-        const page = await nextv(size)
-        read += page.length
-        return page
-      }
-      return opened
-    }
+    const read = countRows(level)
     const listed = async (reverse: boolean) =>
       (await state.reads.list({ store, ...size, reverse })).items.map(({ key }) => String(Buffer.from(key)))
     expect([await listed(false), await listed(true)]).toEqual([
       ['other', 'r/25', 'r/new'],
       ['r/new', 'r/25', 'other'],
     ])
-    expect([await machine.run(range), read]).toMatchObject([[{ deleted: 2 }], 3 + 3 + 2])
+    expect([await machine.run(range), read()]).toMatchObject([[{ deleted: 2 }], 3 + 3 + 2])
+  })
+
+  it('is read once by a transaction that names its range many times', async () => {
+    await using testStates = new TestStates()
+    const { level, machine, state } = await setUp(testStates)
+    await machine.run(set('r/25', 'new', { store }))
+    await state.flush()
+    const read = countRows(level)
+    const prefixes = Array(5).fill({ type: 'deletePrefix', store, prefix: bytes('r/') })
+    const results = [1, 0, 0, 0, 0].map((deleted) => ({ deleted }))
+    expect(await machine.run({ ...transaction([], prefixes), token })).toMatchObject([{ results }])
+    expect([read(), state.upkeep.isSlowToScan(2)]).toEqual([49 + 5, false])
   })
 
   it('keeps the bytes of the command that collects it (rule 21)', () => {
@@ -222,13 +240,13 @@ it('lists beyond very many hidden rows in a copy, and without one on a full disk
     founding: { ...founding, commandVersion },
     thresholds: { ...defaultThresholds, tombstoneSurvivors: -1 },
   })
-  const keys = Array.from({ length: 22_000 }, (_, n) => set(`r/${n}`, ''))
+  const keys = Array.from({ length: 3500 }, (_, n) => set(`r/${n}`, ''))
   await machine.run(...keys, set('s', ''), { ...range, store: 'default' })
   let copies = 0
   const freeze = level.freeze.bind(level)
   level.freeze = () => (++copies === 1 ? freeze() : Promise.reject(new TrivetError('storage-full', 'Full')))
   const list = () => machine.state.reads.list({ store: 'default', ...size })
-  const page = { items: [{ revision: 22_001 }], more: false }
+  const page = { items: [{ revision: 3501 }], more: false }
   expect([await list(), await list(), copies]).toMatchObject([page, page, 2])
 })
 
