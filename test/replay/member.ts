@@ -10,6 +10,7 @@ import type { StateLevel } from '../../src/store/engine/level.ts'
 import type { Limits } from '../../src/store/model/limits.ts'
 import type { Founding } from '../../src/store/model/types.ts'
 import { StateLoader } from '../../src/store/snapshots/loader.ts'
+import { readMeta } from '../../src/store/snapshots/verify.ts'
 import { StateMachine } from '../../src/store/state-machine.ts'
 import type { Random } from '../../src/testing/simulator/random.ts'
 import { MemoryDisk } from '../../src/testing/simulator/storage/memory-disk.ts'
@@ -26,6 +27,8 @@ type Disks = { readonly rows: MemoryState; readonly files: MemoryDisk | undefine
 type MemberOptions = {
   /** That of a release. */
   readonly Machine?: typeof StateMachine
+  /** It may go on with this version after a power cut, and does so if that has interrupted a removal. */
+  readonly upgrades?: boolean
   /** Gets the name of each power cut, restart and snapshot. */
   readonly happened: string[]
 }
@@ -43,10 +46,12 @@ export class Member {
   readonly #clockStep: number
   #life: Life = { hasPower: true }
   #disks: Disks
+  #Machine: typeof StateMachine
   #state: StateMachine | undefined
 
   constructor(cluster: Cluster, random: Random, options: MemberOptions) {
     this.#options = options
+    this.#Machine = options.Machine ?? StateMachine
     this.#cluster = cluster
     this.#random = random
     this.#slowness = random.pick([0, 3, 20, 100])
@@ -66,8 +71,8 @@ export class Member {
   /** Draws new thresholds each time. */
   async open(level?: StateLevel): Promise<void> {
     const random = this.#random
-    const [clock, { Machine = StateMachine }] = [this.#clock(), this.#options]
-    this.#state = await Machine.open({
+    const clock = this.#clock()
+    this.#state = await this.#Machine.open({
       ...this.#cluster,
       level: level ?? (await this.#openLevel()),
       clock,
@@ -91,7 +96,7 @@ export class Member {
   async mayLosePower(work: () => Promise<void>): Promise<boolean> {
     const random = this.#random
     const working = work().then(() => false)
-    if (!random.happens(0.12)) return working
+    if (!random.happens(this.#options.upgrades ? 0.4 : 0.12)) return working
     const cut = this.wait(random.below(random.pick([5, 30, 5 * this.#slowness + 5]))).then(() => true)
     if (!(await Promise.race([working, cut]))) return false
     await this.#losePower('a power cut within an apply')
@@ -142,6 +147,11 @@ export class Member {
     files?.losePower()
     this.#disks = { files, rows: await rows.powerLoss(this.#random.below(2 ** 31)) }
     this.#life = { hasPower: true }
+    if (this.#options.upgrades && this.#Machine !== StateMachine) {
+      const { unfinished } = await readMeta(this.#disks.rows)
+      if (unfinished !== undefined) this.#options.happened.push('an upgrade within the removal of a range')
+      if (unfinished !== undefined || this.#random.happens(0.1)) this.#Machine = StateMachine
+    }
     await this.open()
     assert(this.state.lastApplied >= durableIndex, `${event} has lost entries up to ${durableIndex}`)
     this.#note(event)

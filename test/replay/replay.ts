@@ -113,7 +113,11 @@ export async function replayOnRelease(seed: number, { Machine, version }: Releas
     },
   }
   return judged(plan, random, async (_, written, happened) => {
-    const member = new Member(cluster, new Random(random.below(2 ** 31)), { Machine, happened })
+    const member = new Member(cluster, new Random(random.below(2 ** 31)), {
+      Machine,
+      happened,
+      upgrades: seed % 4 === 2 && isShrunk,
+    })
     const entries = written.entries.map((one) => ({
       ...one,
       commands: one.commands.map(([number, command]) => [number, readable(command)] as const),
