@@ -32,7 +32,8 @@ function cpuSoFar(): Work {
 /** The limits shrink first, because some modules read them when they are loaded. */
 async function startCounters(rangeKeys: number) {
   const { formatLimits } = await import('../../src/store/model/limits.ts')
-  const small = { smallRangeKeys: 50, smallRangeBytes: 128 * 1024, teamGrantBytes: 1024 * 1024 }
+  // The bytes grow with the values, so that a range of large values takes as many steps at both sizes.
+  const small = { smallRangeKeys: 50, smallRangeBytes: 600 * rangeKeys, teamGrantBytes: 1024 * 1024 }
   Object.assign(formatLimits, { rangeKeys, ...small })
   const counters = await import('./counters.ts')
   counters.startCounting()

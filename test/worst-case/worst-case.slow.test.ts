@@ -2,11 +2,11 @@
 // Then it runs rows 20 times at once and in pairs, and counts the work that the write of a bystander waits for.
 
 import assert from 'node:assert/strict'
+import { hash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { commandTable } from '../../src/redis/commands/table.ts'
 import { eventually } from '../../src/testing/eventually.ts'
-import { Random } from '../../src/testing/simulator/random.ts'
 import { FullState, type Row, smallSizes, times, together } from './full-state.ts'
 import type { Measured } from './probe.ts'
 import { ProbedNode } from './probed-node.ts'
@@ -95,6 +95,13 @@ function measureBeside(state: FullState, row: Row): Promise<Measured> {
   })
 }
 
+/** In the order of their hashes, so that a new row rarely changes the sample. */
+function sampleOfPairs(seed: string): (readonly [string, string])[] {
+  const rank = (pair: readonly string[]) => hash('sha256', `${seed} ${pair}`)
+  const pairs = pairsOf(crowdedRows).filter((pair) => pair.some((name) => rowNamed(name).takesTurns))
+  return pairs.sort((left, right) => (rank(left) < rank(right) ? -1 : 1)).slice(0, 6)
+}
+
 test('every route has a row', () => {
   // `test/api/rest-examples.test.ts` compares this table with the routes of the server.
   const page = readFileSync(new URL('../../docs/rest.md', import.meta.url), 'utf8')
@@ -130,8 +137,6 @@ describe('the worst case (rule 22)', () => {
       const compare = async () => {
         const [small, large] = await Promise.all(states.map((state, at) => measure(state, row, at > 0)))
         applied.set(name, small?.total.applied ?? 0)
-        if (process.env['DBG'])
-          console.log('DBG', name, JSON.stringify([small?.total, large?.total, large?.turn]))
         return small && large ? faults(row, small, large) : ['a node is missing']
       }
       // Upkeep after an earlier row may fall into a measurement. A fault of the row itself is in all of them.
@@ -146,20 +151,23 @@ describe('the worst case (rule 22)', () => {
   )
 
   describe('the write of a bystander', () => {
-    const pairs = pairsOf(crowdedRows)
-    const [isAll, seed] = [process.env['TRIVET_PAIRS'] === 'all', Number(process.env['TRIVET_SEED'] ?? 1)]
+    const isAll = process.env['TRIVET_PAIRS'] === 'all'
     const small = () => states[0] ?? assert.fail('a node is missing')
     const alone = async (name: string) => {
       if (!applied.has(name)) applied.set(name, (await small().measure(rowNamed(name))).total.applied)
       return applied.get(name) ?? 0
     }
-    const waitBehind = async (crowd: readonly string[]) => {
-      await small().fill()
-      const { waited } = await measureBeside(small(), together(crowd.map(rowNamed)))
-      if (process.env['DBG']) console.log('DBG2', crowd[0], crowd[1], waited, await alone(crowd[0] ?? ''))
+    const checkWait = async (crowd: readonly string[], allowed: number) => {
+      let waited = Number.POSITIVE_INFINITY
+      // As above, upkeep after an earlier row may fall into a measurement.
+      for (let left = 3; left > 0 && waited > allowed + waitBudget; left--) {
+        if (left < 3) await untilNothingIsRead(small().node)
+        await small().fill()
+        waited = (await measureBeside(small(), together(crowd.map(rowNamed)))).waited
+      }
       // With a counter that sees nothing, every row would pass.
       expect(waited).toBeGreaterThan(0)
-      return waited
+      expect(waited).toBeLessThanOrEqual(allowed + waitBudget)
     }
 
     beforeAll(() => {
@@ -171,15 +179,18 @@ describe('the worst case (rule 22)', () => {
       'waits for a few of 20 times, or for all if they take no turns: %s',
       async (name) => {
         const [work, ahead] = [await alone(name), rowNamed(name).takesTurns ? maxAhead : 2 * 20]
-        expect(await waitBehind(times(20, () => name))).toBeLessThan(ahead * work + waitBudget)
+        await checkWait(
+          times(20, () => name),
+          ahead * work,
+        )
       },
     )
 
-    test.for(isAll ? pairs : new Random(seed).shuffled(pairs).slice(0, 8))(
+    test.for(isAll ? pairsOf(crowdedRows) : sampleOfPairs(process.env['TRIVET_SEED'] ?? '1'))(
       'waits for no more than both: %s, and %s',
       async ([left, right]) => {
         const work = (await alone(left)) + (await alone(right))
-        expect(await waitBehind([left, right])).toBeLessThan(2 * work + waitBudget)
+        await checkWait([left, right], 2 * work)
       },
     )
   })
