@@ -1,71 +1,33 @@
 // The replicated state: applies committed entries in memory, answers at once, and writes LevelDB afterwards. README.md in this folder explains it.
 
-import type { AuditPage, AuditQuery } from '../protocol/audit.ts'
 import type { Configuration, Entry } from '../raft/types.ts'
 import { type Clock, realClock } from '../runtime/clock.ts'
 import { AppliedState } from './apply/apply.ts'
 import { EntryApplier } from './apply/entry-applier.ts'
+import { finishInterimBatch } from './apply/legacy/interim-batch.ts'
 import { loadState, type State } from './apply/open.ts'
 import { StoredValues } from './apply/stored-values.ts'
 import type { Ledger } from './engine/digest.ts'
 import { levelFailure, type StateFailure } from './engine/failure.ts'
 import type { StateLevel } from './engine/level.ts'
-import type { ReadWhole, WriteObserver } from './engine/read-write-lock.ts'
+import type { WriteObserver } from './engine/read-write-lock.ts'
 import { StateGuard } from './engine/state-guard.ts'
 import { type CapturedRows, StateWriter, writeBatch } from './engine/writer.ts'
-import type { Histories } from './history/histories.ts'
 import { type DiskSpace, StateMaintenance } from './maintenance.ts'
 import type { ChangeFollower } from './model/change.ts'
 import { supports } from './model/features.ts'
-import type { LeaseQuery, LeaseStatus } from './model/leases.ts'
 import { defaultThresholds, formatLimits, type Limits, type Thresholds } from './model/limits.ts'
-import type {
-  AppliedCommand,
-  AppStatus,
-  CommandId,
-  ConsistentRead,
-  Due,
-  DueRecord,
-  Founding,
-  HistoryQuery,
-  HistoryResults,
-  Item,
-  ItemFor,
-  KeyList,
-  KeyRange,
-  LimitedItem,
-  ListPage,
-  ListQuery,
-  LocalState,
-  Namespace,
-  PageSize,
-  StoreStatus,
-  Token,
-  TokenPage,
-  ValueBudget,
-} from './model/types.ts'
-import { type DueRecordsQuery, dueRecords } from './reads/due-records.ts'
-import { HistoryReads } from './reads/history-reads.ts'
-import { KeyReads, type KeyReadsOptions } from './reads/key-reads.ts'
+import type { AppliedCommand, CommandId, Founding } from './model/types.ts'
+import { Catalog } from './reads/catalog.ts'
 import { RangeReads } from './reads/range-reads.ts'
+import { type Reads, readsOf } from './reads/reads.ts'
 import { closedKey, type Digest, digestOf, encodeMark, encodeMeta } from './rows/rows.ts'
 import { FrozenStates } from './snapshots/frozen-states.ts'
 import { StateCopies } from './snapshots/state-copies.ts'
 import type { VerifiedState, VerifyOptions } from './snapshots/verify.ts'
-import type { LeaseUsage } from './tables/leases.ts'
-import { statusOf } from './tables/stores.ts'
+import { Upkeep } from './upkeep.ts'
 import { ChangeFeed } from './watch-log/change-feed.ts'
 import { WatchLog, type WatchLogLimits, watchLogLimits } from './watch-log/watch-log.ts'
-import {
-  openWatchLog,
-  type WatchLogLoss,
-  type WatchLogPage,
-  type WatchLogQuery,
-  type WatchLogReader,
-} from './watch-log/watch-log-reader.ts'
-
-/** The share of the overlay that a backlog of upkeep may fill. */
-const backlogShare = 1 / 8
 
 export type StateMachineOptions = {
   /** An open LevelDB with byte keys and values (`openLevel`). The state machine closes it, even if opening fails. */
@@ -94,24 +56,23 @@ export type StateMachineOptions = {
  * Applies the log, one `apply` at a time, and reads the result. The bytes that it returns are views of rows that never change. It copies
  * the bytes that it takes, so the buffer of an entry is free once `apply` has resolved.
  */
-export class StateMachine implements LocalState {
+export class StateMachine {
+  readonly reads: Reads
+  readonly catalog: Catalog
+  readonly upkeep: Upkeep
   readonly #level: StateLevel
   readonly #ledger: Ledger
   readonly #writer: StateWriter
   readonly #clock: Clock
   readonly #applied: AppliedState
   readonly #watchLog: WatchLog
-  readonly #watchLogLoss: WatchLogLoss = { through: 0, ofStores: new Map() }
   readonly #feed: ChangeFeed
   readonly #guard: StateGuard
   readonly #applier: EntryApplier
   readonly #maintenance: StateMaintenance
-  readonly #keyReads: KeyReads
-  readonly #rangeReads: RangeReads
-  readonly #historyReads: HistoryReads
   readonly #copies: StateCopies
   readonly #frozen: FrozenStates
-  /** The digest of the last batch that was no interim batch. */
+  /** The digest of the last batch. */
   #digest: Digest
   #verified: boolean
   #closed: Promise<void> | undefined
@@ -126,8 +87,8 @@ export class StateMachine implements LocalState {
       // Otherwise all rows are read before anything is served.
       if (state.clean) await options.level.checkFiles?.()
       const machine = new StateMachine(options, state)
-      const { unfinished } = state.meta
-      if (unfinished !== undefined) await machine.#applier.removals.resume(unfinished.removals)
+      const source = { level: options.level, overlay: state.ledger.overlay, clock: machine.#clock }
+      await finishInterimBatch(state.meta, machine.#applied, source)
       if (state.lastBatch === 0) await machine.#found()
       else if (state.clean) await machine.#begin()
       return machine
@@ -170,7 +131,7 @@ export class StateMachine implements LocalState {
       lastBatch,
       durableIndex: meta.lastApplied,
       capture: () => this.#capture(),
-      isInterim: meta.unfinished !== undefined,
+      isChanged: meta.unfinished !== undefined,
       onWritten: () => this.#maintenance.written(),
       onFailure: options.onFailure,
     })
@@ -185,42 +146,29 @@ export class StateMachine implements LocalState {
       onError: (error) => this.#writer.fail(levelFailure(error, 'written')),
     })
     this.#feed.follow({ purged: (purge) => this.#maintenance.erase(purge) })
-    const readWhole: ReadWhole = (read) => this.#readWhole(read)
-    this.#frozen = new FrozenStates(options.level, readWhole)
-    this.#copies = new StateCopies({ ...base, readWhole, frozen: this.#frozen })
-    const sources: KeyReadsOptions = {
-      level: options.level,
+    this.#frozen = new FrozenStates(options.level)
+    this.#copies = new StateCopies({ ...base, frozen: this.#frozen })
+    const applied = this.#applied
+    const { stores, tokens, tombstones, audit } = applied
+    const sources = {
+      ...base,
       overlay: ledger.overlay,
-      stores: this.#applied.stores,
-      expiryCutoff: () => this.#applied.expiryCutoff,
-      reading: (read) => this.#guard.usable(read),
-      clock: this.#clock,
+      stores,
+      tombstones,
+      expiryCutoff: () => applied.expiryCutoff,
+      reading: <T>(read: () => Promise<T>) => this.#guard.usable(read),
     }
-    this.#keyReads = new KeyReads(sources)
-    this.#historyReads = new HistoryReads({
-      ...sources,
-      readWhole,
-      audit: this.#applied.audit,
-      flush: () => this.flush(),
-    })
-    this.#rangeReads = new RangeReads({
-      ...sources,
-      readWhole,
-      tokens: this.#applied.tokens,
-      expiries: this.#applied.expiries,
-      flush: () => this.flush(),
-      freeze: () => this.#copies.freeze(),
-    })
+    const freeze = () => this.#copies.freeze()
+    const ranges = new RangeReads({ ...sources, tokens, expiries: applied.changes.expiries, freeze })
+    this.reads = readsOf({ ...sources, audit, ranges, checkUsable: () => this.#guard.checkUsable() })
+    this.catalog = new Catalog(applied)
+    const overlayShare = () => ledger.overlay.bytes / this.#applier.overlayBound
+    this.upkeep = new Upkeep({ ...sources, applied, ranges, overlayShare })
   }
 
   /** Snapshots, backups and the files of the state. */
   get copies(): Omit<StateCopies, 'recompute' | 'freeze'> {
     return this.#copies
-  }
-
-  /** What the leader needs to keep the histories of stores within their limits. */
-  get histories(): Readonly<Pick<Histories, 'isEmpty' | 'largestBytes' | 'room' | 'due' | 'takeGrowth'>> {
-    return this.#applied.histories
   }
 
   /** The index of the last entry that was applied as a whole. */
@@ -273,7 +221,7 @@ export class StateMachine implements LocalState {
 
   /** False while a command on many records is carried out, because watchers do not know all changes of its revision yet. */
   get isPublished(): boolean {
-    return this.#applied.records.isPublished
+    return this.#applied.commits.isPublished
   }
 
   /**
@@ -300,23 +248,6 @@ export class StateMachine implements LocalState {
     return this.#applied.checkpoint
   }
 
-  get storeChanges(): number {
-    return this.#applied.stores.changes
-  }
-
-  changedStores(since: number): readonly string[] | undefined {
-    return this.#applied.stores.changedSince(since)
-  }
-
-  storeNames(): readonly string[] {
-    return this.#applied.stores.names()
-  }
-
-  get rights(): number {
-    const { tokens, stores } = this.#applied
-    return tokens.changes + stores.changes
-  }
-
   get clusterId(): string {
     return this.#applied.clusterId
   }
@@ -338,7 +269,6 @@ export class StateMachine implements LocalState {
   /** Gives disk space back without waiting for an entry. Call it about every second. */
   maintain(space: DiskSpace): void {
     if (this.#guard.isStopped || !this.#verified) return
-    this.#applier.removals.start()
     this.#maintenance.tick(space)
   }
 
@@ -350,24 +280,7 @@ export class StateMachine implements LocalState {
   /** Resolves when everything applied so far is in LevelDB, and synced. */
   async flush(): Promise<void> {
     this.#guard.checkUsable()
-    this.#applier.removals.start()
     await this.#writer.flush()
-  }
-
-  /** Call it between the steps of a backlog, which would otherwise fill the overlay and make every write wait for a large batch. */
-  async awaitBacklogRoom(): Promise<void> {
-    const { bytes, bound } = this.overlay
-    if (bytes > bound * backlogShare && !this.#guard.isStopped) await this.#writer.flushSoFar()
-  }
-
-  async #readWhole<Result>(read: () => Promise<Result>): Promise<Result> {
-    for (;;) {
-      const found = await this.#level.lock.read(async () =>
-        this.#writer.isInterim ? undefined : { result: await read() },
-      )
-      if (found !== undefined) return found.result
-      await this.flush()
-    }
   }
 
   /**
@@ -382,11 +295,6 @@ export class StateMachine implements LocalState {
     return verified
   }
 
-  /** The log time at which the restore under way is given up, unless another step of it comes; undefined if there is none. */
-  get restoreExpiresAt(): number | undefined {
-    return this.#applied.restoreExpiresAt
-  }
-
   /** Flushes and closes LevelDB. After a failure it only closes it. Reads under way may reject with `shutting-down`. */
   close(): Promise<void> {
     this.#closed ??= this.#close()
@@ -396,12 +304,9 @@ export class StateMachine implements LocalState {
 
   async #close(): Promise<void> {
     try {
-      // The next start goes on with the removals of a state that was never used.
-      const isUnused = this.#applier.removals.isPaused && !this.#verified
-      if (!isUnused) await this.#applier.removals.done()
       await this.#maintenance.settled()
       await this.#frozen.close()
-      if (isUnused || this.#writer.failure !== undefined) return
+      if (this.#writer.failure !== undefined) return
       await this.#writer.flush()
       if (!this.#verified) return
       await writeBatch(this.#level, [encodeMark(closedKey, this.#writer.lastBatch)], this.#clock)
@@ -412,160 +317,12 @@ export class StateMachine implements LocalState {
 
   /** The last boot under which commands of this node were applied; 0 if there were none. */
   bootOf(peer: string): number {
-    return this.#applied.bootOf(peer)
-  }
-
-  token(hash: string): Token | undefined {
-    return this.#applied.tokenOf(hash)
-  }
-
-  hashOfToken(name: string): string | undefined {
-    return this.#applied.tokens.named(name)?.hash
-  }
-
-  tokens(page?: TokenPage): readonly Token[] {
-    return this.#applied.tokens.list(this.#applied.expiryCutoff, page)
-  }
-
-  store(namespace: Namespace): StoreStatus | undefined {
-    const store = this.#applied.stores.at(namespace)
-    return store === undefined ? undefined : this.#withReach(statusOf(store))
-  }
-
-  stores(): readonly StoreStatus[] {
-    return this.#applied.stores.statuses().map((status) => this.#withReach(status))
-  }
-
-  #withReach(status: StoreStatus): StoreStatus {
-    return status.history === undefined
-      ? status
-      : Object.assign(status, { reach: this.#applied.histories.reach(status.number) })
-  }
-
-  apps(): readonly AppStatus[] {
-    return this.#applied.stores.apps()
-  }
-
-  async leases(query: LeaseQuery): Promise<readonly LeaseStatus[]> {
-    return this.#applied.leases.find(query, this.#applied.stores)
-  }
-
-  /** See `TokenTable.nextToExpire`. */
-  expiringTokens(limit: number): readonly { readonly name: string; readonly expires: number }[] {
-    return this.#applied.tokens.nextToExpire(limit)
-  }
-
-  get leaseUsage(): LeaseUsage {
-    return { ...this.#applied.leases.total }
-  }
-
-  /** Whether an entry with this log time would end a lease. */
-  hasDueLease(time: number): boolean {
-    return this.#applied.leases.hasDue(time)
-  }
-
-  audit(query: AuditQuery<number>): AuditPage<number> {
-    return { ...this.#applied.audit.page(query), recording: supports(this.commandVersion, 'audit') }
-  }
-
-  /** The numbers of dropped stores whose records must still be removed. */
-  dropped(): readonly number[] {
-    return this.#applied.stores.dropped()
-  }
-
-  async get(namespace: Namespace, key: Uint8Array): Promise<Item | undefined> {
-    this.#guard.checkUsable()
-    return this.#keyReads.get(namespace, key)
-  }
-
-  async getAll(
-    store: Namespace,
-    keys: KeyList,
-    budget: ValueBudget = {},
-  ): Promise<(LimitedItem | undefined)[]> {
-    this.#guard.checkUsable()
-    return this.#keyReads.getAll(store, keys, budget)
-  }
-
-  async list<Query extends ListQuery>(
-    query: Query,
-    options: { signal?: AbortSignal | undefined } = {},
-  ): Promise<ListPage<ItemFor<Query>>> {
-    this.#guard.checkUsable()
-    return this.#rangeReads.list(query, options)
-  }
-
-  async openRead<Size extends PageSize>(
-    ranges: readonly KeyRange[],
-    size: Size,
-  ): Promise<ConsistentRead<ItemFor<Size>>> {
-    this.#guard.checkUsable()
-    return this.#rangeReads.openRead(ranges, size)
-  }
-
-  async readHistory<Query extends HistoryQuery>(
-    query: Query,
-    { signal }: { signal?: AbortSignal | undefined } = {},
-  ): Promise<HistoryResults[Query['type']]> {
-    this.#guard.checkUsable()
-    return (await this.#historyReads.read(query, signal)) as HistoryResults[Query['type']]
-  }
-
-  /** See `HistoryReads.events`. */
-  historyEvents(query: WatchLogQuery, through: number): AsyncIterable<WatchLogPage> {
-    return this.#historyReads.events(query, through)
-  }
-
-  /** See `NextExpiry.takeWrites`. */
-  takeExpiringWrites(): number {
-    return this.#applied.expiries.takeWrites()
-  }
-
-  /** See `dueRecords`. */
-  async *dueRecords(now: number, query: DueRecordsQuery): AsyncGenerator<readonly DueRecord[], void> {
-    const pages = dueRecords(
-      { level: this.#level, overlay: this.#ledger.overlay, clock: this.#clock },
-      now,
-      query,
-    )
-    const next = () => this.#guard.usable(() => pages.next())
-    for (let page = await next(); page.done !== true; page = await next()) yield page.value
-  }
-
-  /** At most `limit` records and tokens that expire at `now` or before, in milliseconds since the epoch. The earliest come first. */
-  async due(now: number, limit: number): Promise<Due> {
-    this.#guard.checkUsable()
-    return this.#rangeReads.due(now, limit)
-  }
-
-  /** See `EntryApplier.isRemovingLarge`. */
-  get isRemovingLarge(): boolean {
-    return this.#applier.isRemovingLarge
-  }
-
-  /** See `EntryApplier.waitsForRemoval`. */
-  waitsForRemoval(bytes: Uint8Array): boolean {
-    return this.#applier.waitsForRemoval(bytes)
-  }
-
-  /** Resolves when the rows of all deleted ranges are removed. Before that the sizes of their stores still include them. */
-  async settled(): Promise<void> {
-    await this.#applier.removals.done()
+    return this.#applied.origins.bootOf(peer)
   }
 
   /** Calls the follower with everything that is applied from now on, until the returned function is called. */
   follow(follower: ChangeFollower): () => void {
     return this.#feed.follow(follower)
-  }
-
-  /** The watch log, up to everything applied so far. With `store` it begins where all values of that store are kept. */
-  async openWatchLog(store?: number): Promise<WatchLogReader> {
-    await this.flush()
-    const reading = <T>(read: () => Promise<T>): Promise<T> => this.#guard.usable(read)
-    const historyValues = this.#historyReads.writtenValues.bind(this.#historyReads)
-    return reading(() =>
-      openWatchLog({ level: this.#level, reading, loss: this.#watchLogLoss, historyValues }, store),
-    )
   }
 
   /** Removes the mark of a clean close. If this process ends without `close`, the next start sees that. */
@@ -584,10 +341,9 @@ export class StateMachine implements LocalState {
   /** Called between two entries, when a batch is put together. */
   #capture(): CapturedRows {
     const meta = this.#applied.meta()
-    const removals = this.#applier.removals.all.map((removal) => removal.toRow())
-    if (removals.length === 0) this.#digest = digestOf(meta)
-    const unfinished = removals.length === 0 ? undefined : { removals, digest: this.#digest }
+    this.#digest = digestOf(meta)
+    this.#ledger.overlay.givesHashes = supports(meta.commandVersion, 'hashedPointers')
     const own = this.#watchLog.takeRows(meta.revision, meta.time)
-    return { lastApplied: meta.lastApplied, meta: encodeMeta({ ...meta, unfinished }), own }
+    return { lastApplied: meta.lastApplied, meta: encodeMeta(meta), own }
   }
 }

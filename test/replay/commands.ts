@@ -23,18 +23,37 @@ import { transaction } from '../store/logs.ts'
 
 const names = ['t1', 't2', 't3']
 const leases = ['1', '2', '3'].map((digit) => digit.repeat(32))
-const folders = ['a/', 'b/', 'cart/']
+export const folders = ['a/', 'b/', 'cart/']
+const manyKeysOfFolder = 8
 const apps = ['one', 'two']
 const holder = { type: 'user', id: 'u' } as const
 
+export const keysOfScenes = folders.flatMap((folder) =>
+  Array.from({ length: manyKeysOfFolder }, (_, n) => `${folder}${n}`),
+)
+
+export const appToken = {
+  name: 'bot',
+  hash: 'bot'.padEnd(43, '_'),
+  principal: { type: 'app', app: 'one', holder },
+} as const
+
 /** What the commands are for. */
 export type CommandTarget = {
-  readonly state: () => Pick<StateMachine, 'time' | 'tokens' | 'get' | 'list' | 'due' | 'dropped'>
+  readonly state: () => {
+    readonly time: number
+    readonly reads: Pick<StateMachine['reads'], 'get' | 'list'>
+    readonly catalog: Pick<StateMachine['catalog'], 'tokens'>
+    readonly upkeep: Pick<StateMachine['upkeep'], 'due' | 'dropped'>
+  }
   /** The hash of a token that is never revoked. */
   readonly admin: string
   /** Most keys are in this store. Some are in the store `other`, which may be dropped. */
   readonly store: string
   readonly without?: readonly Command['type'][]
+  /** The hash of the token that writes most keys. Default: `admin`. */
+  readonly writer?: string
+  readonly hasManyKeys?: boolean
 }
 
 type Draw = () => Command | Promise<Command>
@@ -67,7 +86,7 @@ export class CommandSource {
   constructor(random: Random, target: CommandTarget) {
     this.#random = random
     this.#target = target
-    this.#keysOfFolder = random.pick([2, 2, 3])
+    this.#keysOfFolder = target.hasManyKeys ? manyKeysOfFolder : random.pick([2, 2, 3])
     this.#ttls = random.pick([['none'], ['none', 1], ['none', 'none', 1, 30], [5, 30, 200]])
     // Each log leaves out many types and favours others, so that rare commands come close together. Some have only sets and a few more.
     const table = this.#table()
@@ -90,6 +109,10 @@ export class CommandSource {
     // Commands of one type often come in runs, so that one meets the background work of the other.
     if (this.#last === undefined || this.#random.happens(0.6)) this.#last = this.#random.pick(this.#draws)
     return this.#last()
+  }
+
+  of(type: Command['type']): Command | Promise<Command> {
+    return this.#table()[type][1]()
   }
 
   /** A new type of command does not compile without its row. */
@@ -116,6 +139,7 @@ export class CommandSource {
       increment: [2, single('increment')],
       touch: [3, single('touch')],
       deleteRange: [8, () => this.#deleteRange()],
+      collectRange: [0, () => ({ type: 'collectRange' })],
       transaction: [10, () => this.#transaction()],
       effects: [4, () => this.#effects()],
       evaluate: [
@@ -208,13 +232,17 @@ export class CommandSource {
         1,
         async () => ({
           type: 'expire',
-          ...(await state().due(state().time + random.pick([0, 30]), 1 + random.below(4))),
+          ...(await state().upkeep.due(state().time + random.pick([0, 30]), 1 + random.below(4))),
         }),
       ],
-      collect: [1, () => ({ type: 'collect', store: state().dropped()[0] ?? 2 })],
+      collect: [1, () => ({ type: 'collect', store: state().upkeep.dropped()[0] ?? 2 })],
       trimHistory: [
         2,
-        () => ({ type: 'trimHistory', store: 1 + random.below(2), maxBytes: random.pick([2000, 2 ** 40]) }),
+        () => ({
+          type: 'trimHistory',
+          store: 1 + random.below(this.#target.hasManyKeys ? 4 : 2),
+          maxBytes: random.pick(this.#target.hasManyKeys ? [1, 2000, 2 ** 40] : [2000, 2 ** 40]),
+        }),
       ],
       limitHistory: [
         2,
@@ -280,10 +308,10 @@ export class CommandSource {
   }
 
   #token(): Pick<Token, 'hash' | 'principal'> {
-    const { admin, state } = this.#target
+    const { admin, writer = admin, state } = this.#target
     return this.#random.happens(this.#share.admin)
-      ? { hash: admin, principal: { type: 'admin' } }
-      : this.#random.pick(state().tokens())
+      ? { hash: writer, principal: { type: 'admin' } }
+      : this.#random.pick(state().catalog.tokens())
   }
 
   #client() {
@@ -389,12 +417,13 @@ export class CommandSource {
       if (random.happens(0.3)) {
         const prefix = this.#prefix()
         const digest = new ListingDigest()
-        for (const { key } of (await state.list({ store, prefix, limit: 100, maxBytes: 2 ** 20 })).items)
+        for (const { key } of (await state.reads.list({ store, prefix, limit: 100, maxBytes: 2 ** 20 }))
+          .items)
           digest.add(key)
         return { type: 'listing', key: prefix, digest: digest.finish() }
       }
       const key = this.#key()
-      const item = await state.get(store, key)
+      const item = await state.reads.get(store, key)
       if (item === undefined) return { type: 'exists', key, exists: false }
       const { revision, expires, contentType, value } = item
       return random.happens(0.5)

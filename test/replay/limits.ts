@@ -26,7 +26,8 @@ const limitChoices: Choices<Limits> = {
   rangeKeys: few,
   rangeKeyBytes: keyBytes,
   smallRangeKeys: [0, ...fewer],
-  smallRangeBytes: [0, 1, 64],
+  smallRangeBytes: [1, 64, 2048],
+  tombstones: fewer,
   readBytes: valueBytes,
   listedKeys: fewer,
   collectedKeys: fewer,
@@ -83,13 +84,40 @@ const thresholdChoices: Choices<Thresholds> = {
   syncReadKeys: few,
   warmReadKeys: few,
   eagerValueBytes: bytes,
-  pageKeys: few,
+  tombstoneSurvivors: [0, 1, 3, 1000],
   pieceRecords: few,
   cachedRows: few,
 }
 
 export function drawLimits(random: Random): Limits {
   return shrunk(formatLimits, limitChoices, random)
+}
+
+/** The limits under which most of the commands of `scenes.ts` would be refused. */
+export function withRoomForScenes(limits: Limits, random: Random): Limits {
+  const wider = {
+    tombstones: random.pick([1, 2, 4, 16]),
+    smallRangeKeys: random.pick([0, 1, 3, 6]),
+    rangeKeys: random.pick([7, 20, 1000, 1000]),
+    rangeKeyBytes: random.pick([60, 1000, 1000]),
+  }
+  const { tokens, clusterTokens, teamGrantBytes, clusterGrantBytes, stores, apps } = formatLimits
+  const steps = random.happens(0.5) ? formatLimits : { ...limits, historyStepChanges: random.pick(fewer) }
+  return {
+    ...limits,
+    ...wider,
+    historyStepChanges: steps.historyStepChanges,
+    historyStepBytes: steps.historyStepBytes,
+    ...{ tokens, clusterTokens, teamGrantBytes, clusterGrantBytes, stores, apps },
+    leases: random.happens(0.7) ? leases : limits.leases,
+  }
+}
+
+/** The model evicts no audit entries, counts an idempotency key also if its refusal is not kept, and names another `readBytes`. */
+export function withinModel(limits: Limits): Limits {
+  return limitNames
+    .filter((name) => /audit|IdempotencyKeys|readBytes/.test(name))
+    .reduce(withRealLimit, limits)
 }
 
 export function drawThresholds(random: Random): Thresholds {

@@ -7,7 +7,15 @@ import { CommandSource, type CommandTarget } from '../replay/commands.ts'
 import { type Cluster, tenantStore, token } from './cluster.ts'
 
 /** Only a leader proposes the first five. The model knows no restore. */
-const without = ['expire', 'collect', 'trimHistory', 'limitHistory', 'evaluate', 'restore'] as const
+const without = [
+  'expire',
+  'collect',
+  'collectRange',
+  'trimHistory',
+  'limitHistory',
+  'evaluate',
+  'restore',
+] as const
 
 /** After so many commands a client changes its habits. */
 const commandsOfSource = 50
@@ -36,11 +44,9 @@ export class TenantClients {
       const { state, inside, time } = cluster.node(id)
       return {
         time: inside?.machine?.time ?? time,
-        tokens: () => state.tokens(),
-        get: (store, key) => state.get(store, key),
-        list: (query) => state.list(query),
-        due: async () => ({ records: [], tokens: [] }),
-        dropped: () => [],
+        catalog: state,
+        reads: state,
+        upkeep: { due: async () => ({ records: [], tokens: [] }), dropped: () => [] },
       }
     }
     while (!this.#isStopped) {

@@ -61,7 +61,7 @@ export const featureVersions = {
   historyLimit: 8,
   /** The limit on the bytes of the keys that one command deletes by range or prefix. */
   rangeKeyBytes: 8,
-  /** A transaction deletes a large prefix as `deleteRange` does, and a large range postpones checkpoints. */
+  /** A transaction deletes a large prefix as `deleteRange` does. */
   largeRanges: 8,
   /** The tokens of a backup follow its header in steps, and a restore may exceed the limits on tokens and stores by a fifth. */
   largeRestores: 8,
@@ -74,6 +74,12 @@ export const featureVersions = {
   tokenSecrets: 9,
   /** A history keeps the minters of the token that made a change. */
   recordedMinters: 9,
+  /** A large range delete leaves a tombstone, and `collectRange` removes its rows. */
+  tombstones: 9,
+  /** A delete takes of the budget for histories what it writes. */
+  exactHistoryCost: 9,
+  /** The pointer to a large record has its hash. No replicated row changes, but other members get such pointers in snapshots. */
+  hashedPointers: 9,
 } as const
 
 /** Whether a member, a command or a state of this command version has a feature. */

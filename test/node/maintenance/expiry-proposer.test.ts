@@ -8,6 +8,7 @@ import { ExpiryProposer } from '../../../src/node/maintenance/expiry-proposer.ts
 import { TrivetError } from '../../../src/protocol/errors.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
 import { supports } from '../../../src/store/model/features.ts'
+import { formatLimits } from '../../../src/store/model/limits.ts'
 import type { Command, InternalCommand } from '../../../src/store/model/types.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { bytes, founding, type Machine, memory, set, TestStates, tokens } from '../../store/fixtures.ts'
@@ -45,7 +46,8 @@ class Alone {
 
   async execute(command: Command): Promise<void> {
     if (this.failure !== undefined) throw this.failure
-    if (command.type === 'expire' || command.type === 'collect') this.proposed.push(command)
+    if (command.type === 'expire' || command.type === 'collect' || command.type === 'collectRange')
+      this.proposed.push(command)
     this.mostAtOnce = Math.max(this.mostAtOnce, ++this.#underWay)
     this.#applied = this.#applied.then(() => this.queue).then(() => this.#machine.runAt(this.time, command))
     await this.#applied
@@ -53,8 +55,8 @@ class Alone {
   }
 }
 
-async function setUp(testStates: TestStates) {
-  const machine = await testStates.open(await memory(), { flushEveryMs: 0 })
+async function setUp(testStates: TestStates, options = {}) {
+  const machine = await testStates.open(await memory(), { flushEveryMs: 0, ...options })
   const replica = new Alone(machine)
   const proposer = new ExpiryProposer({
     replica,
@@ -106,8 +108,8 @@ describe('the expiry proposer', () => {
       [1000, 0],
       [101, 0],
     ])
-    expect(machine.state.store('default')).toMatchObject({ keys: 0, bytes: 0 })
-    expect(machine.state.token('s'.repeat(43))).toBeUndefined()
+    expect(machine.state.catalog.store('default')).toMatchObject({ keys: 0, bytes: 0 })
+    expect(machine.state.catalog.token('s'.repeat(43))).toBeUndefined()
   })
 
   it('proposes as many commands at once as writers have caused, and one for an older backlog (rule 27)', async () => {
@@ -126,7 +128,7 @@ describe('the expiry proposer', () => {
     await eventually(() => expect(replica.mostAtOnce).toBe(3))
     queue.resolve()
     expect(await ended).toHaveLength(3)
-    expect(machine.state.store('default')).toMatchObject({ keys: 0 })
+    expect(machine.state.catalog.store('default')).toMatchObject({ keys: 0 })
   })
 
   it('collects a dropped store while keys expire in every round', async () => {
@@ -144,7 +146,7 @@ describe('the expiry proposer', () => {
     await machine.runAt(foundedAt, ...lasting(1500, 1_000_000, 'sessions'))
     await machine.run({ type: 'dropStore', token: tokens.admin.hash, name: 'sessions' })
     expect((await round()).map(({ type }) => type)).toEqual(['collect', 'collect'])
-    expect(machine.state.dropped()).toEqual([])
+    expect(machine.state.upkeep.dropped()).toEqual([])
     replica.time = foundedAt + 2_000_000
     expect(await round()).toEqual([])
   })
@@ -210,4 +212,19 @@ describe('a key with a time to live in a cluster', () => {
       }
     }),
   )
+})
+
+it('removes the rows of a deleted range in steps, before those of a dropped store (rule 22)', async () => {
+  await using testStates = new TestStates()
+  const limits = { ...formatLimits, smallRangeKeys: 1, collectedKeys: 2 }
+  const { machine, round } = await setUp(testStates, { founding: { ...founding, commandVersion: 9 }, limits })
+  const token = tokens.admin.hash
+  await machine.run(
+    ...lasting(5, 60_000),
+    ...lasting(1, 60_000, 'sessions'),
+    { type: 'dropStore', token, name: 'sessions' },
+    { type: 'deleteRange', token, store: 'default', prefix: bytes('') },
+  )
+  expect((await round()).map(({ type }) => type)).toEqual([...Array(3).fill('collectRange'), 'collect'])
+  expect(await round()).toEqual([])
 })

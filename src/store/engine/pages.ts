@@ -1,0 +1,170 @@
+// Reads a range of rows page by page, so that other work can run in between: those of LevelDB, alone or with those that are not written yet.
+
+import { asBuffer } from '../../runtime/bytes.ts'
+import { rowName } from '../rows/record.ts'
+import { countWhile, type RecordRange } from '../rows/record-range.ts'
+import { DeferredRow } from './deferred-row.ts'
+import type { RowIterator, RowRange, Rows, StateLevel } from './level.ts'
+import type { Overlay, Row } from './overlay.ts'
+
+/** The rows come from both. */
+export type RowSource = { readonly level: StateLevel; readonly overlay: Pick<Overlay, 'within'> }
+
+type StoredRows = readonly (readonly [key: Uint8Array, value: Uint8Array])[]
+
+type RangeRow = { readonly key: Buffer; readonly value: Uint8Array }
+
+// LevelDB returns about this many bytes at once, and at most this many rows.
+const pageBytes = 256 * 1024
+const pageRows = 1000
+
+/** The rows of a range page by page. A page has about `bytes` bytes, or `needed` rows if that is less. */
+export async function* pages(
+  rows: Rows,
+  range: RowRange,
+  bytes = pageBytes,
+  needed = () => pageRows,
+): AsyncGenerator<StoredRows, void> {
+  // This option of LevelDB is unknown to abstract-level. Passing it in a variable avoids the check for excess properties.
+  const options = { ...range, highWaterMarkBytes: bytes }
+  const iterator = rows.iterator(options)
+  try {
+    for (;;) {
+      const page = await iterator.nextv(Math.min(pageRows, needed()))
+      if (page.length === 0) return
+      yield page
+    }
+  } finally {
+    await iterator.close()
+  }
+}
+
+/** Like `pages`, for rows that may be written meanwhile. Each page is as of the moment when it is read. */
+async function* pagesInTurns(
+  level: StateLevel,
+  { gte, lt }: { readonly gte: Uint8Array; readonly lt: Uint8Array },
+  rows: Rows = level,
+): AsyncGenerator<StoredRows, void> {
+  let from: RowRange = { gte }
+  for (;;) {
+    const page = await level.lock.read(() => firstPage(rows, { ...from, lt }))
+    const last = page.at(-1)
+    if (last === undefined) return
+    yield page
+    from = { gt: last[0] }
+  }
+}
+
+/** The first page of a range; empty if there are no rows. */
+export async function firstPage(rows: Rows, range: RowRange): Promise<StoredRows> {
+  for await (const page of pages(rows, range)) return page
+  return []
+}
+
+/** Reads the next item while the caller works on the present one. */
+export async function* readAhead<T>(source: AsyncGenerator<T, void>): AsyncGenerator<T, void> {
+  try {
+    let next = source.next()
+    for (;;) {
+      const read = await next
+      if (read.done === true) return
+      next = source.next()
+      // If the caller ends the loop early, nobody looks at the error of this read.
+      next.catch(() => {})
+      yield read.value
+    }
+  } finally {
+    await source.return()
+  }
+}
+
+/** The rows of a range in the order of their keys. The caller checks them. A row that is changed meanwhile may come in any version, or not at all. */
+export function rowsWithin(
+  source: RowSource,
+  bounds: RecordRange,
+): AsyncGenerator<readonly RangeRow[], void> {
+  return merged(source, bounds, pagesInTurns(source.level, bounds))
+}
+
+/** Like `rowsWithin`, for several ranges. A record in a value file comes as the pointer to it. */
+export async function* storedWithin(
+  source: RowSource,
+  ranges: readonly RecordRange[],
+): AsyncGenerator<readonly RangeRow[], void> {
+  const { level } = source
+  for (const bounds of ranges)
+    yield* merged(source, bounds, readAhead(pagesInTurns(level, bounds, level.stored)))
+}
+
+/** Reads several ranges like one, in the order of `options`. */
+export function iteratorOver(
+  rows: { iterator(range: RowRange): Pick<RowIterator, 'nextv' | 'close'> },
+  ranges: readonly RecordRange[],
+  options: RowRange,
+): Pick<RowIterator, 'nextv' | 'close'> {
+  const left = options.reverse === true ? [...ranges] : ranges.toReversed()
+  const open = (range = left.pop()) => range && rows.iterator({ ...range, ...options })
+  let iterator = open()
+  return {
+    async nextv(size) {
+      for (; iterator !== undefined; iterator = open()) {
+        const page = await iterator.nextv(size)
+        if (page.length > 0 || left.length === 0) return page
+        await iterator.close()
+      }
+      return []
+    },
+    close: async () => iterator?.close(),
+  }
+}
+
+/**
+ * The part of the overlay that these ranges have, to read them one after the other. The overlay is not sorted, so asking it for each of
+ * a thousand ranges would visit all its rows a thousand times. No command may be applied while the result is used.
+ */
+export function narrowedTo(
+  overlay: RowSource['overlay'],
+  ranges: readonly RecordRange[],
+): RowSource['overlay'] {
+  const starts = ranges.map(({ gte }) => rowName(gte)).sort()
+  const ends = ranges.map(({ lt }) => rowName(lt)).sort()
+  const isInRange = (name: string) =>
+    countWhile(starts, (one) => one <= name) > countWhile(ends, (one) => one <= name)
+  const rows = overlay.within(starts[0] ?? '', ends.at(-1) ?? '', isInRange)
+  const before = (name: string) => countWhile(rows, ({ key }) => rowName(asBuffer(key)) < name)
+  return { within: (from, to) => rows.slice(before(from), before(to)) }
+}
+
+async function* merged(
+  { overlay }: RowSource,
+  { gte, lt }: RecordRange,
+  stored: AsyncIterable<StoredRows>,
+): AsyncGenerator<readonly RangeRow[], void> {
+  // A batch that ends between two pages brings LevelDB only rows that are in this list.
+  const waiting = overlay.within(rowName(gte), rowName(lt))
+  let at = 0
+  for await (const page of stored) {
+    const rows: RangeRow[] = []
+    for (const [bytes, value] of page) {
+      const key = asBuffer(bytes)
+      let isNewest = true
+      for (let next = waiting[at]; next !== undefined; next = waiting[at]) {
+        const order = Buffer.compare(next.key, key)
+        if (order > 0) break
+        at += 1
+        isNewest = order < 0
+        rows.push(...existing(next))
+      }
+      if (isNewest) rows.push({ key, value })
+    }
+    yield rows
+  }
+  yield waiting.slice(at).flatMap(existing)
+}
+
+function existing(row: Row): readonly RangeRow[] {
+  // Its value is read only when the caller gets to it, because one page may have any number of such rows.
+  if (row instanceof DeferredRow) return [row]
+  const { key, value } = row
+  return value === undefined ? [] : [{ key: Buffer.from(key), value }]
+}

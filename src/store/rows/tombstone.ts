@@ -1,0 +1,114 @@
+// A tombstone stands for the ranges that one command has deleted, until their rows are removed (`safety.md`, rule 22).
+
+import { putUint48 } from '../../runtime/byte-fields.ts'
+import { isExpired } from '../model/expiry.ts'
+import type { ChangeStamp } from '../model/history.ts'
+import { rowName, type StoredRecord } from './record.ts'
+import { countWhile, type RecordRange } from './record-range.ts'
+import { type SealedRow, sealJson, tableRange, unsealJson } from './rows.ts'
+
+/** The names of rows (`rowName`), without `to`. */
+export type NameRange = { readonly from: string; readonly to: string }
+
+/** It never changes. `stamp` and `expiryCutoff` are those of its command. */
+export type Tombstone = {
+  readonly stamp: ChangeStamp
+  readonly expiryCutoff: number
+  /** In order, and apart from each other. */
+  readonly ranges: readonly NameRange[]
+}
+
+type Head = Pick<StoredRecord, 'revision' | 'expires'>
+
+/** Whether its command has deleted this record. Any other record in its ranges is newer, or had expired before. */
+export function hides({ stamp, expiryCutoff, ranges }: Tombstone, name: string, record: Head): boolean {
+  return record.revision < stamp.revision && !isExpired(record, expiryCutoff) && contains(ranges, name)
+}
+
+/** The tombstone that has deleted this record, of a list with the oldest first. */
+export function hiding(all: readonly Tombstone[], name: string, record: Head): Tombstone | undefined {
+  return isInAny(all, name) ? all.find((tombstone) => hides(tombstone, name, record)) : undefined
+}
+
+/** By list of tombstones, all their ranges together. So the many rows outside them cost one search. */
+const unions = new WeakMap<readonly Tombstone[], readonly NameRange[]>()
+
+/** Whether the name lies in a range of one of these tombstones. The list must never change. */
+export function isInAny(all: readonly Tombstone[], name: string): boolean {
+  if (all.length < 2) return all[0] !== undefined && contains(all[0].ranges, name)
+  let union = unions.get(all)
+  if (union === undefined) {
+    union = joined(all.flatMap(({ ranges }) => ranges))
+    unions.set(all, union)
+  }
+  return contains(union, name)
+}
+
+export function contains(ranges: readonly NameRange[], name: string): boolean {
+  const range = ranges.length === 1 ? ranges[0] : ranges[countWhile(ranges, ({ to }) => to <= name)]
+  return range !== undefined && name >= range.from && name < range.to
+}
+
+/** Those that may hide a record of this range. */
+export function overlapping(all: readonly Tombstone[], { gte, lt }: RecordRange): readonly Tombstone[] {
+  if (all.length === 0) return all
+  const [start, end] = [rowName(gte), rowName(lt)]
+  return all.filter(({ ranges }) => (ranges[countWhile(ranges, ({ to }) => to <= start)]?.from ?? end) < end)
+}
+
+/** The same names as ranges that are in order, and apart from each other. */
+export function joined(ranges: readonly NameRange[]): readonly NameRange[] {
+  const all: { from: string; to: string }[] = []
+  for (const { from, to } of ranges.toSorted((left, right) => (left.from < right.from ? -1 : 1))) {
+    const last = all.at(-1)
+    if (last === undefined || from > last.to) all.push({ from, to })
+    else if (to > last.to) last.to = to
+  }
+  return all
+}
+
+/** What is left of ranges that are apart from each other. Both lists are in the order of their beginnings. */
+export function without(ranges: readonly NameRange[], removed: readonly NameRange[]): NameRange[] {
+  const left: NameRange[] = []
+  /** Everything before this name is dealt with. */
+  let done = ''
+  let at = 0
+  for (const { from, to } of ranges) {
+    if (done < from) done = from
+    for (let next = removed[at]; next !== undefined && next.from < to; next = removed[++at]) {
+      if (done < next.from) left.push({ from: done, to: next.from })
+      if (done < next.to) done = next.to
+    }
+    if (done < to) left.push({ from: done, to })
+  }
+  return left
+}
+
+export function namesOf({ gte, lt }: RecordRange): NameRange {
+  return { from: rowName(gte), to: rowName(lt) }
+}
+
+export function boundsOf({ from, to }: NameRange): RecordRange {
+  return { gte: Buffer.from(from, 'latin1'), lt: Buffer.from(to, 'latin1') }
+}
+
+export function tombstoneKey(revision: number): Buffer {
+  const key = Buffer.concat([tableRange('tombstones').gte], 1 + 6)
+  putUint48(key, 1, revision)
+  return key
+}
+
+/** The bounds are in base64, because JSON takes six bytes for a control character. */
+export function encodeTombstone({ stamp, expiryCutoff, ranges }: Tombstone): SealedRow {
+  const { type, revision, time, by } = stamp
+  return sealJson(tombstoneKey(revision), {
+    stamp: { type, revision, time, by },
+    expiryCutoff,
+    ranges: ranges.map(({ from, to }) => ({ from: btoa(from), to: btoa(to) })),
+  })
+}
+
+export function decodeTombstone(key: Uint8Array, value: Uint8Array): Tombstone {
+  const { ranges, ...rest } = unsealJson(key, value) as Tombstone
+  return { ...rest, ranges: ranges.map(({ from, to }) => ({ from: atob(from), to: atob(to) })) }
+}
