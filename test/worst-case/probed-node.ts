@@ -107,7 +107,7 @@ export class ProbedNode implements AsyncDisposable {
 
   /** Adds a rule for logins. The nodes have it a little later. */
   async addLogin(rule: object): Promise<void> {
-    const { configPath } = this.#cluster
+    const { configPath } = this.cluster
     const config = JSON.parse(await readFile(configPath, 'utf8'))
     await writeFile(configPath, JSON.stringify({ ...config, logins: [...(config.logins ?? []), rule] }))
     for (const { child } of this.#nodes) child.kill('SIGHUP')
