@@ -206,7 +206,9 @@ const keyRows = {
     }),
   ),
   'writes among watchers': amongIdleWatchers(
-    repeated(({ node }) => node.send('PUT /v1/stores/scratch/keys/one', { body: Buffer.of(1) }), manyRepeats),
+    post('/v1/batch', () => ({
+      operations: times(100, (n) => ({ op: 'set', store: 'scratch', key: `busy/${n}`, text: 'v' })),
+    })),
   ),
 } satisfies Record<string, Row>
 
