@@ -102,11 +102,6 @@ export function isUpkeep(bytes: Uint8Array): boolean {
   return type !== undefined && rowOf(type).isUpkeep === true
 }
 
-/** Whether an encoded command is a program or its effects. */
-export function isOfProgram(bytes: Uint8Array): boolean {
-  return isEvaluate(bytes) || typeOf(bytes) === 'effects'
-}
-
 /** Whether an encoded command is an `evaluate`. */
 export function isEvaluate(bytes: Uint8Array): boolean {
   return typeOf(bytes) === 'evaluate'

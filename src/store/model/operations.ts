@@ -89,7 +89,7 @@ type Definitions = {
 }
 
 /** The longest text of a signed 64-bit number, in bytes. */
-export const maxNumberBytes = 20
+const maxNumberBytes = 20
 
 const withoutFields = {
   pack: () => [],
