@@ -80,11 +80,14 @@ class Comparison {
     const events: SeenEvent[] = []
     const changed = (some: readonly ChangeEvent[]) => events.push(...some.map(seen))
     const unfollow = random.happens(0.5) ? state.follow({ changed }) : undefined
+    const hasPurge = written.entries
+      .slice(from, to)
+      .some(({ commands }) => commands.some(([, { type }]) => type === 'purgeHistory'))
     const reads = [
       () => this.#checkKeys(),
       () => this.#checkKeys(),
       () => this.#checkGlance(from, to),
-      ...(random.happens(0.3) ? [await this.#readOfPast()] : []),
+      ...(random.happens(0.3) && !hasPurge ? [await this.#readOfPast()] : []),
     ].filter(() => random.happens(0.25))
     const [applied] = await Promise.all([
       state.apply(log.slice(from, to)),
@@ -161,12 +164,16 @@ class Comparison {
       same(allowed.at(-1), found, `the ${written.glance} between ${from} and ${to}`)
   }
 
-  /** Later entries may end the past, but never change it. */
+  /** Later entries may end the past, but only a purge changes it. */
   async #readOfPast(): Promise<() => Promise<void>> {
     const { state } = this.#compared.member
     const at = { revision: Math.max(0, state.revision - this.#compared.random.below(3)) }
     const query = { type: 'list', store: 'default', at, limit: 1000, maxBytes: 2 ** 20 } as const
-    const read = () => resultOf(() => state.reads.readHistory(query))
+    // A touch may change the lifetime of a version without a revision.
+    const read = () =>
+      resultOf(async () =>
+        (await state.reads.readHistory(query)).items.map((item) => ({ ...item, expires: 0, leased: 0 })),
+      )
     const before = await read()
     return async () => {
       const found = await read()
@@ -197,7 +204,8 @@ class Comparison {
     const query = { store, after: { revision: since }, matches: () => true, values: true }
     const found = await eventsIn(pages(query)).catch((error: Error) => {
       // The history of the store had a value, and has lost it.
-      if (Reflect.get(error, 'code') === 'compacted') return undefined
+      if (Reflect.get(error, 'code') === 'compacted' && written.moments.some(({ hasHistory }) => hasHistory))
+        return undefined
       throw error
     })
     const expected = written.moments

@@ -42,6 +42,8 @@ export type Moment = {
   readonly digest: string
   readonly checkpoint: StateMachine['digestAt']
   readonly glance: string
+  /** Whether the store `default` has a history. */
+  readonly hasHistory: boolean
   /** Only a few have one, because it takes long. */
   readonly view: View | undefined
 }
@@ -154,6 +156,7 @@ export class LogWriter implements AsyncDisposable {
       digest: state.digest.digest,
       checkpoint: state.digestAt,
       glance: await resultOf(() => glances[this.#glance](state)),
+      hasHistory: state.catalog.store('default')?.history !== undefined,
       view: hasView ? await viewOf(state, true) : undefined,
     })
   }

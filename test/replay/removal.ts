@@ -8,6 +8,7 @@ import type { Command } from '../../src/store/model/types.ts'
 import { tableOf, tableRange } from '../../src/store/rows/rows.ts'
 import { bytes, del, Machine, rows, set, tokens } from '../store/fixtures.ts'
 import type { LogWriter } from './log.ts'
+import { mintsOfWorker, worker } from './scenes.ts'
 import { textOf } from './view.ts'
 
 const token = tokens.admin.hash
@@ -38,19 +39,35 @@ export async function checkRemoval({ state, level }: LogWriter, limits: Limits):
   await state.recompute()
 }
 
-/** A range takes as much as its keys would one by one. */
+/** A range takes as much as its keys would one by one. Its deletes are found by the minter of its token. */
 async function checkBudget(machine: Machine): Promise<void> {
   const { state } = machine
   const room = 2 ** 30
   const sets = ['a/0', 'a/1', 'a/2'].map((key) => set(key, key))
-  await machine.runAt(state.time, { type: 'expire', records: [], tokens: [] }, ...sets, {
+  await machine.runAt(state.time, { type: 'expire', records: [], tokens: [] }, ...sets, ...mintsOfWorker, {
     type: 'limitHistory',
     room,
   })
   const prefix = bytes('a/')
   const { items } = await state.reads.list({ ...everything, prefix })
-  const [outcome] = await machine.runAt(state.time, { type: 'deleteRange', token, store: 'default', prefix })
+  const [outcome] = await machine.runAt(state.time, {
+    type: 'deleteRange',
+    token: worker.hash,
+    store: 'default',
+    prefix,
+  })
   if (outcome?.type !== 'rangeDeleted' || state.catalog.store('default')?.history === undefined) return
+  const from = { revision: outcome.revision - 1 }
+  const query = {
+    ...everything,
+    type: 'changes',
+    from,
+    by: 'boss',
+    includeMinted: true,
+    order: 'oldest',
+    values: false,
+  } as const
+  assert.equal((await state.reads.readHistory(query)).changes.length, items.length, 'the deletes of a minter')
   const costs = items.map((item) => costOfDelete(item.key.length, { ...item, size: item.value.length }))
   const taken = room - (state.upkeep.histories.room ?? 0)
   assert.equal(

@@ -22,7 +22,12 @@ const everything = { limit: 1000, maxBytes: 2 ** 20 }
 /** A history names the minters of the token that made a change. */
 const writer = { type: 'component', grants: [{ store: 'default', access: 'read-write' }] } as const
 const boss = { name: 'boss', hash: 'boss'.padEnd(43, '_'), principal: { ...writer, mint: true } } as const
-const worker = { name: 'worker', hash: 'worker'.padEnd(43, '_'), principal: writer }
+export const worker = { name: 'worker', hash: 'worker'.padEnd(43, '_'), principal: writer }
+
+export const mintsOfWorker: readonly Command[] = [
+  { type: 'mintToken', token: admin, minted: boss },
+  { type: 'mintToken', token: boss.hash, minted: worker },
+]
 
 /** What may meet the rows of a deleted range. */
 const meetings: readonly Command['type'][] = [
@@ -201,10 +206,7 @@ export class Scenes {
     if (store === 'other' && this.#state.catalog.store(store) === undefined)
       yield [{ type: 'createStore', token: admin, definition: { name: store, ...history } }]
     if (store === 'default' && this.#random.happens(0.25)) {
-      yield [
-        { type: 'mintToken', token: admin, minted: boss },
-        { type: 'mintToken', token: boss.hash, minted: worker },
-      ]
+      yield mintsOfWorker
       return { store, token: worker.hash }
     }
     if (store !== 'self') return { store, token: admin }

@@ -136,7 +136,12 @@ function* readsOf(state: StateMachine, store: Namespace): Generator<[string, () 
           return [changes, next]
         }),
     ]
-  for (const query of [{ from: middle }, { deleted: true }, { by: 'admin' }, { by: 'boss' }])
+  for (const query of [
+    { from: middle },
+    { deleted: true },
+    { by: 'admin' },
+    { by: 'boss', includeMinted: true },
+  ])
     yield [
       `the changed keys ${textOf(query)}`,
       () =>
