@@ -154,6 +154,7 @@ describe('the worst case (rule 22)', () => {
     const isAll = process.env['TRIVET_PAIRS'] === 'all'
     const small = () => states[0] ?? assert.fail('a node is missing')
     const alone = async (name: string) => {
+      await small().fill()
       if (!applied.has(name)) applied.set(name, (await small().measure(rowNamed(name))).total.applied)
       return applied.get(name) ?? 0
     }
