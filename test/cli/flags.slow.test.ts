@@ -60,7 +60,7 @@ describe('a repeated --prefix', () => {
     const flags = all.flatMap(({ options }) =>
       options.filter(({ long, required }) => long === '--prefix' && required),
     )
-    expect(flags).toHaveLength(11)
+    expect(flags).toHaveLength(12)
     for (const { parseArg } of flags) expect(parseArg?.('b', ['a'])).toEqual(['a', 'b'])
   })
 

@@ -26,7 +26,7 @@ const timer = setInterval(() => taken.length > 0 && closeSync(taken.pop()), 60)
 await written
 const answers = new Set()
 while (!answers.has('read')) {
-  const read = machine.state.openRead([{ store: 'default' }], { limit: 1, maxBytes: 1000 })
+  const read = machine.state.reads.openRead([{ store: 'default' }], { limit: 1, maxBytes: 1000 })
   answers.add(await read.then(({ close }) => close()).then(() => 'read', (error) => error.code))
   if (testStates.failures.length > 0) break
 }
