@@ -40,30 +40,51 @@ function firstAbove(code: 'overloaded' | 'quota-exceeded', counts: readonly Coun
   return found && { type: 'refused', code, limit: found[2], field: found[0] }
 }
 
+type Table = { readonly tokens: readonly Token[]; readonly limits: Limits; readonly version: number }
+
 /** `percent` is the reserve that this secret may use. */
-export function refuseSecret(
-  added: Token,
+export function refuseSecret(added: Token, percent: number, table: Table): Refused | undefined {
+  const { tokens, limits, version } = table
+  if (version < 8) return firstAbove('overloaded', [['tokens', tokens.length + 1, limits.tokens]])
+  return refuseGrowth(added, [...tokens, added], percent, table)
+}
+
+/** `after` is the table with the change. A name that shrinks makes no room for another, and the secrets of a login count as one. */
+export function refuseGrowth(
+  changed: Token,
+  after: readonly Token[],
   percent: number,
-  {
-    tokens,
-    limits,
-    version,
-  }: { readonly tokens: readonly Token[]; readonly limits: Limits; readonly version: number },
+  { tokens, limits, version }: Table,
 ): Refused | undefined {
-  const all = [...tokens, added]
-  if (version < 8) return firstAbove('overloaded', [['tokens', all.length, limits.tokens]])
-  const team = all.filter((one) => ownedBy(one, version).team === ownedBy(added, version).team)
+  const counted = (some: readonly Token[]) => some.filter(({ login, replaced }) => !(login && replaced))
+  const all = counted(tokens)
+  const team = all.filter((one) => ownedBy(one, version).team === ownedBy(changed, version).team)
   const raised = (limit: number) => Math.ceil((limit * (100 + percent)) / 100)
   const bytesOf = ({ principal }: Token) =>
     principal.type === 'component'
       ? sum(principal.grants, ({ store, prefix = '' }) => 64 + Buffer.byteLength(store + prefix))
       : 0
-  const bytes = (some: readonly Token[]) => (bytesOf(added) === 0 ? 0 : sum(some, bytesOf))
+  const used = (some: readonly Token[], size: (one: Token) => number) => {
+    const growth = sum(
+      Map.groupBy(counted(after), ({ name }) => name),
+      ([name, items]) =>
+        Math.max(0, sum(items, size) - sum(all, (one) => (one.name === name ? size(one) : 0))),
+    )
+    return growth === 0 ? 0 : sum(some, size) + growth
+  }
   return firstAbove('overloaded', [
-    ['tokens of a team', team.length, raised(limits.tokens)],
-    ['tokens', all.length, raised(limits.clusterTokens)],
-    ['bytes of grants of a team', bytes(team), raised(limits.teamGrantBytes)],
-    ['bytes of grants of a cluster', bytes(all), raised(limits.clusterGrantBytes)],
+    ['tokens of a team', used(team, () => 1), raised(limits.tokens)],
+    ['tokens', used(all, () => 1), raised(limits.clusterTokens)],
+    ['bytes of grants of a team', used(team, bytesOf), raised(limits.teamGrantBytes)],
+    ['bytes of grants of a cluster', used(all, bytesOf), raised(limits.clusterGrantBytes)],
+  ])
+}
+
+export function refuseSubject({ team }: Token, { tokens, limits }: Table): Refused | undefined {
+  const subjects = tokens.filter(({ login, replaced }) => login && !replaced)
+  return firstAbove('quota-exceeded', [
+    ['logins of a rule', subjects.filter((one) => one.team === team).length + 1, limits.ruleLogins],
+    ['logins of a cluster', subjects.length + 1, limits.clusterLogins],
   ])
 }
 

@@ -3,7 +3,7 @@
 import { createHash } from 'node:crypto'
 import type { CommandOf, Grant, Outcome, Principal, Token } from '../../../src/store/model/types.ts'
 import { covered, identityOf } from './access.ts'
-import { type Refused, refuseSecret } from './limits.ts'
+import { type Refused, refuseGrowth, refuseSubject } from './limits.ts'
 import type { Model } from './state.ts'
 
 const never = Number.POSITIVE_INFINITY
@@ -59,7 +59,7 @@ function setRights(model: Model, name: string, principal: Principal, expires: nu
     )
 }
 
-/** The caller has checked that the sender rules this name. The limits of the table are not modelled. */
+/** The caller has checked that the sender rules this name. */
 export function changeToken(
   model: Model,
   command: CommandOf<'updateToken' | 'rotateToken'>,
@@ -90,10 +90,18 @@ export function changeToken(
     const hasLasting = all.some((one) => one.expires === undefined)
     if (all.length === 0 || (found.expires === undefined && !hasLasting)) return refused('access-denied')
   }
-  model.revision += 1
+  const before = model.tokens
+  const settle = (outcome: Outcome) => {
+    const percent = sender.principal.type === 'admin' ? 10 : 5
+    return unlessRefused(
+      model,
+      before,
+      refuseGrowth(found, model.tokens, percent, tableOf(model, before)) ?? outcome,
+    )
+  }
   if (wanted !== undefined || ttl !== undefined) setRights(model, name, principal, expires)
   if (command.type === 'updateToken')
-    return { type: 'tokenUpdated', ...(expires === never ? {} : { expires }) }
+    return settle({ type: 'tokenUpdated', ...(expires === never ? {} : { expires }) })
   const end = Math.min(model.time + command.overlap, expires)
   model.tokens = model.tokens.flatMap((one) => {
     if (one.name !== name) return [one]
@@ -101,7 +109,21 @@ export function changeToken(
     const earlier: Token[] = ends > model.time ? [{ ...one, expires: ends, replaced: true }] : []
     return one.replaced ? earlier : [...earlier, { ...one, hash: command.hash }]
   })
-  return { type: 'tokenRotated', ...(command.overlap === 0 ? {} : { expires: end }) }
+  const limit = model.limits.tokenSecrets
+  if (model.tokens.filter((one) => one.name === name).length > limit)
+    return unlessRefused(model, before, refused('quota-exceeded', { limit, field: 'secrets of a token' }))
+  return settle({ type: 'tokenRotated', ...(command.overlap === 0 ? {} : { expires: end }) })
+}
+
+function tableOf({ limits, version }: Model, tokens: readonly Token[]) {
+  return { tokens, limits, version }
+}
+
+/** Ends a change that was made on trial. */
+function unlessRefused(model: Model, before: Token[], outcome: Outcome): Outcome {
+  if (outcome.type === 'refused') model.tokens = before
+  else model.revision += 1
+  return outcome
 }
 
 export function logIn(
@@ -119,7 +141,7 @@ export function logIn(
     (one.name === name && !(one.login && one.mintedBy === minter.name))
   if (model.tokens.some(isTaken)) return refused('token-exists')
   const expires = Math.min(model.time + forget, (current(model, minter.name) ?? minter).expires ?? never)
-  const found = current(model, name)
+  const [before, found] = [model.tokens, current(model, name)]
   if (found === undefined || (found.expires ?? never) <= model.time) {
     const added: Token = {
       name,
@@ -131,13 +153,18 @@ export function logIn(
       team: identityOf(minter),
     }
     if (model.tokens.some((one) => one.hash === added.hash)) return refused('token-exists')
-    const full = refuseSecret(added, 0, { tokens: model.tokens, limits: model.limits, version: 9 })
+    const full = found === undefined ? refuseSubject(added, tableOf(model, before)) : undefined
     if (full !== undefined) return full
     model.tokens = [...model.tokens.filter((one) => one.name !== name), added]
   }
   setRights(model, name, principal, expires)
-  const secret = { hash, expires: Math.min(model.time + ttl, expires), replaced: true } as const
-  model.tokens.push({ ...(current(model, name) as Token), ...secret })
-  model.revision += 1
-  return { type: 'loggedIn', expires: secret.expires }
+  const subject = current(model, name) as Token
+  const secret = { ...subject, hash, expires: Math.min(model.time + ttl, expires), replaced: true } as const
+  // They are kept in the order in which they give way: the last one first.
+  const earlier = model.tokens.filter((one) => one.name === name && one.replaced)
+  const kept = [secret, ...earlier.slice(0, model.limits.tokenSecrets - 2)]
+  kept.sort((left, right) => (right.expires ?? never) - (left.expires ?? never))
+  model.tokens = [...model.tokens.filter((one) => !earlier.includes(one)), ...kept]
+  const full = refuseGrowth(subject, model.tokens, 0, tableOf(model, before))
+  return unlessRefused(model, before, full ?? { type: 'loggedIn', expires: secret.expires })
 }
