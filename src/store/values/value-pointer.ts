@@ -2,7 +2,15 @@
 
 import { asBuffer } from '../../runtime/bytes.ts'
 import type { ItemHead } from '../model/types.ts'
-import { isRecordRow, readRecord, revisionOf, seal, sealSize, unseal } from '../rows/record.ts'
+import {
+  isRecordRow,
+  readRecord,
+  revisionOf,
+  StateDamagedError,
+  seal,
+  sealSize,
+  unseal,
+} from '../rows/record.ts'
 import type { RowHash } from '../rows/row-hash.ts'
 import { type SealedRow, valueFilesRange } from '../rows/rows.ts'
 
@@ -142,8 +150,10 @@ export function decodeValueFile(
   return [asBuffer(key).readUInt32BE(2), bytes]
 }
 
-/** The size of the row that the pointer stands for, in bytes. */
+/** The size of the row that the pointer stands for, in bytes. One flipped bit makes any row look like a pointer, so that may throw. */
 export function sizeBehind(pointer: Uint8Array): number {
+  if (pointer.length < hashAt)
+    throw new StateDamagedError('The state on this disk is corrupt: a row is too short for its format.')
   return asBuffer(pointer).readUInt32BE(sealSize + 10)
 }
 
