@@ -74,8 +74,9 @@ export class LeaseClients {
     const { ids, world, observer } = this.#cluster
     return this.#cluster.within(this.#random.pick(ids), async (node) => {
       await node.barrier({ deadline: world.now + 500 })
-      const { machine } = node.inside ?? {}
       const found = (await node.state.getAll(store, keys)).filter((item) => item !== undefined).length
+      // After the read, because the state may have been opened again while the read waited.
+      const { machine } = node.inside ?? {}
       const allowed =
         expires === 'ended' ? [0] : machine !== undefined && machine.time < expires ? [2] : [0, 2]
       if (!allowed.includes(found))
