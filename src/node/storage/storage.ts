@@ -312,6 +312,7 @@ export class Storage {
     const { wal, machine, hardState } = opened
     await this.#condemned.mark({ directory: wal.base.directory, why, evidence })
     await machine.close()
+    await wal.cancelCompaction()
     this.#phase = { type: 'stateless', wal, hardState, why, evidence }
   }
 

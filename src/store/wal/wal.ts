@@ -301,6 +301,12 @@ export class Wal {
     this.#nextBase = { ...this.#state.base, index, term, configuration }
   }
 
+  /** Takes back a compaction that has not taken effect, because its state is lost. Once it resolves, `base` stays until an install. */
+  async cancelCompaction(): Promise<void> {
+    while (this.#appending !== undefined) await this.#appending.catch(() => 'its caller has the error')
+    this.#nextBase = this.#state.base
+  }
+
   /**
    * Switches to the LevelDB in another directory, which holds the state at this position (`safety.md`, rule 6). The switch is durable when
    * it resolves; after a crash before that, either the old state or the new one counts. If the log has the entry at this position, the

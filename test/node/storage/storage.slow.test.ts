@@ -509,6 +509,16 @@ describe('a damaged state', () => {
     }
   })
 
+  it('takes back a compaction that has not taken effect, so that the log can be replayed (rule 8)', async () => {
+    const { place } = await aged()
+    const storage = await place.open()
+    const { wal } = open(storage)
+    wal.compact({ index: 8, term: 2 })
+    await storage.loseState('The digest of n2 is another than that of n1 and n3.')
+    for (const entry of noops(13, 20)) await wal.append({ entries: [entry] })
+    expect(wal.base.index).toBe(0)
+  })
+
   it('found while it runs is not opened again', async () => {
     const { place } = await aged()
     const storage = await place.open()
