@@ -237,6 +237,7 @@ export class Observer {
         continue
       }
       this.#must(machine.hasState, 'the log names a state that is there (rule 6)', () => machine.id)
+      this.#witness.founded(inside.wal.base.founding.commandVersion)
       this.#lookAt(machine, inside)
     }
   }

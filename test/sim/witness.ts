@@ -44,6 +44,11 @@ export class Witness {
     this.#evicts = Math.min(limits.auditPoolBytes, limits.auditAccountBytes) < formatLimits.auditAccountBytes
   }
 
+  /** A cluster that is upgraded during the run was founded with the rules of an earlier version. */
+  founded(version: number): void {
+    if (this.#revisions.length === 0) this.#model.version = version
+  }
+
   /** The keys that the log itself has expired so far, as calls for the clients' history. */
   get expiries(): readonly Call<Operation, Result>[] {
     return this.#expiries
