@@ -519,6 +519,21 @@ describe('a damaged state', () => {
     expect(wal.base.index).toBe(0)
   })
 
+  it('lets a compaction that is being written end, before anybody relies on the base of the log (rule 8)', async () => {
+    const { place } = await aged()
+    const storage = await place.open()
+    const { wal } = open(storage)
+    wal.compact({ index: 8, term: 2 })
+    const release = place.disk.hold('write', { path: log })
+    // It begins a segment.
+    const renewed = wal.renew()
+    const base = wal.cancelCompaction().then(() => wal.base.index)
+    await new Promise(setImmediate)
+    release()
+    await renewed
+    expect([await base, wal.base.index]).toEqual([8, 8])
+  })
+
   it('found while it runs is not opened again', async () => {
     const { place } = await aged()
     const storage = await place.open()
