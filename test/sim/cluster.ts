@@ -136,6 +136,8 @@ export class Cluster implements Served {
     const onEnd = (machine: Machine, error: Error) => this.#ended(machine, error)
     this.#founders = founders
     const { network } = this
+    // A marked log draws a new id at its start. An admission by boot number then ends the mark, while the cluster names the earlier id.
+    const mayRenew = new Map<Machine, boolean>()
     const onSentence = (machine: Machine, sentence: string) => {
       if (
         / is not that of a majority\.$/.test(sentence) &&
@@ -149,7 +151,10 @@ export class Cluster implements Served {
       if (/ is corrupt( and |[:.])|^the log was lost/.test(sentence) && !machine.wasHarmed) {
         this.observer.accuse('damage is found only where there is some', `${machine.id}: ${sentence}`)
       }
-      if (/^The data directory is (an older copy|out of date)/.test(sentence) && !this.harms.has(machine)) {
+      if (sentence === 'taking part')
+        mayRenew.set(machine, plan.upgradeAfter !== undefined && machine.disk.hasFile('/data/rebuilding'))
+      const isSound = () => !this.harms.has(machine) && mayRenew.get(machine) !== true
+      if (/^The data directory is (an older copy|out of date)/.test(sentence) && isSound()) {
         this.observer.accuse('a sound log keeps its identity (rule 7)', `${machine.id}: ${sentence}`)
       }
       if (machine.hasRepaired && !machine.wasHarmed) {
