@@ -141,7 +141,9 @@ function summary(refusals: readonly string[]): string {
 }
 
 function reportObstacle(error: unknown): void {
-  warn(`Changes do not reach the command for now: ${error instanceof Error ? error.message : String(error)}`)
+  warn(
+    `Changes do not reach the command at present: ${error instanceof Error ? error.message : String(error)}`,
+  )
 }
 
 function allowed(name: string, before: readonly string[] | undefined): readonly string[] {
