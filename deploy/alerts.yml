@@ -6,14 +6,13 @@ groups:
         expr: up{job="trivet"} == 0
         for: 1m
         labels: { severity: warning }
-        annotations:
-          { summary: "{{ $labels.instance }} does not answer: start it, or replace it as a member." }
+        annotations: { summary: "{{ $labels.instance }} is down: start it, or replace it as a member." }
       - alert: TrivetAllAway
         expr: absent(up{job="trivet"} == 1)
         for: 1m
         labels: { severity: critical }
         annotations:
-          { summary: "No node answers: start them, or look at the network and the token of Prometheus." }
+          { summary: "All nodes are down: start them, or look at the network and the token of Prometheus." }
       - alert: TrivetNoLeader
         expr: trivet_raft_has_leader == 0 unless trivet_raft_is_read_replica == 1
         for: 30s

@@ -70,5 +70,5 @@ const advice: { readonly [Code in TrivetError['code']]?: string } = {
   'not-ready': 'Try again, or open the page at another member.',
   'outcome-unknown': 'The change may still take effect. Check before you retry.',
   'storage-full': 'Free disk space or delete keys; deleting still works.',
-  'quorum-at-risk': 'Bring the missing members back first.',
+  'quorum-at-risk': 'First start the members that are down.',
 }

@@ -1,5 +1,6 @@
 // The parts of stores that the token may open, with their sizes, kept current.
 
+import { useRef } from 'preact/hooks'
 import type { StoreDescription } from '../sdk/index.ts'
 import { useQuery } from './query.ts'
 import { type Session, useSession } from './session.ts'
@@ -25,6 +26,16 @@ export function isSameRoot(one: Root, other: Root): boolean {
 /** The same text for the same roots, whatever their sizes. */
 export function namesOf(roots: readonly Root[]): string {
   return JSON.stringify(roots.map(({ store, prefix }) => [store, prefix]))
+}
+
+/** What a page opens if its address names no store: the largest. The choice stays while the page is open, although sizes change. */
+export function useDefaultRoot(roots: readonly Root[]): Root | undefined {
+  const chosen = useRef<Root>(undefined)
+  const earlier = chosen.current
+  chosen.current =
+    roots.find((root) => earlier !== undefined && isSameRoot(root, earlier)) ??
+    roots.toSorted((one, other) => (other.bytes ?? 0) - (one.bytes ?? 0))[0]
+  return chosen.current
 }
 
 export function useRoots() {

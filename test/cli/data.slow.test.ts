@@ -195,7 +195,7 @@ describe('trivet status and leader', () => {
       'ID   ROLE      TERM  COMMIT  APPLIED  LAG  DIGEST       HEALTH  HTTP                   P2P',
       'n1*  leader    3     90      89       1    abcdef01@64  ok      http://127.0.0.1:7001  /ip4/127.0.0.1/tcp/7101',
       'n2   follower  3     90      88       2    -            ok      http://127.0.0.1:7002  /ip4/127.0.0.1/tcp/7102',
-      'n3   unknown   -     -       -        -    -            silent  http://127.0.0.1:7003  /ip4/127.0.0.1/tcp/7103',
+      'n3   unknown   -     -       -        -    -            down    http://127.0.0.1:7003  /ip4/127.0.0.1/tcp/7103',
     ])
     expect((await run(['leader', 'n2'])).stdout.toString()).toBe('n2 leads\n')
     const json = await run(['status', '--json'])

@@ -84,16 +84,14 @@ it('names nodes that do not answer, refuse, or belong to another cluster', () =>
   ])
 })
 
-it('marks the figures of a disconnected member as its last known ones', () => {
+it('marks the figures of a member that is down as its last known ones', () => {
   const gone = { healthy: false, lag: 3 }
   const silent = without(member('n3', 'n1', { healthy: false, role: 'unknown' }), 'lastApplied', 'lag')
   const members = [member('n1', 'n1'), member('n2', 'n1', gone), silent]
   const best = clusterIn(view('n1', { members }))
-  expect(statusText(best)).toMatch(/^n2 .* 3 +- +gone /m)
-  expect(statusText(best)).toMatch(/^n3 .* - +- +silent /m)
-  expect(notesOn(best, [])).toEqual([
-    'n2 is disconnected: its figures, including LAG, are from its last report.',
-  ])
+  expect(statusText(best)).toMatch(/^n2 .* 3 +- +down /m)
+  expect(statusText(best)).toMatch(/^n3 .* - +- +down /m)
+  expect(notesOn(best, [])).toEqual(['n2 is down: its figures, including LAG, are from its last report.'])
 })
 
 it('queries every endpoint, and rejects only when none returns a view', async () => {

@@ -229,7 +229,7 @@ it('fires an alert for a dead node and resolves it on its return, if prometheus 
     await later('ssh root@10.0.0.3 systemctl kill --signal=KILL trivet')
     const alarm = `TrivetNodeAway 127.0.0.3:${http}`
     await eventually('the alarm', async () => ((await firing()).includes(alarm) ? true : undefined), seconds)
-    const sentence = `127.0.0.3:${http} does not answer: start it, or replace it as a member.`
+    const sentence = `127.0.0.3:${http} is down: start it, or replace it as a member.`
     expect(await ask('alerts')).toContain(JSON.stringify(sentence))
     await later('ssh root@10.0.0.3 systemctl start trivet')
     await eventually(

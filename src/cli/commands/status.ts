@@ -50,7 +50,7 @@ export async function checkQuorum(connection: ClusterAccess): Promise<Error | un
     if (!(cause instanceof TrivetError)) throw cause
     if (!cause.retryable) return cause
     return new Error(
-      `No quorum confirmed a read within ${connection.timeout} (${cause.code}): start or reconnect the missing members.`,
+      `No quorum confirmed a read within ${connection.timeout} (${cause.code}): start or reconnect the members that are down.`,
       { cause },
     )
   }
@@ -133,14 +133,14 @@ export function statusText(cluster: ClusterDescription): string {
  * which do not answer.
  */
 export function notesOn(best: ClusterDescription, views: readonly EndpointView[]): readonly string[] {
-  const gone = best.members.filter(isGone)
+  const outdated = best.members.filter(hasOldFigures)
   const versioned = best.members.filter(({ version }) => version !== undefined)
   const isMixed = new Set(versioned.map(({ version }) => version)).size > 1
   return [
     ...(isMixed
       ? [`Versions differ: ${versioned.map(({ id, version }) => `${id} ${version}`).join(', ')}.`]
       : []),
-    ...gone.map(({ id }) => `${id} is disconnected: its figures, including LAG, are from its last report.`),
+    ...outdated.map(({ id }) => `${id} is down: its figures, including LAG, are from its last report.`),
     ...views.flatMap((view) => {
       const id = nameOf(view, best)
       const who = id === undefined ? view.endpoint : `${id} at ${view.endpoint}`
@@ -178,13 +178,12 @@ function digestOf({ digest }: MemberDescription): string | undefined {
 
 function healthOf(member: MemberDescription): string {
   if (member.alarms.length > 0) return member.alarms.join(',')
-  if (member.healthy) return 'ok'
-  return isGone(member) ? 'gone' : 'silent'
+  return member.healthy ? 'ok' : 'down'
 }
 
 /**
  * Whether the member was heard from a moment ago but is not connected now. After some seconds its figures are no longer shown.
  */
-function isGone({ healthy, alarms, lastApplied }: MemberDescription): boolean {
+function hasOldFigures({ healthy, alarms, lastApplied }: MemberDescription): boolean {
   return !healthy && alarms.length === 0 && lastApplied !== undefined
 }

@@ -106,5 +106,5 @@ function loadTable(load: ClusterUsage): string {
   )
   return load.missing.length === 0
     ? text
-    : `${text}\nWithout the load of ${load.missing.join(', ')}: unreachable or not upgraded.`
+    : `${text}\nWithout the load of ${load.missing.join(', ')}: down or not upgraded.`
 }

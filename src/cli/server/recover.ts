@@ -25,7 +25,7 @@ import { describeSalvage } from './recover-losses.ts'
 export type RecoverOptions = { readonly data: string; readonly force: boolean; readonly salvage: boolean }
 
 /** What a member's address answers. `running`: the node answers, but does not serve. */
-type MemberStatus = 'silent' | 'running' | 'ready'
+type MemberStatus = 'down' | 'running' | 'ready'
 
 /**
  * How long to wait for a member's response, and how often to ask when the running members could elect a leader. The tries
@@ -95,7 +95,7 @@ async function queryEndpoint({ http }: Member): Promise<MemberStatus> {
     return response.ok ? 'ready' : 'running'
   } catch {
     // The member does not run, or cannot be reached from here.
-    return 'silent'
+    return 'down'
   }
 }
 
@@ -105,7 +105,7 @@ function isReady(statuses: ReadonlyMap<Member, MemberStatus>): boolean {
 
 /** Whether the running members can elect a leader without this node. */
 function mayElect({ configuration }: Findings, statuses: ReadonlyMap<Member, MemberStatus>): boolean {
-  const running = [...statuses].filter(([{ voter }, status]) => voter && status !== 'silent')
+  const running = [...statuses].filter(([{ voter }, status]) => voter && status !== 'down')
   return running.length >= majority(configuration.members.filter(({ voter }) => voter).length)
 }
 
@@ -132,7 +132,7 @@ function report(findings: Findings, statuses: ReadonlyMap<Member, MemberStatus>)
   const { self, cluster, clusterId, configuration, log, state } = findings
   const own = configuration.members.find(({ peer }) => peer === self)
   const meta = state.type === 'readable' ? state.meta : undefined
-  const words = { silent: 'does not answer', running: 'running, but not ready', ready: 'serves' } as const
+  const words = { down: 'down', running: 'running, but not ready', ready: 'serves' } as const
   return [
     `${own?.id} of cluster ${cluster}, id ${clusterId}:`,
     log.type === 'sound'

@@ -8,7 +8,7 @@ import { counted, formatBytes, formatNumber } from '../format.ts'
 import { keyLabel } from '../key-label.ts'
 import { PageHeader } from '../page-header.tsx'
 import { useQuery } from '../query.ts'
-import { type Root, useRoots } from '../roots.ts'
+import { type Root, useDefaultRoot, useRoots } from '../roots.ts'
 import { addressOf } from '../route.ts'
 import { useSession } from '../session.ts'
 import { StoreSelect } from '../store-select.tsx'
@@ -33,7 +33,8 @@ export function UsagePage({ parts }: { readonly parts: readonly string[] }) {
 function Sizes({ parts: [store, wanted = ''] }: { readonly parts: readonly string[] }) {
   const { value: roots = [], failure } = useRoots()
   const named = roots.find((one) => one.store === store && wanted.startsWith(one.prefix))
-  const root = named ?? roots[0]
+  const largest = useDefaultRoot(roots)
+  const root = named ?? largest
   if (root === undefined) return <Failure reason={failure} />
   const prefix = named === undefined ? root.prefix : wanted
   const parent = root.prefix + prefix.slice(root.prefix.length, -1).replace(/[^/:]*$/, '')
@@ -122,7 +123,7 @@ function Load() {
       </p>
       <Failure reason={failure} />
       {load.missing.length > 0 && (
-        <p class="failure">Without {load.missing.join(', ')}: unreachable or not upgraded.</p>
+        <p class="failure">Without {load.missing.join(', ')}: down or not upgraded.</p>
       )}
       <Table
         narrow="scrolling"

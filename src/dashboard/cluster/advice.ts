@@ -31,7 +31,6 @@ const known: readonly (readonly [alarm: RegExp, todo: string])[] = [
 export function alarmsOf(cluster: ClusterDescription): readonly Alarm[] {
   const { members, leader } = cluster
   const voters = members.filter(({ voter }) => voter)
-  const silent = members.filter(isUnreachable)
   const missing = voters.filter(isUnreachable).length
   const alarms: Alarm[] = []
   if (leader === undefined) {
@@ -42,13 +41,13 @@ export function alarmsOf(cluster: ClusterDescription): readonly Alarm[] {
       advice:
         voters.length - missing >= quorum
           ? 'An election takes a second or two. If it takes longer, check the network between the members.'
-          : `Start the missing members: ${quorum} voters are needed. If their disks are permanently lost, use trivet recover.`,
+          : `Start the members that are down: ${quorum} voters are needed. If their disks are permanently lost, use trivet recover.`,
     })
   }
-  for (const { id, http } of silent) {
+  for (const { id, http } of members.filter(isUnreachable)) {
     alarms.push({
       member: id,
-      what: `${id} does not answer the others.`,
+      what: `${id} is down.`,
       advice: `Check that its process runs and ${new URL(http).hostname} can be reached. Then read its log.`,
     })
   }

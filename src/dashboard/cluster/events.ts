@@ -40,8 +40,8 @@ function changes(last: MemberDescription, member: MemberDescription): Omit<Clust
   if (isUnreachable(member) !== isUnreachable(last)) {
     added.push(
       isUnreachable(member)
-        ? { kind: 'fault', member: id, text: `${id} does not answer` }
-        : { kind: 'recovery', member: id, text: `${id} answers` },
+        ? { kind: 'fault', member: id, text: `${id} is down` }
+        : { kind: 'recovery', member: id, text: `${id} is up` },
     )
   }
   for (const alarm of member.alarms) {

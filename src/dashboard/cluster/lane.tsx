@@ -3,6 +3,7 @@
 import { useEffect, useRef } from 'preact/hooks'
 import uPlot from 'uplot'
 import { clockTime } from '../format.ts'
+import { logarithmicMarks } from './logarithmic-marks.ts'
 import { timeMarks } from './time-marks.ts'
 
 export type ChartLine = {
@@ -11,8 +12,6 @@ export type ChartLine = {
   readonly colour: number
   /** Undefined for times without a measurement. */
   readonly values: readonly (number | undefined)[]
-  /** Drawn thin, behind the others. */
-  readonly isFaint?: boolean
 }
 
 type LaneProps = {
@@ -30,14 +29,9 @@ type LaneProps = {
   readonly onPoint: (at: number | undefined) => void
 }
 
-const laneHeight = 128
-const laneLeft = 50
+const laneHeight = 144
+const laneLeft = 58
 const laneRight = 2
-
-/** The labels of a logarithmic axis: only powers of ten, because the lines between them need none. */
-function decades(_chart: uPlot, splits: readonly number[]): (number | null)[] {
-  return splits.map((value) => (Number.isInteger(Math.log10(value)) ? value : null))
-}
 
 /** Reads colours from the style sheet, because that distinguishes light and dark mode. */
 function coloured(name: string): () => string {
@@ -47,6 +41,7 @@ function coloured(name: string): () => string {
 /** `latest` returns the current properties, because a chart outlives the render that created it. */
 function optionsOf(latest: () => LaneProps, width: number): uPlot.Options {
   const { lines, isLogarithmic = false, format } = latest()
+  const marks = () => logarithmicMarks(latest().lines.flatMap(({ values }) => values))
   const axis = {
     stroke: coloured('--soft'),
     font: '11px system-ui, sans-serif',
@@ -62,13 +57,7 @@ function optionsOf(latest: () => LaneProps, width: number): uPlot.Options {
     scales: {
       x: { time: true, range: () => [...latest().range] },
       y: isLogarithmic
-        ? {
-            distr: 3,
-            range: (_chart, min, max) => [
-              Math.min(0.1, min || 0.1),
-              10 ** Math.ceil(Math.log10(Math.max(10, max || 10))),
-            ],
-          }
+        ? { distr: 3, range: () => [Math.min(...marks()), Math.max(...marks())] }
         : { range: (_chart, _least, max) => [0, Math.max(4, (max || 0) * 1.1)] },
     },
     axes: [
@@ -82,17 +71,17 @@ function optionsOf(latest: () => LaneProps, width: number): uPlot.Options {
       {
         ...axis,
         size: laneLeft,
-        ...(isLogarithmic ? { grid: { ...axis.grid, filter: decades } } : {}),
-        space: isLogarithmic ? 18 : 28,
-        values: (_chart, splits) => splits.map((value) => (value === null ? '' : format(value))),
+        // By its own filter, uPlot would label only some marks of a logarithmic axis.
+        ...(isLogarithmic && { splits: marks, filter: (_chart, splits) => splits }),
+        space: 28,
+        values: (_chart, splits) => splits.map(format),
       },
     ],
     series: [
       {},
-      ...lines.map(({ colour, isFaint = false }) => ({
+      ...lines.map(({ colour }) => ({
         stroke: coloured(`--member-${colour % 7}`),
-        width: isFaint ? 1 : 1.75,
-        ...(isFaint ? { dash: [3, 3] } : {}),
+        width: 1.75,
         points: { show: false },
       })),
     ],
@@ -136,15 +125,14 @@ export function Lane(props: LaneProps) {
   }, [times, lines])
 
   const at = pointed ?? times.length - 1
-  const members = lines.filter(({ isFaint }) => isFaint !== true)
   return (
-    <section class="lane card" aria-label={title}>
+    <section class="lane card" aria-label={note === undefined ? title : `${title}, ${note}`}>
       <header>
         <h2>
           {title} {note !== undefined && <small>{note}</small>}
         </h2>
         <ul class="figures">
-          {members.map(({ member, colour }) => (
+          {lines.map(({ member, colour }) => (
             <li key={member}>
               <i class={`dot member-${colour % 7}`} /> {member} <b>{figure(member, at)}</b>
             </li>

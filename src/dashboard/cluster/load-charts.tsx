@@ -12,9 +12,7 @@ type Figure = (load: NonNullable<MemberDescription['load']>) => number | undefin
 /** Fewer values than this make no line worth a chart. */
 const minValues = 4
 
-/** The label of a power of ten on the axis of milliseconds. The values between them have none. */
-function decade(value: number): string {
-  if (!Number.isInteger(Math.log10(value))) return ''
+function latencyLabel(value: number): string {
   return value < 1000 ? `${value} ms` : `${value / 1000} s`
 }
 
@@ -33,11 +31,10 @@ export function LoadCharts({
   }
   const hasValues = (figure: Figure): boolean =>
     samples.filter((_, at) => members.some((id) => (valueAt(id, at, figure) ?? 0) > 0)).length >= minValues
-  const linesOf = (figure: Figure, isFaint = false): readonly ChartLine[] =>
+  const linesOf = (figure: Figure): readonly ChartLine[] =>
     members.map((member, colour) => ({
       member,
       colour,
-      isFaint,
       values: samples.map((_, at) => valueAt(member, at, figure)),
     }))
   const shared = { times, range: rangeOf(samples), pointed, onPoint: setPointed }
@@ -58,20 +55,21 @@ export function LoadCharts({
       )
     )
   }
-  const latency = (what: 'reads' | 'writes', title: string) => {
-    const p99: Figure = (load) => load[what].p99
+  // Each percentile has its own chart, because one chart with two lines for every member cannot be read.
+  const latency = (what: 'reads' | 'writes', percentile: 'p50' | 'p99') => {
+    const milliseconds: Figure = (load) => load[what][percentile]
     // The page's own requests for stores have a latency, but read no keys.
     return (
-      hasValues(p99) &&
+      hasValues(milliseconds) &&
       hasValues((load) => load[what].perSecond) && (
         <Lane
           {...shared}
-          title={title}
-          note="p99, and p50 dashed"
+          title={what === 'reads' ? 'Read latency' : 'Write latency'}
+          note={percentile === 'p50' ? 'median' : '99th percentile'}
           isLogarithmic
-          lines={[...linesOf(p99), ...linesOf((load) => load[what].p50, true)]}
-          format={decade}
-          figure={(id, at) => formatMilliseconds(valueAt(id, at, p99))}
+          lines={linesOf(milliseconds)}
+          format={latencyLabel}
+          figure={(id, at) => formatMilliseconds(valueAt(id, at, milliseconds))}
         />
       )
     )
@@ -80,8 +78,10 @@ export function LoadCharts({
     <div class="lanes">
       {rate('reads', 'Reads per second')}
       {rate('writes', 'Writes per second')}
-      {latency('reads', 'Read latency')}
-      {latency('writes', 'Write latency')}
+      {latency('reads', 'p50')}
+      {latency('writes', 'p50')}
+      {latency('reads', 'p99')}
+      {latency('writes', 'p99')}
     </div>
   )
 }

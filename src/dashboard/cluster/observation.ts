@@ -130,7 +130,7 @@ export class Observation {
   }
 }
 
-/** Removes the figures of silent members, because the node continues reporting the last ones for some seconds. */
+/** Removes the figures of members that are down, because the node continues reporting the last ones for some seconds. */
 function withoutOldFigures(cluster: ClusterDescription): ClusterDescription {
   const members = cluster.members.map((member) => {
     if (!isUnreachable(member)) return member

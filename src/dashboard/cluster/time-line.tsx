@@ -6,7 +6,7 @@ import { isUnreachable } from './events.ts'
 import type { Sample } from './observation.ts'
 import { rangeOf, timeMarks } from './time-marks.ts'
 
-type Role = MemberDescription['role'] | 'silent'
+type Role = MemberDescription['role'] | 'down'
 
 const roleNames: Readonly<Record<Role, string>> = {
   leader: 'leader',
@@ -15,13 +15,13 @@ const roleNames: Readonly<Record<Role, string>> = {
   candidate: 'candidate',
   learner: 'learner',
   unknown: 'unknown',
-  silent: 'down',
+  down: 'down',
 }
 
 type Strip = { readonly role: Role; readonly term: number | undefined; readonly from: number; to: number }
 
 export function roleOf(member: MemberDescription): Role {
-  return isUnreachable(member) ? 'silent' : member.role
+  return isUnreachable(member) ? 'down' : member.role
 }
 
 export function roleName(member: MemberDescription): string {
@@ -59,7 +59,7 @@ export function TimeLine({
       <header>
         <h2>Roles</h2>
         <ul class="figures">
-          {(['leader', 'follower', 'candidate', 'silent'] as const).map((role) => (
+          {(['leader', 'follower', 'candidate', 'down'] as const).map((role) => (
             <li key={role}>
               <i class={`strip ${role}`} /> {roleNames[role]}
             </li>

@@ -3,7 +3,7 @@
 import { useEffect, useMemo, useState } from 'preact/hooks'
 import { Failure } from '../failure.tsx'
 import { useQuery } from '../query.ts'
-import { type Root, useRoots } from '../roots.ts'
+import { type Root, useDefaultRoot, useRoots } from '../roots.ts'
 import { addressOf, go } from '../route.ts'
 import { useSession } from '../session.ts'
 import { FolderPanel } from './folder-panel.tsx'
@@ -16,9 +16,9 @@ import { TreeView } from './tree-view.tsx'
 /** `parts`, from the page's URL: `STORE`, `STORE/KEY`, `STORE/PREFIX/`, or `STORE/PREFIX/new` for the form of a new key. */
 export function KeysPage({ parts }: { readonly parts: readonly string[] }) {
   const { value: roots, failure } = useRoots()
+  const first = useDefaultRoot(roots ?? [])
   if (roots === undefined)
     return failure === undefined ? <p class="quiet">Loading stores…</p> : <Failure reason={failure} />
-  const [first] = roots
   if (first === undefined) {
     return (
       <p class="card empty">

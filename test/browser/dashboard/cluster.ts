@@ -88,7 +88,7 @@ export function clusterSteps(): void {
     await page.getByRole('row', { name: id }).waitFor({ state: 'detached' })
     await removed.getByText(`${id} is no longer a member of the cluster`).waitFor()
     // It hears nothing from the others any more, which is no fault of theirs.
-    expect(await removed.getByText('does not answer').count()).toBe(0)
+    expect(await removed.getByText('is down').count()).toBe(0)
     expect(await removed.getByRole('button', { name: /^Open at/ }).count()).toBe(3)
     await removed.close()
   })
@@ -200,7 +200,7 @@ export function clusterSteps(): void {
     const order = await page.getByRole('rowheader').allInnerTexts()
     expect(order).toEqual(order.toSorted())
     await nodes.cluster.crash(leader)
-    await page.getByText(`${leader} does not answer the others`).waitFor()
+    await page.getByText(`${leader} is down.`).waitFor()
     // Its last figures are not those of now.
     const cells = await page.getByRole('row', { name: leader }).getByRole('cell').allTextContents()
     expect(cells).toEqual(['down', '–', '–', '–', '–', '–'])

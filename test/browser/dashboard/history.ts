@@ -3,7 +3,7 @@
 import { expect, it, onTestFinished } from 'vitest'
 import { connect } from '../../../src/sdk/index.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
-import { checkAccessibility, client, dialogButton, origin, page, paste } from './session.ts'
+import { checkAccessibility, client, dialogButton, open, origin, page, paste, token } from './session.ts'
 
 export function historySteps(): void {
   it('shows size by prefix, load by token, and who deleted a prefix', async () => {
@@ -22,6 +22,21 @@ export function historySteps(): void {
       .waitFor()
     await page.getByLabel('Action').selectOption('app-remove')
     await page.getByText('No entries match.').waitFor()
+  })
+
+  it('opens Keys and Usage on the largest store, and stays there when another outgrows it', async () => {
+    await using sdk = await client()
+    await sdk.createStore({ name: 'photos' })
+    await sdk.store('photos').set('album/1', new Uint8Array(900_000))
+    const opened = await open(token)
+    await opened.getByRole('link', { name: 'Keys' }).click()
+    await opened.getByRole('treeitem', { name: /^album/ }).waitFor()
+    await opened.getByRole('link', { name: 'Usage' }).click()
+    await opened.getByRole('link', { name: 'album/' }).waitFor()
+    await sdk.store('photos').delete('album/1')
+    await opened.locator('option:checked', { hasText: 'photos (0 B)' }).waitFor({ state: 'attached' })
+    await opened.close()
+    await sdk.dropStore('photos')
   })
 
   it('shows the versions of a key, restores none over an unseen change, and purges them', async () => {
