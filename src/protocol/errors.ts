@@ -92,10 +92,15 @@ export type ErrorDetails = {
 export class TrivetError extends Error {
   override readonly name = 'TrivetError'
   readonly code: ErrorCode
+  /** The field, parameter or header that is wrong. */
   readonly field: string | undefined
+  /** The limit that was hit. */
   readonly limit: number | undefined
+  /** What was offered, in the unit of `limit`. */
   readonly actual: number | undefined
+  /** The position of the failing operation in a batch or transaction. */
   readonly index: number | undefined
+  /** The key's current revision, for `condition-failed`; 0 when it is absent. For `compacted`, the oldest readable revision. */
   readonly revision: number | undefined
 
   constructor(code: ErrorCode, detail: string, details: ErrorDetails = {}) {
