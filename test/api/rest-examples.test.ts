@@ -127,8 +127,9 @@ function pagesOfRoutes(): readonly string[] {
   return ['/docs', ...urls.filter((url) => !documented.has(url) && !isLoaded(url))]
 }
 
-test('the first table lists exactly the routes that a node serves', async () => {
-  const [, rows = ''] = /^## All routes\n\n(.*?)\n\n/ms.exec(page) ?? []
+test('docs/internals/rest.md lists exactly the routes that a node serves', async () => {
+  const details = readFileSync(resolve(import.meta.dirname, '../../docs/internals/rest.md'), 'utf8')
+  const [, rows = ''] = /^## All routes\n\n(.*?)\n\n/ms.exec(details) ?? []
   const told = Array.from(rows.matchAll(/^\| `([A-Z, ]+) (\S+)`/gm), ([, methods = '', path = '']) =>
     methods.split(', ').map((method) => `${method} ${path}`),
   ).flat()
