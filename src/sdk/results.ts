@@ -47,7 +47,7 @@ type ResultOf<Op> = OperationResult<BareEntry> & { readonly op: Op }
 
 const readers: { readonly [Op in Operation['op']]: (result: Fields, key: string) => ResultOf<Op> } = {
   get: (result, key) => ({ op: 'get', entry: entryOf(key, result) }),
-  head: (result, key) => ({ op: 'head', entry: headOf(key, result) }),
+  head: (result, key) => ({ op: 'head', entry: readEntryHead(key, result) }),
   exists: (result) => ({ op: 'exists', exists: boolean(result, 'exists') }),
   set: (result) => ({ op: 'set', created: boolean(result, 'created'), changed: boolean(result, 'changed') }),
   delete: (result) => ({ op: 'delete', deleted: boolean(result, 'deleted') }),
@@ -169,7 +169,7 @@ function entryOf(key: string, result: Fields): BareEntry | undefined {
   return withLifetime(entry, result)
 }
 
-function headOf(key: string, result: Fields): EntryHead | undefined {
+function readEntryHead(key: string, result: Fields): EntryHead | undefined {
   if (!boolean(result, 'found')) return undefined
   const head = { key, revision: number(result, 'revision'), contentType: string(result, 'contentType') }
   return withLifetime(head, result)

@@ -158,7 +158,7 @@ it('gives the nodes the rules for logins, and no such key without one', async ()
   expect(await render()).not.toContain('logins')
 })
 
-it('restarts the pods for a setting, and not for their number', async () => {
+it('restarts pods when a setting changes, but not when scaling', async () => {
   const pod = async (values: string) => (await resource('StatefulSet', 'trivet', values)).spec.template
   for (const values of ['replicas=5', 'readReplicas=2', 'backup.enabled=true', 'monitoring.enabled=true'])
     expect(await pod(values)).toEqual(await pod('replicas=3'))

@@ -189,7 +189,7 @@ export class Copier {
     )
     if (entries.size === 0) return []
     const decided = await this.#decide(
-      Array.from(entries.values(), headOf),
+      Array.from(entries.values(), entryMetadata),
       async (key) => entries.get(key)?.value,
     )
     const steps = decided.flatMap(({ target, result }): Step[] => {
@@ -258,7 +258,7 @@ function attributesOf({
   return expires === undefined ? { contentType, ttl: 'none' as const } : { contentType, expires }
 }
 
-function headOf({ value, expires, ...entry }: Entry): Head {
+function entryMetadata({ value, expires, ...entry }: Entry): Head {
   return { ...entry, size: value.length, expires: expires?.toISOString() }
 }
 
