@@ -5,7 +5,6 @@ import { Uint8ArrayList } from 'uint8arraylist'
 import type { ByteStream, ByteStreamEvents, Lane } from '../wire/lanes.ts'
 import { pacedMuxer } from './muxers.ts'
 import { type PacedKind, Pacer } from './pacer.ts'
-import { withStacks } from './patches/quiet-reads.ts'
 import { spareWindowUpdates } from './patches/window-updates.ts'
 import type { PeerConnection } from './peer-link.ts'
 
@@ -68,9 +67,7 @@ export function adaptStream(stream: Stream, events: ByteStreamEvents, traffic: T
   }
   stream.addEventListener('message', ({ data }: StreamMessageEvent) => {
     traffic.receivedBytes += data.byteLength
-    withStacks(() => {
-      for (const piece of data instanceof Uint8Array ? [data] : data) events.bytes(piece)
-    })
+    for (const piece of data instanceof Uint8Array ? [data] : data) events.bytes(piece)
   })
   spareWindowUpdates(stream)
   stream.addEventListener('drain', () => events.drained())

@@ -3,7 +3,6 @@
 // Until: `@libp2p/noise` writes a frame in one call. Then at most `flushSoon` is still needed.
 
 import { Socket } from 'node:net'
-import { readQuietly } from './quiet-reads.ts'
 
 /**
  * Holds sockets back while they are written to. What this node sends leaves at the end of the same turn (`flushSoon`). What libp2p writes
@@ -26,7 +25,6 @@ export class Corks {
       return takesMore
     }
     Object.defineProperty(socket, 'write', { value: corking, configurable: true, writable: true })
-    readQuietly(socket)
   }
 
   /**

@@ -7,7 +7,6 @@ import type { Stream } from '@libp2p/interface'
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import { Corks } from '../../../../src/node/libp2p/patches/corking.ts'
 import { guardNegotiation } from '../../../../src/node/libp2p/patches/negotiation.ts'
-import { readQuietly, withStacks } from '../../../../src/node/libp2p/patches/quiet-reads.ts'
 import { spareWindowUpdates } from '../../../../src/node/libp2p/patches/window-updates.ts'
 import { eventually } from '../../../../src/testing/eventually.ts'
 import { PlainPair } from './plain-pair.ts'
@@ -102,50 +101,6 @@ describe('a megabyte', () => {
   it('causes about ten window updates, where unpatched yamux sends one per chunk', async () => {
     expect(await updates(true)).toBeLessThanOrEqual(16)
     expect(await updates(false)).toBeGreaterThanOrEqual(256)
-  })
-})
-
-describe('reading', () => {
-  it('skips the stack traces of errors inside libp2p', async () => {
-    const stacks = new Set<string>()
-    const noted = (error: RangeError) => {
-      stacks.add(error.stack?.includes('\n') === true ? 'a stack' : 'none')
-      return error
-    }
-    const Noted = new Proxy(RangeError, {
-      apply: (target, _, [message]) => noted(target(message)),
-      construct: (target, [message]) => noted(new target(message)),
-    })
-    vi.stubGlobal('RangeError', Noted)
-    try {
-      // Only the sender's socket is read quietly.
-      await converse({ messages: 50, bytes: 100, sender: ({ raw }) => readQuietly(raw.socket) })
-    } finally {
-      vi.unstubAllGlobals()
-    }
-    expect(stacks).toEqual(new Set(['a stack', 'none']))
-  })
-
-  it('keeps the stack traces of our own errors and of later ones, also in nested reads', () => {
-    const socket = new Socket()
-    readQuietly(socket)
-    const before = Error.stackTraceLimit
-    const limits: number[] = []
-    let depth = 0
-    socket.on('data', () => {
-      limits.push(Error.stackTraceLimit)
-      withStacks(() => {
-        limits.push(Error.stackTraceLimit)
-        depth += 1
-        if (depth < 3) socket.emit('data')
-      })
-      depth += 1
-      if (depth < 6) socket.emit('data')
-    })
-    socket.emit('data')
-    expect(limits).toEqual(Array.from({ length: limits.length / 2 }, () => [0, before]).flat())
-    expect(limits.length).toBeGreaterThan(4)
-    expect(Error.stackTraceLimit).toBe(before)
   })
 })
 
