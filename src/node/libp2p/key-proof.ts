@@ -9,10 +9,11 @@
 // belongs to an earlier cluster, although the founder knows none of that cluster's members.
 
 import { createHmac, timingSafeEqual } from 'node:crypto'
+import { orAborted } from '../../runtime/abort.ts'
 import type { Hello, PeerResponse } from '../transport.ts'
 import { FrameReader, FramingError } from '../wire/framing.ts'
 import { decodeGreeting, WireError } from '../wire/wire.ts'
-import { type PeerConnection, raceSignal } from './peer-link.ts'
+import type { PeerConnection } from './peer-link.ts'
 import { sendRequest } from './peer-requests.ts'
 
 /** A node of the configuration file whose first key follows from the secret. */
@@ -76,7 +77,7 @@ export async function requestAfterProof(
     if (proof.length >= expected.length) resolve()
   }
   await connection.openStream('proof', { bytes, drained: () => undefined, closed: resolve }, signal)
-  await raceSignal(promise, signal)
+  await orAborted(promise, signal)
   if (proof.length !== expected.length || !timingSafeEqual(proof, expected))
     throw new Error('The peer did not prove that it has the secret of the cluster.')
   return sendRequest(connection, { type: 'whoAreYou' }, { signal, heard: () => undefined })

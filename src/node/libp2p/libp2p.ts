@@ -47,6 +47,7 @@ const defaultAddressTimeout = 3_000
 const tickInterval = 500
 const closingTime = 500
 
+const maxStreams = { maxInboundStreams: 16, maxOutboundStreams: 16 }
 const encryption = '/noise'
 
 const ignoredEvents = { bytes: () => undefined, drained: () => undefined, closed: () => undefined }
@@ -112,15 +113,17 @@ export class Libp2pTransport implements Transport {
     node.addEventListener('connection:open', ({ detail }) => this.#opened(detail))
     node.addEventListener('connection:close', ({ detail }) => this.#closed(detail))
     for (const lane of lanes) {
-      await node.handle(protocols[lane], (stream, connection) => this.#receive(lane, stream, connection), {
-        maxInboundStreams: 16,
-        maxOutboundStreams: 16,
-      })
+      await node.handle(
+        protocols[lane],
+        (stream, connection) => this.#receive(lane, stream, connection),
+        maxStreams,
+      )
     }
-    await node.handle(protocols.ask, (stream, connection) => this.#serveRequests(stream, connection), {
-      maxInboundStreams: 16,
-      maxOutboundStreams: 16,
-    })
+    await node.handle(
+      protocols.ask,
+      (stream, connection) => this.#serveRequests(stream, connection),
+      maxStreams,
+    )
     await node.handle(protocols.proof, (stream, connection) => this.#prove(stream, connection))
     await node.handle(protocols.probe, (stream, { remotePeer }) => {
       if (!this.#links.has(remotePeer.toString())) adaptStream(stream, ignoredEvents, this.#traffic).end()
@@ -251,17 +254,13 @@ export class Libp2pTransport implements Transport {
     clearInterval(this.#ticker)
     this.#gate.shut()
     this.#ticker = undefined
-    await this.#flush()
+    // The last messages of a leader are important.
+    await this.#until(() => [...this.#links.values()].every((link) => link.empty || !link.isConnected))
     for (const link of this.#links.values()) link.close('gently')
     this.#links.clear()
     this.#peers.clear()
     await this.#until(() => this.#connections.size === 0)
     await this.#node?.stop()
-  }
-
-  /** Waits a short time until the outboxes are empty, because the last messages of a leader are important. */
-  async #flush(): Promise<void> {
-    await this.#until(() => [...this.#links.values()].every((link) => link.empty || !link.isConnected))
   }
 
   async #until(holds: () => boolean): Promise<void> {
@@ -331,7 +330,7 @@ export class Libp2pTransport implements Transport {
         if (refusal.cause === 'stranger') this.#handlers?.turnedAway(id)
         // An empty peer is no fault: its cluster is being founded, or waits to be.
         if (refusal.cause !== 'empty')
-          this.#refusals.shouldLog(id, refusal.cause, `refused by ${peer.id}: ${refusal.reason}`)
+          this.#refusals.report(id, refusal.cause, `refused by ${peer.id}: ${refusal.reason}`)
       },
     })
     this.#links.set(id, link)
@@ -354,7 +353,7 @@ export class Libp2pTransport implements Transport {
         // A node answers there, so the cluster must not be founded without it.
         this.#links.get(peer.peer)?.proved()
         const where = peer.addresses.join(', ')
-        this.#refusals.shouldLog(
+        this.#refusals.report(
           peer.peer,
           'other-key',
           `${where} answers with another key than that of ${peer.id}, ${peer.peer}.`,
@@ -411,12 +410,9 @@ export class Libp2pTransport implements Transport {
         refused: (refusal) => {
           if (refusal.cause === 'empty') return
           this.#refusedStreams += 1
-          this.#refusals.shouldLog(from, refusal.cause, `refused a peer: ${refusal.reason}`)
+          this.#refusals.report(from, refusal.cause, `refused a peer: ${refusal.reason}`)
         },
-        broken: (error) => {
-          this.#refusedStreams += 1
-          this.#refusals.shouldLog(from, 'broken', `ended a stream of ${from}: ${error.message}.`)
-        },
+        broken: (error) => this.#broken(from, error),
       },
     )
     incoming.start(adaptStream(stream, incoming, this.#traffic))
@@ -436,11 +432,13 @@ export class Libp2pTransport implements Transport {
         if (this.#handlers === undefined) throw new Error('this node is not running')
         return this.#handlers.request(from, request)
       },
-      broken: (error) => {
-        this.#refusedStreams += 1
-        this.#refusals.shouldLog(from, 'broken', `ended a stream of ${from}: ${error.message}.`)
-      },
+      broken: (error) => this.#broken(from, error),
     })
+  }
+
+  #broken(from: string, error: Error): void {
+    this.#refusedStreams += 1
+    this.#refusals.report(from, 'broken', `ended a stream of ${from}: ${error.message}.`)
   }
 
   /**

@@ -25,13 +25,11 @@ export class Refusals {
     this.#report = report
   }
 
-  /** Returns whether the refusal was reported. */
-  shouldLog(peer: string, cause: string, reason: string): boolean {
+  report(peer: string, cause: string, reason: string): void {
     const key = `${peer} ${cause}`
-    if (this.#loggedAt.has(key) || this.#loggedAt.size >= 1_000) return false
+    if (this.#loggedAt.has(key) || this.#loggedAt.size >= 1_000) return
     this.#loggedAt.set(key, performance.now())
     this.#report(peer, reason)
-    return true
   }
 
   /** Call this now and then, so that old refusals are reported again. */
@@ -89,7 +87,7 @@ export class PeerGate {
     if (this.#isShut) return true
     if (this.#isMember(peer)) return false
     this.#refused += 1
-    this.#refusals.shouldLog(peer, 'stranger', `refused ${peer}: it is not a member of this cluster.`)
+    this.#refusals.report(peer, 'stranger', `refused ${peer}: it is not a member of this cluster.`)
     if (this.#strangers.has(peer) || this.#strangers.size >= this.#strangersAtOnce) return true
     this.#strangers.add(peer)
     const timer = setTimeout(() => raw.abort(new Error('refused an unknown peer')), strangerTime)

@@ -10,10 +10,11 @@
 import { createPrivateKey, createPublicKey, hkdfSync, randomBytes } from 'node:crypto'
 import { chmod, link, mkdir, open, readFile, rename, rm, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-
 import { privateKeyFromRaw } from '@libp2p/crypto/keys'
 import type { PrivateKey } from '@libp2p/interface'
 import { peerIdFromPrivateKey, peerIdFromString } from '@libp2p/peer-id'
+import { hasCode } from '../../store/disk/disk.ts'
+import { realDisk } from '../../store/disk/real-disk.ts'
 
 const firstLine = 'trivet peer key, format 1'
 const seedBytes = 32
@@ -63,7 +64,7 @@ export async function loadPeerKey(dataDirectory: string, seed?: Uint8Array): Pro
   if (present !== undefined) return present
   const firstMade = await mkdir(dataDirectory, { recursive: true, mode: 0o700 })
   await writeNewKey(path, seed ?? randomBytes(seedBytes))
-  if (firstMade !== undefined) await syncDirectory(dirname(dataDirectory))
+  if (firstMade !== undefined) await realDisk.syncDirectory(dirname(dataDirectory))
   const written = await readPeerKey(path)
   if (written === undefined) throw new Error(`The peer key ${path} vanished right after it was written.`)
   return written
@@ -75,7 +76,7 @@ export async function renewPeerKey(dataDirectory: string): Promise<PeerKey> {
   const seed = randomBytes(seedBytes)
   const draft = await writeDraft(path, seed)
   await rename(draft, path)
-  await syncDirectory(dataDirectory)
+  await realDisk.syncDirectory(dataDirectory)
   return keyFromSeed(seed)
 }
 
@@ -121,7 +122,7 @@ async function readText(path: string): Promise<string | undefined> {
     await makePrivate(path)
     return await readFile(path, 'utf8')
   } catch (error) {
-    if (error instanceof Error && 'code' in error && error.code === 'ENOENT') return undefined
+    if (hasCode(error, 'ENOENT')) return undefined
     throw error
   }
 }
@@ -149,11 +150,11 @@ async function writeNewKey(path: string, seed: Uint8Array): Promise<void> {
   try {
     await link(draft, path)
   } catch (error) {
-    if (!(error instanceof Error && 'code' in error && error.code === 'EEXIST')) throw error
+    if (!hasCode(error, 'EEXIST')) throw error
   } finally {
     await rm(draft, { force: true })
   }
-  await syncDirectory(dirname(path))
+  await realDisk.syncDirectory(dirname(path))
 }
 
 /** Writes this key to a synced file next to `path`. Returns the path of that file. */
@@ -168,13 +169,4 @@ async function writeDraft(path: string, seed: Uint8Array): Promise<string> {
     await file.close()
   }
   return draft
-}
-
-async function syncDirectory(path: string): Promise<void> {
-  const directory = await open(path, 'r')
-  try {
-    await directory.sync()
-  } finally {
-    await directory.close()
-  }
 }

@@ -6,6 +6,7 @@
 // ends.
 
 import assert from 'node:assert/strict'
+import { orAborted } from '../../runtime/abort.ts'
 import type { Hello, Peer } from '../transport.ts'
 import { FrameReader, frameMessage } from '../wire/framing.ts'
 import { type ByteStream, type ByteStreamEvents, type Lane, lanes, OutgoingLane } from '../wire/lanes.ts'
@@ -83,7 +84,7 @@ export class PeerLink {
       dial: (signal) => this.#dial(signal),
       // Enough time to try every address.
       dialTimeout: () => deps.addressTimeout * this.#peer.addresses.length,
-      isNeeded: () => !this.#closed && this.#peer.addresses.length > 0 && !this.#hasOpenConnection(),
+      isNeeded: () => !this.#closed && this.#peer.addresses.length > 0 && this.#preferred() === undefined,
       isSlow: self > peer.peer,
     })
     this.#redial.soon()
@@ -144,7 +145,7 @@ export class PeerLink {
   /** Resolves with an open connection. If there is none, it dials at once, and rejects if that fails. */
   async connection(signal: AbortSignal): Promise<PeerConnection> {
     signal.throwIfAborted()
-    if (!this.#hasOpenConnection()) {
+    if (this.#preferred() === undefined) {
       if (this.#peer.addresses.length === 0)
         throw new Error(`${this.#peer.id} is not connected, and this node does not dial it.`)
       await this.#redial.now(signal)
@@ -174,7 +175,7 @@ export class PeerLink {
       this.#current = undefined
       this.#detach()
     }
-    if (this.#hasOpenConnection()) {
+    if (this.#preferred() !== undefined) {
       this.#choose()
       return
     }
@@ -251,11 +252,7 @@ export class PeerLink {
     return lanes.every((lane) => this.#lanes[lane].attached)
   }
 
-  #hasOpenConnection(): boolean {
-    for (const connection of this.#connections.keys()) if (connection.isOpen) return true
-    return false
-  }
-
+  /** The open connection to use; undefined if none is open. */
   #preferred(): PeerConnection | undefined {
     const weDialFirst = this.#self < this.#peer.peer
     let best: PeerConnection | undefined
@@ -395,25 +392,12 @@ export class PeerLink {
     stream = await to.connection.openStream(lane, events, to.signal)
     try {
       stream.write(frameMessage(encodeGreeting({ type: 'hello', hello: to.hello })))
-      await raceSignal(answered.promise, to.signal)
+      await orAborted(answered.promise, to.signal)
     } catch (error) {
       stream.reset(error instanceof Error ? error : new Error(String(error)))
       throw error
     }
     if (to.generation === this.#generation) this.#lanes[lane].attach(stream)
     else stream.end()
-  }
-}
-
-/** Settles like `promise`, unless the signal is aborted first. Then it rejects with the reason of the signal. */
-export async function raceSignal<T>(promise: Promise<T>, signal: AbortSignal): Promise<T> {
-  signal.throwIfAborted()
-  const aborted = Promise.withResolvers<never>()
-  const abort = () => aborted.reject(signal.reason)
-  signal.addEventListener('abort', abort, { once: true })
-  try {
-    return await Promise.race([promise, aborted.promise])
-  } finally {
-    signal.removeEventListener('abort', abort)
   }
 }

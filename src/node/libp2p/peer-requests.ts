@@ -1,11 +1,12 @@
 // Questions between nodes, outside of the log. Each has a stream of its own: the asker writes one message, the other node answers with one,
 // and both end the stream.
 
+import { orAborted } from '../../runtime/abort.ts'
 import type { PeerRequest, PeerResponse } from '../transport.ts'
 import { FrameReader, frameMessage } from '../wire/framing.ts'
 import type { ByteStream, ByteStreamEvents } from '../wire/lanes.ts'
 import { decodeRequest, decodeResponse, encodeRequest, encodeResponse } from '../wire/wire.ts'
-import { type PeerConnection, raceSignal } from './peer-link.ts'
+import type { PeerConnection } from './peer-link.ts'
 
 /** A founding with as many stores and tokens as a configuration file may have is smaller than this. */
 const maxMessageBytes = 16 * 1_024 * 1_024
@@ -31,7 +32,7 @@ export async function sendRequest(
   const stream = await connection.openStream('ask', events, options.signal)
   try {
     stream.write(frameMessage(encodeRequest(request)))
-    const response = await raceSignal(promise, options.signal)
+    const response = await orAborted(promise, options.signal)
     stream.end()
     return response
   } catch (error) {

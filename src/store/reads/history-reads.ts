@@ -1,6 +1,7 @@
 // Answers reads of the past from LevelDB, after everything that was applied is there.
 
 import { TrivetError } from '../../protocol/errors.ts'
+import { orAborted } from '../../runtime/abort.ts'
 import type { RowRange } from '../engine/level.ts'
 import { Semaphore } from '../engine/read-write-lock.ts'
 import { readChanges, readEvents } from '../history/change-pages.ts'
@@ -21,7 +22,7 @@ import { isOpen } from '../tables/stores.ts'
 import { readTombstones } from '../tables/tombstones.ts'
 import type { WatchLogPage, WatchLogQuery, WrittenVersion } from '../watch-log/watch-log-reader.ts'
 import { type KeyReadsOptions, partOf } from './key-reads.ts'
-import { itemOf, orAborted, readPage } from './list.ts'
+import { itemOf, readPage } from './list.ts'
 
 type HistoryReadsOptions = Pick<KeyReadsOptions, 'level' | 'stores' | 'tombstones' | 'reading'> & {
   readonly audit: Pick<AuditTable, 'page'>

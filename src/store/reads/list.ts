@@ -189,12 +189,3 @@ function rowRange({ store, prefix: within }: KeyPrefix, query: ListQuery) {
     lt: upper.reduce((left, right) => (Buffer.compare(left, right) < 0 ? left : right)),
   }
 }
-
-/** Settles like the promise, unless the signal is aborted first. Then it rejects with the reason of the signal. */
-export function orAborted<T>(promise: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
-  if (signal === undefined) return promise
-  const { promise: aborted, reject } = Promise.withResolvers<never>()
-  const abort = () => reject(signal.reason)
-  signal.addEventListener('abort', abort, { once: true })
-  return Promise.race([promise, aborted]).finally(() => signal.removeEventListener('abort', abort))
-}

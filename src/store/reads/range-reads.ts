@@ -1,6 +1,7 @@
 // Reads ranges of keys, and the records that are due to expire.
 
 import { TrivetError } from '../../protocol/errors.ts'
+import { orAborted } from '../../runtime/abort.ts'
 import { TimeSlice } from '../../runtime/time-slice.ts'
 import type { ReadRow, Rows } from '../engine/level.ts'
 import type { Row } from '../engine/overlay.ts'
@@ -28,7 +29,7 @@ import { readMeta } from '../snapshots/verify.ts'
 import type { TokenTable } from '../tables/tokens.ts'
 import { readTombstones } from '../tables/tombstones.ts'
 import { type KeyReadsOptions, partOf } from './key-reads.ts'
-import { orAborted, readPage } from './list.ts'
+import { readPage } from './list.ts'
 
 type RangeReadsOptions = KeyReadsOptions & {
   readonly tokens: TokenTable

@@ -1,0 +1,11 @@
+// Ends a wait when a signal is aborted.
+
+/** Settles like the promise, unless the signal is aborted first. Then it rejects with the reason of the signal. */
+export function orAborted<T>(promise: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
+  if (signal === undefined) return promise
+  const { promise: aborted, reject } = Promise.withResolvers<never>()
+  const abort = () => reject(signal.reason)
+  if (signal.aborted) abort()
+  else signal.addEventListener('abort', abort, { once: true })
+  return Promise.race([aborted, promise]).finally(() => signal.removeEventListener('abort', abort))
+}
