@@ -174,13 +174,8 @@ export class FrameReader {
       sink.part?.()
       return
     }
-    const message = Buffer.allocUnsafe(this.#size)
-    let offset = 0
-    for (const part of this.#parts) {
-      message.set(part, offset)
-      offset += part.length
-    }
-    assert(offset === this.#size)
+    const message = Buffer.concat(this.#parts)
+    assert(message.length === this.#size)
     this.#parts = []
     this.#size = 0
     sink.message(message)

@@ -1,6 +1,5 @@
 // Two lanes to each peer, so that a heartbeat or a vote never waits behind a megabyte of entries.
 
-import assert from 'node:assert/strict'
 import { maxMessageBytes } from '../../store/model/bounds.ts'
 import type { PeerMessage } from '../transport.ts'
 import { signOfLife } from './framing.ts'
@@ -33,9 +32,7 @@ export function laneOf(message: PeerMessage): Lane {
     case 'transferLeadership':
       return 'control'
     default:
-      throw new assert.AssertionError({
-        message: `no such message: ${JSON.stringify(message satisfies never)}`,
-      })
+      return message satisfies never
   }
 }
 

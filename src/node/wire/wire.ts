@@ -50,11 +50,6 @@ const openingBytes = 2
 /** Further types, in addition to those between cores. A number is never used again. */
 const types = {
   forward: 32,
-  forwardRefused: 33,
-  status: 34,
-  transferLeadership: 35,
-  members: 36,
-  traced: 37,
   hello: 64,
   refusal: 65,
   question: 80,
@@ -62,8 +57,17 @@ const types = {
   chunk: 82,
 } as const
 
+/** The messages between members that are MessagePack: the type byte of each, and the schema of its fields. */
+const plainTypes = {
+  forwardRefused: [33, forwardRefusedShape],
+  status: [34, statusShape],
+  transferLeadership: [35, transferShape],
+  members: [36, membersShape],
+  traced: [37, tracedShape],
+} as const
+
 /** Why a node refuses to talk: it belongs to another cluster, it is empty, or the key of the peer is not that of a member. */
-export type PeerRefusal = { readonly cause: 'other-cluster' | 'empty' | 'stranger'; readonly reason: string }
+export type PeerRefusal = Readonly<Static<typeof refusalShape>>
 
 /** The peer has refused to talk, and said why. */
 export class RefusalError extends Error {
@@ -98,29 +102,11 @@ export function encodePeerMessage(message: PeerMessage, link: Link): Buffer {
       writeForwardBody(writer, message, link)
       return writer.finish()
     }
-    case 'forwardRefused':
-      return packMessage(types.forwardRefused, forwardRefusedShape, {
-        attempt: message.attempt,
-        numbers: [...message.numbers],
-        code: message.code,
-        ...(message.after !== undefined && { after: message.after }),
-      })
-    case 'status': {
-      const { type: _, ...fields } = message
-      return packMessage(types.status, statusShape, { ...fields, alarms: [...message.alarms] })
+    default: {
+      const { type, ...fields } = message
+      const [byte, shape] = plainTypes[type]
+      return packMessage(byte, shape, withoutUndefined(fields))
     }
-    case 'transferLeadership':
-      return packMessage(types.transferLeadership, transferShape, { to: message.to })
-    case 'traced':
-      return packMessage(types.traced, tracedShape, {
-        boot: message.boot,
-        number: message.number,
-        trace: message.trace,
-      })
-    case 'members':
-      return packMessage(types.members, membersShape, { index: message.index, members: message.members })
-    default:
-      return unreachable(message)
   }
 }
 
@@ -167,32 +153,22 @@ export function minBytes(message: PeerMessage): number {
 export function decodePeerMessage(bytes: Buffer, link: Link): PeerMessage {
   const type = typeOf(bytes)
   const raftType = raftTypeOf(type)
-  if (raftType !== undefined) {
-    const reader = new WireReader(bytes, openingBytes)
-    const message = readRaftMessage(reader, raftType, link)
-    reader.finish()
-    return { type: 'raft', message }
+  if (raftType !== undefined)
+    return { type: 'raft', message: readBody(bytes, (reader) => readRaftMessage(reader, raftType, link)) }
+  if (type === types.forward)
+    return { type: 'forward', ...readBody(bytes, (reader) => readForward(reader, link)) }
+  for (const [name, [byte, shape]] of Object.entries(plainTypes)) {
+    if (byte === type) return { type: name, ...unpackMessage(bytes, shape) } as PeerMessage
   }
-  switch (type) {
-    case types.forward: {
-      const reader = new WireReader(bytes, openingBytes)
-      const forward = readForward(reader, link)
-      reader.finish()
-      return { type: 'forward', ...forward }
-    }
-    case types.forwardRefused:
-      return { type: 'forwardRefused', ...unpackMessage(bytes, forwardRefusedShape) }
-    case types.status:
-      return { type: 'status', ...unpackMessage(bytes, statusShape) }
-    case types.transferLeadership:
-      return { type: 'transferLeadership', ...unpackMessage(bytes, transferShape) }
-    case types.traced:
-      return { type: 'traced', ...unpackMessage(bytes, tracedShape) }
-    case types.members:
-      return { type: 'members', ...unpackMessage(bytes, membersShape) }
-    default:
-      throw new WireError(`message type ${type}, which members do not send`)
-  }
+  throw new WireError(`message type ${type}, which members do not send`)
+}
+
+/** Reads a binary body, which must fill the message. */
+function readBody<Body>(bytes: Buffer, read: (reader: WireReader) => Body): Body {
+  const reader = new WireReader(bytes, openingBytes)
+  const body = read(reader)
+  reader.finish()
+  return body
 }
 
 export function encodeGreeting(greeting: Greeting): Buffer {
@@ -200,8 +176,7 @@ export function encodeGreeting(greeting: Greeting): Buffer {
     const { cause, reason } = greeting.refusal
     return packMessage(types.refusal, refusalShape, { cause, reason: reason.slice(0, 2_048) })
   }
-  const fields = Object.entries(greeting.hello).filter(([, value]) => value !== undefined)
-  return packMessage(types.hello, helloShape, Object.fromEntries(fields))
+  return packMessage(types.hello, helloShape, withoutUndefined(greeting.hello))
 }
 
 /** Throws `WireError` if the bytes are neither a hello nor a refusal. */
@@ -248,12 +223,8 @@ function encodePlainResponse(response: Exclude<PeerResponse, { type: 'chunk' }>)
 export function decodeResponse(bytes: Buffer): PeerResponse {
   const type = typeOf(bytes)
   if (type === types.refusal) throw new RefusalError(unpackMessage(bytes, refusalShape))
-  if (type === types.chunk) {
-    const reader = new WireReader(bytes, openingBytes)
-    const chunk = { type: 'chunk', crc: reader.uint32(), bytes: reader.bytes() } as const
-    reader.finish()
-    return chunk
-  }
+  if (type === types.chunk)
+    return readBody(bytes, (reader) => ({ type: 'chunk', crc: reader.uint32(), bytes: reader.bytes() }))
   if (type !== types.answer) throw new WireError(`message type ${type} instead of a response`)
   return unpackMessage(bytes, responseShape)
 }
@@ -342,6 +313,7 @@ function fits<S extends TSchema>(shape: S, value: unknown): value is Static<S> {
   return validator.Check(value)
 }
 
-function unreachable(value: never): never {
-  throw new assert.AssertionError({ message: `no such message: ${JSON.stringify(value)}` })
+/** MessagePack would encode `undefined` as an extension, which peers refuse. */
+function withoutUndefined(fields: object): object {
+  return Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined))
 }
