@@ -1,9 +1,10 @@
 // The rules of a configuration file by which a JWT logs in.
 
 import { loginLimits } from '../../protocol/login.ts'
+import { maxKeyBytes } from '../../store/model/bounds.ts'
+import { isName } from '../../store/model/names.ts'
 import type { Grant } from '../../store/model/types.ts'
 import { isLoopback } from '../model/addresses.ts'
-import { isName, maxKeyBytes } from '../model/names.ts'
 import type { ConfigReader, ConfigValue, Environment, TextRule } from './config-reader.ts'
 import { readGrant } from './config-stores.ts'
 
@@ -80,10 +81,8 @@ function readRule(reader: ConfigReader, item: ConfigValue, env: Environment): Lo
   const audience = reader.text(fields.audience, valueRule)
   const require = readRequired(reader, fields.require)
   const grants = readGrants(reader, fields.stores)
-  const ttl = reader.duration(fields.ttl, { min: 1000, max: 60 * minute }, defaultTtl)
-  const forget = reader.isPresent(fields.forget)
-    ? reader.duration(fields.forget, { min: ttl, max: 365 * 24 * 60 * minute }, ttl)
-    : undefined
+  const ttl = reader.duration(fields.ttl, { min: 1000, max: 60 * minute }) ?? defaultTtl
+  const forget = reader.duration(fields.forget, { min: ttl, max: 365 * 24 * 60 * minute })
   // These two claims are the same for all whom the issuer knows, and a public provider knows everybody.
   const isForAll = require.every(([claim]) => claim === 'iss' || claim === 'aud')
   if (isForAll && !grants.every(hasSubject)) {

@@ -15,12 +15,9 @@ const mattermostValueBytes = 8_192
 /** `max` is the largest value that any store takes, in bytes. */
 export function readMattermost(reader: ConfigReader, field: ConfigValue, max: number): MattermostConfig {
   const standard = Math.min(mattermostValueBytes, max)
-  const fields = reader.isPresent(field) ? reader.fields(field, ['strict', 'valueBytes']) : undefined
-  if (fields === undefined) return { strict: false, valueBytes: standard }
-  const strict = reader.flag(fields.strict, false)
-  if (!strict) {
-    return { strict, valueBytes: reader.whole(fields.valueBytes, { min: 1, max }, standard) }
-  }
+  const fields = reader.section(field, ['strict', 'valueBytes'])
+  const strict = reader.flag(fields.strict)
+  if (!strict) return { strict, valueBytes: reader.whole(fields.valueBytes, { min: 1, max }) ?? standard }
   if (reader.isPresent(fields.valueBytes)) {
     reader.addError(
       fields.valueBytes,

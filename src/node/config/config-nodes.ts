@@ -1,18 +1,19 @@
 // The nodes of a configuration file: their names and keys, the addresses where others reach them, and those where they listen.
 
 import { resolve } from 'node:path'
+import { isName } from '../../store/model/names.ts'
 import { firstSeed, isPeerId, peerOfSeed } from '../libp2p/peer-key.ts'
 import {
   type HostAndPort,
+  isHttpAddress,
   isLoopback,
+  isPeerAddress,
   isReachedFrom,
-  multiaddrHost,
   multiaddrTarget,
   parseAddress,
   parseHostAndPort,
 } from '../model/addresses.ts'
-import { isName } from '../model/names.ts'
-import type { ConfigReader, ConfigValue, TextRule } from './config-reader.ts'
+import { type ConfigReader, type ConfigValue, earlierUse, type TextRule } from './config-reader.ts'
 import type { ClusterSecret } from './config-stores.ts'
 
 /** One node of the file, with all defaults. */
@@ -61,19 +62,11 @@ type Listen = {
 
 const maxNodes = 100
 
-const multiaddrRule: TextRule = {
-  expected: 'a multiaddr like /ip4/127.0.0.1/tcp/7101',
-  test: (text) => multiaddrHost(text) !== undefined,
-}
+const multiaddrRule: TextRule = { expected: 'a multiaddr like /ip4/127.0.0.1/tcp/7101', test: isPeerAddress }
 
 const urlRule: TextRule = {
   expected: 'an address like http://127.0.0.1:7001, without a path',
-  test: (text) => parseAddress(text) !== undefined,
-}
-
-const hostPortRule: TextRule = {
-  expected: 'host and port, like 0.0.0.0:7001',
-  test: (text) => parseHostAndPort(text) !== undefined,
+  test: isHttpAddress,
 }
 
 const peerRule: TextRule = { expected: 'a peer id like 12D3KooW..., of an Ed25519 key', test: isPeerId }
@@ -88,8 +81,7 @@ export function readNodes(reader: ConfigReader, input: NodesInput): readonly Nod
   if (entries.length === 0 || entries.length > maxNodes) {
     reader.addError(input.nodes, `expected 1 to ${maxNodes} nodes, found ${entries.length}`)
   }
-  const unique = new UniqueTexts(reader)
-  const addresses = new UniqueTexts(reader)
+  const shared = { ...input, parsedListen: listen, used: new Map<string, string>() }
   const nodes: ReadNode[] = []
   for (const [id, field] of entries) {
     if (!isName(id)) {
@@ -98,7 +90,7 @@ export function readNodes(reader: ConfigReader, input: NodesInput): readonly Nod
         `expected a node id of lower-case letters, digits, - and _, found ${JSON.stringify(id)}`,
       )
     }
-    const node = readNode(reader, id, field, { ...input, parsedListen: listen, unique, addresses })
+    const node = readNode(reader, id, field, shared)
     if (node !== undefined) nodes.push(node)
   }
   for (const node of nodes) checkReach(reader, node, nodes)
@@ -123,11 +115,7 @@ function readNode(
   reader: ConfigReader,
   id: string,
   field: ConfigValue,
-  input: NodesInput & {
-    readonly parsedListen: Listen
-    readonly unique: UniqueTexts
-    readonly addresses: UniqueTexts
-  },
+  input: NodesInput & { readonly parsedListen: Listen; readonly used: Map<string, string> },
 ): ReadNode | undefined {
   const fields = reader.fields(field, ['http', 'p2p', 'peer', 'data', 'listen'])
   if (fields === undefined) return undefined
@@ -138,11 +126,16 @@ function readNode(
   const p2p = reader.text(fields.p2p, multiaddrRule)
   const { peer, seed } = readPeer(reader, fields.peer, { ...input, id })
   const data = reader.text(fields.data, dataRule)
-  input.addresses.add(fields.p2p, p2p, p2p === undefined ? undefined : multiaddrTarget(p2p))
-  input.unique.add(fields.peer, peer)
+  const checkUnique = (at: ConfigValue, text: string | undefined, value = text) => {
+    const earlier = earlierUse(input.used, value, at)
+    if (earlier !== undefined)
+      reader.addError(at, `expected a unique value, found that of ${earlier}: ${JSON.stringify(text)}`)
+  }
+  checkUnique(fields.p2p, p2p, p2p === undefined ? undefined : multiaddrTarget(p2p))
+  checkUnique(fields.peer, peer)
   const address = url === undefined ? undefined : parseAddress(url)
   if (address === undefined) return undefined
-  input.addresses.add(fields.http, address.origin, `${address.host}:${address.port}`)
+  checkUnique(fields.http, address.origin, `${address.host}:${address.port}`)
   checkScheme(reader, fields.http, { ...input, parsedListen, isHttps: address.isHttps })
   const http = parsedListen.http?.at ?? address
   checkExposure(reader, parsedListen.http?.field ?? fields.http, { ...input, host: http.host })
@@ -162,7 +155,7 @@ function readNode(
       redis: redis?.at,
     },
   }
-  return { config, fields: fields }
+  return { config, fields }
 }
 
 /** A peer id in the file counts before that of the first key, because a node that was replaced has another key. */
@@ -210,37 +203,11 @@ function checkExposure(
 }
 
 function readListen(reader: ConfigReader, section: ConfigValue): Listen {
-  const nothing = { http: undefined, redis: undefined, p2p: undefined }
-  if (!reader.isPresent(section)) return nothing
-  const fields = reader.fields(section, ['http', 'p2p', 'redis'])
-  if (fields === undefined) return nothing
+  const fields = reader.section(section, ['http', 'p2p', 'redis'])
   const read = (field: ConfigValue) => {
-    const text = reader.isPresent(field) ? reader.text(field, hostPortRule) : undefined
-    const at = text === undefined ? undefined : parseHostAndPort(text)
+    const at = reader.optional(field, 'host and port, like 0.0.0.0:7001', parseHostAndPort)
     return at === undefined ? undefined : { field, at }
   }
   const p2p = reader.isPresent(fields.p2p) ? reader.text(fields.p2p, multiaddrRule) : undefined
   return { http: read(fields.http), redis: read(fields.redis), p2p }
-}
-
-/** Notes a text that appears a second time. */
-class UniqueTexts {
-  readonly #reader: ConfigReader
-  readonly #fields = new Map<string, ConfigValue>()
-
-  constructor(reader: ConfigReader) {
-    this.#reader = reader
-  }
-
-  /** `as` is the value that must be unique, if that is not the text itself. */
-  add(field: ConfigValue, text: string | undefined, as: string | undefined = text): void {
-    if (text === undefined || as === undefined) return
-    const first = this.#fields.get(as)
-    if (first === undefined) this.#fields.set(as, field)
-    else
-      this.#reader.addError(
-        field,
-        `expected a unique value, found that of ${first.path}: ${JSON.stringify(text)}`,
-      )
-  }
 }

@@ -36,6 +36,11 @@ export type TextRule = {
   readonly secret?: boolean
 }
 
+type Bounds = { readonly min: number; readonly max: number }
+
+/** The fields of a map by their keys. Each has a place, even if it is missing. */
+export type Fields<K extends string> = Readonly<Record<K, ConfigValue>>
+
 /** The booleans of YAML 1.2, and the forms that Python writes. */
 export const yes = /^(true|True|TRUE)$/
 const no = /^(false|False|FALSE)$/
@@ -124,11 +129,8 @@ export class ConfigReader {
     return field.node !== undefined && !(isScalar(field.node) && field.node.value === null)
   }
 
-  /** The fields of a map that may only have the `known` ones. Each has a place, even if it is missing. Undefined if the value is no map. */
-  fields<K extends string>(
-    field: ConfigValue,
-    known: readonly K[],
-  ): Readonly<Record<K, ConfigValue>> | undefined {
+  /** The fields of a map that may only have the `known` ones. Undefined if the value is no map. */
+  fields<K extends string>(field: ConfigValue, known: readonly K[]): Fields<K> | undefined {
     const entries = this.entries(field)
     if (entries === undefined) return undefined
     const found = new Map(entries)
@@ -140,15 +142,21 @@ export class ConfigReader {
         near === undefined ? `unknown; known here: ${known.join(', ')}` : `unknown; did you mean ${near}?`,
       )
     }
-    const absent = (key: K): ConfigValue => ({
-      path: this.#join(field, key),
-      node: undefined,
-      line: field.line,
-    })
-    return Object.fromEntries(known.map((key) => [key, found.get(key) ?? absent(key)])) as Record<
-      K,
-      ConfigValue
-    >
+    return this.#places(field, known, found)
+  }
+
+  /** Like `fields`, for a map that may be left out. If it is left out or is no map, all its fields are missing. */
+  section<K extends string>(field: ConfigValue, known: readonly K[]): Fields<K> {
+    return (this.isPresent(field) ? this.fields(field, known) : undefined) ?? this.#places(field, known)
+  }
+
+  #places<K extends string>(
+    field: ConfigValue,
+    known: readonly K[],
+    found?: ReadonlyMap<string, ConfigValue>,
+  ) {
+    const absent = (key: K) => ({ path: this.#join(field, key), node: undefined, line: field.line })
+    return Object.fromEntries(known.map((key) => [key, found?.get(key) ?? absent(key)])) as Fields<K>
   }
 
   /** All keys of a map with their places. If the value is no map, notes an error and returns undefined. */
@@ -199,43 +207,32 @@ export class ConfigReader {
     return undefined
   }
 
-  whole(
+  /** A value that may be left out. Undefined then, and if `parse` returns undefined, which is an error. */
+  optional<Value>(
     field: ConfigValue,
-    bounds: { readonly min: number; readonly max: number },
-    fallback: number,
-  ): number {
-    if (!this.isPresent(field)) return fallback
-    const { min, max } = bounds
-    const isWithin = (text: string) => /^\d{1,15}$/.test(text) && Number(text) >= min && Number(text) <= max
-    const text = this.text(field, { expected: `a whole number from ${min} to ${max}`, test: isWithin })
-    return text === undefined ? fallback : Number(text)
+    expected: string,
+    parse: (text: string) => Value | undefined,
+  ): Value | undefined {
+    if (!this.isPresent(field)) return undefined
+    const text = this.text(field, { expected, test: (given) => parse(given) !== undefined })
+    return text === undefined ? undefined : parse(text)
   }
 
-  flag(field: ConfigValue, fallback: boolean): boolean {
-    if (!this.isPresent(field)) return fallback
-    const text = this.text(field, {
-      expected: 'true or false',
-      test: (value) => yes.test(value) || no.test(value),
-    })
-    return text === undefined ? fallback : yes.test(text)
+  whole(field: ConfigValue, bounds: Bounds): number | undefined {
+    const parse = (text: string) => (/^\d{1,15}$/.test(text) ? ifWithin(Number(text), bounds) : undefined)
+    return this.optional(field, `a whole number from ${bounds.min} to ${bounds.max}`, parse)
+  }
+
+  /** False if it is left out. */
+  flag(field: ConfigValue): boolean {
+    const parse = (text: string) => (yes.test(text) || no.test(text) ? yes.test(text) : undefined)
+    return this.optional(field, 'true or false', parse) ?? false
   }
 
   /** A duration in milliseconds. */
-  duration(
-    field: ConfigValue,
-    bounds: { readonly min: number; readonly max: number },
-    fallback: number,
-  ): number {
-    if (!this.isPresent(field)) return fallback
-    const { min, max } = bounds
-    const text = this.text(field, {
-      expected: `a duration from ${formatDuration(min)} to ${formatDuration(max)}, written like 100ms, 1s or 5m`,
-      test: (value) => {
-        const milliseconds = parseDuration(value)
-        return milliseconds !== undefined && milliseconds >= min && milliseconds <= max
-      },
-    })
-    return text === undefined ? fallback : (parseDuration(text) ?? fallback)
+  duration(field: ConfigValue, bounds: Bounds): number | undefined {
+    const expected = `a duration from ${formatDuration(bounds.min)} to ${formatDuration(bounds.max)}, written like 100ms, 1s or 5m`
+    return this.optional(field, expected, (text) => ifWithin(parseDuration(text), bounds))
   }
 
   /** Notes that a value is not what was expected. */
@@ -307,6 +304,22 @@ export class ConfigReader {
   #keyAt(source: string, [start]: readonly [number, number]): string {
     return /^[^\s:,}]+/.exec(source.slice(start))?.[0] ?? '?'
   }
+}
+
+export function ifWithin(value: number | undefined, { min, max }: Bounds): number | undefined {
+  return value !== undefined && value >= min && value <= max ? value : undefined
+}
+
+/** The path at which a value that must be unique was used before. At its first use `paths` remembers it. */
+export function earlierUse(
+  paths: Map<string, string>,
+  value: string | undefined,
+  at: ConfigValue,
+): string | undefined {
+  if (value === undefined) return undefined
+  const earlier = paths.get(value)
+  if (earlier === undefined) paths.set(value, at.path)
+  return earlier
 }
 
 function hidden(text: string): string {

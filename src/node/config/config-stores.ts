@@ -3,6 +3,8 @@
 import { createHash } from 'node:crypto'
 import { secretOf, secretWords } from '../../protocol/secret.ts'
 import { parseSize } from '../../protocol/size.ts'
+import { maxKeyBytes, maxValueBytes } from '../../store/model/bounds.ts'
+import { isHolder, isName, isTitle } from '../../store/model/names.ts'
 import {
   maxSettings,
   type SettingName,
@@ -10,8 +12,15 @@ import {
   settingNames,
 } from '../../store/model/settings.ts'
 import type { Grant, Principal, StoreDefinition, Token } from '../../store/model/types.ts'
-import { isHolder, isName, isTitle, maxKeyBytes, maxValueBytes } from '../model/names.ts'
-import { type ConfigReader, type ConfigValue, type TextRule, yes } from './config-reader.ts'
+import {
+  type ConfigReader,
+  type ConfigValue,
+  earlierUse,
+  type Fields,
+  ifWithin,
+  type TextRule,
+  yes,
+} from './config-reader.ts'
 
 const minSecret = 32
 const max = 10_000
@@ -60,16 +69,13 @@ function readStore(
   field: ConfigValue,
   valueBytes: number,
 ): StoreDefinition {
-  const fields = reader.isPresent(field)
-    ? reader.fields(field, [...settingNames, 'maxValueBytes'])
-    : undefined
-  if (fields === undefined) return { name }
+  const fields = reader.section(field, [...settingNames, 'maxValueBytes'])
   const given = settingNames.filter((setting) => reader.isPresent(fields[setting]))
   const settings: StoreSettings = Object.fromEntries(
     given.map((setting) => [setting, readSetting(reader, setting, fields[setting])]),
   )
-  if (!reader.isPresent(fields.maxValueBytes)) return { name, ...settings }
-  const maxBytes = reader.whole(fields.maxValueBytes, { min: 1, max: maxValueBytes }, valueBytes)
+  const maxBytes = reader.whole(fields.maxValueBytes, { min: 1, max: maxValueBytes })
+  if (maxBytes === undefined) return { name, ...settings }
   if (maxBytes > valueBytes) {
     reader.addError(
       fields.maxValueBytes,
@@ -81,13 +87,10 @@ function readStore(
 
 function readSetting(reader: ConfigReader, name: SettingName, field: ConfigValue): number {
   const bounds = { min: 1, max: maxSettings[name] }
-  if (name === 'ttl' || name === 'history') return reader.duration(field, bounds, bounds.max)
-  if (name === 'maxKeys') return reader.whole(field, bounds, bounds.max)
-  const sizeOf = (text = '') => parseSize(text) ?? 0
-  const test = (text: string) => sizeOf(text) >= bounds.min && sizeOf(text) <= bounds.max
-  return sizeOf(
-    reader.text(field, { expected: 'a size from 1 byte to 255TiB, written like 4096, 64MiB or 2GiB', test }),
-  )
+  if (name === 'ttl' || name === 'history') return reader.duration(field, bounds) ?? bounds.max
+  if (name === 'maxKeys') return reader.whole(field, bounds) ?? bounds.max
+  const expected = 'a size from 1 byte to 255TiB, written like 4096, 64MiB or 2GiB'
+  return reader.optional(field, expected, (text) => ifWithin(parseSize(text), bounds)) ?? 0
 }
 
 /** `broken`: the file has an error here. */
@@ -105,8 +108,8 @@ export function readTokens(
   const items = reader.isPresent(field) ? (reader.items(field) ?? []) : []
   if (items.length > max) reader.addError(field, `expected at most ${max} tokens, found ${items.length}`)
   const defined = new Set(stores.map(({ name }) => name))
-  const nameOf = new Map<string, string>()
-  const hashOf = new Map<string, string>()
+  const names = new Map<string, string>()
+  const hashes = new Map<string, string>()
   const tokens: Token[] = []
   for (const item of items) {
     const fields = reader.fields(item, tokenFields)
@@ -114,8 +117,8 @@ export function readTokens(
     const name = reader.text(fields.name, tokenNameRule)
     const hash = readSecret(reader, fields.secret)
     const principal = readPrincipal(reader, item, { ...fields, component: name ?? item.path, defined })
-    reportDuplicate(reader, fields.name, { seen: nameOf, value: name, path: item.path, what: 'name' })
-    reportDuplicate(reader, fields.secret, { seen: hashOf, value: hash, path: item.path, what: 'secret' })
+    reportDuplicate(reader, fields.name, 'name', earlierUse(names, name, item))
+    reportDuplicate(reader, fields.secret, 'secret', earlierUse(hashes, hash, item))
     if (name !== undefined && hash !== undefined && principal !== undefined)
       tokens.push({ name, hash, principal })
   }
@@ -153,22 +156,13 @@ function readSecret(reader: ConfigReader, field: ConfigValue): string | undefine
 function reportDuplicate(
   reader: ConfigReader,
   field: ConfigValue,
-  duplicate: {
-    readonly seen: Map<string, string>
-    readonly value: string | undefined
-    readonly path: string
-    readonly what: string
-  },
-): void {
-  if (duplicate.value === undefined) return
-  const first = duplicate.seen.get(duplicate.value)
-  if (first === undefined) duplicate.seen.set(duplicate.value, duplicate.path)
-  else reader.addError(field, `expected a ${duplicate.what} of its own, found that of ${first}`)
+  what: string,
+  earlier: string | undefined,
+) {
+  if (earlier !== undefined) reader.addError(field, `expected a ${what} of its own, found that of ${earlier}`)
 }
 
-type PrincipalFields = Readonly<
-  Record<'admin' | 'monitor' | 'stores' | 'mint' | 'app' | 'user' | 'bot', ConfigValue>
->
+type PrincipalFields = Fields<(typeof tokenFields)[number]>
 
 function readPrincipal(
   reader: ConfigReader,
@@ -192,7 +186,7 @@ function readPrincipal(
   switch (kind) {
     case 'stores': {
       const grants = readGrants(reader, input.stores, input)
-      const mint = reader.flag(input.mint, false)
+      const mint = reader.flag(input.mint)
       return { type: 'component', grants, ...(mint ? { mint } : {}) }
     }
     case 'app':
@@ -243,12 +237,8 @@ function readGrants(
         `token ${JSON.stringify(input.component)} is granted the store ${JSON.stringify(grant.store)}, which is not defined under stores`,
       )
     }
-    reportDuplicate(reader, item, {
-      seen,
-      value: JSON.stringify([grant.store, grant.prefix]),
-      path: item.path,
-      what: 'store or prefix',
-    })
+    const keys = JSON.stringify([grant.store, grant.prefix])
+    reportDuplicate(reader, item, 'store or prefix', earlierUse(seen, keys, item))
     grants.push(grant)
   }
   return grants

@@ -2,8 +2,10 @@
 
 import { accessSync, closeSync, constants, openSync, readSync, statSync } from 'node:fs'
 import { dirname, resolve } from 'node:path'
+import { hasCode } from '../../store/disk/disk.ts'
+import { besideValue, maxBodyBytes, maxKeyBytes, maxValueBytes } from '../../store/model/bounds.ts'
+import { isTitle } from '../../store/model/names.ts'
 import type { StoreDefinition, Token } from '../../store/model/types.ts'
-import { besideValue, isTitle, maxBodyBytes, maxKeyBytes, maxValueBytes } from '../model/names.ts'
 import { type LoginRule, readLogins } from './config-logins.ts'
 import { type MattermostConfig, readMattermost } from './config-mattermost.ts'
 import { type NodeConfig, readNodes } from './config-nodes.ts'
@@ -104,8 +106,7 @@ function readSource(path: string): string {
     return text
   } catch (error) {
     if (error instanceof ConfigError) throw error
-    const code = error instanceof Error && 'code' in error ? error.code : undefined
-    if (code === 'ENOENT') throw new ConfigError([`${path} does not exist`])
+    if (hasCode(error, 'ENOENT')) throw new ConfigError([`${path} does not exist`])
     throw new ConfigError([
       `${path} cannot be read: ${error instanceof Error ? error.message : String(error)}`,
     ])
@@ -165,32 +166,16 @@ function readConfig(reader: ConfigReader, path: string, env: Environment): Clust
   })
   const limits = readLimits(reader, fields.limits)
   const stores = readStores(reader, fields.stores, limits.valueBytes)
-  const tokens = readTokens(reader, fields.tokens, stores)
-  const logins = readLogins(reader, fields.logins, env)
-  const raft = readRaft(reader, fields.raft)
-  const mattermost = readMattermost(reader, fields.mattermost, limits.valueBytes)
-  const log = readLog(reader, fields.log)
-  const threads = reader.isPresent(fields.threads)
-    ? reader.whole(fields.threads, { min: 0, max: maxThreads }, 0)
-    : undefined
-  if (cluster === undefined) return undefined
-  const { foundingErrors } = reader
-  return {
-    path,
-    cluster,
-    nodes,
-    tls,
-    http,
-    stores,
-    tokens,
-    logins,
-    foundingErrors,
-    limits,
-    raft,
-    mattermost,
-    log,
-    threads,
+  const config = {
+    tokens: readTokens(reader, fields.tokens, stores),
+    logins: readLogins(reader, fields.logins, env),
+    raft: readRaft(reader, fields.raft),
+    mattermost: readMattermost(reader, fields.mattermost, limits.valueBytes),
+    log: readLog(reader, fields.log),
+    threads: reader.whole(fields.threads, { min: 0, max: maxThreads }),
+    foundingErrors: reader.foundingErrors,
   }
+  return cluster === undefined ? undefined : { path, cluster, nodes, tls, http, limits, stores, ...config }
 }
 
 function readTls(reader: ConfigReader, field: ConfigValue, directory: string): ClusterConfig['tls'] {
@@ -219,34 +204,25 @@ function isReadableFile(path: string): boolean {
 }
 
 function readHttp(reader: ConfigReader, field: ConfigValue): ClusterConfig['http'] {
-  const fields = optionalFields(reader, field, [
+  const fields = reader.section(field, [
     'insecureBeyondLoopback',
     'trustProxy',
     'shutdownDelay',
     'cors',
     'openToLoopback',
   ])
-  if (fields === undefined) {
-    return {
-      insecureBeyondLoopback: false,
-      trustProxy: false,
-      shutdownDelay: defaults.shutdownDelay,
-      cors: { origins: [] },
-      openToLoopback: false,
-    }
-  }
   return {
-    insecureBeyondLoopback: reader.flag(fields.insecureBeyondLoopback, false),
-    trustProxy: reader.flag(fields.trustProxy, false),
-    shutdownDelay: reader.duration(fields.shutdownDelay, { min: 0, max: 60_000 }, defaults.shutdownDelay),
+    insecureBeyondLoopback: reader.flag(fields.insecureBeyondLoopback),
+    trustProxy: reader.flag(fields.trustProxy),
+    shutdownDelay: reader.duration(fields.shutdownDelay, { min: 0, max: 60_000 }) ?? defaults.shutdownDelay,
     cors: { origins: readOrigins(reader, fields.cors) },
-    openToLoopback: reader.flag(fields.openToLoopback, false),
+    openToLoopback: reader.flag(fields.openToLoopback),
   }
 }
 
 function readOrigins(reader: ConfigReader, field: ConfigValue): readonly string[] {
-  const fields = optionalFields(reader, field, ['origins'])
-  if (fields === undefined || !reader.isPresent(fields.origins)) return []
+  const fields = reader.section(field, ['origins'])
+  if (!reader.isPresent(fields.origins)) return []
   const origins = reader.items(fields.origins) ?? []
   return origins.flatMap((at) => reader.text(at, originRule) ?? [])
 }
@@ -258,26 +234,22 @@ const originRule = {
 }
 
 function readLimits(reader: ConfigReader, field: ConfigValue): ClusterConfig['limits'] {
-  const fields = optionalFields(reader, field, ['keyBytes', 'valueBytes', 'bodyBytes'])
-  if (fields === undefined) {
-    return { keyBytes: maxKeyBytes, valueBytes: defaults.valueBytes, bodyBytes: defaults.bodyBytes }
-  }
-  const valueBytes = reader.whole(fields.valueBytes, { min: 1, max: maxValueBytes }, defaults.valueBytes)
+  const fields = reader.section(field, ['keyBytes', 'valueBytes', 'bodyBytes'])
+  const valueBytes = reader.whole(fields.valueBytes, { min: 1, max: maxValueBytes }) ?? defaults.valueBytes
   // If the key of a value does not fit into a URL, the value comes in a body. So bodies must be large enough.
   const bodyBytes = Math.max(defaults.bodyBytes, Math.min(valueBytes + besideValue, maxBodyBytes))
   return {
-    keyBytes: reader.whole(fields.keyBytes, { min: 1, max: maxKeyBytes }, maxKeyBytes),
+    keyBytes: reader.whole(fields.keyBytes, { min: 1, max: maxKeyBytes }) ?? maxKeyBytes,
     valueBytes,
-    bodyBytes: reader.whole(fields.bodyBytes, { min: 65_536, max: maxBodyBytes }, bodyBytes),
+    bodyBytes: reader.whole(fields.bodyBytes, { min: 65_536, max: maxBodyBytes }) ?? bodyBytes,
   }
 }
 
 function readRaft(reader: ConfigReader, field: ConfigValue): ClusterConfig['raft'] {
-  const fields = optionalFields(reader, field, ['heartbeat', 'election'])
-  if (fields === undefined) return { heartbeat: defaults.heartbeat, election: defaults.election }
-  const election = reader.duration(fields.election, { min: 50, max: 60_000 }, defaults.election)
+  const fields = reader.section(field, ['heartbeat', 'election'])
+  const election = reader.duration(fields.election, { min: 50, max: 60_000 }) ?? defaults.election
   const fallback = Math.min(defaults.heartbeat, Math.floor(election / heartbeatsPerElection))
-  const heartbeat = reader.duration(fields.heartbeat, { min: 10, max: 10_000 }, fallback)
+  const heartbeat = reader.duration(fields.heartbeat, { min: 10, max: 10_000 }) ?? fallback
   if (election < heartbeatsPerElection * heartbeat) {
     const at = reader.isPresent(fields.election) ? fields.election : fields.heartbeat
     reader.addError(
@@ -289,20 +261,11 @@ function readRaft(reader: ConfigReader, field: ConfigValue): ClusterConfig['raft
 }
 
 function readLog(reader: ConfigReader, field: ConfigValue): ClusterConfig['log'] {
-  const fields = optionalFields(reader, field, ['level'])
-  if (fields === undefined || !reader.isPresent(fields.level)) return { level: 'info' }
-  const text = reader.text(fields.level, { expected: `one of ${logLevels.join(', ')}`, test: isLogLevel })
-  return { level: isLogLevel(text) ? text : 'info' }
+  const fields = reader.section(field, ['level'])
+  const parse = (text: string) => (isLogLevel(text) ? text : undefined)
+  return { level: reader.optional(fields.level, `one of ${logLevels.join(', ')}`, parse) ?? 'info' }
 }
 
 export function isLogLevel(text: string | undefined): text is LogLevel {
   return logLevels.some((level) => level === text)
-}
-
-function optionalFields<K extends string>(
-  reader: ConfigReader,
-  field: ConfigValue,
-  known: readonly K[],
-): Readonly<Record<K, ConfigValue>> | undefined {
-  return reader.isPresent(field) ? reader.fields(field, known) : undefined
 }
