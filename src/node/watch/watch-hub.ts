@@ -28,19 +28,20 @@ export type WatchedState = Pick<StateMachine, 'revision' | 'isPublished' | 'foll
   readonly reads: Pick<StateMachine['reads'], 'openWatchLog' | 'openRead' | 'historyEvents'>
 }
 
-export type WatchHubOptions = {
-  readonly clock: Clock
-  /** Resolves when the rows of expired keys are removed, so that a snapshot has none. Default: resolves at once. */
-  readonly settle?: () => Promise<void>
-  /** How many bytes may wait for one slow reader. Default: 4 MiB. */
-  readonly outboxBytes?: number
-  /** How many bytes may wait for all readers together. Default: 80 MiB, which fits the largest value. */
-  readonly totalBytes?: number
-  /** The largest number of streams. Tokens that have few may open a twentieth more. Default: 20,000. */
-  readonly maxWatchers?: number
-  /** So many events of one revision are put into outboxes, for all watchers together. Default: 100,000. */
-  readonly maxDeliveries?: number
+const defaults = {
+  /** Resolves when the rows of expired keys are removed, so that a snapshot has none. */
+  settle: () => Promise.resolve(),
+  /** How many bytes may wait for one slow reader. */
+  outboxBytes: 4 * 1024 * 1024,
+  /** How many bytes may wait for all readers together. It fits the largest value. */
+  totalBytes: 80 * 1024 * 1024,
+  /** The largest number of streams. Tokens that have few may open a twentieth more. */
+  maxWatchers: 20_000,
+  /** So many events of one revision are put into outboxes, for all watchers together. */
+  maxDeliveries: 100_000,
 }
+
+export type WatchHubOptions = Partial<typeof defaults> & { readonly clock: Clock }
 
 /** A stream that is at most so many revisions behind is registered for new changes while it reads the rest of the watch log. */
 const nearRevisions = 10_000
@@ -60,9 +61,6 @@ const page = { limit: 1000, maxBytes: 1024 * 1024 } as const
 /** A paced stream sends so many bytes without announcing them. All watchers may do that at once. */
 const unannouncedBytes = 4096
 
-/** The largest number of keys and prefixes for one stream. */
-const maxRanges = 64
-
 /** Thrown within a stream to end it. */
 class StreamEnded extends Error {
   readonly end: WatchEnd
@@ -74,12 +72,7 @@ class StreamEnded extends Error {
 }
 
 export class WatchHub {
-  readonly #clock: Clock
-  readonly #settle: () => Promise<void>
-  readonly #outboxBytes: number
-  readonly #maxWatchers: number
-  readonly #totalBytes: number
-  readonly #maxDeliveries: number
+  readonly #options: Required<WatchHubOptions>
   readonly #waiting = new WaitingEvents()
   readonly #watchers = new Set<Watcher>()
   /** All streams by the hash of their secret and by their store, and those that want values. Those that read the watch log count too. */
@@ -101,14 +94,8 @@ export class WatchHub {
   #closed = false
 
   constructor(options: WatchHubOptions) {
-    const { clock, settle, outboxBytes = 4 * 1024 * 1024, maxWatchers = 20_000 } = options
-    this.#clock = clock
-    this.#settle = settle ?? (() => Promise.resolve())
-    this.#outboxBytes = outboxBytes
-    this.#maxWatchers = maxWatchers
-    this.#totalBytes = options.totalBytes ?? 80 * 1024 * 1024
-    this.#maxDeliveries = options.maxDeliveries ?? 100_000
-    this.#leaderSeen = clock.monotonic()
+    this.#options = { ...defaults, ...options }
+    this.#leaderSeen = options.clock.monotonic()
   }
 
   /** The number of streams. */
@@ -118,11 +105,12 @@ export class WatchHub {
 
   /** The number of streams, the size of the fullest outbox, and that of all outboxes. */
   get queues(): readonly QueueLevel[] {
+    const { maxWatchers, outboxBytes, totalBytes } = this.#options
     const waiting = [...this.#watchers].reduce((max, { waitingBytes }) => Math.max(max, waitingBytes), 0)
     return [
-      { queue: 'watchers', unit: 'requests', size: this.#watchers.size, bound: this.#maxWatchers },
-      { queue: 'watch outbox', unit: 'bytes', size: waiting, bound: this.#outboxBytes },
-      { queue: 'watch events', unit: 'bytes', size: this.#waiting.bytes, bound: this.#totalBytes },
+      { queue: 'watchers', unit: 'requests', size: this.#watchers.size, bound: maxWatchers },
+      { queue: 'watch outbox', unit: 'bytes', size: waiting, bound: outboxBytes },
+      { queue: 'watch events', unit: 'bytes', size: this.#waiting.bytes, bound: totalBytes },
     ]
   }
 
@@ -151,15 +139,8 @@ export class WatchHub {
   /** See `NodeApi.watch`. */
   watch(query: WatchQuery, { signal }: { readonly signal?: AbortSignal | undefined } = {}): WatchStream {
     const state = this.#ready(query.token)
-    const { start, prefixes, keys } = query
+    const { start } = query
     const store = this.#admit(state, query)
-    if (prefixes.length + keys.length > maxRanges) {
-      throw new TrivetError('invalid-request', `A watch must name at most ${maxRanges} keys and prefixes`, {
-        field: prefixes.length > 0 ? 'prefix' : 'key',
-        limit: maxRanges,
-        actual: prefixes.length + keys.length,
-      })
-    }
     if (start.type === 'after' && start.position.revision > state.revision) {
       const { revision } = start.position
       throw new TrivetError(
@@ -168,7 +149,8 @@ export class WatchHub {
         { field: 'from', limit: state.revision, actual: revision },
       )
     }
-    const watcher = new Watcher(query, { ...store, outboxBytes: this.#outboxBytes, all: this.#waiting })
+    const { outboxBytes } = this.#options
+    const watcher = new Watcher(query, { ...store, outboxBytes, all: this.#waiting })
     // If a command is being published right now, begin before it, so that the watch log gives all of its changes and
     // not only the rest.
     const now = state.isPublished ? state.revision : state.revision - 1
@@ -181,7 +163,7 @@ export class WatchHub {
 
   /** Call this about every second. `isClosed`: the node takes no requests, because it is no member any more, or may be none. */
   tick({ hasLeader, isClosed = false }: { readonly hasLeader: boolean; readonly isClosed?: boolean }): void {
-    const now = this.#clock.monotonic()
+    const now = this.#options.clock.monotonic()
     if (hasLeader) this.#leaderSeen = now
     if (isClosed || now - this.#leaderSeen >= leaderlessMs) this.#endAll({ type: 'closing' })
     // While a command is being published, a client that continued from its revision would miss the rest of it.
@@ -203,7 +185,7 @@ export class WatchHub {
   #ready(token: string): WatchedState {
     if (this.#closed) throw new TrivetError('shutting-down', 'This node is stopping')
     if (this.#state === undefined) throw new TrivetError('not-ready', 'This node has no state to watch yet')
-    const limit = this.#maxWatchers
+    const limit = this.#options.maxWatchers
     if (this.#watchers.size < limit) return this.#state
     // One token must not keep all others from watching.
     const spare = Math.floor(limit / 20)
@@ -277,7 +259,7 @@ export class WatchHub {
 
   #publish(event: ChangeEvent): void {
     this.#index.find(event.store, nameOf(event.key), (watcher) => {
-      const isTooMuch = event.n > 1 && (this.#deliveries >= this.#maxDeliveries || watcher.isHalfFull)
+      const isTooMuch = event.n > 1 && (this.#deliveries >= this.#options.maxDeliveries || watcher.isHalfFull)
       if (isTooMuch) {
         this.#index.remove(watcher)
         watcher.fallBehind(event)
@@ -288,7 +270,7 @@ export class WatchHub {
       if (event.last || isTooMuch) this.#unfinished.delete(watcher)
       else this.#unfinished.add(watcher)
     })
-    if (this.#waiting.bytes > this.#totalBytes) this.#shed()
+    if (this.#waiting.bytes > this.#options.totalBytes) this.#shed()
   }
 
   /**
@@ -313,7 +295,7 @@ export class WatchHub {
     slow.sort((a, b) => ofTeam(b) - ofTeam(a) || ofToken(b) - ofToken(a) || b.waitingBytes - a.waitingBytes)
     for (const watcher of slow) {
       // Well below the bound, so that the next event does not sort them all again.
-      if (this.#waiting.bytes <= this.#totalBytes * 0.875) return
+      if (this.#waiting.bytes <= this.#options.totalBytes * 0.875) return
       watcher.shed()
     }
   }
@@ -379,7 +361,7 @@ export class WatchHub {
       const position = yield* this.#catchUp(watcher, state, from ?? (yield* this.#snapshot(watcher, state)))
       if (watcher.ended === undefined && watcher.behind === undefined) {
         watcher.skipThrough(position.revision)
-        watcher.progressAt = this.#clock.monotonic() + progressMs
+        watcher.progressAt = this.#options.clock.monotonic() + progressMs
         yield [progressOf(position.revision)]
         return
       }
@@ -400,18 +382,18 @@ export class WatchHub {
     state: WatchedState,
   ): AsyncGenerator<readonly WatchEvent[], ChangePosition> {
     yield* announcePage(watcher)
-    await this.#settle()
+    await this.#options.settle()
     const store = namespaceIn(state, watcher)
     const ranges = watcher.filter.ranges.map((range) => rangeOf(store, range))
     const read = await state.reads.openRead(ranges, {
       ...page,
       valueBytes: watcher.query.values ? Number.POSITIVE_INFINITY : 0,
     })
-    const until = this.#clock.monotonic() + readingMs
+    const until = this.#options.clock.monotonic() + readingMs
     try {
       for await (const items of read.pages()) {
         if (watcher.ended !== undefined) return { revision: read.revision }
-        if (this.#clock.monotonic() >= until) throw new StreamEnded({ type: 'lagged' })
+        if (this.#options.clock.monotonic() >= until) throw new StreamEnded({ type: 'lagged' })
         yield drain(items, (item) => snapshotEvent(item, watcher.query.values))
         yield* announcePage(watcher)
       }
@@ -471,13 +453,13 @@ export class WatchHub {
     after: ChangePosition,
     pages: ReturnType<Awaited<ReturnType<WatchedState['reads']['openWatchLog']>>['pages']>,
   ): AsyncGenerator<readonly WatchEvent[], void> {
-    const until = this.#clock.monotonic() + readingMs
-    let progressAt = this.#clock.monotonic() + progressMs
+    const until = this.#options.clock.monotonic() + readingMs
+    let progressAt = this.#options.clock.monotonic() + progressMs
     let sent = after.revision
     yield* announcePage(watcher)
     for await (const { events, through } of this.#inTurns(pages)) {
       if (watcher.ended !== undefined) return
-      const now = this.#clock.monotonic()
+      const now = this.#options.clock.monotonic()
       if (now >= until) throw new StreamEnded({ type: 'lagged' })
       sent = events.at(-1)?.revision ?? sent
       // Within a revision, a progress event would take the client's position back.
@@ -493,7 +475,7 @@ export class WatchHub {
 
   /** One page begins in each turn of the event loop, because many streams read at once after a large revision. */
   async *#inTurns<Page>(pages: AsyncIterable<Page>): AsyncGenerator<Page, void> {
-    const turn = () => (this.#lastTurn = this.#lastTurn.then(this.#clock.turn))
+    const turn = () => (this.#lastTurn = this.#lastTurn.then(this.#options.clock.turn))
     await turn()
     for await (const page of pages) {
       yield page
