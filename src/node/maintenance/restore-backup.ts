@@ -15,7 +15,7 @@ import {
 } from '../../store/model/types.ts'
 import { decodeBackup, hasEmptyKey } from '../../store/snapshots/backup-format.ts'
 import type { CommandResult, RestoreOptions, RestoreResult, WaitOptions } from '../node-api.ts'
-import { RestoredHeader } from './restored-header.ts'
+import { prepareHeader, type RestoredHeader } from './restored-header.ts'
 
 type RestoreDependencies = {
   readonly execute: (command: Command, options: WaitOptions) => Promise<CommandResult>
@@ -40,13 +40,13 @@ export async function restoreBackup(
   { id: restore, token, signal }: RestoreOptions,
   dependencies: RestoreDependencies,
 ): Promise<RestoreResult> {
-  const take = async (step: RestoreStep): Promise<CommandResult> => {
+  const take = async <Type extends 'done' | 'restored'>(step: RestoreStep, success: Type) => {
     signal?.throwIfAborted()
-    const result = await takeStep({ type: 'restore', token, restore, step }, dependencies)
-    const { outcome } = result
-    if (outcome.type === 'refused' && outcome.code === 'condition-failed')
-      throw await notEmpty(dependencies.state)
-    return result
+    const { outcome } = await takeStep({ type: 'restore', token, restore, step }, dependencies)
+    if (isOutcome(outcome, success)) return outcome
+    if (outcome.type !== 'refused')
+      throw new Error(`a restore step had the unexpected outcome ${outcome.type}`)
+    throw outcome.code === 'condition-failed' ? await notEmpty(dependencies.state) : refusal(outcome)
   }
   let number = 0
   let header: RestoredHeader | undefined
@@ -60,42 +60,25 @@ export async function restoreBackup(
         )
         const splitsTokens = supports(commandVersion, 'largeRestores')
         header = await new TimeSlice(dependencies.clock).through(
-          RestoredHeader.of(part.bytes, { time, splitsTokens }),
+          prepareHeader(part.bytes, { time, splitsTokens }),
         )
         if (header.bytes.length > maxRowBytes) throw headerTooLarge(header.bytes.length)
-        expectOutcome(await take({ type: 'begin', header: header.bytes }), 'done')
+        await take({ type: 'begin', header: header.bytes }, 'done')
         for (const tokens of header.takeTokens())
-          expectOutcome(await take({ type: 'tokens', number: ++number, tokens }), 'done')
+          await take({ type: 'tokens', number: ++number, tokens }, 'done')
         continue
       }
       assert(header !== undefined, 'a backup begins with its header')
-      switch (part.type) {
-        case 'rows':
-          header.checkRows(part.bytes)
-          number += 1
-          expectOutcome(
-            await take({
-              type: 'rows',
-              number,
-              rows: part.bytes,
-              ...(hasEmptyKey(part.bytes) ? { hasEmptyKey: true } : {}),
-            }),
-            'done',
-          )
-          break
-        case 'end': {
-          const executed = await take({
-            type: 'link',
-            rows: part.rows,
-            digest: header.digestFor(part.digest),
-            ...(header.hasBackupTokens ? { keepsBackupTokens: true } : {}),
-          })
-          const { revision } = expectOutcome(executed, 'restored')
-          return { revision, digest: part.digest, ...header.listing }
-        }
-        default:
-          part satisfies never
+      if (part.type === 'rows') {
+        header.checkRows(part.bytes)
+        const emptyKey = hasEmptyKey(part.bytes) && { hasEmptyKey: true as const }
+        await take({ type: 'rows', number: ++number, rows: part.bytes, ...emptyKey }, 'done')
+        continue
       }
+      const digest = header.digestFor(part.digest)
+      const backupTokens = header.hasBackupTokens && { keepsBackupTokens: true as const }
+      const { revision } = await take({ type: 'link', rows: part.rows, digest, ...backupTokens }, 'restored')
+      return { revision, digest: part.digest, ...header.listing }
     }
     throw new Error('the backup ended without its last frame')
   } catch (error) {
@@ -169,15 +152,6 @@ async function notEmpty(state: RestoreDependencies['state']): Promise<TrivetErro
   )
 }
 
-function expectOutcome<Type extends 'done' | 'restored'>(
-  { outcome }: CommandResult,
-  type: Type,
-): Extract<Outcome, { type: Type }> {
-  if (isOutcome(outcome, type)) return outcome
-  if (outcome.type === 'refused') throw refusal(outcome)
-  throw new Error(`a restore step had the unexpected outcome ${outcome.type}`)
-}
-
 function refusal({ code, limit, field }: Extract<Outcome, { type: 'refused' }>): TrivetError {
   switch (code) {
     case 'unauthenticated':
@@ -193,14 +167,9 @@ function refusal({ code, limit, field }: Extract<Outcome, { type: 'refused' }>):
       return new TrivetError(code, 'The backup is inconsistent, and cannot be restored', {
         field: 'body',
       })
-    default:
-      return new TrivetError(
-        code,
-        `The backup was refused: ${code}${field === undefined ? '' : `, ${field}`}`,
-        {
-          limit,
-          field,
-        },
-      )
+    default: {
+      const reason = field === undefined ? code : `${code}, ${field}`
+      return new TrivetError(code, `The backup was refused: ${reason}`, { limit, field })
+    }
   }
 }

@@ -14,8 +14,6 @@ import { formatLimits } from '../../store/model/limits.ts'
 import { isTitle } from '../../store/model/names.ts'
 import { revisionAfterLoss } from '../../store/model/revisions.ts'
 import { invalidSetting } from '../../store/model/settings.ts'
-import type { Token } from '../../store/model/types.ts'
-import type { RowHash } from '../../store/rows/row-hash.ts'
 import {
   BackupDigest,
   type BackupHeader,
@@ -41,77 +39,56 @@ const maxListedTokens = 1000
 
 type TokenListing = Pick<RestoreResult, 'tokens' | 'tokenCount'>
 
-type Checked = {
+export type RestoredHeader = {
   readonly bytes: Uint8Array
   readonly hasBackupTokens: boolean
-  /** Those that `bytes` leave out. */
-  readonly tokens: Token[]
-  readonly hashes: { readonly before: RowHash; readonly after: RowHash }
-  readonly backupRevision: number
   readonly listing: TokenListing
+  /** The content of each step `tokens`. A second call returns none. */
+  takeTokens(): Iterable<Uint8Array>
+  /** Throws `invalid-request` for a row that is newer than the backup. The members cannot see that, because they get the raised revision. */
+  checkRows(chunk: Uint8Array): void
+  /** The digest that the members compute if the backup has this digest. */
+  digestFor(backupDigest: string): string
 }
 
-export class RestoredHeader {
-  readonly bytes: Uint8Array
-  readonly hasBackupTokens: boolean
-  readonly #checked: Checked
-
-  private constructor(checked: Checked) {
-    this.bytes = checked.bytes
-    this.hasBackupTokens = checked.hasBackupTokens
-    this.#checked = checked
-  }
-
-  /**
-   * `time` is the cluster's time in milliseconds since the epoch. With `splitsTokens` the header leaves its tokens to `takeTokens`. Throws
-   * `invalid-request` if no cluster can have written the header, and `request-too-large` for too many grants.
-   */
-  static *of(
-    original: Uint8Array,
-    { time, splitsTokens }: { readonly time: number; readonly splitsTokens: boolean },
-  ): Generator<void, RestoredHeader> {
-    const before = hashOfHeader(original)
-    yield
-    const parts = yield* countJsonParts(original)
-    if (parts.all > maxParts.all || parts.outline > maxParts.outline || parts.item > maxParts.item)
-      throw damagedBackup('its header has more fields and items than any cluster writes')
-    const header = yield* decodeHeaderInSlices(original)
-    if (original.length > maxRowBytes) yield* checkGrantBytes(header)
-    yield* checkLimits(header)
-    const revision = revisionAfterLoss({ known: header.revision, time })
-    const bytes = yield* encodeHeaderInSlices({ ...header, revision, ...(splitsTokens && { tokens: [] }) })
-    yield
-    return new RestoredHeader({
-      bytes,
-      hasBackupTokens: header.tokens.some(({ principal }) => isBackupPrincipal(principal)),
-      tokens: splitsTokens ? [...header.tokens] : [],
-      hashes: { before, after: hashOfHeader(bytes) },
-      backupRevision: header.revision,
-      listing: yield* listTokens(header, time),
-    })
-  }
-
-  get listing(): TokenListing {
-    return this.#checked.listing
-  }
-
-  /** The content of each step `tokens`. A second call returns none. */
-  takeTokens(): Iterable<Uint8Array> {
-    return encodeTokens(this.#checked.tokens.splice(0), tokenStepBytes)
-  }
-
-  /** Throws `invalid-request` for a row that is newer than the backup. The members cannot see that, because they get the raised revision. */
-  checkRows(chunk: Uint8Array): void {
-    for (const { row } of decodeRows(chunk)) {
-      if (row.revision > this.#checked.backupRevision) throw damagedBackup('a row is newer than its header')
-    }
-  }
-
-  /** The digest that the members compute if the backup has this digest. */
-  digestFor(backupDigest: string): string {
-    const digest = new BackupDigest(backupDigest)
-    digest.replaceHeader(this.#checked.hashes)
-    return digest.hex
+/**
+ * `time` is the cluster's time in milliseconds since the epoch. With `splitsTokens` the header leaves its tokens to `takeTokens`. Throws
+ * `invalid-request` if no cluster can have written the header, and `request-too-large` for too many grants.
+ */
+export function* prepareHeader(
+  original: Uint8Array,
+  { time, splitsTokens }: { readonly time: number; readonly splitsTokens: boolean },
+): Generator<void, RestoredHeader> {
+  const before = hashOfHeader(original)
+  yield
+  const parts = yield* countJsonParts(original)
+  if (parts.all > maxParts.all || parts.outline > maxParts.outline || parts.item > maxParts.item)
+    throw damagedBackup('its header has more fields and items than any cluster writes')
+  const header = yield* decodeHeaderInSlices(original)
+  if (original.length > maxRowBytes) yield* checkGrantBytes(header)
+  yield* checkLimits(header)
+  const revision = revisionAfterLoss({ known: header.revision, time })
+  const bytes = yield* encodeHeaderInSlices({ ...header, revision, ...(splitsTokens && { tokens: [] }) })
+  yield
+  // The methods must not refer to `header`, because they would keep all of it in memory.
+  const tokens = splitsTokens ? [...header.tokens] : []
+  const backupRevision = header.revision
+  const hashes = { before, after: hashOfHeader(bytes) }
+  return {
+    bytes,
+    hasBackupTokens: header.tokens.some(({ principal }) => isBackupPrincipal(principal)),
+    listing: yield* listTokens(header, time),
+    takeTokens: () => encodeTokens(tokens.splice(0), tokenStepBytes),
+    checkRows(chunk) {
+      for (const { row } of decodeRows(chunk)) {
+        if (row.revision > backupRevision) throw damagedBackup('a row is newer than its header')
+      }
+    },
+    digestFor(backupDigest) {
+      const digest = new BackupDigest(backupDigest)
+      digest.replaceHeader(hashes)
+      return digest.hex
+    },
   }
 }
 

@@ -1,13 +1,13 @@
 // A header that no cluster can have written is refused before it takes the memory of a node.
 
 import { expect, it } from 'vitest'
-import { RestoredHeader } from '../../../src/node/maintenance/restored-header.ts'
+import { prepareHeader, type RestoredHeader } from '../../../src/node/maintenance/restored-header.ts'
 import { runToCompletion } from '../../../src/runtime/time-slice.ts'
 
 function check(tokens: string): RestoredHeader {
   const header = `{"cluster":"c","clusterId":"f","revision":5,"time":0,"stores":[],"tokens":[${tokens}]}`
   const time = Date.UTC(2027, 0, 1)
-  return runToCompletion(RestoredHeader.of(Buffer.from(header), { time, splitsTokens: true }))
+  return runToCompletion(prepareHeader(Buffer.from(header), { time, splitsTokens: true }))
 }
 
 function tokensWith(count: number, prefix: string): string {
