@@ -7,7 +7,7 @@ import type { Clock } from '../runtime/clock.ts'
 import { formatLimits } from '../store/model/limits.ts'
 import type { Outcome, Principal } from '../store/model/types.ts'
 import type { LocalNode, LoggedIn, LoginRequest, WaitOptions } from './node-api.ts'
-import { Waiter } from './replica/waiters.ts'
+import { within } from './replica/waiters.ts'
 
 type Given = Omit<LoggedIn, 'isNew'> & { readonly hash: string; readonly renewAt: number }
 
@@ -41,7 +41,8 @@ export class Logins {
     const shared = this.#pending.get(key)
     const pending = shared ?? this.#add(request, token).finally(() => this.#pending.delete(key))
     this.#pending.set(key, pending)
-    const { secret, expires } = await this.#within(pending, wait)
+    // The command goes on without a caller that leaves, so that its secret is there for the next one.
+    const { secret, expires } = await within(pending, wait, this.#clock, tooLate)
     return { secret, expires, isNew: shared === undefined }
   }
 
@@ -78,19 +79,10 @@ export class Logins {
     this.#given.set(login.name, given)
     return given
   }
+}
 
-  /** The command goes on without a caller that leaves, so that its secret is there for the next one. */
-  async #within(pending: Promise<Given>, wait: WaitOptions): Promise<Given> {
-    const waiter = new Waiter<Given>(wait, () => undefined)
-    const cancel = this.#clock.after(wait.deadline - this.#clock.monotonic(), () =>
-      waiter.reject(new TrivetError('outcome-unknown', 'The login did not finish in time: log in again')),
-    )
-    pending.then(
-      (given) => waiter.resolve(given),
-      (error: unknown) => waiter.reject(error),
-    )
-    return waiter.promise.finally(cancel)
-  }
+function tooLate(): TrivetError {
+  return new TrivetError('outcome-unknown', 'The login did not finish in time: log in again')
 }
 
 function textOf(principal: Principal): string {

@@ -3,11 +3,11 @@
 import { hash, randomBytes } from 'node:crypto'
 import type { Reservation } from '../budget/reservation.ts'
 import type { LoggedIn, NodeApi, RestoreResult, WaitOptions } from '../node/node-api.ts'
-import { TrivetError } from '../protocol/errors.ts'
 import type { NewMember } from '../protocol/rest.ts'
 import type { SettingsDescription, SettingsPatch } from '../protocol/settings.ts'
 import type { StoreDescription } from '../protocol/stores.ts'
 import { permits, seesWhole } from '../store/model/grants.ts'
+import type { LeaseAction } from '../store/model/leases.ts'
 import { formatLimits } from '../store/model/limits.ts'
 import { namespaceOf, ownStore } from '../store/model/namespaces.ts'
 import { pickSettings, type SettingChanges } from '../store/model/settings.ts'
@@ -21,7 +21,7 @@ import type {
   Token,
 } from '../store/model/types.ts'
 import type { Audit } from './audit.ts'
-import type { Authorizer } from './authorizer.ts'
+import { type ServiceContext, ServicePart } from './context.ts'
 import type { Idempotency } from './idempotency.ts'
 import { parseBoundedDuration } from './input/lifetime.ts'
 import {
@@ -32,9 +32,8 @@ import {
   type TokenUpdate,
 } from './input/new-token.ts'
 import { describeSettings, parseChanges, parseSettings } from './input/settings.ts'
-import type { Limits } from './limits.ts'
 import { type Permit, requireRole } from './permit.ts'
-import { expected, type Messages, noSuchStore } from './refusals.ts'
+import { expected, invalid, type Messages, noSuchStore } from './refusals.ts'
 import { Reply } from './reply.ts'
 import { hashSecret, newSecret } from './tokens.ts'
 
@@ -52,24 +51,19 @@ type Forced = { readonly force?: boolean | undefined }
 const frameBytes = 1024 * 1024
 
 /** Every method rejects with `access-denied` unless the token has the role for it. A refusal by apply is in the reply. */
-export class Admin {
-  readonly #node: NodeApi
-  readonly #auth: Authorizer
+export class Admin extends ServicePart {
   readonly #audit: Audit
-  readonly #limits: Limits
 
-  constructor(node: NodeApi, auth: Authorizer, audit: Audit, limits: Limits) {
-    this.#node = node
-    this.#auth = auth
+  constructor(context: ServiceContext, audit: Audit) {
+    super(context)
     this.#audit = audit
-    this.#limits = limits
   }
 
   /** The permit's store. Only a token with a grant for all its keys gets the counts. */
   async store(permit: Permit): Promise<StoreDescription> {
     const { token, store: name } = permit
     if (seesWhole(token.principal, name)) await this.#clearExpired(permit)
-    const status = this.#node.state.store(permit.namespace)
+    const status = this.node.state.store(permit.namespace)
     if (status === undefined) throw noSuchStore(name)
     return this.#describe({ ...status, name }, token)
   }
@@ -77,10 +71,10 @@ export class Admin {
   /** The stores that the token may open, under the names that it uses for them. */
   async stores(permit: Permit): Promise<StoreDescription[]> {
     const { token } = permit
-    const { state } = this.#node
+    const { state } = this.node
     requireRole(token, 'data')
     await this.#clearExpired(permit)
-    const all = await this.#node.report('stores')
+    const all = await this.node.report('stores')
     if (token.principal.type === 'app') {
       const own = state.store(namespaceOf(token.principal, ownStore))
       return own === undefined ? [] : [this.#describe({ ...own, name: ownStore }, token)]
@@ -95,24 +89,17 @@ export class Admin {
   ): Promise<{ store: StoreDescription; reply: Reply<'storeCreated'> }> {
     requireRole(change.permit.token, 'admin')
     const { name, maxValueBytes } = request
-    const { valueBytes: limit } = this.#limits
+    const { valueBytes: limit } = this.limits
     if (maxValueBytes !== undefined && maxValueBytes > limit) {
-      throw new TrivetError(
-        'invalid-request',
-        `maxValueBytes must be at most ${limit}, the limit of the cluster`,
-        {
-          field: 'maxValueBytes',
-          limit,
-          actual: maxValueBytes,
-        },
-      )
+      const message = `maxValueBytes must be at most ${limit}, the limit of the cluster`
+      throw invalid('maxValueBytes', message, { limit, actual: maxValueBytes })
     }
     const definition = {
       name,
       ...pickSettings(parseSettings(request)),
       ...(maxValueBytes === undefined ? {} : { maxValueBytes }),
     }
-    const reply = await this.#execute(change, {
+    const reply = await executeChange(this.node, change, {
       command: { type: 'createStore', definition },
       request,
       success: 'storeCreated',
@@ -124,7 +111,7 @@ export class Admin {
   async updateStore(change: Change, name: string, request: SettingsPatch): Promise<Updated> {
     requireRole(change.permit.token, 'admin')
     const changes = parseChanges(request)
-    const reply = await this.#execute(change, {
+    const reply = await executeChange(this.node, change, {
       command: { type: 'updateStore', name, changes },
       request: [name, changes],
       success: 'storeUpdated',
@@ -135,7 +122,7 @@ export class Admin {
 
   async dropStore(change: Change, name: string): Promise<Reply<'storeDropped'>> {
     requireRole(change.permit.token, 'admin')
-    return this.#execute(change, {
+    return executeChange(this.node, change, {
       command: { type: 'dropStore', name },
       request: name,
       success: 'storeDropped',
@@ -149,7 +136,7 @@ export class Admin {
   /** All tokens for an admin. A component sees those that it has minted, directly or through others. */
   async tokens({ token }: Permit): Promise<readonly Token[]> {
     requireRole(token, 'minter')
-    const all = await this.#node.report('tokens')
+    const all = await this.node.report('tokens')
     if (token.principal.type === 'admin') return all
     const minters = new Set([token.name])
     const byMinter = Map.groupBy(all, ({ mintedBy }) => mintedBy)
@@ -164,7 +151,7 @@ export class Admin {
   ): Promise<{ secret?: string; expires: number | undefined; reply: Reply<'tokenMinted'> }> {
     requireRole(change.permit.token, 'minter')
     const { secret, minted } = parseNewToken(request)
-    const reply = await this.#execute(change, {
+    const reply = await executeChange(this.node, change, {
       command: { type: 'mintToken', minted },
       request,
       success: 'tokenMinted',
@@ -180,7 +167,7 @@ export class Admin {
 
   async revokeToken(change: Change, name: string): Promise<Reply<'tokenRevoked'>> {
     requireRole(change.permit.token, 'minter')
-    return this.#execute(change, {
+    return executeChange(this.node, change, {
       command: { type: 'revokeToken', name },
       request: name,
       success: 'tokenRevoked',
@@ -191,7 +178,7 @@ export class Admin {
   async updateToken(change: Change, name: string, request: TokenUpdate): Promise<Reply<'tokenUpdated'>> {
     requireRole(change.permit.token, 'minter')
     const update = parseTokenUpdate(request)
-    return this.#execute(change, {
+    return executeChange(this.node, change, {
       command: { type: 'updateToken', name, ...update },
       request: [name, update],
       success: 'tokenUpdated',
@@ -203,7 +190,7 @@ export class Admin {
   logIn(login: Login & { readonly minter: string }, wait: WaitOptions): Promise<LoggedIn> {
     const { minter, name, grants, ttl, forget } = login
     const secret = newSecret()
-    return this.#node.logIn({ minter, name, grants, ttl, forget, secret, hash: hashSecret(secret) }, wait)
+    return this.node.logIn({ minter, name, grants, ttl, forget, secret, hash: hashSecret(secret) }, wait)
   }
 
   /** `overlap`: how long earlier secrets stay valid at most. `tokenExpires` is that of the token. A retry gets neither that nor a secret. */
@@ -215,7 +202,7 @@ export class Admin {
     const secret = newSecret()
     const hash = hashSecret(secret)
     const overlapMs = overlap === undefined ? 0 : parseBoundedDuration('overlap', overlap, { min: 0 })
-    const reply = await this.#execute(change, {
+    const reply = await executeChange(this.node, change, {
       command: { type: 'rotateToken', name, hash, overlap: overlapMs, ...parseTokenTtl(ttl) },
       // Without `ttl` it is the request of earlier versions, because a retry may reach one of their nodes.
       request: ttl === undefined ? [name, overlap] : [name, overlap, ttl],
@@ -228,7 +215,7 @@ export class Admin {
   async apps(permit: Permit): Promise<(SettingsDescription & { id: string; keys: number; bytes: number })[]> {
     requireRole(permit.token, 'admin')
     await this.#clearExpired(permit)
-    const apps = await this.#node.report('apps')
+    const apps = await this.node.report('apps')
     return apps.map(({ id, keys, bytes, ...settings }) => ({
       id,
       keys,
@@ -240,7 +227,7 @@ export class Admin {
   async updateApp(change: Change, app: string, request: SettingsPatch): Promise<Updated> {
     requireRole(change.permit.token, 'admin')
     const changes = parseChanges(request)
-    const reply = await this.#execute(change, {
+    const reply = await executeChange(this.node, change, {
       command: { type: 'updateApp', app, changes },
       request: [app, changes],
       success: 'storeUpdated',
@@ -251,7 +238,7 @@ export class Admin {
 
   async removeApp(change: Change, app: string): Promise<Reply<'appRemoved'>> {
     requireRole(change.permit.token, 'admin')
-    return this.#execute(change, {
+    return executeChange(this.node, change, {
       command: { type: 'removeApp', app },
       request: app,
       success: 'appRemoved',
@@ -262,8 +249,8 @@ export class Admin {
   /** See `NodeApi.transferLeadership`. */
   async transferLeadership(permit: Permit, to: string): Promise<void> {
     const admin = await this.#confirmAdmin(permit)
-    const from = this.#node.leader
-    const transfer = (wait: WaitOptions) => this.#node.transferLeadership(to, wait)
+    const from = this.node.leader
+    const transfer = (wait: WaitOptions) => this.node.transferLeadership(to, wait)
     // A retry finds the new leader in place, and is not recorded again.
     if (from === to) await transfer(admin)
     else await this.#audit.recordChange(admin, { action: 'leader-transfer', details: { from, to } }, transfer)
@@ -279,7 +266,7 @@ export class Admin {
       await this.#confirmAdmin(permit),
       { action: 'member-add', details: { id, peer, p2p, replaces, force, readOnly }, removes: replaces },
       (wait) =>
-        this.#node.addMember(
+        this.node.addMember(
           { id, http, p2p, peer, ...(readOnly !== undefined && { readOnly }) },
           { ...wait, replaces, force },
         ),
@@ -291,7 +278,7 @@ export class Admin {
     await this.#audit.recordChange(
       await this.#confirmAdmin(permit),
       { action: 'member-promote', details: { id } },
-      (wait) => this.#node.promoteMember(id, wait),
+      (wait) => this.node.promoteMember(id, wait),
     )
   }
 
@@ -300,16 +287,16 @@ export class Admin {
     await this.#audit.recordChange(
       await this.#confirmAdmin(permit),
       { action: 'member-remove', details: { id, force }, removes: id },
-      (wait) => this.#node.removeMember(id, { ...wait, force }),
+      (wait) => this.node.removeMember(id, { ...wait, force }),
     )
   }
 
   /** See `NodeApi.backup`. The reservation must be held to the end, because a backup keeps rows and frames between two reads. */
   async backup(permit: Permit, reservation: Reservation): Promise<AsyncGenerator<Uint8Array, void>> {
-    await reservation.resize(3 * (frameBytes + this.#limits.valueBytes), permit)
-    await this.#audit.record(permit, { action: 'backup', details: { node: this.#node.id } })
-    requireRole((await this.#auth.refresh(permit)).token, 'backup')
-    return this.#node.backup()
+    await reservation.resize(3 * (frameBytes + this.limits.valueBytes), permit)
+    await this.#audit.record(permit, { action: 'backup', details: { node: this.node.id } })
+    requireRole((await this.auth.refresh(permit)).token, 'backup')
+    return this.node.backup()
   }
 
   /** See `NodeApi.restore`. */
@@ -317,20 +304,20 @@ export class Admin {
     requireRole(token, 'admin')
     // Random, so that no step of an earlier restore is taken for a step of this one.
     const id = randomBytes(16).toString('base64url')
-    return this.#node.restore(chunks, { id, token: token.hash, signal })
+    return this.node.restore(chunks, { id, token: token.hash, signal })
   }
 
   /** These actions carry no token into the log, so apply cannot authorize them (safety rule 20). */
   #confirmAdmin(permit: Permit): Promise<Permit> {
-    return this.#auth.authorize({ ...permit, mode: 'read', role: 'admin' })
+    return this.auth.authorize({ ...permit, mode: 'read', role: 'admin' })
   }
 
   /** Undefined too if this node's state has gone since. An error would deny a change that was made (rule 17). */
   async #expiryOf(tokenHash: string): Promise<number | undefined> {
     try {
       // A thread for clients knows only the tokens that it has asked for.
-      await this.#node.prefetch?.({ tokenHash })
-      return this.#node.state.token(tokenHash)?.expires
+      await this.node.prefetch?.({ tokenHash })
+      return this.node.state.token(tokenHash)?.expires
     } catch (error) {
       if (expected(error).code !== 'not-ready') throw error
       return undefined
@@ -339,22 +326,7 @@ export class Admin {
 
   /** Counts include expired keys until these are removed. */
   async #clearExpired(permit: Permit): Promise<void> {
-    if (permit.mode === 'read') await this.#node.clearExpired(permit)
-  }
-
-  /** `request` identifies a retry under an idempotency key, so it must not contain a secret that was generated here. */
-  async #execute<Type extends Outcome['type']>(
-    { permit, idempotency }: Change,
-    action: { command: Unsigned<AdminCommand>; request: unknown; success: Type; messages: Messages },
-  ): Promise<Reply<Type>> {
-    const { command, request, success, messages } = action
-    const digest = hash('sha256', JSON.stringify([command.type, request]), 'buffer')
-    const once = idempotency?.type === 'key' ? { ...idempotency, digest } : idempotency
-    const result = await this.#node.execute(
-      { ...command, token: permit.tokenHash, ...(once && { once }) },
-      permit,
-    )
-    return new Reply(result, success, permit, messages)
+    if (permit.mode === 'read') await this.node.clearExpired(permit)
   }
 
   #describe(status: StoreStatus, { principal }: Token): StoreDescription {
@@ -369,7 +341,7 @@ export class Admin {
   /** Only the changes, if the store or this node's state has gone since. An error would deny a change that was made (rule 17). */
   #settingsAfter(namespace: Namespace, changes: SettingChanges): SettingsDescription {
     try {
-      return describeSettings(this.#node.state.store(namespace) ?? pickSettings(changes))
+      return describeSettings(this.node.state.store(namespace) ?? pickSettings(changes))
     } catch (error) {
       if (expected(error).code !== 'not-ready') throw error
       return describeSettings(pickSettings(changes))
@@ -378,11 +350,29 @@ export class Admin {
 
   #settingsOf({
     name,
-    maxValueBytes = this.#limits.valueBytes,
+    maxValueBytes = this.limits.valueBytes,
     ...settings
   }: StoreDefinition): StoreDescription {
     return { name, ...describeSettings(settings), maxValueBytes }
   }
+}
+
+/** `request` identifies a retry under an idempotency key, so it must not contain a secret that was generated here. */
+export async function executeChange<Type extends Outcome['type']>(
+  node: NodeApi,
+  { permit, idempotency }: Change,
+  action: {
+    command: Unsigned<AdminCommand> | LeaseAction
+    request: unknown
+    success: Type
+    messages?: Messages
+  },
+): Promise<Reply<Type>> {
+  const { command, request, success, messages } = action
+  const digest = () => hash('sha256', JSON.stringify([command.type, request]), 'buffer')
+  const once = idempotency?.type === 'key' ? { ...idempotency, digest: digest() } : idempotency
+  const result = await node.execute({ ...command, token: permit.tokenHash, ...(once && { once }) }, permit)
+  return new Reply(result, success, permit, messages)
 }
 
 type Unsigned<Command> = Command extends unknown ? Omit<Command, 'token'> : never

@@ -2,11 +2,10 @@
 
 import { jsonCost } from '../budget/costs.ts'
 import type { Reservation } from '../budget/reservation.ts'
-import type { NodeApi, WaitOptions } from '../node/node-api.ts'
+import type { WaitOptions } from '../node/node-api.ts'
 import { type AuditPage, type AuditQuery, auditActions, auditPageLimits } from '../protocol/audit.ts'
 import { parseDuration } from '../protocol/duration.ts'
 import { TrivetError } from '../protocol/errors.ts'
-import type { Clock } from '../runtime/clock.ts'
 import {
   type AuditReport,
   auditPageBytes,
@@ -14,7 +13,7 @@ import {
   reportedActions,
   toDetails,
 } from '../store/model/audit.ts'
-import type { Authorizer } from './authorizer.ts'
+import { ServicePart } from './context.ts'
 import { parsePoint } from './input/point.ts'
 import { checkLimit } from './limits.ts'
 import { type Permit, requireRole } from './permit.ts'
@@ -27,17 +26,7 @@ type Action = {
   readonly details: RawDetails
 }
 
-export class Audit {
-  readonly #node: NodeApi
-  readonly #auth: Authorizer
-  readonly #clock: Clock
-
-  constructor(node: NodeApi, auth: Authorizer, clock: Clock) {
-    this.#node = node
-    this.#auth = auth
-    this.#clock = clock
-  }
-
+export class Audit extends ServicePart {
   /** Only for admins. `since` is a time with a zone, or a duration before now. The reservation covers the page afterwards. */
   async read(
     permit: Permit,
@@ -51,10 +40,10 @@ export class Audit {
       throw invalid('action', `action must be one of ${auditActions.join(', ')}`)
     if (before !== undefined && !(Number.isSafeInteger(before) && before >= 1))
       throw invalid('before', 'before must be the id of an entry')
-    const since = query.since === undefined ? undefined : parseSince(query.since, this.#node.time)
+    const since = query.since === undefined ? undefined : parseSince(query.since, this.node.time)
     await reservation?.resize(jsonCost(auditPageBytes), permit)
-    requireRole((await this.#auth.refresh(permit)).token, 'admin')
-    return this.#node.audit.read({ by, action, store, since, before, limit })
+    requireRole((await this.auth.refresh(permit)).token, 'admin')
+    return this.node.audit.read({ by, action, store, since, before, limit })
   }
 
   /**
@@ -65,15 +54,15 @@ export class Audit {
     const need = reportedActions[action]
     if (need === 'writer') permit.require('read-write', prefix)
     else requireRole(permit.token, need)
-    const recorded = this.#node.audit.record({
+    const recorded = this.node.audit.record({
       token: { name: permit.token.name, hash: permit.tokenHash },
       action,
       ...(need === 'writer' ? { range: { store: permit.store, prefix } } : {}),
       details: toDetails(details),
     })
     const { promise: timedOut, resolve } = Promise.withResolvers<void>()
-    const leftMs = Math.max(0, permit.deadline - this.#clock.monotonic())
-    const cancel = this.#clock.after(Math.min(leftMs / 2, 30_000), resolve)
+    const leftMs = Math.max(0, permit.deadline - this.clock.monotonic())
+    const cancel = this.clock.after(Math.min(leftMs / 2, 30_000), resolve)
     await Promise.race([recorded, timedOut]).finally(cancel)
   }
 
@@ -85,7 +74,7 @@ export class Audit {
   ): Promise<void> {
     const record = (outcome?: string) => this.record(permit, { action, details: { ...details, outcome } })
     // A removed node cannot propose any more.
-    const isLeaving = removes === this.#node.id
+    const isLeaving = removes === this.node.id
     if (isLeaving) await record('requested')
     try {
       // Without the signal, because a client must not escape the record by disconnecting.

@@ -2,8 +2,6 @@
 
 import { jsonCost } from '../budget/costs.ts'
 import type { Reservation } from '../budget/reservation.ts'
-import type { NodeApi } from '../node/node-api.ts'
-import type { Clock } from '../runtime/clock.ts'
 import {
   type ChangedKeysPage,
   type ChangedKeysQuery,
@@ -13,8 +11,9 @@ import {
   type KeyOwner,
 } from '../store/model/history.ts'
 import { ownStore } from '../store/model/namespaces.ts'
-import type { Authorizer } from './authorizer.ts'
-import { checkBounds, checkKey, type Limits } from './limits.ts'
+import type { HistoryQuery, HistoryResults } from '../store/model/types.ts'
+import { ServicePart } from './context.ts'
+import { checkBounds, checkKey } from './limits.ts'
 import { readHistory } from './past-state.ts'
 import { type Permit, requireRole } from './permit.ts'
 import { requireRanges } from './reads.ts'
@@ -32,41 +31,13 @@ type PageOptions = {
 const itemBytes = 400
 
 /** Reads take a permit for a store, of mode `read` or `stale`. They reject like `Reads`, and with `compacted`. */
-export class History {
-  readonly #node: NodeApi
-  readonly #auth: Authorizer
-  readonly #limits: Limits
-  readonly #clock: Clock
-
-  constructor(node: NodeApi, auth: Authorizer, limits: Limits, clock: Clock) {
-    this.#node = node
-    this.#auth = auth
-    this.#limits = limits
-    this.#clock = clock
+export class History extends ServicePart {
+  changes(permit: Permit, query: ChangesQuery, options: PageOptions = {}): Promise<ChangesPage> {
+    return this.#page(permit, { ...query, type: 'changes', store: permit.namespace }, options)
   }
 
-  async changes(permit: Permit, query: ChangesQuery, options: PageOptions = {}): Promise<ChangesPage> {
-    await this.#admit(permit, query, options)
-    const page = readHistory(
-      this.#node.state,
-      { ...query, type: 'changes', store: permit.namespace },
-      { clock: this.#clock, signal: permit.signal },
-    )
-    return options.reservation?.during(page) ?? page
-  }
-
-  async changedKeys(
-    permit: Permit,
-    query: ChangedKeysQuery,
-    options: PageOptions = {},
-  ): Promise<ChangedKeysPage> {
-    await this.#admit(permit, query, options)
-    const page = readHistory(
-      this.#node.state,
-      { ...query, type: 'changedKeys', store: permit.namespace },
-      { clock: this.#clock, signal: permit.signal },
-    )
-    return options.reservation?.during(page) ?? page
+  changedKeys(permit: Permit, query: ChangedKeysQuery, options: PageOptions = {}): Promise<ChangedKeysPage> {
+    return this.#page(permit, { ...query, type: 'changedKeys', store: permit.namespace }, options)
   }
 
   /**
@@ -86,10 +57,10 @@ export class History {
     },
   ): Promise<{ readonly purged: number; readonly next: number | undefined }> {
     requireRole(permit.token, 'admin')
-    checkKey(key, this.#limits)
-    const until = (this.#clock.monotonic() + permit.deadline) / 2
+    checkKey(key, this.limits)
+    const until = (this.clock.monotonic() + permit.deadline) / 2
     // An expired value enters the history only when its row is removed.
-    await this.#node.clearExpired(permit)
+    await this.node.clearExpired(permit)
     const command = {
       type: 'purgeHistory',
       token: permit.tokenHash,
@@ -98,7 +69,7 @@ export class History {
     } as const
     let [purged, next] = [0, after]
     do {
-      const result = await this.#node.execute({ ...command, after: next }, permit)
+      const result = await this.node.execute({ ...command, after: next }, permit)
       const step = new Reply(
         result,
         'purged',
@@ -107,25 +78,28 @@ export class History {
       ).unwrap()
       purged += step.purged
       next = step.revision
-    } while (next !== 0 && this.#clock.monotonic() < until)
+    } while (next !== 0 && this.clock.monotonic() < until)
     return { purged, next: next === 0 ? undefined : next }
   }
 
-  async #admit(
+  async #page<Query extends Extract<HistoryQuery, { type: 'changes' | 'changedKeys' }>>(
     permit: Permit,
-    query: ChangesQuery | ChangedKeysQuery,
+    query: Query,
     { reservation, costOf = jsonCost }: PageOptions,
-  ): Promise<void> {
+  ): Promise<HistoryResults[Query['type']]> {
     const { key, prefix, values, limit } = query
     const ranges = [key, prefix].filter((bytes) => bytes !== undefined)
     requireRanges(permit, ranges)
     if (ranges.length > 1) throw invalid('key', 'key and prefix must not be given together')
-    if (key !== undefined) checkKey(key, this.#limits)
-    checkBounds({ prefix }, this.#limits)
-    const largest = this.#limits.keyBytes + (values ? 2 * permit.valueBytes : 0)
+    if (key !== undefined) checkKey(key, this.limits)
+    checkBounds({ prefix }, this.limits)
+    const largest = this.limits.keyBytes + (values ? 2 * permit.valueBytes : 0)
     const cost = costOf(Math.min(limit * largest, historyPageBytes + largest) + limit * itemBytes)
-    if (reservation === undefined || reservation.tryResize(cost)) return
-    await reservation.resize(cost, permit)
-    requireRanges(await this.#auth.refresh(permit), ranges)
+    if (reservation?.tryResize(cost) === false) {
+      await reservation.resize(cost, permit)
+      requireRanges(await this.auth.refresh(permit), ranges)
+    }
+    const page = readHistory(this.node.state, query, { clock: this.clock, signal: permit.signal })
+    return reservation?.during(page) ?? page
   }
 }

@@ -1,7 +1,6 @@
 // Leases: creates, renews, revokes and describes them. A write attaches a key by its lifetime (`input/lifetime.ts`).
 
-import { hash, randomBytes } from 'node:crypto'
-import type { NodeApi } from '../node/node-api.ts'
+import { randomBytes } from 'node:crypto'
 import { formatDuration } from '../protocol/duration.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { type LeaseDescription, type LeaseDetails, maxListedLeases } from '../protocol/leases.ts'
@@ -10,20 +9,15 @@ import { identityOf, nameOfIdentity } from '../store/model/identity.ts'
 import type { LeaseAction, LeaseOutcome, LeaseStatus } from '../store/model/leases.ts'
 import { appOf, namespaceOf, ownStore } from '../store/model/namespaces.ts'
 import type { Principal } from '../store/model/types.ts'
-import type { Change } from './admin.ts'
+import { type Change, executeChange } from './admin.ts'
+import { ServicePart } from './context.ts'
 import { parseBoundedDuration, parseLeaseId } from './input/lifetime.ts'
 import { type Permit, requireRole } from './permit.ts'
 import { foreignLease, noSuchLease } from './refusals.ts'
-import { Reply } from './reply.ts'
+import type { Reply } from './reply.ts'
 
 /** Only the owner of a lease may use it. An admin may also describe and revoke it. A refusal by apply is in the reply. */
-export class Leases {
-  readonly #node: NodeApi
-
-  constructor(node: NodeApi) {
-    this.#node = node
-  }
-
+export class Leases extends ServicePart {
   /** `ttl` is a duration. Read the id with `grantedId`, because a retry gets that of its first attempt. */
   async grant(change: Change, ttl: string): Promise<Reply<'leaseGranted'>> {
     const { name, principal } = change.permit.token
@@ -47,7 +41,7 @@ export class Leases {
 
   async inspect({ token }: Permit, id: string): Promise<LeaseDetails> {
     requireRole(token, 'data')
-    const [status] = await this.#node.state.leases({ id: parseLeaseId(id), limit: 1 })
+    const [status] = await this.node.state.leases({ id: parseLeaseId(id), limit: 1 })
     if (status === undefined) throw noSuchLease()
     if (status.owner !== identityOf(token) && token.principal.type !== 'admin') throw foreignLease(token)
     return { ...describe(status), keys: status.keys.flatMap((key) => visibleTo(token.principal, key)) }
@@ -61,27 +55,19 @@ export class Leases {
     requireRole(token, 'data')
     const owner = token.principal.type === 'admin' ? undefined : identityOf(token)
     const after = cursor === undefined ? undefined : parseLeaseId(cursor, 'cursor')
-    const found = await this.#node.state.leases({ owner, after, limit: limit + 1 })
+    const found = await this.node.state.leases({ owner, after, limit: limit + 1 })
     const last = found.length > limit ? found[limit - 1] : undefined
     return { leases: found.slice(0, limit).map(describe), ...(last && { cursor: last.id }) }
   }
 
   async #execute<Type extends LeaseOutcome['type']>(
-    { permit, idempotency }: Change,
-    action: LeaseAction,
+    change: Change,
+    command: LeaseAction,
     success: Type,
   ): Promise<Reply<Type>> {
-    requireRole(permit.token, 'data')
-    const request = JSON.stringify([action.type, 'ttl' in action ? action.ttl : action.lease])
-    const once =
-      idempotency?.type === 'key'
-        ? { ...idempotency, digest: hash('sha256', request, 'buffer') }
-        : idempotency
-    const result = await this.#node.execute(
-      { ...action, token: permit.tokenHash, ...(once && { once }) },
-      permit,
-    )
-    return new Reply(result, success, permit)
+    requireRole(change.permit.token, 'data')
+    const request = 'ttl' in command ? command.ttl : command.lease
+    return executeChange(this.node, change, { command, request, success })
   }
 }
 

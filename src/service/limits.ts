@@ -20,16 +20,10 @@ export type Bounds = Pick<KeyRange, 'prefix' | 'start' | 'end'>
 
 /** Throws `invalid-key` unless the key is UTF-8 within the limit. */
 export function checkKey(key: Uint8Array, { keyBytes: limit }: Limits): void {
-  if (key.length > limit) {
-    throw new TrivetError(
-      'invalid-key',
-      `A key must have at most ${limit} bytes; this one has ${key.length}`,
-      {
-        field: 'key',
-        limit,
-        actual: key.length,
-      },
-    )
+  const actual = key.length
+  if (actual > limit) {
+    const message = `A key must have at most ${limit} bytes; this one has ${actual}`
+    throw new TrivetError('invalid-key', message, { field: 'key', limit, actual })
   }
   if (!isUtf8(key)) throw malformedKey()
 }
@@ -42,12 +36,7 @@ export function malformedKey(): TrivetError {
 export function checkBounds(bounds: Bounds, { keyBytes: limit }: Limits): void {
   for (const field of ['prefix', 'start', 'end'] as const) {
     const actual = bounds[field]?.length ?? 0
-    if (actual <= limit) continue
-    throw new TrivetError('invalid-request', `${field} must have at most ${limit} bytes`, {
-      field,
-      limit,
-      actual,
-    })
+    if (actual > limit) throw invalid(field, `${field} must have at most ${limit} bytes`, { limit, actual })
   }
 }
 

@@ -1,6 +1,5 @@
 // Parses operations and conditions in the shape that REST and the SDK share. Throws `invalid-request` or `invalid-key` with the field.
 
-import { TrivetError } from '../protocol/errors.ts'
 import { operationLimits } from '../protocol/rest.ts'
 import type { Target } from '../store/model/grants.ts'
 import { accessOf } from '../store/model/operations.ts'
@@ -37,11 +36,7 @@ export function parseList(list: unknown, field: string): readonly unknown[] {
   if (!Array.isArray(list)) throw invalid(field, `${field} must be a list`)
   const limit = operationLimits.operations
   if (list.length <= limit) return list
-  throw new TrivetError('invalid-request', `${field} must have at most ${limit} items`, {
-    field,
-    limit,
-    actual: list.length,
-  })
+  throw invalid(field, `${field} must have at most ${limit} items`, { limit, actual: list.length })
 }
 
 /** One operation of a transaction. */

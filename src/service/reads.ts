@@ -5,10 +5,8 @@ import { freeBytes } from '../budget/budget.ts'
 import type { Reservation } from '../budget/reservation.ts'
 import { listReserved } from '../budget/reserved-page.ts'
 import { type ReservedRead, readReserved, readUpTo } from '../budget/reserved-read.ts'
-import type { NodeApi, WatchQuery, WatchStream } from '../node/node-api.ts'
-import { TrivetError } from '../protocol/errors.ts'
+import type { WatchQuery, WatchStream } from '../node/node-api.ts'
 import { maxWatchRanges } from '../protocol/rest.ts'
-import type { Clock } from '../runtime/clock.ts'
 import {
   type KeyRange,
   type KeyReader,
@@ -17,11 +15,12 @@ import {
   type ListQuery,
   valueSize,
 } from '../store/model/types.ts'
-import type { Authorizer } from './authorizer.ts'
-import { type Bounds, checkBounds, checkDelimiters, checkKey, type Limits } from './limits.ts'
+import { ServicePart } from './context.ts'
+import { type Bounds, checkBounds, checkDelimiters, checkKey } from './limits.ts'
 import { PastState } from './past-state.ts'
 import type { Permit } from './permit.ts'
 import { eachInPieces, inPieces, pieceItems } from './pieces.ts'
+import { invalid } from './refusals.ts'
 
 type GetOptions = {
   /** Opens the reservation for a large value. Without it the caller must reserve that memory. */
@@ -55,19 +54,7 @@ const everything = new Uint8Array(0)
  * Every method takes a permit for a store, of mode `read` or `stale`. It rejects with `access-denied` for keys outside the grants, then
  * with `invalid-key` or `invalid-request`, and with `overloaded` if no memory becomes free in time.
  */
-export class Reads {
-  readonly #node: NodeApi
-  readonly #auth: Authorizer
-  readonly #limits: Limits
-  readonly #clock: Clock
-
-  constructor(node: NodeApi, auth: Authorizer, limits: Limits, clock: Clock) {
-    this.#node = node
-    this.#auth = auth
-    this.#limits = limits
-    this.#clock = clock
-  }
-
+export class Reads extends ServicePart {
   /** Undefined if the key does not exist. A small value needs no reservation. */
   async get(
     permit: Permit,
@@ -79,7 +66,7 @@ export class Reads {
     const state = this.#stateOf(permit)
     let item = (await readUpTo(state, permit.namespace, keys, freeBytes)).pop()
     const expected = item === undefined || needsValue?.(item) === false ? 0 : valueSize(item)
-    this.#auth.load.read(permit, 1, expected)
+    this.auth.load.read(permit, 1, expected)
     if (item === undefined || expected <= freeBytes) return item
     if (openReservation === undefined) return state.get(permit.namespace, key)
     const reservation = openReservation()
@@ -97,12 +84,12 @@ export class Reads {
   ): Promise<(LimitedItem | undefined)[]> {
     this.#checkKeys(permit, keys)
     const items = await this.#getReserved(permit, keys, options)
-    this.#auth.load.readItems(permit, items)
+    this.auth.load.readItems(permit, items)
     return items
   }
 
   #getReserved(permit: Permit, keys: readonly Uint8Array[], options: ManyOptions) {
-    const authorize = async () => this.#checkKeys(await this.#auth.refresh(permit), keys)
+    const authorize = async () => this.#checkKeys(await this.auth.refresh(permit), keys)
     return readReserved({
       ...options,
       state: this.#stateOf(permit),
@@ -127,7 +114,7 @@ export class Reads {
     if (keys.length > pieceItems) await this.#checkManyKeys(permit, keys)
     else this.#checkKeys(permit, keys)
     const items = await readUpTo(this.#stateOf(permit), permit.namespace, keys, maxBytes)
-    this.#auth.load.readItems(permit, items)
+    this.auth.load.readItems(permit, items)
     return items
   }
 
@@ -159,9 +146,9 @@ export class Reads {
       state: this.#stateOf(permit),
       query: { ...query, store: permit.namespace },
       wait: permit,
-      authorize: async () => this.#checkRange(await this.#auth.refresh(permit), query),
+      authorize: async () => this.#checkRange(await this.auth.refresh(permit), query),
     })
-    this.#auth.load.readItems(permit, page.items)
+    this.auth.load.readItems(permit, page.items)
     return page
   }
 
@@ -176,19 +163,19 @@ export class Reads {
     const read = await this.#stateOf(permit).openRead([{ ...range, store: permit.namespace }], size)
     const pages = read.pages({ signal: permit.signal })
     let isEmpty = true
-    let confirmedAt = this.#clock.monotonic()
+    let confirmedAt = this.clock.monotonic()
     return {
       revision: read.revision,
       next: async () => {
-        const now = this.#clock.monotonic()
+        const now = this.clock.monotonic()
         if (permit.mode === 'read' && now - confirmedAt >= confirmMs) {
-          await this.#auth.confirm(permit, now + confirmMs)
+          await this.auth.confirm(permit, now + confirmMs)
           confirmedAt = now
         }
-        this.#checkRange(this.#auth.recheck(permit), range)
+        this.#checkRange(this.auth.recheck(permit), range)
         // Emptied, because the suspended generator keeps the page.
         const items = (await pages.next()).value?.splice(0)
-        if (items !== undefined || isEmpty) this.#auth.load.readItems(permit, items ?? [])
+        if (items !== undefined || isEmpty) this.auth.load.readItems(permit, items ?? [])
         isEmpty = false
         return items
       },
@@ -207,50 +194,46 @@ export class Reads {
     const { prefixes, keys, start } = query
     const ranges = [...prefixes, ...keys]
     requireRanges(permit, ranges)
-    for (const prefix of prefixes) checkBounds({ prefix }, this.#limits)
-    for (const key of keys) checkKey(key, this.#limits)
+    for (const prefix of prefixes) checkBounds({ prefix }, this.limits)
+    for (const key of keys) checkKey(key, this.limits)
     if (ranges.length > maxWatchRanges) {
-      throw new TrivetError(
-        'invalid-request',
-        `A watch must name at most ${maxWatchRanges} keys and prefixes`,
-        {
-          field: keys.length === 0 ? 'prefix' : 'key',
-          limit: maxWatchRanges,
-          actual: ranges.length,
-        },
-      )
+      const message = `A watch must name at most ${maxWatchRanges} keys and prefixes`
+      throw invalid(keys.length === 0 ? 'prefix' : 'key', message, {
+        limit: maxWatchRanges,
+        actual: ranges.length,
+      })
     }
-    const limit = this.#node.state.revision
+    const limit = this.node.state.revision
     if (start.type === 'after' && start.position.revision > limit) {
       const message = `${startField} must not be after the latest revision, which is ${limit}`
-      throw new TrivetError('invalid-request', message, { field: startField, limit })
+      throw invalid(startField, message, { limit })
     }
-    return this.#node.watch(
+    return this.node.watch(
       { ...query, token: permit.tokenHash, store: permit.store },
       { signal: permit.signal },
     )
   }
 
   #stateOf({ at, signal }: Permit): KeyReader {
-    const { state } = this.#node
-    return at === undefined ? state : new PastState(state, at, { clock: this.#clock, signal })
+    const { state } = this.node
+    return at === undefined ? state : new PastState(state, at, { clock: this.clock, signal })
   }
 
   #checkKeys(permit: Permit, keys: readonly Uint8Array[]): void {
     requireReads(permit, keys)
-    for (const key of keys) if (key !== permit.key) checkKey(key, this.#limits)
+    for (const key of keys) if (key !== permit.key) checkKey(key, this.limits)
   }
 
   async #checkManyKeys(permit: Permit, keys: readonly Uint8Array[]): Promise<void> {
     await inPieces(keys, (piece) => requireReads(permit, piece), permit)
-    await eachInPieces(keys, (key) => checkKey(key, this.#limits), permit)
+    await eachInPieces(keys, (key) => checkKey(key, this.limits), permit)
     // The check has paused, so a later state answers (`safety.md`, rule 20).
-    await this.#auth.refreshKeys(permit, keys)
+    await this.auth.refreshKeys(permit, keys)
   }
 
   #checkRange(permit: Permit, bounds: Bounds & Pick<KeyRange, 'delimiters'>): void {
     requireReads(permit, [bounds.prefix ?? everything])
-    checkBounds(bounds, this.#limits)
+    checkBounds(bounds, this.limits)
     checkDelimiters(bounds.delimiters)
   }
 }

@@ -19,8 +19,8 @@ export type Sender = { readonly token: Token; readonly store: string; readonly k
 /** Messages for the codes that mean something special for one command. A code with a field comes before the code alone. */
 export type Messages = Partial<Record<ErrorCode | `${ErrorCode} ${'grants' | 'ttl'}`, string>>
 
-export function invalid(field: string | undefined, message: string): TrivetError {
-  return new TrivetError('invalid-request', message, { field })
+export function invalid(field: string | undefined, message: string, details?: ErrorDetails): TrivetError {
+  return new TrivetError('invalid-request', message, { ...details, field })
 }
 
 export function invalidToken(): TrivetError {

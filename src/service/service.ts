@@ -20,7 +20,8 @@ import type { Interpreter } from './programs/types.ts'
 import { Reads } from './reads.ts'
 import { Status } from './status.ts'
 import { Transactions } from './transactions.ts'
-import { createUndo, type Undo } from './undo/undo.ts'
+import { restoreKeys } from './undo/partial-restore.ts'
+import { revertPage } from './undo/revert.ts'
 import { Writes } from './writes.ts'
 
 export type ServiceOptions = {
@@ -36,23 +37,7 @@ export type ServiceOptions = {
 }
 
 /** `auth` issues a permit. Everything that touches keys, stores, tokens or members takes one. */
-export type Service = {
-  readonly limits: Limits
-  readonly budget: Budget
-  readonly auth: Authorizer
-  readonly logins: JwtLogins
-  readonly reads: Reads
-  readonly history: History
-  readonly writes: Writes
-  readonly transactions: Transactions
-  readonly leases: Leases
-  readonly admin: Admin
-  readonly audit: Audit
-  readonly undo: Undo
-  readonly status: Status
-  /** Until it is closed, this thread also evaluates the programs of other nodes. */
-  readonly programs: (interpreter: Interpreter) => Programs
-}
+export type Service = Readonly<ReturnType<typeof createService>>
 
 export function createService({
   node,
@@ -61,29 +46,27 @@ export function createService({
   tokens = [],
   logins = [],
   clock = systemClock(),
-}: ServiceOptions): Service {
+}: ServiceOptions) {
   const auth = new Authorizer(node, { limits, seeds: tokens, clock })
-  const reads = new Reads(node, auth, limits, clock)
-  const writes = new Writes(node, auth, limits)
-  const history = new History(node, auth, limits, clock)
-  const audit = new Audit(node, auth, clock)
-  const admin = new Admin(node, auth, audit, limits)
-  const status = new Status(node)
+  const context = { node, auth, limits, clock }
+  const audit = new Audit(context)
+  const admin = new Admin(context, audit)
+  const keys = { reads: new Reads(context), writes: new Writes(context), history: new History(context) }
+  const undo = { ...context, ...keys, audit }
   return {
+    ...keys,
     limits,
     budget,
     auth,
-    logins: new JwtLogins(node, admin, logins, clock),
-    reads,
-    writes,
-    history,
-    transactions: new Transactions(node, auth, limits),
-    leases: new Leases(node),
+    logins: new JwtLogins(context, admin, logins),
+    transactions: new Transactions(context),
+    leases: new Leases(context),
     admin,
     audit,
-    status,
-    undo: createUndo({ node, auth, reads, writes, history, audit, status, limits }),
-    programs: (interpreter) =>
-      new Programs({ node, auth, limits, budget, interpreter, clock, random: Math.random }),
+    status: new Status(node),
+    undo: { revert: revertPage.bind(undefined, undo), restore: restoreKeys.bind(undefined, undo) },
+    /** Until it is closed, this thread also evaluates the programs of other nodes. */
+    programs: (interpreter: Interpreter) =>
+      new Programs({ ...context, budget, interpreter, random: Math.random }),
   }
 }

@@ -3,14 +3,14 @@
 import { responseCost, writeWait } from '../budget/costs.ts'
 import type { Reservation } from '../budget/reservation.ts'
 import { readUpTo } from '../budget/reserved-read.ts'
-import type { CommandResult, NodeApi } from '../node/node-api.ts'
+import type { CommandResult } from '../node/node-api.ts'
 import type { Target } from '../store/model/grants.ts'
 import { namespaceOf } from '../store/model/namespaces.ts'
 import { type Command, type Operation, type TransactionCondition, valueSize } from '../store/model/types.ts'
-import type { Authorizer } from './authorizer.ts'
+import { ServicePart } from './context.ts'
 import { type Idempotency, withRequestId } from './idempotency.ts'
 import type { Dialect } from './input/input.ts'
-import { checkBounds, checkKey, checkValueSize, type Limits } from './limits.ts'
+import { checkBounds, checkKey, checkValueSize } from './limits.ts'
 import { parseCondition, parseList, parseOperation, rawTargetOf, targetOf } from './parse.ts'
 import type { Permit } from './permit.ts'
 import { atOperation, expected } from './refusals.ts'
@@ -38,17 +38,7 @@ type TransactionCommand = Extract<Command, { type: 'transaction' }>
 const minGetBytes = 64 * 1024
 
 /** Errors name the operation or condition in `field` and `index`. */
-export class Transactions {
-  readonly #node: NodeApi
-  readonly #auth: Authorizer
-  readonly #limits: Limits
-
-  constructor(node: NodeApi, auth: Authorizer, limits: Limits) {
-    this.#node = node
-    this.#auth = auth
-    this.#limits = limits
-  }
-
+export class Transactions extends ServicePart {
   /** Parses the three lists as a client wrote them. A missing grant is reported before a malformed field. */
   async parse(
     permit: Permit,
@@ -82,7 +72,7 @@ export class Transactions {
     transaction: Transaction,
     options: TransactionOptions = {},
   ): Promise<Reply<'transaction'>> {
-    const limits = this.#limits
+    const limits = this.limits
     const targets = mapParts(
       transaction,
       ({ store, key }): Target => ({ store, access: 'read', within: key }),
@@ -104,7 +94,7 @@ export class Transactions {
       else: transaction.onFailure,
     }
     const result = await this.#propose(permit, withRequestId(command, options.idempotency), options)
-    this.#auth.load.transacted(permit, command, result.outcome)
+    this.auth.load.transacted(permit, command, result.outcome)
     return new Reply(result, 'transaction', permit)
   }
 
@@ -114,8 +104,8 @@ export class Transactions {
     targets: Transaction<Target | undefined, Target | undefined>,
     { allowUnknownStores }: TransactionOptions,
   ): Promise<ReadonlyMap<string, number>> {
-    return this.#auth.withRetry(permit, () => {
-      const authorize = this.#auth.forTargets(permit)
+    return this.auth.withRetry(permit, () => {
+      const authorize = this.auth.forTargets(permit)
       const valueLimits = new Map<string, number>()
       const check = (target: Target | undefined): void => {
         try {
@@ -140,7 +130,7 @@ export class Transactions {
       branch.some(({ type }) => type === 'get'),
     )
     const reservation = branches.length === 0 ? undefined : options.openReservation?.()
-    if (reservation === undefined) return this.#node.execute(command, options.isDetached ? detached : permit)
+    if (reservation === undefined) return this.node.execute(command, options.isDetached ? detached : permit)
     for (;;) {
       const sizes = await Promise.all(branches.map((branch) => this.#estimate(permit, branch)))
       const cost = responseCost(Math.max(...sizes))
@@ -150,7 +140,7 @@ export class Transactions {
       await reservation.resize(cost, writeWait(permit))
     }
     // Detached, because the values are read even if the client has gone.
-    const executed = await reservation.during(this.#node.execute(command, detached))
+    const executed = await reservation.during(this.node.execute(command, detached))
     const results = executed.outcome.type === 'transaction' ? executed.outcome.results : []
     let bytes = 0
     for (const result of results) if (result.type === 'get') bytes += result.item?.value.length ?? 0
@@ -166,7 +156,7 @@ export class Transactions {
     let bytes = 0
     for (const [store, some] of Map.groupBy(gets, (get) => get.store)) {
       const keys = some.map(({ key }) => key)
-      const heads = await readUpTo(this.#node.state, namespaceOf(token.principal, store), keys, 0)
+      const heads = await readUpTo(this.node.state, namespaceOf(token.principal, store), keys, 0)
       for (const head of heads) bytes += Math.max(min, head === undefined ? 0 : valueSize(head))
     }
     return bytes

@@ -2,12 +2,12 @@
 
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
-import type { NodeApi, WaitOptions } from '../node/node-api.ts'
+import type { WaitOptions } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import type { Condition, KeyCommand } from '../store/model/types.ts'
-import type { Authorizer } from './authorizer.ts'
+import { ServicePart } from './context.ts'
 import { type Idempotency, keyCommandOf, withRequestId } from './idempotency.ts'
-import { type Bounds, checkBounds, checkKey, checkValueSize, type Limits } from './limits.ts'
+import { type Bounds, checkBounds, checkKey, checkValueSize } from './limits.ts'
 import { type KeyWrite, operations } from './operations.ts'
 import { type Permit, requireRole } from './permit.ts'
 import { expected, type Sender } from './refusals.ts'
@@ -27,22 +27,12 @@ export type WriteReply<Type extends KeyWrite['type'] = KeyWrite['type']> = Reply
 export type PermittedWrite = Write & { readonly permit: Permit }
 
 /** Its methods reject like `NodeApi.execute`, and with the error of a broken rule. A refusal by apply is in the reply. */
-export class Writes {
-  readonly #node: NodeApi
-  readonly #auth: Authorizer
-  readonly #limits: Limits
-
-  constructor(node: NodeApi, auth: Authorizer, limits: Limits) {
-    this.#node = node
-    this.#auth = auth
-    this.#limits = limits
-  }
-
+export class Writes extends ServicePart {
   /** The permit must be for the store of the operation. */
   async write<Type extends KeyWrite['type']>(given: Permit, write: Write<Type>): Promise<WriteReply<Type>> {
     // This node may not know yet that the token has got more grants (`safety.md`, rule 20).
-    const permit = given.allows('read-write', write.operation.key) ? given : await this.#auth.confirm(given)
-    const result = await this.#node.execute(this.#commandOf(permit, write), permit)
+    const permit = given.allows('read-write', write.operation.key) ? given : await this.auth.confirm(given)
+    const result = await this.node.execute(this.#commandOf(permit, write), permit)
     const type: Type = write.operation.type
     return new Reply(result, operations[type].result, senderOf(permit, write))
   }
@@ -61,7 +51,7 @@ export class Writes {
         return expected(error)
       }
     })
-    const results = commands.length === 0 ? [] : await this.#node.executeMany(commands, wait)
+    const results = commands.length === 0 ? [] : await this.node.executeMany(commands, wait)
     let next = 0
     return valid.map((write) => {
       if (write instanceof TrivetError) return write
@@ -79,10 +69,10 @@ export class Writes {
     idempotency?: Idempotency,
   ): Promise<Reply<'rangeDeleted'>> {
     const { prefix = new Uint8Array(0), start, end } = bounds
-    const permit = given.allows('read-write', prefix) ? given : await this.#auth.confirm(given)
+    const permit = given.allows('read-write', prefix) ? given : await this.auth.confirm(given)
     permit.require('read-write', prefix)
-    checkBounds(bounds, this.#limits)
-    this.#auth.load.wrote(permit, 1, 0)
+    checkBounds(bounds, this.limits)
+    this.auth.load.wrote(permit, 1, 0)
     const { tokenHash: token, store } = permit
     const command = {
       type: 'deleteRange',
@@ -93,7 +83,7 @@ export class Writes {
       ...(end && { end }),
     } as const
     return new Reply(
-      await this.#node.execute(withRequestId(command, idempotency), permit),
+      await this.node.execute(withRequestId(command, idempotency), permit),
       'rangeDeleted',
       permit,
     )
@@ -106,16 +96,16 @@ export class Writes {
     requireRole(permit.token, 'data')
     // Random, so that no session of an earlier cluster is taken for one of this cluster.
     const session = randomBytes(16).toString('base64url')
-    const result = await this.#node.execute({ type: 'openSession', token: permit.tokenHash, session }, permit)
+    const result = await this.node.execute({ type: 'openSession', token: permit.tokenHash, session }, permit)
     return { session, reply: new Reply(result, 'sessionOpened', permit) }
   }
 
   #commandOf(permit: Permit, { operation, conditions = [], idempotency }: Write): KeyCommand {
     assert(operation.store === permit.store, 'the permit is for another store')
     permit.require('read-write', operation.key)
-    if (operation.key !== permit.key) checkKey(operation.key, this.#limits)
+    if (operation.key !== permit.key) checkKey(operation.key, this.limits)
     if ('value' in operation) checkValueSize(operation.value.length, permit.valueBytes)
-    this.#auth.load.wrote(permit, 1, 'value' in operation ? operation.value.length : 0)
+    this.auth.load.wrote(permit, 1, 'value' in operation ? operation.value.length : 0)
     return keyCommandOf(permit.tokenHash, operation, conditions, idempotency)
   }
 }

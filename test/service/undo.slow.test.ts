@@ -3,6 +3,7 @@
 import { readFile } from 'node:fs/promises'
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest'
 import type { BackupRow } from '../../src/protocol/backup.ts'
+import { realClock } from '../../src/runtime/clock.ts'
 import {
   type Client,
   connect,
@@ -12,7 +13,7 @@ import {
   type Store,
 } from '../../src/sdk/index.ts'
 import { createService } from '../../src/service/service.ts'
-import { Rewriter, stepOf } from '../../src/service/undo/rewriter.ts'
+import { compareKeys, executeSteps, stepOf } from '../../src/service/undo/rewriter.ts'
 import { encodeBackup } from '../../src/store/snapshots/backup-format.ts'
 import { eventually } from '../../src/testing/eventually.ts'
 import { ask } from '../api/client.ts'
@@ -137,7 +138,7 @@ describe('a revert', () => {
   it('loses no write that arrives between its comparison and its own write (rule 38)', async () => {
     await setAll('ab', 'bad')
     const node = nodes.cluster.node('n1')
-    const { auth, reads, writes, budget } = createService({ node, limits })
+    const { auth, reads, writes, history, audit, budget } = createService({ node, limits })
     const target = { store: store.name, access: 'read-write' } as const
     const permit = await auth.authorize({
       tokenHash: hashOf(token),
@@ -150,13 +151,14 @@ describe('a revert', () => {
       key: Buffer.from(key),
       content: key === 'a' ? undefined : content,
     }))
-    const rewriter = new Rewriter({ auth, reads, writes, node })
+    const context = { node, auth, limits, clock: realClock, reads, writes, history, audit }
     const reservation = budget.answers.reservation(permit.tokenHash)
-    const compared = await rewriter.compare(permit, wanted, { includeExpired: false, reservation })
+    const compared = await compareKeys(context, permit, wanted, { includeExpired: false, reservation })
     await setAll('abc', 'later', bot)
     // As a delayed earlier attempt would.
     await store.set('d', 'good', { contentType: 'text/plain' })
-    const done = await rewriter.execute(
+    const done = await executeSteps(
+      context,
       permit,
       compared.map((one) => stepOf(permit, one)),
       reservation,

@@ -5,6 +5,7 @@ import type { Log } from '../../raft/log.ts'
 import type { MemberId } from '../../raft/types.ts'
 import { decodeEntryData } from '../../store/commands/entry-data.ts'
 import type { CommandBatch } from '../../store/model/types.ts'
+import { countWhile } from '../../store/rows/record-range.ts'
 
 /** Commands of one origin in the entry at `index`, numbered without a gap. */
 type NumberRun = { readonly index: number; readonly first: number; last: number }
@@ -92,14 +93,6 @@ function joined(runs: readonly NumberRun[]): readonly Pick<NumberRun, 'first' | 
 }
 
 function isWithin(runs: readonly Pick<NumberRun, 'first' | 'last'>[], number: number): boolean {
-  let low = 0
-  let high = runs.length - 1
-  while (low <= high) {
-    const middle = (low + high) >> 1
-    const run = runs[middle]
-    if (run === undefined || number < run.first) high = middle - 1
-    else if (number > run.last) low = middle + 1
-    else return true
-  }
-  return false
+  const run = runs[countWhile(runs, ({ first }) => first <= number) - 1]
+  return run !== undefined && number <= run.last
 }

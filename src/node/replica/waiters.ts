@@ -1,5 +1,6 @@
 // Callers that wait, each with a deadline and perhaps a signal. One look at the clock in each tick serves all of them.
 
+import type { Clock } from '../../runtime/clock.ts'
 import type { WaitOptions } from '../node-api.ts'
 
 /**
@@ -95,4 +96,20 @@ export class EarliestDeadline {
     this.#at = Number.POSITIVE_INFINITY
     return true
   }
+}
+
+/** Settles like `work`, unless the signal or the deadline comes first. The work then goes on without its caller. */
+export function within<T>(
+  work: Promise<T>,
+  wait: WaitOptions,
+  clock: Clock,
+  tooLate: () => Error,
+): Promise<T> {
+  const waiter = new Waiter<T>(wait, () => undefined)
+  const cancel = clock.after(Math.max(0, wait.deadline - clock.monotonic()), () => waiter.reject(tooLate()))
+  work.then(
+    (result) => waiter.resolve(result),
+    (error: unknown) => waiter.reject(error),
+  )
+  return waiter.promise.finally(cancel)
 }

@@ -1,7 +1,7 @@
 // Parses lifetimes: a duration within bounds, `none`, a time of expiry, or a lease. Throws `invalid-request` with the field.
 
-import { maxTtl } from '../../node/model/names.ts'
 import { parseDuration } from '../../protocol/duration.ts'
+import { maxTtlMs } from '../../store/model/bounds.ts'
 import { isLeaseId, type Leased } from '../../store/model/leases.ts'
 import type { Ttl, Until } from '../../store/model/types.ts'
 import { invalid } from '../refusals.ts'
@@ -17,7 +17,7 @@ const noLifetime = {}
 /** In milliseconds. */
 export function parseBoundedDuration(field: string, text: string, { min = 1, hint = '' } = {}): number {
   const milliseconds = parseDuration(text)
-  if (milliseconds !== undefined && milliseconds >= min && milliseconds <= maxTtl) return milliseconds
+  if (milliseconds !== undefined && milliseconds >= min && milliseconds <= maxTtlMs) return milliseconds
   throw invalid(field, `${field} must be a duration from ${min}ms to 3650d, such as 30s or 24h${hint}`)
 }
 

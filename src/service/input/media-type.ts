@@ -1,7 +1,7 @@
 // Which Content-Type can be stored with a value: any that later answers can carry in a header.
 
-import { TrivetError } from '../../protocol/errors.ts'
 import { defaultContentType } from '../../protocol/rest.ts'
+import { invalid } from '../refusals.ts'
 
 const maxLength = 255
 const token = "[!#$%&'*+.^_`|~0-9A-Za-z-]+"
@@ -30,16 +30,9 @@ export function storedContentType(said: string | undefined, field = 'content-typ
   if (said === undefined || said === '') return defaultContentType
   if (wellKnown.has(said)) return said
   if (said.length > maxLength) {
-    throw new TrivetError('invalid-request', `The Content-Type must have at most ${maxLength} bytes`, {
-      field,
-      limit: maxLength,
-      actual: said.length,
-    })
+    const details = { limit: maxLength, actual: said.length }
+    throw invalid(field, `The Content-Type must have at most ${maxLength} bytes`, details)
   }
-  if (!isMediaType(said)) {
-    throw new TrivetError('invalid-request', 'The Content-Type must be a media type in printable ASCII', {
-      field,
-    })
-  }
+  if (!isMediaType(said)) throw invalid(field, 'The Content-Type must be a media type in printable ASCII')
   return said
 }

@@ -2,12 +2,12 @@
 
 import { decodeProtectedHeader, errors, jwtVerify } from 'jose'
 import type { LoginRule } from '../../node/config/config-logins.ts'
-import type { LoggedIn, NodeApi, WaitOptions } from '../../node/node-api.ts'
-import { Waiter } from '../../node/replica/waiters.ts'
+import type { LoggedIn, WaitOptions } from '../../node/node-api.ts'
+import { within } from '../../node/replica/waiters.ts'
 import { type ErrorCode, type ErrorDetails, TrivetError } from '../../protocol/errors.ts'
 import { loginLimits } from '../../protocol/login.ts'
-import type { Clock } from '../../runtime/clock.ts'
 import type { Admin } from '../admin.ts'
+import { type ServiceContext, ServicePart } from '../context.ts'
 import { expected } from '../refusals.ts'
 import { IssuerKeys, type KeySet, shown } from './issuer-keys.ts'
 import { type SubjectToken, tokenOf } from './subject.ts'
@@ -43,18 +43,15 @@ type Served = {
   second?: { readonly until: number; readonly names: Set<string> }
 }
 
-export class JwtLogins {
-  readonly #node: NodeApi
+export class JwtLogins extends ServicePart {
   readonly #admin: Admin
-  readonly #clock: Clock
   #rules = new Map<string, Served>()
   #checks = 0
   readonly #queue: (() => void)[] = []
 
-  constructor(node: NodeApi, admin: Admin, rules: readonly LoginRule[], clock: Clock) {
+  constructor(context: ServiceContext, admin: Admin, rules: readonly LoginRule[]) {
+    super(context)
     this.#admin = admin
-    this.#node = node
-    this.#clock = clock
     this.setRules(rules)
   }
 
@@ -64,7 +61,7 @@ export class JwtLogins {
     const issuers = new Map(Array.from(this.#rules.values(), ({ rule, keys }) => [idOf(rule), keys]))
     this.#rules = new Map()
     for (const rule of rules) {
-      const keys = issuers.get(idOf(rule)) ?? new IssuerKeys(rule.issuer, this.#clock)
+      const keys = issuers.get(idOf(rule)) ?? new IssuerKeys(rule.issuer, this.clock)
       issuers.set(idOf(rule), keys)
       this.#rules.set(rule.name, { rule, keys, waiting: 0 })
     }
@@ -83,7 +80,7 @@ export class JwtLogins {
         limit,
       })
     }
-    const token = await this.#inTime(this.#verify(served, jwt), wait)
+    const token = await within(this.#verify(served, jwt), wait, this.clock, tooLate)
     // The rules may have been reloaded to keep this very subject out.
     if (this.#rules.get(name) !== served) return this.login(name, jwt, wait)
     this.#count(served, token)
@@ -92,7 +89,7 @@ export class JwtLogins {
 
   /** Counts subjects, so that neither forged JWTs nor one JWT in a loop keep others out. Throws beyond the rule's rate. */
   #count(served: Served, { name }: SubjectToken): void {
-    const [limit, now] = [loginLimits.perSecond, this.#clock.monotonic()]
+    const [limit, now] = [loginLimits.perSecond, this.clock.monotonic()]
     if (served.second === undefined || now >= served.second.until)
       served.second = { until: now + 1000, names: new Set() }
     const { names } = served.second
@@ -131,7 +128,7 @@ export class JwtLogins {
     try {
       const { rule } = served
       const keys = await served.keys.keysFor(keyIdOf(jwt)).catch(({ message }: Error) => {
-        const detail = `The keys of the rule's issuer are not available: the log of ${this.#node.id} says why`
+        const detail = `The keys of the rule's issuer are not available: the log of ${this.node.id} says why`
         throw new LoginRefusal('not-ready', detail, { reason: message })
       })
       // Every pod has a token with that audience, and whoever receives it can use it at the API server.
@@ -149,7 +146,7 @@ export class JwtLogins {
     if (this.#checks < maxChecks) this.#checks += 1
     else await new Promise<void>((resolve) => this.#queue.push(resolve))
     try {
-      const time = { currentDate: new Date(this.#node.time), clockTolerance: toleranceSeconds }
+      const time = { currentDate: new Date(this.node.time), clockTolerance: toleranceSeconds }
       return (await jwtVerify(jwt, find, { ...time, algorithms, issuer, audience, requiredClaims: ['exp'] }))
         .payload
     } finally {
@@ -158,20 +155,10 @@ export class JwtLogins {
       else next()
     }
   }
+}
 
-  #inTime<Result>(work: Promise<Result>, wait: WaitOptions): Promise<Result> {
-    const waiter = new Waiter<Result>(wait, () => undefined)
-    const stop = this.#clock.after(Math.max(0, wait.deadline - this.#clock.monotonic()), () =>
-      waiter.reject(
-        new TrivetError('deadline-exceeded', 'The JWT was not checked in time: its issuer may be slow'),
-      ),
-    )
-    work.then(
-      (result) => waiter.resolve(result),
-      (error: unknown) => waiter.reject(error),
-    )
-    return waiter.promise.finally(stop)
-  }
+function tooLate(): TrivetError {
+  return new TrivetError('deadline-exceeded', 'The JWT was not checked in time: its issuer may be slow')
 }
 
 /** Throws for a JWT that is not worth a fetch of keys. */

@@ -2,9 +2,9 @@
 
 import { hash } from 'node:crypto'
 import { hasSubject, type LoginRule, subjectMark } from '../../node/config/config-logins.ts'
-import { maxNameLength } from '../../node/model/names.ts'
 import { loginLimits } from '../../protocol/login.ts'
 import { lockSegment } from '../../protocol/undo.ts'
+import { maxNameLength } from '../../store/model/names.ts'
 import type { Grant } from '../../store/model/types.ts'
 import { shown } from './issuer-keys.ts'
 

@@ -1,17 +1,17 @@
 // Evaluates programs one after the other on one working set. Each yields its response, its writes, and the conditions under which both hold.
 
 import type { Reservation } from '../../budget/reservation.ts'
+import type { CommandResult, SettledResult } from '../../node/node-api.ts'
 import { TrivetError } from '../../protocol/errors.ts'
-import type { Clock } from '../../runtime/clock.ts'
 import { besideValue, maxBodyBytes, maxCommandBytes, maxProgramKeys } from '../../store/model/bounds.ts'
 import { teamOf } from '../../store/model/identity.ts'
 import { type Effect, type EffectsCommand, programBytesOf } from '../../store/model/programs.ts'
-import type { StateReader } from '../../store/model/types.ts'
-import type { Limits } from '../limits.ts'
+import type { Command, Outcome } from '../../store/model/types.ts'
 import type { Permit } from '../permit.ts'
+import type { ProgramDependencies } from './dependencies.ts'
 import { keyOf, nameOf, tooManyKeys } from './key-view.ts'
 import { errorResponse, type ProgramRequest, type ProgramResponse } from './messages.ts'
-import type { Interpreter, Job, JobResult, Writes } from './types.ts'
+import type { Job, JobResult, Writes } from './types.ts'
 import { valuesTooLarge, WorkingSet } from './working-set.ts'
 
 export type Task = {
@@ -23,17 +23,27 @@ export type Task = {
 /** The effects have no reply yet. */
 export type Evaluated = { readonly response: ProgramResponse; readonly effects: EffectsCommand }
 
-export type EvaluationOptions = {
-  readonly state: StateReader
-  readonly interpreter: Interpreter
-  readonly limits: Limits
+/** The response counts if the outcome is `committed`. */
+export type Attempt = {
+  readonly outcome: Outcome
+  readonly response: ProgramResponse | undefined
+  /** Whether the leader held back other writes for it. */
+  readonly wasHeld?: boolean
+}
+
+/** The commands for the first programs of a round, and how their results become those of the programs. */
+export type Commit = {
+  readonly commands: readonly Command[]
+  readonly settle: (results: readonly SettledResult<CommandResult>[]) => readonly SettledResult<Attempt>[]
+}
+
+type EvaluationOptions = ProgramDependencies & {
   /** Of the pool `programs`. Keep it until the effects are applied. */
   readonly reservation: Reservation
   /** What programs see, in milliseconds since the epoch. */
   readonly time: number
   /** Whether the log will have reached `time` before the effects. */
   readonly isLogTime: boolean
-  readonly clock: Clock
 }
 
 /** Beyond this time or size the remaining programs are left to the next evaluation, because others wait for these keys. */
@@ -60,12 +70,12 @@ export class Evaluation {
   #before = { keys: 0, valueBytes: 0 }
 
   constructor(tasks: readonly [Task, ...Task[]], options: EvaluationOptions) {
-    const { state, reservation, time, isLogTime, clock } = options
+    const { node, reservation, time, isLogTime, clock } = options
     this.#options = options
     this.#tasks = tasks
     this.#deadline = clock.monotonic() + timeoutMs
     this.#keys = new WorkingSet({
-      state,
+      state: node.state,
       namespace: tasks[0].permit.namespace,
       reservation,
       wait: () => ({ deadline: clock.monotonic() + memoryWaitMs }),

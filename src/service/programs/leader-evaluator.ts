@@ -34,7 +34,6 @@ async function evaluate(
   reservation: Reservation,
   dependencies: ProgramDependencies,
 ): Promise<readonly (Evaluated | undefined)[]> {
-  const { node, interpreter, limits, clock } = dependencies
   const permits = new Map<string, Permit>()
   const tasks: Task[] = []
   /** The results of the commands that are not tasks. */
@@ -42,7 +41,7 @@ async function evaluate(
   for (const command of commands) {
     const { token: tokenHash, store, keys } = command
     try {
-      const request = decodeRequest(interpreter.language, command.request)
+      const request = decodeRequest(dependencies.interpreter.language, command.request)
       const permit = permits.get(tokenHash) ?? (await authorize(command, dependencies))
       permits.set(tokenHash, permit)
       if (request === undefined) refused.set(command, undefined)
@@ -52,15 +51,7 @@ async function evaluate(
     }
   }
   const [first, ...others] = tasks
-  const options = {
-    state: node.state,
-    interpreter,
-    limits,
-    reservation,
-    time,
-    isLogTime: true,
-    clock,
-  }
+  const options = { ...dependencies, reservation, time, isLogTime: true }
   const evaluated = first === undefined ? [] : await new Evaluation([first, ...others], options).run()
   const results: (Evaluated | undefined)[] = []
   let next = 0

@@ -7,15 +7,13 @@ import type { UndoPage } from '../../protocol/undo.ts'
 import { asBuffer } from '../../runtime/bytes.ts'
 import { isName } from '../../store/model/names.ts'
 import { isContentType } from '../../store/model/operations.ts'
-import type { Audit } from '../audit.ts'
-import type { Authorizer } from '../authorizer.ts'
 import { type Dialect, Input, isObject } from '../input/input.ts'
 import { parseLifetime } from '../input/lifetime.ts'
-import { checkBounds, checkKey, type Limits } from '../limits.ts'
+import { checkBounds, checkKey } from '../limits.ts'
 import { parseList } from '../parse.ts'
 import type { Permit } from '../permit.ts'
 import { atOperation, expected, invalid } from '../refusals.ts'
-import { type Rewriter, stepOf, type Wanted } from './rewriter.ts'
+import { compareKeys, executeSteps, foreseeSteps, stepOf, type UndoContext, type Wanted } from './rewriter.ts'
 
 export type RestoreRequest = {
   /** Keys as the client wrote them, each with the prefix. */
@@ -33,22 +31,16 @@ export type RestoreRequest = {
   readonly cursor?: string | undefined
 }
 
-type Dependencies = {
-  readonly auth: Authorizer
-  readonly rewriter: Rewriter
-  readonly audit: Audit
-  readonly limits: Limits
-}
-
 const keyFields = new Set(['key', 'value', 'contentType', 'expires'])
 
 /** An invalid key rejects the whole request before any write. The reservation is for the current values. */
 export async function restoreKeys(
-  { auth, rewriter, audit, limits }: Dependencies,
+  context: UndoContext,
   earlier: Permit,
   request: RestoreRequest,
   { dialect, reservation }: { readonly dialect: Dialect; readonly reservation: Reservation },
 ): Promise<UndoPage> {
+  const { auth, audit, limits } = context
   const { from, backupRevision, ifAbsent = false, includeExpired = false } = request
   // The body may have taken long to arrive.
   const permit = await auth.confirm(earlier)
@@ -68,12 +60,12 @@ export async function restoreKeys(
       throw atOperation(expected(error), at, 'keys')
     }
   })
-  const steps = (await rewriter.compare(permit, wanted, { includeExpired, reservation }))
+  const steps = (await compareKeys(context, permit, wanted, { includeExpired, reservation }))
     .filter(({ isSame }) => !isSame)
     .map((one) => stepOf(permit, one, ifAbsent && one.current !== undefined ? 'exists' : undefined))
   const unchanged = wanted.length - steps.length
   if (request.dryRun === true) {
-    const { keys, growth } = await rewriter.foresee(permit, steps, parseCursor(request.cursor))
+    const { keys, growth } = await foreseeSteps(context, permit, steps, parseCursor(request.cursor))
     return { keys, unchanged, ...(growth !== noGrowth && { cursor: `${growth.keys}.${growth.bytes}` }) }
   }
   if (request.continued !== true && steps.some(({ write }) => write !== undefined))
@@ -82,7 +74,7 @@ export async function restoreKeys(
       prefix,
       details: { from, backupRevision, ifAbsent },
     })
-  return { keys: await rewriter.execute(permit, steps, reservation), unchanged }
+  return { keys: await executeSteps(context, permit, steps, reservation), unchanged }
 }
 
 function parseCursor(cursor: string | undefined): Growth {

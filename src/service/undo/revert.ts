@@ -8,14 +8,21 @@ import { operationLimits } from '../../protocol/rest.ts'
 import type { RevertPage, SkipReason } from '../../protocol/undo.ts'
 import { asBuffer } from '../../runtime/bytes.ts'
 import type { ChangedKeyRow } from '../../store/model/history.ts'
-import type { Audit } from '../audit.ts'
-import type { History } from '../history.ts'
 import { parseAuthor } from '../input/new-token.ts'
 import { parsePoint } from '../input/point.ts'
 import type { Permit } from '../permit.ts'
 import { invalid } from '../refusals.ts'
-import type { Status } from '../status.ts'
-import { type Compared, type Content, isLockKey, type Rewriter, type Step, stepOf } from './rewriter.ts'
+import {
+  type Compared,
+  type Content,
+  compareKeys,
+  executeSteps,
+  foreseeSteps,
+  isLockKey,
+  type Step,
+  stepOf,
+  type UndoContext,
+} from './rewriter.ts'
 
 export type RevertRequest = {
   /** Exactly one of `key`, `prefix` and `all`. */
@@ -34,13 +41,6 @@ export type RevertRequest = {
   readonly cursor?: string | undefined
 }
 
-type Dependencies = {
-  readonly history: History
-  readonly rewriter: Rewriter
-  readonly audit: Audit
-  readonly status: Status
-}
-
 type Position = {
   readonly to: number
   readonly asOf: number
@@ -52,7 +52,7 @@ type Position = {
 
 /** The permit must be of mode `read`. The reservation is for the earlier and the current values. */
 export async function revertPage(
-  { history, rewriter, audit, status }: Dependencies,
+  context: UndoContext,
   permit: Permit,
   request: RevertRequest,
   reservation: Reservation,
@@ -67,8 +67,8 @@ export async function revertPage(
   if (by === '') throw invalid('by', 'by must be the name of a token')
   const position = request.cursor === undefined ? undefined : openCursor(permit, request, request.cursor)
   // Taken first, because a page may miss a change that is made while it is read.
-  const { revision: begun } = status
-  const page = await history.changedKeys(
+  const begun = context.node.state.revision
+  const page = await context.history.changedKeys(
     permit,
     {
       ...(request.key === undefined ? { prefix: within } : { key: within }),
@@ -92,11 +92,11 @@ export async function revertPage(
     detaches: row.before?.value !== undefined && row.before.leased !== true && !isLockKey(row.key),
     row,
   }))
-  const compared = await rewriter.compare(permit, wanted, { includeExpired, reservation })
+  const compared = await compareKeys(context, permit, wanted, { includeExpired, reservation })
   const steps = compared.flatMap((one) => decide(permit, one, { asOf, dryRun }) ?? [])
   let isAudited = position?.isAudited === true
   if (!dryRun && !isAudited && steps.some(({ write }) => write !== undefined))
-    await audit.record(permit, {
+    await context.audit.record(permit, {
       action: 'revert',
       prefix: within,
       details: { to, asOf, by, includeMinted: includeMinted || undefined },
@@ -104,8 +104,8 @@ export async function revertPage(
   // Also without a write, because the attempt that wrote the reported keys has made the entry.
   isAudited ||= steps.some(({ report }) => report.action !== 'skip')
   const { keys, growth } = dryRun
-    ? await rewriter.foresee(permit, steps, position?.growth ?? noGrowth)
-    : { keys: await rewriter.execute(permit, steps, reservation), growth: noGrowth }
+    ? await foreseeSteps(context, permit, steps, position?.growth ?? noGrowth)
+    : { keys: await executeSteps(context, permit, steps, reservation), growth: noGrowth }
   return {
     to,
     asOf,

@@ -2,7 +2,6 @@
 
 import assert from 'node:assert/strict'
 import type { Reservation } from '../../budget/reservation.ts'
-import type { NodeApi } from '../../node/node-api.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { addGrowth, exceededQuota, type Growth, growthOf } from '../../protocol/quota.ts'
 import { type KeyAction, lockSegment, type SkipReason } from '../../protocol/undo.ts'
@@ -15,7 +14,9 @@ import {
   type Until,
   valueSize,
 } from '../../store/model/types.ts'
-import type { Authorizer } from '../authorizer.ts'
+import type { Audit } from '../audit.ts'
+import type { ServiceContext } from '../context.ts'
+import type { History } from '../history.ts'
 import type { Permit } from '../permit.ts'
 import type { Reads } from '../reads.ts'
 import { expected, noSuchStore } from '../refusals.ts'
@@ -53,139 +54,130 @@ type CompareOptions = {
   readonly reservation: Reservation
 }
 
-export type RewriterDependencies = {
-  readonly auth: Authorizer
+export type UndoContext = ServiceContext & {
   readonly reads: Reads
   readonly writes: Writes
-  readonly node: NodeApi
+  readonly history: History
+  readonly audit: Audit
 }
 
-export class Rewriter {
-  readonly #auth: Authorizer
-  readonly #reads: Reads
-  readonly #writes: Writes
-  readonly #node: NodeApi
-
-  constructor({ auth, reads, writes, node }: RewriterDependencies) {
-    this.#node = node
-    this.#auth = auth
-    this.#reads = reads
-    this.#writes = writes
-  }
-
-  /** Reads a current value only if it has the size of the wanted one. So the reservation grows by at most the wanted bytes. */
-  async compare<One extends Wanted>(
-    permit: Permit,
-    wanted: readonly One[],
-    { includeExpired, reservation }: CompareOptions,
-  ): Promise<(One & Compared)[]> {
-    const heads = await this.#reads.headMany(
-      permit,
-      wanted.map(({ key }) => key),
-    )
-    const similar = wanted.filter(({ content }, at) => {
-      const head = heads[at]
-      return head !== undefined && valueSize(head) === content?.value.length
-    })
-    const bytes = similar.reduce((sum, { content }) => sum + (content?.value.length ?? 0), 0)
-    const held = reservation.size
-    const items =
-      similar.length === 0
-        ? []
-        : await this.#reads.getMany(
-            permit,
-            similar.map(({ key }) => key),
-            {
-              reservation,
-              expected: bytes,
-              maxBytes: bytes,
-              costOf: (read) => held + read,
-            },
-          )
-    const withValues = new Map(similar.map((one, at) => [one, items[at]]))
-    const now = this.#node.time
-    return wanted.map((one, at) => {
-      const { key, content } = one
-      const current = withValues.has(one) ? withValues.get(one) : heads[at]
-      const isExpired = content?.expires !== undefined && content.expires <= now
-      let obstacle: SkipReason | undefined
-      const isLeased = current?.leased === true
-      const detaches = isLeased && one.detaches === true && (includeExpired || !isExpired)
-      if ((isLeased && !detaches) || isLockKey(key)) obstacle = 'leased'
-      else if (isExpired && !includeExpired) obstacle = 'expired'
-      else if ((content?.value.length ?? 0) > permit.valueBytes) obstacle = 'value-too-large'
-      return {
-        ...one,
-        current,
-        isExpired,
-        obstacle,
-        isSame: !detaches && hasContent(current, content, isExpired),
-      }
-    })
-  }
-
-  /** What `execute` would return, if the earlier pages of the dry run had changed the store's counts by `earlier`. */
-  async foresee(
-    permit: Permit,
-    steps: readonly Step[],
-    earlier: Growth,
-  ): Promise<{ keys: KeyAction[]; growth: Growth }> {
-    const { maxKeys, maxBytes } = this.#node.state.store(permit.namespace) ?? {}
-    if ((maxKeys ?? maxBytes) === undefined)
-      return { keys: steps.map(({ report }) => report), growth: earlier }
-    await this.#node.clearExpired(permit)
-    const store = this.#node.state.store(permit.namespace)
-    if (store === undefined) throw noSuchStore(permit.store)
-    let growth = earlier
-    const refused = new Set<Step['write']>()
-    for (const write of writesOf(steps)) {
-      if (exceededQuota(store, growth, write.growth) === undefined) growth = addGrowth(growth, write.growth)
-      else refused.add(write)
+/** Reads a current value only if it has the size of the wanted one. So the reservation grows by at most the wanted bytes. */
+export async function compareKeys<One extends Wanted>(
+  { reads, node }: UndoContext,
+  permit: Permit,
+  wanted: readonly One[],
+  { includeExpired, reservation }: CompareOptions,
+): Promise<(One & Compared)[]> {
+  const heads = await reads.headMany(
+    permit,
+    wanted.map(({ key }) => key),
+  )
+  const similar = wanted.filter(({ content }, at) => {
+    const head = heads[at]
+    return head !== undefined && valueSize(head) === content?.value.length
+  })
+  const bytes = similar.reduce((sum, { content }) => sum + (content?.value.length ?? 0), 0)
+  const held = reservation.size
+  const items =
+    similar.length === 0
+      ? []
+      : await reads.getMany(
+          permit,
+          similar.map(({ key }) => key),
+          {
+            reservation,
+            expected: bytes,
+            maxBytes: bytes,
+            costOf: (read) => held + read,
+          },
+        )
+  const withValues = new Map(similar.map((one, at) => [one, items[at]]))
+  const now = node.time
+  return wanted.map((one, at) => {
+    const { key, content } = one
+    const current = withValues.has(one) ? withValues.get(one) : heads[at]
+    const isExpired = content?.expires !== undefined && content.expires <= now
+    let obstacle: SkipReason | undefined
+    const isLeased = current?.leased === true
+    const detaches = isLeased && one.detaches === true && (includeExpired || !isExpired)
+    if ((isLeased && !detaches) || isLockKey(key)) obstacle = 'leased'
+    else if (isExpired && !includeExpired) obstacle = 'expired'
+    else if ((content?.value.length ?? 0) > permit.valueBytes) obstacle = 'value-too-large'
+    return {
+      ...one,
+      current,
+      isExpired,
+      obstacle,
+      isSame: !detaches && hasContent(current, content, isExpired),
     }
-    const keys = steps.map(
-      ({ report, write }): KeyAction =>
-        refused.has(write) ? { key: report.key, action: 'skip', reason: 'quota-exceeded' } : report,
-    )
-    return { keys, growth }
-  }
+  })
+}
 
-  /** Returns what happened to each key. Rejects with `outcome-unknown` if only some writes succeeded; repeating them is safe. */
-  async execute(permit: Permit, steps: readonly Step[], reservation: Reservation): Promise<KeyAction[]> {
-    permit.signal?.throwIfAborted()
-    const writes = writesOf(steps)
-    // Without the signal, because the values stay in memory until they are applied, even if the client has gone.
-    const wait = { deadline: permit.deadline, trace: permit.trace }
-    const replies = await reservation.during(this.#writes.writeEach(writes, wait))
-    const outcomes = replies.map(outcomeOf)
-    const errors = outcomes.filter((outcome) => outcome instanceof TrivetError)
-    const error = errors.find(({ code }) => code === 'outcome-unknown') ?? errors[0]
-    if (error !== undefined) throw outcomes.includes('written') ? incomplete(error) : error
-    const byWrite = new Map(writes.map((write, at) => [write, outcomes[at]]))
-    // An earlier attempt may have been applied after the comparison, for example by a new leader. That is not a conflict.
-    const refused = writes.filter((write) => byWrite.get(write) === 'changed')
-    for (const write of await this.#alreadyDone(permit, refused, reservation)) byWrite.set(write, 'written')
-    return steps.map(({ report, write }) => {
-      const outcome = write === undefined ? 'written' : byWrite.get(write)
-      assert(typeof outcome === 'string', 'every write has an outcome')
-      return outcome === 'written' ? report : { key: report.key, action: 'skip', reason: outcome }
-    })
+/** What `executeSteps` would return, if the earlier pages of the dry run had changed the store's counts by `earlier`. */
+export async function foreseeSteps(
+  { node }: UndoContext,
+  permit: Permit,
+  steps: readonly Step[],
+  earlier: Growth,
+): Promise<{ keys: KeyAction[]; growth: Growth }> {
+  const { maxKeys, maxBytes } = node.state.store(permit.namespace) ?? {}
+  if ((maxKeys ?? maxBytes) === undefined) return { keys: steps.map(({ report }) => report), growth: earlier }
+  await node.clearExpired(permit)
+  const store = node.state.store(permit.namespace)
+  if (store === undefined) throw noSuchStore(permit.store)
+  let growth = earlier
+  const refused = new Set<Step['write']>()
+  for (const write of writesOf(steps)) {
+    if (exceededQuota(store, growth, write.growth) === undefined) growth = addGrowth(growth, write.growth)
+    else refused.add(write)
   }
+  const keys = steps.map(
+    ({ report, write }): KeyAction =>
+      refused.has(write) ? { key: report.key, action: 'skip', reason: 'quota-exceeded' } : report,
+  )
+  return { keys, growth }
+}
 
-  async #alreadyDone<One extends Wanted>(
-    permit: Permit,
-    wanted: readonly One[],
-    reservation: Reservation,
-  ): Promise<One[]> {
-    if (wanted.length === 0) return []
-    try {
-      const compared = await this.compare(await this.#auth.refresh(permit), wanted, {
-        includeExpired: true,
-        reservation,
-      })
-      return wanted.filter((_, at) => compared[at]?.isSame)
-    } catch (error) {
-      throw incomplete(expected(error))
-    }
+/** Returns what happened to each key. Rejects with `outcome-unknown` if only some writes succeeded; repeating them is safe. */
+export async function executeSteps(
+  context: UndoContext,
+  permit: Permit,
+  steps: readonly Step[],
+  reservation: Reservation,
+): Promise<KeyAction[]> {
+  permit.signal?.throwIfAborted()
+  const writes = writesOf(steps)
+  // Without the signal, because the values stay in memory until they are applied, even if the client has gone.
+  const wait = { deadline: permit.deadline, trace: permit.trace }
+  const replies = await reservation.during(context.writes.writeEach(writes, wait))
+  const outcomes = replies.map(outcomeOf)
+  const errors = outcomes.filter((outcome) => outcome instanceof TrivetError)
+  const error = errors.find(({ code }) => code === 'outcome-unknown') ?? errors[0]
+  if (error !== undefined) throw outcomes.includes('written') ? incomplete(error) : error
+  const byWrite = new Map(writes.map((write, at) => [write, outcomes[at]]))
+  // An earlier attempt may have been applied after the comparison, for example by a new leader. That is not a conflict.
+  const refused = writes.filter((write) => byWrite.get(write) === 'changed')
+  for (const write of await alreadyDone(context, permit, refused, reservation)) byWrite.set(write, 'written')
+  return steps.map(({ report, write }) => {
+    const outcome = write === undefined ? 'written' : byWrite.get(write)
+    assert(typeof outcome === 'string', 'every write has an outcome')
+    return outcome === 'written' ? report : { key: report.key, action: 'skip', reason: outcome }
+  })
+}
+
+async function alreadyDone<One extends Wanted>(
+  context: UndoContext,
+  permit: Permit,
+  wanted: readonly One[],
+  reservation: Reservation,
+): Promise<One[]> {
+  if (wanted.length === 0) return []
+  try {
+    const current = await context.auth.refresh(permit)
+    const compared = await compareKeys(context, current, wanted, { includeExpired: true, reservation })
+    return wanted.filter((_, at) => compared[at]?.isSame)
+  } catch (error) {
+    throw incomplete(expected(error))
   }
 }
 

@@ -1,0 +1,27 @@
+// What all parts of a thread's service share.
+
+import type { NodeApi } from '../node/node-api.ts'
+import type { Clock } from '../runtime/clock.ts'
+import type { Authorizer } from './authorizer.ts'
+import type { Limits } from './limits.ts'
+
+export type ServiceContext = {
+  readonly node: NodeApi
+  readonly auth: Authorizer
+  readonly limits: Limits
+  readonly clock: Clock
+}
+
+export abstract class ServicePart {
+  protected readonly node: NodeApi
+  protected readonly auth: Authorizer
+  protected readonly limits: Limits
+  protected readonly clock: Clock
+
+  constructor({ node, auth, limits, clock }: ServiceContext) {
+    this.node = node
+    this.auth = auth
+    this.limits = limits
+    this.clock = clock
+  }
+}

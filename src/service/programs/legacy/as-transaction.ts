@@ -1,0 +1,96 @@
+// Commits programs as one transaction, while a member is of command version 5 and knows no effects.
+
+import { TrivetError } from '../../../protocol/errors.ts'
+import { operationLimits } from '../../../protocol/rest.ts'
+import { countOfType, type Effect, type EffectsCommand } from '../../../store/model/programs.ts'
+import type { Command, Operation, Outcome, TransactionCondition } from '../../../store/model/types.ts'
+import type { Commit, Evaluated, Task } from '../evaluation.ts'
+import { maxHeldKeys } from '../key-holder.ts'
+import { nameOf } from '../key-view.ts'
+
+const maxGuessedKeys = 8
+
+export function asTransaction(evaluated: readonly Evaluated[], tasks: readonly Task[]): Commit {
+  const { transaction, count } = merge(evaluated.map(({ effects }) => effects))
+  const outcomeOf = (outcome: Outcome, effects: EffectsCommand, at: number): Outcome => {
+    if (outcome.type !== 'transaction') return outcome
+    if (!outcome.succeeded) return conflictOf(effects, tasks[at]?.keys ?? [])
+    return { type: 'committed', revision: count === 1 && effects.steps.length > 0 ? outcome.revision : 0 }
+  }
+  return {
+    commands: [transaction],
+    settle: (results) =>
+      results.flatMap((one) =>
+        evaluated
+          .slice(0, count)
+          .map(({ effects, response }, at) =>
+            'error' in one
+              ? one
+              : { value: { outcome: outcomeOf(one.value.outcome, effects, at), response } },
+          ),
+      ),
+  }
+}
+
+/** A transaction does not say which condition failed. So this names a key that was not held, unless there are too many to try. */
+function conflictOf({ expected }: EffectsCommand, declared: readonly Uint8Array[]): Outcome {
+  const held = new Set(declared.slice(0, maxHeldKeys).map(nameOf))
+  const others = [...expected].filter(({ key }) => !held.has(nameOf(key)))
+  const key = others.length > maxGuessedKeys ? undefined : (others[0]?.key ?? declared[0])
+  return key === undefined ? { type: 'conflict' } : { type: 'conflict', key }
+}
+
+/**
+ * One transaction of version 5 for the first `count` programs, which have one token. That version cannot chain programs, so watchers see
+ * only the last of several sets of a key. A set and a delete of one key are never merged.
+ */
+function merge(all: readonly EffectsCommand[]): { readonly transaction: Command; readonly count: number } {
+  const { token = '', store = '' } = all[0] ?? {}
+  const conditions: TransactionCondition[] = []
+  const writes = new Map<string, Effect>()
+  let count = 0
+  for (const effects of all) {
+    const refusal = refuseMerge(effects, conditions.length, writes)
+    if (refusal !== undefined && count === 0) throw refusal
+    if (refusal !== undefined) break
+    for (const one of effects.expected) {
+      if ((one.type === 'exists' || one.type === 'revision') && !writes.has(nameOf(one.key)))
+        conditions.push({ ...one, store })
+    }
+    for (const step of effects.steps) for (const effect of step) writes.set(nameOf(effect.key), effect)
+    count += 1
+  }
+  const then = Array.from(writes.values(), (effect): Operation => {
+    if (effect.type === 'delete') return { ...effect, store }
+    const { expires, ...set } = effect
+    return { ...set, store, ttl: expires === undefined ? 'none' : { until: expires } }
+  })
+  return { transaction: { type: 'transaction', token, if: conditions, then, else: [] }, count }
+}
+
+function refuseMerge(
+  { expected, steps }: EffectsCommand,
+  conditions: number,
+  writes: ReadonlyMap<string, Effect>,
+): TrivetError | undefined {
+  const limit = operationLimits.operations
+  const own = new Map<string, Effect>()
+  let isMixed = false
+  for (const effect of steps.flatMap((step) => [...step])) {
+    const name = nameOf(effect.key)
+    isMixed ||= (own.get(name) ?? writes.get(name) ?? effect).type !== effect.type
+    own.set(name, effect)
+  }
+  const until = 'until every member of the cluster is upgraded'
+  if (countOfType(expected, 'listing') > 0)
+    return new TrivetError('invalid-request', `An atomic request must not list keys ${until}`)
+  if (conditions + expected.length > limit || writes.size + own.size > limit)
+    return new TrivetError(
+      'request-too-large',
+      `One atomic request must use at most ${limit} keys ${until}`,
+      { limit },
+    )
+  return isMixed
+    ? new TrivetError('request-too-large', `These commands must be sent separately ${until}`)
+    : undefined
+}
