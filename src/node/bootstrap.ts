@@ -1,26 +1,14 @@
 // Brings a node into its cluster: it founds the cluster with the others, or joins it. Meanwhile it says what it waits for.
 
-import type { Logger } from 'pino'
 import type { MemberId } from '../raft/types.ts'
-import type { Clock } from '../runtime/clock.ts'
-import { composeFounding, type NodeAddress, type NodeSettings } from './config/settings.ts'
+import { composeFounding } from './config/settings.ts'
 import { type FoundingOptions, type FoundingRequest, found, handleFounding } from './members/founding.ts'
-import type { Members } from './members/members.ts'
-import type { Storage } from './storage/storage.ts'
-import type { PeerResponse, Transport } from './transport.ts'
+import type { NodeParts } from './parts.ts'
+import type { PeerResponse } from './transport.ts'
 
-export type BootstrapDependencies = {
-  readonly own: NodeAddress
-  readonly settings: NodeSettings
-  readonly storage: Storage
-  readonly members: Pick<Members, 'membership' | 'peers'>
-  readonly transport: Pick<Transport, 'request' | 'setPeers'>
+type BootstrapDependencies = NodeParts & {
   /** Tells peers to which cluster this node belongs, as soon as the node knows. */
   readonly introduce: () => void
-  readonly clock: Clock
-  readonly drawClusterId: (() => string) | undefined
-  readonly onFatal: (error: Error) => void
-  readonly logger: Logger
 }
 
 /** The longest time for a question about founding, in milliseconds. */
@@ -121,7 +109,7 @@ export class Bootstrap {
     try {
       await write
     } catch (error) {
-      this.#deps.onFatal(error instanceof Error ? error : new Error(String(error)))
+      this.#deps.onFatal(error)
       throw error
     }
   }

@@ -1,27 +1,20 @@
 // Sends the messages of a node to its peers, and passes their messages to the part of the node that handles them.
 
-import type { Logger } from 'pino'
 import type { UsageByToken } from '../protocol/usage.ts'
 import { byLog } from '../raft/log-identity.ts'
 import type { MemberId } from '../raft/types.ts'
-import type { Clock } from '../runtime/clock.ts'
 import { version } from '../runtime/version.ts'
 import { commandVersion } from '../store/model/features.ts'
-import type { NodeAddress } from './config/settings.ts'
+import { isName } from '../store/model/names.ts'
 import type { SnapshotRequest } from './maintenance/snapshot-sender.ts'
-import type { SpaceMonitor } from './maintenance/space-monitor.ts'
 import type { StateSupervisor } from './maintenance/state-supervisor.ts'
 import { AbsenceWatch } from './members/absence-watch.ts'
 import { ClockWatch } from './members/clock-watch.ts'
-import type { ClusterView } from './members/cluster-view.ts'
 import type { DiskMonitor } from './members/disk-monitor.ts'
 import type { FoundingRequest, Identity } from './members/founding.ts'
-import type { Members } from './members/members.ts'
-import { isName } from './model/names.ts'
-import type { LoadMeter } from './monitoring/load-meter.ts'
+import type { NodeParts } from './parts.ts'
 import type { Replica } from './replica/replica.ts'
-import type { Storage } from './storage/storage.ts'
-import type { Hello, PeerMessage, PeerRequest, PeerResponse, StatusMessage, Transport } from './transport.ts'
+import type { Hello, PeerMessage, PeerRequest, PeerResponse, StatusMessage } from './transport.ts'
 
 /** The parts of a node that exist only while it takes part in the cluster. */
 type Participant = {
@@ -30,16 +23,7 @@ type Participant = {
   readonly diskMonitor: DiskMonitor
 }
 
-export type MessageRouterDependencies = {
-  readonly own: NodeAddress
-  /** The host and port where clients of Redis reach this node; undefined if it does not serve them. */
-  readonly redis: string | undefined
-  readonly transport: Transport
-  readonly storage: Storage
-  readonly members: Members
-  readonly view: ClusterView
-  readonly space: Pick<SpaceMonitor, 'freeBytes' | 'alarms'>
-  readonly load: Pick<LoadMeter, 'loads'>
+type MessageRouterDependencies = NodeParts & {
   readonly usage: () => UsageByToken
   /** The id of the present leader, as far as this node knows. */
   readonly leader: () => string | undefined
@@ -49,8 +33,6 @@ export type MessageRouterDependencies = {
   readonly handleFounding: (from: MemberId, request: FoundingRequest) => Promise<PeerResponse>
   /** The reasons for which this node should be restarted. */
   readonly livenessFailures: () => readonly string[]
-  readonly clock: Clock
-  readonly logger: Logger
 }
 
 const usageTimeoutMs = 2000
@@ -71,7 +53,7 @@ export class MessageRouter {
       return { clock, time: participant()?.replica.raft.role === 'leader' ? time : undefined }
     }
     this.#clocks = new ClockWatch({ offsets, clock, logger })
-    this.#absences = new AbsenceWatch(clock, logger)
+    this.#absences = new AbsenceWatch(deps)
   }
 
   /** Resolves when peers can connect. Rejects with a sentence for the operator if the node cannot listen on its address. */
@@ -107,8 +89,7 @@ export class MessageRouter {
 
   /** The status of this node; undefined while it does not take part. */
   get status(): StatusMessage | undefined {
-    const { own, redis, storage, members, view, space, participant, livenessFailures, clock, load } =
-      this.#deps
+    const { own, storage, members, view, space, participant, livenessFailures, clock, load } = this.#deps
     const present = participant()
     if (present === undefined) return undefined
     const { replica, supervisor, diskMonitor } = present
@@ -119,6 +100,7 @@ export class MessageRouter {
     const digest = machine?.digestAt
     const time = view.reckoned
     const leader = this.#deps.leader()
+    const { redis } = this.#deps.settings
     return {
       type: 'status',
       version,

@@ -1,11 +1,12 @@
 // Collects the figures of a node's parts for metrics, and counts elections and changes of leaders.
 
 import type { Member, MemberId, RaftStatus } from '../raft/types.ts'
-import type { StateSupervisor } from './maintenance/state-supervisor.ts'
-import type { ClockOffsets, NodeMetrics, QueueLevel } from './node-api.ts'
+import type { ActiveNode } from './active-node.ts'
+import type { NodeMetrics, QueueLevel } from './node-api.ts'
+import type { NodeParts } from './parts.ts'
 import type { Replica } from './replica/replica.ts'
 import type { Storage } from './storage/storage.ts'
-import type { Transport, TransportCounters } from './transport.ts'
+import type { TransportCounters } from './transport.ts'
 import { laneBounds } from './wire/lanes.ts'
 
 /** Each is a time series in Prometheus. */
@@ -36,24 +37,16 @@ export class RoleMeter {
   }
 }
 
-/** All figures of a node at this moment. Figures of parts that do not exist now are missing. */
-export function gatherMetrics(dependencies: {
-  readonly transport: Transport
-  readonly storage: Storage
-  readonly replica: Replica | undefined
-  readonly supervisor: StateSupervisor | undefined
-  readonly members: readonly Member[]
-  readonly roles: RoleMeter
-  readonly watched: { readonly queues: readonly QueueLevel[] }
-  readonly freeBytes: number
-  readonly isDiskSick: boolean
-  readonly clocks: ClockOffsets
-  /** The cluster's time. */
-  readonly time: number
-  readonly name: (peer: MemberId) => string
-}): NodeMetrics {
-  const { transport, storage, replica, supervisor, members, roles, watched, freeBytes, clocks, name } =
-    dependencies
+/** All figures of a node at this moment. `time` is that of the cluster. Figures of parts that do not exist now are missing. */
+export function gatherMetrics(
+  parts: NodeParts,
+  active: ActiveNode | undefined,
+  roles: RoleMeter,
+  time: number,
+): NodeMetrics {
+  const { transport, storage, view, space, hub, name } = parts
+  const members = parts.members.present
+  const { replica, supervisor, diskMonitor } = active ?? {}
   const { outboxes, ...counters } = transport.counters()
   const repairs = storage.recentRepairs
   return {
@@ -71,19 +64,19 @@ export function gatherMetrics(dependencies: {
     leases: storage.opened?.machine.catalog.leaseUsage,
     expiringTokens: storage.opened?.machine.catalog
       .expiringTokens(maxExpiringTokens)
-      .map(({ name, expires }) => ({ name, leftMs: expires - dependencies.time })),
+      .map(({ name, expires }) => ({ name, leftMs: expires - time })),
     repairs: {
       log: repairs.filter(({ what }) => what === 'log').length,
       state: repairs.filter(({ what }) => what !== 'log').length,
     },
     queues: [
       ...(replica?.queues ?? []),
-      ...watched.queues,
+      ...hub.queues,
       ...outboxes.map((outbox) => outboxLevel(outbox, name)),
     ],
-    freeBytes,
-    isDiskSick: dependencies.isDiskSick,
-    clocks,
+    freeBytes: space.freeBytes,
+    isDiskSick: diskMonitor?.report.isSick ?? false,
+    clocks: view.offsets(members),
   }
 }
 

@@ -1,34 +1,25 @@
 // Opens a node on this machine, with its real disk, LevelDB, libp2p and clocks.
 
 import { mkdir, statfs } from 'node:fs/promises'
-import type { Logger } from 'pino'
 import { systemClock } from '../runtime/clock.ts'
 import { requireSupportedPlatform } from '../runtime/platform.ts'
 import { openLevel } from '../store/apply/open.ts'
 import { realDisk } from '../store/disk/real-disk.ts'
 import { checkLevelFiles } from '../store/leveldb/level-files.ts'
 import type { NodeSettings } from './config/settings.ts'
+import type { NodeDependencies } from './dependencies.ts'
 import { Libp2pTransport } from './libp2p/libp2p.ts'
 import { loadPeerKey, renewPeerKey } from './libp2p/peer-key.ts'
 import { FirstKeySpentError } from './members/founding.ts'
 import { Node } from './node.ts'
-import type { Restored } from './storage/restored.ts'
 
-export type OpenOptions = {
+export type OpenOptions = Pick<NodeDependencies, 'data' | 'isLocked' | 'restored' | 'logger' | 'onFatal'> & {
   readonly settings: NodeSettings
-  /** The data directory. It is created if it does not exist. */
-  readonly data: string
-  /** See `StorageOptions`. */
-  readonly isLocked?: boolean
-  readonly restored?: Restored | undefined
   /** The multiaddr to listen on for peers. */
   readonly listen: string
-  readonly logger: Logger
-  /** Called once if the node cannot continue. The process must exit and print this error's message. */
-  readonly onFatal: (error: Error) => void
 }
 
-/** Starts a node. Rejects with a sentence for the operator; see `Node.start`. */
+/** Starts a node, and creates its data directory if there is none. Rejects with a sentence for the operator; see `Node.start`. */
 export async function openNode(options: OpenOptions): Promise<Node> {
   const { data, isLocked, restored, listen, logger } = options
   requireSupportedPlatform()

@@ -1,24 +1,15 @@
 // Says whether a node takes requests and is ready, and why not. After a start it finds out when the node has caught up.
 
-import type { Logger } from 'pino'
 import { TrivetError } from '../protocol/errors.ts'
-import type { Clock } from '../runtime/clock.ts'
 import type { ActiveNode } from './active-node.ts'
 import type { Bootstrap } from './bootstrap.ts'
-import type { Members } from './members/members.ts'
+import type { NodeParts } from './parts.ts'
 import type { Replica } from './replica/replica.ts'
-import type { Storage } from './storage/storage.ts'
 
-type ReadinessOptions = {
-  /** The name of the node. */
-  readonly id: string
-  readonly storage: Pick<Storage, 'catchUp' | 'opened'>
-  readonly members: Pick<Members, 'closedBecause'>
+type ReadinessOptions = NodeParts & {
   readonly bootstrap: Pick<Bootstrap, 'waitingFor'>
   /** Undefined until the node takes part. */
   readonly active: () => ActiveNode | undefined
-  readonly clock: Clock
-  readonly logger: Logger
 }
 
 export class Readiness {
@@ -58,10 +49,10 @@ export class Readiness {
 
   /** The replica. Throws `not-ready` if the node takes no requests. */
   serving(): Replica {
-    const { id, members } = this.#options
+    const { own, members } = this.#options
     const active = this.#takingPart()
     const closedBecause = members.closedBecause ?? active.closedBecause
-    if (closedBecause !== undefined) throw new TrivetError('not-ready', `${id}: ${closedBecause}`)
+    if (closedBecause !== undefined) throw new TrivetError('not-ready', `${own.id}: ${closedBecause}`)
     return active.replica
   }
 
@@ -113,12 +104,12 @@ export class Readiness {
   }
 
   #takingPart(): ActiveNode {
-    const { id, bootstrap } = this.#options
+    const { own, bootstrap } = this.#options
     const active = this.#options.active()
     if (active !== undefined) return active
     throw new TrivetError(
       'not-ready',
-      `${id} does not take part yet: ${bootstrap.waitingFor ?? 'it is stopping'}`,
+      `${own.id} does not take part yet: ${bootstrap.waitingFor ?? 'it is stopping'}`,
     )
   }
 }

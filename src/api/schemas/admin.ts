@@ -1,14 +1,9 @@
 // The schemas of requests for stores, tokens and apps.
 
-import {
-  holderPattern,
-  maxKeyBytes,
-  maxNameLength,
-  maxValueBytes,
-  namePattern,
-} from '../../node/model/names.ts'
 import * as Type from '../../protocol/json-schema.ts'
 import { Duration, settings } from '../../protocol/settings.ts'
+import { maxKeyBytes, maxValueBytes } from '../../store/model/bounds.ts'
+import { holderPattern, maxNameLength, namePattern } from '../../store/model/names.ts'
 
 const closed = { additionalProperties: false } as const
 

@@ -3,30 +3,19 @@
 // Its commands wait behind all writes under way. So it proposes as many at once as the writes since the last time have caused, and later
 // writes wait behind them.
 
-import type { Logger } from 'pino'
-import { TrivetError } from '../../protocol/errors.ts'
-import type { Clock } from '../../runtime/clock.ts'
 import { expireVersion } from '../../store/commands/command-table.ts'
 import { supports } from '../../store/model/features.ts'
-import type { Command, InternalCommand } from '../../store/model/types.ts'
+import type { InternalCommand } from '../../store/model/types.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
-import type { WaitOptions } from '../node-api.ts'
+import { LeaderUpkeep, type UpkeepOptions } from './leader-upkeep.ts'
 
 /** The parts of a replica that are used here. */
 type ExpiringReplica = {
-  readonly raft: { readonly role: string }
   readonly machine: Pick<StateMachine, 'upkeep' | 'commandVersion'> | undefined
   /** Every member understands commands up to this version. */
   readonly commandVersion: number
   /** The log time that an entry would get now. */
   logTime(): number
-  execute(command: Command, options: WaitOptions): Promise<unknown>
-}
-
-export type ExpiryProposerOptions = {
-  readonly replica: ExpiringReplica
-  readonly clock: Clock
-  readonly logger: Logger
 }
 
 /** The number of records and tokens in one command. */
@@ -36,68 +25,35 @@ const maxDue = 1000
 const maxFurtherBytes = 8 * 1024 * 1024
 const bytesPerRecord = 16
 
-/** The longest time for one command, in milliseconds. */
-const timeoutMs = 10_000
-
-export class ExpiryProposer {
-  readonly #options: ExpiryProposerOptions
-  #round: Promise<void> | undefined
-  #stopped = false
-
-  constructor(options: ExpiryProposerOptions) {
-    this.#options = options
-  }
-
-  /**
-   * Call this about every second, and when this node becomes the leader or the members change. Resolves when everything that was due is
-   * removed, or when that is not possible now. Never rejects.
-   */
-  async tick(): Promise<void> {
-    if (this.#round !== undefined) return
-    this.#round = this.#goRound()
-    await this.#round
-    this.#round = undefined
-  }
-
-  /** Resolves when nothing is read or proposed any more. The replica must be stopped before. */
-  async stop(): Promise<void> {
-    this.#stopped = true
-    await this.#round
-  }
-
-  get #leads(): boolean {
-    return !this.#stopped && this.#options.replica.raft.role === 'leader'
-  }
-
-  /** Proposes commands until there is nothing to do. If one fails, the next round tries again. */
-  async #goRound(): Promise<void> {
-    const { replica, clock, logger } = this.#options
-    try {
-      for (let hasMore = true; hasMore; ) {
-        const proposed: Promise<unknown>[] = []
-        hasMore = false
-        for await (const command of this.#commands()) {
-          const outcome = replica.execute(command, { deadline: clock.monotonic() + timeoutMs })
-          outcome.catch(() => 'it is awaited below')
-          proposed.push(outcome)
-          // After a command that is not full, whatever becomes due can wait for the next round.
-          hasMore = command.type !== 'expire' || command.records.length + command.tokens.length >= maxDue
-        }
-        await Promise.all(proposed)
+/** Call `tick` also when this node becomes the leader or the members change. */
+export class ExpiryProposer extends LeaderUpkeep<UpkeepOptions & { readonly replica: ExpiringReplica }> {
+  /** Proposes commands until there is nothing to do. */
+  protected async round(): Promise<void> {
+    for (let hasMore = true; hasMore; ) {
+      const proposed: Promise<unknown>[] = []
+      hasMore = false
+      for await (const command of this.#commands()) {
+        const outcome = this.propose(command)
+        outcome.catch(() => 'it is awaited below')
+        proposed.push(outcome)
+        // After a command that is not full, whatever becomes due can wait for the next round.
+        hasMore = command.type !== 'expire' || command.records.length + command.tokens.length >= maxDue
       }
-    } catch (error) {
-      if (error instanceof TrivetError) logger.debug({ err: error }, 'could not remove expired keys yet')
-      else logger.warn({ err: error }, 'could not read which keys have expired')
+      await Promise.all(proposed)
     }
+  }
+
+  protected failure(isRefusal: boolean): string {
+    return isRefusal ? 'could not remove expired keys yet' : 'could not read which keys have expired'
   }
 
   /** The commands to propose at once. */
   async *#commands(): AsyncGenerator<InternalCommand, void> {
-    const { replica } = this.#options
+    const { replica } = this.options
     const { machine } = replica
     // Taken on every node, because a new leader must not count the writes of hours.
     const writes = machine?.upkeep.takeExpiringWrites() ?? 0
-    if (machine === undefined || !this.#leads) return
+    if (machine === undefined || !this.leads) return
     const logTime = replica.logTime()
     const { records, tokens } = await machine.upkeep.due(logTime, maxDue)
     // This ends a restore that has waited too long for its next step: the log time of the entry is enough.
@@ -111,7 +67,7 @@ export class ExpiryProposer {
       const pages = machine.upkeep.dueRecords(logTime, { besides: records, pageSize: maxDue })
       let [count, bytes] = [0, 0]
       for await (const page of pages) {
-        if (!this.#leads) return
+        if (!this.leads) return
         yield { type: 'expire', records: page, tokens: [] }
         count += page.length
         bytes += page.reduce((sum, { key }) => sum + key.length + bytesPerRecord, 0)

@@ -1,29 +1,21 @@
 // Runs on the leader. It tells the log how much deletes may add to the histories, so that no delete fills a disk (`safety.md`, rule 27).
 
-import type { Logger } from 'pino'
-import { TrivetError } from '../../protocol/errors.ts'
-import type { Clock } from '../../runtime/clock.ts'
 import { supports } from '../../store/model/features.ts'
-import type { Command } from '../../store/model/types.ts'
 import type { Upkeep } from '../../store/upkeep.ts'
 import { spaceThresholds } from '../monitoring/free-space.ts'
-import type { WaitOptions } from '../node-api.ts'
+import { LeaderUpkeep, type UpkeepOptions } from './leader-upkeep.ts'
 
-type HistoryBudgetOptions = {
+type HistoryBudgetOptions = UpkeepOptions & {
   readonly replica: {
-    readonly raft: { readonly role: string }
     readonly machine:
       | {
           readonly commandVersion: number
           readonly upkeep: { readonly histories: Pick<Upkeep['histories'], 'isEmpty' | 'room'> }
         }
       | undefined
-    execute(command: Command, options: WaitOptions): Promise<unknown>
   }
   /** The free bytes that a quorum of voters has; undefined while that is not known. */
   readonly freeBytes: () => number | undefined
-  readonly clock: Clock
-  readonly logger: Logger
 }
 
 const MiB = 1024 * 1024
@@ -43,45 +35,33 @@ const refillMs = 10_000
 /** A budget within this share of the target is kept, so that an idle cluster logs nothing. */
 const tolerance = 1 / 4
 
-const timeoutMs = 10_000
-
-export class HistoryBudget {
-  readonly #options: HistoryBudgetOptions
-  #isProposing = false
+export class HistoryBudget extends LeaderUpkeep<HistoryBudgetOptions> {
   #refillAt = 0
 
-  constructor(options: HistoryBudgetOptions) {
-    this.#options = options
+  protected failure(): string {
+    return 'could not limit the history'
   }
 
-  /** Call this about every second. Never rejects. */
-  async tick(): Promise<void> {
-    const { replica, freeBytes, clock, logger } = this.#options
+  protected async round(): Promise<void> {
+    const { replica, freeBytes, clock } = this.options
     const { machine } = replica
-    if (this.#isProposing || replica.raft.role !== 'leader' || machine === undefined) return
+    if (!this.leads || machine === undefined) return
+    const { histories } = machine.upkeep
     const free = freeBytes()
-    if (
-      free === undefined ||
-      machine.upkeep.histories.isEmpty ||
-      !supports(machine.commandVersion, 'historyLimit')
-    )
-      return
-    const room = roomFor(free, machine.upkeep.histories.room)
-    if (!this.#isDue(room, machine.upkeep.histories.room)) return
-    this.#isProposing = true
+    if (free === undefined || histories.isEmpty || !supports(machine.commandVersion, 'historyLimit')) return
+    const room = roomFor(free, histories.room)
+    if (!this.#isDue(room, histories.room)) return
     try {
-      await replica.execute({ type: 'limitHistory', room }, { deadline: clock.monotonic() + timeoutMs })
-    } catch (err) {
-      logger[err instanceof TrivetError ? 'debug' : 'warn']({ err }, 'could not limit the history')
+      await this.propose({ type: 'limitHistory', room })
+    } finally {
+      this.#refillAt = clock.monotonic() + refillMs
     }
-    this.#refillAt = clock.monotonic() + refillMs
-    this.#isProposing = false
   }
 
   #isDue(wanted: number | undefined, present: number | undefined): boolean {
     if (wanted === undefined || present === undefined) return wanted !== present
     if (present > wanted * (1 + tolerance)) return true
-    return present < wanted * (1 - tolerance) && this.#options.clock.monotonic() >= this.#refillAt
+    return present < wanted * (1 - tolerance) && this.options.clock.monotonic() >= this.#refillAt
   }
 }
 

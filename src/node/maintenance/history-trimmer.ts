@@ -3,28 +3,21 @@
 // A trim waits behind all writes under way. So each round proposes as many steps at once as the writes since the last round have caused.
 // Later writes wait behind these steps. An older backlog gets one step a round, so that it delays nobody.
 
-import type { Logger } from 'pino'
-import { TrivetError } from '../../protocol/errors.ts'
-import type { Clock } from '../../runtime/clock.ts'
-import type { Command } from '../../store/model/types.ts'
 import type { Upkeep } from '../../store/upkeep.ts'
-import type { WaitOptions } from '../node-api.ts'
+import { LeaderUpkeep, timeoutMs, type UpkeepOptions } from './leader-upkeep.ts'
 
 type TrimmedState = Pick<Upkeep, 'awaitBacklogRoom'> & {
   readonly histories: Pick<Upkeep['histories'], 'due' | 'takeGrowth' | 'largestBytes'>
 }
 
-type TrimmerOptions = {
+type TrimmerOptions = UpkeepOptions & {
   readonly replica: {
-    readonly raft: { readonly role: string; readonly log: { readonly unappliedBytes: number } }
+    readonly raft: { readonly log: { readonly unappliedBytes: number } }
     readonly machine: { readonly upkeep: TrimmedState } | undefined
     logTime(): number
-    execute(command: Command, options: WaitOptions): Promise<unknown>
   }
   /** Whether writes are refused because no quorum has disk space. */
   readonly isFull: () => boolean
-  readonly clock: Clock
-  readonly logger: Logger
 }
 
 /**
@@ -33,61 +26,34 @@ type TrimmerOptions = {
  */
 const fullDiskStep = { bytes: 64 * 1024 * 1024, pauseMs: 5000 } as const
 
-const timeoutMs = 10_000
-
 /** The steps of one round. */
 const maxSteps = 1024
 
 /** Writes that are not applied yet will be ahead of a round. It has one more step for so many of their bytes, up to `max`. */
 const stepsAhead = { bytes: 1024 * 1024, max: 8 } as const
 
-export class HistoryTrimmer {
-  readonly #options: TrimmerOptions
-  #round: Promise<void> | undefined
-  #isStopped = false
+export class HistoryTrimmer extends LeaderUpkeep<TrimmerOptions> {
   #nextStepAt = 0
   /** Stores take turns for the one step that no growth has caused. */
   #rounds = 0
 
-  constructor(options: TrimmerOptions) {
-    this.#options = options
+  protected failure(): string {
+    return 'could not trim the history'
   }
 
-  /** Call this about every second. Resolves when nothing is due, or when a trim has failed. Never rejects. */
-  async tick(): Promise<void> {
-    if (this.#round !== undefined) return
-    this.#round = this.#trim().catch((err: unknown) => {
-      this.#options.logger[err instanceof TrivetError ? 'debug' : 'warn'](
-        { err },
-        'could not trim the history',
-      )
-    })
-    await this.#round
-    this.#round = undefined
-  }
-
-  /** The replica must be stopped before. */
-  async stop(): Promise<void> {
-    this.#isStopped = true
-    await this.#round
-  }
-
-  async #trim(): Promise<void> {
-    const { replica, clock } = this.#options
+  protected async round(): Promise<void> {
+    const { replica, clock } = this.options
     const begunAt = clock.monotonic()
     // Taken at every look, because only recent growth needs more steps.
     let growth = replica.machine?.upkeep.histories.takeGrowth()
-    if (!this.#leads) return
+    if (!this.leads) return
     // One time for the round, because under steady writes something would always be due.
     const time = replica.logTime()
     const maxBytes = this.#takeMaxBytes()
-    while (this.#leads && clock.monotonic() - begunAt < timeoutMs) {
+    while (this.leads && clock.monotonic() - begunAt < timeoutMs) {
       const stores = this.#stepsFor(replica.machine?.upkeep.histories.due(time, maxBytes) ?? [], growth)
       if (stores.length === 0) return
-      const wait = { deadline: clock.monotonic() + timeoutMs }
-      await Promise.all(
-        stores.map((store) => replica.execute({ type: 'trimHistory', store, maxBytes }, wait)),
-      )
+      await Promise.all(stores.map((store) => this.propose({ type: 'trimHistory', store, maxBytes })))
       if (stores.length === 1) await replica.machine?.upkeep.awaitBacklogRoom()
       growth = replica.machine?.upkeep.histories.takeGrowth()
     }
@@ -95,7 +61,7 @@ export class HistoryTrimmer {
 
   /** The store of each step of a round. */
   #stepsFor(due: readonly number[], growth: ReadonlyMap<number, number> | undefined): readonly number[] {
-    const { unappliedBytes } = this.#options.replica.raft.log
+    const { unappliedBytes } = this.options.replica.raft.log
     let ahead = Math.min(stepsAhead.max, Math.floor(unappliedBytes / stepsAhead.bytes))
     this.#rounds += 1
     const steps: number[] = []
@@ -109,13 +75,9 @@ export class HistoryTrimmer {
     return steps
   }
 
-  get #leads(): boolean {
-    return !this.#isStopped && this.#options.replica.raft.role === 'leader'
-  }
-
   /** The size above which this round trims a history, whatever its store allows. */
   #takeMaxBytes(): number {
-    const { replica, isFull, clock, logger } = this.#options
+    const { replica, isFull, clock, logger } = this.options
     if (!isFull() || clock.monotonic() < this.#nextStepAt) return Number.MAX_SAFE_INTEGER
     const { bytes, pauseMs } = fullDiskStep
     this.#nextStepAt = clock.monotonic() + pauseMs

@@ -1,29 +1,21 @@
 // Watches the free space on this node's disk, and that which the other voters report. It keeps a reserve, raises alarms and refuses writes
 // (rule 27).
 
-import type { Logger } from 'pino'
 import { TrivetError } from '../../protocol/errors.ts'
 import { majority } from '../../raft/quorum.ts'
 import type { MemberId } from '../../raft/types.ts'
-import type { Clock } from '../../runtime/clock.ts'
 import type { Reserve } from '../../store/disk/reserve.ts'
+import type { NodeContext } from '../context.ts'
 import { hasSickDisk } from '../members/disk-monitor.ts'
 import { SpaceWatch, spaceThresholds } from '../monitoring/free-space.ts'
 import type { Replica } from '../replica/replica.ts'
-import type { StatusMessage } from '../transport.ts'
 
-export type SpaceMonitorOptions = {
-  readonly self: MemberId
+type SpaceMonitorOptions = NodeContext & {
   /** The free bytes of the disk that has the data directory. */
   readonly freeBytes: () => Promise<number>
   /** Replaces `checkIntervalMs`. */
-  readonly intervalMs?: number | undefined
+  readonly spaceCheckMs?: number | undefined
   readonly reserve: Reserve
-  /** The latest status of another member, while it is connected. */
-  readonly status: (peer: MemberId) => StatusMessage | undefined
-  readonly name: (peer: MemberId) => string
-  readonly clock: Clock
-  readonly logger: Logger
 }
 
 /** How often the free space is read, in milliseconds. It is read more often while a few commands could use it up. */
@@ -132,7 +124,8 @@ export class SpaceMonitor {
     }
     this.#measureAt =
       clock.monotonic() +
-      (this.#options.intervalMs ?? checkIntervalMs[this.#freeBytes < spaceThresholds.ample ? 'low' : 'usual'])
+      (this.#options.spaceCheckMs ??
+        checkIntervalMs[this.#freeBytes < spaceThresholds.ample ? 'low' : 'usual'])
   }
 
   #note(): void {

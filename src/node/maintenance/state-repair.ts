@@ -4,16 +4,15 @@
 // Otherwise it is condemned, and replayed or fetched from another member. While no member has a state to fetch, the condemned state is
 // checked again now and then.
 
-import type { Logger } from 'pino'
 import { assert } from '../../raft/assert.ts'
-import type { Clock } from '../../runtime/clock.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
+import type { NodeContext } from '../context.ts'
 import type { Replica } from '../replica/replica.ts'
 import type { FoundState, SoundState } from '../storage/state-directories.ts'
 import type { Storage } from '../storage/storage.ts'
 import type { Evidence } from '../storage/verdict.ts'
 
-export type StateRepairOptions = {
+type StateRepairOptions = NodeContext & {
   readonly storage: Storage
   readonly replica: Replica
   /** Resolves when no snapshot is sent, received or installed. None is received while `isRunning`. */
@@ -26,9 +25,6 @@ export type StateRepairOptions = {
   /** Called with the reason why nothing is served. */
   readonly onClosed: (why: string) => void
   readonly onOpen: (machine: StateMachine) => void
-  readonly onFatal: (error: Error) => void
-  readonly clock: Clock
-  readonly logger: Logger
 }
 
 /** Why a state cannot be used as it is. */
@@ -118,7 +114,7 @@ export class StateRepair {
         this.#pending -= 1
         resumeSnapshots()
       } catch (error) {
-        if (!signal.aborted) onFatal(error instanceof Error ? error : new Error(String(error)))
+        if (!signal.aborted) onFatal(error)
       }
     })
   }
@@ -176,7 +172,7 @@ export class StateRepair {
     assert(base !== undefined, 'a state is lost from under a log')
     if (base.index > 0) return
     const directory = await storage.nextStateDirectory()
-    await offer(await storage.prepare(directory, await storage.openState(directory)))
+    await offer(await storage.prepare(directory, await storage.states.openLevel(directory)))
   }
 
   async #recheckCondemned(): Promise<void> {

@@ -4,47 +4,43 @@
 // Whatever is wrong with the state, log and vote are sound. So the node keeps voting and acknowledging while its state is opened again,
 // replayed, or fetched from another member (`safety.md`, rules 8 and 9).
 
-import type { Logger } from 'pino'
 import { TrivetError } from '../../protocol/errors.ts'
 import { assert } from '../../raft/assert.ts'
 import type { MemberId, Snapshot } from '../../raft/types.ts'
-import type { Clock } from '../../runtime/clock.ts'
 import { isFull } from '../../store/disk/disk.ts'
 import { failureOf, levelFailure, type StateFailure } from '../../store/engine/failure.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
+import type { NodeContext } from '../context.ts'
+import type { ClusterView } from '../members/cluster-view.ts'
+import type { Members } from '../members/members.ts'
+import type { NodeMetrics } from '../node-api.ts'
 import type { Replica } from '../replica/replica.ts'
 import type { ReplicaEnvironment } from '../replica/replica-environment.ts'
 import type { SoundState } from '../storage/state-directories.ts'
 import type { Storage } from '../storage/storage.ts'
-import type { PeerRequest, PeerResponse, StatusMessage } from '../transport.ts'
+import type { PeerResponse, StatusMessage } from '../transport.ts'
 import { compactUpTo } from './compaction.ts'
 import { DigestComparison, decisive } from './digest-comparison.ts'
 import { megabytes, SnapshotReceiver } from './snapshot-receiver.ts'
 import { type SnapshotRequest, SnapshotSender } from './snapshot-sender.ts'
+import type { SpaceMonitor } from './space-monitor.ts'
 import { StateRepair } from './state-repair.ts'
 
-export type StateSupervisorOptions = {
-  readonly self: MemberId
+type StateSupervisorOptions = NodeContext & {
   readonly storage: Storage
   readonly replica: Replica
-  /** The voters of the configuration that counts. */
-  readonly voters: () => readonly MemberId[]
-  /** The other connected members, each with its latest status. */
-  readonly others: () => readonly { readonly peer: MemberId; readonly status: StatusMessage }[]
-  /** How far each member had come that was heard within the last minute, even if it is away now. */
-  readonly recentlyApplied: () => readonly number[]
-  readonly request: (peer: MemberId, request: PeerRequest) => Promise<PeerResponse>
-  readonly name: (peer: MemberId) => string
+  readonly members: Members
+  readonly view: ClusterView
+  readonly space: SpaceMonitor
   /** Called with the state that may be served; undefined while it is lost or being checked. */
   readonly onState: (machine: StateMachine | undefined) => void
-  readonly onFatal: (error: Error) => void
-  readonly clock: Clock
   readonly environment: Pick<ReplicaEnvironment, 'random' | 'worked'>
   /** How much of the log is kept for members that lag; see `compactUpTo`. */
-  readonly keepBytes: () => number | undefined
-  readonly logger: Logger
+  readonly keepBytes?: number | undefined
 }
 
+/** In milliseconds. If a part of a snapshot takes longer, the connection may be dead, and the part is asked for again. */
+const snapshotMs = 10_000
 /** One day, in milliseconds. */
 const scrubEveryMs = 86_400_000
 
@@ -99,7 +95,7 @@ export class StateSupervisor {
   #installed = 0
 
   constructor(options: StateSupervisorOptions) {
-    const { self, storage, environment, request, clock, name, logger } = options
+    const { self, storage, environment, transport, clock } = options
     this.#options = options
     this.#digests = { checkpoints: new DigestComparison(self), batches: new DigestComparison(self) }
     this.#scrubAt = this.#nextScrub(0)
@@ -109,11 +105,12 @@ export class StateSupervisor {
       worked: environment.worked,
     })
     this.#receiver = new SnapshotReceiver({
+      ...options,
       sources: () => this.#sources(),
-      request,
+      request: (peer, request) => transport.request(peer, request, { signal: clock.timeout(snapshotMs) }),
       nextDirectory: () => storage.nextStateDirectory(),
-      openLevel: (directory) => storage.openState(directory),
-      createFile: (directory, name) => storage.createStateFile(directory, name),
+      openLevel: (directory) => storage.states.openLevel(directory),
+      createFile: (directory, name) => storage.states.createFile(directory, name),
       discard: (directory, level) => storage.discard(directory, level),
       offer: async ({ directory, level }) => {
         const loaded = await storage.prepare(directory, level)
@@ -121,14 +118,9 @@ export class StateSupervisor {
         return this.#offer(loaded)
       },
       needed: () => this.#needed(),
-      clock,
-
-      name,
-      logger,
     })
     this.#repair = new StateRepair({
-      storage,
-      replica: options.replica,
+      ...options,
       pauseSnapshots: async () => {
         await this.#sender.close()
         await this.#receiver.ended()
@@ -138,9 +130,6 @@ export class StateSupervisor {
       offer: (state) => this.#offer(state),
       onClosed: (why) => this.#stopServing(why),
       onOpen: (machine) => this.#open(machine),
-      onFatal: options.onFatal,
-      clock,
-      logger,
     })
   }
 
@@ -157,11 +146,7 @@ export class StateSupervisor {
   }
 
   /** Counts of snapshots since the start. */
-  get snapshots(): {
-    readonly sentBytes: number
-    readonly receivedBytes: number
-    readonly installed: number
-  } {
+  get snapshots(): NodeMetrics['snapshots'] {
     return {
       sentBytes: this.#sender.sentBytes,
       receivedBytes: this.#receiver.receivedBytes,
@@ -276,7 +261,7 @@ export class StateSupervisor {
     const { machine } = opened
     // A state that is still being checked may have to be replayed.
     if (this.#closed === undefined) this.#compact()
-    if (this.#options.storage.hasCondemned) this.#followReplay(machine)
+    if (this.#options.storage.condemned.isKept) this.#followReplay(machine)
     if (this.#options.clock.monotonic() >= this.#restoreAt) void this.#restoreFiles()
     this.#compare(machine)
     if (this.#options.clock.monotonic() >= this.#scrubAt) void this.#scrub(machine)
@@ -289,7 +274,7 @@ export class StateSupervisor {
     if (replica.raft.log.term(commitIndex) === term) this.#replayTarget ??= commitIndex
     if (this.#closed !== undefined || machine.durableIndex < (this.#replayTarget ?? Infinity)) return
     this.#replayTarget = undefined
-    void storage.removeCondemned()
+    void storage.condemned.removeKept()
   }
 
   async #restoreFiles(): Promise<void> {
@@ -303,18 +288,21 @@ export class StateSupervisor {
   }
 
   #compact(): void {
-    const { storage, recentlyApplied, keepBytes } = this.#options
+    const { storage, members, view, space, keepBytes } = this.#options
     const opened = storage.opened
     assert(opened !== undefined, 'only what is in a state is compacted')
     const { wal, machine } = opened
     const sending = this.#sender.lowestIndex
+    // A slow read replica must not fill the disks of the voters.
+    const givenUp = space.isLow ? members.present.filter(({ readOnly }) => readOnly) : []
     const index = compactUpTo({
       baseIndex: wal.base.index,
       // An entry can be durable in LevelDB shortly before the core knows that it is applied.
       durableIndex: Math.min(machine.durableIndex, this.#options.replica.raft.log.appliedIndex),
-      needed: [...recentlyApplied(), ...(sending === undefined ? [] : [sending])],
+      needed: [...view.lastApplied(givenUp), ...(sending === undefined ? [] : [sending])],
       bytesAfter: (after) => wal.bytesAfter(after),
-      keepBytes: keepBytes(),
+      // On a disk that is short of space, the log keeps only what the members that are heard still need.
+      keepBytes: space.isLow ? 0 : keepBytes,
     })
     const term = this.#options.replica.raft.log.term(index)
     if (index > wal.base.index && term !== undefined) wal.compact({ index, term })
@@ -322,7 +310,7 @@ export class StateSupervisor {
 
   #compare(machine: StateMachine): void {
     const { self, storage, name, logger } = this.#options
-    const voters = this.#options.voters()
+    const { voters } = this.#options.replica.raft.log
     const { checkpoints, batches } = this.#digests
     if (machine.digestAt !== undefined) checkpoints.own(machine.digestAt)
     batches.own(machine.digest)
@@ -444,14 +432,19 @@ export class StateSupervisor {
 
   /** The leader comes last, because it has the most to do. It also keeps the rest of the log for a member that lags. */
   #sources(): readonly MemberId[] {
-    const { others, replica } = this.#options
+    const { members, status: statusOf, replica } = this.#options
     const min = this.#needed() ?? 0
     const { leader } = replica.raft
     // A member without a vote comes last, because it may be a distant read replica.
     const rank = ({ peer, status }: { peer: MemberId; status: StatusMessage }) =>
       peer === leader ? -1 : replica.raft.log.voters.includes(peer) ? status.lastApplied : -2
-    return others()
-      .filter(({ status }) => !status.repairing && status.lastApplied >= min)
+    return members.newest
+      .flatMap(({ peer }) => {
+        const status = statusOf(peer)
+        return status !== undefined && !status.repairing && status.lastApplied >= min
+          ? [{ peer, status }]
+          : []
+      })
       .sort((one, other) => rank(other) - rank(one))
       .map(({ peer }) => peer)
   }

@@ -1,7 +1,6 @@
 // Warns operators of wrong clocks: it compares the clock of this machine and the time of the cluster with the clocks of all nodes.
 
-import type { Logger } from 'pino'
-import type { Clock } from '../../runtime/clock.ts'
+import type { NodeContext } from '../context.ts'
 import type { ClockOffsets } from '../node-api.ts'
 
 /** In milliseconds. The time of the cluster may be some seconds off for a while after a clock was set. */
@@ -13,11 +12,7 @@ const allowed = { clock: 1_000, time: 60_000 } as const
  */
 const graceMs = 3_000
 
-export type ClockWatchDependencies = {
-  readonly offsets: () => ClockOffsets
-  readonly clock: Clock
-  readonly logger: Logger
-}
+type ClockWatchDependencies = Pick<NodeContext, 'clock' | 'logger'> & { readonly offsets: () => ClockOffsets }
 
 export class ClockWatch {
   readonly #deps: ClockWatchDependencies

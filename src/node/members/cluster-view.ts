@@ -6,7 +6,7 @@ import type { Member, MemberId, RaftStatus } from '../../raft/types.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import type { ClockOffsets, MemberStatus } from '../node-api.ts'
 import type { StatusMessage } from '../transport.ts'
-import { AgreedTime, medianOf } from './agreed-time.ts'
+import { AgreedTime, type AgreedTimeOptions, medianOf } from './agreed-time.ts'
 
 /** `commitIndex` is the highest one that was known here when the status arrived. It shows how far the sender lagged behind. */
 type Heard = { readonly status: StatusMessage; readonly at: number; readonly commitIndex: number }
@@ -31,16 +31,10 @@ export class ClusterView {
   #compared: Comparison | undefined
   #beforeJump: Comparison | undefined
 
-  constructor(options: {
-    readonly self: MemberId
-    readonly clock: Clock
-    /** See `AgreedTimeOptions`. */
-    readonly settling?: number | undefined
-  }) {
+  constructor(options: AgreedTimeOptions & { readonly self: MemberId }) {
     this.#self = options.self
     this.#clock = options.clock
-    const { clock, settling } = options
-    this.#agreed = new AgreedTime({ clock, settling })
+    this.#agreed = new AgreedTime(options)
   }
 
   /** `commitIndex` and `term` are those of this node. */

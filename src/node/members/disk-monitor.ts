@@ -3,25 +3,15 @@
 //
 // Leadership moves only to a disk that is much faster. A fixed limit would move it in circles when all disks are slow.
 
-import type { Logger } from 'pino'
 import { majority } from '../../raft/quorum.ts'
 import type { MemberId, PeerDisks } from '../../raft/types.ts'
-import type { Clock } from '../../runtime/clock.ts'
+import type { NodeContext } from '../context.ts'
 import { spaceThresholds } from '../monitoring/free-space.ts'
 import type { DiskPart, DiskWait } from '../replica/disk-meter.ts'
 import type { Replica } from '../replica/replica.ts'
 import type { DiskReport, StatusMessage } from '../transport.ts'
 
-export type DiskMonitorOptions = {
-  readonly self: MemberId
-  readonly replica: Replica
-  /** The latest status of another member, while it is connected. */
-  readonly status: (peer: MemberId) => StatusMessage | undefined
-  readonly name: (peer: MemberId) => string
-  readonly electionMs: number
-  readonly clock: Clock
-  readonly logger: Logger
-}
+type DiskMonitorOptions = NodeContext & { readonly replica: Replica }
 
 /** A wait of this node that is long enough to be compared. `isStalled`: one write is overdue. Otherwise many were slow. */
 type Symptom = DiskWait & { readonly part: DiskPart; readonly isStalled: boolean }

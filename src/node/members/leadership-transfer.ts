@@ -2,44 +2,34 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import type { Member } from '../../raft/types.ts'
-import type { Clock } from '../../runtime/clock.ts'
+import type { NodeContext } from '../context.ts'
 import type { WaitOptions } from '../node-api.ts'
 import type { Replica } from '../replica/replica.ts'
-import type { Transport } from '../transport.ts'
-
-export type LeadershipTransferDependencies = {
-  readonly transport: Pick<Transport, 'self' | 'send'>
-  readonly clock: Clock
-  /** The election timeout, in milliseconds. */
-  readonly electionMs: number
-}
 
 export class LeadershipTransfer {
-  readonly #deps: LeadershipTransferDependencies
-  #waiters: (() => void)[] = []
+  readonly #context: NodeContext
+  readonly #waiters: (() => void)[] = []
 
-  constructor(deps: LeadershipTransferDependencies) {
-    this.#deps = deps
+  constructor(context: NodeContext) {
+    this.#context = context
   }
 
   /** Called when the role, the term or the leader has changed. */
   changed(): void {
-    const waiters = this.#waiters
-    this.#waiters = []
-    for (const wake of waiters) wake()
+    for (const wake of this.#waiters.splice(0)) wake()
   }
 
   /** Resolves at the next such change, or after `ms`. */
   change(ms: number): Promise<void> {
     return Promise.race([
       new Promise<void>((resolve) => this.#waiters.push(resolve)),
-      this.#deps.clock.sleep(ms),
+      this.#context.clock.sleep(ms),
     ])
   }
 
   /** Resolves when this member leads. Rejects with `no-leader`, with `deadline-exceeded`, or with the reason of the signal. */
   async to(target: Member, replica: Replica, { deadline, signal }: WaitOptions): Promise<void> {
-    const { clock } = this.#deps
+    const { clock } = this.#context
     while (replica.raft.leader !== target.peer) {
       signal?.throwIfAborted()
       if (clock.monotonic() >= deadline) {
@@ -56,7 +46,7 @@ export class LeadershipTransfer {
 
   /** Names a successor before this node stops, so that a rolling restart costs no election timeout (thesis 3.10). */
   async away(replica: Replica): Promise<void> {
-    const { clock, electionMs } = this.#deps
+    const { clock, electionMs } = this.#context
     const deadline = clock.monotonic() + electionMs * 2
     while (replica.raft.role === 'leader' && clock.monotonic() < deadline) {
       const successor = replica.successor()
@@ -70,7 +60,7 @@ export class LeadershipTransfer {
   }
 
   #request(replica: Replica, target: Member): void {
-    const { transport } = this.#deps
+    const { transport } = this.#context
     const { leader } = replica.raft
     if (leader === transport.self) replica.transferLeadership(target.peer)
     else if (leader !== undefined) transport.send(leader, { type: 'transferLeadership', to: target.id })

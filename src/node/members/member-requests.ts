@@ -2,21 +2,23 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import type { Configuration, MemberId } from '../../raft/types.ts'
-import type { Clock } from '../../runtime/clock.ts'
-import { type ChangeResponse, malformed, type RequestedChange, unsupported } from '../model/membership.ts'
+import type { NodeContext } from '../context.ts'
+import {
+  type ChangeAttempt,
+  type ChangeRefusal,
+  type ChangeResponse,
+  malformed,
+  type RequestedChange,
+  unsupported,
+} from '../model/membership.ts'
 import type { WaitOptions } from '../node-api.ts'
 import type { PeerRequest, PeerResponse } from '../transport.ts'
 
-export type MemberRequestDependencies = {
-  readonly self: MemberId
-  readonly clock: Clock
+type MemberRequestDependencies = Pick<NodeContext, 'self' | 'clock'> & {
   readonly leader: () => MemberId | undefined
   readonly configuration: Configuration
   /** Lets this node carry out the change, if it leads. */
-  readonly change: (
-    requested: RequestedChange,
-    options: { readonly again: boolean; readonly deadline: number },
-  ) => Promise<ChangeResponse>
+  readonly change: (requested: RequestedChange, options: ChangeAttempt) => Promise<ChangeResponse>
   readonly request: (peer: MemberId, request: PeerRequest, signal: AbortSignal) => Promise<PeerResponse>
   /** Resolves at the next change of role, term or leader, or after `ms`. */
   readonly statusChange: (ms: number) => Promise<void>
@@ -82,10 +84,6 @@ async function ask(
   }
 }
 
-function refusal({
-  code,
-  detail,
-  field,
-}: Omit<Extract<ChangeResponse, { type: 'notChanged' }>, 'type'>): TrivetError {
+function refusal({ code, detail, field }: ChangeRefusal): TrivetError {
   return new TrivetError(code, detail, { field })
 }

@@ -1,11 +1,10 @@
 // This node's role in the membership: which peers it admits and informs, which changes it makes, and whether it is a member itself.
 
 import { isDeepStrictEqual } from 'node:util'
-import type { Logger } from 'pino'
 import type { Member, MemberId } from '../../raft/types.ts'
-import type { Clock } from '../../runtime/clock.ts'
 import type { NodeAddress } from '../config/settings.ts'
-import type { RequestedChange } from '../model/membership.ts'
+import type { NodeContext } from '../context.ts'
+import type { ChangeAttempt, RequestedChange } from '../model/membership.ts'
 import type { WaitOptions } from '../node-api.ts'
 import type { Replica } from '../replica/replica.ts'
 import type {
@@ -16,7 +15,6 @@ import type {
   PeerRequest,
   PeerResponse,
   StatusMessage,
-  Transport,
 } from '../transport.ts'
 import type { Identity } from './founding.ts'
 import { requestChange } from './member-requests.ts'
@@ -24,18 +22,14 @@ import { MembershipController } from './membership-controller.ts'
 import type { OwnLog } from './own-log.ts'
 import { type KnownMembers, knownFrom, PeerConfigurations } from './peer-configurations.ts'
 
-export type MembersDependencies = {
+type MembersDependencies = NodeContext & {
   /** The nodes of the configuration file. */
   readonly nodes: readonly NodeAddress[]
   readonly identity: () => Identity
-  readonly transport: Transport
-  readonly clock: Clock
-  readonly electionMs: number
-  /** The latest status of a member, or of this node; undefined if it was not heard lately. */
-  readonly status: (peer: MemberId) => StatusMessage | undefined
+  /** Undefined while this node does not take part. */
+  readonly ownStatus: () => StatusMessage | undefined
   /** Resolves at the next change of role, term or leader, or after `ms`. */
   readonly statusChange: (ms: number) => Promise<void>
-  readonly logger: Logger
 }
 
 export type MemberRequest = Extract<PeerRequest, { type: 'changeMembers' | 'drain' }>
@@ -51,7 +45,6 @@ const claimMs = 120_000
 
 export class Members {
   readonly #deps: MembersDependencies
-  readonly #self: MemberId
   readonly #peerConfigurations: PeerConfigurations
   #replica: Replica | undefined
   #controller: MembershipController | undefined
@@ -68,22 +61,18 @@ export class Members {
 
   constructor(deps: MembersDependencies) {
     this.#deps = deps
-    this.#self = deps.transport.self
-    this.#peerConfigurations = new PeerConfigurations(this.#self)
+    this.#peerConfigurations = new PeerConfigurations(deps.self)
   }
 
   /** From now on the log of this replica decides who the members are. */
   follow(replica: Replica, ownLog: OwnLog): void {
-    const { transport, clock, electionMs, logger } = this.#deps
+    const { self, status, ownStatus, logger } = this.#deps
     this.#replica = replica
     this.#ownLog = ownLog
     this.#controller = new MembershipController({
-      self: this.#self,
+      ...this.#deps,
       replica,
-      clock,
-      electionMs,
-      status: (peer) =>
-        peer === this.#self || transport.isConnected(peer) ? this.#deps.status(peer) : undefined,
+      status: (peer) => (peer === self ? ownStatus() : status(peer)),
       drain: (member) => this.#drainMember(member),
       note: (sentence, about) => logger.info(about, sentence),
     })
@@ -160,7 +149,7 @@ export class Members {
     const { nodes, identity } = this.#deps
     const peers = new Map<MemberId, { readonly peer: MemberId; id: string; addresses: Set<string> }>()
     const admit = ({ peer, id }: Pick<NodeAddress, 'peer' | 'id'>, ...addresses: string[]) => {
-      if (peer === this.#self) return
+      if (peer === this.#deps.self) return
       const known = peers.get(peer) ?? { peer, id, addresses: new Set() }
       peers.set(peer, known)
       known.id = id
@@ -169,9 +158,7 @@ export class Members {
     const isKnowing = identity().type === 'founded' || this.present.length > 0
     if (!isKnowing) for (const node of nodes) admit(node, node.p2p)
     else {
-      const configurations = this.#replica?.raft.log.configurations ?? []
-      const past = configurations.flatMap((at) => at.configuration.members)
-      for (const member of [...past, ...this.#peerConfigurations.named]) admit(member)
+      for (const member of this.#admitted) admit(member)
       const fromFile = new Map(nodes.map((node) => [node.peer, node.p2p]))
       for (const member of this.#isRemoved ? [] : [...this.present, ...this.newest]) {
         // The address in the file comes first, because the node may have moved since the cluster learned its address.
@@ -189,15 +176,14 @@ export class Members {
 
   /** Called when another configuration counts, or another one is the last committed. */
   configurationChanged(): void {
-    this.#retain()
+    this.#peerConfigurations.retain(this.#known, new Set(this.#admitted.map(({ peer }) => peer)))
     this.#apply()
   }
 
-  #retain(): void {
+  /** The members of every configuration in the log, and those that peers have named. */
+  get #admitted(): readonly Member[] {
     const configurations = this.#replica?.raft.log.configurations ?? []
-    const past = configurations.flatMap((at) => at.configuration.members)
-    const admitted = new Set([...past, ...this.#peerConfigurations.named].map(({ peer }) => peer))
-    this.#peerConfigurations.retain(this.#known, admitted)
+    return [...configurations.flatMap((at) => at.configuration.members), ...this.#peerConfigurations.named]
   }
 
   #apply(): void {
@@ -251,7 +237,7 @@ export class Members {
     const identity = this.#deps.identity()
     if (identity.type !== 'founded') return
     const { stores, configuration } = identity.founding
-    if (stores.length === 0 || !configuration.members.some(({ peer }) => peer === this.#self)) return
+    if (stores.length === 0 || !configuration.members.some(({ peer }) => peer === this.#deps.self)) return
     const why =
       `it has bootstrapped a second cluster, while ${id} has it as a member of cluster ${clusterId}. If ${id} is a leftover, stop it, and ` +
       `this node serves again after two minutes. Only if ${id} has the data that you want, empty this node, and start it with a file that names ${id} or recover the cluster from there`
@@ -307,13 +293,11 @@ export class Members {
   async change(requested: RequestedChange, options: WaitOptions): Promise<void> {
     const { clock, statusChange, transport } = this.#deps
     const index = await requestChange(requested, options, {
-      self: this.#self,
-      clock,
+      ...this.#deps,
       leader: () => this.#replica?.raft.leader,
       configuration: { members: this.newest },
       change: (wanted, how) => this.#change(wanted, how),
       request: (peer, request, signal) => transport.request(peer, request, { signal }),
-      statusChange,
     })
     // Wait a little, so that the next request to this node sees the change. A node that was removed may never hear of it.
     const enough = Math.min(options.deadline, clock.monotonic() + 500)
@@ -329,7 +313,7 @@ export class Members {
     return this.#change(requested, { again, deadline: this.#deps.clock.monotonic() + timeoutMs })
   }
 
-  async #change(requested: RequestedChange, options: { readonly again: boolean; readonly deadline: number }) {
+  async #change(requested: RequestedChange, options: ChangeAttempt) {
     return (
       this.#controller?.change(requested, options) ??
       ({ type: 'notChanged', code: 'no-leader', detail: 'This node has not joined the cluster yet' } as const)
@@ -338,7 +322,7 @@ export class Members {
 
   async #drainMember({ peer, id }: Member): Promise<void> {
     const { transport, clock, logger } = this.#deps
-    if (peer === this.#self) return this.#drain()
+    if (peer === this.#deps.self) return this.#drain()
     if (!transport.isConnected(peer)) return
     const signal = clock.timeout(drainMs.finishing + 500)
     try {

@@ -8,10 +8,11 @@ import { isDemotedSince } from '../../raft/legacy/boots.ts'
 import { byLog, isNamed, isRegistered, namesLogs, speaksFor } from '../../raft/log-identity.ts'
 import type { Raft } from '../../raft/raft.ts'
 import type { ChangeResult, Configuration, Member, MemberId } from '../../raft/types.ts'
-import type { Clock } from '../../runtime/clock.ts'
 import { supports } from '../../store/model/features.ts'
+import type { NodeContext } from '../context.ts'
 import { isReachedFrom } from '../model/addresses.ts'
 import {
+  type ChangeAttempt,
   type ChangeResponse,
   type Composed,
   type Correction,
@@ -31,11 +32,8 @@ type ChangingReplica = {
   changeConfiguration(configuration: Configuration): ChangeResult
 }
 
-export type ControllerDependencies = {
-  readonly self: MemberId
+export type ControllerDependencies = Pick<NodeContext, 'self' | 'clock' | 'electionMs'> & {
   readonly replica: ChangingReplica
-  readonly clock: Clock
-  readonly electionMs: number
   /** The latest status of a member, or of this node; undefined if the member is silent or not connected. */
   readonly status: (peer: MemberId) => StatusMessage | undefined
   /** Lets a member take no more requests and finish those that it has. It always resolves, after a short while at the latest. */
@@ -61,21 +59,15 @@ export class MembershipController {
   #checkAt = 0
   /** A start waits to be registered. Its node is not ready before that. */
   #isRegistering = false
-  #waiters: (() => void)[] = []
+  readonly #waiters: (() => void)[] = []
   #closed = false
 
   constructor(deps: ControllerDependencies) {
     this.#deps = deps
   }
 
-  /**
-   * Carries out a request, if this node leads. `again`: the same request was sent before and its outcome is unknown, so it is no mistake if it is
-   * already fulfilled. `deadline` is a time of `performance.now()`. Never rejects.
-   */
-  async change(
-    requested: RequestedChange,
-    options: { readonly again: boolean; readonly deadline: number },
-  ): Promise<ChangeResponse> {
+  /** Carries out a request, if this node leads. With `again` it is no mistake if it is already fulfilled. Never rejects. */
+  async change(requested: RequestedChange, options: ChangeAttempt): Promise<ChangeResponse> {
     if (this.#requested !== undefined)
       return inProgress(`the request to ${describe(this.#requested)} is in progress`)
     this.#requested = requested
@@ -101,9 +93,7 @@ export class MembershipController {
 
   /** See `Members.tick`. */
   tick(): void {
-    const waiters = this.#waiters
-    this.#waiters = []
-    for (const wake of waiters) wake()
+    this.#wakeAll()
     if (!this.#leads) {
       this.#learners.clear()
       this.#isRegistering = false
@@ -141,9 +131,11 @@ export class MembershipController {
   /** Answers all waiting requests. */
   close(): void {
     this.#closed = true
-    const waiters = this.#waiters
-    this.#waiters = []
-    for (const wake of waiters) wake()
+    this.#wakeAll()
+  }
+
+  #wakeAll(): void {
+    for (const wake of this.#waiters.splice(0)) wake()
   }
 
   get #leads(): boolean {
@@ -168,10 +160,7 @@ export class MembershipController {
 
   // ── what operators request ──────────────────────────────────────────────────────────────────────────────────────
 
-  async #propose(
-    requested: RequestedChange,
-    options: { readonly again: boolean; readonly deadline: number },
-  ): Promise<ChangeResponse> {
+  async #propose(requested: RequestedChange, options: ChangeAttempt): Promise<ChangeResponse> {
     for (;;) {
       if (!this.#leads) return notLeading
       const composed = this.#compose(requested)
@@ -236,7 +225,7 @@ export class MembershipController {
   async #settled(
     requested: RequestedChange,
     composed: Exclude<Composed, { type: 'changed' }>,
-    { again, deadline }: { readonly again: boolean; readonly deadline: number },
+    { again, deadline }: ChangeAttempt,
   ): Promise<ChangeResponse> {
     const { log, term } = this.#deps.replica.raft
     const { index } = log.configuration
@@ -244,9 +233,7 @@ export class MembershipController {
     if (composed.type === 'unchanged' || (again && isDone(this.#configuration, requested)))
       return this.#committed({ index, term: log.term(index) ?? term }, deadline)
     const { code, detail, field } = composed
-    return field === undefined
-      ? { type: 'notChanged', code, detail }
-      : { type: 'notChanged', code, detail, field }
+    return { type: 'notChanged', code, detail, ...(field && { field }) }
   }
 
   #isWell(peer: MemberId): boolean {
@@ -416,17 +403,14 @@ export class CatchUp {
 
 /** Whether the configuration already has the change that the request asks for. */
 function isDone({ members }: Configuration, requested: RequestedChange): boolean {
-  const has = (peer: MemberId, id: string) =>
-    members.some((member) => member.peer === peer && member.id === id)
   switch (requested.type) {
     case 'add':
-      return has(requested.newcomer.peer, requested.newcomer.id)
+    case 'replace':
+      return members.some(({ peer, id }) => peer === requested.newcomer.peer && id === requested.newcomer.id)
     case 'promoteReplica':
       return members.some((member) => member.id === requested.id && !member.readOnly)
     case 'remove':
       return !members.some((member) => member.id === requested.id)
-    case 'replace':
-      return has(requested.newcomer.peer, requested.newcomer.id)
     default:
       return requested satisfies never
   }

@@ -1,21 +1,18 @@
 // Notices that this node runs on a log which the cluster no longer counts, and gives the log a new identity (`safety.md`, rule 7).
 
-import type { Logger } from 'pino'
 import type { Log } from '../../raft/log.ts'
 import { isNamed, wentBack } from '../../raft/log-identity.ts'
-import type { LogIdentity, Member, MemberId, RaftStatus } from '../../raft/types.ts'
+import type { LogIdentity, Member, RaftStatus } from '../../raft/types.ts'
+import type { NodeContext } from '../context.ts'
 import type { KnownMembers } from './peer-configurations.ts'
 
-export type OwnLogOptions = {
-  readonly self: MemberId
+export type OwnLogOptions = Pick<NodeContext, 'self' | 'logger' | 'onFatal'> & {
   readonly replica: {
     readonly status: Pick<RaftStatus, 'identity' | 'rebuilding'>
     readonly raft: { readonly log: Pick<Log, 'configurations'> }
   }
   /** Gives the log a new identity: on the disk, in the core and for peers. */
   readonly renew: (why: string) => Promise<void>
-  readonly onFatal: (error: Error) => void
-  readonly logger: Logger
 }
 
 /** Two processes with one key take the membership from each other in turn. So a process stops after so many renewals. */

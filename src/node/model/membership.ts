@@ -8,21 +8,23 @@ import { namesLogs } from '../../raft/log-identity.ts'
 import { majority } from '../../raft/quorum.ts'
 import type { Configuration, LogIdentity, Member, MemberId, NamedLog } from '../../raft/types.ts'
 import { supports } from '../../store/model/features.ts'
+import { isName } from '../../store/model/names.ts'
 import type { Newcomer } from '../node-api.ts'
 import { isHttpAddress, isPeerAddress, isReachedFrom } from './addresses.ts'
-import { isName } from './names.ts'
+
+/** Why a change is not made. */
+export type ChangeRefusal = {
+  readonly code: ErrorCode
+  readonly detail: string
+  readonly field?: 'id' | 'http' | 'p2p' | 'peer'
+}
 
 /** The result of a request. */
 export type ChangeResponse =
   /** The change is committed, by the configuration at this index or by an earlier one. */
   | { readonly type: 'changed'; readonly index: number }
   /** `no-leader`: nothing entered this log. `outcome-unknown`: the change is in the log, and may or may not be committed. */
-  | {
-      readonly type: 'notChanged'
-      readonly code: ErrorCode
-      readonly detail: string
-      readonly field?: 'id' | 'http' | 'p2p' | 'peer'
-    }
+  | ({ readonly type: 'notChanged' } & ChangeRefusal)
 
 /** A change that an operator asks for. `force`: make it even if the remaining voters may not be enough for a quorum. */
 export type RequestedChange =
@@ -37,6 +39,9 @@ export type RequestedChange =
       readonly newcomer: Newcomer
       readonly force: boolean
     }
+
+/** `again`: the same change was asked for before, and its outcome is unknown. `deadline` is a time of `performance.now()`. */
+export type ChangeAttempt = { readonly again: boolean; readonly deadline: number }
 
 /** A change that the leader makes by itself. */
 export type Correction =
@@ -57,14 +62,13 @@ export type Composed =
   | { readonly type: 'changed'; readonly configuration: Configuration }
   /** The configuration is already as wanted. */
   | { readonly type: 'unchanged' }
-  | {
-      readonly type: 'refused'
-      readonly code: ErrorCode
-      readonly detail: string
-      readonly field?: 'id' | 'http' | 'p2p' | 'peer'
-      /** The refusal may pass soon, because these members may only not have been heard yet. */
-      readonly awaits?: readonly MemberId[]
-    }
+  | Refused
+
+type Refused = ChangeRefusal & {
+  readonly type: 'refused'
+  /** The refusal may pass soon, because these members may only not have been heard yet. */
+  readonly awaits?: readonly MemberId[]
+}
 
 /** The largest number of members. Nodes refuse a longer configuration from the wire. */
 export const maxMembers = 100
@@ -108,13 +112,13 @@ export function compose(
 export function unsupported(
   { members }: Configuration,
   change: RequestedChange | Correction,
-): Extract<Composed, { type: 'refused' }> | undefined {
+): Refused | undefined {
   const isAboutReplica =
     change.type === 'promoteReplica' || ('newcomer' in change && change.newcomer.readOnly === true)
   const older = members.filter(({ commandVersion }) => !supports(commandVersion, 'readReplicas'))
   if (!isAboutReplica || older.length === 0) return undefined
   const detail = `A member runs an older version of Trivet: ${older.map(({ id }) => id).join(', ')} must be upgraded before the cluster can have read replicas`
-  return { type: 'refused', code: 'not-ready', detail }
+  return refused('not-ready', detail)
 }
 
 function promoteReplica({ members }: Configuration, id: string): Composed {
@@ -157,34 +161,29 @@ function add(
   const error = errorIn({ id, http, p2p, peer })
   if (error !== undefined) return error
   const sameId = members.find((member) => member.id === id)
-  if (sameId !== undefined) {
-    const detail = `${id} is a member already, with peer id ${sameId.peer}`
-    return { type: 'refused', code: 'member-exists', detail, field: 'id' }
-  }
+  if (sameId !== undefined)
+    return refused('member-exists', `${id} is a member already, with peer id ${sameId.peer}`, 'id')
   // The peer id must differ even from that of the member that is replaced, because a node that lost its data must not come back as the one
   // that has voted.
   const known = configuration.members.find((member) => member.peer === peer)
   if (known !== undefined) {
     const detail = `${known.id} is a member with this peer id already; a node with an empty data directory needs a new key`
-    return { type: 'refused', code: 'member-exists', detail, field: 'peer' }
+    return refused('member-exists', detail, 'peer')
   }
   for (const [field, address] of [['http', http] as const, ['p2p', p2p] as const]) {
-    const refused = (detail: string) => ({ type: 'refused', code: 'invalid-request', detail, field }) as const
     const other = members.find((member) => member[field] === address)
-    if (other !== undefined) return refused(`${other.id} already has this address`)
+    if (other !== undefined) return refused('invalid-request', `${other.id} already has this address`, field)
     const others = members.map((member) => member[field])
     if (!isReachedFrom(others, address)) {
-      return refused(
-        `Expected an address where others reach ${id}, found ${address}, which they cannot reach`,
-      )
+      const detail = `Expected an address where others reach ${id}, found ${address}, which they cannot reach`
+      return refused('invalid-request', detail, field)
     }
   }
-  if (members.length >= maxMembers) {
-    return { type: 'refused', code: 'invalid-request', detail: `A cluster has at most ${maxMembers} members` }
-  }
+  if (members.length >= maxMembers)
+    return refused('invalid-request', `A cluster has at most ${maxMembers} members`)
   if (readOnly && members.filter((member) => member.readOnly).length >= maxReadReplicas) {
     const detail = `A cluster must have at most ${maxReadReplicas} read replicas: remove one first`
-    return { type: 'refused', code: 'invalid-request', detail }
+    return refused('invalid-request', detail)
   }
   // The version of its program becomes known when the node reports it. A node that is too old for the state does not join (`founding.ts`).
   const commandVersion = commonCommandVersion(configuration)
@@ -202,24 +201,32 @@ function add(
 }
 
 /** The refusal of a request that no configuration would allow. Such a request does not fit into a message to the leader either. */
-export function malformed(requested: RequestedChange): Extract<Composed, { type: 'refused' }> | undefined {
+export function malformed(requested: RequestedChange): Refused | undefined {
   const existing =
     requested.type === 'add' ? undefined : requested.type === 'replace' ? requested.replaces : requested.id
   if (existing !== undefined && !isName(existing)) return noMember(existing)
   return 'newcomer' in requested ? errorIn(requested.newcomer) : undefined
 }
 
-function noMember(id: string): Extract<Composed, { type: 'refused' }> {
-  return { type: 'refused', code: 'not-found', detail: `${id} is not a member of this cluster`, field: 'id' }
+function refused(code: ErrorCode, detail: string, field?: ChangeRefusal['field']): Refused {
+  return { type: 'refused', code, detail, ...(field && { field }) }
 }
 
-function errorIn(newcomer: Newcomer): Extract<Composed, { type: 'refused' }> | undefined {
-  const wrong = (field: Exclude<keyof Newcomer, 'readOnly'>, expected: string) => ({
-    type: 'refused' as const,
-    code: 'invalid-request' as const,
-    detail: `Expected ${expected}, found ${JSON.stringify(newcomer[field].slice(0, 300))}`,
-    field,
-  })
+function noMember(id: string): Refused {
+  return refused('not-found', `${id} is not a member of this cluster`, 'id')
+}
+
+function lastVoter(id: string): Refused {
+  return refused('quorum-at-risk', `${id} is the last voter of this cluster`)
+}
+
+function errorIn(newcomer: Newcomer): Refused | undefined {
+  const wrong = (field: Exclude<keyof Newcomer, 'readOnly'>, expected: string) =>
+    refused(
+      'invalid-request',
+      `Expected ${expected}, found ${JSON.stringify(newcomer[field].slice(0, 300))}`,
+      field,
+    )
   if (!isName(newcomer.id)) return wrong('id', 'a node id of lower-case letters, digits, - and _')
   if (!isHttpAddress(newcomer.http))
     return wrong('http', 'an address like http://127.0.0.1:7001, without a path')
@@ -237,9 +244,7 @@ function remove(
   const leaving = configuration.members.find((member) => member.id === id)
   if (leaving === undefined) return noMember(id)
   const left = configuration.members.filter((member) => member !== leaving)
-  if (!left.some((member) => member.voter)) {
-    return { type: 'refused', code: 'quorum-at-risk', detail: `${id} is the last voter of this cluster` }
-  }
+  if (!left.some((member) => member.voter)) return lastVoter(id)
   const next: Composed =
     change.type === 'remove'
       ? { type: 'changed', configuration: { members: left } }
@@ -257,9 +262,7 @@ function correct(
   isWell: (peer: MemberId) => boolean,
 ): Composed {
   const present = configuration.members.find((member) => member.peer === change.peer)
-  if (present === undefined) {
-    return { type: 'refused', code: 'not-found', detail: `${change.peer} is not a member of this cluster` }
-  }
+  if (present === undefined) return refused('not-found', `${change.peer} is not a member of this cluster`)
   const next: Member = {
     ...present,
     http: change.http ?? present.http,
@@ -271,13 +274,7 @@ function correct(
   }
   if (JSON.stringify(next) === JSON.stringify(present)) return { type: 'unchanged' }
   const members = configuration.members.map((member) => (member === present ? next : member))
-  if (!members.some((member) => member.voter)) {
-    return {
-      type: 'refused',
-      code: 'quorum-at-risk',
-      detail: `${present.id} is the last voter of this cluster`,
-    }
-  }
+  if (!members.some((member) => member.voter)) return lastVoter(present.id)
   const isVoteChange = next.voter !== present.voter
   return (
     (isVoteChange ? risk({ members }, isWell) : undefined) ?? { type: 'changed', configuration: { members } }
@@ -285,10 +282,7 @@ function correct(
 }
 
 /** Returns a refusal if too few voters of this configuration are known to be healthy, because it might never be committed. */
-function risk(
-  { members }: Configuration,
-  isWell: (peer: MemberId) => boolean,
-): Extract<Composed, { type: 'refused' }> | undefined {
+function risk({ members }: Configuration, isWell: (peer: MemberId) => boolean): Refused | undefined {
   const voters = members.filter((member) => member.voter)
   const unhealthy = voters.filter((member) => !isWell(member.peer))
   const needed = majority(voters.length)

@@ -4,9 +4,10 @@ import { errorCodes } from '../../protocol/errors.ts'
 import * as Type from '../../protocol/json-schema.ts'
 import { usageLimits } from '../../protocol/usage.ts'
 import { rememberedStarts } from '../../raft/log-identity.ts'
+import { maxValueBytes } from '../../store/model/bounds.ts'
+import { holderPattern, maxNameLength, namePattern, titlePattern } from '../../store/model/names.ts'
 import { fileNamePattern, maxFiles } from '../../store/snapshots/files.ts'
 import { maxMembers } from './membership.ts'
-import { holderPattern, maxNameLength, maxValueBytes, namePattern, titlePattern } from './names.ts'
 
 /** An object with these fields and no others. Unknown fields are removed before the check (`wire/wire.ts`). */
 function object<P extends Type.Properties>(properties: P) {

@@ -1,18 +1,12 @@
 // Follows a damaged state from its verdict to its removal. It is kept for as long as it may be the only copy of its keys.
 
 import { join } from 'node:path'
-import type { Disk } from '../../store/disk/disk.ts'
 import type { Wal } from '../../store/wal/wal.ts'
+import type { DataDirectory } from './data-directory.ts'
 import type { Repairs } from './repairs.ts'
 import { condemnedName, readVerdict, removeVerdict, type Verdict, writeVerdict } from './verdict.ts'
 
-type CondemnedStateOptions = {
-  readonly disk: Disk
-  /** The data directory. It must be locked before any method is called. */
-  readonly directory: string
-  readonly repairs: () => Repairs
-  readonly onNotice: (error: Error) => void
-}
+type CondemnedStateOptions = DataDirectory & { readonly repairs: () => Repairs }
 
 export class CondemnedState {
   readonly #options: CondemnedStateOptions

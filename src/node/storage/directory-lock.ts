@@ -4,7 +4,8 @@ import { join } from 'node:path'
 import { type Disk, hasCode } from '../../store/disk/disk.ts'
 import type { StateLevel } from '../../store/engine/level.ts'
 import { StateDamagedError } from '../../store/rows/record.ts'
-import { isFullDisk } from './state-directories.ts'
+import type { DataPath } from './data-directory.ts'
+import { isFullDisk, type StateDirectoriesOptions } from './state-directories.ts'
 
 /** Held until it is closed, or until the process has ended. */
 export type DirectoryLock = Pick<StateLevel, 'close'>
@@ -13,11 +14,9 @@ export type DirectoryLock = Pick<StateLevel, 'close'>
  * Locks an existing data directory. The lock is that of a LevelDB without rows, so it exists whatever happens to log and state. Rejects
  * with a sentence for the operator if another process has the lock.
  */
-export async function lockDirectory(options: {
-  readonly disk: Disk
-  readonly directory: string
-  readonly openLevel: (directory: string) => Promise<StateLevel>
-}): Promise<DirectoryLock> {
+export async function lockDirectory(
+  options: Pick<StateDirectoriesOptions, keyof DataPath | 'openLevel'>,
+): Promise<DirectoryLock> {
   const { disk, directory, openLevel } = options
   const path = join(directory, 'lock')
   const open = async (): Promise<StateLevel> => {

@@ -6,10 +6,9 @@
 import { join } from 'node:path'
 import { bootAfterLoss } from '../../raft/legacy/boots.ts'
 import type { MemberId } from '../../raft/types.ts'
-import type { Clock } from '../../runtime/clock.ts'
-import type { Disk } from '../../store/disk/disk.ts'
 import { readSmallFile, removeSmallFile, writeSmallFile } from '../../store/disk/small-file.ts'
 import { listSegments, type SalvagedHeader, salvageLog } from '../../store/wal/wal-segment.ts'
+import type { DataDirectory } from './data-directory.ts'
 
 /**
  * The log of this node takes the place of another. `boot` is for members that know no identities of logs (`raft/legacy/boots.ts`), and is
@@ -24,13 +23,7 @@ export type Rebuilding = {
 /** The content of the file. `aside` is undefined if there was nothing to move. */
 type LostLogMark = Rebuilding & { readonly aside?: string }
 
-type LostLogOptions = {
-  readonly disk: Disk
-  /** The node's data directory. */
-  readonly directory: string
-  readonly self: MemberId
-  readonly clock: Clock
-}
+type LostLogOptions = DataDirectory & { readonly self: MemberId }
 
 const prefix = 'log.damaged-'
 

@@ -6,12 +6,11 @@
 
 import { join } from 'node:path'
 import type { Configuration, HardState, Position } from '../../raft/types.ts'
-import type { Clock } from '../../runtime/clock.ts'
-import type { Disk } from '../../store/disk/disk.ts'
 import type { Founding } from '../../store/model/types.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
 import { type LogBase, LogError, Wal } from '../../store/wal/wal.ts'
 import type { LogOptions } from '../../store/wal/wal-options.ts'
+import type { DataDirectory } from './data-directory.ts'
 import type { LostLog } from './lost-log.ts'
 import type { Repairs } from './repairs.ts'
 import type { FoundState, SoundState, StateDirectories } from './state-directories.ts'
@@ -59,12 +58,7 @@ type LogCheck =
   | { readonly type: 'sound'; readonly base: LogBase }
   | { readonly type: 'damaged'; readonly why: string }
 
-type OpenerOptions = {
-  readonly disk: Disk
-  /** The data directory. It must be locked. */
-  readonly directory: string
-  readonly clock: Clock
-  readonly onNotice: (error: Error) => void
+type OpenerOptions = DataDirectory & {
   readonly log: LogOptions
   readonly states: StateDirectories
   readonly records: Records

@@ -11,16 +11,15 @@
 import { join } from 'node:path'
 import { assert } from '../../raft/assert.ts'
 import type { Position } from '../../raft/types.ts'
-import type { Clock } from '../../runtime/clock.ts'
 import type { Disk } from '../../store/disk/disk.ts'
 import { readSmallFile, removeSmallFile, writeSmallFile } from '../../store/disk/small-file.ts'
-import type { StateLevel } from '../../store/engine/level.ts'
 import type { Founding } from '../../store/model/types.ts'
 import { refound } from '../../store/snapshots/refound.ts'
 import { StateMachine } from '../../store/state-machine.ts'
 import { LogError, Wal } from '../../store/wal/wal.ts'
 import type { LogOptions } from '../../store/wal/wal-options.ts'
 import { listSegments } from '../../store/wal/wal-segment.ts'
+import type { StateDirectoriesOptions } from './state-directories.ts'
 import { forgetProof } from './state-proof.ts'
 
 export type RecoveryPlan = {
@@ -67,11 +66,7 @@ export async function nextAside(disk: Disk, directory: string): Promise<string> 
   return prefix + (Math.max(0, ...numbers) + 1)
 }
 
-export type FinishOptions = {
-  /** The data directory of the node, which must be locked. */
-  readonly directory: string
-  readonly openLevel: (directory: string) => Promise<StateLevel>
-  readonly clock: Clock
+type FinishOptions = StateDirectoriesOptions & {
   /** The place and the options of the log. */
   readonly log: LogOptions
 }

@@ -3,7 +3,6 @@
 import { join } from 'node:path'
 import { assert } from '../../raft/assert.ts'
 import type { Configuration, MemberId, Position } from '../../raft/types.ts'
-import type { Clock } from '../../runtime/clock.ts'
 import { readSmallFile } from '../../store/disk/small-file.ts'
 import type { StateLevel } from '../../store/engine/level.ts'
 import { revisionAfterLoss } from '../../store/model/revisions.ts'
@@ -22,11 +21,7 @@ import { forgetProof, proveState } from './state-proof.ts'
 import { Storage, type StorageOptions } from './storage.ts'
 import { condemnedName, verdictOn } from './verdict.ts'
 
-export type RecoveryDirectory = Pick<
-  StorageOptions,
-  'disk' | 'directory' | 'self' | 'openLevel' | 'checkFiles' | 'reserveBytes'
-> & {
-  readonly clock: Clock
+export type RecoveryDirectory = Omit<StorageOptions, 'onNotice' | 'onFailure'> & {
   readonly drawClusterId: () => string
 }
 

@@ -1,9 +1,8 @@
 // Keeps a record of what this node has repaired and when. A second repair soon after the first stops the node (rule 9).
 
 import { join } from 'node:path'
-import type { Clock } from '../../runtime/clock.ts'
-import type { Disk } from '../../store/disk/disk.ts'
 import { readSmallFile, writeSmallFile } from '../../store/disk/small-file.ts'
+import type { DataDirectory } from './data-directory.ts'
 
 /** One repair. `at` is a time in ISO 8601. `values`: deleted value files were written again, and nothing was lost. */
 export type Repair = { readonly at: string; readonly what: 'log' | 'state' | 'values'; readonly why: string }
@@ -14,22 +13,18 @@ const hour = 3_600_000
 const kept = 20
 
 export class Repairs {
-  readonly #disk: Disk
+  readonly #options: DataDirectory
   readonly #path: string
-  readonly #directory: string
-  readonly #clock: Clock
   #repairs: readonly Repair[]
   #recent: readonly Repair[] = []
 
-  private constructor(options: RepairsOptions, repairs: readonly Repair[]) {
-    this.#disk = options.disk
-    this.#directory = options.directory
+  private constructor(options: DataDirectory, repairs: readonly Repair[]) {
+    this.#options = options
     this.#path = join(options.directory, 'repairs.json')
-    this.#clock = options.clock
     this.#repairs = repairs
   }
 
-  static async open(options: RepairsOptions): Promise<Repairs> {
+  static async open(options: DataDirectory): Promise<Repairs> {
     const stored = await readSmallFile(options.disk, join(options.directory, 'repairs.json'))
     if (stored === 'damaged') {
       options.onNotice(
@@ -58,34 +53,27 @@ export class Repairs {
   /** If the last repair was less than an hour ago by this clock, throws the error that stops the node. */
   #check(why: string): void {
     const last = this.#repairs.findLast(({ what }) => what !== 'values')
-    if (last === undefined || Math.abs(this.#clock.wall() - Date.parse(last.at)) >= hour) return
+    if (last === undefined || Math.abs(this.#options.clock.wall() - Date.parse(last.at)) >= hour) return
     throw new Error(
       `ALARM: ${why} The last repair of this node was at ${last.at} (${last.why}), less than an hour ago, so its disk is ` +
         `not to be trusted and the node stops. Check the disk; then remove ${this.#path} and start the node, or replace it as ` +
-        `a member. It tries again by itself when it is started an hour after that repair. Data directory: ${this.#directory}.`,
+        `a member. It tries again by itself when it is started an hour after that repair. Data directory: ${this.#options.directory}.`,
     )
   }
 
   /** Removes the repairs with this reason, durably, because the damage was none. They no longer count against the disk. */
   async withdraw(why: string): Promise<void> {
     this.#repairs = this.#repairs.filter((repair) => repair.why !== why)
-    await writeSmallFile(this.#disk, this.#path, { repairs: this.#repairs })
+    await writeSmallFile(this.#options.disk, this.#path, { repairs: this.#repairs })
   }
 
   /** Adds a repair to the record, durably. */
   async add(repair: Omit<Repair, 'at'>): Promise<void> {
-    const added = { at: new Date(this.#clock.wall()).toISOString(), ...repair }
+    const added = { at: new Date(this.#options.clock.wall()).toISOString(), ...repair }
     this.#repairs = [...this.#repairs, added].slice(-kept)
     this.#recent = [...this.#recent, added]
-    await writeSmallFile(this.#disk, this.#path, { repairs: this.#repairs })
+    await writeSmallFile(this.#options.disk, this.#path, { repairs: this.#repairs })
   }
-}
-
-type RepairsOptions = {
-  readonly disk: Disk
-  readonly directory: string
-  readonly clock: Clock
-  readonly onNotice: (error: Error) => void
 }
 
 function isRecord(stored: object | string): stored is { readonly repairs: readonly Repair[] } {

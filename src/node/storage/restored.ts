@@ -1,15 +1,15 @@
 // Remembers for which restore an operator has declared the data directory a copy, so that a pod may restart with the same flags.
 
 import { join } from 'node:path'
-import type { Disk } from '../../store/disk/disk.ts'
 import { readSmallFile, writeSmallFile } from '../../store/disk/small-file.ts'
+import type { DataPath } from './data-directory.ts'
 
 /** Says that the data directory was put back from a copy. `true` counts at every start, and a label only at the first start that has it. */
 export type Restored = boolean | string
 
 /** Runs `declare`, unless the directory is not declared restored, or was under this label before. */
 export async function onceRestored(
-  options: { readonly disk: Disk; readonly directory: string; readonly restored?: Restored | undefined },
+  options: DataPath & { readonly restored?: Restored | undefined },
   declare: () => Promise<void>,
 ): Promise<void> {
   const { disk, directory, restored = false } = options

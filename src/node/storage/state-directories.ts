@@ -1,8 +1,8 @@
 // The LevelDB directories of a node, `state-<n>`: lists them, names the next one, opens and removes them.
 
 import { join } from 'node:path'
-import type { Clock } from '../../runtime/clock.ts'
 import type { DiskFile } from '../../store/disk/disk.ts'
+import type { Reserve } from '../../store/disk/reserve.ts'
 import type { StateFailure } from '../../store/engine/failure.ts'
 import type { StateLevel } from '../../store/engine/level.ts'
 import { refuseUnreadable } from '../../store/engine/level-readable.ts'
@@ -14,20 +14,20 @@ import type { VerifyOptions } from '../../store/snapshots/verify.ts'
 import { StateMachine } from '../../store/state-machine.ts'
 import { removeUnfinishedFiles } from '../../store/values/unfinished-files.ts'
 import type { WatchLogLimits } from '../../store/watch-log/watch-log.ts'
+import type { DataDirectory } from './data-directory.ts'
 import { forgetProof, type Proof, proveState, recordReading, type StateProofOptions } from './state-proof.ts'
 
-export type StateDirectoriesOptions = StateProofOptions & {
-  readonly openLevel: (directory: string) => Promise<StateLevel>
-  readonly clock: Clock
-  /** Smaller ones are for tests. */
-  readonly watchLog?: WatchLogLimits | undefined
-  readonly overlayBytes?: number | undefined
-  readonly sizes?: StateSizes | undefined
-  readonly onFailure: (failure: StateFailure) => void
-  readonly onNotice: (error: Error) => void
-  /** Frees some space on a full disk. Returns false if there is nothing to free. */
-  readonly makeRoom: () => Promise<boolean>
-}
+export type StateDirectoriesOptions = DataDirectory &
+  StateProofOptions & {
+    /** Opens the LevelDB in this directory, which locks it against other processes. */
+    readonly openLevel: (directory: string) => Promise<StateLevel>
+    /** Smaller ones are for tests. */
+    readonly watchLog?: WatchLogLimits | undefined
+    readonly overlayBytes?: number | undefined
+    readonly sizes?: StateSizes | undefined
+    /** Called when the state machine has ended. */
+    readonly onFailure: (failure: StateFailure) => void
+  }
 
 export type SoundState = { readonly type: 'sound'; readonly name: string; readonly machine: StateMachine }
 
@@ -46,12 +46,14 @@ export type FoundState =
 
 export class StateDirectories {
   readonly #options: StateDirectoriesOptions
+  readonly #reserve: Reserve
   /** The highest number used. No number is used twice by a process, even if its directory was removed. */
   #highest = -1
   /** What was known of the rows of the state that was opened last. */
   #proof: { readonly name: string; readonly proof: Proof } | undefined
 
-  constructor(options: StateDirectoriesOptions) {
+  constructor(options: StateDirectoriesOptions, reserve: Reserve) {
+    this.#reserve = reserve
     this.#options = options
   }
 
@@ -98,7 +100,7 @@ export class StateDirectories {
   }
 
   async #openLevel(name: string): Promise<StateLevel> {
-    const { disk, directory, openLevel, makeRoom } = this.#options
+    const { disk, directory, openLevel } = this.#options
     const path = join(directory, name)
     try {
       return await openLevel(path)
@@ -108,7 +110,10 @@ export class StateDirectories {
           cause: error,
         })
       }
-      if (!isFullDisk(error) || !((await removeUnfinishedFiles(disk, path)) || (await makeRoom())))
+      if (
+        !isFullDisk(error) ||
+        !((await removeUnfinishedFiles(disk, path)) || (await this.#reserve.release()))
+      )
         throw error
       return openLevel(path)
     }

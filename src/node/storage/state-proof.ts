@@ -15,6 +15,7 @@ import { readSmallFile, removeSmallFile, writeSmallFile } from '../../store/disk
 import { refuseUnreadable } from '../../store/engine/level-readable.ts'
 import { type FileCheck, findFlawedLog, type LevelFiles } from '../../store/leveldb/level-files.ts'
 import { StateDamagedError } from '../../store/rows/record.ts'
+import type { DataPath } from './data-directory.ts'
 
 const fileName = 'proven'
 
@@ -26,11 +27,8 @@ export type Proof =
 /** When all rows of the state with this name were last read, in milliseconds since the epoch. */
 type LastReading = { readonly directory: string; readonly readAt: number }
 
-export type StateProofOptions = {
-  readonly disk: Disk
-  /** The node's data directory. */
-  readonly directory: string
-  /** Checks the files of a LevelDB that nobody has open. Without this function nothing is ever proven. */
+export type StateProofOptions = DataPath & {
+  /** Checks the files of a LevelDB that nobody has open. Without this function every row is read after each start. */
   readonly checkFiles?: ((directory: string, how: FileCheck) => Promise<LevelFiles>) | undefined
   readonly clock: Clock
 }

@@ -7,12 +7,8 @@ import { join } from 'node:path'
 import type { StateLevel } from '../../store/engine/level.ts'
 import { copyState, surveyState } from '../../store/snapshots/salvage.ts'
 import type { LogBase } from '../../store/wal/wal.ts'
-import type {
-  FoundState,
-  SoundState,
-  StateDirectories,
-  StateDirectoriesOptions,
-} from './state-directories.ts'
+import type { DataDirectory } from './data-directory.ts'
+import type { FoundState, SoundState, StateDirectories } from './state-directories.ts'
 
 export type RecheckOptions = {
   readonly signal?: AbortSignal | undefined
@@ -25,7 +21,7 @@ export type RecheckOptions = {
   readonly isLastResort?: boolean
 }
 
-type RecheckTarget = Pick<StateDirectoriesOptions, 'disk' | 'directory' | 'clock' | 'onNotice'> & {
+type RecheckTarget = DataDirectory & {
   readonly states: StateDirectories
   /** Names the state, which nobody has open. */
   readonly base: LogBase

@@ -8,17 +8,11 @@ import { assert } from '../../raft/assert.ts'
 import { bootAfterLoss } from '../../raft/legacy/boots.ts'
 import { namesLogs } from '../../raft/log-identity.ts'
 import type { HardState, MemberId, Snapshot } from '../../raft/types.ts'
-import type { Clock } from '../../runtime/clock.ts'
-import type { Disk, DiskFile } from '../../store/disk/disk.ts'
 import { Reserve } from '../../store/disk/reserve.ts'
-import type { StateFailure } from '../../store/engine/failure.ts'
 import type { StateLevel } from '../../store/engine/level.ts'
-import type { FileCheck, LevelFiles } from '../../store/leveldb/level-files.ts'
-import type { StateSizes } from '../../store/model/limits.ts'
 import type { Founding } from '../../store/model/types.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
 import { salvageLog } from '../../store/wal/wal-segment.ts'
-import type { WatchLogLimits } from '../../store/watch-log/watch-log.ts'
 import type { Identity } from '../members/founding.ts'
 import type { Membership } from '../transport.ts'
 import { CondemnedState } from './condemned-state.ts'
@@ -36,7 +30,13 @@ import {
 import { finishRecovery } from './recovery-plan.ts'
 import { type Repair, Repairs } from './repairs.ts'
 import { onceRestored, type Restored } from './restored.ts'
-import { type FoundState, numberOf, type SoundState, StateDirectories } from './state-directories.ts'
+import {
+  type FoundState,
+  numberOf,
+  type SoundState,
+  StateDirectories,
+  type StateDirectoriesOptions,
+} from './state-directories.ts'
 import type { Proof } from './state-proof.ts'
 import { type RecheckOptions, recheckState } from './state-recheck.ts'
 import { UncleanStops } from './unclean-stops.ts'
@@ -46,32 +46,17 @@ import { type Evidence, removeVerdict } from './verdict.ts'
 /** What a node must know to join a cluster, or to learn which cluster it belongs to. */
 type Joining = Pick<Membership, 'founding' | 'configuration' | 'boot'>
 
-export type StorageOptions = {
-  readonly disk: Disk
-  /** The data directory of the node. It must exist. */
-  readonly directory: string
+export type StorageOptions = StateDirectoriesOptions & {
   readonly self: MemberId
-  /** Opens the LevelDB in this directory, which locks it against other processes. */
-  readonly openLevel: (directory: string) => Promise<StateLevel>
   /** This process already holds the lock of the directory, and keeps it longer than this storage exists. */
   readonly isLocked?: boolean | undefined
   readonly restored?: Restored | undefined
-  /** Checks the files of a LevelDB before it is opened. Without this function every row is read after each start. */
-  readonly checkFiles?: ((directory: string, how: FileCheck) => Promise<LevelFiles>) | undefined
-  readonly clock: Clock
+  /** Draws the salts of the log's segments, and its identity. Default: the randomness of the machine. See `Wal.open`. */
   readonly drawSalt?: (() => number) | undefined
-  /** Smaller ones are for tests. */
-  readonly watchLog?: WatchLogLimits | undefined
-  readonly overlayBytes?: number | undefined
-  readonly sizes?: StateSizes | undefined
   /** A segment of the log ends before this size; see `Wal.open`. */
   readonly segmentBytes?: number | undefined
   /** The size of the reserve for a full disk. Default: 64 MiB. */
   readonly reserveBytes?: number | undefined
-  /** Called with an error that costs only disk space. */
-  readonly onNotice: (error: Error) => void
-  /** Called when the state machine has ended. */
-  readonly onFailure: (failure: StateFailure) => void
 }
 
 /** Why the log of a node that joins is new. */
@@ -88,9 +73,10 @@ export class Storage {
   readonly catchUp: Mark
   /** Set while the state is the copy of a member's that no other member has confirmed (rule 9). */
   readonly copied: Mark
+  /** A state that is loaded goes into a directory of `nextStateDirectory`. */
+  readonly states: StateDirectories
+  readonly condemned: CondemnedState
   readonly #options: StorageOptions
-  readonly #states: StateDirectories
-  readonly #condemned: CondemnedState
   readonly #restorer: ValueFileRestorer
   /** Read once the directory is locked. */
   #records: Records | undefined
@@ -116,9 +102,9 @@ export class Storage {
       bytes: options.reserveBytes ?? defaultReserveBytes,
     })
     const repairs = () => this.#written.repairs
-    this.#condemned = new CondemnedState({ disk, directory, onNotice, repairs })
+    this.condemned = new CondemnedState({ ...options, repairs })
     this.#restorer = new ValueFileRestorer({ machine: () => this.opened?.machine, onNotice, repairs })
-    this.#states = new StateDirectories({ ...options, makeRoom: () => this.reserve.release() })
+    this.states = new StateDirectories(options, this.reserve)
   }
 
   /**
@@ -161,13 +147,13 @@ export class Storage {
   /** What was known of the rows of the state before it was opened. */
   get proof(): Proof {
     assert(this.opened !== undefined, 'what is known of a state is asked once it is open')
-    return this.#states.proof(this.opened.wal.base.directory)
+    return this.states.proof(this.opened.wal.base.directory)
   }
 
   /** Notes that all rows of the open state have been read and match its digest. */
   async rowsRead(): Promise<void> {
     if (this.opened === undefined) return
-    await this.#states.rowsRead(this.opened.wal.base.directory)
+    await this.states.rowsRead(this.opened.wal.base.directory)
   }
 
   /** The log alone, while the state is damaged. */
@@ -195,8 +181,7 @@ export class Storage {
   async #open(): Promise<void> {
     await this.#checkOwner()
     if (this.#options.isLocked !== true) this.#lock = await lockDirectory(this.#options)
-    const { openLevel, clock, directory } = this.#options
-    await finishRecovery({ directory, openLevel, clock, log: this.#logOptions() })
+    await finishRecovery({ ...this.#options, log: this.#logOptions() })
     this.#records = {
       lost: await LostLog.open(this.#options),
       repairs: await Repairs.open(this.#options),
@@ -211,7 +196,7 @@ export class Storage {
     await this.catchUp.read()
     await this.copied.read()
     // Such a state is replayed from the first entry on.
-    if (this.opened?.machine.lastApplied === 0 || this.hasCondemned) await this.catchUp.set()
+    if (this.opened?.machine.lastApplied === 0 || this.condemned.isKept) await this.catchUp.set()
     if (this.opened !== undefined) await this.#records.cutShort.opened()
   }
 
@@ -219,7 +204,7 @@ export class Storage {
     return new StorageOpener({
       ...this.#options,
       log: this.#logOptions(),
-      states: this.#states,
+      states: this.states,
       records: this.#written,
     })
   }
@@ -233,11 +218,11 @@ export class Storage {
   /** Replays the log if it reaches back to the founding. Otherwise the node needs a snapshot. */
   async #beginStateless({ wal, hardState, why, evidence }: Stateless): Promise<void> {
     const { index, term, configuration, founding, directory } = wal.base
-    await this.#condemned.mark({ directory, why, evidence })
+    await this.condemned.mark({ directory, why, evidence })
     if (index > 0) return
     const fresh = await this.nextStateDirectory()
     await wal.install({ directory: fresh, index, term, configuration })
-    const state = await this.#states.open(fresh, founding)
+    const state = await this.states.open(fresh, founding)
     if (state.type === 'damaged') throw new Error(state.why)
     this.#phase = { type: 'open', wal, machine: state.machine, hardState }
   }
@@ -279,7 +264,7 @@ export class Storage {
       await this.#written.lost.end()
       // Only the states that were kept. A later directory may hold a snapshot that is about to be installed.
       const inUse = this.#replaced ?? this.log?.wal.base.directory
-      if (inUse !== undefined) await this.#states.sweep((name) => numberOf(name) >= numberOf(inUse))
+      if (inUse !== undefined) await this.states.sweep((name) => numberOf(name) >= numberOf(inUse))
     })
     return this.#marking
   }
@@ -288,17 +273,7 @@ export class Storage {
 
   /** The name of a new directory for a state that will be loaded. */
   nextStateDirectory(): Promise<string> {
-    return this.#states.next(this.log?.wal.base.directory)
-  }
-
-  /** Creates a file in a directory of `nextStateDirectory`, before `openState`. */
-  createStateFile(directory: string, name: string): Promise<DiskFile> {
-    return this.#states.createFile(directory, name)
-  }
-
-  /** Opens LevelDB in a directory of `nextStateDirectory`. */
-  openState(directory: string): Promise<StateLevel> {
-    return this.#states.openLevel(directory)
+    return this.states.next(this.log?.wal.base.directory)
   }
 
   /**
@@ -310,7 +285,7 @@ export class Storage {
     const opened = this.opened
     assert(opened !== undefined, 'a state that is damaged was open')
     const { wal, machine, hardState } = opened
-    await this.#condemned.mark({ directory: wal.base.directory, why, evidence })
+    await this.condemned.mark({ directory: wal.base.directory, why, evidence })
     await machine.close()
     await wal.cancelCompaction()
     this.#phase = { type: 'stateless', wal, hardState, why, evidence }
@@ -320,7 +295,7 @@ export class Storage {
   async recheckState(options: RecheckOptions): Promise<FoundState> {
     assert(this.stateless?.evidence !== 'diverged', 'no check clears a state that has diverged')
     await this.#closeState()
-    return recheckState({ ...this.#options, states: this.#states, base: this.#founded.wal.base }, options)
+    return recheckState({ ...this.#options, states: this.states, base: this.#founded.wal.base }, options)
   }
 
   /** Continues with the state that `recheckState` has opened in the same directory. */
@@ -348,7 +323,7 @@ export class Storage {
 
   /** Opens a loaded state with every check of a start, so that nothing can refuse it after the commit point (rule 6). */
   prepare(directory: string, level: StateLevel): Promise<SoundState> {
-    return this.#states.adopt(directory, level, this.#founded.wal.base.founding)
+    return this.states.adopt(directory, level, this.#founded.wal.base.founding)
   }
 
   /** Closes a state that is not installed, and removes it unless the log names it. */
@@ -375,16 +350,6 @@ export class Storage {
     return opened
   }
 
-  /** Whether a condemned state is kept, because its replacement is being replayed. */
-  get hasCondemned(): boolean {
-    return this.#condemned.isKept
-  }
-
-  /** Removes that state. Call it when the replay has caught up. Never rejects. */
-  removeCondemned(): Promise<void> {
-    return this.#condemned.removeKept()
-  }
-
   /**
    * Removes directories that the log does not name (rule 6). While the node is rebuilding, older states are kept, because they may have
    * data that no other node has.
@@ -393,9 +358,9 @@ export class Storage {
     const wal = this.log?.wal
     if (wal === undefined) return
     const named = wal.base.directory
-    await this.#condemned.replaceBy(wal)
+    await this.condemned.replaceBy(wal)
     const isKept = (name: string) => this.rebuilding !== undefined && numberOf(name) < numberOf(named)
-    await this.#states.sweep((name) => name === named || isKept(name))
+    await this.states.sweep((name) => name === named || isKept(name))
   }
 
   // ── beginnings ───────────────────────────────────────────────────────────────────────────────────────────────
@@ -488,7 +453,8 @@ export class Storage {
   /** The place and the options of the log. */
   #logOptions() {
     const { disk, self, clock, drawSalt, segmentBytes, onNotice } = this.#options
-    const options = {
+    const makeRoom = () => this.reserve.release()
+    return {
       disk,
       directory: this.#path('log'),
       node: self,
@@ -496,8 +462,8 @@ export class Storage {
       drawSalt,
       segmentBytes,
       onNotice,
+      makeRoom,
     }
-    return { ...options, makeRoom: () => this.reserve.release() }
   }
 
   #path(name: string): string {

@@ -6,24 +6,15 @@
 // times in this way reads its tables from the disk itself. It loses its state only if the disk cannot read them.
 
 import { join } from 'node:path'
-import type { Clock } from '../../runtime/clock.ts'
-import type { Disk } from '../../store/disk/disk.ts'
 import { readSmallFile, removeSmallFile, writeSmallFile } from '../../store/disk/small-file.ts'
 import { refuseUnreadable } from '../../store/engine/level-readable.ts'
 import { StateDamagedError } from '../../store/rows/record.ts'
+import type { DataDirectory } from './data-directory.ts'
 
 const hour = 3_600_000
 
 /** After so many such ends within an hour, the disk is checked. */
 const many = 3
-
-export type UncleanStopsOptions = {
-  readonly disk: Disk
-  /** The node's data directory. */
-  readonly directory: string
-  readonly clock: Clock
-  readonly onNotice: (error: Error) => void
-}
 
 /**
  * The content of the file: whether a process has the data open, and the times of the starts that found it open, in milliseconds since the
@@ -32,14 +23,14 @@ export type UncleanStopsOptions = {
 type Record = { readonly isOpen: boolean; readonly found: readonly number[] }
 
 export class UncleanStops {
-  readonly #options: UncleanStopsOptions
+  readonly #options: DataDirectory
   readonly #path: string
   /** Whether the last process that had the data did not close it. */
   readonly wasLeftOpen: boolean
   #found: readonly number[]
   #isMarked: boolean
 
-  private constructor(options: UncleanStopsOptions, path: string, { isOpen, found }: Record) {
+  private constructor(options: DataDirectory, path: string, { isOpen, found }: Record) {
     const now = options.clock.wall()
     this.#options = options
     this.#path = path
@@ -49,7 +40,7 @@ export class UncleanStops {
   }
 
   /** Call this only when the directory is locked. */
-  static async open(options: UncleanStopsOptions): Promise<UncleanStops> {
+  static async open(options: DataDirectory): Promise<UncleanStops> {
     const path = join(options.directory, 'open')
     const stored = await readSmallFile(options.disk, path)
     return new UncleanStops(options, path, isRecord(stored) ? stored : { isOpen: false, found: [] })

@@ -1,8 +1,8 @@
 // The file `stateless`: which state was condemned, and on what evidence (`safety.md`, rule 9).
 
 import { join } from 'node:path'
-import type { Disk } from '../../store/disk/disk.ts'
 import { readSmallFile, removeSmallFile, writeSmallFile } from '../../store/disk/small-file.ts'
+import type { DataPath } from './data-directory.ts'
 
 export type Evidence =
   /** A fresh read found that rows are lost. */
@@ -14,18 +14,13 @@ export type Evidence =
 
 export type Verdict = { readonly directory: string; readonly why: string; readonly evidence: Evidence }
 
-type DataDirectory = { readonly disk: Disk; readonly directory: string }
-
 const fileName = 'stateless'
 
 /** A condemned state has this name while its replacement is replayed from the log. No node opens it. */
 export const condemnedName = 'state.condemned'
 
 /** Returns `damaged` if the file cannot be read. Then any state may have diverged. */
-export async function readVerdict({
-  disk,
-  directory,
-}: DataDirectory): Promise<Verdict | 'damaged' | undefined> {
+export async function readVerdict({ disk, directory }: DataPath): Promise<Verdict | 'damaged' | undefined> {
   const stored = await readSmallFile(disk, join(directory, fileName))
   if (stored === 'absent') return undefined
   if (stored === 'damaged' || !('directory' in stored && 'why' in stored)) return 'damaged'
@@ -35,16 +30,16 @@ export async function readVerdict({
 }
 
 /** The verdict on the state with this name; undefined if there is none. */
-export async function verdictOn(data: DataDirectory, name: string): Promise<Verdict | undefined> {
+export async function verdictOn(data: DataPath, name: string): Promise<Verdict | undefined> {
   const verdict = await readVerdict(data)
   if (verdict !== 'damaged') return verdict?.directory === name ? verdict : undefined
   return { directory: name, why: `${join(data.directory, fileName)} is corrupt.`, evidence: 'diverged' }
 }
 
-export function writeVerdict({ disk, directory }: DataDirectory, verdict: Verdict): Promise<void> {
+export function writeVerdict({ disk, directory }: DataPath, verdict: Verdict): Promise<void> {
   return writeSmallFile(disk, join(directory, fileName), verdict)
 }
 
-export function removeVerdict({ disk, directory }: DataDirectory): Promise<void> {
+export function removeVerdict({ disk, directory }: DataPath): Promise<void> {
   return removeSmallFile(disk, join(directory, fileName))
 }

@@ -1,7 +1,7 @@
 // The commands that read and write values, whole or in part.
 
-import { maxTtl } from '../../node/model/names.ts'
 import type { KeyView, ValueEntry } from '../../service/programs/key-view.ts'
+import { maxTtlMs } from '../../store/model/bounds.ts'
 import type { Args } from '../resp/command-reader.ts'
 import { arityError, RedisError, syntaxError } from '../resp/errors.ts'
 import { ok, type RedisReply } from '../resp/reply.ts'
@@ -85,7 +85,7 @@ function setCommand(
     const now = Date.now()
     const ttl = lifetime === undefined ? 'none' : positiveExpiryOf(lifetime, now, args) - now
     // A time in the past must delete the key, and the log takes a longer lifetime only as a fixed time.
-    if (lifetime?.unit.isAbsolute || (ttl !== 'none' && ttl > maxTtl)) return undefined
+    if (lifetime?.unit.isAbsolute || (ttl !== 'none' && ttl > maxTtlMs)) return undefined
     const conditions =
       condition === undefined ? [] : [{ type: condition === 'NX' ? 'absent' : 'exists' } as const]
     return {

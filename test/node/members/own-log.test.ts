@@ -19,7 +19,7 @@ function setUp({ rebuilding = undefined as number | undefined, configurations = 
     self: 'a',
     replica: { status: { identity, rebuilding }, raft: { log: { configurations } } },
     renew: async () => void seen.renewals++,
-    onFatal: ({ message }) => (seen.fatal = message),
+    onFatal: (error) => (seen.fatal = (error as Error).message),
     logger: pino({ level: 'silent' }),
   })
   return { own, seen }

@@ -302,7 +302,7 @@ describe('a lost log', () => {
     await place.damageLog('batch')
     const storage = await place.open()
     const directory = await storage.nextStateDirectory()
-    await (await storage.createStateFile(directory, '000005.ldb')).close()
+    await (await storage.states.createFile(directory, '000005.ldb')).close()
     await storage.rebuilt()
     expect(await place.names()).toContain(directory)
   })
@@ -314,7 +314,7 @@ describe('a lost log', () => {
     const { wal, machine } = storage.opened ?? expect.unreachable()
     const replaced = wal.base.directory
     const directory = await storage.nextStateDirectory()
-    const level = await storage.openState(directory)
+    const level = await storage.states.openLevel(directory)
     const maker = await StateMachine.open({
       level,
       founding,
@@ -377,8 +377,8 @@ describe('a damaged state', () => {
       'state-1',
       'state.condemned',
     ])
-    expect(again.hasCondemned).toBe(true)
-    await again.removeCondemned()
+    expect(again.condemned.isKept).toBe(true)
+    await again.condemned.removeKept()
     expect(await place.names()).toEqual(['catching-up', 'lock', 'log', 'open', 'repairs.json', 'state-1'])
   })
 
@@ -412,7 +412,7 @@ describe('a damaged state', () => {
     const again = await place.open()
     expect(again.stateless?.why).toBe('The state in /data/state-0 is corrupt: so it is.')
     const directory = await again.nextStateDirectory()
-    const level = await again.openState(directory)
+    const level = await again.states.openLevel(directory)
     const { configuration } = founding
     // A whole state at entry 15, as a snapshot brings it.
     const maker = await StateMachine.open({
@@ -469,10 +469,10 @@ describe('a damaged state', () => {
     place.files = { type: 'whole', bytes: 1 }
     const storage = await place.open()
     const directory = await storage.nextStateDirectory()
-    await (await storage.createStateFile(directory, '000005.ldb')).close()
+    await (await storage.states.createFile(directory, '000005.ldb')).close()
     place.files = { type: 'damaged', why: '000005.ldb: the block at 0 fails its checksum' }
     place.onOpen = () => Promise.reject(new Error('LevelDB has opened it'))
-    await expect(storage.openState(directory)).rejects.toThrow(StateDamagedError)
+    await expect(storage.states.openLevel(directory)).rejects.toThrow(StateDamagedError)
   })
 
   it('is detected by a read check after three unclean exits (rule 9)', async () => {

@@ -146,7 +146,7 @@ export const commands: readonly Variant[] = [
       {
         file: 'node/maintenance/expiry-proposer.ts',
         find: 'const logTime = replica.logTime()',
-        replace: 'const logTime = this.#options.clock.wall()',
+        replace: 'const logTime = this.options.clock.wall()',
       },
       {
         file: 'store/apply/record-commands.ts',
@@ -185,9 +185,9 @@ export const commands: readonly Variant[] = [
     edits: [
       {
         file: 'node/active-node.ts',
-        find: '    state.keepTime(this.#readExpiry)\n',
+        find: '    state.keepTime(this.readExpiry)\n',
         replace:
-          '    state.keepTime(this.#readExpiry)\n    replica.machine?.tellTime(dependencies.clock.wall)\n',
+          '    state.keepTime(this.readExpiry)\n    replica.machine?.tellTime(this.#options.clock.wall)\n',
       },
       {
         file: 'store/state-machine.ts',

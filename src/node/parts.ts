@@ -1,0 +1,24 @@
+// The parts that a node has from its start on, before it takes part in a cluster.
+
+import type { NodeAddress, NodeSettings } from './config/settings.ts'
+import type { NodeContext } from './context.ts'
+import type { NodeDependencies } from './dependencies.ts'
+import type { SpaceMonitor } from './maintenance/space-monitor.ts'
+import type { ClusterView } from './members/cluster-view.ts'
+import type { Members } from './members/members.ts'
+import type { LoadMeter } from './monitoring/load-meter.ts'
+import type { Storage } from './storage/storage.ts'
+import type { WatchHub } from './watch/watch-hub.ts'
+
+export type NodeParts = Omit<NodeDependencies, 'onFatal'> &
+  NodeContext & {
+    /** This node, as the configuration file names it. */
+    readonly own: NodeAddress
+    readonly settings: NodeSettings
+    readonly storage: Storage
+    readonly members: Members
+    readonly view: ClusterView
+    readonly space: SpaceMonitor
+    readonly load: LoadMeter
+    readonly hub: WatchHub
+  }
