@@ -33,7 +33,7 @@ type ActiveNodeOptions = NodeParts & {
 
 const tickMs = 5
 const statusMs = 500
-const keepMs = 1000
+const maintenanceMs = 1000
 const watchMs = 1000
 const upkeepMs = 1000
 /** In milliseconds. The last append is proven durable after one to two of these intervals without another append. */
@@ -86,10 +86,10 @@ export class ActiveNode {
     this.#every(statusMs, () => {
       load.turn()
       this.diskMonitor.tick()
-      router.keepStatus()
+      router.sendStatusIfDue()
     })
-    this.#every(keepMs, () => supervisor.tick())
-    this.#every(keepMs, () => replica.machine?.maintain(space))
+    this.#every(maintenanceMs, () => supervisor.tick())
+    this.#every(maintenanceMs, () => replica.machine?.maintain(space))
     state.keepTime(this.readExpiry)
     for (const task of this.#upkeep) this.#every(upkeepMs, () => void task.tick())
     this.#every(watchMs, () =>

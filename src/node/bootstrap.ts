@@ -57,7 +57,7 @@ export class Bootstrap {
    * Resolves when this node may take part, or with undefined if `stopped` returned true first. `fresh`: the cluster cannot have had a
    * leader yet.
    */
-  async pass(stopped: () => boolean): Promise<{ readonly fresh: boolean } | undefined> {
+  async foundOrJoin(stopped: () => boolean): Promise<{ readonly fresh: boolean } | undefined> {
     const { storage, settings, logger } = this.#deps
     const { identity } = storage
     for (const error of settings.foundingErrors ?? []) {

@@ -98,7 +98,7 @@ export class MessageRouter {
     const rebuilding = storage.rebuilding && (storage.rebuilding.boot ?? byLog)
     const machine = storage.opened?.machine
     const digest = machine?.digestAt
-    const time = view.reckoned
+    const time = view.countedTime
     const leader = this.#deps.leader()
     const { redis } = this.#deps.settings
     return {
@@ -137,7 +137,7 @@ export class MessageRouter {
   }
 
   /** Sends the status to all members, or only every second time while it stays the same. Call this twice a second. */
-  keepStatus(): void {
+  sendStatusIfDue(): void {
     this.#clocks.tick()
     this.#absences.tick(this.#deps.members.present)
     this.#deps.view.compareClocks(this.#deps.members.present)

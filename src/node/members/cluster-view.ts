@@ -81,11 +81,11 @@ export class ClusterView {
   }
 
   /** The time of the cluster as this node counts it; undefined while it cannot be relied on. */
-  get reckoned(): number | undefined {
+  get countedTime(): number | undefined {
     return this.#agreed.now
   }
 
-  /** Like `reckoned`. Until that is known, the median of the voters' clocks is used instead, or else the clock of this node. */
+  /** Like `countedTime`. Until that is known, the median of the voters' clocks is used instead, or else the clock of this node. */
   estimate(members: readonly Member[]): number {
     return this.#agreed.now ?? this.#median(members) ?? this.#clock.wall()
   }

@@ -51,7 +51,11 @@ export type Phase = Logless | Stateless | LogAndState
 type Found = { readonly phase: Phase; readonly newBase?: LogBase }
 
 /** The files in which this node keeps notes about itself. */
-export type Records = { readonly lost: LostLog; readonly repairs: Repairs; readonly cutShort: UncleanStops }
+export type Records = {
+  readonly lost: LostLog
+  readonly repairs: Repairs
+  readonly uncleanStops: UncleanStops
+}
 
 type LogCheck =
   | { readonly type: 'absent' }
@@ -135,12 +139,12 @@ export class StorageOpener {
     const name = base.directory
     if (verdict !== undefined && verdict.evidence !== 'unconfirmed')
       return { type: 'damaged', name, why: verdict.why }
-    const { cutShort, repairs } = this.#records
-    const why = await cutShort.damage(join(this.#options.directory, name))
+    const { uncleanStops, repairs } = this.#records
+    const why = await uncleanStops.damage(join(this.#options.directory, name))
     if (why !== undefined) return { type: 'damaged', name, why }
     if (verdict === undefined) {
       const state = await this.#states.open(name, base.founding, {
-        wasLeftOpen: cutShort.wasLeftOpen,
+        wasLeftOpen: uncleanStops.wasLeftOpen,
         minIndex: base.index,
       })
       if (state.type === 'sound') return state

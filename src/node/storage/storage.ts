@@ -101,7 +101,7 @@ export class Storage {
       path: join(directory, 'reserve'),
       bytes: options.reserveBytes ?? defaultReserveBytes,
     })
-    const repairs = () => this.#written.repairs
+    const repairs = () => this.#openRecords.repairs
     this.condemned = new CondemnedState({ ...options, repairs })
     this.#restorer = new ValueFileRestorer({ machine: () => this.opened?.machine, onNotice, repairs })
     this.states = new StateDirectories(options, this.reserve)
@@ -185,19 +185,19 @@ export class Storage {
     this.#records = {
       lost: await LostLog.open(this.#options),
       repairs: await Repairs.open(this.#options),
-      cutShort: await UncleanStops.open(this.#options),
+      uncleanStops: await UncleanStops.open(this.#options),
     }
     const { phase, newBase } = await this.#opener().open()
     this.#phase = phase
     if (phase.type === 'stateless') await this.#beginStateless(phase)
-    else if (newBase !== undefined) await this.#founded.wal.install(newBase)
+    else if (newBase !== undefined) await this.#openLog.wal.install(newBase)
     await onceRestored(this.#options, () => this.#declareRestored())
     await this.#sweep()
     await this.catchUp.read()
     await this.copied.read()
     // Such a state is replayed from the first entry on.
     if (this.opened?.machine.lastApplied === 0 || this.condemned.isKept) await this.catchUp.set()
-    if (this.opened !== undefined) await this.#records.cutShort.opened()
+    if (this.opened !== undefined) await this.#records.uncleanStops.opened()
   }
 
   #opener(): StorageOpener {
@@ -205,7 +205,7 @@ export class Storage {
       ...this.#options,
       log: this.#logOptions(),
       states: this.states,
-      records: this.#written,
+      records: this.#openRecords,
     })
   }
 
@@ -250,9 +250,9 @@ export class Storage {
    */
   renew(why: string, boot?: number): Promise<void> {
     this.#marking = this.#marking.then(async () => {
-      const { lost } = this.#written
+      const { lost } = this.#openRecords
       const hasEntries = lost.mark === undefined || lost.mark.hasEntries
-      await this.#founded.wal.renew(boot)
+      await this.#openLog.wal.renew(boot)
       await lost.replace({ boot, why, hasEntries })
     })
     return this.#marking
@@ -261,7 +261,7 @@ export class Storage {
   /** Notes durably that the cluster has admitted the log of this node. */
   rebuilt(): Promise<void> {
     this.#marking = this.#marking.then(async () => {
-      await this.#written.lost.end()
+      await this.#openRecords.lost.end()
       // Only the states that were kept. A later directory may hold a snapshot that is about to be installed.
       const inUse = this.#replaced ?? this.log?.wal.base.directory
       if (inUse !== undefined) await this.states.sweep((name) => numberOf(name) >= numberOf(inUse))
@@ -295,7 +295,7 @@ export class Storage {
   async recheckState(options: RecheckOptions): Promise<FoundState> {
     assert(this.stateless?.evidence !== 'diverged', 'no check clears a state that has diverged')
     await this.#closeState()
-    return recheckState({ ...this.#options, states: this.states, base: this.#founded.wal.base }, options)
+    return recheckState({ ...this.#options, states: this.states, base: this.#openLog.wal.base }, options)
   }
 
   /** Continues with the state that `recheckState` has opened in the same directory. */
@@ -323,13 +323,13 @@ export class Storage {
 
   /** Opens a loaded state with every check of a start, so that nothing can refuse it after the commit point (rule 6). */
   prepare(directory: string, level: StateLevel): Promise<SoundState> {
-    return this.states.adopt(directory, level, this.#founded.wal.base.founding)
+    return this.states.adopt(directory, level, this.#openLog.wal.base.founding)
   }
 
   /** Closes a state that is not installed, and removes it unless the log names it. */
   async decline({ name, machine }: SoundState): Promise<void> {
     await machine.close()
-    if (name !== this.#founded.wal.base.directory) await this.discard(name, undefined)
+    if (name !== this.#openLog.wal.base.directory) await this.discard(name, undefined)
   }
 
   /**
@@ -337,7 +337,7 @@ export class Storage {
    * directory is removed. Nothing may be applied or appended meanwhile.
    */
   async install({ name, machine }: SoundState, base: Snapshot): Promise<LogAndState> {
-    const { wal, hardState } = this.#founded
+    const { wal, hardState } = this.#openLog
     const loaded = { ...base, directory: name }
     if (name === wal.base.directory) await removeVerdict(this.#options)
     this.#replaced = wal.base.directory
@@ -393,7 +393,7 @@ export class Storage {
     if (identity.type === 'empty') {
       // A member that lags may not know that logs are named by now, so the log is marked in any case.
       const lostAt = namesLogs(configuration) ? undefined : bootAfterLoss(boot, this.#options.clock.wall())
-      await this.#written.lost.replace({ boot: lostAt, why: wasEmpty })
+      await this.#openRecords.lost.replace({ boot: lostAt, why: wasEmpty })
       // Not term 0, because that would mean a founding that is not finished. This cluster has begun.
       const begun = { hardState: { term: 1, votedFor: undefined }, previousBoot: lostAt ?? boot }
       this.#phase = await this.#opener().create({ founding, configuration }, begun)
@@ -434,17 +434,17 @@ export class Storage {
     await this.#marking.catch(() => 'its caller has the error')
     await this.#closeState()
     await this.log?.wal.close()
-    await this.#records?.cutShort.closed()
+    await this.#records?.uncleanStops.closed()
     await this.#lock?.close()
   }
 
-  get #founded(): LogAndState | Stateless {
+  get #openLog(): LogAndState | Stateless {
     const open = this.log
     assert(open !== undefined, 'a state belongs to a log')
     return open
   }
 
-  get #written(): Records {
+  get #openRecords(): Records {
     const records = this.#records
     assert(records !== undefined, 'records are read before anything is done')
     return records

@@ -26,13 +26,13 @@ export function isMediaType(text: string): boolean {
  * The type to store, exactly as the client wrote it. Throws `invalid-request` unless it is a media type in printable
  * ASCII, because any other text would make every later GET of the key fail.
  */
-export function storedContentType(said: string | undefined, field = 'content-type'): string {
-  if (said === undefined || said === '') return defaultContentType
-  if (wellKnown.has(said)) return said
-  if (said.length > maxLength) {
-    const details = { limit: maxLength, actual: said.length }
+export function storedContentType(given: string | undefined, field = 'content-type'): string {
+  if (given === undefined || given === '') return defaultContentType
+  if (wellKnown.has(given)) return given
+  if (given.length > maxLength) {
+    const details = { limit: maxLength, actual: given.length }
     throw invalid(field, `The Content-Type must have at most ${maxLength} bytes`, details)
   }
-  if (!isMediaType(said)) throw invalid(field, 'The Content-Type must be a media type in printable ASCII')
-  return said
+  if (!isMediaType(given)) throw invalid(field, 'The Content-Type must be a media type in printable ASCII')
+  return given
 }

@@ -134,7 +134,7 @@ describe('the cluster view', () => {
     view.heard('b', status({ role: 'leader', clock: 9_000_000, time: 1_000_000 }), own(10))
     view.heard('c', status({ clock: 9_000_000, time: 9_000_000 }), own(10))
     clock.now = 1000
-    expect(view.reckoned).toBe(1_001_000)
+    expect(view.countedTime).toBe(1_001_000)
     expect(view.offsets(members).time).toBe(1_001_000 - 9_001_000)
   })
 })
