@@ -1,5 +1,7 @@
 // Dials one peer again and again. It never gives up, and never dials while there is a connection or a dial is under way.
 
+import { orAborted } from '../../runtime/abort.ts'
+
 /** Times in milliseconds. */
 const backOff = { min: 50, max: 1_000 }
 /** For a peer that says that this node is no member. The peer tells this node when that changes, so a dial now and then is enough. */
@@ -19,8 +21,6 @@ export type RedialDependencies = {
   readonly isSlow: boolean
 }
 
-type DialWaiter = { readonly resolve: () => void; readonly reject: (reason: unknown) => void }
-
 export class Redial {
   readonly #deps: RedialDependencies
   readonly #stopped = new AbortController()
@@ -29,7 +29,7 @@ export class Redial {
   /** The number of attempts since the last connection that lasted. A connection that is closed at once counts as an attempt. */
   #attempts = 0
   #isDiscouraged = false
-  #waiters: DialWaiter[] = []
+  readonly #waiters = new Set<PromiseWithResolvers<void>>()
 
   constructor(deps: RedialDependencies) {
     this.#deps = deps
@@ -44,18 +44,10 @@ export class Redial {
   /** Dials at once, or waits for the dial under way. Rejects if it fails. */
   async now(signal: AbortSignal): Promise<void> {
     this.#stopped.signal.throwIfAborted()
-    const { promise, resolve, reject } = Promise.withResolvers<void>()
-    const waiter = { resolve, reject }
-    this.#waiters.push(waiter)
-    const abort = () => reject(signal.reason)
-    signal.addEventListener('abort', abort, { once: true })
+    const waiter = Promise.withResolvers<void>()
+    this.#waiters.add(waiter)
     void this.#dial()
-    try {
-      await promise
-    } finally {
-      signal.removeEventListener('abort', abort)
-      this.#waiters = this.#waiters.filter((other) => other !== waiter)
-    }
+    await orAborted(waiter.promise, signal).finally(() => this.#waiters.delete(waiter))
   }
 
   /** Called when a connection is open, whichever side has dialled it. */

@@ -73,13 +73,9 @@ const firstState = 'state-0'
 /** If one of its methods rejects, it has left nothing open, except for the log of `create`. */
 export class StorageOpener {
   readonly #options: OpenerOptions
-  readonly #states: StateDirectories
-  readonly #records: Records
 
   constructor(options: OpenerOptions) {
     this.#options = options
-    this.#states = options.states
-    this.#records = options.records
   }
 
   async open(): Promise<Found> {
@@ -90,7 +86,7 @@ export class StorageOpener {
 
   async #findLog(): Promise<LogCheck> {
     const { disk, directory, log } = this.#options
-    const { lost } = this.#records
+    const { lost } = this.#options.records
     // A log that was lost stays lost, even if it can be read now.
     if (lost.mark !== undefined && (await lost.isPending())) return { type: 'damaged', why: lost.mark.why }
     try {
@@ -101,7 +97,7 @@ export class StorageOpener {
       return { type: 'damaged', why: error.message }
     }
     // A state is always made after its log. So if there is a state, there was a log.
-    const traces = [...(await lost.names()), ...(await this.#states.list())]
+    const traces = [...(await lost.names()), ...(await this.#options.states.list())]
     if (traces.length === 0) return { type: 'absent' }
     const why = `The log in ${log.directory} is missing, though ${traces.join(', ')} in ${directory} came from one.`
     return { type: 'damaged', why }
@@ -114,7 +110,7 @@ export class StorageOpener {
     try {
       const applied = state.type === 'sound' ? positionOf(state.machine) : undefined
       // This may be a copy of a log that was admitted later. Under the same id, that admission would count for the copy.
-      const renews = this.#records.lost.mark !== undefined
+      const renews = this.#options.records.lost.mark !== undefined
       wal = await Wal.open({ ...this.#options.log, applied, renews })
     } catch (error) {
       try {
@@ -139,17 +135,17 @@ export class StorageOpener {
     const name = base.directory
     if (verdict !== undefined && verdict.evidence !== 'unconfirmed')
       return { type: 'damaged', name, why: verdict.why }
-    const { uncleanStops, repairs } = this.#records
+    const { uncleanStops, repairs } = this.#options.records
     const why = await uncleanStops.damage(join(this.#options.directory, name))
     if (why !== undefined) return { type: 'damaged', name, why }
     if (verdict === undefined) {
-      const state = await this.#states.open(name, base.founding, {
+      const state = await this.#options.states.open(name, base.founding, {
         wasLeftOpen: uncleanStops.wasLeftOpen,
         minIndex: base.index,
       })
       if (state.type === 'sound') return state
     }
-    const state = await recheckState({ ...this.#options, states: this.#states, base })
+    const state = await recheckState({ ...this.#options, base })
     if (verdict !== undefined && state.type === 'sound') {
       await repairs.withdraw(verdict.why)
       await removeVerdict(this.#options)
@@ -162,13 +158,13 @@ export class StorageOpener {
 
   /** Moves the log aside and makes a new one, if anything here names the node's cluster. */
   async #rebuild(why: string, found: FoundState | undefined): Promise<Logless | LogAndState> {
-    const { lost, repairs } = this.#records
+    const { lost, repairs } = this.#options.records
     const salvaged = await lost.salvage()
     if (!(await lost.isPending())) await repairs.begin({ what: 'log', why }, () => lost.begin(why))
     await lost.moveAside()
     if (salvaged === undefined) {
       if (found?.type === 'sound') await found.machine.close()
-      const meta = (await this.#states.salvage())?.meta
+      const meta = (await this.#options.states.salvage())?.meta
       return { type: 'logless', clusterId: meta?.clusterId, configuration: meta?.configuration }
     }
     const { base, configuration, hardState } = salvaged.header
@@ -186,7 +182,7 @@ export class StorageOpener {
     // Only the log that takes a founding is the one that the founding names.
     const id = configuration.members.find(({ peer }) => peer === log.node)?.log?.id
     const wal = await Wal.create({ ...log, base, ...(begun ?? { id }) })
-    const state = await this.#states.open(wal.base.directory, wal.base.founding)
+    const state = await this.#options.states.open(wal.base.directory, wal.base.founding)
     if (state.type === 'damaged') throw new Error(state.why)
     return { type: 'open', wal, machine: state.machine, hardState: wal.recovered.hardState }
   }
@@ -218,7 +214,7 @@ export class StorageOpener {
         ...this.#options.log,
         base: { ...position, directory: name, configuration, founding },
         hardState,
-        previousBoot: Math.max((this.#records.lost.mark?.boot ?? 1) - 1, known.boot ?? 0),
+        previousBoot: Math.max((this.#options.records.lost.mark?.boot ?? 1) - 1, known.boot ?? 0),
       })
       return { type: 'open', wal, machine, hardState }
     } catch (error) {
@@ -232,12 +228,12 @@ export class StorageOpener {
     const condemned = await readVerdict(this.#options)
     const isRefused = (name: string) =>
       name === found?.name || condemned === 'damaged' || condemned?.directory === name
-    for (const name of await this.#states.list()) {
+    for (const name of await this.#options.states.list()) {
       if (isRefused(name)) continue
-      const state = await this.#states.open(name, founding)
+      const state = await this.#options.states.open(name, founding)
       if (state.type === 'sound') return state
     }
-    const fresh = await this.#states.open(await this.#states.next(undefined), founding)
+    const fresh = await this.#options.states.open(await this.#options.states.next(undefined), founding)
     if (fresh.type === 'damaged') throw new Error(fresh.why)
     return fresh
   }

@@ -42,18 +42,12 @@ export class WatchIndex<Watcher extends IndexedWatcher> {
   readonly #stores = new Map<number, StoreIndex<Watcher>>()
 
   add(watcher: Watcher): void {
-    let index = this.#stores.get(watcher.store)
-    if (index === undefined) {
-      index = { keys: new Groups(), prefixes: new Map() }
-      this.#stores.set(watcher.store, index)
-    }
+    const index = this.#stores.get(watcher.store) ?? { keys: new Groups(), prefixes: new Map() }
+    this.#stores.set(watcher.store, index)
     for (const key of watcher.filter.keys) index.keys.add(key, watcher)
     for (const prefix of watcher.filter.prefixes) {
-      let ofLength = index.prefixes.get(prefix.length)
-      if (ofLength === undefined) {
-        ofLength = new Groups()
-        index.prefixes.set(prefix.length, ofLength)
-      }
+      const ofLength = index.prefixes.get(prefix.length) ?? new Groups()
+      index.prefixes.set(prefix.length, ofLength)
       ofLength.add(prefix, watcher)
     }
   }
