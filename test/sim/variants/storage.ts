@@ -108,7 +108,7 @@ export const storage: readonly Variant[] = [
     await this.opened?.machine.close()
 `,
     `    await this.opened?.machine.close()
-    await this.#states.sweep((name) => name === loaded.directory)
+    await this.states.sweep((name) => name === loaded.directory)
     await wal.install(loaded)
 `,
   ),
