@@ -221,6 +221,9 @@ export class MessageRouter {
       case 'traced':
         replica.traced(from, message)
         return
+      case 'readAhead':
+        void replica.machine?.upkeep.readAhead(message.ranges)
+        return
       case 'forwardRefused':
         replica.forwardRefused({ from, ...message })
         return

@@ -163,7 +163,13 @@ export class StateMachine {
     this.reads = readsOf({ ...sources, audit, ranges, checkUsable: () => this.#guard.checkUsable() })
     this.catalog = new Catalog(applied)
     const overlayShare = () => ledger.overlay.bytes / this.#applier.overlayBound
-    this.upkeep = new Upkeep({ ...sources, applied, ranges, overlayShare })
+    this.upkeep = new Upkeep({
+      ...sources,
+      applied,
+      ranges,
+      overlayShare,
+      readAhead: this.#applier.readAhead,
+    })
   }
 
   /** Snapshots, backups and the files of the state. */
@@ -268,6 +274,7 @@ export class StateMachine {
 
   /** Gives disk space back without waiting for an entry. Call it about every second. */
   maintain(space: DiskSpace): void {
+    this.#applier.readAhead.tick()
     if (this.#guard.isStopped || !this.#verified) return
     this.#maintenance.tick(space)
   }

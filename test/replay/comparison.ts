@@ -55,12 +55,25 @@ class Comparison {
     const from = member.state.lastApplied
     const viewAt = written.moments.findIndex(({ view }, index) => index > from && view !== undefined)
     const to = Math.min(viewAt < 0 ? log.length : viewAt, from + random.pick([1, 1, 2, 5, 100]))
+    if (!member.isReleased) await this.#readAhead(from)
     const isCut = await member.mayLosePower(() => this.#apply(from, to))
     if (!isCut && (to === log.length || random.happens(0.4))) await this.#checkView()
     const hasChanged = isCut || (await member.disturb())
     if (!hasChanged) return
     this.checkDigest()
     if (random.happens(0.5)) await this.#checkGlance(member.state.lastApplied, member.state.lastApplied)
+  }
+
+  /** Other commands change the ranges before their deletes come, and often while they are read. */
+  async #readAhead(from: number): Promise<void> {
+    const { member, written, random } = this.#compared
+    const { upkeep } = member.state
+    for (const [, command] of written.entries.slice(from, from + 6).flatMap(({ commands }) => commands)) {
+      const ranges = upkeep.rangesOf(command)
+      if (ranges.length === 0 || random.happens(0.6)) continue
+      const read = upkeep.readAhead(ranges)
+      if (random.happens(0.5)) await read
+    }
   }
 
   checkDigest(): void {

@@ -60,6 +60,17 @@ export const forwardRefusedShape = object({
 /** The command with this number, which is forwarded next, belongs to this span. Only sent to members that understand version 5. */
 export const tracedShape = object({ boot: whole, number: whole, trace: Type.String({ maxLength: 55 }) })
 
+/** A byte for each character. */
+const rowName = Type.String({ maxLength: 4_352 })
+
+/** So many ranges of a command are read ahead, so that their message fits its lane. */
+export const maxRangesAhead = 32
+
+/** A command that deletes these rows will soon be in the log (`store/apply/read-ahead.ts`). Only sent from command version 9 on. */
+export const readAheadShape = object({
+  ranges: Type.Array(object({ from: rowName, to: rowName }), { maxItems: maxRangesAhead }),
+})
+
 const digest = object({ index: whole, digest: hex128 })
 const measure = Type.Number({ minimum: 0 })
 const load = object({ perSecond: measure, p50: Type.Optional(measure), p99: Type.Optional(measure) })

@@ -4,33 +4,45 @@
 import { TrivetError } from '../../protocol/errors.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import { decodeCommand, typeOf } from '../../store/commands/commands.ts'
+import { supports } from '../../store/model/features.ts'
+import { maxHeldKeys } from '../../store/model/holds.ts'
 import { teamOf } from '../../store/model/identity.ts'
 import { formatLimits } from '../../store/model/limits.ts'
 import { namespaceOf } from '../../store/model/namespaces.ts'
-import type { CommandOf, StoreStatus } from '../../store/model/types.ts'
+import type { Command, StoreStatus, Token } from '../../store/model/types.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
+import { maxRangesAhead } from '../model/peer-messages.ts'
 import type { CommandResult, SettledResult, WaitOptions } from '../node-api.ts'
+import type { PeerMessage } from '../transport.ts'
 import { EarliestDeadline, Waiter } from './waiters.ts'
 
-type State = {
+type State = Pick<StateMachine, 'commandVersion'> & {
   readonly catalog: Pick<StateMachine['catalog'], 'token' | 'store'>
-  readonly upkeep: Pick<StateMachine['upkeep'], 'tombstones' | 'isSlowToScan'>
+  readonly upkeep: Pick<
+    StateMachine['upkeep'],
+    'tombstones' | 'isSlowToScan' | 'rangesOf' | 'readAhead' | 'keysOfLease'
+  >
 }
 
 type Results = readonly SettledResult<CommandResult>[]
 
+/** The commands of one call. One that could not be encoded is an error. */
+type Commands = readonly (Uint8Array | TrivetError)[]
+
 /** `work` is an estimate, as a share of what a node may have in the log. `scanned` has the stores of its ranges. */
 type Cost = {
-  readonly team: string
   readonly work: number
-  readonly mayLeaveTombstone: boolean
-  readonly scanned: ReadonlySet<number>
+  /** Its ranges, if they may be large enough for a tombstone. */
+  readonly large?: ReturnType<State['upkeep']['rangesOf']> | undefined
+  readonly scanned?: ReadonlySet<number>
 }
 
 type WaitingCommand = Cost & {
+  readonly team: string
   readonly waiter: Waiter<Results>
   /** In bytes. */
   readonly size: number
+  readonly commands: Commands
   readonly propose: () => Promise<Results>
 }
 
@@ -38,14 +50,26 @@ type ExpensiveCommandsOptions = {
   readonly maxWaiting: number
   readonly maxBytes: number
   readonly machine: () => State | undefined
-  readonly clock: Pick<Clock, 'monotonic'>
+  /** Sends a message to all other members. */
+  readonly announce: (message: PeerMessage) => void
+  readonly clock: Pick<Clock, 'monotonic' | 'after'>
 }
 
-/** The work that a node may have in the log: so many keys of ranges, or bytes of stored values. A larger command goes alone. */
-const inLog = { keys: formatLimits.smallRangeKeys, bytes: formatLimits.smallRangeBytes } as const
+/** The work that a node may have in the log: so many keys, bytes of stored values, or bytes of programs. A larger command goes alone. */
+const inLog = {
+  keys: formatLimits.smallRangeKeys,
+  bytes: formatLimits.smallRangeBytes,
+  programBytes: 2 ** 20,
+}
 
-/** A transaction without a prefix does not wait with less work, because a write of one key can be as much. */
+/** A command without a range does not wait with less work, because a write of one key can be as much. */
 const minWork = 1 / 8
+
+/** Fewer writes in one call do not wait, because the SDK makes such batches of ordinary calls. */
+const minWrites = 500
+
+/** The longest wait for the ranges of a command to be read ahead, in milliseconds. It is at most half of the time that the client gives. */
+const maxAheadMs = 30_000
 
 /** No tombstone is added to so many. It is far below the limit, at which a delete would block the log, because other nodes add some too. */
 const maxTombstones = 4
@@ -73,23 +97,24 @@ export class ExpensiveCommands {
   }
 
   /**
-   * Returns undefined if the encoded command is cheap. Otherwise it calls `propose` at the command's turn, and settles like it. The result
+   * Returns undefined if the commands are cheap. Otherwise it calls `propose` at their turn, and settles like it. Each result
    * is `overloaded` if the deadline comes first, or if too much waits.
    */
   add(
-    bytes: Uint8Array,
+    commands: Commands,
     propose: WaitingCommand['propose'],
     wait: WaitOptions,
   ): Promise<Results> | undefined {
     const { maxWaiting, maxBytes, machine } = this.#options
-    const cost = costOf(bytes, machine())
+    const cost = costOf(commands, machine())
     if (cost === undefined) return undefined
+    const size = commands.reduce((sum, one) => sum + (one instanceof Uint8Array ? one.length : 0), 0)
     const queue = this.#queues.get(cost.team) ?? new Set()
     // A team may always have one command here, so that no other team can keep it out.
-    if (queue.size > 0 && (this.#waiting >= maxWaiting || this.#bytes + bytes.length > maxBytes))
-      return Promise.resolve([{ error: noTurn() }])
+    if (queue.size > 0 && (this.#waiting >= maxWaiting || this.#bytes + size > maxBytes))
+      return Promise.resolve(refusals(commands, noTurn()))
     const waiter = new Waiter<Results>(wait, () => this.#remove(command))
-    const command = { ...cost, waiter, size: bytes.length, propose }
+    const command = { ...cost, waiter, size, commands, propose }
     if (waiter.settled) return waiter.promise
     this.#queues.set(cost.team, queue.add(command))
     this.#waiting += 1
@@ -119,7 +144,7 @@ export class ExpensiveCommands {
 
   #refuse(command: WaitingCommand, error: TrivetError): void {
     this.#remove(command)
-    command.waiter.resolve([{ error }])
+    command.waiter.resolve(refusals(command.commands, error))
   }
 
   #remove(command: WaitingCommand): void {
@@ -152,8 +177,9 @@ export class ExpensiveCommands {
   /** Never rejects. */
   async #propose(command: WaitingCommand): Promise<void> {
     const { clock } = this.#options
-    const begunAt = clock.monotonic()
     this.#proposed.add(command)
+    if (command.large?.length) await this.#readAhead(command.large, command.waiter.deadline)
+    const begunAt = clock.monotonic()
     // A command whose client has gone or given up may still be in the log.
     let mayBeInLog = true
     try {
@@ -170,38 +196,68 @@ export class ExpensiveCommands {
     this.#sendBack(command.team)
     this.#proposeNext()
   }
+
+  /** The other members read at the same time, and about as fast. */
+  async #readAhead(ranges: NonNullable<Cost['large']>, deadline: number): Promise<void> {
+    const { machine, announce, clock } = this.#options
+    const state = machine()
+    if (state === undefined || !supports(state.commandVersion, 'tombstones')) return
+    const { promise: late, resolve } = Promise.withResolvers<void>()
+    const cancel = clock.after(Math.min(maxAheadMs, (deadline - clock.monotonic()) / 2), resolve)
+    const read = state.upkeep.readAhead(ranges, () => announce({ type: 'readAhead', ranges }))
+    await Promise.race([read, late]).finally(cancel)
+  }
 }
 
-/** Undefined for a cheap command. A range counts as its whole store, and a named key as the average value of its store. */
-function costOf(bytes: Uint8Array, state: State | undefined): Cost | undefined {
-  const type = typeOf(bytes)
-  if (state === undefined || (type !== 'deleteRange' && type !== 'transaction' && type !== 'purgeHistory'))
-    return undefined
-  const command = decodeCommand(bytes) as CommandOf<typeof type>
-  const token = state.catalog.token(command.token)
+/** Undefined for cheap commands. Those that come together write single keys for one token. */
+function costOf(commands: Commands, state: State | undefined): (Cost & { team: string }) | undefined {
+  if (state === undefined || (commands.length > 1 && commands.length < minWrites)) return undefined
+  const bytes = commands.find((one) => one instanceof Uint8Array)
+  if (bytes === undefined || (commands.length === 1 && !mayBeExpensive(bytes))) return undefined
+  const command = decodeCommand(bytes)
+  const token = 'token' in command ? state.catalog.token(command.token) : undefined
   if (token === undefined) return undefined
-  const team = teamOf(token)
-  const scanned = new Set<number>()
-  if (command.type === 'purgeHistory') return { team, work: 1, mayLeaveTombstone: false, scanned }
+  const cost = commands.length > 1 ? { work: commands.length / inLog.keys } : costOfOne(command, token, state)
+  return cost.work >= minWork || cost.scanned?.size ? { ...cost, team: teamOf(token) } : undefined
+}
+
+function mayBeExpensive(bytes: Uint8Array): boolean {
+  const type = typeOf(bytes)
+  if (type === 'evaluate') return bytes.length >= minWork * inLog.programBytes
+  return type === 'deleteRange' || type === 'transaction' || type === 'purgeHistory' || type === 'revokeLease'
+}
+
+/** A range counts as its whole store, and a named key as the average value of its store. */
+function costOfOne(command: Command, { principal }: Token, state: State): Cost {
+  if (command.type === 'revokeLease') return { work: state.upkeep.keysOfLease(command.lease) / inLog.keys }
+  // It lists only its first keys. The others are in its request.
+  if (command.type === 'evaluate')
+    return { work: command.keys.length < maxHeldKeys ? 0 : command.request.length / inLog.programBytes }
+  if (command.type !== 'transaction' && command.type !== 'deleteRange') return { work: 1 }
   const parts = command.type === 'transaction' ? [...command.if, ...command.then, ...command.else] : [command]
   const stores = new Map<string, StoreStatus | undefined>()
+  const scanned = new Set<number>()
   let [ranges, values] = [0, 0]
   for (const part of parts) {
     if (!stores.has(part.store))
-      stores.set(part.store, state.catalog.store(namespaceOf(token.principal, part.store)))
+      stores.set(part.store, state.catalog.store(namespaceOf(principal, part.store)))
     const { number = 0, keys = 0, bytes = 0 } = stores.get(part.store) ?? {}
     if ('key' in part) values += bytes / Math.max(1, keys) / inLog.bytes
     else ranges += Math.max(minRangeWork(state), keys / inLog.keys, bytes / inLog.bytes)
     if (!('key' in part)) scanned.add(number)
   }
-  if (ranges === 0 && values < minWork) return undefined
-  return { team, work: ranges + values, mayLeaveTombstone: ranges > 1, scanned }
+  const writes = parts.filter(
+    ({ type }) => type === 'set' || type === 'delete' || type === 'increment',
+  ).length
+  const work = ranges + Math.max(values, writes < minWrites ? 0 : writes / inLog.keys)
+  const large = ranges > 1 ? state.upkeep.rangesOf(command).slice(0, maxRangesAhead) : undefined
+  return { work, large, scanned }
 }
 
-function waitsForCollector({ mayLeaveTombstone, scanned }: Cost, state: State | undefined): boolean {
+function waitsForCollector({ large, scanned = new Set() }: Cost, state: State | undefined): boolean {
   if (state === undefined || state.upkeep.tombstones === 0) return false
   const { upkeep } = state
-  if (mayLeaveTombstone && upkeep.tombstones >= maxTombstones) return true
+  if (large !== undefined && upkeep.tombstones >= maxTombstones) return true
   return [...scanned].some((store) => upkeep.isSlowToScan(store))
 }
 
@@ -214,9 +270,13 @@ function isUnknown(result: Results[number]): boolean {
   return 'error' in result && result.error instanceof TrivetError && result.error.code === 'outcome-unknown'
 }
 
+function refusals(commands: Commands, error: TrivetError): Results {
+  return commands.map((one) => ({ error: one instanceof Uint8Array ? error : one }))
+}
+
 function noTurn(): TrivetError {
   return new TrivetError(
     'overloaded',
-    'This node is busy with other range deletes or large transactions, so the request has no effect: try again in a few seconds',
+    'This node is busy with other range deletes or large writes, so the request has no effect: try again in a few seconds',
   )
 }

@@ -28,6 +28,7 @@ export function laneOf(message: PeerMessage): Lane {
     case 'raft':
       return message.message.type === 'append' ? 'bulk' : 'control'
     case 'forwardRefused':
+    case 'readAhead':
     case 'status':
     case 'members':
     case 'transferLeadership':

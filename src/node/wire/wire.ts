@@ -15,6 +15,7 @@ import {
   forwardRefusedShape,
   helloShape,
   membersShape,
+  readAheadShape,
   refusalShape,
   requestShape,
   responseShape,
@@ -55,6 +56,7 @@ const types = {
   transferLeadership: 35,
   members: 36,
   traced: 37,
+  readAhead: 38,
   hello: 64,
   refusal: 65,
   question: 80,
@@ -111,6 +113,8 @@ export function encodePeerMessage(message: PeerMessage, link: Link): Buffer {
     }
     case 'transferLeadership':
       return packMessage(types.transferLeadership, transferShape, { to: message.to })
+    case 'readAhead':
+      return packMessage(types.readAhead, readAheadShape, { ranges: message.ranges })
     case 'traced':
       return packMessage(types.traced, tracedShape, {
         boot: message.boot,
@@ -186,6 +190,8 @@ export function decodePeerMessage(bytes: Buffer, link: Link): PeerMessage {
       return { type: 'status', ...unpackMessage(bytes, statusShape) }
     case types.transferLeadership:
       return { type: 'transferLeadership', ...unpackMessage(bytes, transferShape) }
+    case types.readAhead:
+      return { type: 'readAhead', ...unpackMessage(bytes, readAheadShape) }
     case types.traced:
       return { type: 'traced', ...unpackMessage(bytes, tracedShape) }
     case types.members:

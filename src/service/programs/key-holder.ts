@@ -1,6 +1,6 @@
 // Decides when a thread that evaluates programs itself has the leader hold their keys, and asks for that (`store/model/holds.ts`).
 
-import { type HoldRequest, holdCommand, type KeyClaim } from '../../store/model/holds.ts'
+import { type HoldRequest, holdCommand, type KeyClaim, maxHeldKeys } from '../../store/model/holds.ts'
 import type { Command } from '../../store/model/types.ts'
 import { expected } from '../refusals.ts'
 import type { ProgramDependencies } from './dependencies.ts'
@@ -12,9 +12,6 @@ export type ClaimingTask = Task & { readonly claim: Claim }
 
 /** Makes the command that ends a hold. It must follow the `count` commands of the programs in the same call. */
 export type Release = (count: number) => Command
-
-/** The leader holds back the writes of this many keys, because each costs time on its main thread. A key that had a conflict comes first. */
-export const maxHeldKeys = 128
 
 /** A leader that has ignored a hold is not asked again for this many milliseconds. */
 const ignoredMs = 5000

@@ -1,6 +1,5 @@
 // The row keys of a range, packed into a few buffers. With a buffer for each of 100,000 keys, every garbage collection during the command would visit them all.
 
-import { putBytes } from '../../runtime/byte-fields.ts'
 import { keySizeOfRecord } from '../rows/rows.ts'
 
 /** Small, because the event of one key keeps its whole piece in memory. */
@@ -14,18 +13,17 @@ export class KeyList {
   keyBytes = 0
   readonly #pieces: Piece[] = []
 
-  /** Keeps a copy. */
-  push(rowKey: Uint8Array): void {
+  push(rowName: string): void {
     let piece = this.#pieces.at(-1)
     let at = piece?.ends.at(-1) ?? 0
-    if (piece === undefined || at + rowKey.length > piece.bytes.length) {
-      piece = { bytes: Buffer.allocUnsafeSlow(Math.max(pieceBytes, rowKey.length)), ends: [] }
+    if (piece === undefined || at + rowName.length > piece.bytes.length) {
+      piece = { bytes: Buffer.allocUnsafeSlow(Math.max(pieceBytes, rowName.length)), ends: [] }
       this.#pieces.push(piece)
       at = 0
     }
-    piece.ends.push(putBytes(piece.bytes, at, rowKey))
+    piece.ends.push(at + piece.bytes.write(rowName, at, 'latin1'))
     this.length += 1
-    this.keyBytes += keySizeOfRecord(rowKey)
+    this.keyBytes += keySizeOfRecord(rowName)
   }
 
   *[Symbol.iterator](): Generator<Buffer, void> {

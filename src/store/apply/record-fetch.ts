@@ -20,6 +20,7 @@ import { isPointer } from '../values/value-pointer.ts'
 import type { KeptRecord } from '../watch-log/watch-log.ts'
 import type { PreviousRecord } from './changes.ts'
 import { KeyList } from './key-list.ts'
+import type { HeadsAhead, ReadAhead } from './read-ahead.ts'
 import type { ReadContext } from './steps.ts'
 import { FetchedRecord, headOf, type StoredValues } from './stored-values.ts'
 
@@ -31,6 +32,7 @@ export type RecordSource = {
   /** Whether the watch log takes over the row of this record when the record is removed. Then the row is kept if it fits. */
   readonly keepsRow: (record: KeptRecord) => boolean
   readonly values: StoredValues
+  readonly readAhead: Pick<ReadAhead, 'take'>
   readonly clock: Clock
 }
 
@@ -76,8 +78,8 @@ export type FetchedRows = FetchedRecords & {
 /** `bytes` counts values. */
 export type RangeLimit = { readonly keys: number; readonly keyBytes?: number; readonly bytes?: number }
 
-/** `row` is the record or the pointer to it. Returns whether to go on. */
-type Visit = (location: RowLocation, head: RecordHead, row: Uint8Array) => boolean
+/** `row` is the record or the pointer to it, unless only its head was read ahead. Returns whether to go on. */
+type Visit = (location: RowLocation, head: RecordHead, row?: Uint8Array) => boolean
 
 /** Fewer hidden rows in a row are read again, because a seek costs as much. */
 const minRunRows = 16
@@ -145,6 +147,7 @@ export class RecordFetch {
   #heldBytes = 0
   /** Ranges that have only hidden rows, in order. Undefined before the first scan. */
   #hiddenRuns: readonly NameRange[] | undefined
+  #ahead: HeadsAhead | undefined
 
   constructor(source: RecordSource) {
     this.#source = source
@@ -237,6 +240,7 @@ export class RecordFetch {
     needsHead: (name: string) => boolean = () => false,
   ): Promise<void> {
     const { expiryCutoff, thresholds } = this.#source.known
+    this.#ahead ??= await this.#source.readAhead.take(ranges[0]?.[1])
     const source = this.#narrowedTo(ranges.flatMap(([, bounds]) => bounds ?? []))
     const seen = ranges.length > 1 ? new Set<string>() : undefined
     let { keys, keyBytes = Number.POSITIVE_INFINITY, bytes = Number.POSITIVE_INFINITY } = limit
@@ -244,20 +248,21 @@ export class RecordFetch {
       const expired: string[] = []
       const range = { locations: [] as RowLocation[], keys: new KeyList(), bytes: 0, historyCost: 0 }
       const take: Visit = (location, head, row) => {
-        const { key, name } = location
-        const keySize = keySizeOfRecord(key)
+        const { name } = location
+        const keySize = keySizeOfRecord(name)
         keyBytes -= keySize
         if (keys <= 0 || keyBytes < 0 || bytes <= 0) return false
         keys -= 1
         bytes -= head.size
         if (needsHead(name)) {
-          if (!this.records.has(name)) this.#add(location, head, row)
-          range.locations.push(location)
+          const kept = { key: location.key, name }
+          if (!this.records.has(name)) row ? this.#add(kept, head, row) : this.#addNow(kept)
+          range.locations.push(kept)
         } else if (isExpired(head, expiryCutoff)) {
           if (expired.length <= thresholds.tombstoneSurvivors) expired.push(name)
         } else if (seen?.has(name) !== true) {
           seen?.add(name)
-          range.keys.push(key)
+          range.keys.push(name)
           range.bytes += keySize + head.size
           range.historyCost += costOfDelete(keySize, head)
         }
@@ -287,10 +292,10 @@ export class RecordFetch {
     const source = this.#narrowedTo(ranges)
     const hidden: HiddenRows = { keys: new KeyList(), next: undefined }
     let { collectedKeys: rows, smallRangeBytes: bytes } = limits
-    const take: Visit = ({ key, name }, head) => {
+    const take: Visit = ({ name }, head) => {
       if (rows <= 0 || bytes <= 0) hidden.next = name
       else if (hides(oldest, name, head)) {
-        hidden.keys.push(key)
+        hidden.keys.push(name)
         bytes -= head.size
       }
       rows -= 1
@@ -332,15 +337,30 @@ export class RecordFetch {
 
   /** Returns whether all records were taken. */
   async #eachHead(source: RowSource, ranges: readonly RecordRange[], take: Visit): Promise<boolean> {
-    for await (const page of storedWithin(source, ranges)) {
-      for (const { key, value: stored } of page) {
-        const head = headOf(key, stored)
-        const row = head === undefined ? await this.#readWhole(key) : stored
-        if (!take({ key, name: rowName(key) }, head ?? new RecordView(row), row)) return false
-        if (this.#slice.isOverAfter(key.length + row.length)) await this.#slice.pause()
+    for (const range of ranges) {
+      const { listed = [], rest = [range] } = this.#ahead?.(range) ?? {}
+      for (const record of listed) {
+        const head = record.head ?? this.#source.values.record(record)
+        if (head !== undefined && !take(record, head)) return false
+        if (this.#slice.isOverAfter(record.name.length)) await this.#slice.pause()
+      }
+      for await (const page of storedWithin(source, rest)) {
+        for (const { key, value: stored } of page) {
+          const head = headOf(key, stored)
+          const row = head === undefined ? await this.#readWhole(key) : stored
+          if (!take({ key, name: rowName(key) }, head ?? new RecordView(row), row)) return false
+          if (this.#slice.isOverAfter(key.length + row.length)) await this.#slice.pause()
+        }
       }
     }
     return true
+  }
+
+  /** For a visible record of which only the head was read ahead. */
+  #addNow(location: RowLocation): void {
+    const record = this.#source.values.record(location)
+    if (record instanceof RecordView) this.#add(location, record, record.row)
+    else if (record !== undefined) this.records.set(location.name, record)
   }
 
   async #addWhole(location: RowLocation): Promise<void> {

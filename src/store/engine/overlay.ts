@@ -145,16 +145,19 @@ export class Overlay {
    */
   track(names: ReadonlySet<string>): () => ((name: string) => boolean) | undefined {
     const changed = new Set<string>()
-    const tracker = (name: string): void => {
-      if (names.has(name)) changed.add(name)
-    }
-    this.#trackers.add(tracker)
+    const unobserve = this.observe((name) => names.has(name) && changed.add(name))
     return () => {
-      this.#trackers.delete(tracker)
+      unobserve()
       if (changed.size === 0 && this.#covers.length === 0) return undefined
       const isCovered = this.covered()
       return (name) => changed.has(name) || isCovered(name)
     }
+  }
+
+  /** Calls `observer` with the name of every row that is `put`, until the returned function is called. */
+  observe(observer: (name: string) => void): () => void {
+    this.#trackers.add(observer)
+    return () => this.#trackers.delete(observer)
   }
 
   /** Like `get`, but without the changes of the commands under way. */

@@ -15,6 +15,9 @@ export type HoldRequest =
   /** The `count` commands that its node sent right before it enter the log ahead of the writes that were held back. */
   | { readonly type: 'release'; readonly id: string; readonly store: string; readonly count: number }
 
+/** The leader holds back the writes of this many keys, because each costs time on its main thread. A key that had a conflict comes first. */
+export const maxHeldKeys = 128
+
 /** Shorter than every hash. */
 const holdToken = 'hold'
 

@@ -151,7 +151,7 @@ export function putKeyOfRecord(target: Uint8Array, at: number, rowKey: Uint8Arra
 }
 
 /** The length of the user's key within the row key of a record. */
-export function keySizeOfRecord(rowKey: Uint8Array): number {
+export function keySizeOfRecord(rowKey: Uint8Array | string): number {
   return rowKey.length - recordHeadSize
 }
 

@@ -6,6 +6,7 @@ import { ExpensiveCommands } from '../../../src/node/replica/expensive-commands.
 import { TrivetError } from '../../../src/protocol/errors.ts'
 import { encodeCommand } from '../../../src/store/commands/commands.ts'
 import type { Command, Namespace } from '../../../src/store/model/types.ts'
+import type { NameRange } from '../../../src/store/rows/tombstone.ts'
 import { bytes, set, tokens } from '../../store/fixtures.ts'
 import { transaction } from '../../store/logs.ts'
 
@@ -24,9 +25,33 @@ const reads = (store: string, length: number): Command => {
   return { ...transaction([], operations), token: tokens.admin.hash }
 }
 
+const sets = (length: number) => Array.from({ length }, (_, n) => set(`k${n}`, 'v', { store: 'few' }))
+const writes = (length: number): Command => {
+  const operations = sets(length).map(() => ({ type: 'delete', store: 'few', key: bytes('k') }) as const)
+  return { ...transaction([], operations), token: tokens.admin.hash }
+}
+const fullLease = 'a'.repeat(32)
+const revoke = (lease: string): Command => ({ type: 'revokeLease', token: tokens.admin.hash, lease })
+const program = (keys: number, size: number): Command => ({
+  type: 'evaluate',
+  token: tokens.admin.hash,
+  store: 'few',
+  keys: Array.from({ length: keys }, () => bytes('k')),
+  holdMs: 1,
+  isExclusive: false,
+  request: new Uint8Array(size),
+})
+
 function setUp({ maxWaiting = 100, maxBytes = MiB } = {}) {
   const machine = {
-    upkeep: { tombstones: 0, isSlowToScan: (_: number): boolean => false },
+    commandVersion: 9,
+    upkeep: {
+      tombstones: 0,
+      isSlowToScan: (_: number): boolean => false,
+      keysOfLease: (id: string) => (id === fullLease ? 10_000 : 10),
+      rangesOf: (): readonly NameRange[] => [],
+      readAhead: async (_: readonly NameRange[], onLarge?: () => void) => onLarge?.(),
+    },
     catalog: {
       token: (hash: string) => Object.values(tokens).find((one) => one.hash === hash),
       store: (name: Namespace) => ({
@@ -39,17 +64,26 @@ function setUp({ maxWaiting = 100, maxBytes = MiB } = {}) {
     },
   }
   let now = 0
-  const clock = { monotonic: () => now }
-  const commands = new ExpensiveCommands({ maxWaiting, maxBytes, machine: () => machine, clock })
+  const timers = new Map<() => void, number>()
+  const clock = {
+    monotonic: () => now,
+    after: (ms: number, run: () => void) => {
+      timers.set(run, now + ms)
+      return () => void timers.delete(run)
+    },
+  }
+  const announced: unknown[] = []
+  const announce = (message: unknown) => announced.push(message)
+  const commands = new ExpensiveCommands({ maxWaiting, maxBytes, machine: () => machine, announce, clock })
   const names: string[] = []
   const answers: (() => void)[] = []
   const add = (
     name: string,
-    command = range(),
+    command: Command | Command[] = range(),
     { deadline = 9000, signal = new AbortController().signal } = {},
   ) =>
     commands.add(
-      encodeCommand(command),
+      [command].flat().map((one) => encodeCommand(one)),
       () =>
         new Promise((resolve, reject) => {
           names.push(name)
@@ -60,6 +94,7 @@ function setUp({ maxWaiting = 100, maxBytes = MiB } = {}) {
     )
   const tick = (ms: number) => {
     now += ms
+    for (const [run, at] of timers) if (at <= now) run()
     commands.tick(now)
   }
   /** Answers the oldest command in the log. */
@@ -67,7 +102,7 @@ function setUp({ maxWaiting = 100, maxBytes = MiB } = {}) {
     answers.shift()?.()
     await turn()
   }
-  return { machine, commands, add, tick, answer, names }
+  return { machine, commands, add, tick, answer, names, announced }
 }
 
 it('has one large range in the log at a time, and lets teams take turns', async () => {
@@ -84,8 +119,12 @@ it.each([
   ['ranges of a store with large values', range('files'), 1],
   ['transactions on two large values', reads('files', 2), 4],
   ['transactions on many large values', reads('files', 100), 1],
+  ['batches of many writes', sets(500), 4],
+  ['transactions of many writes', writes(1000), 2],
+  ['revocations of a full lease', revoke(fullLease), 1],
+  ['programs on many keys', program(128, MiB / 2), 2],
 ])('counts keys and bytes: %s', (_, command, atOnce) => {
-  const { add, names } = setUp()
+  const { add, names } = setUp({ maxBytes: 32 * MiB })
   for (let n = 0; n < 10; n++) void add('one', command)
   expect(names).toHaveLength(atOnce)
 })
@@ -93,7 +132,47 @@ it.each([
 it('takes no cheap command', () => {
   const { add } = setUp()
   const cheap = [set('k', 'v', { store: 'files' }), reads('many', 1000), range('many', 'unknown')]
-  expect(cheap.map((command) => add('cheap', command))).toEqual([undefined, undefined, undefined])
+  const small = [sets(499), writes(499), revoke('b'.repeat(32)), program(127, MiB), program(128, MiB / 9)]
+  for (const command of [...cheap, ...small]) expect(add('cheap', command)).toBeUndefined()
+})
+
+it('answers each write of a batch that gets no turn', async () => {
+  const { add, tick } = setUp()
+  void add('in the log')
+  const late = add('late', sets(500), { deadline: 5 })
+  tick(5)
+  expect(await late).toEqual(Array(500).fill({ error: expect.objectContaining({ code: 'overloaded' }) }))
+})
+
+it('has all members read a large range before it is proposed, for half of the time at most', async () => {
+  const { machine, add, answer, tick, names, announced } = setUp()
+  const ranges = [{ from: 'a', to: 'b' }]
+  const reads: (() => void)[] = []
+  machine.upkeep.rangesOf = () => ranges
+  machine.upkeep.readAhead = (_, onLarge) => {
+    onLarge?.()
+    return new Promise((resolve) => reads.push(resolve))
+  }
+  for (const name of ['read', 'slow']) void add(name)
+  await turn()
+  expect([names, announced]).toEqual([[], [{ type: 'readAhead', ranges }]])
+  reads[0]?.()
+  await turn()
+  await answer()
+  tick(4499)
+  await turn()
+  expect(names).toEqual(['read'])
+  tick(1)
+  await turn()
+  expect(names).toEqual(['read', 'slow'])
+})
+
+it('sends no member of an earlier version a message that it cannot read', () => {
+  const { machine, add, announced } = setUp()
+  machine.commandVersion = 8
+  machine.upkeep.rangesOf = () => [{ from: 'a', to: 'b' }]
+  void add('range')
+  expect(announced).toEqual([])
 })
 
 it('leaves others as much time as a slow command took', async () => {
@@ -135,7 +214,7 @@ it('adds no tombstone to four, but lets other commands pass', async () => {
 
 it('lets no range read hidden rows that the leader is removing', async () => {
   const { machine, add, answer, tick, names } = setUp()
-  machine.upkeep = { tombstones: 1, isSlowToScan: (store) => store === 1 }
+  machine.upkeep = { ...machine.upkeep, tombstones: 1, isSlowToScan: (store) => store === 1 }
   void add('range', range('few'))
   void add('values', { ...reads('files', 2), token: tokens.cart.hash } as Command)
   await answer()

@@ -159,6 +159,10 @@ const peerMessage: fc.Arbitrary<PeerMessage> = fc.oneof(
     }),
   }),
   fc.record({
+    type: fc.constant('readAhead' as const),
+    ranges: fc.array(fc.constant({ from: '\x01\0\xff', to: '\x02' }), { maxLength: 32 }),
+  }),
+  fc.record({
     type: fc.constant('traced' as const),
     boot: whole,
     number: whole,

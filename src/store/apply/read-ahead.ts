@@ -1,0 +1,172 @@
+// Reads the heads of a large range before its delete is in the log, because all later commands would wait for that read (`safety.md`,
+// rule 22). It is only a cache: what it lacks is read from the disk, and no outcome depends on it.
+
+import { asBuffer } from '../../runtime/bytes.ts'
+import type { Clock } from '../../runtime/clock.ts'
+import { TimeSlice } from '../../runtime/time-slice.ts'
+import type { StateLevel } from '../engine/level.ts'
+import type { Overlay, RowLocation } from '../engine/overlay.ts'
+import { storedWithin } from '../engine/pages.ts'
+import type { StateGuard } from '../engine/state-guard.ts'
+import type { RecordHead } from '../rows/history-rows.ts'
+import { rowName } from '../rows/record.ts'
+import { countWhile, type RecordRange } from '../rows/record-range.ts'
+import { isRecord, keySizeOfRecord } from '../rows/rows.ts'
+import { boundsOf, contains, joined, type NameRange, namesOf } from '../rows/tombstone.ts'
+import type { ReadContext } from './steps.ts'
+import { headOf } from './stored-values.ts'
+
+type ReadAheadOptions = {
+  readonly level: StateLevel
+  readonly overlay: Pick<Overlay, 'observe' | 'within'>
+  readonly known: ReadContext
+  readonly guard: StateGuard
+  readonly clock: Clock
+}
+
+/** A record by its row name. Without a head it has changed since it was read, and may be gone. */
+export class ListedRecord implements RowLocation {
+  readonly name: string
+  readonly head: RecordHead | undefined
+
+  constructor(name: string, head?: RecordHead) {
+    this.name = name
+    this.head = head
+  }
+
+  get key(): Buffer {
+    return Buffer.from(this.name, 'latin1')
+  }
+}
+
+/** All records that LevelDB had in a range, hidden or not, in order. */
+type Part = NameRange & { readonly records: readonly ListedRecord[] }
+
+/** Returns the records at the beginning of a range, in order, and the rest of the range, which was not read ahead. */
+export type HeadsAhead = (range: RecordRange) => { listed: Iterable<ListedRecord>; rest: RecordRange[] }
+
+type Reading = {
+  readonly ranges: readonly NameRange[]
+  readonly begunAt: number
+  /** The names of the rows in its ranges that may differ from what it has read. */
+  readonly changed: Set<string>
+  readonly unobserve: () => void
+  parts?: Promise<readonly Part[]>
+}
+
+/** Each takes up to 60 MB. One whose command has not come after `ms` is dropped. */
+const maxReadings = { count: 3, ms: 60_000 } as const
+
+export class ReadAhead {
+  readonly #options: ReadAheadOptions
+  /** Oldest first. */
+  readonly #readings = new Set<Reading>()
+
+  constructor(options: ReadAheadOptions) {
+    this.#options = options
+  }
+
+  /** Reads as many records as one command may delete. Calls `onLarge` once they are enough for a tombstone, and drops them otherwise. */
+  async read(ranges: readonly NameRange[], onLarge: () => void = () => undefined): Promise<void> {
+    const { overlay, known, clock } = this.#options
+    const all = joined(ranges)
+    const note = (name: string): void => {
+      if (contains(all, name) && reading.changed.add(name).size > known.thresholds.changedAhead)
+        this.#drop(reading)
+    }
+    const unobserve = overlay.observe(note)
+    const reading: Reading = { ranges, begunAt: clock.monotonic(), changed: new Set(), unobserve }
+    this.#readings.add(reading)
+    const unwritten = overlay.within(all[0]?.from ?? '', all.at(-1)?.to ?? '', (name) => contains(all, name))
+    for (const { key } of unwritten) note(rowName(asBuffer(key)))
+    // The guard has ended the state if it is damaged. After any other error apply reads the range itself.
+    reading.parts = this.#read(reading, onLarge).catch(() => [])
+    const count = (await reading.parts).reduce((sum, { records }) => sum + records.length, 0)
+    if (count <= known.limits.smallRangeKeys) this.#drop(reading)
+  }
+
+  /** Hands over what was read for a command with this range. No command may be applied while the result is used. */
+  async take(range: RecordRange | undefined): Promise<HeadsAhead | undefined> {
+    const { from, to } = range !== undefined && this.#readings.size > 0 ? namesOf(range) : {}
+    const reading = [...this.#readings].find(({ ranges }) =>
+      ranges.some((one) => one.from === from && one.to === to),
+    )
+    const parts = reading && (await reading.parts)
+    if (reading === undefined || parts === undefined || !this.#drop(reading)) return undefined
+    const changed = [...reading.changed].sort().map((name) => new ListedRecord(name))
+    return (bounds) => {
+      const { from, to } = namesOf(bounds)
+      const part = parts.find((one) => one.from <= from && from < one.to)
+      if (part === undefined) return { listed: [], rest: [bounds] }
+      const rest = part.to < to ? [boundsOf({ from: part.to, to })] : []
+      const known = { from, to: rest.length > 0 ? part.to : to }
+      return { listed: merged(within(part.records, known), within(changed, known)), rest }
+    }
+  }
+
+  /** Call it about every second. */
+  tick(): void {
+    for (const reading of this.#readings)
+      if (this.#options.clock.monotonic() - reading.begunAt > maxReadings.ms) this.#drop(reading)
+  }
+
+  /** Returns false if it was dropped before. */
+  #drop(reading: Reading): boolean {
+    reading.unobserve()
+    return this.#readings.delete(reading)
+  }
+
+  async #read(reading: Reading, onLarge: () => void): Promise<readonly Part[]> {
+    const { level, known, guard, clock } = this.#options
+    const { smallRangeKeys, rangeKeys, rangeKeyBytes } = known.limits
+    const slice = new TimeSlice(clock)
+    const parts: Part[] = []
+    let [count, keyBytes] = [0, 0]
+    for (const bounds of reading.ranges.flatMap((range) => known.tombstones.partsToRead(boundsOf(range)))) {
+      const part = { ...namesOf(bounds), records: [] as ListedRecord[] }
+      parts.push(part)
+      const isWhole = await guard.usable(async () => {
+        for await (const page of storedWithin({ level, overlay: { within: () => [] } }, [bounds])) {
+          for (const { key, value } of page) {
+            const isWanted = this.#readings.has(reading) && count <= rangeKeys && keyBytes <= rangeKeyBytes
+            const head = isWanted && isRecord(key) ? headOf(key, value) : undefined
+            if (head === undefined) {
+              part.to = rowName(key)
+              return false
+            }
+            const { revision, createdRevision, expires, leased, contentType, size } = head
+            const copy = { revision, createdRevision, expires, leased, contentType, size }
+            part.records.push(new ListedRecord(rowName(key), copy))
+            keyBytes += keySizeOfRecord(key)
+            if (count++ === smallRangeKeys) this.#beginLarge(onLarge)
+            if (slice.isOverAfter(key.length + value.length)) await slice.pause()
+          }
+        }
+        return true
+      })
+      if (!isWhole) break
+    }
+    return parts
+  }
+
+  #beginLarge(onLarge: () => void): void {
+    for (const oldest of [...this.#readings].slice(0, -maxReadings.count)) this.#drop(oldest)
+    onLarge()
+  }
+}
+
+function within(records: readonly ListedRecord[], { from, to }: NameRange): readonly ListedRecord[] {
+  const before = (end: string) => countWhile(records, ({ name }) => name < end)
+  return records.slice(before(from), before(to))
+}
+
+/** Both lists are in order. Of equal names the changed one counts. */
+function* merged(read: readonly ListedRecord[], changed: readonly ListedRecord[]): Generator<ListedRecord> {
+  let at = 0
+  for (const record of read) {
+    for (let next = changed[at]; next !== undefined && next.name <= record.name; next = changed[++at])
+      yield next
+    if (changed[at - 1]?.name !== record.name) yield record
+  }
+  yield* changed.slice(at)
+}
