@@ -3,8 +3,10 @@
 import { setImmediate as turn } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { TrivetError } from '../../../src/protocol/errors.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
 import { encodeCommand } from '../../../src/store/commands/commands.ts'
 import type { StateLevel } from '../../../src/store/engine/level.ts'
+import type { DiskSpace } from '../../../src/store/maintenance.ts'
 import { commandVersion } from '../../../src/store/model/features.ts'
 import { defaultThresholds, formatLimits } from '../../../src/store/model/limits.ts'
 import { ListingDigest } from '../../../src/store/model/programs.ts'
@@ -230,6 +232,93 @@ describe('a tombstone', () => {
 
   it('keeps the bytes of the command that collects it (rule 21)', () => {
     expect(Buffer.from(encodeCommand(collect)).toString('hex')).toBe('92091c')
+  })
+})
+
+it.each([1, 2, 3, 4])(
+  'counts the expired rows that a tombstone spares against the limit of a range, if it remembers %i of 3',
+  async (tombstoneSurvivors) => {
+    await using testStates = new TestStates()
+    const limits = { ...options.limits, rangeKeys: 14 }
+    const thresholds = { ...defaultThresholds, tombstoneSurvivors }
+    const machine = await testStates.open(await memory(), { ...options, limits, thresholds })
+    machine.understood = commandVersion
+    await machine.run(...fill(11), ...['x', 'y', 'z'].map((key) => set(`r/${key}`, 'v', { store, ttl: 1 })))
+    machine.time += 10
+    expect(await machine.run(range)).toMatchObject([{ deleted: 11 }])
+    // These are in no tombstone, so it need not remember them.
+    await machine.run(...Array.from({ length: 12 }, (_, n) => set(`s/${n}`, 'v', { store })))
+    expect(await machine.run({ ...range, prefix: bytes('') })).toMatchObject([{ code: 'range-too-large' }])
+  },
+)
+
+describe('a range that is read ahead', () => {
+  async function setUpAhead(testStates: TestStates, { count = 50, changedAhead = 3, ...more } = {}) {
+    const level = await memory()
+    const thresholds = { ...defaultThresholds, changedAhead }
+    const machine = await testStates.open(level, { ...options, thresholds, ...more })
+    machine.understood = commandVersion
+    await machine.run(...fill(count))
+    await machine.state.flush()
+    const { upkeep } = machine.state
+    let announced = 0
+    const readAhead = (command: Command = range) =>
+      upkeep.readAhead(upkeep.rangesOf(command), () => announced++)
+    await readAhead()
+    return { machine, readAhead, announced, rowsRead: countRows(level) }
+  }
+
+  it('is not read again by its delete, which sees what has changed since', async () => {
+    await using testStates = new TestStates()
+    const { machine, announced, rowsRead } = await setUpAhead(testStates)
+    await machine.run(del('r/0', { store }), set('r/1', 'longer', { store }), set('r/new', 'v', { store }))
+    await machine.state.flush()
+    expect(await machine.run(range)).toMatchObject([{ deleted: 50 }])
+    expect([announced, rowsRead()]).toEqual([1, 0])
+    expect(machine.state.catalog.store(store)).toMatchObject({ keys: 0, bytes: 0 })
+  })
+
+  it('is dropped when too many of its keys change', async () => {
+    await using testStates = new TestStates()
+    const { machine, rowsRead } = await setUpAhead(testStates)
+    await machine.run(...fill(4, 'other'))
+    expect(await machine.run(range)).toMatchObject([{ deleted: 50 }])
+    expect(rowsRead()).toBe(50)
+  })
+
+  it('is neither kept nor announced if it is small', async () => {
+    await using testStates = new TestStates()
+    const { machine, announced, rowsRead } = await setUpAhead(testStates, { count: 10 })
+    expect(await machine.run(range)).toMatchObject([{ deleted: 10 }])
+    expect([announced, rowsRead()]).toEqual([0, 10])
+  })
+
+  it('is enough to refuse a range with too many keys', async () => {
+    await using testStates = new TestStates()
+    const limits = { ...options.limits, rangeKeys: 20 }
+    const { machine, rowsRead } = await setUpAhead(testStates, { limits } as object)
+    expect(await machine.run(range)).toMatchObject([{ code: 'range-too-large' }])
+    expect(rowsRead()).toBe(0)
+  })
+
+  it('gives way to three later ones (rule 25)', async () => {
+    await using testStates = new TestStates()
+    const { machine, readAhead, rowsRead } = await setUpAhead(testStates)
+    for (const prefix of ['r/1', 'r/2', 'r/3']) await readAhead({ ...range, prefix: bytes(prefix) })
+    const before = rowsRead()
+    await machine.run(range)
+    expect(rowsRead() - before).toBe(50)
+  })
+
+  it('is dropped if its command has not come after a minute', async () => {
+    await using testStates = new TestStates()
+    let now = 0
+    const clock = { ...realClock, monotonic: () => now }
+    const { machine, rowsRead } = await setUpAhead(testStates, { clock } as object)
+    now = 60_001
+    machine.state.maintain({ time: machine.time, isSpaceLow: false } as DiskSpace)
+    await machine.run(range)
+    expect(rowsRead()).toBe(50)
   })
 })
 
