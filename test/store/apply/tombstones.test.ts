@@ -6,7 +6,6 @@ import { TrivetError } from '../../../src/protocol/errors.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
 import { encodeCommand } from '../../../src/store/commands/commands.ts'
 import type { StateLevel } from '../../../src/store/engine/level.ts'
-import type { DiskSpace } from '../../../src/store/maintenance.ts'
 import { commandVersion } from '../../../src/store/model/features.ts'
 import { defaultThresholds, formatLimits } from '../../../src/store/model/limits.ts'
 import { ListingDigest } from '../../../src/store/model/programs.ts'
@@ -244,7 +243,6 @@ it.each([1, 2, 3, 4])(
     const machine = await testStates.open(await memory(), { ...options, limits, thresholds })
     machine.understood = commandVersion
     await machine.run(...fill(11), ...['x', 'y', 'z'].map((key) => set(`r/${key}`, 'v', { store, ttl: 1 })))
-    machine.time += 10
     expect(await machine.run(range)).toMatchObject([{ deleted: 11 }])
     // These are in no tombstone, so it need not remember them.
     await machine.run(...Array.from({ length: 12 }, (_, n) => set(`s/${n}`, 'v', { store })))
@@ -316,7 +314,7 @@ describe('a range that is read ahead', () => {
     const clock = { ...realClock, monotonic: () => now }
     const { machine, rowsRead } = await setUpAhead(testStates, { clock } as object)
     now = 60_001
-    machine.state.maintain({ time: machine.time, isSpaceLow: false } as DiskSpace)
+    machine.state.maintain({ isLow: false, freeBytes: 2 ** 40 })
     await machine.run(range)
     expect(rowsRead()).toBe(50)
   })
