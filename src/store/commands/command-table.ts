@@ -10,42 +10,30 @@ import { isBackupPrincipal } from '../model/grants.ts'
 import { isLeaseId } from '../model/leases.ts'
 import { definitionOf, operations, operationVersion } from '../model/operations.ts'
 import { countOfType, isSmallEffects } from '../model/programs.ts'
-import { extendedSettings, hasExtendedSettings } from '../model/settings.ts'
-import type { Command, CommandOf, KeyCommand, RepeatableCommand } from '../model/types.ts'
-import { packAudit, unpackAudit } from './audit-shapes.ts'
+import { maxRevision } from '../model/revisions.ts'
+import { hasExtendedSettings } from '../model/settings.ts'
+import type { Command, CommandOf, Due, KeyCommand, RequestId } from '../model/types.ts'
+import { maxStoreNumber } from '../rows/rows.ts'
+import * as parts from './command-shapes.ts'
+import { effectsShape, evaluateShape } from './program-shapes.ts'
 import {
+  bytes,
   count,
+  countUpTo,
+  type Fields,
+  fieldsOf,
+  flattened,
   isCount,
-  packChanges,
-  packCondition,
-  packDefinition,
-  packDue,
-  packLogin,
-  packMinted,
-  packPrincipal,
-  packRequestId,
-  packRestoreStep,
-  packTokenTtl,
-  packTransaction,
-  storeNumber,
+  type Layout,
+  listOf,
+  optional,
+  plain,
+  type Shape,
+  since,
   text,
-  unpackChanges,
-  unpackConditions,
-  unpackDefinition,
-  unpackExpired,
-  unpackLogin,
-  unpackMinted,
-  unpackPrincipal,
-  unpackRange,
-  unpackRequestId,
-  unpackRestore,
-  unpackTokenTtl,
-  unpackTransaction,
-} from './command-shapes.ts'
-import { packPurge, unpackLimit, unpackPurge, unpackTrim } from './history-shapes.ts'
-import { packEffects, packEvaluate, unpackEffects, unpackEvaluate } from './program-shapes.ts'
-
-type Fields = readonly unknown[]
+  tuple,
+  where,
+} from './shape.ts'
 
 /** A command is an array: its version, its number, then its fields. */
 type CommandRow<C> = {
@@ -57,9 +45,8 @@ type CommandRow<C> = {
   existsIn?(version: number): boolean
   /** The version in which it is written; `since` by default. Every member has the version `understood`. */
   versionOf?(command: C, understood: number): number
-  pack(command: C, version: number): Fields
-  /** Throws an assertion error for fields that this version does not have. */
-  unpack(fields: Fields, version: number): C
+  /** `unpack` returns a new object, to which the decoder adds the type. */
+  readonly shape: Shape<Omit<C, 'type'>, Fields>
 
   /** Whether it can make the state larger. Then it is refused while disks are full (`safety.md`, rule 27). */
   grows(command: C): boolean
@@ -78,11 +65,18 @@ const { sessions, baseline, exactExpiry, emptyKey, programs, storeSettings, hist
   featureVersions
 
 /** The commands for stores and tokens that version 3 has. */
-const administration = {
-  since: baseline,
-  existsIn: (version: number) => version !== emptyKey,
-  endsGroup: true,
-}
+const administration = { since: baseline, existsIn: (version: number) => version !== emptyKey }
+
+// How a command is scheduled.
+const inGroup = { needsOwnFetch: never, endsGroup: false }
+const lastInGroup = { needsOwnFetch: never, endsGroup: true }
+const alone = { needsOwnFetch: always, endsGroup: false }
+const aloneAndLast = { needsOwnFetch: always, endsGroup: true }
+const upkeep = { ...alone, grows: never, isUpkeep: true } as const
+
+const rangeBound = since('rangeBounds', parts.lenient(optional(bytes)))
+const invalidLease = 'A lease must have an id, and a ttl above 0'
+const leaseId = plain(isLeaseId, invalidLease)
 
 const commandTable: { readonly [Type in Command['type']]: CommandRow<CommandOf<Type>> } = {
   set: keyCommand('set', 1),
@@ -92,32 +86,22 @@ const commandTable: { readonly [Type in Command['type']]: CommandRow<CommandOf<T
     number: 3,
     since: sessions,
     existsIn: (version) => version === sessions,
-    pack: ({ token, session }) => [token, session],
-    unpack: ([token, session, ...rest]) => {
-      assert(rest.length === 0, 'A command to open a session has four fields')
-      assert(typeof token === 'string' && typeof session === 'string', 'token and session must be strings')
-      return { type: 'openSession', token, session }
-    },
+    shape: tuple({ token: text, session: text }),
     grows: never,
-    needsOwnFetch: never,
-    endsGroup: false,
+    ...inGroup,
   },
   increment: keyCommand('increment', 4),
   touch: keyCommand('touch', 5),
-  deleteRange: repeatable('deleteRange', {
+  deleteRange: {
     number: 6,
     since: baseline,
     versionOf: ({ start, end }) =>
       start === undefined && end === undefined ? baseline : featureVersions.rangeBounds,
-    fieldCount: (version) => (supports(version, 'rangeBounds') ? 4 : 2),
-    pack: ({ store, prefix, start, end }, version) =>
-      supports(version, 'rangeBounds') ? [store, prefix, start ?? null, end ?? null] : [store, prefix],
-    unpack: unpackRange,
+    shape: repeatable({ store: text, prefix: bytes, start: rangeBound, end: rangeBound }),
     grows: never,
-    needsOwnFetch: always,
-    endsGroup: false,
-  }),
-  transaction: repeatable('transaction', {
+    ...alone,
+  },
+  transaction: {
     number: 7,
     since: baseline,
     // The conditions do not affect the version, because for a member that knows no empty key, the empty key does not exist.
@@ -126,137 +110,101 @@ const commandTable: { readonly [Type in Command['type']]: CommandRow<CommandOf<T
         (highest, one) => Math.max(highest, operationVersion(one, understood)),
         baseline,
       ),
-    fieldCount: 3,
-    pack: packTransaction,
-    unpack: unpackTransaction,
+    shape: repeatable({
+      if: listOf(parts.transactionCondition),
+      // biome-ignore lint/suspicious/noThenProperty: the contract's name for it; no shape can be called.
+      then: parts.branch,
+      else: parts.branch,
+    }),
     grows: (command) => [...command.then, ...command.else].some(({ type }) => operations[type].grows),
-    needsOwnFetch: always,
-    endsGroup: false,
-  }),
-  createStore: repeatable('createStore', {
+    ...alone,
+  },
+  createStore: {
     number: 8,
     ...administration,
     versionOf: ({ definition }) => (hasExtendedSettings(definition) ? storeSettings : baseline),
-    fieldCount: (version) => 3 + (supports(version, 'storeSettings') ? extendedSettings.length : 0),
-    pack: ({ definition }) => packDefinition(definition),
-    unpack: (fields) => ({ definition: unpackDefinition(fields) }),
+    shape: repeatable({ definition: flattened(parts.storeDefinition) }),
     grows: always,
-    needsOwnFetch: never,
-  }),
-  dropStore: repeatable('dropStore', {
+    ...lastInGroup,
+  },
+  dropStore: {
     number: 9,
     ...administration,
-    fieldCount: 1,
-    pack: ({ name }) => [name],
-    unpack: ([name]) => ({ name: text(name) }),
+    shape: repeatable({ name: text }),
     grows: never,
-    needsOwnFetch: never,
-  }),
-  mintToken: repeatable('mintToken', {
+    ...lastInGroup,
+  },
+  mintToken: {
     number: 10,
     ...administration,
     versionOf: ({ minted }) =>
       isBackupPrincipal(minted.principal) ? featureVersions.backupTokens : baseline,
-    fieldCount: 4,
-    pack: ({ minted }) => packMinted(minted),
-    unpack: (fields) => ({ minted: unpackMinted(fields) }),
+    shape: repeatable({ minted: flattened(parts.tokenDefinition) }),
     grows: always,
-    needsOwnFetch: never,
-  }),
-  revokeToken: repeatable('revokeToken', {
+    ...lastInGroup,
+  },
+  revokeToken: {
     number: 11,
     ...administration,
-    fieldCount: 1,
-    pack: ({ name }) => [name],
-    unpack: ([name]) => ({ name: text(name) }),
+    shape: repeatable({ name: text }),
     grows: never,
-    needsOwnFetch: always,
-  }),
-  rotateToken: repeatable('rotateToken', {
+    ...aloneAndLast,
+  },
+  rotateToken: {
     number: 12,
     ...administration,
     versionOf: ({ ttl }) => (ttl === undefined ? baseline : tokenSecrets),
-    fieldCount: (version) => (supports(version, 'tokenSecrets') ? 4 : 3),
-    pack: ({ name, hash, overlap, ttl }) => [
-      name,
-      hash,
-      overlap,
-      ...(ttl === undefined ? [] : [packTokenTtl(ttl)]),
-    ],
-    unpack: ([name, hash, overlap, ttl = null]) => {
-      assert(isCount(overlap), 'overlap must be a whole number of milliseconds')
-      return { name: text(name), hash: text(hash), overlap, ...unpackTokenTtl(ttl) }
-    },
+    shape: repeatable({
+      name: text,
+      hash: text,
+      overlap: plain(isCount, 'overlap must be a whole number of milliseconds'),
+      ttl: since('tokenSecrets', parts.lenient(parts.tokenTtl)),
+    }),
     grows: always,
-    needsOwnFetch: always,
-  }),
-  updateToken: repeatable('updateToken', {
+    ...aloneAndLast,
+  },
+  updateToken: {
     number: 31,
     since: tokenSecrets,
-    fieldCount: 3,
-    pack: ({ name, principal, ttl }) => [
-      name,
-      principal === undefined ? null : packPrincipal(principal),
-      packTokenTtl(ttl),
-    ],
-    unpack: ([name, principal, ttl]) => ({
-      name: text(name),
-      ...(principal === null ? {} : { principal: unpackPrincipal(principal) }),
-      ...unpackTokenTtl(ttl),
-    }),
+    shape: repeatable({ name: text, principal: optional(parts.principal), ttl: parts.tokenTtl }),
     // A full disk must not keep an operator from taking a grant away, or from saving a token that is about to expire.
     grows: never,
-    needsOwnFetch: always,
-    endsGroup: true,
-  }),
-  logIn: repeatable('logIn', {
+    ...aloneAndLast,
+  },
+  logIn: {
     number: 32,
     since: tokenSecrets,
-    fieldCount: 5,
-    pack: packLogin,
-    unpack: unpackLogin,
+    shape: repeatable({ name: text, hash: text, grants: parts.grants, ttl: count, forget: optional(count) }),
     grows: always,
-    needsOwnFetch: never,
-    endsGroup: true,
-  }),
-  removeApp: repeatable('removeApp', {
+    ...lastInGroup,
+  },
+  removeApp: {
     number: 13,
     ...administration,
-    fieldCount: 1,
-    pack: ({ app }) => [app],
-    unpack: ([app]) => ({ app: text(app) }),
+    shape: repeatable({ app: text }),
     grows: never,
-    needsOwnFetch: always,
-  }),
+    ...aloneAndLast,
+  },
   expire: {
     number: 14,
     since: baseline,
     existsIn: (version) => version <= exactExpiry || supports(version, 'versionedRules'),
     versionOf: (_, understood) => expireVersion(understood),
-    pack: ({ records, tokens }) => [records.map(packDue), tokens],
-    unpack: ([records, tokens, ...rest]) => {
-      assert(rest.length === 0, 'An internal command has too many fields')
-      return { type: 'expire', ...unpackExpired(records, tokens) }
-    },
+    shape: where(
+      tuple<Due>({ records: listOf(parts.dueRecord), tokens: listOf(text) }),
+      ({ records, tokens }) => records.length + tokens.length <= 1000,
+      'An expire must name at most 1,000 records and tokens',
+    ),
     grows: never,
-    needsOwnFetch: always,
-    endsGroup: true,
+    ...aloneAndLast,
     isUpkeep: true,
   },
   collect: {
     number: 15,
     since: baseline,
     existsIn: (version) => version === baseline,
-    pack: ({ store }) => [store],
-    unpack: ([store, second, ...rest]) => {
-      assert(rest.length === 0, 'An internal command has too many fields')
-      assert(second === undefined, 'A store is collected by its number')
-      return { type: 'collect', store: storeNumber(store) }
-    },
-    grows: never,
-    needsOwnFetch: always,
-    endsGroup: false,
-    isUpkeep: true,
+    shape: tuple({ store: parts.storeNumber }, (fields) => fields.length <= 2 && fields[1] === undefined),
+    ...upkeep,
   },
   restore: {
     number: 16,
@@ -269,131 +217,103 @@ const commandTable: { readonly [Type in Command['type']]: CommandRow<CommandOf<T
         ? featureVersions.backupTokens
         : baseline
     },
-    pack: ({ token, restore, step }) => [token, restore, packRestoreStep(step)],
-    unpack: unpackRestore,
+    shape: tuple({ token: text, restore: text, step: parts.restoreStep }),
     grows: ({ step }) => step.type !== 'drop',
-    needsOwnFetch: always,
-    endsGroup: true,
+    ...aloneAndLast,
   },
   evaluate: {
     number: 17,
     since: programs,
-    pack: packEvaluate,
-    unpack: unpackEvaluate,
+    shape: evaluateShape,
     grows: never,
-    needsOwnFetch: never,
-    endsGroup: false,
+    ...inGroup,
   },
   effects: {
     number: 18,
     since: programs,
-    pack: packEffects,
-    unpack: unpackEffects,
+    shape: effectsShape,
     grows: ({ steps }) => steps.some((step) => countOfType(step, 'set') > 0),
     needsOwnFetch: (command) => !isSmallEffects(command),
     endsGroup: false,
   },
-  updateStore: repeatable('updateStore', {
+  updateStore: {
     number: 19,
     since: storeSettings,
-    fieldCount: 2,
-    pack: ({ name, changes }) => [name, packChanges(changes)],
-    unpack: ([name, changes]) => ({ name: text(name), changes: unpackChanges(changes) }),
+    shape: repeatable({ name: text, changes: parts.settingChanges }),
     grows: never,
-    needsOwnFetch: never,
-    endsGroup: true,
-  }),
-  updateApp: repeatable('updateApp', {
+    ...lastInGroup,
+  },
+  updateApp: {
     number: 20,
     since: storeSettings,
-    fieldCount: 2,
-    pack: ({ app, changes }) => [app, packChanges(changes)],
-    unpack: ([app, changes]) => ({ app: text(app), changes: unpackChanges(changes) }),
+    shape: repeatable({ app: text, changes: parts.settingChanges }),
     grows: never,
-    needsOwnFetch: never,
-    endsGroup: true,
-  }),
-  grantLease: repeatable('grantLease', {
+    ...lastInGroup,
+  },
+  grantLease: {
     number: 21,
     since: leases,
-    fieldCount: 2,
-    pack: ({ lease, ttl }) => [lease, ttl],
-    unpack: ([lease, ttl]) => ({ lease: leaseId(lease, ttl), ttl: count(ttl) }),
+    shape: repeatable({ lease: leaseId, ttl: where(count, (ttl) => ttl > 0, invalidLease) }),
     grows: always,
-    needsOwnFetch: never,
-    endsGroup: true,
-  }),
-  renewLease: repeatable('renewLease', {
+    ...lastInGroup,
+  },
+  renewLease: {
     number: 22,
     since: leases,
-    fieldCount: 1,
-    pack: ({ lease }) => [lease],
-    unpack: ([lease]) => ({ lease: leaseId(lease) }),
+    shape: repeatable({ lease: leaseId }),
     grows: never,
-    needsOwnFetch: never,
-    endsGroup: false,
-  }),
-  revokeLease: repeatable('revokeLease', {
+    ...inGroup,
+  },
+  revokeLease: {
     number: 23,
     since: leases,
-    fieldCount: 1,
-    pack: ({ lease }) => [lease],
-    unpack: ([lease]) => ({ lease: leaseId(lease) }),
+    shape: repeatable({ lease: leaseId }),
     grows: never,
-    needsOwnFetch: never,
-    endsGroup: true,
-  }),
+    ...lastInGroup,
+  },
   trimHistory: {
     number: 25,
     since: history,
-    pack: ({ store, maxBytes }) => [store, maxBytes],
-    unpack: unpackTrim,
-    grows: never,
-    needsOwnFetch: always,
-    endsGroup: false,
-    isUpkeep: true,
+    shape: tuple({
+      store: countUpTo(maxStoreNumber, 'A trim must name a store'),
+      maxBytes: plain(isCount, 'maxBytes must be a whole number'),
+    }),
+    ...upkeep,
   },
   purgeHistory: {
     number: 26,
     since: history,
-    pack: packPurge,
-    unpack: unpackPurge,
+    shape: tuple({
+      token: text,
+      store: text,
+      purgedKey: parts.shortKey('A purge must name a key'),
+      after: countUpTo(maxRevision, 'after must be a revision'),
+      owner: parts.keyOwner,
+    }),
     grows: never,
-    needsOwnFetch: always,
-    endsGroup: false,
+    ...alone,
   },
   limitHistory: {
     number: 27,
     since: featureVersions.historyLimit,
-    pack: ({ room }) => [room ?? null],
-    unpack: unpackLimit,
+    shape: tuple({ room: optional(plain(isCount, 'room must be a whole number')) }),
     grows: never,
-    needsOwnFetch: never,
-    endsGroup: false,
+    ...inGroup,
     isUpkeep: true,
   },
   collectRange: {
     number: 28,
     since: featureVersions.tombstones,
-    pack: () => [],
-    unpack: (fields) => {
-      assert(fields.length === 0, 'An internal command has too many fields')
-      return { type: 'collectRange' }
-    },
-    grows: never,
-    needsOwnFetch: always,
-    endsGroup: false,
-    isUpkeep: true,
+    shape: tuple({}),
+    ...upkeep,
   },
   audit: {
     number: 30,
     since: featureVersions.audit,
     versionOf: ({ report }) => versionOfAction(report.action),
-    pack: packAudit,
-    unpack: unpackAudit,
+    shape: tuple({ token: text, report: flattened(parts.auditReport) }),
     grows: never,
-    needsOwnFetch: never,
-    endsGroup: false,
+    ...inGroup,
   },
 }
 
@@ -439,74 +359,50 @@ function keyCommand<Type extends KeyCommand['type']>(
     since: operation.since,
     versionOf: (command, understood) =>
       Math.max(operationVersion(command, understood), command.once === undefined ? 1 : sessions),
-    pack: (command, version) => {
-      const { token, store, key, conditions, once } = command
-      const own = operation.pack(command, version)
-      // Filled by position, because an array that grows takes several times the memory.
-      const fields = new Array<unknown>(own.length + (version >= sessions ? 5 : 4))
-      fields[0] = token
-      fields[1] = store
-      fields[2] = key
-      fields[3] = conditions.length === 0 ? conditions : conditions.map(packCondition)
-      for (let at = 0; at < own.length; at++) fields[4 + at] = own[at]
-      if (version >= sessions) fields[4 + own.length] = once === undefined ? null : packRequestId(once)
-      return fields
-    },
-    unpack: (fields, version) => {
-      const { 0: token, 1: store, 2: key, 3: conditions } = fields
-      const end = version >= sessions ? fields.length - 1 : fields.length
-      assert(
-        typeof token === 'string' && typeof store === 'string',
-        'A command must name its token and its store',
-      )
-      assert(key instanceof Uint8Array && end >= 4, 'A command must have a key and conditions')
-      // Added to the operation's own fields one by one, because spreading is slow and most commands are decoded here.
-      const command: Record<string, unknown> = operation.unpack(fields.slice(4, end), version)
-      command['type'] = type
-      command['token'] = token
-      command['store'] = store
-      command['key'] = key
-      command['conditions'] = unpackConditions(conditions)
-      if (version === sessions || (version > sessions && fields[end] !== null))
-        command['once'] = unpackRequestId(fields[end])
-      return command as KeyCommand
+    shape: {
+      pack(command: KeyCommand, version) {
+        const { token, store, key, conditions, once } = command
+        const own = operation.pack(command, version)
+        // Filled by position, because an array that grows takes several times the memory.
+        const fields = new Array<unknown>(own.length + (version >= sessions ? 5 : 4))
+        fields[0] = token
+        fields[1] = store
+        fields[2] = key
+        fields[3] = conditions.length === 0 ? conditions : conditions.map(parts.packCondition)
+        for (let at = 0; at < own.length; at++) fields[4 + at] = own[at]
+        if (version >= sessions)
+          fields[4 + own.length] = once === undefined ? null : parts.requestId.pack(once, version)
+        return fields
+      },
+      unpack(packed, version) {
+        const fields = fieldsOf(packed)
+        const { 0: token, 1: store, 2: key, 3: conditions } = fields
+        const end = version >= sessions ? fields.length - 1 : fields.length
+        assert(
+          typeof token === 'string' && typeof store === 'string',
+          'A command must name its token and its store',
+        )
+        assert(key instanceof Uint8Array && end >= 4, 'A command must have a key and conditions')
+        // Added to the operation's own fields one by one, because spreading is slow and most commands are decoded here.
+        const command: Record<string, unknown> = operation.unpack(fields.slice(4, end), version)
+        command['token'] = token
+        command['store'] = store
+        command['key'] = key
+        command['conditions'] = parts.unpackConditions(conditions)
+        if (version === sessions || (version > sessions && fields[end] !== null))
+          command['once'] = parts.requestId.unpack(fields[end], version)
+        return command as KeyCommand
+      },
     },
     grows: operation.grows ? always : never,
-    needsOwnFetch: never,
-    endsGroup: false,
+    ...inGroup,
   }
-  return row as CommandRow<CommandOf<Type>>
+  return row as CommandRow<unknown> as CommandRow<CommandOf<Type>>
 }
 
-/** `pack` and `unpack` concern only the command's own fields, and `fieldCount` is their number. */
-type RepeatableRow<C> = Omit<CommandRow<C>, 'unpack'> & {
-  readonly fieldCount: number | ((version: number) => number)
-  unpack(fields: Fields, version: number): Omit<C, 'type' | 'token' | 'once'>
-}
-
-/** The row of any other write that a client may send again. Its fields are the token, its own, and `once` or null. */
-function repeatable<Type extends Exclude<RepeatableCommand, KeyCommand>['type']>(
-  type: Type,
-  { fieldCount, pack, unpack, ...row }: RepeatableRow<CommandOf<Type>>,
-): CommandRow<CommandOf<Type>> {
-  return {
-    ...row,
-    pack: (command, version) => {
-      const { token, once } = command as RepeatableCommand
-      return [token, ...pack(command, version), once === undefined ? null : packRequestId(once)]
-    },
-    unpack: ([token, ...rest], version) => {
-      assert(typeof token === 'string', 'A command names its token')
-      const last = rest.pop()
-      const once = last === null ? {} : { once: unpackRequestId(last) }
-      const length = typeof fieldCount === 'number' ? fieldCount : fieldCount(version)
-      assert(rest.length === length, `${type} has ${length} fields`)
-      return { type, token, ...unpack(rest, version), ...once } as CommandOf<Type>
-    },
-  }
-}
-
-function leaseId(id: unknown, ttl?: unknown): string {
-  assert(isLeaseId(id) && ttl !== 0, 'A lease must have an id, and a ttl above 0')
-  return id
+/** The shape of any other write that a client may send again. Its fields are the token, its own, and `once` or null. */
+function repeatable<C extends { readonly token: string; readonly once?: RequestId }>(
+  own: NoInfer<Layout<Omit<C, 'token' | 'once'>>>,
+): Shape<C, Fields> {
+  return tuple<C>({ token: text, ...own, once: optional(parts.requestId) } as Layout<C>)
 }

@@ -7,10 +7,10 @@ import { commandVersion } from '../model/features.ts'
 import { operations } from '../model/operations.ts'
 import type { Command } from '../model/types.ts'
 import { readFields } from './command-fields.ts'
-import { listOf } from './command-shapes.ts'
 import { existsIn, rowOf, typeNumbered } from './command-table.ts'
 import { writeCommand } from './command-writer.ts'
 import { readEffectsFields } from './effects-reader.ts'
+import { fieldsOf } from './shape.ts'
 
 /**
  * The command has a version or type that this build does not know. If the build guessed, this replica would differ from the others. So the
@@ -40,7 +40,7 @@ function packOther(field: unknown): Uint8Array {
 export function encodeCommand(command: Command, understood = 3): Uint8Array {
   const row = rowOf(command.type)
   const version = row.versionOf?.(command, understood) ?? row.since
-  return writeCommand(version, row.number, row.pack(command, version), packOther)
+  return writeCommand(version, row.number, row.shape.pack(command, version), packOther)
 }
 
 /**
@@ -53,7 +53,7 @@ export function encodeChecked(
 ): { readonly decoded: Command; readonly bytes: Uint8Array } {
   const row = rowOf(command.type)
   const version = row.versionOf?.(command, understood) ?? row.since
-  const fields = row.pack(command, version)
+  const fields = row.shape.pack(command, version)
   const decoded = commandOf(version, row.number, fields)
   return { decoded, bytes: writeCommand(version, row.number, fields, packOther) }
 }
@@ -120,7 +120,7 @@ export function decodeCommand(bytes: Uint8Array, start = 0, end = bytes.length):
   const read = head === 0x97 && typeNumbered(number) === 'effects' ? readEffectsFields : readFields
   const fields = isUsual ? read(asBuffer(bytes), start + 3, end, head - 0x92) : undefined
   if (fields !== undefined) return commandOf(version, number, fields)
-  const all = listOf(unpack(bytes.subarray(start, end)), 'A command is an array')
+  const all = fieldsOf(unpack(bytes.subarray(start, end)))
   return commandOf(all[0], all[1], all.slice(2))
 }
 
@@ -129,7 +129,9 @@ function commandOf(version: unknown, number: unknown, fields: readonly unknown[]
   const isKnown = typeof version === 'number' && Number.isInteger(version) && version <= commandVersion
   if (!isKnown || type === undefined || !existsIn(type, version))
     throw new UnknownCommandError(version, number)
-  return rowOf(type).unpack(fields, version)
+  const command: { type?: Command['type'] } = rowOf(type).shape.unpack(fields, version)
+  command.type = type
+  return command as Command
 }
 
 /** No token has the empty hash, so every member refuses this command. */

@@ -1,7 +1,7 @@
 // Reads effects where they lie in their entry. Long lists stay bytes, because 100,000 objects would block the thread and fill its
 // heap (`safety.md`, rule 22).
 //
-// It takes only valid items in the form that encoders write. Anything else is left to `unpackEffects`, which has the rules.
+// It takes only valid items in the form that encoders write. Anything else is left to `effectsShape`, which has the rules.
 
 import { latin1At } from '../../runtime/byte-fields.ts'
 import { lastExpiry, maxKeyBytes } from '../model/bounds.ts'
@@ -100,7 +100,7 @@ class Cursor {
   }
 }
 
-/** The five fields of effects for `unpackEffects`, from `start` to `end`. Undefined if the general decoder must read them. */
+/** The five fields of effects for `effectsShape`, from `start` to `end`. Undefined if the general decoder must read them. */
 export function readEffectsFields(bytes: Buffer, start: number, end: number): readonly unknown[] | undefined {
   const dry = new Cursor(bytes, start, end, true)
   const checked = <Field>(read: (cursor: Cursor) => Field): Field | undefined => {

@@ -5,7 +5,7 @@ import { Packr } from 'msgpackr'
 import { expect, it } from 'vitest'
 import { decodeCommand, decodeLogged, encodeCommand } from '../../../src/store/commands/commands.ts'
 import { readEffectsFields } from '../../../src/store/commands/effects-reader.ts'
-import { unpackEffects } from '../../../src/store/commands/program-shapes.ts'
+import { effectsShape } from '../../../src/store/commands/program-shapes.ts'
 import { lastExpiry, maxKeyBytes } from '../../../src/store/model/bounds.ts'
 import {
   countOfType,
@@ -52,9 +52,15 @@ function fieldsOf(encoded: Uint8Array): readonly unknown[] | undefined {
 
 function meaningOf(fields: readonly unknown[] | undefined): unknown {
   try {
-    const { expected, steps, ...rest } = unpackEffects(fields ?? [])
+    const { expected, steps, ...rest } = effectsShape.unpack(fields ?? [], 6)
     const counts = [countOfType(expected, 'listing'), ...steps.map((step) => countOfType(step, 'set'))]
-    return { ...rest, counts, expected: [...expected], steps: steps.map((step) => [...step]) }
+    return {
+      type: 'effects',
+      ...rest,
+      counts,
+      expected: [...expected],
+      steps: steps.map((step) => [...step]),
+    }
   } catch (error) {
     return String(error)
   }

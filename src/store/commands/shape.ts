@@ -1,0 +1,170 @@
+// A shape says how a value lies in a command. One declaration gives both directions, and the types check that it names every field.
+//
+// Every member must accept and refuse the same fields for ever. So a shape that released members read leniently stays lenient.
+
+import assert from 'node:assert/strict'
+import { commandVersion, featureVersions } from '../model/features.ts'
+
+export type Fields = readonly unknown[]
+
+/** `version` is that of the command. `unpack` throws an assertion error for a field that is not valid. */
+export type Shape<Value, Packed = unknown> = {
+  pack(value: Value, version: number): Packed
+  unpack(field: unknown, version: number): Value
+}
+
+/** The fields of an object, in their order in its array. */
+export type Layout<Value> = { readonly [Name in keyof Value]-?: Member<Value[Name]> }
+
+type Member<Value> = Shape<Value> & { readonly since?: number; readonly isFlattened?: true }
+
+/** Whether an array may have this length, if its layout has so many fields. */
+type LengthRule = (fields: Fields, expected: number) => boolean
+
+const exactLength: LengthRule = (fields, expected) => fields.length === expected
+export const anyLength: LengthRule = () => true
+
+/** A value that is its own field. */
+export function plain<Value>(isValid: (field: unknown) => field is Value, message: string): Shape<Value> {
+  return {
+    pack: (value) => value,
+    unpack(field) {
+      assert(isValid(field), message)
+      return field
+    },
+  }
+}
+
+export const text = plain((field) => typeof field === 'string', 'A name must be a string')
+export const bytes = plain((field) => field instanceof Uint8Array, 'The field must be bytes')
+export const count = plain(isCount, 'A count must be a whole number')
+
+export function countUpTo(max: number, message: string): Shape<number> {
+  return plain((field): field is number => isCount(field) && field <= max, message)
+}
+
+export function isCount(field: unknown): field is number {
+  return typeof field === 'number' && Number.isSafeInteger(field) && field >= 0
+}
+
+/** The same shape with a further rule. */
+export function where<Value, Packed>(
+  { pack, unpack }: Shape<Value, Packed>,
+  holds: (value: Value, version: number) => boolean,
+  message: string,
+): Shape<Value, Packed> {
+  return {
+    pack,
+    unpack(field, version) {
+      const value = unpack(field, version)
+      assert(holds(value, version), message)
+      return value
+    },
+  }
+}
+
+/** The shape, or one more value that has a fixed field. */
+export function or<Value, const Other>(
+  shape: Shape<Value>,
+  other: Other,
+  packed: unknown,
+): Shape<Value | Other> {
+  return {
+    pack: (value, version) => (value === other ? packed : shape.pack(value as Value, version)),
+    unpack: (field, version) => (field === packed ? other : shape.unpack(field, version)),
+  }
+}
+
+export function optional<Value>(shape: Shape<Value>): Shape<Value | undefined> {
+  return or(shape, undefined, null)
+}
+
+/** One of some names, each with a fixed number. */
+export function numbered<Name extends string>(numbers: Readonly<Record<Name, number>>): Shape<Name> {
+  const names = new Map(Object.entries(numbers).map(([name, number]) => [number, name as Name]))
+  return {
+    pack: (name) => numbers[name],
+    unpack: (field) => names.get(field) ?? assert.fail(`The field must be one of ${[...names.values()]}`),
+  }
+}
+
+export function listOf<Item>(item: Shape<Item>): Shape<readonly Item[], Fields> {
+  return {
+    pack: (items, version) => items.map((one) => item.pack(one, version)),
+    unpack: (field, version) => fieldsOf(field).map((one) => item.unpack(one, version)),
+  }
+}
+
+/** A field that commands of earlier versions do not have. */
+export function since<Value>(feature: keyof typeof featureVersions, shape: Shape<Value>): Member<Value> {
+  return { ...shape, since: featureVersions[feature] }
+}
+
+/** A part whose fields lie among those of its owner. It gets all that the others leave, so a layout has one at most. */
+export function flattened<Value>(shape: Shape<Value, Fields>): Member<Value> {
+  return { ...shape, isFlattened: true }
+}
+
+/** An object as the array of its fields. A field that unpacks to undefined is left out of the object. */
+export function tuple<Value>(layout: NoInfer<Layout<Value>>, hasLength = exactLength): Shape<Value, Fields> {
+  const all = Object.entries<Member<unknown>>(layout).map(([name, shape]) => ({
+    name: name as keyof Value,
+    shape,
+  }))
+  const byVersion = Array.from({ length: commandVersion + 1 }, (_, version) =>
+    all.filter(({ shape }) => version >= (shape.since ?? 0)),
+  )
+  return {
+    pack(value, version) {
+      const fields: unknown[] = []
+      for (const { name, shape } of byVersion[version] ?? all) {
+        const field = shape.pack(value[name], version)
+        if (shape.isFlattened) fields.push(...fieldsOf(field))
+        else fields.push(field)
+      }
+      return fields
+    },
+    unpack(packed, version) {
+      const fields = fieldsOf(packed)
+      const members = byVersion[version] ?? all
+      const value: Partial<Record<keyof Value, unknown>> = {}
+      let at = 0
+      for (const { name, shape } of members) {
+        const width = shape.isFlattened ? Math.max(0, fields.length - members.length + 1) : 1
+        const field = shape.unpack(shape.isFlattened ? fields.slice(at, at + width) : fields[at], version)
+        if (field !== undefined) value[name] = field
+        at += width
+      }
+      assert(hasLength(fields, at), 'An array must have the fields of its type')
+      return value as Value
+    },
+  }
+}
+
+/** A union. The array of each member begins with the fixed number of its type. */
+export function variants<Union extends { readonly type: string }>(
+  members: { readonly [One in Union as One['type']]: readonly [number, Layout<Omit<One, 'type'>>] },
+  hasLength = exactLength,
+): Shape<Union> {
+  const byNumber = new Map<unknown, Shape<{ readonly type: string }>>()
+  const byType = new Map<string, Shape<{ readonly type: string }>>()
+  for (const [type, [number, layout]] of Object.entries<readonly [number, object]>(members)) {
+    const shape = tuple<{ type: string }>(
+      { type: { pack: () => number, unpack: () => type }, ...layout },
+      hasLength,
+    )
+    byNumber.set(number, shape)
+    byType.set(type, shape)
+  }
+  const unknownType = () => assert.fail(`The type must be one of ${[...byType.keys()]}`)
+  return {
+    pack: (value, version) => (byType.get(value.type) ?? unknownType()).pack(value, version),
+    unpack: (field, version) =>
+      (byNumber.get(fieldsOf(field)[0]) ?? unknownType()).unpack(field, version) as Union,
+  }
+}
+
+export function fieldsOf(field: unknown): Fields {
+  assert(Array.isArray(field), 'The field must be an array')
+  return field
+}
