@@ -3,19 +3,124 @@
 
 import { asciiAt } from '../../runtime/byte-fields.ts'
 
-/** Marks a value that is left to the general decoder. */
-const other = Symbol('another shape')
-
 /** No command is nested as deep as this. */
 const maxDepth = 8
 
-const noBytes: Buffer = Buffer.alloc(0)
-let source = noBytes
-let at = 0
-let limit = 0
-
 /** Shared, because most commands have no conditions. */
-const empty: readonly unknown[] = []
+const noFields: readonly unknown[] = []
+
+const noBytes = new Uint8Array()
+
+/** Reads MessagePack. After anything unexpected `isValid` is false, and all results are meaningless. */
+export class Cursor {
+  at: number
+  isValid = true
+  readonly #source: Buffer
+  readonly #end: number
+  /** Whether it only checks. Bytes and texts are empty then, because their views take most of the time. */
+  readonly #isDry: boolean
+
+  constructor(source: Buffer, at: number, end: number, isDry: boolean) {
+    this.#source = source
+    this.at = at
+    this.#end = end
+    this.#isDry = isDry
+  }
+
+  /** A cursor that makes views and texts. */
+  from(at: number): Cursor {
+    return new Cursor(this.#source, at, this.#end, false)
+  }
+
+  /** Takes the next byte if it is this one. */
+  takes(byte: number): boolean {
+    if (this.#source[this.at] !== byte) return false
+    this.#skip(1)
+    return true
+  }
+
+  require(condition: boolean): void {
+    if (!condition) this.isValid = false
+  }
+
+  arrayLength(): number {
+    const head = this.#byte()
+    if (head === 0xdc) return this.#uint(2)
+    this.require(head >> 4 === 0x9)
+    return head & 0x0f
+  }
+
+  count(): number {
+    const head = this.#byte()
+    if (head < 0x80) return head
+    if (head >= 0xcc && head <= 0xce) return this.#uint(1 << (head - 0xcc))
+    const start = this.#skip(8)
+    const number = head === 0xcb && this.isValid ? this.#source.readDoubleBE(start) : 0
+    this.require(number > 0 && Number.isSafeInteger(number))
+    return number
+  }
+
+  bytes(maxLength = Number.POSITIVE_INFINITY): Uint8Array {
+    const head = this.#byte()
+    const length = head >= 0xc4 && head <= 0xc6 ? this.#uint(1 << (head - 0xc4)) : -1
+    this.require(length >= 0 && length <= maxLength)
+    const start = this.#skip(length)
+    return this.#isDry ? noBytes : this.#source.subarray(start, this.at)
+  }
+
+  text(): string {
+    const head = this.#byte()
+    this.require(head === 0xd9 || head >> 5 === 0x5)
+    const start = this.#skip(head === 0xd9 ? this.#uint(1) : head & 0x1f)
+    if (!this.#isDry) {
+      const text = this.isValid ? asciiAt(this.#source, start, this.at) : undefined
+      this.require(text !== undefined)
+      return text ?? ''
+    }
+    let bits = 0
+    for (let at = start; at < this.at; at++) bits |= this.#source[at] ?? 0
+    this.require(bits < 0x80)
+    return ''
+  }
+
+  /** So many fields of any of these kinds, or null, true or false. */
+  fields(length: number, depth: number): readonly unknown[] {
+    this.require(depth < maxDepth && length <= this.#end - this.at)
+    if (length === 0 || !this.isValid) return noFields
+    const fields: unknown[] = new Array(length)
+    for (let n = 0; n < length && this.isValid; n++) fields[n] = this.#field(depth)
+    return fields
+  }
+
+  #field(depth: number): unknown {
+    const head = this.#source[this.at] ?? 0
+    if (head < 0x80 || (head >= 0xcc && head <= 0xce)) return this.count()
+    if (head >> 5 === 0x5 || head === 0xd9) return this.text()
+    if (head >= 0xc4 && head <= 0xc6) return this.bytes()
+    if (head >> 4 === 0x9 || head === 0xdc) return this.fields(this.arrayLength(), depth + 1)
+    this.#skip(1)
+    this.require(head === 0xc0 || head === 0xc2 || head === 0xc3)
+    return head === 0xc0 ? null : head === 0xc3
+  }
+
+  #byte(): number {
+    return this.#source[this.#skip(1)] ?? 0
+  }
+
+  #uint(width: number): number {
+    let number = 0
+    for (let at = this.#skip(width); at < this.at; at++) number = number * 256 + (this.#source[at] ?? 0)
+    return number
+  }
+
+  /** Returns where the skipped bytes begin. */
+  #skip(length: number): number {
+    const start = this.at
+    this.at += length
+    if (this.at > this.#end) this.isValid = false
+    return start
+  }
+}
 
 /**
  * Decodes the `count` fields between `start` and `end` exactly as msgpackr does. Bytes in them are views. Returns undefined for damage, and
@@ -27,75 +132,7 @@ export function readFields(
   end: number,
   count: number,
 ): readonly unknown[] | undefined {
-  source = bytes
-  at = start
-  limit = end
-  const fields = readArray(count, 0)
-  // Otherwise the last entry would stay in memory.
-  source = noBytes
-  return fields !== other && at === end ? fields : undefined
-}
-
-function readField(depth: number): unknown {
-  if (at >= limit) return other
-  const head = source[at++] ?? 0
-  if (head < 0x80) return head
-  if (head >= 0xa0 && head < 0xc0) return readText(head & 0x1f)
-  if (head >= 0x90 && head < 0xa0) return readArray(head & 0x0f, depth)
-  switch (head) {
-    case 0xc0:
-      return null
-    case 0xc2:
-      return false
-    case 0xc3:
-      return true
-    case 0xc4:
-      return readBytes(readNumber(1))
-    case 0xc5:
-      return readBytes(readNumber(2))
-    case 0xc6:
-      return readBytes(readNumber(4))
-    case 0xcc:
-      return readNumber(1)
-    case 0xcd:
-      return readNumber(2)
-    case 0xce:
-      return readNumber(4)
-    case 0xd9:
-      return readText(readNumber(1))
-    case 0xdc:
-      return readArray(readNumber(2), depth)
-    default:
-      return other
-  }
-}
-
-function readNumber(width: 1 | 2 | 4): number {
-  let number = 0
-  for (let left: number = width; left > 0; left--) number = number * 256 + (source[at++] ?? 0)
-  return number
-}
-
-function readBytes(length: number): Uint8Array {
-  const start = at
-  at += length
-  return source.subarray(start, at)
-}
-
-function readArray(length: number, depth: number): readonly unknown[] | typeof other {
-  if (depth === maxDepth || length > limit - at) return other
-  if (length === 0) return empty
-  const fields: unknown[] = new Array(length)
-  for (let n = 0; n < length; n++) {
-    const field = readField(depth + 1)
-    if (field === other) return other
-    fields[n] = field
-  }
-  return fields
-}
-
-function readText(length: number): unknown {
-  const start = at
-  at += length
-  return at <= limit ? (asciiAt(source, start, at) ?? other) : other
+  const cursor = new Cursor(bytes, start, end, false)
+  const fields = cursor.fields(count, 0)
+  return cursor.isValid && cursor.at === end ? fields : undefined
 }
