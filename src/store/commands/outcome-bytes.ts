@@ -11,18 +11,19 @@
 
 import assert from 'node:assert/strict'
 import { isErrorCode } from '../../protocol/errors.ts'
-import { ByteReader } from '../../runtime/byte-reader.ts'
+import type { ByteReader } from '../../runtime/byte-reader.ts'
 import { type RememberedResult, type ResultLayout, resultLayouts } from '../model/operations.ts'
 import { maxRememberedReplyBytes } from '../model/programs.ts'
 import { type OperationResult, type Outcome, refusedFields } from '../model/types.ts'
+import type { Layout } from '../rows/layout.ts'
 
 type Encoded = Outcome | RememberedResult
 type Refused = Extract<Outcome, { type: 'refused' }>
 
 /** `bytes`: the field that is the body. */
-type Layout = ResultLayout & { readonly bytes?: string }
+type OutcomeLayout = ResultLayout & { readonly bytes?: string }
 
-const layouts: Readonly<Record<Encoded['type'], Layout>> = {
+const layouts: Readonly<Record<Encoded['type'], OutcomeLayout>> = {
   ...resultLayouts,
   refused: { kind: 3, optional: ['revision', 'limit', 'field', 'index'] },
   sessionOpened: { kind: 4 },
@@ -94,7 +95,7 @@ function bodySize(encoded: Encoded): number {
 }
 
 /** Writes an outcome in its `rememberedForm`. Returns the offset after it. */
-export function writeOutcome(row: Buffer, outcome: Outcome, start: number): number {
+function writeOutcome(row: Buffer, start: number, outcome: Outcome): number {
   const revision = ('revision' in outcome ? outcome.revision : undefined) ?? 0
   return writeBody(row, outcome, row.writeUIntBE(revision, writeHead(row, outcome, start), 6))
 }
@@ -146,17 +147,38 @@ function fieldOf(encoded: Readonly<Record<string, unknown>>, name: string): unkn
   return encoded[name]
 }
 
-/** Reads the outcome at `start` of a sealed row. `end` is the offset after it. */
-export function readOutcome(row: Buffer, start: number): { readonly outcome: Outcome; readonly end: number } {
-  const source = new ByteReader(row, invalid, start)
-  const outcome = readFields(source, undefined) as Outcome
-  return { outcome, end: row.length - source.left }
+export const outcomeLayout: Layout<Outcome> = {
+  size: outcomeSize,
+  write: writeOutcome,
+  read: (source) => readFields(source, undefined) as Outcome,
+}
+
+/** Outcomes up to the end of a row, each after its place in the list. The list may have gaps. */
+export function outcomeList(place: Layout<number>): Layout<readonly (Outcome | undefined)[]> {
+  return {
+    size: (outcomes) =>
+      outcomes.reduce(
+        (size, outcome, n) => (outcome === undefined ? size : size + place.size(n) + outcomeSize(outcome)),
+        0,
+      ),
+    write: (row, start, outcomes) =>
+      outcomes.reduce(
+        (at, outcome, n) =>
+          outcome === undefined ? at : writeOutcome(row, place.write(row, at, n), outcome),
+        start,
+      ),
+    read(source) {
+      const outcomes: Outcome[] = []
+      while (source.left > 0) outcomes[place.read(source)] = outcomeLayout.read(source)
+      return outcomes
+    },
+  }
 }
 
 /** Reads an outcome, or with `transactionRevision` a result. */
 function readFields(source: ByteReader, transactionRevision: number | undefined): Record<string, unknown> {
   const known = byKind.get(source.byte())
-  if (known === undefined) throw invalid('its kind is unknown')
+  if (known === undefined) throw source.fault('its kind is unknown')
   const { type, layout } = known
   const bits = source.byte()
   const revision = transactionRevision ?? source.uint(6)
@@ -185,7 +207,7 @@ function readRefusal(source: ByteReader, has: (name: string) => boolean, revisio
   const limit = source.uint(6)
   const name = has('field') ? source.take(source.byte()).toString('latin1') : undefined
   const field = refusedFields.find((one) => one === name)
-  if (!isErrorCode(code) || field !== name) throw invalid('its code or field is unknown')
+  if (!isErrorCode(code) || field !== name) throw source.fault('its code or field is unknown')
   return {
     type: 'refused',
     code,
@@ -194,8 +216,4 @@ function readRefusal(source: ByteReader, has: (name: string) => boolean, revisio
     ...(field === undefined ? {} : { field }),
     ...(has('index') ? { index: source.uint(2) } : {}),
   }
-}
-
-function invalid(fault: string): Error {
-  return new assert.AssertionError({ message: `A stored outcome is not valid: ${fault}` })
 }

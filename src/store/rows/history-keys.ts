@@ -2,6 +2,7 @@
 
 import { asBuffer } from '../../runtime/bytes.ts'
 import type { Position } from '../model/history.ts'
+import { encode, u32 } from './layout.ts'
 
 export const historyTables = {
   /** store u32, escaped key, 0x00 0x00, revision u48 → the place of an indexed change in the timeline, or the change itself. */
@@ -111,9 +112,7 @@ export function timelineEnd(store: number): Buffer {
 }
 
 export function historyHeaderKey(store: number): Buffer {
-  const key = Buffer.alloc(storeEnd, historyTables.historyHeaders)
-  key.writeUInt32BE(store, 1)
-  return key
+  return encode(u32, store, [historyTables.historyHeaders])
 }
 
 /** The smallest key after this one. */

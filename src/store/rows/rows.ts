@@ -8,12 +8,15 @@ import { lastExpiry } from '../model/bounds.ts'
 import type { ChangeStamp } from '../model/history.ts'
 import type { Principal, StoreDefinition, TokenRow } from '../model/types.ts'
 import { historyTables } from './history-keys.ts'
+import { bytes, encode, type SealedRow, sealed, table, text, u32, u48 } from './layout.ts'
 import { seal, sealSize, unseal } from './record.ts'
 import { hashRow, hexOf } from './row-hash.ts'
 
+export type { SealedRow }
+
 // The replicated state. A row's key begins with the number of its table. All members that have applied the same entries have the same rows,
 // byte for byte. Integers in keys are big-endian, so that LevelDB sorts them by value.
-const tables = {
+export const tables = {
   /** → `Meta`. */
   meta: 0x01,
   /** number u32 → `StoreRow`. */
@@ -196,26 +199,20 @@ export function encodeExpiry(recordKey: Uint8Array, expires: number, revision: n
   return { key, value: seal(key, expiryFormat, row) }
 }
 
-/** The key is a view into the row key. */
-export function decodeExpiry(rowKey: Uint8Array, value: Uint8Array): ExpiryRow {
-  const key = asBuffer(rowKey)
-  const row = unseal(rowKey, expiryFormat, value)
-  return {
-    expires: key.readUIntBE(1, 6),
-    store: key.readUInt32BE(7),
-    key: key.subarray(expiryHeadSize),
-    revision: row.readUIntBE(sealSize, 6),
-  }
-}
+/** The key is a view into the row key. `encodeExpiry` is written by hand, because every write with a TTL calls it. */
+export const decodeExpiry: (key: Uint8Array, value: Uint8Array) => ExpiryRow = table(
+  [tables.expiries],
+  { expires: u48, store: u32, key: bytes() },
+  expiryFormat,
+  { revision: u48 },
+).decode
 
 /** The bounds of all records that expire, for an iterator. The earliest comes first. */
-export const allExpiries = { gte: Buffer.of(tables.expiries), lt: Buffer.of(tables.expiries + 1) } as const
+export const allExpiries = tableRange('expiries')
 
 /** The bounds of all records that expire at this time or before. */
 export function expiriesUntil(time: number): { readonly gte: Buffer; readonly lt: Buffer } {
-  const lt = Buffer.alloc(7, tables.expiries)
-  lt.writeUIntBE(Math.min(time, lastExpiry) + 1, 1, 6)
-  return { gte: allExpiries.gte, lt }
+  return { gte: allExpiries.gte, lt: encode(u48, Math.min(time, lastExpiry) + 1, [tables.expiries]) }
 }
 
 /** All single values of the replicated state. */
@@ -293,19 +290,12 @@ const unfinishedMetaFormat = 4
 export const metaKey: Buffer = Buffer.from([tables.meta])
 
 export function storeKey(number: number): Buffer {
-  const key = Buffer.from([tables.stores, 0, 0, 0, 0])
-  key.writeUInt32BE(number, 1)
-  return key
+  return encode(u32, number, [tables.stores])
 }
 
 export function tokenKey(hash: string): Buffer {
-  const key = Buffer.allocUnsafe(1 + Buffer.byteLength(hash))
-  key[0] = tables.tokens
-  key.write(hash, 1)
-  return key
+  return encode(text('utf8'), hash, [tables.tokens])
 }
-
-export type SealedRow = { readonly key: Buffer; readonly value: Buffer }
 
 /** Covers this first row by its content, and all other rows by their sum. */
 export function digestOf(meta: Meta): Digest {
@@ -434,8 +424,6 @@ export function unsealJson(key: Uint8Array, value: Uint8Array, format = jsonForm
   return JSON.parse(unseal(key, format, value).toString('utf8', sealSize))
 }
 
-const batchFormat = 1
-
 /** The batch that last took a slot, and the entry up to which it brought the state. */
 export type BatchRow = { readonly number: number; readonly lastApplied: number }
 
@@ -445,23 +433,13 @@ export function encodeBatch(slot: number, batch: BatchRow): SealedRow {
 }
 
 /** Encodes a batch as the row of any key. */
-export function encodeMark(key: Buffer, { number, lastApplied }: BatchRow): SealedRow {
-  const row = Buffer.allocUnsafe(sealSize + 12)
-  row.writeUIntBE(number, sealSize, 6)
-  row.writeUIntBE(lastApplied, sealSize + 6, 6)
-  return { key, value: seal(key, batchFormat, row) }
-}
+export const { encode: encodeMark, decode: decodeMark } = sealed<BatchRow>(1, {
+  number: u48,
+  lastApplied: u48,
+})
 
 export function decodeBatch(key: Uint8Array, value: Uint8Array): BatchRow & { readonly slot: number } {
   return { slot: asBuffer(key).readUInt16BE(1), ...decodeMark(key, value) }
-}
-
-export function decodeMark(key: Uint8Array, value: Uint8Array): BatchRow {
-  const row = unseal(key, batchFormat, value)
-  return {
-    number: row.readUIntBE(sealSize, 6),
-    lastApplied: row.readUIntBE(sealSize + 6, 6),
-  }
 }
 
 /** A snapshot that is being loaded, and the place in it after which loading continues. `after` is undefined at the beginning. */
@@ -475,14 +453,6 @@ export function encodeLoading({ index, term, digest, after }: LoadingRow): Seale
 export function decodeLoading(value: Uint8Array): LoadingRow {
   const { after, ...rest } = unsealJson(loadingKey, value) as Digest & { term: number; after?: string }
   return { ...rest, after: after === undefined ? undefined : Buffer.from(after, 'hex') }
-}
-
-export function sessionKey(id: string): Buffer {
-  return Buffer.concat([Buffer.from([tables.sessions]), Buffer.from(id)])
-}
-
-export function readSessionKey(key: Uint8Array): string {
-  return asBuffer(key).toString('utf8', 1)
 }
 
 export const restoreKey: Buffer = Buffer.from([tables.restore, 0])
@@ -513,9 +483,7 @@ export function decodeRestore(value: Uint8Array): RestoreRow {
 }
 
 export function restoreTokensKey(number: number): Buffer {
-  const key = Buffer.from([tables.restore, 2, 0, 0, 0, 0])
-  key.writeUInt32BE(number, 2)
-  return key
+  return encode(u32, number, [tables.restore, 2])
 }
 
 /** The header, or a step with tokens. Keeps their own bytes, because the digest covers them. */
@@ -525,55 +493,4 @@ export function encodeRestorePart(key: Buffer, part: Uint8Array): SealedRow {
 
 export function decodeRestorePart(key: Uint8Array, value: Uint8Array): Uint8Array {
   return unseal(key, jsonFormat, value).subarray(sealSize)
-}
-
-/** `hash` has 16 bytes. */
-export function idempotencyRowKey(hash: Uint8Array): Buffer {
-  return Buffer.concat([Buffer.from([tables.idempotencyKeys]), hash])
-}
-
-const originFormat = 1
-
-export type OriginRow = { readonly peer: string; readonly boot: number; readonly acked: number }
-
-export function encodeOrigin({ peer, boot, acked }: OriginRow): SealedRow {
-  const key = Buffer.concat([Buffer.from([tables.origins]), Buffer.from(peer)])
-  const row = Buffer.allocUnsafe(sealSize + 12)
-  row.writeUIntBE(boot, sealSize, 6)
-  row.writeUIntBE(acked, sealSize + 6, 6)
-  return { key, value: seal(key, originFormat, row) }
-}
-
-export function decodeOrigin(key: Uint8Array, value: Uint8Array): OriginRow {
-  const row = unseal(key, originFormat, value)
-  return {
-    peer: asBuffer(key).toString('utf8', 1),
-    boot: row.readUIntBE(sealSize, 6),
-    acked: row.readUIntBE(sealSize + 6, 6),
-  }
-}
-
-/** The outcomes that a row holds: numbers `segment * 64` to `segment * 64 + 63` of one boot of one peer. */
-export type SegmentId = { readonly peer: string; readonly boot: number; readonly segment: number }
-
-export function outcomesKey({ peer, boot, segment }: SegmentId): Buffer {
-  const name = Buffer.from(peer)
-  const key = Buffer.allocUnsafe(2 + name.length + 12)
-  key[0] = tables.outcomes
-  let at = key.writeUInt8(name.length, 1)
-  key.set(name, at)
-  at += name.length
-  at = key.writeUIntBE(boot, at, 6)
-  key.writeUIntBE(segment, at, 6)
-  return key
-}
-
-export function readOutcomesKey(rowKey: Uint8Array): SegmentId {
-  const key = asBuffer(rowKey)
-  const end = 2 + key.readUInt8(1)
-  return {
-    peer: key.toString('utf8', 2, end),
-    boot: key.readUIntBE(end, 6),
-    segment: key.readUIntBE(end + 6, 6),
-  }
 }

@@ -1,11 +1,11 @@
 // A tombstone stands for the ranges that one command has deleted, until their rows are removed (`safety.md`, rule 22).
 
-import { putUint48 } from '../../runtime/byte-fields.ts'
 import { isExpired } from '../model/expiry.ts'
 import type { ChangeStamp } from '../model/history.ts'
+import { encode, u48 } from './layout.ts'
 import { rowName, type StoredRecord } from './record.ts'
 import { countWhile, type RecordRange } from './record-range.ts'
-import { type SealedRow, sealJson, tableRange, unsealJson } from './rows.ts'
+import { type SealedRow, sealJson, tables, unsealJson } from './rows.ts'
 
 /** The names of rows (`rowName`), without `to`. */
 export type NameRange = { readonly from: string; readonly to: string }
@@ -93,9 +93,7 @@ export function boundsOf({ from, to }: NameRange): RecordRange {
 }
 
 export function tombstoneKey(revision: number): Buffer {
-  const key = Buffer.concat([tableRange('tombstones').gte], 1 + 6)
-  putUint48(key, 1, revision)
-  return key
+  return encode(u48, revision, [tables.tombstones])
 }
 
 /** The bounds are in base64, because JSON takes six bytes for a control character. */

@@ -1,8 +1,10 @@
 // A chunk of a snapshot on its way to another member: rows, or a piece of one row, with their position in the snapshot.
 
-import assert from 'node:assert/strict'
 import { crc32 } from 'node:zlib'
+import { putBytes } from '../../runtime/byte-fields.ts'
+import { ByteReader } from '../../runtime/byte-reader.ts'
 import { asBuffer } from '../../runtime/bytes.ts'
+import { bytes, encode, type Layout, storedAs, struct, u16, u32, u48 } from '../rows/layout.ts'
 
 /** A position in a snapshot. Only the node that made it can interpret it. */
 export type Cursor = Uint8Array
@@ -44,10 +46,7 @@ export type ChunkContent = {
 const cursorSize = 4
 
 export function encodeCursor({ key, sent }: SnapshotPosition): Cursor {
-  const cursor = Buffer.allocUnsafe(cursorSize + key.length)
-  cursor.writeUInt32BE(sent ?? 0, 0)
-  cursor.set(key, cursorSize)
-  return cursor
+  return encode(bytes(), key, encode(u32, sent ?? 0))
 }
 
 export function decodeCursor(cursor: Cursor): SnapshotPosition {
@@ -81,28 +80,47 @@ export function sizeOfPiece(key: Uint8Array): { readonly own: number; readonly a
   return { own: pieceSize + key.length, asLast: cursorSize + key.length }
 }
 
-export function encodeChunk({ index, after, next, pieces }: ChunkContent): Chunk {
-  let size = openingSize(after) + (next?.length ?? 0)
-  for (const piece of pieces) size += pieceSize + piece.key.length + piece.bytes.length
-  const bytes = Buffer.allocUnsafe(size)
-  bytes[0] = chunkFormat
-  let at = bytes.writeUIntBE(index, 1, 6)
-  for (const cursor of [after, next]) {
-    at = bytes.writeUInt16BE(cursor?.length ?? 0, at)
-    if (cursor !== undefined) bytes.set(cursor, at)
-    at += cursor?.length ?? 0
-  }
-  for (const piece of pieces) {
-    at = bytes.writeUInt16BE(piece.key.length, at)
-    at = bytes.writeUInt32BE(piece.size, at)
-    at = bytes.writeUInt32BE(piece.offset, at)
-    at = bytes.writeUInt32BE(piece.bytes.length, at)
-    bytes.set(piece.key, at)
-    at += piece.key.length
-    bytes.set(piece.bytes, at)
-    at += piece.bytes.length
-  }
-  assert(at === size, 'A chunk is as large as was reckoned')
+const cursorLayout = storedAs(
+  bytes(u16),
+  (cursor: Cursor | undefined) => cursor ?? new Uint8Array(),
+  (stored) => (stored.length === 0 ? undefined : stored),
+)
+
+const piecesLayout: Layout<readonly RowPiece[]> = {
+  size: (pieces) => pieces.reduce((size, { key, bytes }) => size + pieceSize + key.length + bytes.length, 0),
+  write(target, start, pieces) {
+    let at = start
+    for (const { key, size, offset, bytes } of pieces) {
+      at = target.writeUInt32BE(size, target.writeUInt16BE(key.length, at))
+      at = target.writeUInt32BE(bytes.length, target.writeUInt32BE(offset, at))
+      at = putBytes(target, putBytes(target, at, key), bytes)
+    }
+    return at
+  },
+  read(source) {
+    const pieces: RowPiece[] = []
+    while (source.left > 0) {
+      const [keyLength, size, offset, length] = [
+        source.uint(2),
+        source.uint(4),
+        source.uint(4),
+        source.uint(4),
+      ]
+      pieces.push({ key: source.take(keyLength), size, offset, bytes: source.take(length) })
+    }
+    return pieces
+  },
+}
+
+const chunkLayout = struct<ChunkContent>({
+  index: u48,
+  after: cursorLayout,
+  next: cursorLayout,
+  pieces: piecesLayout,
+})
+
+export function encodeChunk(content: ChunkContent): Chunk {
+  const bytes = encode(chunkLayout, content, [chunkFormat])
   return { bytes, crc: crc32(bytes) }
 }
 
@@ -122,39 +140,15 @@ export function peekNext({ bytes }: Chunk): Cursor | undefined {
 /** Decodes a chunk into views. Throws `ChunkRefusedError` if the bytes were changed on their way, or are no chunk. */
 export function decodeChunk({ bytes, crc }: Chunk): ChunkContent {
   if (crc32(bytes) !== crc) throw new ChunkRefusedError('A chunk of the snapshot was corrupted in transit.')
-  const buffer = asBuffer(bytes)
-  let at = 0
-  // Skips so many bytes, and returns the offset of the first. Throws if there are not so many.
-  const take = (length: number): number => {
-    at += length
-    if (at > buffer.length) throw new ChunkRefusedError('A chunk of the snapshot is cut short.')
-    return at - length
-  }
-  const view = (length: number): Buffer => {
-    const from = take(length)
-    return buffer.subarray(from, from + length)
-  }
-  const format = buffer.readUInt8(take(1))
+  const source = new ByteReader(
+    asBuffer(bytes),
+    () => new ChunkRefusedError('A chunk of the snapshot is cut short.'),
+  )
+  const format = source.byte()
   if (format !== chunkFormat) {
     throw new ChunkRefusedError(
       `A chunk of the snapshot has format ${format}, and this build reads format ${chunkFormat}.`,
     )
   }
-  const index = buffer.readUIntBE(take(6), 6)
-  const after = view(buffer.readUInt16BE(take(2)))
-  const next = view(buffer.readUInt16BE(take(2)))
-  const pieces: RowPiece[] = []
-  while (at < buffer.length) {
-    const head = take(pieceSize)
-    const key = view(buffer.readUInt16BE(head))
-    const size = buffer.readUInt32BE(head + 2)
-    const offset = buffer.readUInt32BE(head + 6)
-    pieces.push({ key, size, offset, bytes: view(buffer.readUInt32BE(head + 10)) })
-  }
-  return {
-    index,
-    after: after.length === 0 ? undefined : after,
-    next: next.length === 0 ? undefined : next,
-    pieces,
-  }
+  return chunkLayout.read(source)
 }

@@ -3,16 +3,15 @@
 import { decodeLease, decodeLeasedKey, encodeLeasedKey, type LeasedKeyRow } from '../rows/lease-rows.ts'
 import { readRecord, rowName } from '../rows/record.ts'
 import {
-  decodeOrigin,
   decodeStore,
   encodeExpiry,
   encodeStore,
   keyOfRecord,
-  readOutcomesKey,
   type SealedRow,
   type StoreRow,
   tableOf,
 } from '../rows/rows.ts'
+import { originRows, outcomeRows } from '../tables/node-deduplication.ts'
 
 /** The name of a store whose own row is lost. */
 export function salvagedStoreName(number: number): string {
@@ -37,13 +36,13 @@ export async function* consistentRows(rows: AsyncIterable<SealedRow>): AsyncGene
         break
       }
       case 'origins': {
-        const { peer, boot } = decodeOrigin(row.key, row.value)
+        const { peer, boot } = originRows.decode(row.key, row.value)
         boots.set(peer, boot)
         yield row
         break
       }
       case 'outcomes': {
-        const { peer, boot } = readOutcomesKey(row.key)
+        const { peer, boot } = outcomeRows.readKey(row.key)
         if (boots.get(peer) === boot) yield row
         break
       }

@@ -19,7 +19,6 @@ import {
   type Digest,
   decodeExpiry,
   decodeMeta,
-  decodeOrigin,
   decodeRestore,
   decodeRestorePart,
   decodeStore,
@@ -34,9 +33,9 @@ import {
 } from '../rows/rows.ts'
 import { decodeTombstone } from '../rows/tombstone.ts'
 import { decodeAuditRecord } from '../tables/audit.ts'
-import { decodeIdempotencyKey } from '../tables/idempotency.ts'
-import { decodeOutcomes } from '../tables/node-deduplication.ts'
-import { decodeSession } from '../tables/sessions.ts'
+import { idempotencyRows } from '../tables/idempotency.ts'
+import { originRows, outcomeRows } from '../tables/node-deduplication.ts'
+import { sessionRows } from '../tables/sessions.ts'
 
 export type VerifyOptions = {
   readonly signal?: AbortSignal | undefined
@@ -58,10 +57,10 @@ const decoders: Record<ReplicatedTable, (key: Uint8Array, value: Uint8Array) => 
   meta: (_, value) => decodeMeta(value),
   stores: decodeStore,
   tokens: decodeToken,
-  origins: decodeOrigin,
-  outcomes: decodeOutcomes,
-  sessions: decodeSession,
-  idempotencyKeys: decodeIdempotencyKey,
+  origins: originRows.decode,
+  outcomes: outcomeRows.decode,
+  sessions: sessionRows.decode,
+  idempotencyKeys: idempotencyRows.decode,
   expiries: decodeExpiry,
   restore: (key, value) => (key[1] === 0 ? decodeRestore(value) : decodeRestorePart(key, value)),
   leases: decodeLease,

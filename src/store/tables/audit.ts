@@ -2,13 +2,10 @@
 
 import { type AuditEntry, type AuditPage, type AuditQuery, auditPageLimits } from '../../protocol/audit.ts'
 import type { Row } from '../engine/overlay.ts'
-import type { AuditRecord } from '../model/audit.ts'
-import { auditPageBytes } from '../model/audit.ts'
+import { type AuditRecord, auditPageBytes } from '../model/audit.ts'
 import type { Limits } from '../model/limits.ts'
-import { seal, sealSize, unseal } from '../rows/record.ts'
-import { tableRange } from '../rows/rows.ts'
-
-const format = 1
+import { encode, u48 } from '../rows/layout.ts'
+import { sealJson, tables, unsealJson } from '../rows/rows.ts'
 
 type StoredRecord = AuditRecord & { readonly id: number }
 type Stored = { readonly record: StoredRecord; readonly bytes: number }
@@ -18,7 +15,7 @@ type Share = { readonly entries: Set<Stored>; bytes: number }
 
 /** Throws `StateDamagedError` if the row is not what was written. */
 export function decodeAuditRecord(key: Uint8Array, value: Uint8Array): StoredRecord {
-  return JSON.parse(unseal(key, format, value).toString('utf8', sealSize))
+  return unsealJson(key, value) as StoredRecord
 }
 
 export class AuditTable {
@@ -50,9 +47,17 @@ export class AuditTable {
   /** Stores a record, and evicts the oldest ones of its account and pool as needed. Returns it with its id. */
   add({ time, revision, token, action, store, details, pool, account }: AuditRecord): StoredRecord {
     const id = this.#lastId + 1
-    const json = JSON.stringify({ id, time, revision, token, action, store, details, pool, account })
-    const key = keyOf(id)
-    const value = seal(key, format, Buffer.concat([Buffer.alloc(sealSize), Buffer.from(json)]))
+    const { key, value } = sealJson(keyOf(id), {
+      id,
+      time,
+      revision,
+      token,
+      action,
+      store,
+      details,
+      pool,
+      account,
+    })
     this.#changed.set(id, { key, value })
     const record = this.load(key, value)
     for (const [name, limit] of sharesOf(record)) this.#shrink(this.#shares.get(name), this.#limits[limit])
@@ -123,7 +128,5 @@ function matches(record: StoredRecord, { by, action, store, since, before }: Aud
 }
 
 function keyOf(id: number): Buffer {
-  const key = Buffer.concat([tableRange('audit').gte], 7)
-  key.writeUIntBE(id, 1, 6)
-  return key
+  return encode(u48, id, [tables.audit])
 }

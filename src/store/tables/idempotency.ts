@@ -3,20 +3,23 @@
 import { hash } from 'node:crypto'
 import { statusOf } from '../../protocol/errors.ts'
 import { asBuffer } from '../../runtime/bytes.ts'
-import { outcomeSize, readOutcome, writeOutcome } from '../commands/outcome-bytes.ts'
+import { outcomeLayout } from '../commands/outcome-bytes.ts'
 import type { Row } from '../engine/overlay.ts'
-import { decodeOwner, encodeOwner, type Owner } from '../model/identity.ts'
+import { decodeOwner, encodeOwner } from '../model/identity.ts'
 import type { Limits } from '../model/limits.ts'
 import type { Outcome } from '../model/types.ts'
-import { rowName, seal, sealSize, unseal } from '../rows/record.ts'
+import { bytes, encode, sealed, storedAs, text, u16 } from '../rows/layout.ts'
+import { rowName } from '../rows/record.ts'
 import { hashRow, type RowHash } from '../rows/row-hash.ts'
-import { idempotencyRowKey } from '../rows/rows.ts'
-import { compareMoments, type LogMoment, momentSize, readMoment, writeMoment } from './log-moment.ts'
-import { type Client, Shares } from './shares.ts'
+import { tables } from '../rows/rows.ts'
+import { compareMoments, type LogMoment, momentLayout } from './log-moment.ts'
+import { type Client, overloaded, Shares } from './shares.ts'
 
 /** The row key: 128 bits of a hash over principal and key. So each takes the same small amount of memory. */
 export function idempotencyKeyRow(principal: string, key: string): Buffer {
-  return idempotencyRowKey(hash('sha256', JSON.stringify([principal, key]), 'buffer').subarray(0, 16))
+  return encode(bytes(), hash('sha256', JSON.stringify([principal, key]), 'buffer').subarray(0, 16), [
+    tables.idempotencyKeys,
+  ])
 }
 
 /** Whether the outcome of a write is kept under its key. Refusals other than 409 and 412 are not, so the client may send the write again. */
@@ -38,13 +41,14 @@ type KeptKey = {
 /** A row to delete: its name, and its hash in the digest of the state. */
 export type GoneRow = Pick<KeptKey, 'name' | 'hash'>
 
-/** The content of a key's row. */
-type StoredWrite = {
-  readonly moment: LogMoment
-  readonly owner: Owner
-  readonly digest: Uint8Array
-  readonly outcome: Outcome
-}
+export const idempotencyRows = sealed(2, {
+  moment: momentLayout,
+  digest: bytes(32),
+  owner: storedAs(text('utf8', u16), encodeOwner, decodeOwner),
+  outcome: outcomeLayout,
+})
+
+type StoredWrite = ReturnType<typeof idempotencyRows.decode>
 
 /**
  * Knows when each idempotency key expires, and how many keys each principal has. The outcomes are in the rows, which are read with the
@@ -58,8 +62,7 @@ export class IdempotencyKeys {
   #sorted = true
   /** The expired keys whose rows still exist, by name, in the order in which they expired. */
   readonly #ended = new Map<string, KeptKey>()
-  /** By identity. */
-  readonly #counts = new Map<string, number>()
+  readonly #byIdentity = new Shares()
   readonly #shares = new Shares()
 
   constructor(limits: Limits) {
@@ -68,14 +71,7 @@ export class IdempotencyKeys {
 
   /** Takes a row of its table, in any order. All rows must come before the first `pass`. */
   load(key: Uint8Array, value: Uint8Array): void {
-    const { moment, owner } = decodeIdempotencyKey(key, value)
-    this.#add({
-      name: rowName(asBuffer(key)),
-      hash: hashRow(key, value),
-      identity: owner.identity,
-      team: owner.team,
-      moment,
-    })
+    this.#add(rowName(asBuffer(key)), hashRow(key, value), idempotencyRows.decode(key, value))
     this.#sorted = false
   }
 
@@ -83,14 +79,12 @@ export class IdempotencyKeys {
   pass(time: number): void {
     if (!this.#sorted) this.#live.sort((left, right) => compareMoments(left.moment, right.moment))
     this.#sorted = true
-    for (let location = this.#live[this.#first]; location !== undefined; location = this.#live[this.#first]) {
-      if (!this.#isExpired(location.moment, time)) break
+    for (let kept = this.#live[this.#first]; kept !== undefined; kept = this.#live[this.#first]) {
+      if (!this.#isExpired(kept.moment, time)) break
       this.#first += 1
-      this.#ended.set(location.name, location)
-      this.#shares.add(location.team, -1)
-      const left = this.#countOf(location.identity) - 1
-      if (left === 0) this.#counts.delete(location.identity)
-      else this.#counts.set(location.identity, left)
+      this.#ended.set(kept.name, kept)
+      this.#shares.add(kept.team, -1)
+      this.#byIdentity.add(kept.identity, -1)
     }
     if (this.#first <= this.#live.length / 2) return
     this.#live = this.#live.slice(this.#first)
@@ -100,10 +94,10 @@ export class IdempotencyKeys {
   /** Forgets at most `limit` expired keys, the oldest first. The caller must delete their rows. */
   collect(limit: number): readonly GoneRow[] {
     const gone: KeptKey[] = []
-    for (const location of this.#ended.values()) {
+    for (const kept of this.#ended.values()) {
       if (gone.length >= limit) break
-      this.#ended.delete(location.name)
-      gone.push(location)
+      this.#ended.delete(kept.name)
+      gone.push(kept)
     }
     return gone
   }
@@ -117,7 +111,7 @@ export class IdempotencyKeys {
     row: Uint8Array | undefined,
     asked: { readonly digest: Uint8Array; readonly time: number },
   ): Outcome | undefined {
-    const found = row === undefined ? undefined : decodeIdempotencyKey(key, row)
+    const found = row === undefined ? undefined : idempotencyRows.decode(key, row)
     if (found === undefined || this.#isExpired(found.moment, asked.time)) return undefined
     if (!asBuffer(found.digest).equals(asked.digest)) {
       return { type: 'refused', code: 'idempotency-key-reused' }
@@ -129,19 +123,12 @@ export class IdempotencyKeys {
   refuse({ owner, hasShare }: Client): Outcome | undefined {
     const limits = this.#limits
     const limit = limits.tokenIdempotencyKeys
-    if (this.#countOf(owner.identity) >= limit)
-      return { type: 'refused', code: 'overloaded', limit, field: 'idempotency keys of a principal' }
+    if (this.#byIdentity.of(owner.identity) >= limit)
+      return overloaded('idempotency keys of a principal', limit)
     if (!hasShare) return undefined
     const keys = { team: limits.teamIdempotencyKeys, cluster: limits.clusterIdempotencyKeys }
     const scope = this.#shares.exceeded(owner.team, 1, keys)
-    return (
-      scope && {
-        type: 'refused',
-        code: 'overloaded',
-        limit: keys[scope],
-        field: `idempotency keys of a ${scope}`,
-      }
-    )
+    return scope && overloaded(`idempotency keys of a ${scope}`, keys[scope])
   }
 
   /** Adds a key that `recall` called new. Returns its row. */
@@ -149,51 +136,18 @@ export class IdempotencyKeys {
     const name = rowName(key)
     // The row of an expired key may still exist under this name. It is replaced now, so it must not be deleted later.
     this.#ended.delete(name)
-    const value = encodeKey(key, remembered)
-    const { owner, moment } = remembered
-    this.#add({ name, hash: hashRow(key, value), identity: owner.identity, team: owner.team, moment })
+    const { value } = idempotencyRows.encode(key, remembered)
+    this.#add(name, hashRow(key, value), remembered)
     return { key, value }
   }
 
-  #add(location: KeptKey): void {
-    this.#live.push(location)
-    this.#shares.add(location.team, 1)
-    this.#counts.set(location.identity, this.#countOf(location.identity) + 1)
+  #add(name: string, hash: RowHash, { moment, owner: { identity, team } }: StoredWrite): void {
+    this.#live.push({ name, hash, identity, team, moment })
+    this.#shares.add(team, 1)
+    this.#byIdentity.add(identity, 1)
   }
 
   #isExpired({ time }: LogMoment, now: number): boolean {
     return time + this.#limits.idempotencyMs <= now
-  }
-
-  #countOf(principal: string): number {
-    return this.#counts.get(principal) ?? 0
-  }
-}
-
-// seal | moment | digest, 32 bytes | principal length u16 | principal | outcome
-const keyFormat = 2
-const fixedSize = sealSize + momentSize + 32 + 2
-
-function encodeKey(key: Buffer, { moment, owner, digest, outcome }: StoredWrite): Buffer {
-  const principal = encodeOwner(owner)
-  const principalSize = Buffer.byteLength(principal)
-  const row = Buffer.allocUnsafe(fixedSize + principalSize + outcomeSize(outcome))
-  let at = writeMoment(row, moment, sealSize)
-  row.set(digest, at)
-  at = row.writeUInt16BE(principalSize, at + 32)
-  at += row.write(principal, at)
-  writeOutcome(row, outcome, at)
-  return seal(key, keyFormat, row)
-}
-
-/** Decodes a row that `IdempotencyKeys.remember` returned. */
-export function decodeIdempotencyKey(key: Uint8Array, value: Uint8Array): StoredWrite {
-  const row = unseal(key, keyFormat, value)
-  const end = fixedSize + row.readUInt16BE(fixedSize - 2)
-  return {
-    moment: readMoment(row, sealSize),
-    digest: row.subarray(sealSize + momentSize, fixedSize - 2),
-    owner: decodeOwner(row.toString('utf8', fixedSize, end)),
-    outcome: readOutcome(row, end).outcome,
   }
 }

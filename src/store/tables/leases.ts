@@ -178,7 +178,7 @@ export class LeaseTable {
   takeRows(): readonly Row[] {
     const rows = Array.from(this.#changed, (id) => {
       const lease = this.#leases.get(id)
-      return lease === undefined ? { key: leaseKey(id), value: undefined } : encodeLease(lease)
+      return lease === undefined ? { key: leaseKey({ id }), value: undefined } : encodeLease(lease)
     })
     this.#changed.clear()
     return rows

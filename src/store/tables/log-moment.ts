@@ -1,5 +1,7 @@
 // The position in the log at which something was last used. It orders everything that expires without use.
 
+import { struct, u32, u48 } from '../rows/layout.ts'
+
 /** The same on all members, and never used twice. */
 export type LogMoment = {
   /** The log time of the entry, in milliseconds since the epoch. It never goes back. */
@@ -10,22 +12,7 @@ export type LogMoment = {
   readonly position: number
 }
 
-/** The size of an encoded moment in bytes. */
-export const momentSize = 16
-
-export function writeMoment(row: Buffer, { time, index, position }: LogMoment, start: number): number {
-  let at = row.writeUIntBE(time, start, 6)
-  at = row.writeUIntBE(index, at, 6)
-  return row.writeUInt32BE(position, at)
-}
-
-export function readMoment(row: Buffer, at: number): LogMoment {
-  return {
-    time: row.readUIntBE(at, 6),
-    index: row.readUIntBE(at + 6, 6),
-    position: row.readUInt32BE(at + 12),
-  }
-}
+export const momentLayout = struct<LogMoment>({ time: u48, index: u48, position: u32 })
 
 /** Negative if `left` came first. */
 export function compareMoments(left: LogMoment, right: LogMoment): number {

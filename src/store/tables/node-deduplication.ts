@@ -2,11 +2,21 @@
 // takes effect once (`safety.md`, rule 16).
 
 import assert from 'node:assert/strict'
-import { outcomeSize, readOutcome, writeOutcome } from '../commands/outcome-bytes.ts'
+import { outcomeList } from '../commands/outcome-bytes.ts'
 import type { Row } from '../engine/overlay.ts'
-import type { Outcome } from '../model/types.ts'
-import { StateDamagedError, seal, sealSize, unseal } from '../rows/record.ts'
-import { decodeOrigin, encodeOrigin, outcomesKey, readOutcomesKey, type SegmentId } from '../rows/rows.ts'
+import type { CommandBatch, CommandId, Outcome } from '../model/types.ts'
+import { table, text, u8, u48 } from '../rows/layout.ts'
+import { StateDamagedError } from '../rows/record.ts'
+import { tables } from '../rows/rows.ts'
+
+export const originRows = table([tables.origins], { peer: text('utf8') }, 1, { boot: u48, acked: u48 })
+
+/** A row holds the outcomes of the numbers `segment * 64` to `segment * 64 + 63` of one boot of one peer. */
+export const outcomeRows = table([tables.outcomes], { peer: text('utf8', u8), boot: u48, segment: u48 }, 2, {
+  outcomes: outcomeList(u8),
+})
+
+type SegmentId = ReturnType<typeof outcomeRows.readKey>
 
 /**
  * Outcomes are kept, written and deleted in segments of 64 consecutive numbers. A row for each outcome would double the writes of every
@@ -54,14 +64,13 @@ export class OriginTable {
 
   /** Takes a row of the `origins` table. All of them must come before the first row of the `outcomes` table. */
   loadOrigin(key: Uint8Array, value: Uint8Array): void {
-    const { peer, boot, acked } = decodeOrigin(key, value)
+    const { peer, boot, acked } = originRows.decode(key, value)
     this.#origins.set(peer, { peer, boot, acked, segments: new Map() })
   }
 
   /** Takes a row of the `outcomes` table. */
   loadOutcomes(key: Uint8Array, value: Uint8Array): void {
-    const id = readOutcomesKey(key)
-    const outcomes = decodeOutcomes(key, value)
+    const { outcomes, ...id } = outcomeRows.decode(key, value)
     const origin = this.#origins.get(id.peer)
     // Outcomes are kept only for the present boot of a known origin, and both rows change in one batch.
     if (origin?.boot !== id.boot) {
@@ -69,7 +78,7 @@ export class OriginTable {
         `The state on this disk is corrupt: it has outcomes of boot ${id.boot} of ${id.peer}, and ${origin === undefined ? 'no row of that origin' : `the origin's row is of boot ${origin.boot}`}.`,
       )
     }
-    origin.segments.set(id.segment, { id, outcomes, stored: true })
+    origin.segments.set(id.segment, { id, outcomes: [...outcomes], stored: true })
   }
 
   /** The last boot under which commands of this origin were applied; 0 if there were none. */
@@ -78,15 +87,7 @@ export class OriginTable {
   }
 
   /** Called before the commands of an origin: it names its boot, and the number up to which it needs no answers any more. */
-  hear({
-    peer,
-    boot,
-    acked,
-  }: {
-    readonly peer: string
-    readonly boot: number
-    readonly acked: number
-  }): void {
+  hear({ peer, boot, acked }: Omit<CommandBatch, 'commands'>): void {
     let origin = this.#origins.get(peer)
     if (origin === undefined) {
       origin = { peer, boot, acked: 0, segments: new Map() }
@@ -104,15 +105,7 @@ export class OriginTable {
   }
 
   /** Looks a command up. Call `hear` for its origin first. */
-  recall({
-    peer,
-    boot,
-    number,
-  }: {
-    readonly peer: string
-    readonly boot: number
-    readonly number: number
-  }): CommandStatus {
+  recall({ peer, boot, number }: CommandId): CommandStatus {
     const origin = this.#heard(peer)
     if (boot < origin.boot || number <= origin.acked) return past
     const outcome = origin.segments.get(Math.floor(number / perSegment))?.outcomes[number % perSegment]
@@ -120,7 +113,7 @@ export class OriginTable {
   }
 
   /** Keeps the outcome of a command that `recall` called new. */
-  remember({ peer, number }: { readonly peer: string; readonly number: number }, outcome: Outcome): void {
+  remember({ peer, number }: Pick<CommandId, 'peer' | 'number'>, outcome: Outcome): void {
     const origin = this.#heard(peer)
     const index = Math.floor(number / perSegment)
     let segment = origin.segments.get(index)
@@ -136,11 +129,10 @@ export class OriginTable {
   /** The rows that have changed since the last call, for one batch. */
   takeRows(): readonly Row[] {
     const rows: Row[] = []
-    for (const origin of this.#changed) rows.push(encodeOrigin(origin))
-    for (const id of this.#droppedSegments) rows.push({ key: outcomesKey(id), value: undefined })
+    for (const origin of this.#changed) rows.push(originRows.encode(origin))
+    for (const id of this.#droppedSegments) rows.push({ key: outcomeRows.keyOf(id), value: undefined })
     for (const segment of this.#changedSegments) {
-      const key = outcomesKey(segment.id)
-      rows.push({ key, value: encodeOutcomes(key, segment.outcomes) })
+      rows.push(outcomeRows.encode({ ...segment.id, outcomes: segment.outcomes }))
       segment.stored = true
     }
     this.#changed.clear()
@@ -170,34 +162,4 @@ export class OriginTable {
     this.#changedSegments.delete(segment)
     if (segment.stored) this.#droppedSegments.add(segment.id)
   }
-}
-
-// An outcomes row is a list of: place u8, outcome (`outcome-bytes.ts`).
-const outcomesFormat = 2
-
-function encodeOutcomes(key: Uint8Array, outcomes: readonly (Outcome | undefined)[]): Buffer {
-  let size = sealSize
-  for (const outcome of outcomes) if (outcome !== undefined) size += 1 + outcomeSize(outcome)
-  const row = Buffer.allocUnsafe(size)
-  let at = sealSize
-  for (const [slot, outcome] of outcomes.entries()) {
-    if (outcome === undefined) continue
-    at = row.writeUInt8(slot, at)
-    at = writeOutcome(row, outcome, at)
-  }
-  assert(at === size, 'The size of an outcomes row is known beforehand')
-  return seal(key, outcomesFormat, row)
-}
-
-/** Decodes a row that `encodeOutcomes` returned. The position in the list is the position in the segment. */
-export function decodeOutcomes(key: Uint8Array, value: Uint8Array): (Outcome | undefined)[] {
-  const row = unseal(key, outcomesFormat, value)
-  const outcomes: (Outcome | undefined)[] = new Array(perSegment).fill(undefined)
-  let at = sealSize
-  while (at < row.length) {
-    const { outcome, end } = readOutcome(row, at + 1)
-    outcomes[row.readUInt8(at)] = outcome
-    at = end
-  }
-  return outcomes
 }

@@ -1,6 +1,7 @@
 // Counts how much of a table each team holds (`model/identity.ts`), so that one team cannot take it all.
 
 import type { Owner } from '../model/identity.ts'
+import type { Outcome } from '../model/types.ts'
 
 /** Who sends a write. Without `hasShare`, no share of a team or of the cluster applies. */
 export type Client = { readonly owner: Owner; readonly hasShare: boolean }
@@ -15,9 +16,13 @@ export class Shares {
     return this.#total
   }
 
+  of(team: string): number {
+    return this.#byTeam.get(team) ?? 0
+  }
+
   /** A negative amount gives a part back. */
   add(team: string, amount: number): void {
-    const sum = (this.#byTeam.get(team) ?? 0) + amount
+    const sum = this.of(team) + amount
     if (sum === 0) this.#byTeam.delete(team)
     else this.#byTeam.set(team, sum)
     this.#total += amount
@@ -26,7 +31,14 @@ export class Shares {
   /** Whose limit this further amount would exceed; undefined if it fits. */
   exceeded(team: string, amount: number, limits: ShareLimits): keyof ShareLimits | undefined {
     if (amount === 0) return undefined
-    if ((this.#byTeam.get(team) ?? 0) + amount > limits.team) return 'team'
+    if (this.of(team) + amount > limits.team) return 'team'
     return this.#total + amount > limits.cluster ? 'cluster' : undefined
   }
+}
+
+export function overloaded(
+  field: Extract<Outcome, { type: 'refused' }>['field'] & string,
+  limit: number,
+): Outcome {
+  return { type: 'refused', code: 'overloaded', limit, field }
 }

@@ -2,6 +2,7 @@
 
 import { asBuffer } from '../../runtime/bytes.ts'
 import type { ItemHead } from '../model/types.ts'
+import { bytes, table, u32, u48 } from '../rows/layout.ts'
 import {
   isRecordRow,
   readRecord,
@@ -117,37 +118,33 @@ export function revisionBehind(key: Uint8Array, pointer: Uint8Array): number {
   return revisionOf(firstBytesOf(checked(key, pointer)))
 }
 
-const fileFormat = 1
-
-// seal | size u48 | useless u48 | undercounted u8. Earlier versions neither write nor read the last byte.
-const undercountedAt = sealSize + 12
+/** Earlier versions neither write nor read `undercounted`, which is one byte. */
+const fileRows = table(valueFilesRange.gte, { file: u32 }, 1, {
+  size: u48,
+  useless: u48,
+  undercounted: bytes(),
+})
 
 export function valueFileKey(file: number): Buffer {
-  const key = Buffer.alloc(6)
-  key.set(valueFilesRange.gte)
-  key.writeUInt32BE(file, 2)
-  return key
+  return fileRows.keyOf({ file })
 }
 
 /** What LevelDB has of a value file. */
 export function encodeValueFile(file: number, { size, useless, isUndercounted }: FileBytes): SealedRow {
-  const key = valueFileKey(file)
-  const row = Buffer.allocUnsafe(undercountedAt + 1)
-  row.writeUIntBE(size, sealSize, 6)
-  row.writeUIntBE(useless, sealSize + 6, 6)
-  row[undercountedAt] = isUndercounted === true ? 1 : 0
-  return { key, value: seal(key, fileFormat, row) }
+  return fileRows.encode({
+    file,
+    size,
+    useless,
+    undercounted: Uint8Array.of(isUndercounted === true ? 1 : 0),
+  })
 }
 
 export function decodeValueFile(
   key: Uint8Array,
   value: Uint8Array,
 ): readonly [file: number, bytes: FileBytes] {
-  const row = unseal(key, fileFormat, value)
-  const useless = row.readUIntBE(sealSize + 6, 6)
-  const isUndercounted = useless > 0 && row[undercountedAt] !== 0
-  const bytes = { size: row.readUIntBE(sealSize, 6), useless, isUndercounted }
-  return [asBuffer(key).readUInt32BE(2), bytes]
+  const { file, size, useless, undercounted } = fileRows.decode(key, value)
+  return [file, { size, useless, isUndercounted: useless > 0 && undercounted[0] !== 0 }]
 }
 
 /** The size of the row that the pointer stands for, in bytes. One flipped bit makes any row look like a pointer, so that may throw. */

@@ -11,15 +11,7 @@ import { decodeRecord, StateDamagedError } from '../rows/record.ts'
 import { recordKey, watchLogTables } from '../rows/rows.ts'
 import { readMeta } from '../snapshots/verify.ts'
 import { isPointer, revisionBehind } from '../values/value-pointer.ts'
-import {
-  decodeChunk,
-  decodeHeader,
-  headerKey,
-  type KeptEvent,
-  rangeOf,
-  replacedKey,
-  type WatchLogHeader,
-} from './watch-log-rows.ts'
+import { decodeChunk, type KeptEvent, rangeOf, readHeader, replacedKey } from './watch-log-rows.ts'
 
 /** The events that are wanted. */
 export type WatchLogQuery = {
@@ -93,11 +85,6 @@ export async function openWatchLog(source: WatchLogSource, store = 0): Promise<W
       pages: (query) => guarded(read(source, revision, query), reading),
     }
   })
-}
-
-async function readHeader(level: StateLevel): Promise<WatchLogHeader | undefined> {
-  const row = await level.get(headerKey)
-  return row === undefined ? undefined : decodeHeader(row)
 }
 
 /** Throws unless every event after this revision is still kept. Call it in the same turn in which events or values are read. */

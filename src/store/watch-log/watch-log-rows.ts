@@ -2,10 +2,11 @@
 
 import assert from 'node:assert/strict'
 import { putBytes, putLatin1, putUint16, putUint32, putUint48 } from '../../runtime/byte-fields.ts'
-import { asBuffer } from '../../runtime/bytes.ts'
+import type { Rows } from '../engine/level.ts'
 import type { Row } from '../engine/overlay.ts'
 import type { ChangedRecord, ChangeEvent } from '../model/change.ts'
 import { nameOfAuthor } from '../model/identity.ts'
+import { sealed, storedAs, table, u48 } from '../rows/layout.ts'
 import { revisionOf, seal, sealSize, unseal } from '../rows/record.ts'
 import type { RecordChange } from '../rows/record-change.ts'
 import { keySizeOfRecord, putKeyOfRecord, watchLogTables } from '../rows/rows.ts'
@@ -29,8 +30,6 @@ export type WatchLogHeader = {
 }
 
 const rowFormat = 2
-const headerSize = sealSize + 4 * 6
-const blockSize = sealSize + 2 * 6
 
 export const headerKey = Buffer.from(watchLogTables.header)
 
@@ -210,39 +209,25 @@ export function rangeOf(table: readonly [number, number], first: number, last: n
   return { gte: revisionKey(table, first), lt: revisionKey(table, last + 1) }
 }
 
-export function encodeHeader({ since, through, openedAt, bytes }: WatchLogHeader): Row {
-  const row = Buffer.allocUnsafe(headerSize)
-  let at = row.writeUIntBE(since, sealSize, 6)
-  at = row.writeUIntBE(through, at, 6)
-  at = row.writeUIntBE(openedAt ?? 0, at, 6)
-  row.writeUIntBE(bytes, at, 6)
-  return { key: headerKey, value: seal(headerKey, rowFormat, row) }
+const headerRows = sealed<WatchLogHeader>(rowFormat, {
+  since: u48,
+  through: u48,
+  openedAt: storedAs(
+    u48,
+    (time) => time ?? 0,
+    (time) => time || undefined,
+  ),
+  bytes: u48,
+})
+
+export function encodeHeader(header: WatchLogHeader): Row {
+  return headerRows.encode(headerKey, header)
 }
 
-export function decodeHeader(value: Uint8Array): WatchLogHeader {
-  const row = unseal(headerKey, rowFormat, value)
-  const field = (at: number): number => row.readUIntBE(sealSize + 6 * at, 6)
-  return {
-    since: field(0),
-    through: field(1),
-    openedAt: field(2) === 0 ? undefined : field(2),
-    bytes: field(3),
-  }
+/** Undefined if LevelDB has no watch log. */
+export async function readHeader(level: Rows): Promise<WatchLogHeader | undefined> {
+  const row = await level.get(headerKey)
+  return row && headerRows.decode(headerKey, row)
 }
 
-export function encodeBlock({ last, time, bytes }: Block): Row {
-  const key = revisionKey(watchLogTables.blocks, last)
-  const row = Buffer.allocUnsafe(blockSize)
-  row.writeUIntBE(time, sealSize, 6)
-  row.writeUIntBE(bytes, sealSize + 6, 6)
-  return { key, value: seal(key, rowFormat, row) }
-}
-
-export function decodeBlock(key: Uint8Array, value: Uint8Array): Block {
-  const row = unseal(key, rowFormat, value)
-  return {
-    last: asBuffer(key).readUIntBE(2, 6),
-    time: row.readUIntBE(sealSize, 6),
-    bytes: row.readUIntBE(sealSize + 6, 6),
-  }
-}
+export const blockRows = table(watchLogTables.blocks, { last: u48 }, rowFormat, { time: u48, bytes: u48 })

@@ -25,13 +25,11 @@ import type { RecordChange } from '../rows/record-change.ts'
 import { keySizeOfRecord, watchLogTables } from '../rows/rows.ts'
 import {
   type Block,
-  decodeBlock,
-  decodeHeader,
+  blockRows,
   EventChunk,
-  encodeBlock,
   encodeHeader,
-  headerKey,
   rangeOf,
+  readHeader,
   replacedKey,
 } from './watch-log-rows.ts'
 
@@ -92,13 +90,12 @@ export function emptyWatchLog(since: number): LoadedWatchLog {
  * snapshot, after a version without a watch log, or if revisions were skipped. Throws `StateDamagedError`.
  */
 export async function loadWatchLog(level: Rows, revision: number): Promise<LoadedWatchLog> {
-  const row = await level.get(headerKey)
-  const header = row === undefined ? undefined : decodeHeader(row)
+  const header = await readHeader(level)
   if (header?.through !== revision) return emptyWatchLog(revision)
   const { since, openedAt, bytes } = header
   const blocks: Block[] = []
   for await (const [key, value] of level.iterator(rangeOf(watchLogTables.blocks, since + 1, revision))) {
-    blocks.push(decodeBlock(key, value))
+    blocks.push(blockRows.decode(key, value))
   }
   return { since, blocks, openedAt, bytes }
 }
@@ -317,7 +314,7 @@ export class WatchLog {
     this.#blockBytes += block.bytes
     this.#openedAt = undefined
     this.#openBytes = 0
-    this.#rows.push(encodeBlock(block))
+    this.#rows.push(blockRows.encode(block))
   }
 
   #drop(time: number): void {

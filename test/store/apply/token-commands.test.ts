@@ -6,9 +6,10 @@ import { runToCompletion } from '../../../src/runtime/time-slice.ts'
 import { mergeTokens } from '../../../src/store/apply/restored-tokens.ts'
 import { updateToken } from '../../../src/store/apply/token-commands.ts'
 import { decodeCommand } from '../../../src/store/commands/commands.ts'
-import { readOutcome } from '../../../src/store/commands/outcome-bytes.ts'
+import { outcomeLayout } from '../../../src/store/commands/outcome-bytes.ts'
 import { formatLimits, type Limits } from '../../../src/store/model/limits.ts'
 import type { Command, Grant, Outcome, Principal, TokenRow } from '../../../src/store/model/types.ts'
+import { readerOf } from '../../../src/store/rows/layout.ts'
 import { decodeBackup, decodeHeader } from '../../../src/store/snapshots/backup-format.ts'
 import { StoreTable } from '../../../src/store/tables/stores.ts'
 import { TokenTable } from '../../../src/store/tables/tokens.ts'
@@ -339,7 +340,7 @@ it('keeps the bytes of the commands and outcomes of version 9 for tokens (rule 2
   ]
   const applied = await applyGoldenLog(commands.map((command) => ({ command, understood: 9 })))
   for (const { command, encoded, outcome, row } of applied)
-    expect([decodeCommand(encoded), readOutcome(row, 0).outcome]).toEqual([command, outcome])
+    expect([decodeCommand(encoded), outcomeLayout.read(readerOf(row, 0))]).toEqual([command, outcome])
   expect(
     applied.map(({ encoded, row }) => `${encoded.toString('base64')} ${row.toString('hex')}`),
   ).toMatchInlineSnapshot(`

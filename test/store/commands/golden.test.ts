@@ -1,7 +1,8 @@
 import { readFileSync } from 'node:fs'
 import { expect, it } from 'vitest'
 import { decodeCommand } from '../../../src/store/commands/commands.ts'
-import { readOutcome } from '../../../src/store/commands/outcome-bytes.ts'
+import { outcomeLayout } from '../../../src/store/commands/outcome-bytes.ts'
+import { readerOf } from '../../../src/store/rows/layout.ts'
 import { applyGoldenLog, logOfVersion5 } from './golden.ts'
 import { logOfVersion6, logOfVersion7 } from './golden-7.ts'
 import { logOfVersion8 } from './golden-8.ts'
@@ -19,7 +20,11 @@ it.each([
     expect(applied.map(({ line }) => line)).toEqual(golden.trimEnd().split('\n'))
     for (const { command, encoded, outcome, row } of applied) {
       expect(decodeCommand(encoded)).toEqual(command)
-      expect(readOutcome(row, 0)).toStrictEqual({ outcome, end: row.length })
+      const source = readerOf(row, 0)
+      expect({ outcome: outcomeLayout.read(source), end: row.length - source.left }).toStrictEqual({
+        outcome,
+        end: row.length,
+      })
     }
   },
 )

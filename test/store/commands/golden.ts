@@ -1,7 +1,7 @@
 // One log with every shape of command and outcome up to version 5. `golden.txt` has what a build of that version made of it.
 
 import { encodeCommand } from '../../../src/store/commands/commands.ts'
-import { outcomeSize, rememberedForm, writeOutcome } from '../../../src/store/commands/outcome-bytes.ts'
+import { outcomeLayout, outcomeSize, rememberedForm } from '../../../src/store/commands/outcome-bytes.ts'
 import type { Command, Operation, Outcome } from '../../../src/store/model/types.ts'
 import {
   bytes,
@@ -122,7 +122,7 @@ export async function applyGoldenLog(log: readonly GoldenStep[]): Promise<readon
       await machine.state.flush()
       const encoded = Buffer.from(encodeCommand(command, machine.understood))
       const row = Buffer.alloc(outcomeSize(outcome))
-      writeOutcome(row, outcome, 0)
+      outcomeLayout.write(row, 0, outcome)
       const line = [
         command.type,
         encoded.toString('base64'),

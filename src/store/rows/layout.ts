@@ -1,0 +1,149 @@
+// A layout lists the fields of a key or a row once, and gives its size, its writer and its reader. Integers are big-endian.
+//
+// Records, pointers and events are written by hand, because every write makes them, and a layout is slower.
+
+import assert from 'node:assert/strict'
+import { putBytes } from '../../runtime/byte-fields.ts'
+import { ByteReader } from '../../runtime/byte-reader.ts'
+import { asBuffer } from '../../runtime/bytes.ts'
+import { seal, sealSize, unseal } from './record.ts'
+
+export type Layout<Value> = {
+  size(value: Value): number
+  /** Returns the offset after the value. */
+  write(target: Buffer, at: number, value: Value): number
+  read(source: ByteReader): Value
+}
+
+function uint(width: 1 | 2 | 4 | 6): Layout<number> {
+  return {
+    size: () => width,
+    write: (target, at, value) => target.writeUIntBE(value, at, width),
+    read: (source) => source.uint(width),
+  }
+}
+
+export const [u8, u16, u32, u48] = [uint(1), uint(2), uint(4), uint(6)]
+
+/** The length of a field: a fixed one, or the number that precedes it. Without one the field has all bytes that are left. */
+type Length = number | Layout<number> | undefined
+
+function sized<Value>(
+  length: Length,
+  sizeOf: (value: Value) => number,
+  put: Layout<Value>['write'],
+  from: (stored: Buffer) => Value,
+): Layout<Value> {
+  const prefix = typeof length === 'object' ? length : undefined
+  return {
+    size: (value) => (prefix?.size(0) ?? 0) + sizeOf(value),
+    write: (target, at, value) => put(target, prefix?.write(target, at, sizeOf(value)) ?? at, value),
+    read: (source) =>
+      from(source.take(typeof length === 'object' ? length.read(source) : (length ?? source.left))),
+  }
+}
+
+/** They are read as a view. */
+export function bytes(length?: Length): Layout<Uint8Array> {
+  return sized<Uint8Array>(
+    length,
+    (value) => value.length,
+    putBytes,
+    (stored) => stored,
+  )
+}
+
+/** A value that is stored as another one. */
+export function storedAs<Stored, Value>(
+  layout: Layout<Stored>,
+  toStored: (value: Value) => Stored,
+  fromStored: (stored: Stored) => Value,
+): Layout<Value> {
+  return {
+    size: (value) => layout.size(toStored(value)),
+    write: (target, at, value) => layout.write(target, at, toStored(value)),
+    read: (source) => fromStored(layout.read(source)),
+  }
+}
+
+export function text(encoding: 'utf8' | 'latin1' | 'hex', length?: Length): Layout<string> {
+  return sized(
+    length,
+    (value) => Buffer.byteLength(value, encoding),
+    (target, at, value) => at + target.write(value, at, encoding),
+    (stored) => stored.toString(encoding),
+  )
+}
+
+type Fields<Value> = { readonly [Name in keyof Value]: Layout<Value[Name]> }
+
+/** The fields of an object, in this order. */
+export function struct<Value>(layouts: Fields<Value>): Layout<Value> {
+  const fields = Object.entries(layouts) as [keyof Value, Layout<Value[keyof Value]>][]
+  return {
+    size: (value) => fields.reduce((size, { 0: name, 1: field }) => size + field.size(value[name]), 0),
+    write: (target, start, value) =>
+      fields.reduce((at, { 0: name, 1: field }) => field.write(target, at, value[name]), start),
+    read(source) {
+      const value: Partial<Value> = {}
+      for (const { 0: name, 1: field } of fields) value[name] = field.read(source)
+      return value as Value
+    },
+  }
+}
+
+/** Encodes a value after these bytes. */
+export function encode<Value>(layout: Layout<Value>, value: Value, prefix: ArrayLike<number> = []): Buffer {
+  const target = Buffer.allocUnsafe(prefix.length + layout.size(value))
+  target.set(prefix)
+  assert(
+    layout.write(target, prefix.length, value) === target.length,
+    'The size of a row is known beforehand',
+  )
+  return target
+}
+
+/** Reads bytes that a checksum has covered. */
+export function readerOf(bytes: Uint8Array, start: number): ByteReader {
+  return new ByteReader(
+    asBuffer(bytes),
+    (fault) => new assert.AssertionError({ message: `A sealed row is not valid: ${fault}` }),
+    start,
+  )
+}
+
+export type SealedRow = { readonly key: Buffer; readonly value: Buffer }
+
+const sealRoom = new Uint8Array(sealSize)
+
+/** The rows of one format, under any key. `decode` throws like `unseal`. */
+export function sealed<Value>(format: number, fields: Fields<Value>) {
+  const layout = struct(fields)
+  return {
+    encode: (key: Buffer, value: Value): SealedRow => ({
+      key,
+      value: seal(key, format, encode(layout, value, sealRoom)),
+    }),
+    decode: (key: Uint8Array, row: Uint8Array): Value =>
+      layout.read(readerOf(unseal(key, format, row), sealSize)),
+  }
+}
+
+/** A table whose keys begin with `prefix`. An item has the fields of its key and of its row. */
+export function table<Key, Value>(
+  prefix: ArrayLike<number>,
+  keyFields: Fields<Key>,
+  format: number,
+  rowFields: Fields<Value>,
+) {
+  const [keys, rows] = [struct(keyFields), sealed(format, rowFields)]
+  const keyOf = (item: Key): Buffer => encode(keys, item, prefix)
+  const readKey = (key: Uint8Array): Key => keys.read(readerOf(key, prefix.length))
+  return {
+    keyOf,
+    readKey,
+    encode: (item: Key & Value): SealedRow => rows.encode(keyOf(item), item),
+    decode: (key: Uint8Array, row: Uint8Array): Key & Value =>
+      Object.assign(rows.decode(key, row) as Value & object, readKey(key)),
+  }
+}
