@@ -19,8 +19,8 @@ export type SettingName = keyof StoreSettings
 /** Null removes a setting. A setting that is absent here stays as it is. */
 export type SettingChanges = { readonly [Name in SettingName]?: number | null }
 
-/** The settings that came with the feature `storeSettings`. */
-const extendedSettings = ['history', 'historyBytes', 'maxBytes', 'maxKeys'] as const
+/** The settings that came with the feature `storeSettings`, in their order in rows. */
+export const extendedSettings = ['history', 'historyBytes', 'maxBytes', 'maxKeys'] as const
 
 export const settingNames = ['ttl', ...extendedSettings] as const
 

@@ -19,7 +19,7 @@ import {
   unseal,
 } from './record.ts'
 import type { RowHash } from './row-hash.ts'
-import { type SealedRow, sealJson, unsealJson } from './rows.ts'
+import { pick, type SealedRow, sealJson, unsealJson } from './rows.ts'
 
 const rowFormat = 1
 export const changeTypes = ['set', 'delete', 'expire'] as const
@@ -190,16 +190,11 @@ export type HistoryHeader = {
   oldest: ChunkHead | undefined
 }
 
-export function encodeHistoryHeader({
-  store,
-  clusterId,
-  since,
-  sinceTime,
-  bytes,
-  oldest,
-}: HistoryHeader): SealedRow {
-  const first = oldest && { revision: oldest.revision, n: oldest.n, time: oldest.time }
-  return sealJson(historyHeaderKey(store), { store, clusterId, since, sinceTime, bytes, oldest: first })
+export function encodeHistoryHeader(header: HistoryHeader): SealedRow {
+  return sealJson(historyHeaderKey(header.store), {
+    ...pick(header, 'store', 'clusterId', 'since', 'sinceTime', 'bytes'),
+    oldest: header.oldest && pick(header.oldest, 'revision', 'n', 'time'),
+  })
 }
 
 export function decodeHistoryHeader(key: Uint8Array, value: Uint8Array): HistoryHeader {

@@ -6,6 +6,7 @@ import { putBytes, putUint32, putUint48 } from '../../runtime/byte-fields.ts'
 import { asBuffer } from '../../runtime/bytes.ts'
 import { lastExpiry } from '../model/bounds.ts'
 import type { ChangeStamp } from '../model/history.ts'
+import { extendedSettings } from '../model/settings.ts'
 import type { Principal, StoreDefinition, TokenRow } from '../model/types.ts'
 import { historyTables } from './history-keys.ts'
 import { bytes, encode, type SealedRow, sealed, table, text, u32, u48 } from './layout.ts'
@@ -311,60 +312,40 @@ export function encodeMeta(meta: Meta): SealedRow {
   return sealJson(metaKey, { ...contentOf(meta), checkpoint, unfinished }, format)
 }
 
-// Lists the fields one by one, because JSON keeps the order of insertion. So the bytes of a row depend only on its values.
+/** These fields in this order. JSON keeps the order of insertion, so the bytes of a row then depend only on its values. */
+export function pick<Value extends object>(value: Value, ...names: (keyof Value)[]): object {
+  const picked: Partial<Value> = {}
+  for (const name of names) picked[name] = value[name]
+  return picked
+}
+
 function contentOf(meta: Meta): object {
-  const { clusterId, cluster, lastApplied, lastAppliedTerm, revision, time } = meta
-  const { nextStore, valueBytes, commandVersion } = meta
-  const members = meta.configuration.members.map(
-    ({ peer, id, http, p2p, voter, since, commandVersion: understood, readOnly, log }) => ({
-      peer,
-      id,
-      http,
-      p2p,
-      voter,
-      since,
-      commandVersion: understood,
-      readOnly,
-      log: log && { id: log.id, start: log.start, nonce: log.nonce, boot: log.boot },
-    }),
-  )
+  const members = meta.configuration.members.map((member) => ({
+    ...pick(member, 'peer', 'id', 'http', 'p2p', 'voter', 'since', 'commandVersion', 'readOnly'),
+    log: member.log && pick(member.log, 'id', 'start', 'nonce', 'boot'),
+  }))
   return {
-    clusterId,
-    cluster,
-    lastApplied,
-    lastAppliedTerm,
-    revision,
-    time,
-    nextStore,
-    valueBytes,
-    commandVersion,
-    historyRoom: meta.historyRoom,
-    checkpointAfter: meta.checkpointAfter,
-    tombstones: meta.tombstones,
-    collectedTo: meta.collectedTo,
+    ...pick(meta, 'clusterId', 'cluster', 'lastApplied', 'lastAppliedTerm', 'revision', 'time', 'nextStore'),
+    ...pick(
+      meta,
+      'valueBytes',
+      'commandVersion',
+      'historyRoom',
+      'checkpointAfter',
+      'tombstones',
+      'collectedTo',
+    ),
     configuration: { members },
     sum: meta.sum,
   }
 }
 
-export function encodeStore({
-  number,
-  definition,
-  keys,
-  bytes,
-  dropped,
-  hidden,
-  excess,
-}: StoreRow): SealedRow {
-  const { name, ttl, maxValueBytes, history, historyBytes, maxBytes, maxKeys } = definition
+export function encodeStore(store: StoreRow): SealedRow {
+  const { number, definition } = store
   return sealJson(storeKey(number), {
     number,
-    definition: { name, ttl, maxValueBytes, history, historyBytes, maxBytes, maxKeys },
-    keys,
-    bytes,
-    dropped,
-    hidden,
-    excess,
+    definition: pick(definition, 'name', 'ttl', 'maxValueBytes', ...extendedSettings),
+    ...pick(store, 'keys', 'bytes', 'dropped', 'hidden', 'excess'),
   })
 }
 
