@@ -1,6 +1,7 @@
 // A set that keeps its items in order. Adding, deleting and seeking cost about the same however large it is.
 
 import assert from 'node:assert/strict'
+import { countWhile } from '../rows/record-range.ts'
 
 /** A longer run is split, because an insertion moves the rest of its run. */
 const maxRun = 256
@@ -56,21 +57,11 @@ export class SortedSet<Item> {
   /** The place of the first item that `isReached`, or else the end of the last run. */
   #seek(isReached: (item: Item) => boolean) {
     const runs = this.#runs
-    const holding = firstIndex(runs, (one) => isReached(one[one.length - 1] as Item))
+    const holding = countWhile(runs, (one) => !isReached(one[one.length - 1] as Item))
     const number = Math.min(holding, runs.length - 1)
     const run = runs[number]
-    return { number, run, at: run === undefined ? 0 : firstIndex(run, isReached) }
+    return { number, run, at: run === undefined ? 0 : countWhile(run, (item) => !isReached(item)) }
   }
-}
-
-function firstIndex<Item>(items: readonly Item[], isReached: (item: Item) => boolean): number {
-  let low = 0
-  for (let high = items.length; low < high; ) {
-    const middle = (low + high) >>> 1
-    if (isReached(items[middle] as Item)) high = middle
-    else low = middle + 1
-  }
-  return low
 }
 
 /** By code units, and never by a locale. For ASCII that is the order of the bytes. */

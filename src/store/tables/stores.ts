@@ -8,17 +8,7 @@ import type { AppStatus, Namespace, StoreDefinition, StoreStatus } from '../mode
 import { encodeStore, maxStoreNumber, type StoreRow, storeKey } from '../rows/rows.ts'
 
 /** A store with its present counts. `number` identifies it in LevelDB. */
-export type OpenStore = {
-  readonly number: number
-  definition: StoreDefinition
-  keys: number
-  /** The sum of the sizes of all keys and values. */
-  bytes: number
-  dropped?: true | undefined
-  /** A restore is filling the store. */
-  hidden?: true | undefined
-  excess?: StoreRow['excess']
-}
+export type OpenStore = { -readonly [Name in keyof StoreRow]: StoreRow[Name] }
 
 /** The definition of an app's store. */
 export function appStore(app: string): StoreDefinition {
@@ -89,13 +79,6 @@ export class StoreTable {
     return this.#apps.has(app)
   }
 
-  /** Returns a function that gives the present number of each store, even after stores have been created or dropped. */
-  numbers(): (namespace: Namespace) => number | undefined {
-    const named = new Map([...this.#named].map(([name, { number }]) => [name, number]))
-    const apps = new Map([...this.#apps].map(([app, { number }]) => [app, number]))
-    return (namespace) => (typeof namespace === 'string' ? named.get(namespace) : apps.get(namespace.app))
-  }
-
   /** In the order of internal numbers. */
   statuses(): readonly StoreStatus[] {
     return [...this.#named.values()].map(statusOf).sort((left, right) => left.number - right.number)
@@ -147,16 +130,15 @@ export class StoreTable {
 
   /** Makes a hidden store visible under its name. A store that has this name now is dropped. */
   show(store: OpenStore): void {
-    const { name } = store.definition
-    const app = appOf(name)
-    const before = app === undefined ? this.#named.get(name) : this.#apps.get(app)
+    const [index, name] = this.#placeOf(store)
+    const before = index.get(name)
     if (before !== undefined) this.drop(before)
     store.hidden = undefined
     this.#changed.add(store)
     this.#link(store)
   }
 
-  /** Drops a hidden store. Its records are removed later. */
+  /** Drops a store that nobody can open. Its records are removed later. */
   abandon(store: OpenStore): void {
     store.hidden = undefined
     store.dropped = true
@@ -181,15 +163,10 @@ export class StoreTable {
   /** From now on nobody can open the store. Its records exist until they are collected. */
   drop(store: OpenStore): void {
     this.#noteRedefined(store)
-    const { name } = store.definition
-    const app = appOf(name)
-    if (app === undefined) this.#named.delete(name)
-    else this.#apps.delete(app)
+    const [index, name] = this.#placeOf(store)
+    index.delete(name)
     this.#bytes -= store.bytes
-    store.dropped = true
-    this.#dropped.set(store.number, store)
-    this.#changed.add(store)
-    if (store.keys === 0) this.forget(store)
+    this.abandon(store)
   }
 
   /** Called when the last record of a dropped store has been removed. */
@@ -241,11 +218,14 @@ export class StoreTable {
 
   #link(store: OpenStore): void {
     this.#noteRedefined(store)
-    const { name } = store.definition
-    const app = appOf(name)
-    if (app === undefined) this.#named.set(name, store)
-    else this.#apps.set(app, store)
+    const [index, name] = this.#placeOf(store)
+    index.set(name, store)
     this.#bytes += store.bytes
+  }
+
+  #placeOf({ definition: { name } }: OpenStore): readonly [index: Map<string, OpenStore>, name: string] {
+    const app = appOf(name)
+    return app === undefined ? [this.#named, name] : [this.#apps, app]
   }
 }
 
