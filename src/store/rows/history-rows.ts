@@ -1,4 +1,4 @@
-// Encodes the rows of a store's history. The decoders throw `StateDamagedError` if a row is not what was written.
+// Encodes the rows of a store's history. The decoders throw `corrupt, StateDamagedError` if a row is not what was written.
 
 import assert from 'node:assert/strict'
 import { putBytes, putLatin1, putUint16, putUint32, putUint48 } from '../../runtime/byte-fields.ts'
@@ -8,11 +8,11 @@ import type { ItemHead } from '../model/types.ts'
 import { changeKey, historyHeaderKey, revisionOfChange, sealedKey } from './history-keys.ts'
 import {
   checkRecord,
+  corrupt,
   encodeRecord,
   readRecord,
   recordSize,
   revisionOf,
-  StateDamagedError,
   seal,
   sealSize,
   sealWithin,
@@ -170,7 +170,7 @@ export function changeTypeOf(number: number): ChangeType {
 export function checkHistoryValue(key: Uint8Array, value: Uint8Array): Buffer {
   const row = checkRecord(sealedKey(key), value)
   if (revisionOf(row) === asBuffer(key).readUIntBE(1, 6)) return row
-  throw new StateDamagedError('The state on this disk is corrupt: a past value has the wrong revision.')
+  throw corrupt('a past value has the wrong revision')
 }
 
 /** The position of a chunk's last event, and the log time of all its events. */

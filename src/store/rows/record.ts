@@ -14,6 +14,14 @@ export class StateDamagedError extends Error {
   override readonly name = 'StateDamagedError'
 }
 
+/** The error for a state with this flaw. */
+export function corrupt(flaw: string, cause?: unknown): StateDamagedError {
+  return new StateDamagedError(
+    `The state on this disk is corrupt: ${flaw}.`,
+    cause === undefined ? {} : { cause },
+  )
+}
+
 /** Every row begins with its format number (u8) and a CRC-32 (u32) over key, format and the rest. */
 export const sealSize = 5
 
@@ -54,11 +62,8 @@ export function sealWithin(bytes: Buffer, keyAt: number, rowAt: number, end: num
  */
 export function unseal(key: Uint8Array, format: number, row: Uint8Array): Buffer {
   const buffer = asBuffer(row)
-  if (buffer.length < sealSize || buffer.readInt32BE(1) !== sum(key, buffer)) {
-    throw new StateDamagedError(
-      `The state on this disk is corrupt: the row ${describe(key)} fails its checksum.`,
-    )
-  }
+  if (buffer.length < sealSize || buffer.readInt32BE(1) !== sum(key, buffer))
+    throw corrupt(`the row ${describe(key)} fails its checksum`)
   if (buffer[0] !== format) {
     throw new Error(
       `The state on this disk has a row of format ${buffer.readUInt8(0)}, and this build reads format ${format}: it was written by another version of Trivet.`,

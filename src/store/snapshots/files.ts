@@ -9,7 +9,7 @@ import type { Configuration } from '../../raft/types.ts'
 import { type Clock, realClock } from '../../runtime/clock.ts'
 import type { FrozenRows, StateLevel } from '../engine/level.ts'
 import { lastBatch } from '../engine/writer.ts'
-import { StateDamagedError } from '../rows/record.ts'
+import { corrupt, StateDamagedError } from '../rows/record.ts'
 import { decodeMark, digestOf, type Meta, singleKey } from '../rows/rows.ts'
 import type { Chunk } from './chunk.ts'
 import { completeState, type ExpectedState } from './loader.ts'
@@ -77,8 +77,7 @@ export class StateFiles {
     try {
       for (let at = 0; at < bytes.length; ) {
         const { bytesRead } = await handle.read(bytes, at, bytes.length - at, offset + at)
-        if (bytesRead === 0)
-          throw new StateDamagedError(`The state on this disk is corrupt: ${name} is cut short.`)
+        if (bytesRead === 0) throw corrupt(`${name} is cut short`)
         at += bytesRead
       }
     } finally {

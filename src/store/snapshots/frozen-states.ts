@@ -4,7 +4,7 @@ import { TrivetError } from '../../protocol/errors.ts'
 import { hasCode, isOutOfDescriptors } from '../disk/disk.ts'
 import { isCorruption, levelFailure, outOfDescriptors, reason } from '../engine/failure.ts'
 import type { FrozenRows, Rows, StateLevel } from '../engine/level.ts'
-import { StateDamagedError } from '../rows/record.ts'
+import { corrupt, StateDamagedError } from '../rows/record.ts'
 
 /** Immutable rows. Call `close` after the last read. */
 export type HeldRows = { readonly rows: Rows; readonly close: () => Promise<void> }
@@ -110,8 +110,7 @@ function failureOf(error: unknown): Error {
   if (error instanceof TrivetError || error instanceof StateDamagedError) return error
   if (isOutOfDescriptors(error)) return outOfDescriptors()
   const why = reason(error)
-  if (hasCode(error, 'ENOENT'))
-    return new StateDamagedError(`The state on this disk is corrupt: ${why}.`, { cause: error })
+  if (hasCode(error, 'ENOENT')) return corrupt(why, error)
   if (/No space left on device|Disk quota exceeded|ENOSPC|EDQUOT/i.test(why)) {
     return new TrivetError(
       'storage-full',

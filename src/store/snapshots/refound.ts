@@ -6,7 +6,7 @@ import { levelFailure } from '../engine/failure.ts'
 import type { StateLevel } from '../engine/level.ts'
 import { lastBatch, markOf, writeBatch } from '../engine/writer.ts'
 import { revisionAfterLoss } from '../model/revisions.ts'
-import { StateDamagedError } from '../rows/record.ts'
+import { corrupt } from '../rows/record.ts'
 import { decodeMeta, encodeMeta, metaKey } from '../rows/rows.ts'
 
 /** The changes to the state. */
@@ -27,9 +27,7 @@ export async function refound(
   clock: Clock,
 ): Promise<void> {
   const [batch, row] = await read(level)
-  if (batch === undefined || row === undefined) {
-    throw new StateDamagedError('The state on this disk is corrupt: its first row is missing.')
-  }
+  if (batch === undefined || row === undefined) throw corrupt('its first row is missing')
   const meta = decodeMeta(row)
   if (meta.clusterId === clusterId) return
   const mark = markOf({ number: batch.number + 1, lastApplied: batch.lastApplied })

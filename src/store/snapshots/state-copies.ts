@@ -5,7 +5,7 @@ import type { Clock } from '../../runtime/clock.ts'
 import { hasCode } from '../disk/disk.ts'
 import type { FrozenRows, StateLevel } from '../engine/level.ts'
 import type { StateGuard } from '../engine/state-guard.ts'
-import { StateDamagedError } from '../rows/record.ts'
+import { corrupt, StateDamagedError } from '../rows/record.ts'
 import { backupOf } from './backup.ts'
 import { StateFiles } from './files.ts'
 import type { FrozenStates, HeldRows } from './frozen-states.ts'
@@ -91,9 +91,7 @@ export class StateCopies {
       if (this.#guard.isClosed) return []
       if (!hasCode(cause, 'ENOENT'))
         throw cause instanceof StateDamagedError ? this.#guard.fail(cause) : cause
-      throw this.#guard.fail(
-        new StateDamagedError('The state on this disk is corrupt: its directory is missing.', { cause }),
-      )
+      throw this.#guard.fail(corrupt('its directory is missing', cause))
     }
   }
 

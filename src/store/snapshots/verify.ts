@@ -13,7 +13,7 @@ import { checkLevelFiles } from '../leveldb/level-files.ts'
 import { sealedKey } from '../rows/history-keys.ts'
 import { checkHistoryRow, checkHistoryValue, decodeHistoryHeader } from '../rows/history-rows.ts'
 import { decodeLease, decodeLeasedKey } from '../rows/lease-rows.ts'
-import { checkRecord, isRecordRow, StateDamagedError } from '../rows/record.ts'
+import { checkRecord, corrupt, isRecordRow, StateDamagedError } from '../rows/record.ts'
 import { hashRow } from '../rows/row-hash.ts'
 import {
   type Digest,
@@ -93,8 +93,7 @@ export async function verifyFrozen(
   if (options.withTables === true && frozen.scan !== undefined && frozen.directory !== undefined) {
     const pace = new Pace(clock, options)
     const files = await checkLevelFiles(realDisk, frozen.directory, { pace: (bytes) => pace.keep(bytes) })
-    if (files.type === 'damaged')
-      throw new StateDamagedError(`The state on this disk is corrupt: ${files.why}.`)
+    if (files.type === 'damaged') throw corrupt(files.why)
   }
   const found = await sumOf({ frozen, clock }, options)
   return found ?? verify({ rows: await frozen.open(), clock }, options)
@@ -188,8 +187,8 @@ export class Sweep {
   hold(meta: Meta): VerifiedState {
     const { hex } = this.#sum
     if (hex !== meta.sum) {
-      throw new StateDamagedError(
-        `The state on this disk is corrupt: at entry ${meta.lastApplied} its rows have the digest ${hex}, and ${meta.sum} was written: rows are absent, stale or altered.`,
+      throw corrupt(
+        `at entry ${meta.lastApplied} its rows have the digest ${hex}, and ${meta.sum} was written: rows are absent, stale or altered`,
       )
     }
     return { ...digestOf(meta), rows: this.#rows, bytes: this.bytes }
@@ -199,9 +198,7 @@ export class Sweep {
 /** Reads the first row. */
 export async function readMeta(rows: Rows): Promise<Meta> {
   const row = await rows.get(metaKey)
-  if (row === undefined) {
-    throw new StateDamagedError('The state on this disk is corrupt: its first row is missing.')
-  }
+  if (row === undefined) throw corrupt('its first row is missing')
   return decodeMeta(row)
 }
 

@@ -14,7 +14,7 @@ import {
   keySizeOf,
   leaseKey,
 } from '../rows/lease-rows.ts'
-import { rowName, StateDamagedError } from '../rows/record.ts'
+import { corrupt, rowName } from '../rows/record.ts'
 import { compareText, SortedSet } from './sorted-set.ts'
 import { isOpen, type StoreTable } from './stores.ts'
 
@@ -69,8 +69,7 @@ export class LeaseTable {
   loadKey(key: Uint8Array, value: Uint8Array): void {
     const { name, lease: id, revision, size } = decodeLeasedKey(key, value)
     const lease = this.#leases.get(id)
-    if (lease === undefined)
-      throw new StateDamagedError(`The state on this disk is corrupt: the lease ${id} is missing.`)
+    if (lease === undefined) throw corrupt(`the lease ${id} is missing`)
     this.#attach(name, { lease, revision, size })
   }
 

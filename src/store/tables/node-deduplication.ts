@@ -6,7 +6,7 @@ import { outcomeList } from '../commands/outcome-bytes.ts'
 import type { Row } from '../engine/overlay.ts'
 import type { CommandBatch, CommandId, Outcome } from '../model/types.ts'
 import { table, text, u8, u48 } from '../rows/layout.ts'
-import { StateDamagedError } from '../rows/record.ts'
+import { corrupt } from '../rows/record.ts'
 import { tables } from '../rows/rows.ts'
 
 export const originRows = table([tables.origins], { peer: text('utf8') }, 1, { boot: u48, acked: u48 })
@@ -74,8 +74,8 @@ export class OriginTable {
     const origin = this.#origins.get(id.peer)
     // Outcomes are kept only for the present boot of a known origin, and both rows change in one batch.
     if (origin?.boot !== id.boot) {
-      throw new StateDamagedError(
-        `The state on this disk is corrupt: it has outcomes of boot ${id.boot} of ${id.peer}, and ${origin === undefined ? 'no row of that origin' : `the origin's row is of boot ${origin.boot}`}.`,
+      throw corrupt(
+        `it has outcomes of boot ${id.boot} of ${id.peer}, and ${origin === undefined ? 'no row of that origin' : `the origin's row is of boot ${origin.boot}`}`,
       )
     }
     origin.segments.set(id.segment, { id, outcomes: [...outcomes], stored: true })

@@ -9,7 +9,7 @@ import { TrivetError } from '../../protocol/errors.ts'
 import type { Disk, DiskFile } from '../disk/disk.ts'
 import { hasCode, isUnreadable } from '../disk/disk.ts'
 import { reason, StateDiskError } from '../engine/failure.ts'
-import { StateDamagedError } from '../rows/record.ts'
+import { corrupt, StateDamagedError } from '../rows/record.ts'
 import { closedError, sharedFile } from './shared-file.ts'
 import { type FileBytes, headSize, type ValueLocation } from './value-pointer.ts'
 
@@ -305,14 +305,14 @@ export class ValueFiles {
       return window.subarray(at - from, at - from + count)
     }
     for (let at = 0; at < end; ) {
-      if (end - at < frontSize) throw damaged(`${nameOf(file)} ends within a row`)
+      if (end - at < frontSize) throw corrupt(`${nameOf(file)} ends within a row`)
       const front = await bytes(at, frontSize)
       const [crc, size, keySize] = [front.readUInt32BE(0), front.readUInt32BE(4), front.readUInt16BE(8)]
       const position = at + frontSize + keySize
-      if (position + size > end) throw damaged(`${nameOf(file)} has a row that does not fit`)
+      if (position + size > end) throw corrupt(`${nameOf(file)} has a row that does not fit`)
       const whole = await bytes(at, frontSize + keySize + Math.min(size, headBytes))
       if (crc32(whole.subarray(4, frontSize + keySize)) !== crc)
-        throw damaged(`${nameOf(file)} has a row that fails its checksum`)
+        throw corrupt(`${nameOf(file)} has a row that fails its checksum`)
       const key = Buffer.from(whole.subarray(frontSize, frontSize + keySize))
       yield {
         key,
@@ -416,13 +416,13 @@ export class ValueFiles {
   #open(file: number): OpenFile {
     if (this.#isClosed) throw closedError()
     const open = this.#files.get(file)
-    if (open === undefined) throw damaged(`${nameOf(file)} is missing`)
+    if (open === undefined) throw corrupt(`${nameOf(file)} is missing`)
     return open
   }
 
   #handle(file: number): DiskFile {
     const { handle } = this.#open(file)
-    if (handle === undefined) throw damaged(`${nameOf(file)} is missing`)
+    if (handle === undefined) throw corrupt(`${nameOf(file)} is missing`)
     return handle
   }
 
@@ -473,19 +473,12 @@ async function writeAll(handle: DiskFile, end: number, pieces: readonly Uint8Arr
 
 function whole(bytes: Buffer, count: number, file: number): Buffer {
   if (count === bytes.length) return bytes
-  throw damaged(`${nameOf(file)} is cut short`)
-}
-
-function damaged(why: string, cause?: unknown): StateDamagedError {
-  return new StateDamagedError(
-    `The state on this disk is corrupt: ${why}.`,
-    cause === undefined ? {} : { cause },
-  )
+  throw corrupt(`${nameOf(file)} is cut short`)
 }
 
 function readFailure(error: unknown, file: number): Error {
   if (error instanceof StateDamagedError || error instanceof TrivetError) return error
-  if (isUnreadable(error)) return damaged(`the disk cannot read ${nameOf(file)}`, error)
+  if (isUnreadable(error)) return corrupt(`the disk cannot read ${nameOf(file)}`, error)
   return new StateDiskError(`The state on this disk can no longer be read: ${reason(error)}.`, {
     cause: error,
   })

@@ -3,15 +3,7 @@
 import { asBuffer } from '../../runtime/bytes.ts'
 import type { ItemHead } from '../model/types.ts'
 import { bytes, table, u32, u48 } from '../rows/layout.ts'
-import {
-  isRecordRow,
-  readRecord,
-  revisionOf,
-  StateDamagedError,
-  seal,
-  sealSize,
-  unseal,
-} from '../rows/record.ts'
+import { corrupt, isRecordRow, readRecord, revisionOf, seal, sealSize, unseal } from '../rows/record.ts'
 import type { RowHash } from '../rows/row-hash.ts'
 import { type SealedRow, valueFilesRange } from '../rows/rows.ts'
 
@@ -149,8 +141,7 @@ export function decodeValueFile(
 
 /** The size of the row that the pointer stands for, in bytes. One flipped bit makes any row look like a pointer, so that may throw. */
 export function sizeBehind(pointer: Uint8Array): number {
-  if (pointer.length < hashAt)
-    throw new StateDamagedError('The state on this disk is corrupt: a row is too short for its format.')
+  if (pointer.length < hashAt) throw corrupt('a row is too short for its format')
   return asBuffer(pointer).readUInt32BE(sealSize + 10)
 }
 
