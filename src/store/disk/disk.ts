@@ -55,6 +55,26 @@ export interface Disk {
   syncDirectory(directory: string): Promise<void>
 }
 
+/** Opens a file, and closes it again when `use` has ended. */
+export async function withFile<T>(
+  disk: Disk,
+  path: string,
+  how: FileAccess,
+  use: (file: DiskFile) => Promise<T>,
+): Promise<T> {
+  const file = await disk.open(path, how)
+  try {
+    return await use(file)
+  } finally {
+    await file.close()
+  }
+}
+
+/** For `catch`: turns the error of a missing file or directory into undefined, and throws any other. */
+export function ignoreMissing(error: unknown): undefined {
+  if (!hasCode(error, 'ENOENT')) throw error
+}
+
 /** The part of the type that is used here. Only the library for browsers has the whole type. */
 declare const WebAssembly: {
   readonly Memory: new (size: {

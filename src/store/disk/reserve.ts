@@ -1,8 +1,7 @@
 // A file of zeros that occupies space. When the disk is full, removing it frees some (`safety.md`, rule 27).
 
 import { dirname } from 'node:path'
-import type { Disk, DiskFile } from './disk.ts'
-import { hasCode, isFull } from './disk.ts'
+import { type Disk, hasCode, ignoreMissing, isFull } from './disk.ts'
 
 const step = 1024 * 1024
 
@@ -43,7 +42,9 @@ export class Reserve {
 
   async #hold(): Promise<boolean> {
     const zeros = Buffer.alloc(Math.min(step, this.#bytes))
-    const file = await this.#open()
+    const file =
+      (await this.#disk.open(this.#path, { access: 'write' }).catch(ignoreMissing)) ??
+      (await this.#disk.open(this.#path, { access: 'create' }))
     try {
       // Completes a file that a stop or a full disk has cut short.
       for (let at = await file.size(); at < this.#bytes; at += zeros.length) {
@@ -63,15 +64,6 @@ export class Reserve {
     await this.#disk.syncDirectory(dirname(this.#path))
     this.#isHeld = true
     return true
-  }
-
-  async #open(): Promise<DiskFile> {
-    try {
-      return await this.#disk.open(this.#path, { access: 'write' })
-    } catch (error) {
-      if (!hasCode(error, 'ENOENT')) throw error
-      return this.#disk.open(this.#path, { access: 'create' })
-    }
   }
 
   async #release(): Promise<boolean> {

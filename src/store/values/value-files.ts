@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { crc32 } from 'node:zlib'
 import { TrivetError } from '../../protocol/errors.ts'
 import type { Disk, DiskFile } from '../disk/disk.ts'
-import { hasCode, isUnreadable } from '../disk/disk.ts'
+import { hasCode, ignoreMissing, isUnreadable } from '../disk/disk.ts'
 import { reason, StateDiskError } from '../engine/failure.ts'
 import { corrupt, StateDamagedError } from '../rows/record.ts'
 import { closedError, sharedFile } from './shared-file.ts'
@@ -347,9 +347,7 @@ export class ValueFiles {
       this.#files.delete(file)
       this.#flawed.delete(file)
       await handle?.close()
-      await this.#disk.remove(join(this.#directory, nameOf(file))).catch((error: unknown) => {
-        if (!hasCode(error, 'ENOENT')) throw error
-      })
+      await this.#disk.remove(join(this.#directory, nameOf(file))).catch(ignoreMissing)
     })
   }
 

@@ -1,7 +1,6 @@
 // Removes the segments that a log no longer needs. This runs in parallel with appends, and after the reads under way.
 
-import type { Disk } from '../disk/disk.ts'
-import { hasCode } from '../disk/disk.ts'
+import { type Disk, ignoreMissing } from '../disk/disk.ts'
 import { segmentPath } from './wal-segment.ts'
 
 type Options = {
@@ -50,9 +49,7 @@ export class SegmentCollector {
     const { disk, directory, onNotice } = this.#options
     try {
       for (const segment of [...this.#unneeded].sort((a, b) => a - b)) {
-        await disk.remove(segmentPath(directory, segment)).catch((error: unknown) => {
-          if (!hasCode(error, 'ENOENT')) throw error
-        })
+        await disk.remove(segmentPath(directory, segment)).catch(ignoreMissing)
         this.#unneeded.delete(segment)
       }
       await disk.syncDirectory(directory)

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import type { Entry, HardState, Position } from '../../raft/types.ts'
-import type { Disk, DiskFile } from '../disk/disk.ts'
+import { type Disk, type DiskFile, withFile } from '../disk/disk.ts'
 import type { BatchBody, BatchHeader, WalPosition } from './wal-format.ts'
 import {
   batchBytes,
@@ -89,7 +89,7 @@ async function readHeaders(log: { disk: Disk; directory: string; node: string })
     const later = found[0]
     if (later !== undefined && number < oldestOf(found)) break
     const path = segmentPath(log.directory, number)
-    const segment = await withFile(log.disk, path, async (file) => {
+    const segment = await withFile(log.disk, path, { access: 'read' }, async (file) => {
       const { header, end } = await readHeader(file, path)
       return { path, header, start: end, size: await file.size() }
     })
@@ -287,21 +287,12 @@ async function readTail(
 /** A batch whose checksums hold. `open` may be called once. It returns the body as a view, which the reader's next call overwrites. */
 type SoundBatch = { readonly header: BatchHeader; readonly bytes: number; readonly open: () => Buffer }
 
-async function withFile<T>(disk: Disk, path: string, use: (file: DiskFile) => Promise<T>): Promise<T> {
-  const file = await disk.open(path, { access: 'read' })
-  try {
-    return await use(file)
-  } finally {
-    await file.close()
-  }
-}
-
 function withReader<T>(
   disk: Disk,
   segment: SegmentFile,
   use: (reader: SegmentReader) => Promise<T>,
 ): Promise<T> {
-  return withFile(disk, segment.path, (file) => use(new SegmentReader(file, segment)))
+  return withFile(disk, segment.path, { access: 'read' }, (file) => use(new SegmentReader(file, segment)))
 }
 
 /** Reads a segment from front to back through a window, so that a log need not fit in memory. */

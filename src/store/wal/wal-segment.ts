@@ -13,8 +13,7 @@
 import { join } from 'node:path'
 import { crc32 } from 'node:zlib'
 import type { Configuration, HardState, LogIdentity, Position } from '../../raft/types.ts'
-import type { Disk, DiskFile } from '../disk/disk.ts'
-import { hasCode } from '../disk/disk.ts'
+import { type Disk, type DiskFile, ignoreMissing, withFile } from '../disk/disk.ts'
 import type { Founding } from '../model/types.ts'
 import { sectorBytes, wholeSectors } from './wal-format.ts'
 
@@ -96,10 +95,7 @@ export async function listSegments(
   disk: Disk,
   directory: string,
 ): Promise<{ readonly segments: readonly number[]; readonly leftovers: readonly string[] }> {
-  const names = await disk.list(directory).catch((error: unknown) => {
-    if (hasCode(error, 'ENOENT')) return []
-    throw error
-  })
+  const names = (await disk.list(directory).catch(ignoreMissing)) ?? []
   const segments = names.flatMap((name) => {
     const number = /^segment-(\d{10})\.wal$/.exec(name)?.[1]
     return number === undefined ? [] : [Number(number)]
@@ -214,17 +210,14 @@ export async function salvageLog(log: {
   let identity: LogIdentity | undefined
   for (const number of (await listSegments(log.disk, log.directory)).segments) {
     const path = segmentPath(log.directory, number)
-    const file = await log.disk.open(path, { access: 'read' })
     try {
-      const { header } = await readHeader(file, path)
+      const { header } = await withFile(log.disk, path, { access: 'read' }, (file) => readHeader(file, path))
       checkOwner(header, log)
       newest = header
       boot = Math.max(boot, header.boot)
       identity = header.identity ?? identity
     } catch (error) {
       if (!(error instanceof LogError && error.code === 'damaged')) throw error
-    } finally {
-      await file.close()
     }
   }
   return newest === undefined ? undefined : { header: newest, boot, identity }

@@ -35,6 +35,7 @@ import { nextBoot } from '../../raft/legacy/boots.ts'
 import type { Entry, Position } from '../../raft/types.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import { DurationHistogram } from '../../runtime/duration-histogram.ts'
+import { withFile } from '../disk/disk.ts'
 import { SegmentCollector } from './wal-collector.ts'
 import { BatchEncoder } from './wal-encoder.ts'
 import type { BatchBody } from './wal-format.ts'
@@ -143,13 +144,8 @@ export class Wal {
     const newest = (await listSegments(disk, directory)).segments.at(-1)
     if (newest === undefined) return undefined
     const path = segmentPath(directory, newest)
-    const file = await disk.open(path, { access: 'read' })
-    try {
-      const { base, node, boot } = (await readHeader(file, path)).header
-      return { base, node, boot }
-    } finally {
-      await file.close()
-    }
+    const { header } = await withFile(disk, path, { access: 'read' }, (file) => readHeader(file, path))
+    return { base: header.base, node: header.node, boot: header.boot }
   }
 
   /** Creates a log without entries. The log and its directory are durable when it resolves. */
@@ -546,12 +542,9 @@ export class Wal {
   async #readSegment(segment: number, position: number, into: Buffer): Promise<number> {
     if (segment === this.#writer.address.segment) return this.#writer.read(position, into)
     const { disk, directory } = this.#start
-    const file = await disk.open(segmentPath(directory, segment), { access: 'read' })
-    try {
-      return await file.read(position, into)
-    } finally {
-      await file.close()
-    }
+    return withFile(disk, segmentPath(directory, segment), { access: 'read' }, (file) =>
+      file.read(position, into),
+    )
   }
 
   counters(): WalCounters {
