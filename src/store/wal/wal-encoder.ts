@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import type { Entry, HardState } from '../../raft/types.ts'
-import type { BatchAddress, WalPosition } from './wal-format.ts'
+import type { BatchAddress } from './wal-format.ts'
 import {
   batchBytes,
   batchHeaderBytes,
@@ -63,15 +63,20 @@ export class BatchEncoder {
     return this.#end
   }
 
-  /** Finishes the batches for the position they will be written to. The bytes are a view of the buffer, valid until the next `encode`. */
-  seal(
-    address: BatchAddress,
-    durable: WalPosition,
-  ): { readonly bytes: Buffer; readonly batches: readonly BatchLocation[] } {
+  /**
+   * Finishes the batches for the position they will be written to. The bytes are a view of the buffer, valid until the next `encode`.
+   * The batches say that everything before that position is durable.
+   */
+  seal(address: BatchAddress): { readonly bytes: Buffer; readonly batches: readonly BatchLocation[] } {
     const batches: BatchLocation[] = []
     for (const { start, bodyBytes, firstIndex, count } of this.#drafts) {
       const offset = address.offset + start
-      sealBatch(this.#buffer, start, { ...address, offset }, { bodyBytes, firstIndex, count, durable })
+      sealBatch(
+        this.#buffer,
+        start,
+        { ...address, offset },
+        { bodyBytes, firstIndex, count, durable: address },
+      )
       if (count > 0)
         batches.push({ segment: address.segment, offset, bytes: batchBytes(bodyBytes), firstIndex })
     }

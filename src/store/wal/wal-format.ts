@@ -51,34 +51,18 @@ const tags = { noop: 1, commands: 2, configuration: 3, hardState: 16 } as const
 /** How many bytes `writeEntry` writes for this entry. */
 export function encodedSize(entry: Entry): number {
   const head = 1 + varintSize(entry.index) + varintSize(entry.term)
-  switch (entry.type) {
-    case 'noop':
-      return head
-    case 'commands':
-      return head + varintSize(entry.data.length) + entry.data.length
-    case 'configuration': {
-      const length = Buffer.byteLength(JSON.stringify(entry.configuration))
-      return head + varintSize(length) + length
-    }
-    default:
-      return entry satisfies never
-  }
+  return entry.type === 'noop' ? head : head + bytesSize(contentOf(entry))
 }
 
 /** Writes the entry at `offset`, where `encodedSize` bytes must be free, and returns the offset after it. */
 export function writeEntry(buffer: Uint8Array, offset: number, entry: Entry): number {
   buffer[offset] = tags[entry.type]
   const body = writeVarint(buffer, writeVarint(buffer, offset + 1, entry.index), entry.term)
-  switch (entry.type) {
-    case 'noop':
-      return body
-    case 'commands':
-      return writeBytes(buffer, body, entry.data)
-    case 'configuration':
-      return writeBytes(buffer, body, Buffer.from(JSON.stringify(entry.configuration)))
-    default:
-      return entry satisfies never
-  }
+  return entry.type === 'noop' ? body : writeBytes(buffer, body, contentOf(entry))
+}
+
+function contentOf(entry: Exclude<Entry, { type: 'noop' }>): Uint8Array {
+  return entry.type === 'commands' ? entry.data : Buffer.from(JSON.stringify(entry.configuration))
 }
 
 /**
@@ -117,22 +101,17 @@ function isConfiguration(value: unknown): value is Configuration {
 }
 
 function isMember(value: unknown): boolean {
-  const texts = ['peer', 'id', 'http', 'p2p']
-  const numbers = ['since', 'commandVersion']
   return (
-    isRecord(value) &&
-    texts.every((name) => typeof value[name] === 'string') &&
+    hasFields(value, ['peer', 'id', 'http', 'p2p'], ['since', 'commandVersion']) &&
     typeof value['voter'] === 'boolean' &&
-    numbers.every((name) => Number.isSafeInteger(value[name])) &&
-    (value['log'] === undefined || isNamedLog(value['log']))
+    (value['log'] === undefined || hasFields(value['log'], ['id'], ['start', 'nonce', 'boot']))
   )
 }
 
-function isNamedLog(value: unknown): boolean {
-  const numbers = ['start', 'nonce', 'boot']
+function hasFields(value: unknown, texts: string[], numbers: string[]): value is Record<string, unknown> {
   return (
     isRecord(value) &&
-    typeof value['id'] === 'string' &&
+    texts.every((name) => typeof value[name] === 'string') &&
     numbers.every((name) => Number.isSafeInteger(value[name]))
   )
 }
@@ -143,8 +122,7 @@ function isRecord(value: unknown): value is Record<string, unknown> {
 
 /** How many bytes `writeHardState` writes for this hard state. */
 export function hardStateSize(hardState: HardState): number {
-  const length = Buffer.byteLength(hardState.votedFor ?? '')
-  return 1 + varintSize(hardState.term) + varintSize(length) + length
+  return 1 + varintSize(hardState.term) + bytesSize(Buffer.from(hardState.votedFor ?? ''))
 }
 
 /** Writes the hard state at `offset` and returns the offset after it. */
@@ -296,11 +274,9 @@ export function openBatch(buffer: Buffer, start: number, header: BatchHeader): B
 
 /** Returns 0, unless a sector of the body begins with the magic. Then it returns a number that changes this. */
 function chooseMask(buffer: Buffer, start: number, end: number): number {
-  let collides = false
-  for (let at = start + sectorBytes; at < end; at += sectorBytes) {
-    if (buffer.readUInt32LE(at) === magic) collides = true
-  }
-  if (!collides) return 0
+  let first = start + sectorBytes
+  while (first < end && buffer.readUInt32LE(first) !== magic) first += sectorBytes
+  if (first >= end) return 0
   const refused = new Set<number>()
   for (let at = start + sectorBytes; at < end; at += sectorBytes) {
     refused.add((buffer.readUInt32LE(at) ^ magic) >>> 0)
@@ -315,6 +291,10 @@ function applyMask(buffer: Buffer, start: number, end: number, mask: number): vo
   for (let at = start + sectorBytes; at < end; at += sectorBytes) {
     buffer.writeUInt32LE((buffer.readUInt32LE(at) ^ mask) >>> 0, at)
   }
+}
+
+function bytesSize({ length }: Uint8Array): number {
+  return varintSize(length) + length
 }
 
 function writeBytes(buffer: Uint8Array, offset: number, bytes: Uint8Array): number {

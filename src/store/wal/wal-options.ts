@@ -34,12 +34,13 @@ export type WalCounters = {
   readonly syncs: number
   /** The bytes that these appends wrote. */
   readonly bytes: number
-  /** How long these appends took, from the write to the end of the sync. */
-  /** In milliseconds. */
+  /** How long these appends took, from the write to the end of the sync, in milliseconds. */
   readonly durations: DurationCounts
   /** The number of segment files. */
   readonly segments: number
 }
+
+export const defaultSegmentBytes = 64 * 1024 * 1024
 
 export type WalDirectory = {
   readonly disk: Disk

@@ -171,6 +171,7 @@ export async function readHeader(
 }
 
 type StoredHeader = Omit<SegmentHeader, 'salt' | 'base' | 'hardState'> & {
+  readonly cluster: string
   readonly base: Omit<LogBase, 'founding'>
   readonly hardState: { readonly term: number; readonly votedFor: string | null }
   readonly founding: Founding
@@ -178,21 +179,12 @@ type StoredHeader = Omit<SegmentHeader, 'salt' | 'base' | 'hardState'> & {
 
 /** The JSON is our own, under a checksum and a format number, so its shape is known. */
 function decodeHeader(json: Buffer, salt: number): SegmentHeader {
-  const stored: StoredHeader = JSON.parse(json.toString())
+  const { cluster: _, founding, base, hardState, ...rest }: StoredHeader = JSON.parse(json.toString())
   return {
-    node: stored.node,
-    segment: stored.segment,
-    oldest: stored.oldest,
-    boot: stored.boot,
-    identity: stored.identity,
+    ...rest,
     salt,
-    previousEnd: stored.previousEnd,
-    previousSalt: stored.previousSalt,
-    preparedBytes: stored.preparedBytes,
-    last: stored.last,
-    base: { ...stored.base, founding: stored.founding },
-    hardState: { term: stored.hardState.term, votedFor: stored.hardState.votedFor ?? undefined },
-    configuration: stored.configuration,
+    base: { ...base, founding },
+    hardState: { term: hardState.term, votedFor: hardState.votedFor ?? undefined },
   }
 }
 

@@ -165,10 +165,6 @@ export class BatchIndex {
   /** The running total before the first row. */
   #begin = 0
 
-  get count(): number {
-    return this.#count
-  }
-
   add(batch: BatchLocation): void {
     while (this.#count > 0 && (this.#firstIndexes[this.#count - 1] ?? 0) >= batch.firstIndex) this.#count -= 1
     if (this.#count === this.#firstIndexes.length) this.#grow()
@@ -226,21 +222,19 @@ export class BatchIndex {
   }
 
   #grow(): void {
-    const length = this.#count * 2
-    const firstIndexes = new Float64Array(length)
-    firstIndexes.set(this.#firstIndexes)
-    this.#firstIndexes = firstIndexes
-    const ends = new Float64Array(length)
-    ends.set(this.#ends)
-    this.#ends = ends
-    this.#segments = grown(this.#segments, length)
-    this.#offsets = grown(this.#offsets, length)
-    this.#bytes = grown(this.#bytes, length)
+    this.#firstIndexes = doubled(this.#firstIndexes, Float64Array)
+    this.#ends = doubled(this.#ends, Float64Array)
+    this.#segments = doubled(this.#segments, Uint32Array)
+    this.#offsets = doubled(this.#offsets, Uint32Array)
+    this.#bytes = doubled(this.#bytes, Uint32Array)
   }
 }
 
-function grown(old: Uint32Array<ArrayBuffer>, length: number): Uint32Array<ArrayBuffer> {
-  const larger = new Uint32Array(length)
+function doubled<Column extends Float64Array | Uint32Array>(
+  old: Column,
+  Type: new (length: number) => Column,
+): Column {
+  const larger = new Type(2 * old.length)
   larger.set(old)
   return larger
 }

@@ -5,6 +5,7 @@ import { dirname } from 'node:path'
 import type { Disk, DiskFile } from '../disk/disk.ts'
 import { isFull } from '../disk/disk.ts'
 import type { BatchAddress } from './wal-format.ts'
+import { defaultSegmentBytes, type WalDirectory } from './wal-options.ts'
 import type { SegmentHeader } from './wal-segment.ts'
 import { encodeHeader, LogError, segmentPath, unnamed } from './wal-segment.ts'
 
@@ -38,23 +39,19 @@ export class SegmentWriter {
 
   private constructor(
     file: DiskFile,
-    options: {
-      path: string
-      segment: number
-      salt: number
-      start: number
-      end: number
-      segmentBytes: number
-    },
+    path: string,
+    header: SegmentHeader,
+    start: number,
+    segmentBytes: number,
   ) {
     this.#file = file
-    this.path = options.path
-    this.#segment = options.segment
-    this.#salt = options.salt
-    this.#start = options.start
-    this.#end = options.end
-    this.#filled = options.end
-    this.#segmentBytes = options.segmentBytes
+    this.path = path
+    this.#segment = header.segment
+    this.#salt = header.salt
+    this.#start = start
+    this.#end = start + header.preparedBytes
+    this.#filled = this.#end
+    this.#segmentBytes = segmentBytes
   }
 
   /**
@@ -62,32 +59,21 @@ export class SegmentWriter {
    * the name are durable, and so are the names of older segments. Rejects with the code `full` if the disk is full; then nothing has
    * changed.
    */
-  static async create<T>(options: {
-    readonly disk: Disk
-    readonly directory: string
-    readonly segmentBytes: number
-    readonly header: SegmentHeader
-    readonly prepare: (address: BatchAddress) => { readonly bytes: Buffer; readonly value: T }
-  }): Promise<{ readonly writer: SegmentWriter; readonly value: T }> {
-    const { disk, directory, header } = options
+  static async create(
+    { disk, directory, segmentBytes = defaultSegmentBytes }: WalDirectory,
+    header: SegmentHeader,
+    prepare?: (address: BatchAddress) => Buffer,
+  ): Promise<SegmentWriter> {
     const { segment, salt } = header
     const start = encodeHeader(header)
-    const prepared = options.prepare({ segment, salt, offset: start.length })
-    assert(prepared.bytes.length === header.preparedBytes, 'a header says what was prepared')
+    const prepared = prepare?.({ segment, salt, offset: start.length }) ?? Buffer.alloc(0)
+    assert(prepared.length === header.preparedBytes, 'a header says what was prepared')
     const path = segmentPath(directory, segment)
-    const file = await writeUnnamed(disk, path + unnamed, [start, prepared.bytes])
+    const file = await writeUnnamed(disk, path + unnamed, [start, prepared])
     await disk.rename(path + unnamed, path)
     await disk.syncDirectory(directory)
     await disk.syncDirectory(dirname(directory))
-    const writer = new SegmentWriter(file, {
-      path,
-      segment,
-      salt,
-      start: start.length,
-      end: start.length + prepared.bytes.length,
-      segmentBytes: options.segmentBytes,
-    })
-    return { writer, value: prepared.value }
+    return new SegmentWriter(file, path, header, start.length, segmentBytes)
   }
 
   /** The position of the next batch. */

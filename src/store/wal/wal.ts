@@ -33,12 +33,11 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { nextBoot } from '../../raft/legacy/boots.ts'
 import type { Entry, Position } from '../../raft/types.ts'
-import type { Clock } from '../../runtime/clock.ts'
 import { DurationHistogram } from '../../runtime/duration-histogram.ts'
 import { withFile } from '../disk/disk.ts'
 import { SegmentCollector } from './wal-collector.ts'
 import { BatchEncoder } from './wal-encoder.ts'
-import type { BatchBody } from './wal-format.ts'
+import type { BatchAddress, BatchBody } from './wal-format.ts'
 import type {
   LogContent,
   LogOptions,
@@ -49,7 +48,7 @@ import type {
   WalCounters,
   WalDirectory,
 } from './wal-options.ts'
-import { isRefusal, newSalt, nextIdentity, withRoom } from './wal-options.ts'
+import { defaultSegmentBytes, isRefusal, newSalt, nextIdentity, withRoom } from './wal-options.ts'
 import type { EntryRange } from './wal-read.ts'
 import { readEntries } from './wal-read.ts'
 import { recover } from './wal-recovery.ts'
@@ -61,8 +60,6 @@ import { SegmentWriter } from './wal-writer.ts'
 
 export type { LogBase } from './wal-segment.ts'
 export { LogError } from './wal-segment.ts'
-
-const defaultSegmentBytes = 64 * 1024 * 1024
 
 type Life = Pick<LogContent, 'identity' | 'boot'>
 
@@ -94,7 +91,6 @@ const appendBounds = [0.1, 0.25, 0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1000
 export class Wal {
   #recovered: LogContent
   readonly #start: LogOptions
-  readonly #clock: Clock
   readonly #state: LogState
   readonly #salts: Map<number, number>
   readonly #encoder: BatchEncoder
@@ -121,7 +117,6 @@ export class Wal {
   private constructor(opened: OpenedLog) {
     this.#recovered = opened.recovered
     this.#start = opened.start
-    this.#clock = opened.start.clock
     this.#state = opened.state
     this.#salts = opened.salts
     this.#encoder = opened.encoder
@@ -226,23 +221,18 @@ export class Wal {
     await disk.syncDirectory(directory)
     const encoder = new BatchEncoder()
     const isTail = tail.hardState !== undefined || tail.entries.length > 0
-    const { writer, value: batches } = await withRoom(start, () => {
+    let batches: readonly BatchLocation[] = []
+    const prepare = (address: BatchAddress): Buffer => {
+      const sealed = encoder.seal(address)
+      batches = sealed.batches
+      return sealed.bytes
+    }
+    const writer = await withRoom(start, () => {
+      // Each attempt encodes again, because sealing changes the bytes.
       const preparedBytes = isTail ? encoder.encode(tail.hardState, tail.entries) : 0
-      return SegmentWriter.create({
-        disk,
-        directory,
-        segmentBytes: start.segmentBytes ?? defaultSegmentBytes,
-        header: { ...header, preparedBytes },
-        prepare: (address) => {
-          const { segment, offset } = address
-          const sealed = isTail
-            ? encoder.seal(address, { segment, offset })
-            : { bytes: Buffer.alloc(0), batches: [] }
-          return { bytes: sealed.bytes, value: sealed.batches }
-        },
-      })
+      return SegmentWriter.create(start, { ...header, preparedBytes }, isTail ? prepare : undefined)
     })
-    take(state, { hardState: tail.hardState, entries: tail.entries, batches })
+    take(state, { ...tail, batches })
     salts.set(header.segment, header.salt)
     const recovered = {
       base: state.base,
@@ -271,7 +261,7 @@ export class Wal {
     while ((this.#ownWrite ?? this.#appending) !== undefined) await (this.#ownWrite ?? this.#appending)
     const life = { boot, identity: nextIdentity(this.#start, undefined) }
     await this.#between(async () => {
-      await withRoom(this.#start, () => this.#roll(life))
+      await withRoom(this.#start, () => this.#roll({ life }))
       this.#recovered = { ...this.#recovered, ...life }
     })
   }
@@ -310,30 +300,14 @@ export class Wal {
    * Not allowed while an append is under way; waits for a proof. Rejects with the code `full` if the disk is full, and has then changed
    * nothing. After any other rejection the log refuses everything.
    */
-  async install(install: NewBase): Promise<void> {
+  async install({ directory, index, term, configuration }: NewBase): Promise<void> {
     while (this.#ownWrite !== undefined) await this.#ownWrite
-    const { index, term } = install
     const { base, hardState } = this.#state
     const isKept = this.#state.termAt(index) === term
     assert(index > base.index || (index === base.index && isKept), 'no older state is installed')
     assert(hardState.term >= term, 'no entry is of a later term than its node has seen')
-    await this.#exclusively(() => this.#install(install, isKept))
-  }
-
-  async #install({ directory, index, term, configuration }: NewBase, isKept: boolean): Promise<void> {
-    const base = { directory, index, term, configuration, founding: this.#state.base.founding }
-    const latest = this.#state.configuration
-    await withRoom(this.#start, () =>
-      this.#startSegment(base, {
-        life: this.#recovered,
-        oldest: isKept ? this.#state.segmentAfter(index) : undefined,
-        last: isKept ? this.#state.last : { index, term },
-        configuration: isKept && latest.index > index ? latest : { index, configuration },
-      }),
-    )
-    if (isKept) this.#state.rebase(base)
-    else this.#state.empty(base)
-    this.#discardUnneeded()
+    const next = { directory, index, term, configuration, founding: base.founding }
+    await this.#exclusively(() => withRoom(this.#start, () => this.#roll({ base: next, isKept })))
   }
 
   /**
@@ -440,74 +414,50 @@ export class Wal {
   /** Writes the encoded batches. They say that everything before them is durable, which is true because the previous append has ended. */
   async #write(): Promise<readonly BatchLocation[]> {
     const address = this.#writer.address
-    const { bytes, batches } = this.#encoder.seal(address, {
-      segment: address.segment,
-      offset: address.offset,
-    })
-    const begun = this.#clock.monotonic()
+    const { bytes, batches } = this.#encoder.seal(address)
+    const begun = this.#start.clock.monotonic()
     await this.#writer.write(bytes)
-    this.#durations.add(this.#clock.monotonic() - begun)
+    this.#durations.add(this.#start.clock.monotonic() - begun)
     this.#proven = address.offset
     this.#syncs += 1
     this.#bytes += bytes.length
     return batches
   }
 
-  /** Continues in a new segment. Its header proves that the previous segment is durable to its end. */
-  async #roll(life: Life = this.#recovered): Promise<void> {
-    const base = this.#nextBase
-    const { last, configuration } = this.#state
-    await this.#startSegment(base, {
-      life,
-      oldest: this.#state.segmentAfter(base.index),
-      last,
-      configuration:
-        configuration.index > base.index
-          ? configuration
-          : { index: base.index, configuration: base.configuration },
-    })
-    this.#state.rebase(base)
-    this.#discardUnneeded()
-  }
-
-  /** `oldest` is undefined if no entry of the log is left. */
-  async #startSegment(
-    base: LogBase,
-    log: Pick<SegmentHeader, 'last' | 'configuration'> & {
-      readonly life: Life
-      readonly oldest: number | undefined
-    },
-  ): Promise<void> {
+  /**
+   * Continues in a new segment. Its header proves that the previous segment is durable to its end. Without `isKept` no entry of the log is
+   * left.
+   */
+  async #roll({ base = this.#nextBase, isKept = true, life = this.#recovered as Life } = {}): Promise<void> {
+    const { index, term, configuration } = base
+    const latest = this.#state.configuration
     const old = this.#writer
     const segment = old.address.segment + 1
     const header: SegmentHeader = {
       node: this.#start.node,
       segment,
-      oldest: log.oldest ?? segment,
-      boot: log.life.boot,
-      identity: log.life.identity,
+      oldest: (isKept ? this.#state.segmentAfter(index) : undefined) ?? segment,
+      boot: life.boot,
+      identity: life.identity,
       salt: newSalt(this.#start),
       previousEnd: old.address.offset,
       previousSalt: old.address.salt,
       preparedBytes: 0,
-      last: log.last,
+      last: isKept ? this.#state.last : { index, term },
       base,
       hardState: this.#state.hardState,
-      configuration: log.configuration,
+      configuration: isKept && latest.index > index ? latest : { index, configuration },
     }
-    const { writer } = await SegmentWriter.create({
-      disk: this.#start.disk,
-      directory: this.#start.directory,
-      segmentBytes: this.#start.segmentBytes ?? defaultSegmentBytes,
-      header,
-      prepare: () => ({ bytes: Buffer.alloc(0), value: undefined }),
-    })
+    const writer = await SegmentWriter.create(this.#start, header)
     this.#salts.set(segment, header.salt)
     this.#writer = writer
     this.#proven = writer.address.offset
     this.#written = this.#proven
     this.#nextBase = base
     await old.close()
+    if (isKept) this.#state.rebase(base)
+    else this.#state.empty(base)
+    this.#discardUnneeded()
   }
 
   /** Removes the segments that the newest header does not need, in parallel with everything else. */
