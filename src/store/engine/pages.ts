@@ -40,7 +40,7 @@ export async function* pages(
 }
 
 /** Like `pages`, for rows that may be written meanwhile. Each page is as of the moment when it is read. */
-async function* pagesInTurns(
+export async function* pagesInTurns(
   level: StateLevel,
   { gte, lt }: { readonly gte: Uint8Array; readonly lt: Uint8Array },
   rows: Rows = level,

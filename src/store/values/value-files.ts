@@ -44,6 +44,23 @@ export function bytesInFile(key: Uint8Array, { size }: ValueLocation): number {
   return frontSize + key.length + size
 }
 
+/** Splits rows into groups. Each ends with the row that takes it to so many bytes of their files, or to so many rows. */
+export function* groups<Row extends Omit<FoundRow, 'head'>>(
+  rows: readonly Row[],
+  maxBytes: number,
+  maxRows = rows.length,
+): Generator<readonly Row[]> {
+  const group: Row[] = []
+  let bytes = 0
+  for (const row of rows) {
+    bytes += bytesInFile(row.key, row.location)
+    if (group.push(row) < maxRows && bytes < maxBytes) continue
+    yield group.splice(0)
+    bytes = 0
+  }
+  if (group.length > 0) yield group
+}
+
 /** A piece of at least this size is written without a copy. */
 const largePiece = 128 * 1024
 
@@ -118,12 +135,11 @@ export class ValueFiles {
 
   /** Opens whatever files the directory has, only for `read`. */
   static async openAll(disk: Disk, directory: string): Promise<ValueFiles> {
-    const names = (await disk.list(directory)).filter((name) => namePattern.test(name))
-    const unknown = { size: 0, useless: 0 }
+    const numbers = (await disk.list(directory)).flatMap((name) => numberOfFile(name) ?? [])
     return ValueFiles.open(
       disk,
       directory,
-      new Map(names.map((name) => [Number.parseInt(name, 10), unknown])),
+      new Map(numbers.map((number) => [number, { size: 0, useless: 0 }])),
     )
   }
 
@@ -289,18 +305,16 @@ export class ValueFiles {
    */
   async *rows(file: number, headBytes = headSize): AsyncGenerator<FoundRow, void> {
     const { size: end } = this.#open(file)
-    let window = Buffer.alloc(0)
+    let window: Buffer = Buffer.alloc(0)
     let from = 0
     const bytes = async (at: number, count: number): Promise<Buffer> => {
       if (at < from || at + count > from + window.length) {
-        window = Buffer.allocUnsafe(Math.min(end - at, Math.max(count, windowBytes)))
+        window = await this.read({
+          file,
+          position: at,
+          size: Math.min(end - at, Math.max(count, windowBytes)),
+        })
         from = at
-        const read = await this.#handle(file)
-          .read(at, window)
-          .catch((error: unknown) => {
-            throw readFailure(error, file)
-          })
-        whole(window, read, file)
       }
       return window.subarray(at - from, at - from + count)
     }
@@ -356,12 +370,11 @@ export class ValueFiles {
    * while it is open.
    */
   async restore(): Promise<readonly string[]> {
-    const open = [...this.#files].filter(([, { handle }]) => handle !== undefined)
-    if (open.length === 0) return []
-    const handles = new Map(open.map(([file, { handle }]) => [file, handle]))
+    const handles = [...this.#files].flatMap(([file, { handle }]) => (handle ? [{ file, handle }] : []))
+    if (handles.length === 0) return []
     const names = new Set(await this.#disk.list(this.#directory))
     const restored: string[] = []
-    for (const [file, handle] of handles) {
+    for (const { file, handle } of handles) {
       if (names.has(nameOf(file))) continue
       await this.#change(async () => {
         // The file was collected meanwhile, or another call has restored it.

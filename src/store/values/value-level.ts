@@ -11,15 +11,7 @@ import type { Clock } from '../../runtime/clock.ts'
 import { TimeSlice } from '../../runtime/time-slice.ts'
 import type { Disk } from '../disk/disk.ts'
 import { DeferredRow, minDeferredBytes } from '../engine/deferred-row.ts'
-import type {
-  Follows,
-  FrozenRows,
-  RowIterator,
-  RowRange,
-  Rows,
-  StateLevel,
-  SweepOptions,
-} from '../engine/level.ts'
+import type { Follows, FrozenRows, Rows, StateLevel, SweepOptions } from '../engine/level.ts'
 import type { Row } from '../engine/overlay.ts'
 import type { ReadWriteLock } from '../engine/read-write-lock.ts'
 import { Slabs } from '../engine/slabs.ts'
@@ -44,7 +36,7 @@ import {
 import { ValueRows } from './value-rows.ts'
 import { scanWithValues } from './value-scan.ts'
 import { searchPointers } from './value-search.ts'
-import { type NeededRow, ValueSweeper } from './value-sweeper.ts'
+import { ValueSweeper } from './value-sweeper.ts'
 
 export type ValueLimits = {
   /** Rows of at least this size lie in value files. Less than 40 would gain nothing. */
@@ -92,11 +84,10 @@ class PointerRow {
   }
 }
 
-export class ValueLevel implements StateLevel {
+export class ValueLevel extends ValueRows implements StateLevel {
   readonly #options: ValueLevelOptions
   readonly #level: StateLevel
   readonly #files: ValueFiles
-  readonly #rows: ValueRows
   readonly #sweeper: ValueSweeper
   readonly #limits: ValueLimits
   readonly #slabs = new Slabs()
@@ -126,10 +117,10 @@ export class ValueLevel implements StateLevel {
 
   private constructor(options: ValueLevelOptions, files: ValueFiles) {
     const { level, clock } = options
+    super(level, files, new SlowReadDetector(clock))
     this.#options = options
     this.#level = level
     this.#files = files
-    this.#rows = new ValueRows(level, files, new SlowReadDetector(clock))
     this.#limits = options.limits ?? defaultLimits
     const slice = new TimeSlice(clock)
     this.#sweeper = new ValueSweeper({
@@ -165,28 +156,8 @@ export class ValueLevel implements StateLevel {
     return this.#level.tables
   }
 
-  get(key: Uint8Array): Promise<Uint8Array | undefined> {
-    return this.#rows.get(key)
-  }
-
-  getMany(keys: Uint8Array[]): Promise<(Uint8Array | undefined)[]> {
-    return this.#rows.getMany(keys)
-  }
-
   getSome(keys: Uint8Array[], follows: Follows): Promise<(Uint8Array | undefined)[]> {
-    return this.#rows.getMany(keys, follows)
-  }
-
-  getSync(key: Uint8Array): Uint8Array | undefined {
-    return this.#rows.getSync(key)
-  }
-
-  iterator(range?: RowRange): RowIterator {
-    return this.#rows.iterator(range)
-  }
-
-  keys(range?: RowRange): ReturnType<Rows['keys']> {
-    return this.#rows.keys(range)
+    return this.getMany(keys, follows)
   }
 
   write(rows: readonly Row[], clock: Clock): Promise<void> {
@@ -418,7 +389,7 @@ export class ValueLevel implements StateLevel {
     return found?.file === file && found.position === position
   }
 
-  async #moveAway(rows: readonly NeededRow[]): Promise<void> {
+  async #moveAway(rows: readonly FoundRow[]): Promise<void> {
     const moving: LargeRow[] = []
     const lost: Row[] = []
     for (const row of rows) {

@@ -3,7 +3,7 @@
 import { asBuffer } from '../../runtime/bytes.ts'
 import type { ItemHead } from '../model/types.ts'
 import { bytes, table, u32, u48 } from '../rows/layout.ts'
-import { corrupt, isRecordRow, readRecord, revisionOf, seal, sealSize, unseal } from '../rows/record.ts'
+import { corrupt, isRecordRow, RecordView, revisionOf, seal, sealSize, unseal } from '../rows/record.ts'
 import type { RowHash } from '../rows/row-hash.ts'
 import { type SealedRow, valueFilesRange } from '../rows/rows.ts'
 
@@ -94,15 +94,9 @@ function recordHeadSize(row: Uint8Array): number | undefined {
 export function headBehind(key: Uint8Array, pointer: Uint8Array): Omit<ItemHead, 'key'> | undefined {
   const head = firstBytesOf(checked(key, pointer))
   if (head.length === headSize) return undefined
-  const { revision, createdRevision, expires, contentType, leased } = readRecord(head)
-  return {
-    revision,
-    createdRevision,
-    expires,
-    contentType,
-    size: sizeBehind(pointer) - head.length,
-    ...(leased && { leased }),
-  }
+  const { revision, createdRevision, expires, contentType, leased } = new RecordView(head)
+  const size = sizeBehind(pointer) - head.length
+  return { revision, createdRevision, expires, contentType, size, ...(leased && { leased }) }
 }
 
 /** The revision of the record behind a pointer. Throws like `decodePointer`. */

@@ -16,7 +16,7 @@ export class ValueRows implements Rows {
   readonly #files: ValueFiles
   readonly #slowReads: SlowReadDetector | undefined
 
-  /** Without `warmth` only threads read value files. */
+  /** Without `slowReads` only threads read value files. */
   constructor(rows: Rows, files: ValueFiles, slowReads?: SlowReadDetector) {
     this.#rows = rows
     this.#files = files
@@ -115,9 +115,7 @@ class ValueIterator implements RowIterator {
     }
   }
 
-  #whole(row: ReadRow): ReadRow | Promise<ReadRow> {
-    const [key, value] = row
-    if (!isPointer(value)) return row
-    return this.#files.read(decodePointer(key, value)).then((found) => [key, found])
+  async #whole([key, pointer]: ReadRow): Promise<ReadRow> {
+    return [key, await this.#files.read(decodePointer(key, pointer))]
   }
 }

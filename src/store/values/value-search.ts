@@ -1,11 +1,10 @@
 // Finds the rows of value files through LevelDB. This reads all rows of LevelDB, so it is only for files that cannot be read from front to back.
 
-import type { ReadRow, RowRange, StateLevel } from '../engine/level.ts'
+import type { StateLevel } from '../engine/level.ts'
+import { pagesInTurns } from '../engine/pages.ts'
 import { tableRange, watchLogTables } from '../rows/rows.ts'
 import type { FoundRow } from './value-files.ts'
 import { decodePointer, headOf, isPointer } from './value-pointer.ts'
-
-const maxPage = { rows: 1000, bytes: 256 * 1024 } as const
 
 const [local, replaced] = watchLogTables.replaced
 
@@ -21,21 +20,12 @@ export async function* searchPointers(
   level: StateLevel,
   files: ReadonlySet<number>,
 ): AsyncGenerator<readonly FoundRow[], void> {
-  for (const { gte, lt } of ranges) {
-    for (let from: RowRange = { gte }; ; ) {
-      const page = await level.lock.read(() => firstRows(level, { ...from, lt }))
-      const last = page.at(-1)
-      if (last === undefined) break
-      from = { gt: last[0] }
+  for (const range of ranges) {
+    for await (const page of pagesInTurns(level, range)) {
       yield page
         .filter(([, row]) => isPointer(row))
         .map(([key, row]) => ({ key, location: decodePointer(key, row), head: headOf(row) }))
         .filter(({ location }) => files.has(location.file))
     }
   }
-}
-
-function firstRows(level: StateLevel, range: RowRange): Promise<readonly ReadRow[]> {
-  const iterator = level.iterator({ ...range, highWaterMarkBytes: maxPage.bytes })
-  return iterator.nextv(maxPage.rows).finally(() => iterator.close())
 }

@@ -7,14 +7,11 @@
 // A flawed file is cleared too, so that no snapshot copies the flaw. Its rows are found through LevelDB's pointers.
 
 import { StateDamagedError } from '../rows/record.ts'
-import { bytesInFile, type FoundRow, type ValueFiles } from './value-files.ts'
+import { bytesInFile, type FoundRow, groups, type ValueFiles } from './value-files.ts'
 
 /** So many bytes or rows are written again in one step. No batch is written meanwhile. */
 const stepBytes = 4 * 1024 * 1024
 const stepRows = 2048
-
-/** A row that is needed, and the key that its pointer has now. */
-export type NeededRow = FoundRow
 
 export type SweeperDependencies = {
   readonly files: ValueFiles
@@ -23,9 +20,9 @@ export type SweeperDependencies = {
   /** Resolves when the batches under way have ended. */
   readonly written: () => Promise<unknown>
   /** The rows of a file to which LevelDB has pointers, without reading the file. */
-  readonly search: (file: number) => AsyncIterable<readonly NeededRow[]>
+  readonly search: (file: number) => AsyncIterable<readonly FoundRow[]>
   /** Writes these rows elsewhere, except for obsolete ones. */
-  readonly moveAway: (rows: readonly NeededRow[]) => Promise<void>
+  readonly moveAway: (rows: readonly FoundRow[]) => Promise<void>
   /** Removes a file that nothing points into. */
   readonly remove: (file: number) => Promise<void>
   /** Lets other work run if it has waited for long. */
@@ -81,17 +78,17 @@ export class ValueSweeper {
     const { files, moveAway, remove } = this.#deps
     const needed = await (files.flawed.has(file) ? this.#search(file) : this.#read(file))
     if (needed === undefined) return
-    for (const some of steps(needed)) {
+    for (const some of groups(needed, stepBytes, stepRows)) {
       if (this.#isStopped) return
       await moveAway(some)
     }
     await remove(file)
   }
 
-  /** The needed rows of a file; undefined if the file is not to be cleared now. */
-  async #read(file: number): Promise<readonly NeededRow[] | undefined> {
+  /** The needed rows of a file, with the keys that their pointers have now; undefined if the file is not to be cleared now. */
+  async #read(file: number): Promise<readonly FoundRow[] | undefined> {
     const { files, pointerTo, pause } = this.#deps
-    const needed: NeededRow[] = []
+    const needed: FoundRow[] = []
     const before = files.uselessIn(file)
     let bytes = 0
     try {
@@ -112,27 +109,13 @@ export class ValueSweeper {
     return files.recount(file, { needed: bytes, before }) ? needed : undefined
   }
 
-  async #search(file: number): Promise<readonly NeededRow[] | undefined> {
+  async #search(file: number): Promise<readonly FoundRow[] | undefined> {
     // By position, because a row that moves to the history meanwhile is found twice.
-    const needed = new Map<number, NeededRow>()
+    const needed = new Map<number, FoundRow>()
     for await (const page of this.#deps.search(file)) {
       if (this.#isStopped) return undefined
       for (const row of page) needed.set(row.location.position, row)
     }
     return [...needed.values()]
   }
-}
-
-function* steps(rows: readonly NeededRow[]): Generator<readonly NeededRow[]> {
-  let some: NeededRow[] = []
-  let bytes = 0
-  for (const row of rows) {
-    some.push(row)
-    bytes += bytesInFile(row.key, row.location)
-    if (bytes < stepBytes && some.length < stepRows) continue
-    yield some
-    some = []
-    bytes = 0
-  }
-  if (some.length > 0) yield some
 }
