@@ -7,6 +7,25 @@ import { levelFailure, outOfDescriptors, StateDiskError, type StateFailure } fro
 import type { StateLevel } from './level.ts'
 import type { StateWriter } from './writer.ts'
 
+/** Runs a read of the state machine. If the read finds damage, the state machine ends. Throws if nothing may be read any more. */
+export type GuardedRead = <T>(read: () => Promise<T>) => Promise<T>
+
+/** Runs each step of a long read by itself, so that an error of the caller does not count as one of the state. */
+export async function* guarded<T>(
+  steps: AsyncGenerator<T, void>,
+  reading: GuardedRead,
+): AsyncGenerator<T, void> {
+  try {
+    for (;;) {
+      const step = await reading(() => steps.next())
+      if (step.done === true) return
+      yield step.value
+    }
+  } finally {
+    await steps.return()
+  }
+}
+
 export class StateGuard {
   /** Set when the state machine begins to close. */
   isClosed = false

@@ -11,6 +11,7 @@ import type { StateLevel } from '../engine/level.ts'
 import type { Overlay, RowLocation } from '../engine/overlay.ts'
 import { Semaphore } from '../engine/read-write-lock.ts'
 import { SlowReadDetector } from '../engine/slow-read-detector.ts'
+import type { GuardedRead } from '../engine/state-guard.ts'
 import { isExpired } from '../model/expiry.ts'
 import type { KeyPrefix } from '../model/namespaces.ts'
 import type { Item, KeyList, LimitedItem, Namespace, ValueBudget } from '../model/types.ts'
@@ -27,8 +28,7 @@ export type KeyReadsOptions = {
   readonly tombstones: Pick<TombstoneTable, 'all' | 'partsToRead'>
   /** Records that expire at this log time or before have expired now (`expiry.ts`). */
   readonly expiryCutoff: () => number
-  /** Runs a read of LevelDB. If the read finds damage, the state machine ends. Throws if nothing may be read any more. */
-  readonly reading: <T>(read: () => Promise<T>) => Promise<T>
+  readonly reading: GuardedRead
   readonly clock: Clock
 }
 
@@ -174,7 +174,7 @@ export class KeyReads {
     read.items[at] = fits ? item : item && withoutValue(item)
   }
 
-  /** Like `#atOnce`, but leaves a value of more than `maxBytes` in its file. */
+  /** Like `#readSync`, but leaves a value of more than `maxBytes` in its file. */
   #readWarm(part: KeyPrefix, row: RowLocation, maxBytes: number): LimitedItem | undefined {
     const { level, overlay } = this.#options
     const stored = this.#slowReads.read(() => (level.stored ?? level).getSync(row.key))

@@ -14,8 +14,9 @@ import {
   type ValueLimit,
   valueSize,
 } from '../model/types.ts'
+import { successorOf } from '../rows/history-keys.ts'
 import { decodeRecord, rowName } from '../rows/record.ts'
-import type { RecordRange } from '../rows/record-range.ts'
+import { narrowed, type RecordRange } from '../rows/record-range.ts'
 import { keyOfRecord, recordKey, recordsWith } from '../rows/rows.ts'
 import { hiding, overlapping, type Tombstone } from '../rows/tombstone.ts'
 import { headBehind, isPointer } from '../values/value-pointer.ts'
@@ -64,7 +65,7 @@ export async function readPage(
   const isHidden: IsHidden = (rowKey, head) =>
     tombstones.length > 0 && hiding(tombstones, rowName(asBuffer(rowKey)), head) !== undefined
   const options = {
-    ...readAhead(query),
+    highWaterMarkBytes: Math.min(readAheadBytes, query.maxBytes),
     reverse: query.reverse === true,
     follows: pointerFilter(part, query, isHidden),
   }
@@ -161,11 +162,6 @@ export function withoutValue(item: LimitedItem): ItemHead {
   }
 }
 
-// This option of LevelDB is unknown to abstract-level. Passing it in a variable avoids the check for excess properties.
-function readAhead(query: ListQuery): { readonly highWaterMarkBytes: number } {
-  return { highWaterMarkBytes: Math.min(readAheadBytes, query.maxBytes) }
-}
-
 /** A record as readers see it. Key and value are views into the row. */
 export function itemOf({ prefix }: Pick<KeyPrefix, 'prefix'>, rowKey: Uint8Array, row: Uint8Array): Item {
   return { key: keyOfRecord(rowKey).subarray(prefix.length), ...decodeRecord(rowKey, row) }
@@ -175,19 +171,12 @@ export function itemOf({ prefix }: Pick<KeyPrefix, 'prefix'>, rowKey: Uint8Array
 function rowRange({ store, prefix: within }: KeyPrefix, query: ListQuery) {
   const { prefix, start, end, after, reverse } = query
   const row = (key: Uint8Array) => recordKey(store, Buffer.concat([within, key]))
-  const all = recordsWith(store, Buffer.concat([within, prefix ?? new Uint8Array()]))
-  const lower = [all.gte, ...(start === undefined ? [] : [row(start)])]
-  const upper = [all.lt, ...(end === undefined ? [] : [row(end)])]
-  if (after !== undefined && reverse === true) upper.push(row(after))
-  // The next possible key after a key is the same key with a zero byte appended.
-  if (after !== undefined && reverse !== true) lower.push(Buffer.concat([row(after), Buffer.of(0)]))
-  const listed = after && commonPrefix(after, query)
-  if (listed !== undefined && reverse !== true)
-    lower.push(recordsWith(store, Buffer.concat([within, listed])).lt)
-  return {
-    gte: lower.reduce((left, right) => (Buffer.compare(left, right) < 0 ? right : left)),
-    lt: upper.reduce((left, right) => (Buffer.compare(left, right) < 0 ? left : right)),
-  }
+  const withPrefix = (bytes: Uint8Array) => recordsWith(store, Buffer.concat([within, bytes]))
+  const range = narrowed(withPrefix(prefix ?? new Uint8Array()), start && row(start), end && row(end))
+  if (after === undefined) return range
+  if (reverse === true) return narrowed(range, undefined, row(after))
+  const listed = commonPrefix(after, query)
+  return narrowed(range, listed === undefined ? successorOf(row(after)) : withPrefix(listed).lt, undefined)
 }
 
 /** Settles like the promise, unless the signal is aborted first. Then it rejects with the reason of the signal. */

@@ -7,6 +7,7 @@ import { asBuffer } from '../../runtime/bytes.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import type { RowRange, Rows } from '../engine/level.ts'
 import { pages } from '../engine/pages.ts'
+import { type GuardedRead, guarded } from '../engine/state-guard.ts'
 import { secretsOf } from '../model/secrets.ts'
 import type { Token } from '../model/types.ts'
 import { addressOf, decodeLeasedKey } from '../rows/lease-rows.ts'
@@ -30,8 +31,7 @@ type BackupSource = {
   /** Immutable rows. */
   readonly rows: Rows
   readonly clock: Clock
-  /** Runs a read of the state machine. If the read finds damage, the state machine ends. */
-  readonly reading: <T>(read: () => Promise<T>) => Promise<T>
+  readonly reading: GuardedRead
 }
 
 const everything = new Uint8Array(0)
@@ -103,14 +103,6 @@ async function* decoded<Item>(
   range: RowRange,
   decode: (key: Uint8Array, value: Uint8Array) => Item | undefined,
 ): AsyncGenerator<Item, void> {
-  const read = pages(rows, range)
-  try {
-    for (;;) {
-      const page = await reading(() => read.next())
-      if (page.done === true) break
-      yield* await reading(async () => page.value.flatMap(([key, value]) => decode(key, value) ?? []))
-    }
-  } finally {
-    await read.return()
-  }
+  for await (const page of guarded(pages(rows, range), reading))
+    yield* await reading(async () => page.flatMap(([key, value]) => decode(key, value) ?? []))
 }

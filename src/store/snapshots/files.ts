@@ -2,17 +2,19 @@
 // receiver reads all rows back. They bring the history of changes too, so watches can resume at the receiver.
 
 import assert from 'node:assert/strict'
-import { open, readdir, stat } from 'node:fs/promises'
+import { readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { crc32 } from 'node:zlib'
 import type { Configuration } from '../../raft/types.ts'
-import { type Clock, realClock } from '../../runtime/clock.ts'
-import type { FrozenRows, StateLevel } from '../engine/level.ts'
+import { realClock } from '../../runtime/clock.ts'
+import { withFile } from '../disk/disk.ts'
+import { realDisk } from '../disk/real-disk.ts'
+import type { FrozenRows } from '../engine/level.ts'
 import { lastBatch } from '../engine/writer.ts'
 import { corrupt, StateDamagedError } from '../rows/record.ts'
 import { decodeMark, digestOf, type Meta, singleKey } from '../rows/rows.ts'
 import type { Chunk } from './chunk.ts'
-import { completeState, type ExpectedState } from './loader.ts'
+import { completeState, type ExpectedState, type StateLoaderOptions } from './loader.ts'
 import type { VerifiedState, VerifyOptions } from './verify.ts'
 
 /** Files of format 2 have the local rows and the value files of this version. A receiver that does not read them asks for rows instead. */
@@ -28,67 +30,45 @@ export const maxFiles = 200_000
 export type StateFile = { readonly name: string; readonly bytes: number }
 
 /** Keeps its files on the disk until it is closed. */
-export class StateFiles {
-  readonly index: number
-  readonly term: number
+export type StateFiles = ExpectedState & {
   readonly configuration: Configuration
-  readonly digest: string
   readonly files: readonly StateFile[]
-  readonly #directory: string
-  readonly #release: () => Promise<void>
-
-  private constructor(
-    meta: Meta,
-    copy: {
-      readonly directory: string
-      readonly files: readonly StateFile[]
-      readonly close: () => Promise<void>
-    },
-  ) {
-    this.index = meta.lastApplied
-    this.term = meta.lastAppliedTerm
-    this.configuration = meta.configuration
-    this.digest = digestOf(meta).digest
-    this.files = copy.files
-    this.#directory = copy.directory
-    this.#release = copy.close
-  }
-
-  /** `meta` is the first of the frozen rows. They have a directory, and are not open. */
-  static async of(meta: Meta, { directory, close }: FrozenRows): Promise<StateFiles> {
-    try {
-      assert(directory !== undefined, 'only a state in files is sent as files')
-      const names = (await readdir(directory)).filter((name) => new RegExp(fileNamePattern).test(name))
-      const files = names.map(async (name) => ({ name, bytes: (await stat(join(directory, name))).size }))
-      return new StateFiles(meta, { directory, files: await Promise.all(files), close })
-    } catch (error) {
-      await close()
-      throw error
-    }
-  }
-
   /** Reads a piece of a file: `maxBytes` bytes, or the rest if that is less. Rejects for a file that is not one of `files`. */
-  async piece(name: string, offset: number, maxBytes: number): Promise<Chunk> {
-    const file = this.files.find((one) => one.name === name)
-    if (file === undefined || offset > file.bytes)
-      throw new Error(`The snapshot has no such piece of ${name}.`)
-    const bytes = Buffer.allocUnsafeSlow(Math.min(maxBytes, file.bytes - offset))
-    const handle = await open(join(this.#directory, name))
-    try {
-      for (let at = 0; at < bytes.length; ) {
-        const { bytesRead } = await handle.read(bytes, at, bytes.length - at, offset + at)
-        if (bytesRead === 0) throw corrupt(`${name} is cut short`)
-        at += bytesRead
-      }
-    } finally {
-      await handle.close()
-    }
-    return { bytes, crc: crc32(bytes) }
-  }
-
+  piece(name: string, offset: number, maxBytes: number): Promise<Chunk>
   /** Frees the disk space that only these files still need. */
-  close(): Promise<void> {
-    return this.#release()
+  close(): Promise<void>
+}
+
+/** `meta` is the metadata row of the frozen rows. They have a directory, and are not open. */
+export async function stateFilesOf(meta: Meta, { directory, close }: FrozenRows): Promise<StateFiles> {
+  try {
+    assert(directory !== undefined, 'only a state in files is sent as files')
+    const names = (await readdir(directory)).filter((name) => new RegExp(fileNamePattern).test(name))
+    const files = await Promise.all(
+      names.map(async (name) => ({ name, bytes: (await stat(join(directory, name))).size })),
+    )
+    const piece: StateFiles['piece'] = async (name, offset, maxBytes) => {
+      const file = files.find((one) => one.name === name)
+      if (file === undefined || offset > file.bytes)
+        throw new Error(`The snapshot has no such piece of ${name}.`)
+      const bytes = Buffer.allocUnsafeSlow(Math.min(maxBytes, file.bytes - offset))
+      const count = await withFile(realDisk, join(directory, name), { access: 'read' }, (open) =>
+        open.read(offset, bytes),
+      )
+      if (count < bytes.length) throw corrupt(`${name} is cut short`)
+      return { bytes, crc: crc32(bytes) }
+    }
+    return {
+      ...digestOf(meta),
+      term: meta.lastAppliedTerm,
+      configuration: meta.configuration,
+      files,
+      piece,
+      close,
+    }
+  } catch (error) {
+    await close()
+    throw error
   }
 }
 
@@ -97,11 +77,7 @@ export class StateFiles {
  * `StateDamagedError` unless they are the expected snapshot.
  */
 export async function adoptFiles(
-  {
-    level,
-    expected,
-    clock = realClock,
-  }: { readonly level: StateLevel; readonly expected: ExpectedState; readonly clock?: Clock },
+  { level, expected, clock = realClock }: StateLoaderOptions,
   options: VerifyOptions = {},
 ): Promise<VerifiedState> {
   const batch = await lastBatch(level)

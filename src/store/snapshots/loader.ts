@@ -60,9 +60,7 @@ type OpenRow = {
  * one is received and checked, but never more than one.
  */
 export class StateLoader {
-  readonly #level: StateLevel
-  readonly #clock: Clock
-  readonly #expected: ExpectedState
+  readonly #target: Required<StateLoaderOptions>
   #lastBatch: number
   /** The position after the last chunk that was taken. */
   #after: Cursor | undefined
@@ -104,9 +102,7 @@ export class StateLoader {
     { level, expected, clock = realClock }: StateLoaderOptions,
     { lastBatch: number, after }: { readonly lastBatch: number; readonly after: Cursor | undefined },
   ) {
-    this.#level = level
-    this.#clock = clock
-    this.#expected = expected
+    this.#target = { level, expected, clock }
     this.#lastBatch = number
     this.#after = after
     this.#lastKey = after === undefined ? undefined : decodeCursor(after).key
@@ -159,16 +155,15 @@ export class StateLoader {
   async finish(options: VerifyOptions = {}): Promise<VerifiedState> {
     assert(this.#complete, 'A snapshot is loaded when its last chunk is')
     await this.flush()
-    const [level, expected, clock] = [this.#level, this.#expected, this.#clock]
-    return completeState({ level, expected, clock, lastBatch: this.#lastBatch }, options)
+    return completeState({ ...this.#target, lastBatch: this.#lastBatch }, options)
   }
 
   /** Returns the rows that a chunk completes, and the row that it leaves incomplete. Changes nothing. */
   #join({ index, after, pieces, next }: ChunkContent) {
     if (this.#complete) throw new ChunkRefusedError('The snapshot is already complete.')
-    if (index !== this.#expected.index) {
+    if (index !== this.#target.expected.index) {
       throw new ChunkRefusedError(
-        `A chunk of the snapshot at ${index} came for the one at ${this.#expected.index}.`,
+        `A chunk of the snapshot at ${index} came for the one at ${this.#target.expected.index}.`,
       )
     }
     if (!isSame(after, this.#after))
@@ -203,9 +198,13 @@ export class StateLoader {
   async #write(rows: readonly SealedRow[], lastKey: Uint8Array | undefined): Promise<void> {
     const number = this.#lastBatch + 1
     const after = lastKey === undefined ? undefined : cursorAfter(lastKey)
-    const loading = encodeLoading({ ...this.#expected, after })
+    const loading = encodeLoading({ ...this.#target.expected, after })
     const batch = { number, lastApplied: 0 }
-    await writeBatch(this.#level, [...rows, loading, singleOf(batch), markOf(batch)], this.#clock)
+    await writeBatch(
+      this.#target.level,
+      [...rows, loading, singleOf(batch), markOf(batch)],
+      this.#target.clock,
+    )
     this.#lastBatch = number
   }
 }
@@ -213,23 +212,14 @@ export class StateLoader {
 /**
  * Reads all rows back from LevelDB and compares them with the expected snapshot. If they match, it marks them as a complete state.
  * Otherwise it rejects with `StateDamagedError`. The names of LevelDB's files are durable only after a sync of the directory.
+ * `lastBatch` is the number of the last batch in LevelDB.
  */
 export async function completeState(
-  {
-    level,
-    expected,
-    clock,
-    lastBatch: number,
-  }: {
-    readonly level: StateLevel
-    readonly expected: ExpectedState
-    readonly clock: Clock
-    /** The number of the last batch in LevelDB. */
-    readonly lastBatch: number
-  },
+  { lastBatch: number, ...target }: Required<StateLoaderOptions> & { readonly lastBatch: number },
   options: VerifyOptions,
 ): Promise<VerifiedState> {
-  const verified = await verifyExpected(level, { expected, clock }, options)
+  const { level, expected, clock } = target
+  const verified = await verifyExpected(target, options)
   const batch = { number: number + 1, lastApplied: expected.index }
   const rows = [
     { key: loadingKey, value: undefined },
@@ -242,8 +232,7 @@ export async function completeState(
 }
 
 async function verifyExpected(
-  level: StateLevel,
-  { expected: { index, term, digest }, clock }: { readonly expected: ExpectedState; readonly clock: Clock },
+  { level, expected: { index, term, digest }, clock }: Required<StateLoaderOptions>,
   options: VerifyOptions,
 ): Promise<VerifiedState> {
   try {

@@ -7,7 +7,8 @@ import type { StateLevel } from '../engine/level.ts'
 import { lastBatch, markOf, writeBatch } from '../engine/writer.ts'
 import { revisionAfterLoss } from '../model/revisions.ts'
 import { corrupt } from '../rows/record.ts'
-import { decodeMeta, encodeMeta, metaKey } from '../rows/rows.ts'
+import { encodeMeta } from '../rows/rows.ts'
+import { readMeta } from './verify.ts'
 
 /** The changes to the state. */
 export type Refounding = {
@@ -26,21 +27,14 @@ export async function refound(
   { clusterId, configuration, foundedAt }: Refounding,
   clock: Clock,
 ): Promise<void> {
-  const [batch, row] = await read(level)
-  if (batch === undefined || row === undefined) throw corrupt('its first row is missing')
-  const meta = decodeMeta(row)
+  const failed = (error: unknown) => Promise.reject(levelFailure(error, 'read'))
+  const batch = await lastBatch(level).catch(failed)
+  if (batch === undefined) throw corrupt('its first row is missing')
+  const meta = await readMeta(level).catch(failed)
   if (meta.clusterId === clusterId) return
   const mark = markOf({ number: batch.number + 1, lastApplied: batch.lastApplied })
   const revision = revisionAfterLoss({ known: meta.revision, time: foundedAt })
   // The checkpoint is removed, because it is a digest of the old cluster's state.
   const changed = encodeMeta({ ...meta, clusterId, configuration, revision, checkpoint: undefined })
   await writeBatch(level, [changed, mark], clock)
-}
-
-async function read(level: StateLevel) {
-  try {
-    return [await lastBatch(level), await level.get(metaKey)] as const
-  } catch (error) {
-    throw levelFailure(error, 'read')
-  }
 }

@@ -5,6 +5,7 @@ import type { Configuration } from '../../raft/types.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import type { Rows } from '../engine/level.ts'
 import { pages } from '../engine/pages.ts'
+import type { GuardedRead } from '../engine/state-guard.ts'
 import { digestOf, type Meta, replicatedRange } from '../rows/rows.ts'
 import {
   type Chunk,
@@ -27,8 +28,7 @@ type StateSnapshotOptions = {
   /** The first of these rows. */
   readonly meta: Meta
   readonly clock: Clock
-  /** Runs a read of the state machine. If the read finds damage, the state machine ends. */
-  readonly reading: <T>(read: () => Promise<T>) => Promise<T>
+  readonly reading: GuardedRead
   /** Releases the rows. */
   readonly close: () => Promise<void>
 }

@@ -7,7 +7,7 @@ import type { FrozenRows, StateLevel } from '../engine/level.ts'
 import type { StateGuard } from '../engine/state-guard.ts'
 import { corrupt, StateDamagedError } from '../rows/record.ts'
 import { backupOf } from './backup.ts'
-import { StateFiles } from './files.ts'
+import { type StateFiles, stateFilesOf } from './files.ts'
 import type { FrozenStates, HeldRows } from './frozen-states.ts'
 import { StateSnapshot } from './snapshot.ts'
 import { readMeta, type VerifiedState, type VerifyOptions, verify, verifyFrozen } from './verify.ts'
@@ -103,7 +103,7 @@ export class StateCopies {
       meta: await this.#guard.reading(() => readMeta(this.#level)),
       frozen: await this.#level.freeze(),
     }))
-    return StateFiles.of(meta, frozen)
+    return stateFilesOf(meta, frozen)
   }
 
   /** Returns the state as a backup, with everything applied before the first read. It ends when the state machine is closed. */

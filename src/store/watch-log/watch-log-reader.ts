@@ -6,6 +6,7 @@
 import { TrivetError } from '../../protocol/errors.ts'
 import type { StateLevel } from '../engine/level.ts'
 import { firstPage } from '../engine/pages.ts'
+import { type GuardedRead, guarded } from '../engine/state-guard.ts'
 import { type ChangeEvent, type ChangePosition, isAfter } from '../model/change.ts'
 import { decodeRecord, StateDamagedError } from '../rows/record.ts'
 import { recordKey, watchLogTables } from '../rows/rows.ts'
@@ -44,9 +45,6 @@ export class WatchLogGoneError extends Error {
 
 /** Values are read together up to so many bytes. A larger value is read alone. */
 const valueBytes = 1024 * 1024
-
-/** Runs a read of the state machine. If the read finds damage, the state machine ends. */
-type GuardedRead = <T>(read: () => Promise<T>) => Promise<T>
 
 /** The last revision whose replaced value could not be read. No key needs that value, so the watch log just begins after it. */
 export type WatchLogLoss = {
@@ -120,25 +118,15 @@ async function* read(
       if (isWanted) wanted.push(event)
     }
     for (const some of portions(wanted, query.values)) {
-      const events = query.values ? await withValues(source, some) : some.map(withoutValue)
+      const events = query.values
+        ? await withValues(source, some)
+        : some.map((event) => withValue(event, undefined))
       const last = some.at(-1)
       // A portion may end within a revision. Then that revision has not been read completely.
       yield { events, through: last === undefined || some === wanted ? whole : lastWhole(last) }
     }
   }
   yield { events: [], through }
-}
-
-async function* guarded<T>(steps: AsyncGenerator<T, void>, reading: GuardedRead): AsyncGenerator<T, void> {
-  try {
-    for (;;) {
-      const step = await reading(() => steps.next())
-      if (step.done === true) return
-      yield step.value
-    }
-  } finally {
-    await steps.return()
-  }
 }
 
 function lastWhole({ revision, last }: KeptEvent): number {
@@ -172,12 +160,11 @@ async function withValues(source: WatchLogSource, events: readonly KeptEvent[]):
     source,
     events.filter(({ record }) => record !== undefined && record.value === undefined),
   )
-  return events.map((event) => {
-    const { record, ...change } = event
-    if (record === undefined) return { ...change, record }
-    const { contentType, expires } = record
-    return { ...change, record: { contentType, expires, value: record.value ?? found.get(event) } }
-  })
+  return events.map((event) => withValue(event, event.record?.value ?? found.get(event)))
+}
+
+function withValue({ record, ...change }: KeptEvent, value: Uint8Array | undefined): ChangeEvent {
+  return { ...change, record: record && { contentType: record.contentType, expires: record.expires, value } }
 }
 
 type Values = Map<KeptEvent, Uint8Array>
@@ -243,12 +230,6 @@ async function findPresent(level: StateLevel, sets: readonly KeptEvent[], found:
 function take(event: KeptEvent, row: Uint8Array | undefined, found: Values): void {
   const record = row && decodeRecord(locationOf(event), row)
   if (record?.revision === event.revision) found.set(event, record.value)
-}
-
-function withoutValue(event: KeptEvent): ChangeEvent {
-  const { record, ...change } = event
-  if (record === undefined) return { ...change, record }
-  return { ...change, record: { contentType: record.contentType, expires: record.expires, value: undefined } }
 }
 
 function locationOf({ store, key }: KeptEvent): Buffer {
