@@ -168,7 +168,7 @@ export class RecordChanges {
     const stores = [...counts.keys(), ...ranges.map(({ store }) => store)]
     const isKept = stores.length > 0 && stores.every((store) => this.#histories.keeps(store, revision))
     if (isKept)
-      this.#feed.skipIfLarge(
+      this.#feed.watchLog.skipIfLarge(
         revision,
         sumOf(ranges, ({ keys }) => keys.keyBytes),
       )
@@ -185,7 +185,7 @@ export class RecordChanges {
       yield
     }
     this.#feed.done()
-    if (isKept) this.#feed.shedIfLarge(revision, time)
+    if (isKept) this.#feed.watchLog.shedIfLarge(revision, time)
     uncover()
     if (removal !== undefined) yield* removal
   }
@@ -351,9 +351,9 @@ export class RecordChanges {
 
   #moveToWatchLog({ store, location, before, after }: Mutation): void {
     if (before === undefined || after?.revision === before.revision) return
-    if (!isOpen(store) || !this.#feed.wants(before)) return
+    if (!isOpen(store) || !this.#feed.watchLog.wants(before)) return
     if (this.#leavesValues(store) || (keepsHistory(store) && isMoved(before))) return
-    this.#feed.replaced(before, location.key, this.#values.replaced(location, before))
+    this.#feed.watchLog.replaced(before.revision, location.key, this.#values.replaced(location, before))
   }
 
   /** `row` is the new row of the record. With `isKept`, returns the previous record as the history of the store has taken it over. */

@@ -1,4 +1,4 @@
-// Encodes the rows of a store's history. The decoders throw `corrupt, StateDamagedError` if a row is not what was written.
+// Encodes the rows of a store's history. The decoders throw `StateDamagedError` if a row is not what was written.
 
 import assert from 'node:assert/strict'
 import { putBytes, putLatin1, putUint16, putUint32, putUint48 } from '../../runtime/byte-fields.ts'

@@ -8,7 +8,7 @@ import type { Row } from '../engine/overlay.ts'
 import { decodeOwner, encodeOwner } from '../model/identity.ts'
 import type { Limits } from '../model/limits.ts'
 import type { Outcome } from '../model/types.ts'
-import { bytes, encode, sealed, storedAs, text, u16 } from '../rows/layout.ts'
+import { bytes, sealed, storedAs, text, u16 } from '../rows/layout.ts'
 import { rowName } from '../rows/record.ts'
 import { hashRow, type RowHash } from '../rows/row-hash.ts'
 import { tables } from '../rows/rows.ts'
@@ -17,9 +17,8 @@ import { type Client, overloaded, Shares } from './shares.ts'
 
 /** The row key: 128 bits of a hash over principal and key. So each takes the same small amount of memory. */
 export function idempotencyKeyRow(principal: string, key: string): Buffer {
-  return encode(bytes(), hash('sha256', JSON.stringify([principal, key]), 'buffer').subarray(0, 16), [
-    tables.idempotencyKeys,
-  ])
+  const digest = hash('sha256', JSON.stringify([principal, key]), 'buffer')
+  return Buffer.concat([Buffer.of(tables.idempotencyKeys), digest], 1 + 16)
 }
 
 /** Whether the outcome of a write is kept under its key. Refusals other than 409 and 412 are not, so the client may send the write again. */

@@ -1,9 +1,8 @@
 // Collects the changes of a command, numbers them, and passes them to the watch log and to the watchers.
 
-import type { DeferredRow } from '../engine/deferred-row.ts'
 import type { ChangeEvent, ChangeFollower, EndedAuthority, Purge } from '../model/change.ts'
 import { eventOf, type RecordChange } from '../rows/record-change.ts'
-import type { KeptRecord, WatchLog } from './watch-log.ts'
+import type { WatchLog } from './watch-log.ts'
 
 /** `recorded` gets each change before any follower gets its event. */
 type Follower = ChangeFollower & { readonly recorded?: (change: RecordChange) => void }
@@ -11,7 +10,7 @@ type Follower = ChangeFollower & { readonly recorded?: (change: RecordChange) =>
 export class ChangeFeed {
   /** The name of the token of the present command. */
   author: string | undefined
-  readonly #watchLog: WatchLog
+  readonly watchLog: WatchLog
   #followers: readonly Follower[] = []
   /** The changes that have not been passed on yet. The list is used again for every command. */
   readonly #waiting: (RecordChange | undefined)[] = []
@@ -20,7 +19,7 @@ export class ChangeFeed {
   #added = 0
 
   constructor(watchLog: WatchLog) {
-    this.#watchLog = watchLog
+    this.watchLog = watchLog
   }
 
   /** Calls the follower with every later change, until the returned function is called. */
@@ -41,16 +40,6 @@ export class ChangeFeed {
   isWatched(store: number): boolean {
     for (const follower of this.#followers) if (follower.watches?.(store) === true) return true
     return false
-  }
-
-  /** See `WatchLog.wants`. */
-  wants(record: KeptRecord): boolean {
-    return this.#watchLog.wants(record)
-  }
-
-  /** Called when the present command replaces or removes a record that the watch log wants. `row` is its row under `key`. */
-  replaced(record: KeptRecord, key: Uint8Array, row: Uint8Array | DeferredRow): void {
-    this.#watchLog.replaced(record.revision, key, row)
   }
 
   /** Called when all changes of the present revision were added. */
@@ -76,7 +65,7 @@ export class ChangeFeed {
     let isWanted = false
     for (let at = 0; at < count; at++) {
       const change = waiting[at] as RecordChange
-      this.#watchLog.record(change)
+      this.watchLog.record(change)
       for (const { recorded, changed, wants } of this.#followers) {
         recorded?.(change)
         isWanted ||= changed !== undefined && wants?.(change.store) !== false
@@ -92,25 +81,15 @@ export class ChangeFeed {
     if (events !== undefined) for (const follower of this.#followers) follower.changed?.(events)
   }
 
-  /** See `WatchLog.skipIfLarge`. */
-  skipIfLarge(revision: number, keyBytes: number): void {
-    this.#watchLog.skipIfLarge(revision, keyBytes)
-  }
-
-  /** See `WatchLog.shedIfLarge`. */
-  shedIfLarge(revision: number, time: number): void {
-    this.#watchLog.shedIfLarge(revision, time)
-  }
-
   /** Called when another state replaces this one at this revision. No earlier change leads to it. `time` is the log time of the entry. */
   restarted(revision: number, time: number): void {
-    this.#watchLog.restart(revision, time)
+    this.watchLog.restart(revision, time)
     for (const follower of this.#followers) follower.restored?.(revision)
   }
 
   /** The watch log begins again, because its rows mix the values of all keys. */
   purged(purge: Purge, revision: number, time: number): void {
-    this.#watchLog.restart(revision, time)
+    this.watchLog.restart(revision, time)
     for (const follower of this.#followers) follower.purged?.(purge)
   }
 
