@@ -11,7 +11,7 @@ const noFields: readonly unknown[] = []
 
 const noBytes = new Uint8Array()
 
-/** Reads MessagePack. After anything unexpected `isValid` is false, and all results are meaningless. */
+/** Reads MessagePack. After anything unexpected `isValid` is false, and all results are meaningless. `head` is a type byte that was read already. */
 export class Cursor {
   at: number
   isValid = true
@@ -43,15 +43,13 @@ export class Cursor {
     if (!condition) this.isValid = false
   }
 
-  arrayLength(): number {
-    const head = this.#byte()
+  arrayLength(head = this.#byte()): number {
     if (head === 0xdc) return this.#uint(2)
     this.require(head >> 4 === 0x9)
     return head & 0x0f
   }
 
-  count(): number {
-    const head = this.#byte()
+  count(head = this.#byte()): number {
     if (head < 0x80) return head
     if (head >= 0xcc && head <= 0xce) return this.#uint(1 << (head - 0xcc))
     const start = this.#skip(8)
@@ -60,16 +58,14 @@ export class Cursor {
     return number
   }
 
-  bytes(maxLength = Number.POSITIVE_INFINITY): Uint8Array {
-    const head = this.#byte()
+  bytes(maxLength = this.#end, head = this.#byte()): Uint8Array {
     const length = head >= 0xc4 && head <= 0xc6 ? this.#uint(1 << (head - 0xc4)) : -1
     this.require(length >= 0 && length <= maxLength)
     const start = this.#skip(length)
     return this.#isDry ? noBytes : this.#source.subarray(start, this.at)
   }
 
-  text(): string {
-    const head = this.#byte()
+  text(head = this.#byte()): string {
     this.require(head === 0xd9 || head >> 5 === 0x5)
     const start = this.#skip(head === 0xd9 ? this.#uint(1) : head & 0x1f)
     if (!this.#isDry) {
@@ -93,12 +89,12 @@ export class Cursor {
   }
 
   #field(depth: number): unknown {
-    const head = this.#source[this.at] ?? 0
-    if (head < 0x80 || (head >= 0xcc && head <= 0xce)) return this.count()
-    if (head >> 5 === 0x5 || head === 0xd9) return this.text()
-    if (head >= 0xc4 && head <= 0xc6) return this.bytes()
-    if (head >> 4 === 0x9 || head === 0xdc) return this.fields(this.arrayLength(), depth + 1)
-    this.#skip(1)
+    const head = this.#byte()
+    if (head < 0x80) return head
+    if (head >> 5 === 0x5 || head === 0xd9) return this.text(head)
+    if (head >> 4 === 0x9 || head === 0xdc) return this.fields(this.arrayLength(head), depth + 1)
+    if (head >= 0xc4 && head <= 0xc6) return this.bytes(this.#end, head)
+    if (head >= 0xcc && head <= 0xce) return this.count(head)
     this.require(head === 0xc0 || head === 0xc2 || head === 0xc3)
     return head === 0xc0 ? null : head === 0xc3
   }

@@ -184,7 +184,11 @@ export const settingChanges = tuple<SettingChanges>({
 
 export const grants = listOf(
   tuple<Grant>(
-    { store: text, access: numbered({ read: 1, 'read-write': 2 }), prefix: optional(text) },
+    {
+      store: text,
+      access: numbered({ read: 1, 'read-write': 2 }, 'access must be read or read-write'),
+      prefix: optional(text),
+    },
     anyLength,
   ),
 )
@@ -208,7 +212,12 @@ export const principal = variants<Principal>(
       4,
       {
         app: text,
-        holder: flattened(tuple<Holder>({ type: numbered({ user: 1, bot: 2 }), id: text }, anyLength)),
+        holder: flattened(
+          tuple<Holder>(
+            { type: numbered({ user: 1, bot: 2 }, 'An app acts for a user or as its bot'), id: text },
+            anyLength,
+          ),
+        ),
       },
     ],
   },

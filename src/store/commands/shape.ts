@@ -80,11 +80,14 @@ export function optional<Value>(shape: Shape<Value>): Shape<Value | undefined> {
 }
 
 /** One of some names, each with a fixed number. */
-export function numbered<Name extends string>(numbers: Readonly<Record<Name, number>>): Shape<Name> {
+export function numbered<Name extends string>(
+  numbers: Readonly<Record<Name, number>>,
+  message: string,
+): Shape<Name> {
   const names = new Map(Object.entries(numbers).map(([name, number]) => [number, name as Name]))
   return {
     pack: (name) => numbers[name],
-    unpack: (field) => names.get(field) ?? assert.fail(`The field must be one of ${[...names.values()]}`),
+    unpack: (field) => names.get(field) ?? assert.fail(message),
   }
 }
 
