@@ -8,18 +8,18 @@ import type { ItemHead } from '../model/types.ts'
 import { changeKey, historyHeaderKey, revisionOfChange, sealedKey } from './history-keys.ts'
 import {
   checkRecord,
+  corrupt,
   encodeRecord,
   readRecord,
   recordSize,
   revisionOf,
-  StateDamagedError,
   seal,
   sealSize,
   sealWithin,
   unseal,
 } from './record.ts'
 import type { RowHash } from './row-hash.ts'
-import { type SealedRow, sealJson, unsealJson } from './rows.ts'
+import { pick, type SealedRow, sealJson, unsealJson } from './rows.ts'
 
 const rowFormat = 1
 export const changeTypes = ['set', 'delete', 'expire'] as const
@@ -170,7 +170,7 @@ export function changeTypeOf(number: number): ChangeType {
 export function checkHistoryValue(key: Uint8Array, value: Uint8Array): Buffer {
   const row = checkRecord(sealedKey(key), value)
   if (revisionOf(row) === asBuffer(key).readUIntBE(1, 6)) return row
-  throw new StateDamagedError('The state on this disk is corrupt: a past value has the wrong revision.')
+  throw corrupt('a past value has the wrong revision')
 }
 
 /** The position of a chunk's last event, and the log time of all its events. */
@@ -190,16 +190,11 @@ export type HistoryHeader = {
   oldest: ChunkHead | undefined
 }
 
-export function encodeHistoryHeader({
-  store,
-  clusterId,
-  since,
-  sinceTime,
-  bytes,
-  oldest,
-}: HistoryHeader): SealedRow {
-  const first = oldest && { revision: oldest.revision, n: oldest.n, time: oldest.time }
-  return sealJson(historyHeaderKey(store), { store, clusterId, since, sinceTime, bytes, oldest: first })
+export function encodeHistoryHeader(header: HistoryHeader): SealedRow {
+  return sealJson(historyHeaderKey(header.store), {
+    ...pick(header, 'store', 'clusterId', 'since', 'sinceTime', 'bytes'),
+    oldest: header.oldest && pick(header.oldest, 'revision', 'n', 'time'),
+  })
 }
 
 export function decodeHistoryHeader(key: Uint8Array, value: Uint8Array): HistoryHeader {

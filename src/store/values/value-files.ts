@@ -7,9 +7,9 @@ import { join } from 'node:path'
 import { crc32 } from 'node:zlib'
 import { TrivetError } from '../../protocol/errors.ts'
 import type { Disk, DiskFile } from '../disk/disk.ts'
-import { hasCode, isUnreadable } from '../disk/disk.ts'
+import { hasCode, ignoreMissing, isUnreadable } from '../disk/disk.ts'
 import { reason, StateDiskError } from '../engine/failure.ts'
-import { StateDamagedError } from '../rows/record.ts'
+import { corrupt, StateDamagedError } from '../rows/record.ts'
 import { closedError, sharedFile } from './shared-file.ts'
 import { type FileBytes, headSize, type ValueLocation } from './value-pointer.ts'
 
@@ -42,6 +42,23 @@ const frontSize = 4 + 4 + 2
 /** How many bytes of its file a row takes. */
 export function bytesInFile(key: Uint8Array, { size }: ValueLocation): number {
   return frontSize + key.length + size
+}
+
+/** Splits rows into groups. Each ends with the row that takes it to so many bytes of their files, or to so many rows. */
+export function* groups<Row extends Omit<FoundRow, 'head'>>(
+  rows: readonly Row[],
+  maxBytes: number,
+  maxRows = rows.length,
+): Generator<readonly Row[]> {
+  const group: Row[] = []
+  let bytes = 0
+  for (const row of rows) {
+    bytes += bytesInFile(row.key, row.location)
+    if (group.push(row) < maxRows && bytes < maxBytes) continue
+    yield group.splice(0)
+    bytes = 0
+  }
+  if (group.length > 0) yield group
 }
 
 /** A piece of at least this size is written without a copy. */
@@ -118,12 +135,11 @@ export class ValueFiles {
 
   /** Opens whatever files the directory has, only for `read`. */
   static async openAll(disk: Disk, directory: string): Promise<ValueFiles> {
-    const names = (await disk.list(directory)).filter((name) => namePattern.test(name))
-    const unknown = { size: 0, useless: 0 }
+    const numbers = (await disk.list(directory)).flatMap((name) => numberOfFile(name) ?? [])
     return ValueFiles.open(
       disk,
       directory,
-      new Map(names.map((name) => [Number.parseInt(name, 10), unknown])),
+      new Map(numbers.map((number) => [number, { size: 0, useless: 0 }])),
     )
   }
 
@@ -289,30 +305,28 @@ export class ValueFiles {
    */
   async *rows(file: number, headBytes = headSize): AsyncGenerator<FoundRow, void> {
     const { size: end } = this.#open(file)
-    let window = Buffer.alloc(0)
+    let window: Buffer = Buffer.alloc(0)
     let from = 0
     const bytes = async (at: number, count: number): Promise<Buffer> => {
       if (at < from || at + count > from + window.length) {
-        window = Buffer.allocUnsafe(Math.min(end - at, Math.max(count, windowBytes)))
+        window = await this.read({
+          file,
+          position: at,
+          size: Math.min(end - at, Math.max(count, windowBytes)),
+        })
         from = at
-        const read = await this.#handle(file)
-          .read(at, window)
-          .catch((error: unknown) => {
-            throw readFailure(error, file)
-          })
-        whole(window, read, file)
       }
       return window.subarray(at - from, at - from + count)
     }
     for (let at = 0; at < end; ) {
-      if (end - at < frontSize) throw damaged(`${nameOf(file)} ends within a row`)
+      if (end - at < frontSize) throw corrupt(`${nameOf(file)} ends within a row`)
       const front = await bytes(at, frontSize)
       const [crc, size, keySize] = [front.readUInt32BE(0), front.readUInt32BE(4), front.readUInt16BE(8)]
       const position = at + frontSize + keySize
-      if (position + size > end) throw damaged(`${nameOf(file)} has a row that does not fit`)
+      if (position + size > end) throw corrupt(`${nameOf(file)} has a row that does not fit`)
       const whole = await bytes(at, frontSize + keySize + Math.min(size, headBytes))
       if (crc32(whole.subarray(4, frontSize + keySize)) !== crc)
-        throw damaged(`${nameOf(file)} has a row that fails its checksum`)
+        throw corrupt(`${nameOf(file)} has a row that fails its checksum`)
       const key = Buffer.from(whole.subarray(frontSize, frontSize + keySize))
       yield {
         key,
@@ -347,9 +361,7 @@ export class ValueFiles {
       this.#files.delete(file)
       this.#flawed.delete(file)
       await handle?.close()
-      await this.#disk.remove(join(this.#directory, nameOf(file))).catch((error: unknown) => {
-        if (!hasCode(error, 'ENOENT')) throw error
-      })
+      await this.#disk.remove(join(this.#directory, nameOf(file))).catch(ignoreMissing)
     })
   }
 
@@ -358,12 +370,11 @@ export class ValueFiles {
    * while it is open.
    */
   async restore(): Promise<readonly string[]> {
-    const open = [...this.#files].filter(([, { handle }]) => handle !== undefined)
-    if (open.length === 0) return []
-    const handles = new Map(open.map(([file, { handle }]) => [file, handle]))
+    const handles = [...this.#files].flatMap(([file, { handle }]) => (handle ? [{ file, handle }] : []))
+    if (handles.length === 0) return []
     const names = new Set(await this.#disk.list(this.#directory))
     const restored: string[] = []
-    for (const [file, handle] of handles) {
+    for (const { file, handle } of handles) {
       if (names.has(nameOf(file))) continue
       await this.#change(async () => {
         // The file was collected meanwhile, or another call has restored it.
@@ -416,13 +427,13 @@ export class ValueFiles {
   #open(file: number): OpenFile {
     if (this.#isClosed) throw closedError()
     const open = this.#files.get(file)
-    if (open === undefined) throw damaged(`${nameOf(file)} is missing`)
+    if (open === undefined) throw corrupt(`${nameOf(file)} is missing`)
     return open
   }
 
   #handle(file: number): DiskFile {
     const { handle } = this.#open(file)
-    if (handle === undefined) throw damaged(`${nameOf(file)} is missing`)
+    if (handle === undefined) throw corrupt(`${nameOf(file)} is missing`)
     return handle
   }
 
@@ -473,19 +484,12 @@ async function writeAll(handle: DiskFile, end: number, pieces: readonly Uint8Arr
 
 function whole(bytes: Buffer, count: number, file: number): Buffer {
   if (count === bytes.length) return bytes
-  throw damaged(`${nameOf(file)} is cut short`)
-}
-
-function damaged(why: string, cause?: unknown): StateDamagedError {
-  return new StateDamagedError(
-    `The state on this disk is corrupt: ${why}.`,
-    cause === undefined ? {} : { cause },
-  )
+  throw corrupt(`${nameOf(file)} is cut short`)
 }
 
 function readFailure(error: unknown, file: number): Error {
   if (error instanceof StateDamagedError || error instanceof TrivetError) return error
-  if (isUnreadable(error)) return damaged(`the disk cannot read ${nameOf(file)}`, error)
+  if (isUnreadable(error)) return corrupt(`the disk cannot read ${nameOf(file)}`, error)
   return new StateDiskError(`The state on this disk can no longer be read: ${reason(error)}.`, {
     cause: error,
   })
