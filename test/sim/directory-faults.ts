@@ -41,7 +41,7 @@ export async function putBack(cluster: Cluster, chance: Random): Promise<string 
   const machine = cluster.scapegoat(chance)
   if (machine === undefined) return undefined
   const noticed = cluster.copiesOf(machine).flatMap((copy) => {
-    const index = observer.registrationAfter(machine, copy.starts)
+    const index = observer.logs.registrationAfter(machine, copy.starts)
     if (index === undefined) return []
     const evidence = { index, configuration: copy.configuration }
     return harms.allows(machine, 'older copy', evidence) ? [{ copy, evidence }] : []

@@ -3,11 +3,11 @@
 import type { Node } from '../../src/node/node.ts'
 import type { Replica } from '../../src/node/replica/replica.ts'
 import type { PeerMessage } from '../../src/node/transport.ts'
-import { namesLogs } from '../../src/raft/log-identity.ts'
 import type { Entry, HardState, Message } from '../../src/raft/types.ts'
 import { decodeEntryData, EntryReader } from '../../src/store/commands/entry-data.ts'
 import { narrowBounds } from '../../src/testing/simulator/machine.ts'
 import type { Transcript } from '../../src/testing/simulator/transcript.ts'
+import { LogIdentities } from './log-identities.ts'
 import { Numbers } from './numbers.ts'
 import { Pace } from './pace.ts'
 import { misplaced } from './standing.ts'
@@ -60,6 +60,7 @@ export type Violation = { readonly promise: string; readonly facts: string }
 export class Observer {
   /** The founders, and the peers for which an operator has requested a vote. */
   readonly intendedVoters: Set<string>
+  readonly logs: LogIdentities
   readonly #transcript: Transcript
   readonly #machines: readonly Watched[]
   readonly #known = new Map<string, Known>()
@@ -74,21 +75,6 @@ export class Observer {
   readonly #excused = new Set<string>()
   /** For each machine, how often its node came back without its log. Others may still count what it said before. */
   readonly #losses = new Map<string, number>()
-  /** The id of each machine's log, as it was last seen. */
-  readonly #logIds = new Map<string, string>()
-  /** `member/id` of each log that was lost or went back. */
-  readonly #voidIds = new Set<string>()
-  /** For each machine whose log was lost, how many entries had been seen by then. Only later ones can name its present log. */
-  readonly #voidUpTo = new Map<string, number>()
-  /** `candidate/term` → the voters whose vote was given by a log that the candidate's configuration knows. */
-  readonly #ballots = new Map<string, Set<string>>()
-  /** `member/nonce` → the start of the machine in which its log has drawn that nonce. */
-  readonly #starts = new Map<string, number>()
-  /** For each machine and each of its starts, the index of the first committed configuration that registers it. */
-  readonly #registrations = new Map<string, Map<number, number>>()
-  /** The index of the first committed configuration that names the logs of all voters. */
-  #namedFrom: number | undefined
-  #areLogsNamed = false
   /** The cluster that was founded first. */
   #clusterId: string | undefined
   readonly #pace: Pace
@@ -117,6 +103,13 @@ export class Observer {
     this.intendedVoters = new Set(peers)
     this.#configurations.set('0/0', { index: 0, term: 0, members: peers, voters: peers })
     this.#transcript = transcript
+    this.logs = new LogIdentities({
+      known: this.#known,
+      committed: this.#committed,
+      configurations: this.#configurations,
+      coreOf: (peer) => this.#coreOf(peer),
+      must: (holds, promise, facts) => this.#must(holds, promise, facts),
+    })
   }
 
   /** The first promise that was broken. */
@@ -165,17 +158,12 @@ export class Observer {
 
   /** Whether all voters have had a configuration that names their logs. */
   get areLogsNamed(): boolean {
-    const from = this.#namedFrom
-    const { voters } = this.committedConfiguration
-    this.#areLogsNamed ||=
-      from !== undefined &&
-      this.#machines.every((machine) => !voters.includes(machine.peer) || this.hasCommitted(machine, from))
-    return this.#areLogsNamed
-  }
-
-  /** The index of the first committed configuration that registers a start after this many; undefined if there is none. */
-  registrationAfter({ peer }: Watched, starts: number): number | undefined {
-    return [...(this.#registrations.get(peer) ?? [])].find(([start]) => start > starts)?.[1]
+    return this.logs.areNamed((from) => {
+      const { voters } = this.committedConfiguration
+      return this.#machines.every(
+        (machine) => !voters.includes(machine.peer) || this.hasCommitted(machine, from),
+      )
+    })
   }
 
   /** Whether the machine has this committed entry durably, by default the last one. */
@@ -214,9 +202,7 @@ export class Observer {
     this.#excused.add(machine.peer)
     this.#losses.set(machine.peer, (this.#losses.get(machine.peer) ?? 0) + 1)
     // Before any node has taken part there is no promise to forget, and the founders may begin again.
-    if (this.#clusterId === undefined) return
-    this.#voidUpTo.set(machine.peer, this.#known.size)
-    this.#voidIds.add(`${machine.peer}/${this.#logIds.get(machine.peer)}`)
+    if (this.#clusterId !== undefined) this.logs.lost(machine)
   }
 
   /** After every event. */
@@ -251,11 +237,7 @@ export class Observer {
     const { lastIndex, lastTerm, commitIndex, savedIndex } = log
     const lastApplied = inside.machine?.lastApplied ?? seen.lastApplied
     const durableIndex = inside.machine?.durableIndex ?? 0
-    const { id, nonces } = inside.wal.recovered.identity
-    if (id !== this.#logIds.get(machine.peer) || seen.lastIndex < 0) {
-      this.#logIds.set(machine.peer, id)
-      this.#starts.set(`${machine.peer}/${nonces[0]}`, machine.starts)
-    }
+    this.logs.seen(machine, inside.wal.recovered.identity, seen.lastIndex < 0)
     const logMoved = seen.lastIndex !== lastIndex || seen.lastTerm !== lastTerm
     const isSame =
       !logMoved &&
@@ -300,7 +282,7 @@ export class Observer {
   #begun(machine: Watched, { replica, wal }: Inside): Seen {
     const { recovered } = wal
     // The node has noticed the damage of its log, so its earlier promises no longer count.
-    const isNew = recovered.identity.id !== (this.#logIds.get(machine.peer) ?? recovered.identity.id)
+    const isNew = this.logs.isNew(machine, recovered.identity)
     if (isNew && !this.#excused.has(machine.peer)) this.excuse(machine)
     if (this.#excused.delete(machine.peer)) this.#durable.delete(machine.peer)
     const durable = this.#durable.get(machine.peer)
@@ -322,7 +304,7 @@ export class Observer {
       )
     }
     this.#lookAtBase(machine, replica.raft)
-    this.#areLogsNamed ||= namesLogs(recovered.base.founding.configuration)
+    this.logs.founded(recovered.base.founding.configuration)
     const seen: Seen = {
       replica,
       term: 0,
@@ -522,14 +504,7 @@ export class Observer {
         () => `${machine.id} leads ${term} without ${index}/${committed.term}`,
       )
     }
-    const ballots = this.#ballots.get(`${machine.peer}/${term}`)
-    const counting = log.voters.filter((voter) => ballots?.has(voter))
-    this.#must(
-      log.voters.length === 1 || counting.length * 2 > log.voters.length,
-      'a log that was lost or went back elects nobody until a later configuration names it (rule 7)',
-      () =>
-        `${machine.id} leads ${term} with the sound votes of ${counting.join(', ')} among ${log.voters.join(', ')}`,
-    )
+    this.logs.elected(machine, core)
   }
 
   #lookAtCommit(machine: Watched, core: Core, before: number): void {
@@ -555,20 +530,8 @@ export class Observer {
       const entry = this.#known.get(`${index}/${entryTerm}`)?.entry
       if (entry === undefined) throw new Error(`${index}/${entryTerm} was seen in no log`)
       this.#numbers.logged(entry)
-      this.#noteRegistrations(entry)
+      this.logs.committed(entry)
       this.#witness.committed(entry)
-    }
-  }
-
-  #noteRegistrations(entry: Entry): void {
-    if (entry.type !== 'configuration') return
-    if (entry.configuration.members.every(({ voter, log }) => !voter || log !== undefined))
-      this.#namedFrom ??= entry.index
-    for (const { peer, log } of entry.configuration.members) {
-      const start = this.#starts.get(`${peer}/${log?.nonce}`)
-      const known = this.#registrations.get(peer) ?? new Map<number, number>()
-      if (start !== undefined && !known.has(start))
-        this.#registrations.set(peer, known.set(start, entry.index))
     }
   }
 
@@ -586,14 +549,7 @@ export class Observer {
       'what is committed is durable on a quorum',
       () => `${index}/${term} is on ${having.join(', ') || 'no disk'}`,
     )
-    const counting = having.filter(
-      (voter) => !this.#isAfterLoss(voter, { index, term }) || this.#knowsLogOf(voter, leader.peer),
-    )
-    this.#must(
-      counting.length * 2 > voters.length,
-      'a log that was lost or went back commits nothing until a later configuration names it (rule 7)',
-      () => `${index}/${term} is on the sound logs of ${counting.join(', ')} among ${voters.join(', ')}`,
-    )
+    this.logs.counted(leader, { index, term }, { having, voters })
   }
 
   /** Whether this node has an entry durably, according to its core, or to what it left behind when it ended. */
@@ -669,27 +625,6 @@ export class Observer {
     )
   }
 
-  /** Whether the candidate's configuration was made after the last loss of the voter's log, and names no lost log. */
-  #knowsLogOf(voter: string, candidate: string): boolean {
-    const log = this.#coreOf(candidate)?.log
-    if (!this.#voidUpTo.has(voter) || log === undefined) return true
-    const named = log.member(voter)?.log
-    if (named !== undefined && this.#voidIds.has(`${voter}/${named.id}`)) return false
-    // The configuration at the base of a log has the index of the base.
-    const { index } = log.configuration
-    const isHeld = (each: { readonly index: number; readonly term: number }) =>
-      each.index <= index && each.term === (log.term(each.index) ?? this.#committed[each.index]?.term)
-    return [...this.#configurations.values()].some((each) => isHeld(each) && this.#isAfterLoss(voter, each))
-  }
-
-  /** Whether the entry was made after the last loss of this member's log. */
-  #isAfterLoss(peer: string, { index, term }: { readonly index: number; readonly term: number }): boolean {
-    return (
-      (this.#known.get(`${index}/${term}`)?.number ?? -1) >=
-      (this.#voidUpTo.get(peer) ?? Number.POSITIVE_INFINITY)
-    )
-  }
-
   #voted(voter: string, candidate: string, term: number): void {
     // A node that has lost its log may vote again in a term in which it has voted.
     const key = `${voter}/${term}/${this.#losses.get(voter) ?? 0}`
@@ -700,8 +635,7 @@ export class Observer {
       () => `${voter} voted for ${other} and ${candidate} in ${term}`,
     )
     this.#votes.set(key, candidate)
-    const ballots = this.#ballots.get(`${candidate}/${term}`) ?? new Set<string>()
-    if (this.#knowsLogOf(voter, candidate)) this.#ballots.set(`${candidate}/${term}`, ballots.add(voter))
+    this.logs.voted(voter, candidate, term)
     const machine = this.#machines.find((one) => one.peer === voter)
     if (machine === undefined) return
     const durable = this.#durableOf(machine)
