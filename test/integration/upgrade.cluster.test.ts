@@ -6,7 +6,7 @@ import { assert, beforeAll, expect, it } from 'vitest'
 import { type Client, check, connect, op, type Store, TrivetError } from '../../src/sdk/index.ts'
 import { maxValueBytes, openValue, sealValue, valueName } from '../../src/testing/chaos/clients/values.ts'
 import { eventually } from '../../src/testing/eventually.ts'
-import { bundleRelease, checkOutRelease } from '../released/release.ts'
+import { bundleRelease, checkOutRelease, type Release } from '../released/release.ts'
 import { freePorts } from '../support/ports.ts'
 import {
   clientOf,
@@ -35,14 +35,15 @@ const withHistory = [
 /** The sources and the bundle of each release, by its commit. */
 const programs = new Map<string, { readonly source: string; readonly main: string }>()
 
-// All at once, because each installation mostly waits for npm.
+// The newest first, because its packages usually include those of the earlier releases.
 beforeAll(async () => {
   const releasesToRemove = new AsyncDisposableStack()
-  const prepare = async (commit: string) => {
-    const release = releasesToRemove.use(await checkOutRelease(commit))
+  const later: Release[] = []
+  for (const { commit } of [...releases, ...withHistory].reverse()) {
+    const release = releasesToRemove.use(await checkOutRelease(commit, later))
+    later.push(release)
     programs.set(commit, { source: release.main, main: await bundleRelease(release) })
   }
-  await Promise.all([...releases, ...withHistory].map(({ commit }) => prepare(commit)))
   return () => releasesToRemove.disposeAsync()
 }, 600_000)
 

@@ -13,8 +13,13 @@ type LockFile = { readonly packages: Readonly<Record<string, Package>> }
 const run = promisify(execFile)
 const root = resolve(import.meta.dirname, '../..')
 
-/** Takes the program out of the history of this repository. Rejects if the history does not have the commit. */
-export async function checkOutRelease(commit: string): Promise<{ readonly main: string } & AsyncDisposable> {
+export type Release = AsyncDisposable & { readonly main: string }
+
+/**
+ * Takes the program out of the history of this repository. Rejects if the history does not have the commit. `others`: releases
+ * whose packages it may use, and that must stay checked out for as long.
+ */
+export async function checkOutRelease(commit: string, others: readonly Release[] = []): Promise<Release> {
   await run('git', ['cat-file', '-e', `${commit}^{commit}`], { cwd: root }).catch((cause: unknown) => {
     throw new Error(
       `This clone does not have the released version ${commit}, which its upgrade is tested from: fetch the whole history with "git fetch --unshallow".`,
@@ -28,7 +33,7 @@ export async function checkOutRelease(commit: string): Promise<{ readonly main: 
     const files = ['src', 'package.json', 'package-lock.json']
     await run('git', ['archive', '--output', archive, commit, ...files], { cwd: root })
     await run('tar', ['-xf', archive, '-C', directory])
-    await installPackages(directory)
+    await installPackages(directory, [root, ...others.map(directoryOf)])
   } catch (error) {
     await remove()
     throw error
@@ -36,34 +41,38 @@ export async function checkOutRelease(commit: string): Promise<{ readonly main: 
   return { main: join(directory, 'src/cli/main.ts'), [Symbol.asyncDispose]: remove }
 }
 
+function directoryOf({ main }: Release): string {
+  return join(main, '../../..')
+}
+
 /** Bundles a release that is checked out, for tests that start many nodes. Resolves with the main file. */
-export async function bundleRelease({ main }: { readonly main: string }): Promise<string> {
-  const directory = join(main, '../../..')
+export async function bundleRelease(release: Release): Promise<string> {
+  const directory = directoryOf(release)
   await bundleProgram({ root: directory, dist: join(directory, 'dist') })
   return join(directory, 'dist/cli/main.js')
 }
 
 /**
  * Users upgrade from the packages of the released version, and both versions communicate. So the old program must run
- * with exactly these packages. If they are the same as those of this checkout, the checkout's are used; otherwise they
+ * with exactly these packages. If one of the `checkouts` has the same ones, those are used; otherwise they
  * are installed from the release's lock file.
  */
-async function installPackages(directory: string): Promise<void> {
+async function installPackages(directory: string, checkouts: readonly string[]): Promise<void> {
   const released = await readLockFile(join(directory, 'package-lock.json'))
-  const installed = await readLockFile(join(root, 'node_modules/.package-lock.json'))
-  const isSame = Object.entries(released.packages).every(([path, { version, dev, optional }]) => {
-    const present = installed.packages[path]
-    return (
-      path === '' || dev === true || (present === undefined ? optional === true : present.version === version)
-    )
-  })
-  if (isSame) await symlink(join(root, 'node_modules'), join(directory, 'node_modules'), 'junction')
-  else
-    await run(
-      'npm',
-      ['ci', '--omit=dev', '--ignore-scripts', '--no-audit', '--no-fund', '--prefer-offline'],
-      { cwd: directory },
-    )
+  for (const checkout of checkouts) {
+    const installed = await readLockFile(join(checkout, 'node_modules/.package-lock.json'))
+    const isSame = Object.entries(released.packages).every(([path, { version, dev, optional }]) => {
+      const present = installed.packages[path]
+      return (
+        path === '' ||
+        dev === true ||
+        (present === undefined ? optional === true : present.version === version)
+      )
+    })
+    if (isSame) return symlink(join(checkout, 'node_modules'), join(directory, 'node_modules'), 'junction')
+  }
+  const flags = ['--omit=dev', '--ignore-scripts', '--no-audit', '--no-fund', '--prefer-offline']
+  await run('npm', ['ci', ...flags], { cwd: directory })
 }
 
 async function readLockFile(path: string): Promise<LockFile> {
