@@ -11,6 +11,7 @@ import { ask } from '../api/client.ts'
 import { hashOf } from '../api/memory-node.ts'
 import { mainFile } from '../support/program.ts'
 import { type ServedCluster, startServedCluster } from '../support/served-cluster.ts'
+import { trivetHere } from './in-process.ts'
 import { temporaryDirectory, trivet } from './run.ts'
 
 const secret = 'admin-secret-of-the-tests-0123456789'
@@ -43,7 +44,9 @@ async function runAt(at: ServedCluster, args: readonly string[], options: Parame
   return { status, stdout: stdout.toString(), stderr }
 }
 
-const run = (...args: readonly string[]) => runAt(place, args)
+/** In this process, because the start of a process costs many times more than most commands. */
+const run = (...args: readonly string[]) =>
+  trivetHere(args, { env: { TRIVET_ENDPOINTS: place.next(), TRIVET_TOKEN: secret } })
 
 describe('trivet increment and touch', () => {
   it('increment a counter, and print the new value', async () => {

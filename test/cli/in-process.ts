@@ -18,7 +18,7 @@ export async function trivetHere(args: readonly string[], { env, typed }: Option
     vi.spyOn(process, 'stdin', 'get').mockReturnValue(stdin as unknown as typeof process.stdin),
     ...(['stdout', 'stderr'] as const).map((name) =>
       vi.spyOn(process[name], 'write').mockImplementation((text: unknown, done?: unknown) => {
-        result[name] += String(text)
+        result[name] += text instanceof Uint8Array ? Buffer.from(text).toString() : String(text)
         if (typeof done === 'function') done()
         return true
       }),
