@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import { defineConfig } from 'vitest/config'
-import type { Reporter } from 'vitest/node'
+import { BaseSequencer, type Reporter, type TestSpecification } from 'vitest/node'
 
 // Threads inherit the compile cache only from the environment. Without it each client thread strips the types of the whole API again.
 process.env['NODE_COMPILE_CACHE'] ??= join(import.meta.dirname, 'node_modules/.cache/trivet')
@@ -11,13 +11,16 @@ process.env['NODE_COMPILE_CACHE'] ??= join(import.meta.dirname, 'node_modules/.c
  */
 const shared = { isolate: false, setupFiles: ['test/setup.ts'] }
 
+/** Node loads the modules itself, from its compile cache. Through Vite every use of an import is a call, which costs an eighth more. */
+const native = { experimental: { viteModuleRunner: false, nodeLoader: false } }
+
 /** For real processes, one file at a time. */
 const alone = { testTimeout: 240_000, hookTimeout: 120_000, fileParallelism: false }
 
 /** The suffix of a file decides its stage, as in `backup.cluster.test.ts`. CONTRIBUTING.md says which to choose. */
 const stages = {
   // These tests get only the time that others leave, so their timeout is only a guard against hangs.
-  cpu: { ...shared, maxConcurrency: 2, testTimeout: 2_400_000, hookTimeout: 2_400_000 },
+  cpu: { ...shared, ...native, maxConcurrency: 2, testTimeout: 2_400_000, hookTimeout: 2_400_000 },
   slow: { ...shared, testTimeout: 90_000, hookTimeout: 60_000 },
   browser: { ...alone, fileParallelism: true },
   cluster: alone,
@@ -40,14 +43,35 @@ const noSkips: Reporter = {
   },
 }
 
+/** Without earlier durations vitest begins with the largest files. But the longest runs have the smallest, and would end alone on one core. */
+class LongRunsFirst extends BaseSequencer {
+  override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
+    const isLong = ({ moduleId }: TestSpecification) =>
+      /\/test\/(sim|raft|testing)\/.*\.cpu\.test\.ts$/.test(moduleId)
+    return (await super.sort(files)).sort(
+      (a, b) =>
+        a.project.config.sequence.groupOrder - b.project.config.sequence.groupOrder ||
+        Number(isLong(b)) - Number(isLong(a)),
+    )
+  }
+}
+
 export default defineConfig({
   test: {
+    sequence: { sequencer: LongRunsFirst },
     reporters: process.env['TRIVET_TEST_NO_SKIPS'] === undefined ? ['default'] : ['default', noSkips],
     // One line for each file, with its duration. `--reporter verbose` has one for each test.
     slowTestThreshold: Number.POSITIVE_INFINITY,
     globalSetup: ['test/global-setup.ts'],
     // Also on two cores, where the default is one: much of a test is waiting.
     maxWorkers: 2,
+    coverage: {
+      include: ['src/**/*.ts'],
+      // It runs in browsers.
+      exclude: ['src/dashboard/**'],
+      reporter: ['text-summary', 'html', 'lcovonly'],
+      reportOnFailure: true,
+    },
     projects: [
       {
         test: {
