@@ -4,7 +4,7 @@
 
 import assert from 'node:assert/strict'
 import type { IncomingHttpHeaders } from 'node:http'
-import type { FastifyReply, FastifyRequest, onRequestHookHandler } from 'fastify'
+import type { FastifyRequest, onRequestAsyncHookHandler } from 'fastify'
 import type { WaitOptions } from '../node/node-api.ts'
 import { parseDuration } from '../protocol/duration.ts'
 import { TrivetError } from '../protocol/errors.ts'
@@ -12,12 +12,13 @@ import { timeouts } from '../protocol/rest.ts'
 import type { Authorizer } from '../service/authorizer.ts'
 import { parsePoint } from '../service/input/point.ts'
 import type { Call, Mode, Permit, Role } from '../service/permit.ts'
+import { requireRanges } from '../service/reads.ts'
 import { expected, invalid } from '../service/refusals.ts'
 import type { Service } from '../service/service.ts'
 import { type ConditionalHeader, refuseOtherConditions } from './codec/conditions.ts'
 import { idempotencyHeaders } from './codec/idempotency.ts'
 import { parseStaleness } from './codec/staleness.ts'
-import { decodeKey, queryError, rawKey } from './codec/url.ts'
+import { decodeKey, queryError, queryValues, rawKey } from './codec/url.ts'
 import type { Connections } from './http/connections.ts'
 import type { AnyRequest } from './http/fast-request.ts'
 
@@ -37,6 +38,10 @@ export type Rule = {
   /** Whether it supports `Idempotency-Key` and `Trivet-Session`. */
   readonly idempotent?: boolean
 }
+
+export const readsStore: Rule = { need: { access: 'read', over: 'store' }, mode: 'read' }
+export const readsData: Rule = { need: 'data', mode: 'read' }
+export const writesData: Rule = { need: 'data', mode: 'write', idempotent: true }
 
 /** What the gate needs of a request, whether Fastify or `KeyHandler` handles it. */
 export type GateRequest = {
@@ -77,25 +82,22 @@ export class Gate {
     this.#openToLoopback = options.openToLoopback
   }
 
-  /** The first part of a route's options: `app.route({ ...gate.route(rule), method, url, schema, handler })`. */
-  route(rule: Rule): { readonly config: { readonly rule: Rule }; readonly onRequest: onRequestHookHandler } {
-    return {
-      config: { rule },
-      onRequest: (request, _reply, done) => {
-        this.#enterRoute(request, rule).then(
-          () => done(),
-          (error: Error) => done(error),
-        )
-      },
+  /** The hook by which a route of Fastify passes the gate. */
+  hook(rule: Rule): onRequestAsyncHookHandler {
+    return async (request) => {
+      if (rule.need === 'nothing' || (rule.need === 'monitor' && this.#isOpenTo(request))) {
+        throwIfInvalid(gateRequestOf(request), rule)
+        return
+      }
+      request.direct.beginSpan()
+      const gateRequest = gateRequestOf(request)
+      // The router takes the empty text after a last slash for a parameter.
+      if (typeof rule.need === 'object' && gateRequest.store === '') throw notFound()
+      request.direct.permit = await this.enter(gateRequest, rule)
     }
   }
 
-  /** The permit of a read, once this node has applied `minRevision`. */
-  readPermit(reply: FastifyReply, query: ReadPoint): Promise<Permit> {
-    return this.permitAt(permitOf(reply.request), query)
-  }
-
-  /** Like `readPermit`, for a request that has not come through the router. */
+  /** The permit of a read at a point, once this node has applied `minRevision`. */
   async permitAt(entered: Permit, { minRevision, at }: ReadPoint): Promise<Permit> {
     let permit = entered
     if (at !== undefined) permit = permit.readingAt(parsePoint('at', at))
@@ -143,18 +145,6 @@ export class Gate {
     return permit
   }
 
-  async #enterRoute(request: FastifyRequest, rule: Rule): Promise<void> {
-    if (rule.need === 'nothing' || (rule.need === 'monitor' && this.#isOpenTo(request))) {
-      throwIfInvalid(gateRequestOf(request), rule)
-      return
-    }
-    request.direct.beginSpan()
-    const gateRequest = gateRequestOf(request)
-    // The router takes the empty text after a last slash for a parameter.
-    if (typeof rule.need === 'object' && gateRequest.store === '') throw notFound()
-    request.direct.permit = await this.enter(gateRequest, rule)
-  }
-
   /**
    * Whether the request comes directly from this machine and is meant for it. Proxies are excluded by the headers that
    * they add. The `Host` header excludes pages of other sites whose name resolves to this machine.
@@ -170,6 +160,14 @@ export class Gate {
 export function permitOf({ direct: { permit } }: FastifyRequest): Permit {
   assert(permit !== undefined, 'an open route has no permit')
   return permit
+}
+
+/** Checks every `prefix` and `key` of the query before it is validated, because only an authorized client is told what is malformed. */
+export async function authorizeRanges(request: FastifyRequest): Promise<void> {
+  const ranges = ['prefix', 'key']
+    .flatMap((name) => queryValues(request.query, name))
+    .map((text) => Buffer.from(text))
+  requireRanges(permitOf(request), ranges)
 }
 
 /** Only for routes whose rule names a key. */

@@ -1,10 +1,13 @@
 // The REST server of a node: Fastify with our routes and our gate, from listening to draining.
 
 import https from 'node:https'
-import type { AddressInfo } from 'node:net'
 import type { Duplex } from 'node:stream'
-import type { TypeBoxTypeProvider } from '@fastify/type-provider-typebox'
-import fastify, { type FastifyRequest, type InjectOptions, type LightMyRequestResponse } from 'fastify'
+import fastify, {
+  type FastifyInstance,
+  type FastifyRequest,
+  type InjectOptions,
+  type LightMyRequestResponse,
+} from 'fastify'
 import { TrivetError } from '../protocol/errors.ts'
 import {
   expiryOf,
@@ -15,7 +18,6 @@ import {
   type TlsPair,
 } from '../service/listening.ts'
 import type { Service } from '../service/service.ts'
-import type { App } from './app.ts'
 import { BatchHandler } from './batch-handler.ts'
 import { parseQuery, routedTarget } from './codec/url.ts'
 import { Gate, notFound, permitOf } from './gate.ts'
@@ -23,7 +25,7 @@ import { BodyReader, isWithoutBody } from './http/body.ts'
 import { addPreflights, type Origins } from './http/cors.ts'
 import type { AnyResponse } from './http/fast-connection.ts'
 import type { AnyRequest } from './http/fast-request.ts'
-import type { KeyStreamBounds } from './http/key-streams.ts'
+import { type KeyStreamBounds, KeyStreams } from './http/key-streams.ts'
 import { createListener, type Listener, type ListenerTimes, maxHeaderBytes } from './http/listener.ts'
 import { RequestLog } from './http/request-log.ts'
 import { Responses } from './http/responses.ts'
@@ -32,28 +34,24 @@ import { Streams } from './http/streams.ts'
 import { KeyHandler } from './key-handler.ts'
 import { defaultMattermost, MattermostApi, type MattermostSettings } from './mattermost/mattermost-api.ts'
 import { Metrics, type ProcessMetrics, type ServerCounters } from './metrics/metrics.ts'
-import type { RouteContext } from './route-context.ts'
-import { addAppRoutes } from './routes/apps.ts'
-import { addAuditRoutes } from './routes/audit.ts'
-import { addBackupRoutes } from './routes/backup.ts'
-import { addBatchRoute } from './routes/batch.ts'
-import { addClusterRoutes } from './routes/cluster.ts'
-import { addCountRoute } from './routes/count.ts'
-import { addDashboard } from './routes/dashboard.ts'
-import { addHealthRoutes } from './routes/health.ts'
-import { addHistoryRoutes } from './routes/history.ts'
-import { addKeyRoutes } from './routes/keys.ts'
-import { addLeaseRoutes } from './routes/leases.ts'
-import { addListingRoute } from './routes/listing.ts'
-import { addLoginRoute } from './routes/login.ts'
-import { addMetricsRoute, addPage, guardPage } from './routes/metrics.ts'
-import { addRangeRoute } from './routes/ranges.ts'
-import { addSessionRoute } from './routes/sessions.ts'
-import { addStoreRoutes } from './routes/stores.ts'
-import { addTokenRoutes } from './routes/tokens.ts'
-import { addTransactionRoute } from './routes/transactions.ts'
-import { addUndoRoutes } from './routes/undo.ts'
-import { addWatchRoute } from './routes/watch.ts'
+import type { RouteContext } from './route.ts'
+import { appRoutes } from './routes/apps.ts'
+import { auditRoutes } from './routes/audit.ts'
+import { backupRoutes } from './routes/backup.ts'
+import { clusterRoutes } from './routes/cluster.ts'
+import { dashboardRoutes } from './routes/dashboard.ts'
+import { healthRoutes } from './routes/health.ts'
+import { historyRoutes } from './routes/history.ts'
+import { keyRoutes } from './routes/keys.ts'
+import { leaseRoutes } from './routes/leases.ts'
+import { addPage, guardPage, metricsRoute } from './routes/metrics.ts'
+import { operationRoutes } from './routes/operations.ts'
+import { rangeRoutes } from './routes/ranges.ts'
+import { sessionRoute } from './routes/sessions.ts'
+import { storeRoutes } from './routes/stores.ts'
+import { tokenRoutes } from './routes/tokens.ts'
+import { undoRoutes } from './routes/undo.ts'
+import { watchRoute } from './routes/watch.ts'
 import { addOpenapi } from './schemas/openapi.ts'
 import { compileSerializer } from './schemas/serialization.ts'
 import { compileValidator } from './schemas/validation.ts'
@@ -75,15 +73,10 @@ export type ApiOptions = {
   readonly openToLoopback?: boolean | undefined
   /** The limits of streams of keys. Only tests need others than the defaults. */
   readonly keyStreams?: KeyStreamBounds | undefined
-  /** What this server shares with the other servers of its node, if there are any. */
-  readonly shared?: Shared | undefined
+  /** Gathers what all servers of the node have counted. Needed on a client thread. */
+  readonly gatherMetrics?: (() => Promise<ProcessMetrics>) | undefined
   /** How the store of Mattermost's apps answers; by default as Mattermost's documentation says. */
   readonly mattermost?: MattermostSettings | undefined
-}
-
-/** What the servers of one node have in common. */
-type Shared = {
-  readonly gatherMetrics: () => Promise<ProcessMetrics>
 }
 
 export type ApiAddress = { readonly host: string; readonly port: number; readonly url: string }
@@ -96,6 +89,27 @@ const defaultTimes: ListenerTimes = {
   stall: 120_000,
 }
 const defaultCloseTimeout = 10_000
+
+/** In the order of the OpenAPI document. */
+const allRoutes = [
+  keyRoutes,
+  rangeRoutes,
+  undoRoutes,
+  operationRoutes,
+  storeRoutes,
+  watchRoute,
+  historyRoutes,
+  sessionRoute,
+  leaseRoutes,
+  clusterRoutes,
+  backupRoutes,
+  auditRoutes,
+  healthRoutes,
+  metricsRoute,
+  tokenRoutes,
+  appRoutes,
+  dashboardRoutes,
+].flat()
 
 const methods = ['GET', 'HEAD', 'PUT', 'POST', 'PATCH', 'DELETE'] as const
 
@@ -113,21 +127,15 @@ export async function createApi(options: ApiOptions): Promise<Api> {
 
 export class Api {
   readonly #options: ApiOptions
-  readonly #app: App
+  readonly #app: FastifyInstance
   readonly #responses: Responses
   readonly #listener: Listener
-  readonly #streams: Streams
-  readonly #bodies: BodyReader
-  readonly #gate: Gate
-  readonly #keyHandler: KeyHandler
-  readonly #batchHandler: BatchHandler
-  readonly #mattermost: MattermostApi
-  readonly #metrics: Metrics
+  readonly #streams = new Streams()
   #certificateExpiry: number | undefined
 
   constructor(options: ApiOptions, tls: TlsPair | undefined) {
     this.#options = options
-    const { service, logger, origins = [], shared } = options
+    const { service, logger, origins = [] } = options
     const { budget, status } = service
     const bodies = new BodyReader(budget.bodies)
     this.#certificateExpiry = tls && expiryOf(tls)
@@ -136,11 +144,11 @@ export class Api {
       certificateExpiry: this.#certificateExpiry,
       queues: budget.levels,
     })
-    const metrics = new Metrics(service, figures, shared?.gatherMetrics)
+    const metrics = new Metrics(service, figures, options.gatherMetrics)
     const log = new RequestLog({ logger, trustProxy: options.trustProxy ?? false })
     const responses = new Responses({ status, log, origins, metrics })
     const tryHandle = (message: AnyRequest, response: AnyResponse) =>
-      this.#keyHandler.tryHandle(message, response) || this.#batchHandler.tryHandle(message, response)
+      keyHandler.tryHandle(message, response) || batchHandler.tryHandle(message, response)
     let listener: Listener | undefined
     const app = fastify({
       serverFactory: (routes) => {
@@ -150,7 +158,7 @@ export class Api {
           responses,
           routes: (message, response) => {
             if (tryHandle(message, response)) return
-            if (!this.#mattermost.tryHandle(message, response)) routes(message, response)
+            if (!mattermost.tryHandle(message, response)) routes(message, response)
           },
           handleFast: tryHandle,
           tls,
@@ -167,68 +175,19 @@ export class Api {
       return503OnClosing: false,
       clientErrorHandler: (error, socket) => listener?.connections.failed(error, socket),
       frameworkErrors: (error, _request, reply) => responseTo(reply.hijack(), responses).fail(error),
-    }).withTypeProvider<TypeBoxTypeProvider>()
+    })
     if (listener === undefined) throw new Error('Fastify made no server')
     this.#app = app
     this.#responses = responses
     this.#listener = listener
-    this.#bodies = bodies
-    this.#metrics = metrics
-    this.#streams = new Streams()
     const { connections } = listener
     const { openToLoopback = false, mattermost: settings = defaultMattermost } = options
-    this.#gate = new Gate({ service, connections, openToLoopback })
-    this.#keyHandler = new KeyHandler({ service, gate: this.#gate, bodies, responses })
-    this.#batchHandler = new BatchHandler({ service, gate: this.#gate, bodies, responses })
-    this.#mattermost = new MattermostApi({ service, responses, connections, bodies, settings })
-    this.#addRoutes()
-  }
-
-  #addRoutes(): void {
-    const { service, logger, origins = [] } = this.#options
-    const gate = this.#gate
-    const context: RouteContext = {
-      service,
-      gate,
-      bodies: this.#bodies,
-      keyHandler: this.#keyHandler,
-      batchHandler: this.#batchHandler,
-      metrics: this.#metrics,
-      streams: this.#streams,
-      keyStreams: this.#options.keyStreams,
-      logger,
-      draining: () => this.#responses.draining,
-    }
-    const app = this.#app
-    guardPage(app, gate)
-    prepare(app, this.#responses, this.#bodies)
-    addPreflights(app, origins)
-    addOpenapi(app, service.status.version)
-    addPage(app)
-    // The routes must be added after the generator has begun to listen.
-    app.after(() => {
-      addKeyRoutes(app, context)
-      addListingRoute(app, context)
-      addCountRoute(app, context)
-      addRangeRoute(app, context)
-      addUndoRoutes(app, context)
-      addBatchRoute(app, context)
-      addTransactionRoute(app, context)
-      addStoreRoutes(app, context)
-      addWatchRoute(app, context)
-      addHistoryRoutes(app, context)
-      addSessionRoute(app, context)
-      addLeaseRoutes(app, context)
-      addClusterRoutes(app, context)
-      addBackupRoutes(app, context)
-      addAuditRoutes(app, context)
-      addHealthRoutes(app, context)
-      addMetricsRoute(app, context)
-      addTokenRoutes(app, context)
-      addLoginRoute(app, context)
-      addAppRoutes(app, context)
-      addDashboard(app, context)
-    })
+    const gate = new Gate({ service, connections, openToLoopback })
+    const parts = { service, gate, bodies, responses, logger, streams: this.#streams }
+    const [keyHandler, batchHandler] = [new KeyHandler(parts), new BatchHandler(parts)]
+    const mattermost = new MattermostApi({ ...parts, connections, settings })
+    const keyStreams = new KeyStreams(parts, options.keyStreams)
+    addRoutes(app, { ...parts, keyHandler, batchHandler, keyStreams }, origins)
   }
 
   /** Resolves when all routes are registered. `createApi` has waited for it. */
@@ -260,7 +219,7 @@ export class Api {
   /** The address that it listens on. Throws before `listen` and after `close`. */
   get address(): ApiAddress {
     const bound = this.#listener.server.address()
-    if (!isAddressInfo(bound)) throw new Error('The API does not listen')
+    if (typeof bound !== 'object' || bound === null) throw new Error('The API does not listen')
     const host = bound.family === 'IPv6' ? `[${bound.address}]` : bound.address
     const scheme = this.#options.tls === undefined ? 'http' : 'https'
     return { host: bound.address, port: bound.port, url: `${scheme}://${host}:${bound.port}` }
@@ -268,12 +227,12 @@ export class Api {
 
   /** What this server has counted, for another server of the same node. */
   counted(): Promise<ServerCounters> {
-    return this.#metrics.counted()
+    return this.#responses.metrics.counted()
   }
 
   /** Where the Redis server of this thread counts its commands, so that `/metrics` shows them. */
   get redisMetrics(): Metrics['redis'] {
-    return this.#metrics.redis
+    return this.#responses.metrics.redis
   }
 
   /** How many clients are connected. */
@@ -323,17 +282,25 @@ export class Api {
   }
 }
 
-function isAddressInfo(bound: AddressInfo | string | null): bound is AddressInfo {
-  return typeof bound === 'object' && bound !== null
-}
-
 /** Keeps Fastify from loading its own compilers, which need ajv. `prepare` sets ours. */
 function notBuilt(): never {
   throw new Error('the compilers of schemas are set before the first route')
 }
 
+function addRoutes(app: FastifyInstance, context: RouteContext, origins: Origins): void {
+  guardPage(app, context.gate)
+  prepare(app, context)
+  addPreflights(app, origins)
+  addOpenapi(app, context.service.status.version)
+  addPage(app)
+  // The routes must be added after the generator has begun to listen.
+  app.after(() => {
+    for (const add of allRoutes) add(app, context)
+  })
+}
+
 /** Sets up what all routes need: validation, bodies, headers, errors, and responses to requests of no route. */
-function prepare(app: App, responses: Responses, bodies: BodyReader): void {
+function prepare(app: FastifyInstance, { responses, bodies }: RouteContext): void {
   app.setValidatorCompiler(compileValidator)
   app.setSerializerCompiler(compileSerializer)
   addResponses(app, responses)
@@ -372,18 +339,17 @@ function prepare(app: App, responses: Responses, bodies: BodyReader): void {
       )
       return
     }
-    const bytes = request.routeOptions.bodyLimit ?? maxHeaderBytes
-    readJson(bodies, request, bytes).then(
+    readJson(bodies, request).then(
       (body) => done(null, body),
       (error: Error) => done(error),
     )
   })
 }
 
-async function readJson(bodies: BodyReader, request: FastifyRequest, bytes: number): Promise<unknown> {
+async function readJson(bodies: BodyReader, request: FastifyRequest): Promise<unknown> {
   const body = await bodies.read(request.direct, permitOf(request), {
     code: 'request-too-large',
-    bytes,
+    bytes: request.routeOptions.bodyLimit,
     weight: 8,
   })
   if (body.length === 0) return undefined
@@ -401,7 +367,7 @@ function orRefused(parsed: unknown): unknown {
 }
 
 /** The methods for which a route matches the request target. */
-function methodsOf(app: App, target: string): readonly string[] {
+function methodsOf(app: FastifyInstance, target: string): readonly string[] {
   return methods.filter((method) => {
     const [url = ''] = routedTarget(method, target).split('?')
     // Excluded, because the router takes the empty text after a last slash for a parameter.

@@ -119,7 +119,7 @@ await remote.prefetch({})
 if (globalThis.gc !== undefined) collectUnderPressure(globalThis.gc)
 const budget = new Budget({ memory: options.budget, thread: own })
 const service = createService({ ...serving, node: remote, budget })
-const api = await createApi({ ...serving, service, logger, shared: { gatherMetrics } })
+const api = await createApi({ ...serving, service, logger, gatherMetrics })
 // Node would write the cache only when the thread ends.
 flushCompileCache()
 let redis: RedisServer | undefined

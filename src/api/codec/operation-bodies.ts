@@ -14,6 +14,8 @@ import { turn, turnBytes } from './turns.ts'
 /** The form of a body. */
 export type BodyForm = 'json' | 'msgpack'
 
+export const contentTypes = { json: 'application/json; charset=utf-8', msgpack: msgpackType } as const
+
 /** How deep values may be nested: four levels of the body itself, and the rest for what clients store as JSON. */
 const maxDepth = 100
 /**

@@ -1,7 +1,7 @@
 // Which pages of other origins may read our responses: the responses to preflights, and the headers of every response.
 
+import type { FastifyInstance } from 'fastify'
 import { headers } from '../../protocol/rest.ts'
-import type { App } from '../app.ts'
 
 /** Whole origins, as browsers send them: `https://app.example.com`. Empty: pages of other origins can read nothing. */
 export type Origins = readonly string[]
@@ -27,7 +27,7 @@ const allowed = [
 const maxAge = 600
 
 /** Answers the preflights of these origins for any path, without a token. */
-export function addPreflights(app: App, origins: Origins): void {
+export function addPreflights(app: FastifyInstance, origins: Origins): void {
   if (origins.length === 0) return
   app.addHook('onRequest', ({ method, headers: { origin = '' }, direct }, reply, done) => {
     if (method !== 'OPTIONS' || !origins.includes(origin)) {

@@ -8,6 +8,7 @@ import { TrivetError } from '../../protocol/errors.ts'
 import type { ListedKey, StreamEnd } from '../../protocol/keys.ts'
 import { countLimits, type KeyCount } from '../../protocol/levels.ts'
 import { ndjsonType } from '../../protocol/rest.ts'
+import { asBuffer } from '../../runtime/bytes.ts'
 import { type CountQuery, KeyCounter } from '../../service/count.ts'
 import { isPrefixItem } from '../../service/limits.ts'
 import type { Logger } from '../../service/listening.ts'
@@ -20,7 +21,8 @@ import { ClientGone } from './connections.ts'
 import type { Pieces } from './direct-response.ts'
 import { asTrivetError, problemOf } from './problem.ts'
 import { reservationFor } from './request-reservation.ts'
-import { sendPieces, setRevision } from './routed-response.ts'
+import type { Responses } from './responses.ts'
+import { sendPieces } from './routed-response.ts'
 
 type StreamedListing = Pick<ListQuery, 'prefix' | 'start' | 'end' | 'reverse' | 'delimiters'> & {
   readonly values: boolean
@@ -41,12 +43,7 @@ const pageCost = jsonCost(scanPage.maxBytes + scanPage.limit * itemBytes)
 /** A streamed count reports its progress after this many pages, so that its client can tell a long count from a dead node. */
 const pagesPerLine = 5
 
-type Dependencies = {
-  readonly service: Service
-  readonly logger: Logger
-  readonly keyStreams: KeyStreamBounds | undefined
-  readonly draining: () => boolean
-}
+type Dependencies = { readonly service: Service; readonly logger: Logger; readonly responses: Responses }
 
 export class KeyStreams {
   readonly #context: Dependencies
@@ -54,13 +51,13 @@ export class KeyStreams {
   /** When a stream first noticed that the node is draining. */
   #drainingSince: number | undefined
 
-  constructor(context: Dependencies) {
+  constructor(context: Dependencies, bounds = defaultBounds) {
     this.#context = context
-    this.#bounds = context.keyStreams ?? defaultBounds
+    this.#bounds = bounds
   }
 
   /** Answers with the whole listing. An error before the first line is thrown; a later error becomes the last line. */
-  async send(permit: Permit, reply: FastifyReply, listing: StreamedListing): Promise<FastifyReply> {
+  async send(permit: Permit, reply: FastifyReply, listing: StreamedListing): Promise<void> {
     const { budget } = this.#context.service
     const slot = this.#takeSlot(permit, reply)
     const reservation = reservationFor(budget.answers, reply.request.direct, permit)
@@ -70,11 +67,11 @@ export class KeyStreams {
     const reserve = () =>
       reservation.resize(stepCost, { deadline: Number.POSITIVE_INFINITY, signal: permit.signal })
     const lines = await slot.during(reservation.during(this.#open(permit, reply, listing, reserve)))
-    return sendLines(reply, { ...lines, reservation })
+    await sendPieces(reply.type(ndjsonType), { ...lines, reservation })
   }
 
-  /** Answers with the count, which comes after lines of progress if the client accepts a stream. */
-  async sendCount(permit: Permit, reply: FastifyReply, query: CountQuery): Promise<FastifyReply> {
+  /** Returns the count. If the client accepts a stream, it sends the count itself, after lines of progress. */
+  async count(permit: Permit, reply: FastifyReply, query: CountQuery): Promise<KeyCount | undefined> {
     const { budget, reads, limits } = this.#context.service
     const slot = this.#takeSlot(permit, reply)
     // The counter keeps its memory between two lines, so the reservation does not follow the body.
@@ -82,9 +79,8 @@ export class KeyStreams {
     const prefixes = query.delimiters === undefined ? 0 : (query.limit ?? countLimits.defaultPrefixes)
     await reservation.resize(pageCost + jsonCost(prefixes * limits.keyBytes), permit)
     const counter = await slot.during(KeyCounter.open(reads, permit, query))
-    setRevision(reply, counter.revision)
-    if (!acceptsLines(reply.request))
-      return reply.send(await slot.during(reservation.during(counter.finish())))
+    reply.request.direct.revision = counter.revision
+    if (!acceptsLines(reply.request)) return slot.during(reservation.during(counter.finish()))
     let last: KeyCount | StreamEnd | undefined
     const nextLine = async (): Promise<Buffer> => {
       try {
@@ -97,7 +93,8 @@ export class KeyStreams {
       return lineOf(last ?? { counted: counter.counted })
     }
     const next = async () => (last === undefined ? reservation.during(nextLine()) : undefined)
-    return sendLines(reply, { next, close: () => counter.close() })
+    await sendPieces(reply.type(ndjsonType), { next, close: () => counter.close() })
+    return undefined
   }
 
   #takeSlot(permit: Permit, reply: FastifyReply): Reservation {
@@ -130,7 +127,7 @@ export class KeyStreams {
       confirmMs: this.#bounds.grants,
     })
     const { revision, close } = scan
-    setRevision(reply, revision)
+    request.direct.revision = revision
     let [count, isDone] = [0, false]
     const nextLines = async (): Promise<Buffer> => {
       await reserve()
@@ -156,7 +153,7 @@ export class KeyStreams {
   }
 
   #throwIfDrained(): void {
-    if (!this.#context.draining()) return
+    if (!this.#context.responses.draining) return
     const now = performance.now()
     this.#drainingSince ??= now
     if (now - this.#drainingSince < this.#bounds.drain) return
@@ -178,11 +175,6 @@ export function acceptsLines({ headers: { accept = '' } }: Pick<FastifyRequest, 
   return /\bapplication\/x-ndjson\b/i.test(accept)
 }
 
-async function sendLines(reply: FastifyReply, lines: Pieces): Promise<FastifyReply> {
-  await sendPieces(reply.type(ndjsonType), lines)
-  return reply
-}
-
 function linesOf(items: readonly LimitedItem[], listing: StreamedListing): Buffer {
   const entryOf = (item: LimitedItem) =>
     isPrefixItem(item, listing) ? { prefix: keyText(item) } : listedKey(item, listing.values)
@@ -193,8 +185,8 @@ function lineOf(line: StreamEnd | KeyCount | { readonly counted: number }): Buff
   return Buffer.from(`${JSON.stringify(line)}\n`)
 }
 
-export function keyText({ key }: LimitedItem): string {
-  return Buffer.from(key.buffer, key.byteOffset, key.byteLength).toString()
+export function keyText({ key }: { readonly key: Uint8Array }): string {
+  return asBuffer(key).toString()
 }
 
 /** A key as pages and streams list it. */

@@ -1,11 +1,12 @@
 // What batches and transactions share: reading their bodies and sending their responses.
 
-import { msgpackType, operationLimits } from '../../protocol/rest.ts'
+import { operationLimits } from '../../protocol/rest.ts'
 import type { Permit } from '../../service/permit.ts'
 import { invalid } from '../../service/refusals.ts'
 import type { Service } from '../../service/service.ts'
 import {
   type BodyForm,
+  contentTypes,
   decodeBody,
   encodeResponse,
   formOf,
@@ -57,9 +58,8 @@ export async function sendResults(
   form: BodyForm,
   { fields, results, headers = [] }: Results,
 ): Promise<void> {
-  const type = form === 'msgpack' ? msgpackType : 'application/json; charset=utf-8'
   const list = response.head()
-  list.push('Cache-Control', 'no-store', 'Content-Type', type, ...headers)
+  list.push('Cache-Control', 'no-store', 'Content-Type', contentTypes[form], ...headers)
   let size = 0
   for (const result of results) size += resultSize(form, result)
   if (size > pieceBytes) await response.sendPieces(200, list, piecesOf(encodeResponse(form, fields, results)))

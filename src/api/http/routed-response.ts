@@ -1,10 +1,9 @@
 // Gives each request of a route its `DirectResponse`. Fastify only serializes what a handler passes to `reply.send`, and writes nothing.
 
 import { Readable } from 'node:stream'
-import type { FastifyReply } from 'fastify'
-import type { Reply } from '../../service/reply.ts'
-import type { Outcome } from '../../store/model/types.ts'
-import type { App } from '../app.ts'
+import type { FastifyInstance, FastifyReply } from 'fastify'
+import type { Reservation } from '../../budget/reservation.ts'
+import { contentTypes } from '../codec/operation-bodies.ts'
 import { templateOf } from '../codec/url.ts'
 import { DirectResponse, type Pieces, piecesOf } from './direct-response.ts'
 import type { Responses } from './responses.ts'
@@ -16,7 +15,7 @@ declare module 'fastify' {
 }
 
 /** Must be called before any other hook is added. */
-export function addResponses(app: App, responses: Responses): void {
+export function addResponses(app: FastifyInstance, responses: Responses): void {
   app.decorateRequest('direct')
   app.addHook('onRequest', (request, reply, done) => {
     const { url } = request.routeOptions
@@ -65,15 +64,10 @@ export function takeOver(reply: FastifyReply): DirectResponse {
   return reply.hijack().request.direct
 }
 
-/** Sets the revision of the state that the response was made at, where that is not the current one. */
-export function setRevision(reply: FastifyReply, revision: number): void {
-  reply.request.direct.revision = revision
-}
-
-/** Notes the headers for a write, and returns its outcome. Throws a refusal. */
-export function unwrap<Type extends Outcome['type']>(
-  reply: FastifyReply,
-  write: Reply<Type>,
-): Extract<Outcome, { type: Type }> {
-  return reply.request.direct.unwrap(write)
+/** A long result as JSON that the reservation covers. As bytes, because a socket keeps a text and its copy until the client has read it. */
+export function jsonBytes(reply: FastifyReply, result: object, reservation: Reservation): Buffer {
+  const body = Buffer.from(JSON.stringify(result))
+  reservation.settle(body.length)
+  reply.type(contentTypes.json)
+  return body
 }

@@ -1,68 +1,50 @@
 // Mattermost apps: lists and updates them, and deletes one with everything it has stored.
 
 import { AppList, AppRemoved, AppUpdated } from '../../protocol/stores.ts'
-import type { App } from '../app.ts'
-import { unwrap } from '../http/routed-response.ts'
-import type { RouteContext } from '../route-context.ts'
-import { AppParams } from '../schemas/admin.ts'
-import { NoQuery, ReadQuery } from '../schemas/keys.ts'
-import { documented } from '../schemas/openapi.ts'
-import { SettingsPatch } from '../schemas/settings.ts'
-import { adminBodyBytes, adminHeaders, administers, changeOf } from './admin.ts'
+import { route } from '../route.ts'
+import { AppParams, SettingsPatch } from '../schemas/admin.ts'
+import { ReadQuery } from '../schemas/keys.ts'
+import { administers } from './stores.ts'
 
-export function addAppRoutes(app: App, { service, gate }: RouteContext): void {
-  app.route({
-    ...gate.route({ need: 'admin', mode: 'read' }),
+export const appRoutes = [
+  route({
     method: 'GET',
     url: '/v1/apps',
-    schema: {
-      operationId: 'listApps',
-      summary: 'List the Mattermost apps',
-      querystring: ReadQuery,
-      ...documented({ headers: ['trivet-timeout'], responses: { 200: AppList } }),
-    },
-    handler: async (request, reply) => {
-      const permit = await gate.readPermit(reply, request.query)
-      return reply.send({ apps: await service.admin.apps(permit) })
-    },
-  })
+    rule: { need: 'admin', mode: 'read' },
+    operationId: 'listApps',
+    summary: 'List the Mattermost apps',
+    query: ReadQuery,
+    result: AppList,
+    handler: async ({ service, permit }) => ({ apps: await service.admin.apps(permit) }),
+  }),
 
-  app.route({
-    ...gate.route(administers),
+  route({
     method: 'PATCH',
     url: '/v1/apps/:id',
-    bodyLimit: adminBodyBytes,
-    schema: {
-      operationId: 'updateApp',
-      summary: 'Change the default ttl, history or quotas of an app',
-      params: AppParams,
-      querystring: NoQuery,
-      body: SettingsPatch,
-      ...documented({ headers: adminHeaders, responses: { 200: AppUpdated } }),
+    rule: administers,
+    operationId: 'updateApp',
+    summary: 'Change the default ttl, history or quotas of an app',
+    params: AppParams,
+    body: SettingsPatch,
+    result: AppUpdated,
+    handler: async ({ service, change, params: { id }, body, response }) => {
+      const { settings, reply } = await service.admin.updateApp(change(), id, body)
+      response.unwrap(reply)
+      return { id, ...settings }
     },
-    handler: async (request, reply) => {
-      const { id } = request.params
-      const { settings, reply: write } = await service.admin.updateApp(changeOf(request), id, request.body)
-      unwrap(reply, write)
-      return reply.send({ id, ...settings })
-    },
-  })
+  }),
 
-  app.route({
-    ...gate.route(administers),
+  route({
     method: 'DELETE',
     url: '/v1/apps/:id',
-    schema: {
-      operationId: 'removeApp',
-      summary: 'Remove an app with the keys and tokens of all its users',
-      params: AppParams,
-      querystring: NoQuery,
-      ...documented({ headers: adminHeaders, responses: { 200: AppRemoved } }),
+    rule: administers,
+    operationId: 'removeApp',
+    summary: 'Remove an app with the keys and tokens of all its users',
+    params: AppParams,
+    result: AppRemoved,
+    handler: async ({ service, change, params: { id }, response }) => {
+      response.unwrap(await service.admin.removeApp(change(), id))
+      return { id }
     },
-    handler: async (request, reply) => {
-      const { id } = request.params
-      unwrap(reply, await service.admin.removeApp(changeOf(request), id))
-      return reply.send({ id })
-    },
-  })
-}
+  }),
+]

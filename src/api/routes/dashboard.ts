@@ -7,10 +7,8 @@ import { promisify } from 'node:util'
 import { gzip } from 'node:zlib'
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { TrivetError } from '../../protocol/errors.ts'
-import type { App } from '../app.ts'
-import type { RouteContext } from '../route-context.ts'
+import { route } from '../route.ts'
 import { emblem } from '../schemas/emblem.ts'
-import { NoQuery } from '../schemas/keys.ts'
 
 /** Where `npm run build:dashboard` puts the files. The path is the same whether the node runs from its sources or was built. */
 const directory = join(import.meta.dirname, '../../../dist/dashboard')
@@ -39,33 +37,33 @@ const policy = [
 
 type DashboardFile = { readonly plain: Buffer; readonly packed: Buffer; readonly tag: string }
 
-export function addDashboard(app: App, { gate }: RouteContext): void {
-  // Relative, like the links in the page, because a proxy may serve the node under a sub-path.
-  for (const [url, location] of Object.entries({ '/': 'ui', '/ui/': '../ui' })) {
-    app.route({
-      ...gate.route({ need: 'nothing', mode: 'local' }),
+/** Relative, like the links in the page, because a proxy may serve the node under a sub-path. */
+const redirects = Object.entries({ '/': 'ui', '/ui/': '../ui' }).map(([url, location]) =>
+  route({
+    method: ['GET', 'HEAD'],
+    url,
+    rule: { need: 'nothing', mode: 'local' },
+    handler: async ({ reply }) => reply.redirect(location),
+  }),
+)
+
+/** Each file is read when it is first requested, and then kept. */
+const loaded = new Map<string, DashboardFile>()
+
+export const dashboardRoutes = redirects.concat(
+  files.map(({ url, name, type }) =>
+    route({
       method: ['GET', 'HEAD'],
       url,
-      schema: { hide: true, querystring: NoQuery },
-      handler: (_request, reply) => reply.redirect(location),
-    })
-  }
-  /** Each file is read when it is first requested, and then kept. */
-  const loaded = new Map<string, DashboardFile>()
-  for (const { url, name, type } of files) {
-    app.route({
-      ...gate.route({ need: 'nothing', mode: 'local', conditions: ['if-none-match'] }),
-      method: ['GET', 'HEAD'],
-      url,
-      schema: { hide: true, querystring: NoQuery },
-      handler: async (request, reply) => {
+      rule: { need: 'nothing', mode: 'local', conditions: ['if-none-match'] },
+      handler: async ({ request, reply }) => {
         const file = loaded.get(name) ?? (await load(name))
         loaded.set(name, file)
         return send(request, reply.header('content-type', type), file)
       },
-    })
-  }
-}
+    }),
+  ),
+)
 
 function send(
   request: FastifyRequest,

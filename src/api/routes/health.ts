@@ -3,71 +3,55 @@
 import type { FastifyReply } from 'fastify'
 import { Health } from '../../protocol/cluster.ts'
 import { TrivetError } from '../../protocol/errors.ts'
-import type { App } from '../app.ts'
+import type { Rule } from '../gate.ts'
 import { problemResponse } from '../http/problem.ts'
 import { takeOver } from '../http/routed-response.ts'
-import type { RouteContext } from '../route-context.ts'
-import { NoQuery } from '../schemas/keys.ts'
-import { documented } from '../schemas/openapi.ts'
+import { route } from '../route.ts'
 
-export function addHealthRoutes(app: App, { service, gate, draining }: RouteContext): void {
-  const open = gate.route({ need: 'nothing', mode: 'local' })
-  app.route({
-    ...open,
+const open: Rule = { need: 'nothing', mode: 'local' }
+
+export const healthRoutes = [
+  route({
     method: ['GET', 'HEAD'],
     url: '/livez',
-    schema: {
-      operationId: 'getLiveness',
-      summary: 'Whether the event loop and the disk respond',
-      querystring: NoQuery,
-      security: [],
-      ...documented({ responses: { 200: Health } }),
-    },
-    handler: async (_request, reply) => {
-      return sendHealth(reply, 'unhealthy', (await service.status.health()).livenessFailures)
-    },
-  })
+    rule: open,
+    operationId: 'getLiveness',
+    summary: 'Whether the event loop and the disk respond',
+    result: Health,
+    document: { security: [] },
+    handler: async ({ service, reply }) =>
+      reportHealth(reply, 'unhealthy', (await service.status.health()).livenessFailures),
+  }),
 
-  app.route({
-    ...open,
+  route({
     method: ['GET', 'HEAD'],
     url: '/readyz',
-    schema: {
-      operationId: 'getReadiness',
-      summary: 'Whether the node is ready for requests',
-      querystring: NoQuery,
-      security: [],
-      ...documented({ responses: { 200: Health } }),
-    },
-    handler: async (_request, reply) => {
+    rule: open,
+    operationId: 'getReadiness',
+    summary: 'Whether the node is ready for requests',
+    result: Health,
+    document: { security: [] },
+    handler: async ({ service, reply, responses }) => {
       const { unreadiness: reasons } = await service.status.health()
-      return sendHealth(reply, 'not ready', draining() ? [...reasons, 'draining'] : reasons)
+      return reportHealth(reply, 'not ready', responses.draining ? [...reasons, 'draining'] : reasons)
     },
-  })
+  }),
 
-  app.route({
-    ...open,
+  route({
     method: ['GET', 'HEAD'],
     url: '/openapi.json',
-    schema: { hide: true, querystring: NoQuery },
-    handler: (_request, reply) => {
-      reply.send(app.swagger())
-    },
-  })
-}
+    rule: open,
+    handler: async ({ request }) => request.server.swagger(),
+  }),
+]
 
-function sendHealth(
-  reply: FastifyReply,
-  state: 'unhealthy' | 'not ready',
-  reasons: readonly string[],
-): FastifyReply {
-  if (reasons.length === 0) {
-    return reply.send({ status: 'ok' })
-  }
+/** Returns the result if there is no reason against it. Otherwise it sends the reasons. */
+function reportHealth(reply: FastifyReply, state: 'unhealthy' | 'not ready', reasons: readonly string[]) {
+  if (reasons.length === 0) return { status: 'ok' } as const
   const error = new TrivetError('not-ready', `The node is ${state}: ${reasons.join('; ')}`)
   // Not thrown, because a probe that finds the node unready is not a failure to count or log.
   const { list, body } = problemResponse(error, reasons)
   const direct = takeOver(reply)
   direct.send(error.status, [...direct.head(), ...list], body)
-  return reply
+  return undefined
 }

@@ -1,38 +1,32 @@
 // For the operators of a cluster: metrics, and the page with the API's documentation.
 
 import swaggerUi from '@fastify/swagger-ui'
-import type { FastifyError, FastifyReply, FastifyRequest } from 'fastify'
+import type { FastifyError, FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import { MetricsText } from '../../protocol/cluster.ts'
 import { TrivetError } from '../../protocol/errors.ts'
-import type { App } from '../app.ts'
 import type { Gate, Rule } from '../gate.ts'
 import { takeOver } from '../http/routed-response.ts'
-import type { RouteContext } from '../route-context.ts'
+import { route } from '../route.ts'
 import { emblem, nameplate } from '../schemas/emblem.ts'
-import { NoQuery } from '../schemas/keys.ts'
-import { documented } from '../schemas/openapi.ts'
+import { plainText } from '../schemas/openapi.ts'
 
 /** Works without a leader, because metrics are needed most of all then. */
 const monitors: Rule = { need: 'monitor', mode: 'local' }
 
-export function addMetricsRoute(app: App, { gate, metrics }: RouteContext): void {
-  app.route({
-    ...gate.route(monitors),
-    method: ['GET', 'HEAD'],
-    url: '/metrics',
-    schema: {
-      operationId: 'getMetrics',
-      summary: 'Prometheus metrics, for admin and monitor tokens',
-      querystring: NoQuery,
-      ...documented({ texts: { 200: MetricsText } }),
-    },
-    handler: async (_request, reply) => {
-      const text = await metrics.text()
-      // As bytes, because Fastify would change the type of a text.
-      return reply.header('content-type', metrics.contentType).send(Buffer.from(text))
-    },
-  })
-}
+export const metricsRoute = route({
+  method: ['GET', 'HEAD'],
+  url: '/metrics',
+  rule: monitors,
+  operationId: 'getMetrics',
+  summary: 'Prometheus metrics, for admin and monitor tokens',
+  document: plainText(MetricsText),
+  handler: async ({ responses: { metrics }, reply }) => {
+    const text = await metrics.text()
+    reply.header('content-type', metrics.contentType)
+    // As bytes, because Fastify would change the type of a text.
+    return Buffer.from(text)
+  },
+})
 
 const pagePath = '/docs'
 
@@ -53,13 +47,14 @@ const pagePolicy = [
  * Adds our gate and policy to the page's routes, because the plugin that creates them knows no gate. Must be called before the
  * plugin is added.
  */
-export function guardPage(app: App, gate: Gate): void {
-  app.addHook('onRoute', (route) => {
-    if (route.url !== pagePath && !route.url.startsWith(`${pagePath}/`)) return
-    Object.assign(route, gate.route(monitors))
+export function guardPage(app: FastifyInstance, gate: Gate): void {
+  app.addHook('onRoute', (page) => {
+    if (page.url !== pagePath && !page.url.startsWith(`${pagePath}/`)) return
+    page.config = { rule: monitors }
+    page.onRequest = gate.hook(monitors)
     // The plugin's own option for this header uses an `onSend` hook, and none runs after that of `addResponses`.
-    route.preHandler = async (_request, reply) => void reply.header('content-security-policy', pagePolicy)
-    route.errorHandler = failPage
+    page.preHandler = async (_request, reply) => void reply.header('content-security-policy', pagePolicy)
+    page.errorHandler = failPage
   })
 }
 
@@ -80,7 +75,7 @@ function failPage(
   }
 }
 
-export function addPage(app: App): void {
+export function addPage(app: FastifyInstance): void {
   app.register(swaggerUi, {
     routePrefix: pagePath,
     logo: { type: 'image/svg+xml', content: nameplate, href: pagePath },

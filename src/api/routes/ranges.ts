@@ -1,40 +1,67 @@
-// Deletes all keys of a range, or of a store, at once.
+// A range of keys, ordered by their bytes: lists it by pages or as a stream, counts it, or deletes it at once.
 
-import { RangeDeleted } from '../../protocol/keys.ts'
-import { boundsOf } from '../../service/limits.ts'
+import type { FastifyRequest } from 'fastify'
+import { jsonCost } from '../../budget/costs.ts'
+import type { Static } from '../../protocol/json-schema.ts'
+import { KeyLine, KeyPage, RangeDeleted } from '../../protocol/keys.ts'
+import { CountLine, KeyCount } from '../../protocol/levels.ts'
+import { pageLimits } from '../../protocol/rest.ts'
+import { type CursorQuery, openCursor, sealCursor } from '../../service/cursor.ts'
+import { boundsOf, delimitersOf, isPrefixItem } from '../../service/limits.ts'
 import { invalid } from '../../service/refusals.ts'
-import type { App } from '../app.ts'
-import { parseIdempotency } from '../codec/idempotency.ts'
-import { permitOf } from '../gate.ts'
-import { unwrap } from '../http/routed-response.ts'
-import type { RouteContext } from '../route-context.ts'
-import { RangeQuery, StoreParams } from '../schemas/keys.ts'
-import { documented } from '../schemas/openapi.ts'
+import type { Rule } from '../gate.ts'
+import { acceptsLines, keyText, listedKey } from '../http/key-streams.ts'
+import { jsonBytes } from '../http/routed-response.ts'
+import { type RouteCall, route } from '../route.ts'
+import { CountQuery, ListQuery, RangeQuery } from '../schemas/keys.ts'
+import { pageOrLines } from '../schemas/openapi.ts'
 
-export function addRangeRoute(app: App, { service, gate }: RouteContext): void {
-  app.route({
-    ...gate.route({
-      need: { access: 'read-write', over: 'range' },
-      mode: 'write',
-      idempotent: true,
-    }),
+const readsRange: Rule = { need: { access: 'read', over: 'range' }, mode: 'read', mayRepeat: ['delimiter'] }
+
+export const rangeRoutes = [
+  route({
+    method: 'GET',
+    url: '/v1/stores/:store/keys',
+    rule: readsRange,
+    operationId: 'listKeys',
+    summary: 'List keys',
+    query: ListQuery,
+    document: pageOrLines(KeyPage, KeyLine),
+    preHandler: refusePagesOfStream,
+    handler: (call) => {
+      const { keyStreams, permit, query, request, reply } = call
+      if (!acceptsLines(request)) return pageBytes(call)
+      const { reverse, values = false } = query
+      return keyStreams.send(permit, reply, { ...rangeOf(query), reverse, values })
+    },
+  }),
+
+  route({
+    method: 'GET',
+    url: '/v1/stores/:store/count',
+    rule: readsRange,
+    operationId: 'countKeys',
+    summary: 'Count keys and their bytes',
+    query: CountQuery,
+    result: KeyCount,
+    document: pageOrLines(KeyCount, CountLine),
+    handler: ({ keyStreams, permit, query, reply }) =>
+      keyStreams.count(permit, reply, { ...rangeOf(query), limit: query.limit }),
+  }),
+
+  route({
     method: 'DELETE',
     url: '/v1/stores/:store/keys',
-    schema: {
-      operationId: 'deleteRange',
-      summary: 'Delete all keys of a range, at once',
-      params: StoreParams,
-      querystring: RangeQuery,
-      ...documented({
-        headers: ['idempotency-key', 'trivet-session', 'trivet-timeout'],
-        responses: { 200: RangeDeleted },
-      }),
-    },
-    handler: async (request, reply) => {
-      const idempotency = parseIdempotency(request.headers)
-      const bounds = boundsOf(request.query)
+    rule: { need: { access: 'read-write', over: 'range' }, mode: 'write', idempotent: true },
+    operationId: 'deleteRange',
+    summary: 'Delete all keys of a range, at once',
+    query: RangeQuery,
+    result: RangeDeleted,
+    handler: async ({ service, change, query, response }) => {
+      const { permit, idempotency } = change()
+      const bounds = boundsOf(query)
       const isWhole = (bounds.prefix ?? bounds.start ?? bounds.end) === undefined
-      const { all = false } = request.query
+      const { all = false } = query
       if (all && !isWhole) throw invalid('all', 'all=true must not be combined with prefix, start or end')
       if (!all && isWhole) {
         throw invalid(
@@ -42,9 +69,46 @@ export function addRangeRoute(app: App, { service, gate }: RouteContext): void {
           'A range must have a prefix, start or end; all=true deletes every key of the store',
         )
       }
-      const write = await service.writes.deleteRange(permitOf(request), bounds, idempotency)
-      const { revision, deleted } = unwrap(reply, write)
-      return reply.send({ revision, deleted })
+      return response.unwrap(await service.writes.deleteRange(permit, bounds, idempotency))
     },
-  })
+  }),
+]
+
+function rangeOf(query: Static<typeof CountQuery>) {
+  return { ...boundsOf(query), delimiters: delimitersOf(query.delimiter) }
+}
+
+async function pageBytes(call: RouteCall<unknown, Static<typeof ListQuery>>): Promise<Buffer> {
+  const { service, permit, query, reserve, reply, response } = call
+  const { prefix = '', start = '', end = '', reverse = false, cursor, values = false } = query
+  const { limit = pageLimits.defaultKeys, delimiter } = query
+  const range = rangeOf(query)
+  const [{ clusterId }, { storeNumber }] = [service.status, permit]
+  const sealed: CursorQuery = { clusterId, storeNumber, prefix, start, end, reverse, delimiter }
+  const after = cursor === undefined ? undefined : openCursor(sealed, cursor)
+  const reservation = reserve()
+  const page = await service.reads.list(
+    permit,
+    { ...range, after, reverse, limit, maxBytes: pageLimits.bytes },
+    { values, reservation, costOf: jsonCost },
+  )
+  response.revision = page.revision
+  const last = page.more ? page.items.at(-1) : undefined
+  const { keys = [], prefixes = [] } = Object.groupBy(page.items, (item) =>
+    isPrefixItem(item, range) ? 'prefixes' : 'keys',
+  )
+  const result: Static<typeof KeyPage> = {
+    keys: keys.map((item) => listedKey(item, values)),
+    ...(delimiter === undefined ? {} : { prefixes: prefixes.map(keyText) }),
+    ...(last === undefined ? {} : { cursor: sealCursor(sealed, last.key) }),
+    revision: page.revision,
+  }
+  return jsonBytes(reply, result, reservation)
+}
+
+/** A stream is the whole listing, so parameters of pages are refused. */
+async function refusePagesOfStream(request: FastifyRequest): Promise<void> {
+  const field = ['limit', 'cursor'].find((name) => name in Object(request.query))
+  if (field !== undefined && acceptsLines(request))
+    throw invalid(field, `${field} must not be given for a stream, which has no pages`)
 }

@@ -1,196 +1,141 @@
-// Tokens: lists, mints, updates, revokes and rotates them. A secret is shown once, and stored only as its hash.
+// Tokens: lists, mints, updates, revokes and rotates them, and gives one out for a JWT. A secret is shown once, and stored only as its hash.
 
-import type { Static } from 'typebox'
-import type { PrincipalDescription, TokenDescription } from '../../protocol/tokens.ts'
+import { LoggedIn } from '../../protocol/login.ts'
+import type { GrantDescription, PrincipalDescription } from '../../protocol/tokens.ts'
 import { Me, Minted, Rotated, TokenList, TokenRevoked, TokenUpdated } from '../../protocol/tokens.ts'
 import { presentExpiry } from '../../service/operations.ts'
 import { ownStore } from '../../store/model/namespaces.ts'
 import type { Principal, Token } from '../../store/model/types.ts'
-import type { App } from '../app.ts'
-import type { Rule } from '../gate.ts'
-import { unwrap } from '../http/routed-response.ts'
-import type { RouteContext } from '../route-context.ts'
-import { NewRotation, NewToken, TokenParams, TokenUpdate } from '../schemas/admin.ts'
-import { NoQuery, ReadQuery } from '../schemas/keys.ts'
-import { documented } from '../schemas/openapi.ts'
-import { adminBodyBytes, adminHeaders, changeOf } from './admin.ts'
+import { bearerOf, type Rule } from '../gate.ts'
+import { route } from '../route.ts'
+import { LoginParams, NewRotation, NewToken, TokenParams, TokenUpdate } from '../schemas/admin.ts'
+import { ReadQuery } from '../schemas/keys.ts'
 
 const mints: Rule = { need: 'minter', mode: 'write', idempotent: true }
 
-export function addTokenRoutes(app: App, context: RouteContext): void {
-  addIntroduction(app, context)
-  addList(app, context)
-  addMint(app, context)
-  addUpdate(app, context)
-  addRevoke(app, context)
-  addRotate(app, context)
-}
-
-function addIntroduction(app: App, { service, gate }: RouteContext): void {
-  app.route({
-    ...gate.route({ need: 'any', mode: 'read' }),
+export const tokenRoutes = [
+  route({
     method: 'GET',
     url: '/v1/me',
-    schema: {
-      operationId: 'getMe',
-      summary: 'Describe the token of the request',
-      querystring: ReadQuery,
-      ...documented({ headers: ['trivet-timeout'], responses: { 200: Me } }),
-    },
-    handler: async (request, reply) => {
-      const permit = await gate.readPermit(reply, request.query)
+    rule: { need: 'any', mode: 'read' },
+    operationId: 'getMe',
+    summary: 'Describe the token of the request',
+    query: ReadQuery,
+    result: Me,
+    handler: async ({ service, permit }) => {
       const { name, principal, expires } = permit.token
       const { time, clockJump } = service.status
-      return reply.send({
+      return {
         principal: { ...describePrincipal(principal), name },
         grants: grantsOf(principal),
         ...presentExpiry(expires),
         time: new Date(time).toISOString(),
-        ...(clockJump && { clockJump: { ...clockJump, at: new Date(clockJump.at).toISOString() } }),
-      })
+        clockJump: clockJump && { ...clockJump, at: new Date(clockJump.at).toISOString() },
+      }
     },
-  })
-}
+  }),
 
-function addList(app: App, { service, gate }: RouteContext): void {
-  app.route({
-    ...gate.route({ need: 'minter', mode: 'read' }),
+  route({
     method: 'GET',
     url: '/v1/tokens',
-    schema: {
-      operationId: 'listTokens',
-      summary: 'List tokens; a service token sees those that it has minted',
-      querystring: ReadQuery,
-      ...documented({ headers: ['trivet-timeout'], responses: { 200: TokenList } }),
-    },
-    handler: async (request, reply) => {
-      const permit = await gate.readPermit(reply, request.query)
-      return reply.send({ tokens: (await service.admin.tokens(permit)).map(describeToken) })
-    },
-  })
-}
+    rule: { need: 'minter', mode: 'read' },
+    operationId: 'listTokens',
+    summary: 'List tokens; a service token sees those that it has minted',
+    query: ReadQuery,
+    result: TokenList,
+    handler: async ({ service, permit }) => ({
+      tokens: (await service.admin.tokens(permit)).map(describeToken),
+    }),
+  }),
 
-function addMint(app: App, { service, gate }: RouteContext): void {
-  app.route({
-    ...gate.route(mints),
+  route({
     method: 'POST',
     url: '/v1/tokens',
-    bodyLimit: adminBodyBytes,
-    schema: {
-      operationId: 'createToken',
-      summary: 'Mint a token',
-      querystring: NoQuery,
-      body: NewToken,
-      ...documented({ headers: adminHeaders, responses: { 201: Minted } }),
+    rule: mints,
+    operationId: 'createToken',
+    summary: 'Mint a token',
+    body: NewToken,
+    status: 201,
+    result: Minted,
+    handler: async ({ service, change, body, response }) => {
+      const { reply, expires, ...minted } = await service.admin.mintToken(change(), body)
+      response.unwrap(reply)
+      return { name: body.name, ...minted, ...presentExpiry(expires) }
     },
-    handler: async (request, reply) => {
-      const {
-        reply: write,
-        expires,
-        ...minted
-      } = await service.admin.mintToken(changeOf(request), request.body)
-      unwrap(reply, write)
-      return reply.code(201).send({ name: request.body.name, ...minted, ...presentExpiry(expires) })
-    },
-  })
-}
+  }),
 
-function addUpdate(app: App, { service, gate }: RouteContext): void {
-  app.route({
-    ...gate.route(mints),
+  route({
     method: 'PATCH',
     url: '/v1/tokens/:name',
-    bodyLimit: adminBodyBytes,
-    schema: {
-      operationId: 'updateToken',
-      summary: 'Change the grants or the TTL of a token; its secrets stay valid',
-      params: TokenParams,
-      querystring: NoQuery,
-      body: TokenUpdate,
-      ...documented({ headers: adminHeaders, responses: { 200: TokenUpdated } }),
+    rule: mints,
+    operationId: 'updateToken',
+    summary: 'Change the grants or the TTL of a token; its secrets stay valid',
+    params: TokenParams,
+    body: TokenUpdate,
+    result: TokenUpdated,
+    handler: async ({ service, change, params: { name }, body, response }) => {
+      const { expires } = response.unwrap(await service.admin.updateToken(change(), name, body))
+      return { name, ...presentExpiry(expires) }
     },
-    handler: async (request, reply) => {
-      const { name } = request.params
-      const { expires } = unwrap(
-        reply,
-        await service.admin.updateToken(changeOf(request), name, request.body),
-      )
-      return reply.send({ name, ...presentExpiry(expires) })
-    },
-  })
-}
+  }),
 
-function addRevoke(app: App, { service, gate }: RouteContext): void {
-  app.route({
-    ...gate.route(mints),
+  route({
     method: 'DELETE',
     url: '/v1/tokens/:name',
-    schema: {
-      operationId: 'revokeToken',
-      summary: 'Revoke a token and the tokens that it has minted',
-      params: TokenParams,
-      querystring: NoQuery,
-      ...documented({ headers: adminHeaders, responses: { 200: TokenRevoked } }),
+    rule: mints,
+    operationId: 'revokeToken',
+    summary: 'Revoke a token and the tokens that it has minted',
+    params: TokenParams,
+    result: TokenRevoked,
+    handler: async ({ service, change, params: { name }, response }) => {
+      response.unwrap(await service.admin.revokeToken(change(), name))
+      return { name }
     },
-    handler: async (request, reply) => {
-      const { name } = request.params
-      unwrap(reply, await service.admin.revokeToken(changeOf(request), name))
-      return reply.send({ name })
-    },
-  })
-}
+  }),
 
-function addRotate(app: App, { service, gate }: RouteContext): void {
-  app.route({
-    ...gate.route(mints),
+  route({
     method: 'POST',
     url: '/v1/tokens/:name/rotate',
-    bodyLimit: adminBodyBytes,
-    schema: {
-      operationId: 'rotateToken',
-      summary: 'Give a token a new secret',
-      params: TokenParams,
-      querystring: NoQuery,
-      body: NewRotation,
-      ...documented({ headers: adminHeaders, responses: { 200: Rotated } }),
-    },
-    handler: async (request, reply) => {
-      const { name } = request.params
-      const {
-        reply: write,
-        tokenExpires,
-        ...rotated
-      } = await service.admin.rotateToken(changeOf(request), {
-        ...request.body,
-        name,
-      })
-      return reply.send({
+    rule: mints,
+    operationId: 'rotateToken',
+    summary: 'Give a token a new secret',
+    params: TokenParams,
+    body: NewRotation,
+    result: Rotated,
+    handler: async ({ service, change, params: { name }, body, response }) => {
+      const { reply, tokenExpires, ...rotated } = await service.admin.rotateToken(change(), { ...body, name })
+      const { expires } = response.unwrap(reply)
+      return {
         name,
         ...rotated,
-        ...presentExpiry(unwrap(reply, write).expires),
-        ...(tokenExpires !== undefined && { tokenExpires: new Date(tokenExpires).toISOString() }),
-      })
+        ...presentExpiry(expires),
+        tokenExpires: presentExpiry(tokenExpires).expires,
+      }
     },
-  })
-}
+  }),
 
-function describeToken({
-  name,
-  principal,
-  expires,
-  mintedBy,
-  replaced,
-  login,
-}: Token): Static<typeof TokenList>['tokens'][number] {
-  return {
-    name,
-    principal: describePrincipal(principal),
-    grants: grantsOf(principal),
-    ...presentExpiry(expires),
-    ...(mintedBy === undefined ? {} : { mintedBy }),
-    ...(replaced === undefined ? {} : { replaced }),
-    ...(login === undefined ? {} : { login }),
-  }
+  route({
+    method: 'POST',
+    url: '/v1/login/:rule',
+    rule: { need: 'nothing', mode: 'write' },
+    operationId: 'login',
+    summary: 'Exchange a JWT, sent as the bearer token, for a secret',
+    params: LoginParams,
+    result: LoggedIn,
+    handler: async ({ service, gate, logger, request, params }) => {
+      const login = await service.logins.login(params.rule, bearerOf(request.headers), gate.waitOf(request))
+      const { secret, expires, isNew, name, subject } = login
+      gate.admit(request, secret)
+      if (isNew) logger.info({ token: name, subject }, 'a subject has logged in')
+      const time = new Date(service.status.time).toISOString()
+      return { secret, expires: new Date(expires).toISOString(), time }
+    },
+  }),
+]
+
+function describeToken({ name, principal, expires, mintedBy, replaced, login }: Token) {
+  const rights = { principal: describePrincipal(principal), grants: grantsOf(principal) }
+  return { name, ...rights, ...presentExpiry(expires), mintedBy, replaced, login }
 }
 
 function describePrincipal(principal: Principal): PrincipalDescription {
@@ -211,7 +156,7 @@ function describePrincipal(principal: Principal): PrincipalDescription {
   }
 }
 
-function grantsOf(principal: Principal): TokenDescription['grants'][number][] {
+function grantsOf(principal: Principal): readonly GrantDescription[] {
   if (principal.type === 'app') return [{ store: ownStore, access: 'read-write' }]
-  return principal.type === 'component' ? [...principal.grants] : []
+  return principal.type === 'component' ? principal.grants : []
 }

@@ -1,70 +1,53 @@
 // Watches keys: sends their changes as server-sent events.
 
 import type { WatchEvent, WatchStart } from '../../node/node-api.ts'
-import { TrivetError } from '../../protocol/errors.ts'
 import { headers } from '../../protocol/rest.ts'
-import { requireRanges } from '../../service/reads.ts'
-import type { App } from '../app.ts'
-import { queryValues } from '../codec/url.ts'
-import { permitOf } from '../gate.ts'
-import { reservationFor } from '../http/request-reservation.ts'
-import { sendPieces, setRevision } from '../http/routed-response.ts'
-import type { RouteContext } from '../route-context.ts'
-import { StoreParams } from '../schemas/keys.ts'
-import { documented } from '../schemas/openapi.ts'
+import { presentExpiry } from '../../service/operations.ts'
+import { invalid } from '../../service/refusals.ts'
+import { base64Of } from '../codec/operation-bodies.ts'
+import { authorizeRanges, readsStore } from '../gate.ts'
+import { keyText } from '../http/key-streams.ts'
+import { sendPieces } from '../http/routed-response.ts'
+import { route } from '../route.ts'
+import { eventStream } from '../schemas/openapi.ts'
 import { positionPattern, WatchQuery } from '../schemas/watch.ts'
 
 /** After how many milliseconds a client that has lost its stream connects again. */
 const retry = 'retry: 1000\n\n'
 
-export function addWatchRoute(app: App, { service, gate, streams }: RouteContext): void {
-  app.route({
-    ...gate.route({
-      need: { access: 'read', over: 'store' },
-      mode: 'read',
-      mayRepeat: ['prefix', 'key'],
-    }),
-    method: 'GET',
-    url: '/v1/stores/:store/watch',
-    schema: {
-      operationId: 'watchKeys',
-      summary: 'Watch keys: every change from the start on, in order, as server-sent events',
-      params: StoreParams,
-      querystring: WatchQuery,
-      ...documented({ headers: ['last-event-id', 'trivet-timeout'], returnsEvents: true }),
-    },
-    // Before the query is validated, because only an authorized client is told what is malformed.
-    preValidation: async (request) => {
-      const ranges = ['prefix', 'key'].flatMap((name) => queryValues(request.query, name))
-      requireRanges(permitOf(request), bytesOf(ranges))
-    },
-    handler: async (request, reply) => {
-      const permit = permitOf(request)
-      const { prefix = [], key = [], snapshot = false, values = false, from } = request.query
-      // A stream without a start begins here, even if the node's thread is further by the time it gets the request. A client
-      // that is cut off before its first event can continue from the header.
-      const { revision } = service.status
-      setRevision(reply, revision)
-      const storeId = `${service.status.clusterId}.${permit.storeNumber}`
-      const lastEventId = request.headers['last-event-id']
-      const start = startOf(lastEventId, from, snapshot) ?? { type: 'after', position: { revision } }
-      const query = { prefixes: bytesOf(prefix), keys: bytesOf(key), start, values, isPaced: true }
-      const stream = await service.reads.watch(
-        permit,
-        query,
-        lastEventId === undefined ? 'from' : 'last-event-id',
-      )
-      const reservation = reservationFor(service.budget.answers, request.direct, permit)
-      const { signal, valueBytes } = permit
-      const pieces = streams.pieces(stream, { head: retry, write, reservation, signal, valueBytes })
-      reply.type('text/event-stream').header(headers.storeId, storeId).header('x-accel-buffering', 'no')
-      request.direct.isLast = true
-      // Not counted, because its client decides how long a watch takes.
-      request.direct.route = undefined
-      await sendPieces(reply, pieces)
-    },
-  })
-}
+export const watchRoute = route({
+  method: 'GET',
+  url: '/v1/stores/:store/watch',
+  rule: { ...readsStore, mayRepeat: ['prefix', 'key'] },
+  operationId: 'watchKeys',
+  summary: 'Watch keys: every change from the start on, in order, as server-sent events',
+  query: WatchQuery,
+  document: { headers: ['last-event-id', 'trivet-timeout'], response: { 200: eventStream } },
+  preValidation: authorizeRanges,
+  handler: async ({ service, streams, permit, query, request, reply, response, reserve }) => {
+    const { prefix = [], key = [], snapshot = false, values = false, from } = query
+    // A stream without a start begins here, even if the node's thread is further by the time it gets the request. A client
+    // that is cut off before its first event can continue from the header.
+    const { revision } = service.status
+    response.revision = revision
+    const storeId = `${service.status.clusterId}.${permit.storeNumber}`
+    const lastEventId = request.headers['last-event-id']
+    const start = startOf(lastEventId, from, snapshot) ?? { type: 'after', position: { revision } }
+    const watched = { prefixes: bytesOf(prefix), keys: bytesOf(key), start, values, isPaced: true }
+    const stream = await service.reads.watch(
+      permit,
+      watched,
+      lastEventId === undefined ? 'from' : 'last-event-id',
+    )
+    const { signal, valueBytes } = permit
+    const pieces = streams.pieces(stream, { head: retry, write, reservation: reserve(), signal, valueBytes })
+    reply.type('text/event-stream').header(headers.storeId, storeId).header('x-accel-buffering', 'no')
+    response.isLast = true
+    // Not counted, because its client decides how long a watch takes.
+    response.route = undefined
+    await sendPieces(reply, pieces)
+  },
+})
 
 function bytesOf(texts: readonly string[]): Uint8Array[] {
   return texts.map((text) => Buffer.from(text))
@@ -79,11 +62,7 @@ function startOf(
   if (typeof lastEventId === 'string' && lastEventId !== '') {
     return after('last-event-id', 'header', lastEventId)
   }
-  if (snapshot && from !== undefined) {
-    throw new TrivetError('invalid-request', 'snapshot and from must not be given together', {
-      field: 'from',
-    })
-  }
+  if (snapshot && from !== undefined) throw invalid('from', 'snapshot and from must not be given together')
   if (snapshot) return { type: 'snapshot' }
   return from === undefined ? undefined : after('from', 'query parameter', from)
 }
@@ -93,9 +72,7 @@ function after(field: string, word: string, text: string): WatchStart {
   if (Number.isSafeInteger(revision) && (n === undefined || n <= 0xffff_ffff)) {
     return { type: 'after', position: { revision, n } }
   }
-  throw new TrivetError('invalid-request', `The ${word} ${field} must be the id of an event: 17 or 17.2`, {
-    field,
-  })
+  throw invalid(field, `The ${word} ${field} must be the id of an event: 17 or 17.2`)
 }
 
 function write(events: readonly WatchEvent[]): Buffer {
@@ -124,29 +101,16 @@ function idText({ revision, n }: { readonly revision: number; readonly n?: numbe
   return n === undefined ? String(revision) : `${revision}.${n}`
 }
 
+/** Fields that are undefined do not appear in the JSON. */
 function dataOf(event: WatchEvent): object {
   switch (event.type) {
     case 'set': {
-      const { key, revision, record, last } = event
-      const { value, contentType, expires } = record
-      return {
-        key: textOf(key),
-        revision,
-        ...(value === undefined ? {} : { value: bufferOf(value).toString('base64') }),
-        contentType,
-        ...(expires === undefined ? {} : { expires: new Date(expires).toISOString() }),
-        ...(last ? { last } : {}),
-        ...stampOf(event),
-      }
+      const { value, contentType, expires } = event.record
+      return changeOf(event, { value: value && base64Of(value), contentType, ...presentExpiry(expires) })
     }
     case 'delete':
     case 'expire':
-      return {
-        key: textOf(event.key),
-        revision: event.revision,
-        ...(event.last ? { last: true } : {}),
-        ...stampOf(event),
-      }
+      return changeOf(event, {})
     case 'progress':
       return { revision: event.revision }
     case 'compacted':
@@ -163,14 +127,8 @@ function dataOf(event: WatchEvent): object {
   }
 }
 
-function stampOf({ time, by }: Extract<WatchEvent, { readonly key: Uint8Array }>): object {
-  return time === undefined ? {} : { time: new Date(time).toISOString(), by }
-}
-
-function textOf(key: Uint8Array): string {
-  return bufferOf(key).toString()
-}
-
-function bufferOf(bytes: Uint8Array): Buffer {
-  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength)
+function changeOf(event: Extract<WatchEvent, { readonly key: Uint8Array }>, record: object): object {
+  const { revision, last, time, by } = event
+  const stamp = time === undefined ? {} : { time: new Date(time).toISOString(), by }
+  return { key: keyText(event), revision, ...record, last: last || undefined, ...stamp }
 }

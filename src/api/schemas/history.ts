@@ -3,11 +3,8 @@
 import { historyLimits } from '../../protocol/history.ts'
 import * as Type from '../../protocol/json-schema.ts'
 import { HolderId } from './admin.ts'
+import { closed, flag, limit, text } from './fields.ts'
 import { ReadQuery } from './keys.ts'
-
-const closed = { additionalProperties: false } as const
-const text = (description: string) => Type.Optional(Type.String({ description }))
-const flag = (description: string) => Type.Optional(Type.Boolean({ description }))
 
 const selection = {
   key: text('Only this key; excludes prefix'),
@@ -16,45 +13,37 @@ const selection = {
   by: text('Only changes by the token with this name'),
   includeMinted: flag('With `by`: also changes by the tokens that it has minted'),
   values: flag('With values, in base64'),
-  limit: Type.Optional(
-    Type.Integer({
-      minimum: 1,
-      maximum: historyLimits.max,
-      description: `The maximum number of items; ${historyLimits.default} by default. Pages are bounded by bytes too`,
-    }),
+  limit: limit(
+    historyLimits.max,
+    `The maximum number of items; ${historyLimits.default} by default. Pages are bounded by bytes too`,
   ),
   cursor: text('From the previous page, with the same query'),
   ...ReadQuery.properties,
 }
 
-export const HistoryQuery = Type.Object(
-  {
-    ...selection,
-    to: text('Only changes up to this revision or time'),
-    order: Type.Optional(
-      Type.Enum(['newest', 'oldest'], {
-        title: 'HistoryOrder',
-        description: 'Which change comes first; newest by default',
-      }),
-    ),
-  },
-  closed,
-)
+export const HistoryQuery = closed({
+  ...selection,
+  to: text('Only changes up to this revision or time'),
+  order: Type.Optional(
+    Type.Enum(['newest', 'oldest'], {
+      title: 'HistoryOrder',
+      description: 'Which change comes first; newest by default',
+    }),
+  ),
+})
 
-export const ChangedKeysQuery = Type.Object(
-  { ...selection, deleted: flag('Only keys whose last change removed them') },
-  closed,
-)
+export const ChangedKeysQuery = closed({
+  ...selection,
+  deleted: flag('Only keys whose last change removed them'),
+})
 
-export const PurgeQuery = Type.Object(
-  {
-    key: Type.String({ description: 'The key whose earlier values are removed' }),
-    cursor: text('From the previous response'),
-  },
-  closed,
-)
+export const PurgeQuery = closed({
+  key: Type.String({ description: 'The key whose earlier values are removed' }),
+  cursor: text('From the previous response'),
+})
 
-export const AppPurgeQuery = Type.Object(
-  { ...PurgeQuery.properties, user: Type.Optional(HolderId), bot: Type.Optional(HolderId) },
-  closed,
-)
+export const AppPurgeQuery = closed({
+  ...PurgeQuery.properties,
+  user: Type.Optional(HolderId),
+  bot: Type.Optional(HolderId),
+})

@@ -1,29 +1,20 @@
 // The schemas of requests for keys and members. They validate, and `/openapi.json` is made from them. Responses are in `src/protocol`.
 
 import * as Type from '../../protocol/json-schema.ts'
-import { delimiterLimits } from '../../protocol/levels.ts'
+import { countLimits, delimiterLimits } from '../../protocol/levels.ts'
 import { pageLimits } from '../../protocol/rest.ts'
-
-/** The largest integer that JavaScript represents exactly. */
-const maxRevision = Number.MAX_SAFE_INTEGER
+import { closed, flag, limit, position, text } from './fields.ts'
 
 export const StoreParams = Type.Object({ store: Type.String({ description: 'The name of a store' }) })
 
 const seen = (header: string) =>
-  Type.Optional(
-    Type.Integer({
-      minimum: 0,
-      maximum: maxRevision,
-      description: `With maxStale: the highest ${header} that the client has seen. A node that is behind it does a linearizable read`,
-    }),
+  position(
+    `With maxStale: the highest ${header} that the client has seen. A node that is behind it does a linearizable read`,
   )
 
 const stalenessParameters = {
-  maxStale: Type.Optional(
-    Type.String({
-      description:
-        'A duration such as 100ms. The read reflects every write acknowledged more than that long ago',
-    }),
+  maxStale: text(
+    'A duration such as 100ms. The read reflects every write acknowledged more than that long ago',
   ),
   seenIndex: seen('Trivet-Index'),
   seenRevision: seen('Trivet-Revision'),
@@ -39,56 +30,36 @@ const readParameters = {
         'linearizable (the default) reflects every write acknowledged before; stale answers from this node alone, even without a leader',
     }),
   ),
-  minRevision: Type.Optional(
-    Type.Integer({
-      minimum: 0,
-      maximum: maxRevision,
-      description: 'Wait until this node has applied that revision',
-    }),
-  ),
+  minRevision: position('Wait until this node has applied that revision'),
 }
 
-const closed = { additionalProperties: false } as const
+export const ReadQuery = closed(readParameters)
 
-export const ReadQuery = Type.Object(readParameters, closed)
+export const StalenessQuery = closed(stalenessParameters)
 
-export const StalenessQuery = Type.Object(stalenessParameters, closed)
+const at = text('Read the store as it was at this revision or time (ISO 8601 with a zone)')
 
-const at = Type.Optional(
-  Type.String({ description: 'Read the store as it was at this revision or time (ISO 8601 with a zone)' }),
-)
+export const KeyReadQuery = closed({ ...readParameters, at })
 
-export const KeyReadQuery = Type.Object({ ...readParameters, at }, closed)
-
-export const NoQuery = Type.Object({}, closed)
-
-const Ttl = Type.String({
-  description: 'A duration such as 500ms, 30s, 15m, 24h or 7d, from 1ms to 3650d; none; or for a set keep',
-})
+export const NoQuery = closed({})
 
 /** How long a written key lasts. Without any, a set uses the store's default; a touch needs one. */
-const lifetime = {
-  ttl: Type.Optional(Ttl),
-  lease: Type.Optional(
-    Type.String({ description: 'The id of a lease to attach the key to, instead of a ttl' }),
-  ),
-  expires: Type.Optional(
-    Type.String({
-      description: 'The time of expiry, instead of a ttl: 2027-01-31T12:00:00.000Z',
-    }),
-  ),
+export const lifetime = {
+  ttl: text('A duration such as 500ms, 30s, 15m, 24h or 7d, from 1ms to 3650d; none; or for a set keep'),
+  lease: text('The id of a lease to attach the key to, instead of a ttl'),
+  expires: text('The time of expiry, instead of a ttl: 2027-01-31T12:00:00.000Z'),
 }
 
-export const LifetimeQuery = Type.Object(lifetime, closed)
+export const LifetimeQuery = closed(lifetime)
 
-export const LeaseQuery = Type.Object({ lease: lifetime.lease }, closed)
+export const LeaseQuery = closed({ lease: lifetime.lease })
 
-export const IncrementRequest = Type.Object(
+export const IncrementRequest = closed(
   {
     delta: Type.Optional(
       Type.Union(
         [
-          Type.Integer({ minimum: Number.MIN_SAFE_INTEGER, maximum: maxRevision }),
+          Type.Integer({ minimum: Number.MIN_SAFE_INTEGER, maximum: Number.MAX_SAFE_INTEGER }),
           Type.String({ pattern: '^(0|-?[1-9][0-9]{0,18})$' }),
         ],
         { description: 'The amount to add, 1 by default; beyond 2^53 as decimal text. Signed, 64 bits' },
@@ -96,63 +67,60 @@ export const IncrementRequest = Type.Object(
     ),
     ...lifetime,
   },
-  { title: 'IncrementRequest', ...closed },
+  'IncrementRequest',
 )
 
 const bounds = {
-  prefix: Type.Optional(Type.String({ description: 'Only keys that begin with this' })),
-  start: Type.Optional(Type.String({ description: 'Only keys from this one on, by bytes' })),
-  end: Type.Optional(Type.String({ description: 'Only keys before this one, by bytes' })),
+  prefix: text('Only keys that begin with this'),
+  start: text('Only keys from this one on, by bytes'),
+  end: text('Only keys before this one, by bytes'),
 }
 
-export const RangeQuery = Type.Object(
-  {
-    ...bounds,
-    all: Type.Optional(
-      Type.Boolean({ description: 'Deletes all keys of the store; excludes prefix, start and end' }),
-    ),
-  },
-  closed,
-)
+export const RangeQuery = closed({
+  ...bounds,
+  all: flag('Deletes all keys of the store; excludes prefix, start and end'),
+})
 
-export const ListQuery = Type.Object(
-  {
-    ...bounds,
-    delimiter: Type.Optional(
-      Type.Array(Type.String({ minLength: 1 }), {
-        maxItems: delimiterLimits.count,
-        description:
-          'Group the keys that contain this after the prefix into `prefixes`; may be given several times',
-      }),
-    ),
-    reverse: Type.Optional(Type.Boolean({ description: 'From the last key to the first' })),
-    limit: Type.Optional(
-      Type.Integer({
-        minimum: 1,
-        maximum: pageLimits.keys,
-        description: `The maximum number of keys; ${pageLimits.defaultKeys} by default. Pages are bounded by bytes too`,
-      }),
-    ),
-    cursor: Type.Optional(Type.String({ description: 'From the previous page, with the same query' })),
-    values: Type.Optional(Type.Boolean({ description: 'With the value of each key, in base64' })),
-    ...readParameters,
-    at,
-  },
-  closed,
-)
+export const ListQuery = closed({
+  ...bounds,
+  delimiter: Type.Optional(
+    Type.Array(Type.String({ minLength: 1 }), {
+      maxItems: delimiterLimits.count,
+      description:
+        'Group the keys that contain this after the prefix into `prefixes`; may be given several times',
+    }),
+  ),
+  reverse: flag('From the last key to the first'),
+  limit: limit(
+    pageLimits.keys,
+    `The maximum number of keys; ${pageLimits.defaultKeys} by default. Pages are bounded by bytes too`,
+  ),
+  cursor: text('From the previous page, with the same query'),
+  values: flag('With the value of each key, in base64'),
+  ...readParameters,
+  at,
+})
 
-export const ForceQuery = Type.Object(
-  {
-    force: Type.Optional(
-      Type.Boolean({ description: 'Even if the remaining voters may be too few for a quorum' }),
-    ),
-  },
-  closed,
-)
+export const CountQuery = closed({
+  ...bounds,
+  delimiter: ListQuery.properties.delimiter,
+  limit: limit(
+    countLimits.prefixes,
+    `With a delimiter, the maximum number of prefixes; ${countLimits.defaultPrefixes} by default`,
+  ),
+  at,
+  consistency: readParameters.consistency,
+  minRevision: readParameters.minRevision,
+  ...stalenessParameters,
+})
+
+export const ForceQuery = closed({
+  force: flag('Even if the remaining voters may be too few for a quorum'),
+})
 
 export const MemberParams = Type.Object({ id: Type.String({ description: 'The id of a member' }) })
 
-export const NewMember = Type.Object(
+export const NewMember = closed(
   {
     id: Type.String({ minLength: 1, description: 'Its name: `n4`' }),
     http: Type.String({ minLength: 1, description: 'Where clients reach it: `http://10.0.0.4:7001`' }),
@@ -164,20 +132,17 @@ export const NewMember = Type.Object(
       pattern: '^12D3KooW[1-9A-HJ-NP-Za-km-z]{44}$',
       description: 'Its peer id, as `trivet keygen` prints it',
     }),
-    readOnly: Type.Optional(
-      Type.Boolean({
-        description:
-          'As a read replica, which never votes. Default: as the member that it replaces, otherwise false',
-      }),
+    readOnly: flag(
+      'As a read replica, which never votes. Default: as the member that it replaces, otherwise false',
     ),
     replaces: Type.Optional(
       Type.String({ minLength: 1, description: 'The id of a member to remove in the same change' }),
     ),
   },
-  { title: 'NewMember', ...closed },
+  'NewMember',
 )
 
-export const HandoverRequest = Type.Object(
+export const HandoverRequest = closed(
   { to: Type.String({ minLength: 1, description: 'The id of the new leader' }) },
-  { title: 'HandoverRequest', ...closed },
+  'HandoverRequest',
 )

@@ -1,6 +1,7 @@
 // The OpenAPI 3.1 document: generated from the schemas of the routes, with the parts of HTTP that are not JSON added here.
 
 import swagger from '@fastify/swagger'
+import type { FastifyInstance } from 'fastify'
 import type { TSchema } from 'typebox'
 import { Problem } from '../../protocol/problem.ts'
 import {
@@ -10,10 +11,9 @@ import {
   headers as ourHeaders,
   problemType,
 } from '../../protocol/rest.ts'
-import type { App } from '../app.ts'
 import { nameSchemas } from './named-schemas.ts'
 
-const requestHeaders = {
+const requestHeaders: Readonly<Record<string, string>> = {
   'if-match':
     'Only if the key is at one of these revisions, or with * if it exists: `"17"`. A `W/` from a proxy is ignored',
   'if-none-match':
@@ -24,45 +24,25 @@ const requestHeaders = {
     '`<id>; seq=<n>; acked=<m>`: the n-th write of a session. A retry gets the first response; outcomes up to `acked` are forgotten',
   'last-event-id': 'Resume after the event with this id',
   'trivet-timeout': 'How long the node may take: a duration from 10ms to 60s, 5s by default',
-} as const
+}
 
 /** What a route tells the document besides its validating schemas. */
-type Notes = {
-  /** The path ends in a key. */
-  readonly key?: boolean
-  readonly headers?: readonly (keyof typeof requestHeaders)[]
-  /** The body is a value: any bytes of any type. */
-  readonly takesValue?: boolean
-  readonly returnsValue?: boolean
-  /** The route can also answer with a stream of lines of this schema, instead of a page of JSON. */
-  readonly returnsLines?: TSchema
-  /** The body and its response are operations, in JSON or MessagePack. */
-  readonly operations?: { readonly takes: TSchema; readonly responses: TSchema }
-  /** Answers that are plain text, by status. */
-  readonly texts?: Readonly<Record<number, TSchema>>
-  /** The response is a stream of server-sent events. */
-  readonly returnsEvents?: boolean
-  /** The body of the request, or of the response, is a stream of bytes: what they are. */
-  readonly takesBytes?: string
-  readonly returnsBytes?: string
+export type Notes = {
+  readonly headers?: readonly string[]
+  readonly body?: object
+  /** By status. */
+  readonly response?: Readonly<Record<number, object>>
+  readonly security?: readonly []
 }
 
-/** The part of a route's schema with its responses by status, and notes that only the document needs. */
-export function documented<Responses extends Readonly<Record<number, TSchema>> = Record<never, never>>(
-  options: Notes & { readonly responses?: Responses },
-): { readonly response: Responses; readonly notes: Notes } {
-  const { responses = {} as Responses, ...notes } = options
-  return { response: responses, notes }
-}
-
-const eventStream = {
+export const eventStream = {
   description:
     'Events: set, delete, expire, progress; at the end lagged, compacted, revoked, store-dropped or closing',
   content: { 'text/event-stream': { schema: { type: 'string' } } },
 }
 
 /** A value may have any type. Generators skip the wildcard, so a concrete type comes first. */
-const anyValue = {
+export const anyValue = {
   content: { ...octets('Any bytes').content, '*/*': { schema: { description: 'Any bytes' } } },
 }
 
@@ -74,6 +54,15 @@ const valueHeaders = {
     description: 'Absent if the key does not expire',
   },
   [ourHeaders.leased]: { type: 'string', description: '`true` if the key is attached to a lease' },
+}
+
+export const valueResponses = {
+  200: {
+    description: 'The value, with the Content-Type it was stored with',
+    headers: valueHeaders,
+    ...anyValue,
+  },
+  304: { description: 'The client already has this revision', type: 'null' },
 }
 
 const problemHeaders = {
@@ -120,7 +109,7 @@ function groupOf(url: string): string {
 }
 
 /** Adds the generator. Must be called before routes are added, because it listens for them. */
-export function addOpenapi(app: App, version: string): void {
+export function addOpenapi(app: FastifyInstance, version: string): void {
   app.register(swagger, {
     // A generator would make a type of each enum with one value.
     convertConstToEnum: false,
@@ -182,75 +171,45 @@ function transformRoute(routeSchema: object, url: string): { schema: object; url
   const { notes = {}, ...schema } = routeSchema as {
     notes?: Notes
     params?: { properties: object; required: readonly string[] }
-    response?: object
   }
-  const names = notes.headers ?? []
+  const { headers = [], ...replaced } = notes
+  const hasKey = url.includes('/keys/-')
   return {
-    url: notes.key === true ? url.replace(/\/keys\/-/, '/keys/:key') : url,
+    url: url.replace('/keys/-', '/keys/:key'),
     schema: {
       ...schema,
       ...('hide' in schema ? {} : { tags: [groupOf(url)] }),
-      ...(notes.key === true ? { params: withKey(schema.params) } : {}),
-      ...(names.length === 0 ? {} : { headers: headerSchema(names) }),
-      ...(notes.takesValue === true ? { body: anyValue } : {}),
-      ...(notes.texts === undefined ? {} : { response: asTexts(notes.texts) }),
-      ...(notes.returnsEvents === true ? { response: { 200: eventStream } } : {}),
-      ...(notes.takesBytes === undefined ? {} : { body: octets(notes.takesBytes) }),
-      ...(notes.returnsBytes === undefined
-        ? {}
-        : { response: { 200: { description: notes.returnsBytes, ...octets(notes.returnsBytes) } } }),
-      ...(notes.returnsValue === true
-        ? {
-            response: {
-              200: {
-                description: 'The value, with the Content-Type it was stored with',
-                headers: valueHeaders,
-                ...anyValue,
-              },
-              304: { description: 'The client already has this revision', type: 'null' },
-            },
-          }
-        : {}),
-      ...(notes.operations === undefined
-        ? {}
-        : {
-            body: inBothForms(notes.operations.takes),
-            response: {
-              200: { description: 'In the form of the request', ...inBothForms(notes.operations.responses) },
-            },
-          }),
-      ...(notes.returnsLines === undefined
-        ? {}
-        : { response: withLines(schema.response, notes.returnsLines) }),
+      ...(hasKey ? { params: withKey(schema.params) } : {}),
+      ...(headers.length === 0 ? {} : { headers: headerSchema(headers) }),
+      ...replaced,
     },
   }
 }
 
-function inBothForms(schema: TSchema): { readonly content: object } {
-  return { content: { 'application/json': { schema }, [msgpackType]: { schema } } }
-}
-
-/** The 200 answer of a listing, as a page or as lines. */
-function withLines(response: object | undefined, line: TSchema): object {
-  const page = response !== undefined && '200' in response ? response[200] : {}
+/** For a body and its response that are in JSON or MessagePack. */
+export function inBothForms(body: TSchema, result: TSchema): Notes {
+  const forms = (schema: TSchema) => ({
+    content: { 'application/json': { schema }, [msgpackType]: { schema } },
+  })
   return {
-    200: {
-      description: 'One JSON object, or with `Accept: application/x-ndjson` a stream of lines',
-      content: { 'application/json': { schema: page }, [ndjsonType]: { schema: line } },
-    },
+    body: forms(body),
+    response: { 200: { description: 'In the form of the request', ...forms(result) } },
   }
 }
 
-function asTexts(texts: Readonly<Record<number, TSchema>>): object {
-  return Object.fromEntries(
-    Object.entries(texts).map(([status, schema]) => [
-      status,
-      { description: Reflect.get(schema, 'description'), content: { 'text/plain': { schema } } },
-    ]),
-  )
+/** For a route that can also answer with a stream of lines. */
+export function pageOrLines(page: TSchema, line: TSchema): Notes {
+  const description = 'One JSON object, or with `Accept: application/x-ndjson` a stream of lines'
+  const content = { 'application/json': { schema: page }, [ndjsonType]: { schema: line } }
+  return { response: { 200: { description, content } } }
 }
 
-function octets(description: string): { readonly content: object } {
+export function plainText(schema: TSchema): Notes {
+  const description: unknown = Reflect.get(schema, 'description')
+  return { response: { 200: { description, content: { 'text/plain': { schema } } } } }
+}
+
+export function octets(description: string): { readonly content: object } {
   return { content: { [defaultContentType]: { schema: { type: 'string', format: 'binary', description } } } }
 }
 
@@ -266,7 +225,7 @@ function withKey(params: { properties: object; required: readonly string[] } | u
   }
 }
 
-function headerSchema(names: readonly (keyof typeof requestHeaders)[]): object {
+function headerSchema(names: readonly string[]): object {
   const properties = Object.fromEntries(
     names.map((name) => [name, { type: 'string', description: requestHeaders[name] }]),
   )

@@ -4,11 +4,10 @@ import * as Type from '../../protocol/json-schema.ts'
 import { Problem } from '../../protocol/problem.ts'
 import { operationLimits } from '../../protocol/rest.ts'
 import type { KeyCommand } from '../../store/model/types.ts'
-
-const closed = { additionalProperties: false } as const
+import { closed, flag, text } from './fields.ts'
+import { lifetime as keyLifetime } from './keys.ts'
 
 const Bytes = Type.String({ description: 'Base64; in MessagePack a byte string' })
-const Ttl = Type.String({ description: 'A duration such as 30s; none; or for a set keep' })
 const Delta = Type.Union([Type.Integer(), Type.String()], {
   description: 'Signed, 64 bits; beyond 2^53 decimal text, or in MessagePack such an integer',
 })
@@ -18,21 +17,11 @@ const key = {
   key: Type.String({ description: 'Up to 4,096 bytes of UTF-8; it may be empty' }),
 }
 
-const lifetime = {
-  ttl: Type.Optional(Ttl),
-  lease: Type.Optional(
-    Type.String({ description: 'The id of a lease to attach the key to, instead of a ttl' }),
-  ),
-  expires: Type.Optional(
-    Type.String({
-      description: 'The time of expiry, instead of a ttl: 2027-01-31T12:00:00.000Z',
-    }),
-  ),
-}
+const lifetime = { ...keyLifetime, ttl: text('A duration such as 30s; none; or for a set keep') }
 
 const content = {
   value: Type.Optional(Bytes),
-  text: Type.Optional(Type.String({ description: 'Stored as text/plain; charset=utf-8' })),
+  text: text('Stored as text/plain; charset=utf-8'),
   json: Type.Optional(
     Type.Unknown({
       description: 'Stored as application/json, as written but without whitespace between tokens',
@@ -52,7 +41,7 @@ const writes = {
 
 const batchOptions = {
   ifRevision: Type.Optional(Type.Integer({ minimum: 1, description: 'Only if the key is at this revision' })),
-  ifAbsent: Type.Optional(Type.Boolean({ description: 'true: only if the key does not exist' })),
+  ifAbsent: flag('true: only if the key does not exist'),
   seq: Type.Optional(Type.Integer({ minimum: 1, description: 'Its number in the session of the batch' })),
 }
 
@@ -61,75 +50,64 @@ function titleOf(op: string): string {
 }
 
 const reads = (['get', 'head', 'exists'] as const).map((op) =>
-  Type.Object({ op: Type.Literal(op), ...key }, { title: titleOf(op), ...closed }),
+  closed({ op: Type.Literal(op), ...key }, titleOf(op)),
 )
 
 function writeSchemas(titlePrefix: string, options: Type.Properties): Type.Schema[] {
   return Object.entries(writes).map(([op, fields]) =>
-    Type.Object(
-      { op: Type.Literal(op), ...key, ...fields, ...options },
-      { title: titlePrefix + titleOf(op), ...closed },
-    ),
+    closed({ op: Type.Literal(op), ...key, ...fields, ...options }, titlePrefix + titleOf(op)),
   )
 }
 
 const maxItems = operationLimits.operations
 
-export const BatchRequest = Type.Object(
+export const BatchRequest = closed(
   { operations: Type.Array(Type.Union([...reads, ...writeSchemas('Batch', batchOptions)]), { maxItems }) },
-  { title: 'BatchRequest', ...closed },
+  'BatchRequest',
 )
 
-const DeletePrefix = Type.Object(
+const DeletePrefix = closed(
   { op: Type.Literal('deletePrefix'), store: key.store, prefix: Type.String({ minLength: 1 }) },
-  { title: 'DeletePrefixOperation', ...closed },
+  'DeletePrefixOperation',
 )
 
 const Condition = Type.Union([
-  Type.Object(
-    { ...key, revision: Type.Integer({ minimum: 0, description: '0: absent' }) },
-    { title: 'RevisionCondition', ...closed },
-  ),
-  Type.Object({ ...key, exists: Type.Boolean() }, { title: 'ExistsCondition', ...closed }),
-  Type.Object({ ...key, value: Bytes }, { title: 'ValueCondition', ...closed }),
+  closed({ ...key, revision: Type.Integer({ minimum: 0, description: '0: absent' }) }, 'RevisionCondition'),
+  closed({ ...key, exists: Type.Boolean() }, 'ExistsCondition'),
+  closed({ ...key, value: Bytes }, 'ValueCondition'),
 ])
 
 const branch = Type.Optional(
   Type.Array(Type.Union([...reads, ...writeSchemas('', {}), DeletePrefix]), { maxItems }),
 )
 
-export const TransactionRequest = Type.Object(
+export const TransactionRequest = closed(
   {
     if: Type.Optional(Type.Array(Condition, { maxItems })),
     // biome-ignore lint/suspicious/noThenProperty: the contract's name for it; a schema is never awaited.
     then: branch,
     else: branch,
   },
-  { title: 'TransactionRequest', ...closed },
+  'TransactionRequest',
 )
 
 /** One object for all operations, because generated clients cannot tell the members of a union apart without a field that names them. */
 const result = {
-  found: Type.Optional(Type.Boolean({ description: 'get, head: whether the key exists' })),
-  exists: Type.Optional(Type.Boolean({ description: 'exists: whether the key exists' })),
+  found: flag('get, head: whether the key exists'),
+  exists: flag('exists: whether the key exists'),
   revision: Type.Optional(
     Type.Integer({ minimum: 0, description: 'The revision of the key, or of the write' }),
   ),
-  value: Type.Optional(
-    Type.String({
-      description:
-        'get: base64, in MessagePack a byte string. increment: decimal text, in MessagePack an integer',
-    }),
+  value: text(
+    'get: base64, in MessagePack a byte string. increment: decimal text, in MessagePack an integer',
   ),
-  contentType: Type.Optional(Type.String({ description: 'get, head: the media type of the value' })),
+  contentType: text('get, head: the media type of the value'),
   expires: Type.Optional(
     Type.String({ format: 'date-time', description: 'get, head, touch: when the key expires' }),
   ),
-  leased: Type.Optional(Type.Boolean({ description: 'get, head: set if the key is attached to a lease' })),
-  created: Type.Optional(Type.Boolean({ description: 'set: whether the key is new' })),
-  changed: Type.Optional(
-    Type.Boolean({ description: 'set: false if the key already had these bytes and this type' }),
-  ),
+  leased: flag('get, head: set if the key is attached to a lease'),
+  created: flag('set: whether the key is new'),
+  changed: flag('set: false if the key already had these bytes and this type'),
   deleted: Type.Optional(
     Type.Union([Type.Boolean(), Type.Integer()], {
       description: 'delete: whether the key existed. deletePrefix: the number of keys',

@@ -2,6 +2,7 @@
 
 import * as Type from '../../protocol/json-schema.ts'
 import { maxWatchRanges } from '../../protocol/rest.ts'
+import { closed, flag } from './fields.ts'
 
 /** A position in the order of all changes: `<revision>` or `<revision>.<n>`. */
 export const positionPattern = '^(0|[1-9]\\d{0,15})(\\.[1-9]\\d{0,9})?$'
@@ -10,21 +11,16 @@ function repeated(description: string) {
   return Type.Optional(Type.Array(Type.String(), { maxItems: maxWatchRanges, description }))
 }
 
-export const WatchQuery = Type.Object(
-  {
-    prefix: repeated('Only keys that begin with this; may be given several times'),
-    key: repeated('Only this key; may be given several times'),
-    from: Type.Optional(
-      Type.String({
-        pattern: positionPattern,
-        description:
-          'Begin after this position: the id of an event, or the revision of a read. Last-Event-ID wins over it',
-      }),
-    ),
-    snapshot: Type.Optional(
-      Type.Boolean({ description: 'Begin with every current key, as set events without an id' }),
-    ),
-    values: Type.Optional(Type.Boolean({ description: 'Events come with their values' })),
-  },
-  { additionalProperties: false },
-)
+export const WatchQuery = closed({
+  prefix: repeated('Only keys that begin with this; may be given several times'),
+  key: repeated('Only this key; may be given several times'),
+  from: Type.Optional(
+    Type.String({
+      pattern: positionPattern,
+      description:
+        'Begin after this position: the id of an event, or the revision of a read. Last-Event-ID wins over it',
+    }),
+  ),
+  snapshot: flag('Begin with every current key, as set events without an id'),
+  values: flag('Events come with their values'),
+})

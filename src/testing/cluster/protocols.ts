@@ -17,7 +17,7 @@ export const rest: Protocol = {
   async serve(options) {
     // Without the metrics of the process, because their observers would outlive the cluster.
     const gatherMetrics = async () => ({ servers: [await api.counted()], text: '' })
-    const api: Api = await createApi({ ...options, shared: { gatherMetrics } })
+    const api: Api = await createApi({ ...options, gatherMetrics })
     return api
   },
   // The SDK opens a session before its first write, and that is not the write that a test means.

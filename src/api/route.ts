@@ -1,0 +1,159 @@
+// Declares a route. Its rule supplies the gate and the headers of the OpenAPI document, and its schemas type the handler.
+
+import assert from 'node:assert/strict'
+import type { FastifyInstance, FastifyReply, FastifyRequest, RouteOptions } from 'fastify'
+import type { Reservation } from '../budget/reservation.ts'
+import type { Schema } from '../protocol/json-schema.ts'
+import type { Change } from '../service/admin.ts'
+import type { Logger } from '../service/listening.ts'
+import type { Permit } from '../service/permit.ts'
+import type { BatchHandler } from './batch-handler.ts'
+import { idempotencyHeaders, parseIdempotency } from './codec/idempotency.ts'
+import type { Rule } from './gate.ts'
+import type { DirectResponse } from './http/direct-response.ts'
+import type { KeyStreams } from './http/key-streams.ts'
+import { reservationFor } from './http/request-reservation.ts'
+import type { Streams } from './http/streams.ts'
+import type { HandlerDependencies, KeyHandler } from './key-handler.ts'
+import { NoQuery, StoreParams } from './schemas/keys.ts'
+import type { Notes } from './schemas/openapi.ts'
+
+declare module 'fastify' {
+  interface FastifyContextConfig {
+    /** The handler reads the body itself, after every check that does not need it. */
+    readsBody?: boolean
+  }
+}
+
+/** The parts of the server that every route can use. */
+export type RouteContext = HandlerDependencies & {
+  readonly keyHandler: KeyHandler
+  readonly batchHandler: BatchHandler
+  readonly keyStreams: KeyStreams
+  readonly streams: Streams
+  readonly logger: Logger
+}
+
+/** A request that has passed the gate and the schemas of its route. */
+export type RouteCall<Params = unknown, Query = unknown, Body = unknown> = RouteContext & {
+  readonly params: Params
+  readonly query: Query
+  readonly body: Body
+  readonly request: FastifyRequest
+  readonly reply: FastifyReply
+  readonly response: DirectResponse
+  /** Only on routes that need a token. It reads `at` the point in the query, and this node has applied its `minRevision`. */
+  readonly permit: Permit
+  /** The permit with the client's name for the write. Throws for a malformed idempotency header. */
+  readonly change: () => Change
+  /** An empty reservation for the response, which ends when that is sent. */
+  readonly reserve: () => Reservation
+}
+
+/** A value whose optional fields may also be undefined, because the serializer leaves those out. */
+type Sent<Value> = Value extends object
+  ? {
+      readonly [Name in keyof Value]: Sent<Value[Name]> | (undefined extends Value[Name] ? undefined : never)
+    }
+  : Value
+
+type Route<Params, Query, Body, Result> = Pick<
+  RouteOptions,
+  'method' | 'url' | 'preValidation' | 'preHandler'
+> & {
+  readonly rule: Rule
+  /** A route without one is not in the document. */
+  readonly operationId?: string
+  readonly summary?: string
+  /** Default: `:store` if the rule needs a grant. */
+  readonly params?: Schema<Params>
+  /** Default: no parameter is allowed. */
+  readonly query?: Schema<Query>
+  readonly body?: Schema<Body>
+  /** The longest JSON body, in bytes. Default: 64 KiB. */
+  readonly bodyLimit?: number
+  readonly readsBody?: true
+  /** The handler passes the gate, checks the query and reads the body itself, because it also serves the fast path. */
+  readonly checksItself?: true
+  /** The status of a success. Default: 200. */
+  readonly status?: 201 | 202
+  /** The result is serialized by it: fields that it does not name are left out. */
+  readonly result?: Schema<Result>
+  /** What the document says instead of what follows from the rule and the schemas. */
+  readonly document?: Notes
+  /** Returns the result, or the bytes of the response. Returns undefined if it has responded itself. */
+  readonly handler: (
+    call: RouteCall<Params, Query, Body>,
+  ) => Promise<Sent<NoInfer<Result>> | Buffer | undefined>
+}
+
+/** The `bodyLimit` of routes for data. */
+export const dataBodyBytes = 1024 * 1024
+
+/** Returns the function that adds the route to a server. */
+export function route<Params, Query, Body, Result>(declared: Route<Params, Query, Body, Result>) {
+  const {
+    method,
+    url,
+    rule,
+    bodyLimit = 64 * 1024,
+    checksItself = false,
+    readsBody = checksItself,
+  } = declared
+  const { preValidation = [], preHandler = [], status = 200, handler } = declared
+  return (app: FastifyInstance, context: RouteContext): void => {
+    app.route({
+      method,
+      url,
+      bodyLimit,
+      schema: schemaOf(declared),
+      config: { rule, readsBody },
+      attachValidation: checksItself,
+      onRequest: checksItself ? [] : context.gate.hook(rule),
+      preValidation,
+      preHandler,
+      handler: async (_request, reply) => {
+        const result = await handler((await callOf(context, reply)) as RouteCall<Params, Query, Body>)
+        if (result !== undefined) reply.code(status).send(result)
+      },
+    })
+  }
+}
+
+async function callOf(context: RouteContext, reply: FastifyReply): Promise<RouteCall> {
+  const { request } = reply
+  const { params, query, body, headers, direct: response } = request
+  const permit = response.permit && (await context.gate.permitAt(response.permit, query as object))
+  const call: RouteCall = {
+    ...context,
+    params,
+    query,
+    body,
+    request,
+    reply,
+    response,
+    get permit() {
+      assert(permit !== undefined, 'an open route has no permit')
+      return permit
+    },
+    change: () => ({ permit: call.permit, idempotency: parseIdempotency(headers) }),
+    reserve: () => reservationFor(context.service.budget.answers, response, call.permit),
+  }
+  return call
+}
+
+function schemaOf(declared: Omit<Route<unknown, unknown, unknown, unknown>, 'handler'>): object {
+  const { rule, operationId, summary, query = NoQuery, body, status = 200, result, document } = declared
+  const { need, mode, conditions = [], idempotent } = rule
+  const { params = typeof need === 'object' ? StoreParams : undefined } = declared
+  const timeout = mode === 'local' ? [] : (['trivet-timeout'] as const)
+  const headers = [...conditions, ...(idempotent ? idempotencyHeaders : []), ...timeout]
+  return {
+    ...(operationId === undefined ? { hide: true } : { operationId, summary }),
+    ...(params && { params }),
+    querystring: query,
+    ...(body && { body }),
+    response: result === undefined ? {} : { [status]: result },
+    notes: { headers, ...document },
+  }
+}

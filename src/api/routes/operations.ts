@@ -1,0 +1,64 @@
+// Many operations on any of the token's stores in one request. Those of a batch are independent. Those of a transaction take effect
+// all or none, depending on conditions.
+
+import { present } from '../../service/operations.ts'
+import { tryReadTransaction } from '../../service/read-transaction.ts'
+import { stalenessOf } from '../codec/staleness.ts'
+import { writesData } from '../gate.ts'
+import { readOperationBody, sendResults } from '../http/operation-requests.ts'
+import { takeOver } from '../http/routed-response.ts'
+import { route } from '../route.ts'
+import { KeyReadQuery, StalenessQuery } from '../schemas/keys.ts'
+import { inBothForms } from '../schemas/openapi.ts'
+import {
+  BatchRequest,
+  BatchResponse,
+  TransactionRequest,
+  TransactionResponse,
+} from '../schemas/operations.ts'
+
+const lists = ['if', 'then', 'else'] as const
+
+export const operationRoutes = [
+  route({
+    method: 'POST',
+    url: '/v1/batch',
+    rule: writesData,
+    operationId: 'executeBatch',
+    summary: 'Up to 1,000 independent operations, each as if sent alone',
+    query: KeyReadQuery,
+    checksItself: true,
+    document: inBothForms(BatchRequest, BatchResponse),
+    handler: ({ batchHandler, reply }) => batchHandler.serve(reply),
+  }),
+
+  route({
+    method: 'POST',
+    url: '/v1/transactions',
+    rule: writesData,
+    operationId: 'executeTransaction',
+    summary: 'Execute a conditional transaction on any granted stores',
+    query: StalenessQuery,
+    readsBody: true,
+    document: inBothForms(TransactionRequest, TransactionResponse),
+    handler: async (call) => {
+      const { service, change, query, reserve: openReservation, reply, response } = call
+      const { permit, idempotency } = change()
+      const staleness = stalenessOf(query)
+      const { form, fields } = await readOperationBody(response, permit, call, lists)
+      const input = { conditions: fields['if'], onSuccess: fields['then'], onFailure: fields['else'] }
+      const transaction = await service.transactions.parse(permit, input, { base64: form === 'json' })
+      const respond = ({ results, ...fields }: { readonly results: readonly object[] }) =>
+        sendResults(takeOver(reply), form, { fields, results }).catch((thrown) => response.fail(thrown))
+      // The log must remember a transaction that the client has named.
+      if (staleness !== undefined && idempotency === undefined) {
+        const read = await tryReadTransaction(service, permit, transaction, { staleness, openReservation })
+        if (read !== undefined) return respond(read)
+      }
+      const write = await service.transactions.execute(permit, transaction, { idempotency, openReservation })
+      const { succeeded, revision, results } = response.unwrap(write)
+      const executed = { succeeded, revision, results: results.map(present) }
+      return respond(executed)
+    },
+  }),
+]
