@@ -1,7 +1,7 @@
 // The metrics and the page of the API's documentation: who may open them, and that they load nothing from other servers.
 
 import { expect, test } from 'vitest'
-import { ResponseDurations } from '../../src/api/metrics/response-durations.ts'
+import { Durations, histogram } from '../../src/api/metrics/durations.ts'
 import { TrivetError } from '../../src/protocol/errors.ts'
 import type { Token } from '../../src/store/model/types.ts'
 import { eventually } from '../../src/testing/eventually.ts'
@@ -234,10 +234,12 @@ test('a trace is propagated to the response and the log', async () => {
 })
 
 test('a duration counts in the first bucket that fits, and a longer one only in +Inf', () => {
-  const durations = new ResponseDurations()
+  const durations = new Durations(JSON.stringify)
   const labels = { method: 'GET', route: 'none', status: 404 }
   for (const seconds of [0.001, 0.002, 61]) durations.add(labels, seconds)
-  const { values } = durations.json as { values: { labels: { le?: unknown }; value: number }[] }
+  const { values } = histogram('durations', '', durations.series) as {
+    values: { labels: { le?: unknown }; value: number }[]
+  }
   const upTo = (le: unknown) => values.find((one) => one.labels.le === le)?.value
   expect([0.001, 0.0025, 60, '+Inf'].map(upTo)).toEqual([1, 2, 2, 3])
 })

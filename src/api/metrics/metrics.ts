@@ -1,98 +1,61 @@
-// Metrics for Prometheus: the figures of the node at the time of the scrape, the counters of HTTP, and the process.
+// Metrics for Prometheus: the figures of the node at the time of the scrape, the counters of HTTP and Redis, and the process.
 
-import { AggregatorRegistry, Counter, collectDefaultMetrics, Gauge, Registry } from 'prom-client'
-import type { NodeMetrics } from '../../node/node-api.ts'
+import { AggregatorRegistry, collectDefaultMetrics, Registry } from 'prom-client'
 import type { ErrorCode } from '../../protocol/errors.ts'
 import type { Service } from '../../service/service.ts'
-import type { Status } from '../../service/status.ts'
-import { type Figure, figures, type ServerFigures } from './node-metrics.ts'
-import { RedisMetrics } from './redis-metrics.ts'
-import { ResponseDurations } from './response-durations.ts'
+import { Durations, histogram } from './durations.ts'
+import { appendMetrics, by, counter, gauge, nodeMetrics, type ServerFigures } from './node-metrics.ts'
 
 /** What one of the servers of a node has counted. */
 export type ServerCounters = {
   /** As prom-client's registries exchange them. */
-  readonly responses: readonly object[]
+  readonly responses: object[]
   readonly connections: number
 }
 
 /** The counters of all servers of a node, and the metrics of its process in the text format of Prometheus. */
 export type ProcessMetrics = { readonly servers: readonly ServerCounters[]; readonly text: string }
 
-/** The metrics of one server. */
+type ResponseLabels = { readonly method: string; readonly route: string; readonly status: number }
+
+/** The metrics of one server. A scrape adds up the counters of all servers of the node. */
 export class Metrics {
-  readonly #status: Status
+  readonly contentType = Registry.PROMETHEUS_CONTENT_TYPE
+  readonly #service: Service
   readonly #server: () => ServerFigures
   readonly #gather: () => Promise<ProcessMetrics>
-  /** What is counted for responses. A scrape adds up the counters of all servers of the node. */
-  readonly #responses = new Registry()
-  readonly redis = new RedisMetrics(this.#responses)
-  readonly #registry = new Registry()
-  readonly #shown: readonly { readonly figure: Figure; readonly metric: Gauge | Counter }[]
-  readonly #durations = new ResponseDurations()
-  readonly #errors: Counter<'code'>
-  readonly #lastBackup = new Gauge({
-    name: 'trivet_last_backup_timestamp_seconds',
-    help: 'When this node last sent a complete backup; 0 if it has sent none since its start',
-    aggregator: 'max',
-    registers: [this.#responses],
-  })
+  readonly #responses = new Durations<ResponseLabels>(
+    ({ method, route, status }) => `${method}${status}${route}`,
+  )
+  readonly #commands = new Durations<{ readonly command: string }>(({ command }) => command)
+  /** The number of errors by their code. */
+  readonly #errors = { http: new Map<string, number>(), redis: new Map<string, number>() }
+  /** In seconds since 1970. */
+  #lastBackup = 0
   #process: Registry | undefined
-
-  /** `gather` is given if the server runs on a client thread. */
-  constructor(
-    { status, auth }: Service,
-    server: () => ServerFigures,
-    gather?: () => Promise<ProcessMetrics>,
-  ) {
-    const registers = [this.#registry]
-    this.#status = status
-    this.#server = server
-    this.#gather = gather ?? (() => this.#gatherHere())
-    this.#shown = figures.map((figure) => {
-      const { type, name, help, labels = [] } = figure
-      const options = { name, help, labelNames: labels, registers }
-      return { figure, metric: type === 'gauge' ? new Gauge(options) : new Counter(options) }
-    })
-    new Counter({
-      name: 'trivet_store_accesses_total',
-      help: 'Authorized accesses by token and store, over all protocols',
-      labelNames: ['token', 'store'],
-      registers: [this.#responses],
-      collect() {
-        this.reset()
-        for (const { count, ...labels } of auth.usage.counts) this.inc(labels, count)
-      },
-    })
-    this.#errors = new Counter({
-      name: 'trivet_http_errors_total',
-      help: 'Errors by code, including requests that matched no route',
-      labelNames: ['code'],
-      registers: [this.#responses],
-    })
+  /** Counts the commands and error replies of the Redis server on this thread. */
+  readonly redis = {
+    took: (command: string, milliseconds: number): void =>
+      this.#commands.add({ command }, milliseconds / 1000),
+    failed: (code: string): void => increment(this.#errors.redis, code),
   }
 
-  get contentType(): string {
-    return this.#registry.contentType
+  /** `gather` is given if the server runs on a client thread. */
+  constructor(service: Service, server: () => ServerFigures, gather?: () => Promise<ProcessMetrics>) {
+    this.#service = service
+    this.#server = server
+    this.#gather = gather ?? (() => this.#gatherHere())
   }
 
   /** All metrics as text, as of now. */
   async text(): Promise<string> {
-    const node = await this.#status.figures()
+    const node = await this.#service.status.figures()
     const { servers, text } = await this.#gather()
     const connections = servers.reduce((sum, each) => sum + each.connections, 0)
-    const server = { ...this.#server(), connections }
-    const seen = { ...node, server }
-    for (const { figure, metric } of this.#shown) {
-      metric.reset()
-      const readings = figure.read(seen)
-      // A reset gives a gauge without labels the value 0, and an alert would take that for a reading.
-      if (figure.type === 'gauge' && readings.length === 0) metric.remove({})
-      for (const [value, labels = {}] of readings) metric.inc(labels, value)
-    }
-    const responses = AggregatorRegistry.aggregate(servers.map((each) => [...each.responses]))
-    const texts = [await this.#registry.metrics(), text, await responses.metrics()]
-    return texts.join('\n') + appendText(seen.metrics.log?.appends)
+    const figures = nodeMetrics(node, { ...this.#server(), connections })
+    const counted = [...servers.map(({ responses }) => responses), appendMetrics(node.metrics)]
+    const textOf = (lists: object[][]) => AggregatorRegistry.aggregate(lists).metrics()
+    return [await textOf([figures]), text, await textOf(counted)].join('\n')
   }
 
   async #gatherHere(): Promise<ProcessMetrics> {
@@ -106,42 +69,57 @@ export class Metrics {
 
   /** What this server has counted. */
   async counted(): Promise<ServerCounters> {
-    const responses = [this.#durations.json, this.redis.json, ...(await this.#responses.getMetricsAsJSON())]
+    const { http, redis } = this.#errors
+    const accesses = [...this.#service.auth.usage.counts].map(({ count, ...labels }) => ({
+      value: count,
+      labels,
+    }))
+    const lastBackup = gauge(
+      'trivet_last_backup_timestamp_seconds',
+      'When this node last sent a complete backup; 0 if it has sent none since its start',
+      this.#lastBackup,
+    )
+    const responses = [
+      histogram(
+        'trivet_http_request_duration_seconds',
+        'Time from the request headers to the end of the response, without event streams',
+        this.#responses.series,
+      ),
+      histogram(
+        'trivet_redis_command_duration_seconds',
+        'Time from the start of a Redis command to its reply',
+        this.#commands.series,
+      ),
+      counter('trivet_redis_errors_total', 'Error replies of the Redis protocol by code', by('code', redis)),
+      { ...lastBackup, aggregator: 'max' },
+      counter(
+        'trivet_store_accesses_total',
+        'Authorized accesses by token and store, over all protocols',
+        accesses,
+      ),
+      counter(
+        'trivet_http_errors_total',
+        'Errors by code, including requests that matched no route',
+        by('code', http),
+      ),
+    ]
     return { responses, connections: this.#server().connections }
   }
 
   /** Counts a complete response that took this many milliseconds. */
-  took(
-    labels: { readonly method: string; readonly route: string; readonly status: number },
-    milliseconds: number,
-  ): void {
-    this.#durations.add(labels, milliseconds / 1000)
+  took(labels: ResponseLabels, milliseconds: number): void {
+    this.#responses.add(labels, milliseconds / 1000)
   }
 
   backupSent(): void {
-    this.#lastBackup.setToCurrentTime()
+    this.#lastBackup = Date.now() / 1000
   }
 
   failed(code: ErrorCode): void {
-    this.#errors.inc({ code })
+    increment(this.#errors.http, code)
   }
 }
 
-/**
- * The node's histogram in the text format of Prometheus. Written by hand, because prom-client's histograms cannot take
- * finished buckets.
- */
-function appendText(appends: NonNullable<NodeMetrics['log']>['appends'] | undefined): string {
-  if (appends === undefined) return ''
-  const name = 'trivet_wal_append_duration_seconds'
-  const { bounds, counts, count, sum } = appends
-  const lines = [
-    `# HELP ${name} Appends to the log, written and synced`,
-    `# TYPE ${name} histogram`,
-    ...bounds.map((bound, at) => `${name}_bucket{le="${bound / 1000}"} ${counts[at] ?? 0}`),
-    `${name}_bucket{le="+Inf"} ${count}`,
-    `${name}_sum ${sum / 1000}`,
-    `${name}_count ${count}`,
-  ]
-  return `\n${lines.join('\n')}\n`
+function increment(counts: Map<string, number>, code: string): void {
+  counts.set(code, (counts.get(code) ?? 0) + 1)
 }

@@ -2,10 +2,7 @@
 
 import type { NodeMetrics, QueueLevel } from '../../node/node-api.ts'
 import type { NodeFigures } from '../../service/status.ts'
-import { quotaFigures } from './quota-metrics.ts'
-
-/** What the figures of one scrape are read from. */
-type FigureSources = NodeFigures & { readonly server: ServerFigures }
+import { histogram } from './durations.ts'
 
 /** What the server reports of itself. */
 export type ServerFigures = {
@@ -16,281 +13,185 @@ export type ServerFigures = {
   readonly queues: readonly QueueLevel[]
 }
 
-type FigureValue = readonly [value: number, labels?: Readonly<Record<string, string>>]
+type Series = { readonly value: number; readonly labels: Readonly<Record<string, string>> }
 
-export type Figure = {
-  /** A counter only grows while the process lives. */
-  readonly type: 'gauge' | 'counter'
-  readonly name: string
-  readonly help: string
-  readonly labels?: readonly string[]
-  readonly read: (seen: FigureSources) => readonly FigureValue[]
+/** An unknown value has no series, because an alert would take a 0 for a reading. */
+export function gauge(name: string, help: string, reading: number | boolean | readonly Series[] = []) {
+  const values = typeof reading === 'object' ? reading : [{ value: Number(reading), labels: {} }]
+  return { name, help, type: 'gauge', values, aggregator: 'sum' }
 }
 
-/** No readings while the node has no Raft core yet. */
-function raft(read: (raft: NonNullable<NodeMetrics['raft']>) => readonly FigureValue[]): Figure['read'] {
-  return ({ metrics }) => (metrics.raft === undefined ? [] : read(metrics.raft))
+/** A counter only grows while the process lives. */
+export function counter(name: string, help: string, reading: number | readonly Series[] = 0) {
+  return { ...gauge(name, help, reading), type: 'counter' }
 }
 
-function log(read: (log: NonNullable<NodeMetrics['log']>) => number): Figure['read'] {
-  return ({ metrics }) => (metrics.log === undefined ? [] : [[read(metrics.log)]])
+/** One series for each value of a label. */
+export function by(label: string, values: Iterable<readonly [string, number]>): readonly Series[] {
+  return Array.from(values, ([name, value]) => ({ value, labels: { [label]: name } }))
 }
 
-function network(read: (network: NodeMetrics['network']) => number): Figure['read'] {
-  return ({ metrics }) => [[read(metrics.network)]]
+function inSeconds(milliseconds: number | undefined): number | undefined {
+  return milliseconds === undefined ? undefined : milliseconds / 1000
 }
 
-function allQueues({ metrics, server }: FigureSources): readonly QueueLevel[] {
-  return [...metrics.queues, ...server.queues]
-}
-
-/** No reading while the value is unknown. */
-function inSeconds(milliseconds: number | undefined): readonly FigureValue[] {
-  return milliseconds === undefined ? [] : [[milliseconds / 1_000]]
-}
-
-function queueLabels({ queue, unit, peer = '' }: QueueLevel): Readonly<Record<string, string>> {
-  return { queue, unit, peer }
-}
-
-export const figures: readonly Figure[] = [
-  {
-    type: 'gauge',
-    name: 'trivet_info',
-    help: 'Which node this is, and its version',
-    labels: ['node', 'version'],
-    read: ({ id, version }) => [[1, { node: id, version }]],
-  },
-  {
-    type: 'gauge',
-    name: 'trivet_ready',
-    help: 'Whether the node is ready, as /readyz reports',
-    read: ({ isReady }) => [[Number(isReady)]],
-  },
-  {
-    type: 'gauge',
-    name: 'trivet_revision',
-    help: 'The revision of the state as applied here',
-    read: ({ revision }) => [[revision]],
-  },
-  {
-    type: 'gauge',
-    name: 'trivet_store_keys',
-    help: 'Keys of each store',
-    labels: ['store'],
-    read: ({ stores }) => stores.map(({ name, keys }) => [keys, { store: name }]),
-  },
-  {
-    type: 'gauge',
-    name: 'trivet_store_bytes',
-    help: 'Keys and values of each store, in bytes',
-    labels: ['store'],
-    read: ({ stores }) => stores.map(({ name, bytes }) => [bytes, { store: name }]),
-  },
-  ...quotaFigures,
-  {
-    type: 'gauge',
-    name: 'trivet_raft_role',
-    help: '1 for the role that this node has',
-    labels: ['role'],
-    read: raft(({ role }) => [[1, { role }]]),
-  },
-  {
-    type: 'gauge',
-    name: 'trivet_raft_has_leader',
-    help: 'Whether this node knows a leader',
-    read: ({ metrics }) => [[Number(metrics.raft?.hasLeader ?? false)]],
-  },
-  {
-    type: 'gauge',
-    name: 'trivet_raft_term',
-    help: 'The current term',
-    read: raft(({ term }) => [[term]]),
-  },
-  {
-    type: 'gauge',
-    name: 'trivet_raft_last_index',
-    help: 'The last entry of the log here',
-    read: raft(({ lastIndex }) => [[lastIndex]]),
-  },
-  {
-    type: 'gauge',
-    name: 'trivet_raft_commit_index',
-    help: 'The last entry known here to be committed',
-    read: raft(({ commitIndex }) => [[commitIndex]]),
-  },
-  {
-    type: 'gauge',
-    name: 'trivet_raft_applied_index',
-    help: 'The last entry applied here',
-    read: raft(({ lastApplied }) => [[lastApplied]]),
-  },
-  {
-    type: 'gauge',
-    name: 'trivet_raft_members',
-    help: 'Members of the cluster, by kind',
-    labels: ['kind'],
-    read: raft(({ voters, learners, readReplicas }) => [
-      [voters, { kind: 'voter' }],
-      [learners, { kind: 'learner' }],
-      [readReplicas, { kind: 'read-replica' }],
+/** The metrics of one scrape, in the form in which prom-client's registries exchange them. */
+export function nodeMetrics(node: NodeFigures, server: ServerFigures): object[] {
+  const { id, version, isReady, revision, metrics } = node
+  return [
+    gauge('trivet_info', 'Which node this is, and its version', [
+      { value: 1, labels: { node: id, version } },
     ]),
-  },
-  {
-    type: 'gauge',
-    name: 'trivet_raft_is_read_replica',
-    help: '1 if this node is a read replica',
-    read: raft(({ isReadReplica }) => [[Number(isReadReplica)]]),
-  },
-  {
-    type: 'counter',
-    name: 'trivet_raft_elections_total',
-    help: 'Elections that this node has begun',
-    read: raft(({ elections }) => [[elections]]),
-  },
-  {
-    type: 'counter',
-    name: 'trivet_raft_leader_changes_total',
-    help: 'Leader changes that this node has seen',
-    read: raft(({ leaderChanges }) => [[leaderChanges]]),
-  },
-  {
-    type: 'counter',
-    name: 'trivet_wal_written_bytes_total',
-    help: 'Appended to the log, in bytes',
-    read: log(({ writtenBytes }) => writtenBytes),
-  },
-  {
-    type: 'gauge',
-    name: 'trivet_wal_retained_bytes',
-    help: 'Size of the log, in bytes',
-    read: log(({ retainedBytes }) => retainedBytes),
-  },
-  {
-    type: 'gauge',
-    name: 'trivet_wal_segments',
-    help: 'Files of the log',
-    read: log(({ segments }) => segments),
-  },
-  {
-    type: 'counter',
-    name: 'trivet_peer_sent_bytes_total',
-    help: 'Sent to peers over libp2p, in bytes',
-    read: network(({ sentBytes }) => sentBytes),
-  },
-  {
-    type: 'counter',
-    name: 'trivet_peer_received_bytes_total',
-    help: 'Received from peers over libp2p, in bytes',
-    read: network(({ receivedBytes }) => receivedBytes),
-  },
-  {
-    type: 'counter',
-    name: 'trivet_peer_dropped_messages_total',
-    help: 'Messages not sent: the outbox was full, or nobody was connected',
-    read: network(({ droppedMessages }) => droppedMessages),
-  },
-  {
-    type: 'counter',
-    name: 'trivet_peer_refused_connections_total',
-    help: 'Connections refused because the peer is not a member',
-    read: network(({ refusedConnections }) => refusedConnections),
-  },
-  {
-    type: 'counter',
-    name: 'trivet_peer_refused_streams_total',
-    help: 'Peer streams closed because of invalid messages',
-    read: network(({ refusedStreams }) => refusedStreams),
-  },
-  {
-    type: 'gauge',
-    name: 'trivet_peers_connected',
-    help: 'Other members that are connected',
-    read: network(({ connectedPeers }) => connectedPeers),
-  },
-  {
-    type: 'counter',
-    name: 'trivet_snapshot_sent_bytes_total',
-    help: 'Snapshot bytes sent to members',
-    read: ({ metrics }) => [[metrics.snapshots.sentBytes]],
-  },
-  {
-    type: 'counter',
-    name: 'trivet_snapshot_received_bytes_total',
-    help: 'Snapshot bytes received from members',
-    read: ({ metrics }) => [[metrics.snapshots.receivedBytes]],
-  },
-  {
-    type: 'counter',
-    name: 'trivet_snapshots_installed_total',
-    help: 'Snapshots installed',
-    read: ({ metrics }) => [[metrics.snapshots.installed]],
-  },
-  {
-    type: 'gauge',
-    name: 'trivet_frozen_states',
-    help: 'Frozen copies of the state that long reads hold open',
-    read: ({ metrics }) => [[metrics.frozenStates]],
-  },
-  {
-    type: 'counter',
-    name: 'trivet_repairs_total',
-    help: 'Repairs begun, by the corrupt part',
-    labels: ['what'],
-    read: ({ metrics }) => [
-      [metrics.repairs.log, { what: 'log' }],
-      [metrics.repairs.state, { what: 'state' }],
+    gauge('trivet_ready', 'Whether the node is ready, as /readyz reports', isReady),
+    gauge('trivet_revision', 'The revision of the state as applied here', revision),
+    ...stateMetrics(node),
+    ...raftMetrics(metrics),
+    ...peerMetrics(metrics),
+    ...healthMetrics(metrics),
+    ...serverMetrics(metrics, server),
+  ]
+}
+
+function stateMetrics({ stores, apps, metrics: { leases, expiringTokens = [] } }: NodeFigures): object[] {
+  const sizes = (field: 'keys' | 'bytes') =>
+    by(
+      'store',
+      stores.map((store) => [store.name, store[field]]),
+    )
+  const quotas = [...stores, ...apps.map((app) => ({ ...app, name: `app:${app.id}` }))].flatMap(
+    ({ name: store, keys, bytes, maxKeys, maxBytes }) => [
+      ...(maxKeys === undefined ? [] : [{ value: keys / maxKeys, labels: { store, quota: 'maxKeys' } }]),
+      ...(maxBytes === undefined ? [] : [{ value: bytes / maxBytes, labels: { store, quota: 'maxBytes' } }]),
     ],
-  },
-  {
-    type: 'gauge',
-    name: 'trivet_disk_free_bytes',
-    help: 'Free space on the disk of the data directory, in bytes',
-    read: ({ metrics }) => [[metrics.freeBytes]],
-  },
-  {
-    type: 'gauge',
-    name: 'trivet_disk_sick',
-    help: '1 while the disk hangs, or is much slower than that of another voter',
-    read: ({ metrics }) => [[Number(metrics.isDiskSick)]],
-  },
-  {
-    type: 'gauge',
-    name: 'trivet_clock_offset_seconds',
-    help: "How far this machine's clock is ahead of the median of the voters' clocks",
-    read: ({ metrics }) => inSeconds(metrics.clocks.clock),
-  },
-  {
-    type: 'gauge',
-    name: 'trivet_time_offset_seconds',
-    help: "How far the time that keys expire by is ahead of the median of the voters' clocks",
-    read: ({ metrics }) => inSeconds(metrics.clocks.time),
-  },
-  {
-    type: 'gauge',
-    name: 'trivet_queue_size',
-    help: 'The size of each queue',
-    labels: ['queue', 'unit', 'peer'],
-    read: (seen) => allQueues(seen).map((level) => [level.size, queueLabels(level)]),
-  },
-  {
-    type: 'gauge',
-    name: 'trivet_queue_bound',
-    help: 'The limit of each queue',
-    labels: ['queue', 'unit', 'peer'],
-    read: (seen) => allQueues(seen).map((level) => [level.bound, queueLabels(level)]),
-  },
-  {
-    type: 'gauge',
-    name: 'trivet_tls_certificate_expiry_timestamp_seconds',
-    help: 'When the certificate that clients see expires, in seconds since 1970',
-    read: ({ server: { certificateExpiry } }) =>
-      certificateExpiry === undefined ? [] : [[certificateExpiry]],
-  },
-  {
-    type: 'gauge',
-    name: 'trivet_http_connections',
-    help: 'Clients that are connected',
-    read: ({ server }) => [[server.connections]],
-  },
-]
+  )
+  return [
+    gauge('trivet_store_keys', 'Keys of each store', sizes('keys')),
+    gauge('trivet_store_bytes', 'Keys and values of each store, in bytes', sizes('bytes')),
+    gauge(
+      'trivet_quota_usage_ratio',
+      'The used part of each quota of a store, or of an app as app:<id>',
+      quotas,
+    ),
+    gauge('trivet_leases', 'Leases of the cluster', leases?.leases),
+    gauge('trivet_leased_keys', 'Keys that are attached to a lease', leases?.keys),
+    gauge(
+      'trivet_token_expires_in_seconds',
+      'The time left for the 100 tokens that expire next, without those that a service has minted',
+      expiringTokens.map(({ name, leftMs }) => ({ value: leftMs / 1000, labels: { token: name } })),
+    ),
+  ]
+}
+
+function raftMetrics({ raft, log }: NodeMetrics): object[] {
+  const members = raft && { voter: raft.voters, learner: raft.learners, 'read-replica': raft.readReplicas }
+  return [
+    gauge('trivet_raft_role', '1 for the role that this node has', raft && by('role', [[raft.role, 1]])),
+    gauge('trivet_raft_has_leader', 'Whether this node knows a leader', raft?.hasLeader ?? false),
+    gauge('trivet_raft_term', 'The current term', raft?.term),
+    gauge('trivet_raft_last_index', 'The last entry of the log here', raft?.lastIndex),
+    gauge('trivet_raft_commit_index', 'The last entry known here to be committed', raft?.commitIndex),
+    gauge('trivet_raft_applied_index', 'The last entry applied here', raft?.lastApplied),
+    gauge(
+      'trivet_raft_members',
+      'Members of the cluster, by kind',
+      by('kind', Object.entries(members ?? {})),
+    ),
+    gauge('trivet_raft_is_read_replica', '1 if this node is a read replica', raft?.isReadReplica),
+    counter('trivet_raft_elections_total', 'Elections that this node has begun', raft?.elections),
+    counter(
+      'trivet_raft_leader_changes_total',
+      'Leader changes that this node has seen',
+      raft?.leaderChanges,
+    ),
+    counter('trivet_wal_written_bytes_total', 'Appended to the log, in bytes', log?.writtenBytes),
+    gauge('trivet_wal_retained_bytes', 'Size of the log, in bytes', log?.retainedBytes),
+    gauge('trivet_wal_segments', 'Files of the log', log?.segments),
+  ]
+}
+
+function peerMetrics({ network, snapshots }: NodeMetrics): object[] {
+  return [
+    counter('trivet_peer_sent_bytes_total', 'Sent to peers over libp2p, in bytes', network.sentBytes),
+    counter(
+      'trivet_peer_received_bytes_total',
+      'Received from peers over libp2p, in bytes',
+      network.receivedBytes,
+    ),
+    counter(
+      'trivet_peer_dropped_messages_total',
+      'Messages not sent: the outbox was full, or nobody was connected',
+      network.droppedMessages,
+    ),
+    counter(
+      'trivet_peer_refused_connections_total',
+      'Connections refused because the peer is not a member',
+      network.refusedConnections,
+    ),
+    counter(
+      'trivet_peer_refused_streams_total',
+      'Peer streams closed because of invalid messages',
+      network.refusedStreams,
+    ),
+    gauge('trivet_peers_connected', 'Other members that are connected', network.connectedPeers),
+    counter('trivet_snapshot_sent_bytes_total', 'Snapshot bytes sent to members', snapshots.sentBytes),
+    counter(
+      'trivet_snapshot_received_bytes_total',
+      'Snapshot bytes received from members',
+      snapshots.receivedBytes,
+    ),
+    counter('trivet_snapshots_installed_total', 'Snapshots installed', snapshots.installed),
+  ]
+}
+
+function healthMetrics({ frozenStates, repairs, freeBytes, isDiskSick, clocks }: NodeMetrics): object[] {
+  const repaired = by('what', Object.entries({ log: repairs.log, state: repairs.state }))
+  return [
+    gauge('trivet_frozen_states', 'Frozen copies of the state that long reads hold open', frozenStates),
+    counter('trivet_repairs_total', 'Repairs begun, by the corrupt part', repaired),
+    gauge('trivet_disk_free_bytes', 'Free space on the disk of the data directory, in bytes', freeBytes),
+    gauge(
+      'trivet_disk_sick',
+      '1 while the disk hangs, or is much slower than that of another voter',
+      isDiskSick,
+    ),
+    gauge(
+      'trivet_clock_offset_seconds',
+      "How far this machine's clock is ahead of the median of the voters' clocks",
+      inSeconds(clocks.clock),
+    ),
+    gauge(
+      'trivet_time_offset_seconds',
+      "How far the time that keys expire by is ahead of the median of the voters' clocks",
+      inSeconds(clocks.time),
+    ),
+  ]
+}
+
+function serverMetrics(
+  node: NodeMetrics,
+  { queues, certificateExpiry, connections }: ServerFigures,
+): object[] {
+  const levels = (field: 'size' | 'bound') =>
+    [...node.queues, ...queues].map(({ queue, unit, peer = '', ...level }) => ({
+      value: level[field],
+      labels: { queue, unit, peer },
+    }))
+  return [
+    gauge('trivet_queue_size', 'The size of each queue', levels('size')),
+    gauge('trivet_queue_bound', 'The limit of each queue', levels('bound')),
+    gauge(
+      'trivet_tls_certificate_expiry_timestamp_seconds',
+      'When the certificate that clients see expires, in seconds since 1970',
+      certificateExpiry,
+    ),
+    gauge('trivet_http_connections', 'Clients that are connected', connections),
+  ]
+}
+
+/** Empty while the node has no log. */
+export function appendMetrics({ log }: NodeMetrics): object[] {
+  if (log === undefined) return []
+  const { bounds, counts, count, sum } = log.appends
+  const series = { labels: {}, bounds: bounds.map((ms) => ms / 1000), counts, count, sum: sum / 1000 }
+  return [histogram('trivet_wal_append_duration_seconds', 'Appends to the log, written and synced', [series])]
+}
