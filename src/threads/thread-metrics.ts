@@ -50,7 +50,7 @@ export class ThreadMetrics {
     )
     for (const [thread, { responses }] of this.#last) {
       if (threads.includes(thread)) continue
-      this.#retired = AggregatorRegistry.aggregate([await this.#retired.getMetricsAsJSON(), [...responses]])
+      this.#retired = AggregatorRegistry.aggregate([await this.#retired.getMetricsAsJSON(), responses])
       this.#last.delete(thread)
     }
     this.#restarts.reset()

@@ -7,15 +7,10 @@ import type { ProcessMetrics, ServerCounters } from '../api/metrics/metrics.ts'
 import { Budget, type BudgetMemory } from '../budget/budget.ts'
 import type { LoginRule } from '../node/config/config-logins.ts'
 import type { LocalNode } from '../node/node-api.ts'
+import type { ThreadQuery } from '../redis/thread-state.ts'
 import type { Logger } from '../service/listening.ts'
-import type {
-  ControlMessage,
-  ControlMessages,
-  Report,
-  Scraped,
-  Serving,
-  ThreadOptions,
-} from './control-messages.ts'
+import type { ClientThreadMethods, MainThreadMethods, Serving, ThreadOptions } from './control-messages.ts'
+import { ControlPort } from './control-port.ts'
 import { NodeHost } from './node-host.ts'
 import { type Address, claimPort } from './shared-port.ts'
 import type { ThreadMetrics } from './thread-metrics.ts'
@@ -36,16 +31,11 @@ export type ClientThreadsOptions = {
   readonly logger: Logger
 }
 
-type PendingControlMessage = {
-  readonly resolve: (result: unknown) => void
-  readonly reject: (error: Error) => void
-}
-
 /** What one thread needs of all threads. */
 type AllThreads = {
   readonly scrape: () => Promise<ProcessMetrics>
   readonly onRights: () => void
-  readonly queryRedis: (asker: ClientThread, report: Extract<Report, { type: 'queryRedis' }>) => Promise<void>
+  readonly queryRedis: (asker: ClientThread, query: ThreadQuery) => Promise<readonly unknown[]>
 }
 
 /** One thread, from its start to its end. */
@@ -55,9 +45,7 @@ class ClientThread {
   /** Whether it listens on all addresses of the node. */
   isListening = false
   readonly #worker: Worker
-  readonly #waiting = new Map<number, PendingControlMessage>()
-  #last = 0
-  #isClosed = false
+  readonly control: ControlPort<ClientThreadMethods>
 
   constructor(
     { node, serving, logger }: ClientThreadsOptions,
@@ -72,12 +60,11 @@ class ClientThread {
       workerData: { ...birth, port: port2, node: { id, version }, serving },
       transferList: [port2],
     })
-    this.#worker.on('message', (report: Report) => {
-      if (report.type === 'log') logger[report.level](report.fields, report.message)
-      else if (report.type === 'scrape') void this.#serveScrape(report.id, scrape)
-      else if (report.type === 'queryRedis') void queryRedis(this, report)
-      else this.#reported(report)
-    })
+    this.control = new ControlPort(this.#worker, {
+      log: ({ level, fields, message }) => logger[level](fields, message),
+      scrape,
+      queryRedis: (query) => queryRedis(this, query),
+    } satisfies MainThreadMethods)
     this.#worker.on('error', (error) => logger.error({ err: error }, 'a thread for clients has failed'))
     // Not `events.once`, which rejects when the thread ends with an error.
     this.ended = new Promise((resolve) => this.#worker.once('exit', resolve)).then(() => this.#end())
@@ -89,46 +76,16 @@ class ClientThread {
 
   /** Undefined if the thread has ended. */
   async count(): Promise<ServerCounters | undefined> {
-    return this.call('count', undefined).catch(() => undefined)
-  }
-
-  call<Name extends keyof ControlMessages>(
-    method: Name,
-    params: ControlMessages[Name]['params'],
-  ): Promise<ControlMessages[Name]['result']> {
-    if (this.#isClosed) return Promise.reject(new Error('This thread for clients has ended'))
-    this.#last += 1
-    const id = this.#last
-    return new Promise((resolve, reject) => {
-      this.#waiting.set(id, {
-        resolve: (result) => resolve(result as ControlMessages[Name]['result']),
-        reject,
-      })
-      this.#worker.postMessage({ id, method, params } as ControlMessage)
-    })
+    return this.control.call('count').catch(() => undefined)
   }
 
   async terminate(): Promise<void> {
     await this.#worker.terminate()
   }
 
-  #reported(report: Extract<Report, { id: number; type: 'done' | 'failed' }>): void {
-    const waiting = this.#waiting.get(report.id)
-    this.#waiting.delete(report.id)
-    if (report.type === 'failed') waiting?.reject(report.error)
-    else waiting?.resolve(report.result)
-  }
-
-  async #serveScrape(id: number, scrape: () => Promise<ProcessMetrics>): Promise<void> {
-    const scraped: Scraped = { scrape: id, metrics: await scrape().catch((error: Error) => error) }
-    this.#worker.postMessage(scraped)
-  }
-
   async #end(): Promise<void> {
-    this.#isClosed = true
     this.isListening = false
-    for (const { reject } of this.#waiting.values()) reject(new Error('The thread for clients has ended'))
-    this.#waiting.clear()
+    this.control.close()
     await this.host.close()
   }
 }
@@ -182,44 +139,44 @@ export class ClientThreads {
   /** See `Api.drain`. */
   drain(): void {
     this.#isDraining = true
-    for (const thread of this.#threads) thread.call('drain', undefined).catch(() => 'it has ended')
+    for (const thread of this.#threads) thread.control.send('drain')
   }
 
   /** See `Api.close`. */
   async close(): Promise<void> {
     this.#isClosing = true
-    await Promise.allSettled(this.#threads.map((thread) => thread.call('close', undefined)))
+    await Promise.allSettled(this.#threads.map((thread) => thread.control.call('close')))
     await Promise.all(this.#threads.map((thread) => thread.terminate()))
   }
 
   /** See `Api.reloadTls`. */
   async reloadTls(): Promise<void> {
-    await Promise.all(this.#threads.map((thread) => thread.call('reloadTls', undefined)))
+    await Promise.all(this.#threads.map((thread) => thread.control.call('reloadTls')))
   }
 
   /** Replaces the rules of logins, also for the threads that start later. */
   async setLogins(logins: readonly LoginRule[]): Promise<void> {
     this.#options = { ...this.#options, serving: { ...this.#options.serving, logins } }
     await Promise.all(
-      this.#threads.map((thread) => thread.call('setLogins', logins).catch(() => 'it has ended')),
+      this.#threads.map((thread) => thread.control.call('setLogins', logins).catch(() => 'it has ended')),
     )
   }
 
   /** Sets whether every request is logged. */
   logRequests(isWanted: boolean): void {
-    for (const thread of this.#threads) thread.call('debug', isWanted).catch(() => 'it has ended')
+    for (const thread of this.#threads) thread.control.send('debug', isWanted)
   }
 
   /** Returns the HTTP port. */
   async #listenOn(thread: ClientThread, address: Address): Promise<number> {
     // Waits until the thread has loaded its code, because other nodes may wait for `claimPort`.
     await thread.count()
-    if (this.#isDraining) await thread.call('drain', undefined)
+    if (this.#isDraining) await thread.control.call('drain')
     const mustClaim = this.#options.count > 1 && !this.#threads.some(({ isListening }) => isListening)
-    const listen = <Name extends 'listen' | 'listenRedis'>(method: Name, at: Address) =>
-      mustClaim ? claimPort(at, () => thread.call(method, at)) : thread.call(method, at)
-    const port = await listen('listen', address)
-    if (this.#redis !== undefined) await listen('listenRedis', this.#redis)
+    const claim: typeof claimPort = mustClaim ? claimPort : (_, listen) => listen()
+    const port = await claim(address, () => thread.control.call('listen', address))
+    const redis = this.#redis
+    if (redis !== undefined) await claim(redis, () => thread.control.call('listenRedis', redis))
     thread.isListening = true
     return port
   }
@@ -230,14 +187,13 @@ export class ClientThreads {
     return (await this.#metrics).gather(this.#threads, this.#restarts)
   }
 
-  readonly #queryRedis: AllThreads['queryRedis'] = async (asker, { id, query }) => {
+  readonly #queryRedis: AllThreads['queryRedis'] = async (asker, query) => {
     const threads = this.#threads.filter((thread) => thread.isListening || thread === asker)
     // A thread that has ended has no clients any more.
     const answers = await Promise.all(
-      threads.map((thread) => thread.call('queryRedis', query).catch(() => undefined)),
+      threads.map((thread) => thread.control.call('queryRedis', query).catch(() => undefined)),
     )
-    const results = answers.filter((answer) => answer !== undefined).map(({ result }) => result)
-    await asker.call('redisResults', { id, results }).catch(() => 'it has ended')
+    return answers.filter((answer) => answer !== undefined).map(({ result }) => result)
   }
 
   /** A client that hears of a change from one thread may send its next request to another. */

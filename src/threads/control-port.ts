@@ -1,0 +1,68 @@
+// Calls between the main thread and a thread for clients, in both directions. They are rare, so they are sent as plain messages.
+
+import type { MessagePort, Worker } from 'node:worker_threads'
+
+type Methods = Readonly<Record<string, (params: never) => unknown>>
+
+type Message =
+  | { readonly id: number; readonly method: string; readonly params: unknown }
+  | { readonly id: number; readonly result: unknown }
+  | { readonly id: number; readonly error: Error }
+
+/** One end of the channel. `Other` has the methods of the other end. */
+export class ControlPort<Other extends Methods> {
+  readonly #port: MessagePort | Worker
+  readonly #waiting = new Map<number, Omit<PromiseWithResolvers<never>, 'promise'>>()
+  #lastId = 0
+  #isClosed = false
+
+  /** Serves the calls of the other end with `own`, once that is ready. */
+  constructor(port: MessagePort | Worker, own: Methods | Promise<Methods>) {
+    this.#port = port
+    port.on('message', (message: Message) => {
+      if ('method' in message) return void this.#serve(own, message)
+      const waiting = this.#waiting.get(message.id)
+      this.#waiting.delete(message.id)
+      if ('error' in message) waiting?.reject(message.error)
+      else waiting?.resolve(message.result as never)
+    })
+  }
+
+  /** Rejects with the error of the method, or when the other thread has ended. */
+  call<Name extends keyof Other>(
+    method: Name,
+    ...[params]: Parameters<Other[Name]>
+  ): Promise<Awaited<ReturnType<Other[Name]>>> {
+    if (this.#isClosed) return Promise.reject(new Error('This thread for clients has ended'))
+    return new Promise((resolve, reject) => {
+      const id = ++this.#lastId
+      this.#port.postMessage({ id, method, params })
+      this.#waiting.set(id, { resolve, reject })
+    })
+  }
+
+  /** Calls a method without waiting. An error of the method ends the other thread. */
+  send<Name extends keyof Other>(method: Name, ...[params]: Parameters<Other[Name]>): void {
+    this.#port.postMessage({ id: 0, method, params })
+  }
+
+  /** Must be called when the other thread has ended. */
+  close(): void {
+    this.#isClosed = true
+    for (const { reject } of this.#waiting.values()) reject(new Error('The thread for clients has ended'))
+    this.#waiting.clear()
+  }
+
+  async #serve(
+    own: Methods | Promise<Methods>,
+    { id, method, params }: Extract<Message, { method: string }>,
+  ): Promise<void> {
+    try {
+      const result = await (await own)[method]?.(params as never)
+      if (id !== 0) this.#port.postMessage({ id, result })
+    } catch (error) {
+      if (id === 0) throw error
+      this.#port.postMessage({ id, error: error instanceof Error ? error : new Error(String(error)) })
+    }
+  }
+}
