@@ -1,4 +1,4 @@
-// The channel between two threads. Everything that is sent in one turn of the event loop becomes one message.
+// The channel between a thread for clients and the node's thread.
 
 import type { MessagePort } from 'node:worker_threads'
 import { Packr } from 'msgpackr'
@@ -49,27 +49,5 @@ export class PackedPort {
 
   close(): void {
     this.#port.close()
-  }
-}
-
-/** Collects what is sent in one turn of the event loop, and posts it after sockets have been read. */
-export class TurnMessages<Message> {
-  readonly #post: (messages: readonly Message[]) => void
-  #messages: Message[] = []
-
-  constructor(post: (messages: readonly Message[]) => void) {
-    this.#post = post
-  }
-
-  add(message: Message): void {
-    if (this.#messages.length === 0) setImmediate(() => this.flush())
-    this.#messages.push(message)
-  }
-
-  flush(): void {
-    const messages = this.#messages
-    if (messages.length === 0) return
-    this.#messages = []
-    this.#post(messages)
   }
 }

@@ -4,55 +4,56 @@
 import { setImmediate as turn } from 'node:timers/promises'
 import type { MessagePort } from 'node:worker_threads'
 import { freeBytes } from '../budget/budget.ts'
-import type { LocalNode, ReadTarget } from '../node/node-api.ts'
+import type { TokenReport } from '../node/monitoring/audit-log.ts'
+import type { UsageDelta } from '../node/monitoring/usage-meter.ts'
+import type {
+  EncodedEffects,
+  LocalNode,
+  NodeReports,
+  ReadTarget,
+  Staleness,
+  WatchQuery,
+} from '../node/node-api.ts'
 import { reportOf } from '../node/node-api.ts'
+import type { AuditQuery } from '../protocol/audit.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { TransientMap } from '../runtime/transient-map.ts'
 import { expected } from '../service/refusals.ts'
 import { permits } from '../store/model/grants.ts'
+import type { LeaseQuery } from '../store/model/leases.ts'
 import { appOf, namespaceOf, ownStore } from '../store/model/namespaces.ts'
 import { settingNames } from '../store/model/settings.ts'
 import {
+  type HistoryQuery,
+  type KeyRange,
   type LimitedItem,
+  type ListQuery,
   type Namespace,
+  type PageSize,
   type StoreStatus,
   type Token,
+  type ValueBudget,
   valueBytesOf,
 } from '../store/model/types.ts'
+import { messageBytes, partsOf, pastBytesIn, tokenParts, valueBytesIn } from './long-results.ts'
 import { PackedPort } from './message-port.ts'
-import { unpackKeys } from './packed-keys.ts'
+import { type PackedKeys, unpackKeys } from './packed-keys.ts'
 import {
   deadlineOf,
+  type EpochTime,
   type ErrorMessage,
   errorOf,
-  type HandlerResult,
   type LongList,
   namespaceName,
   type ResultsMessage,
-  type RpcMethods,
-  type RpcRequest,
   type RpcResponse,
   type StreamId,
   type StreamPart,
   type ThreadMessage,
-  valueBytesIn,
   wireError,
   wireResults,
   withReadValues,
 } from './thread-messages.ts'
-
-/** The most bytes of values in one message to the other thread. Only a single larger value may exceed it. */
-const messageBytes = 1024 * 1024
-
-/** This many bytes of one response's values are copied in one turn of the event loop. */
-const turnBytes = 4 * 1024 * 1024
-
-/** This many items of one list are packed in one turn. */
-const turnItems = 2000
-
-/** An item counts this much besides its key and value, because packing it takes time. */
-const itemBytes = 256
-const missingBytes = 32
 
 /** Responses share a message up to this many bytes of values, because one slow client keeps the whole message in memory. */
 const sharedBytes = 128 * 1024
@@ -66,24 +67,36 @@ const maxTokens = 4096
 /** The other thread learns of this many stores in one turn. */
 const turnStores = 500
 
-/** The list of tokens is copied in pages, because one message with all of them would block this thread. */
-const tokenPageBytes = 1024 * 1024
-
 type Stream = {
   readonly next: () => Promise<StreamPart | undefined>
   readonly end: () => Promise<unknown>
   readonly closing?: () => void
 }
 
-/** The request for a barrier, and for the key that is read after it. */
-type ReadRpc = Extract<RpcRequest, { readonly method: 'barrier' }>
+type Deadline = { readonly until: EpochTime }
 
-type Handlers = {
-  readonly [Name in Exclude<keyof RpcMethods, 'barrier'>]: (
-    params: RpcMethods[Name]['params'],
-    id: number,
-  ) => HandlerResult<RpcMethods[Name]['result']>
+/** The methods of `NodeApi` that take one argument and options to wait, and are only passed on. */
+export type Forwarded = 'logIn' | 'transferLeadership' | 'addMember' | 'promoteMember' | 'removeMember'
+
+/**
+ * What the other thread may call. The result of a barrier has the key that the caller will read next, and is undefined when the token
+ * may not read it.
+ */
+export type RpcMethods = ReturnType<NodeHost['handlers']> & {
+  barrier(
+    params: Deadline & ReadTarget & { readonly staleness: Staleness | undefined },
+  ): { readonly item: LimitedItem | undefined } | undefined
 }
+
+export type RpcRequest = {
+  [Name in keyof RpcMethods]: {
+    readonly id: number
+    readonly method: Name
+    readonly params: Parameters<RpcMethods[Name]>[0]
+  }
+}[keyof RpcMethods]
+
+type ReadRpc = Extract<RpcRequest, { readonly method: 'barrier' }>
 
 /** A chunk of a restore that was requested from the other thread. */
 type RequestedChunk = {
@@ -102,7 +115,7 @@ type Responses = {
 export class NodeHost {
   readonly #node: LocalNode
   readonly #port: PackedPort
-  readonly #handlers: Handlers
+  readonly #handlers: Omit<RpcMethods, 'barrier'>
   readonly #streams = new Map<StreamId, Stream>()
   readonly #wanted = new Map<StreamId, RequestedChunk>()
   #lastStream = 0
@@ -134,7 +147,7 @@ export class NodeHost {
     this.#onRights = onRights
     this.#node = node
     this.#port = new PackedPort(port)
-    this.#handlers = this.#makeHandlers()
+    this.#handlers = this.handlers()
     port.on('message', (message) => {
       const reads: ReadRpc[] = []
       for (const request of this.#port.read(message) as readonly RpcRequest[]) {
@@ -164,9 +177,10 @@ export class NodeHost {
     try {
       const handler = this.#handlers[method] as (params: unknown, id: number) => unknown
       const result = await handler(params, id)
-      const bytes = valueBytesIn(method, result)
-      if (method === 'execute' && bytes > turnBytes) await this.#respondInParts(id, result as ResultsMessage)
-      else this.#respond({ id, result }, bytes)
+      this.#respond(
+        { id, result },
+        method === 'readHistory' ? pastBytesIn(result as never) : valueBytesIn(result),
+      )
     } catch (error) {
       this.#respond({ id, error: wireError(error) })
     } finally {
@@ -174,38 +188,34 @@ export class NodeHost {
     }
   }
 
-  /** Sends the values that transactions have read ahead of their outcomes, because copying them all at once would block Raft. */
-  async #respondInParts(id: number, settled: ResultsMessage): Promise<void> {
+  /** Sends all parts but the last ahead of the result, one in each turn of the event loop. */
+  async #sendAhead<Item>(id: number, parts: Iterable<readonly Item[]>): Promise<LongList<Item>> {
+    let items: readonly Item[] = []
+    let count = 0
+    for (const next of parts) {
+      if (count > 0) {
+        this.#respond({ id, items }, valueBytesIn(items))
+        await turn()
+        if (this.#isClosed) break
+      }
+      items = next
+      count += next.length
+    }
+    return { items, count }
+  }
+
+  /** Large values that transactions have read are sent as a list. The outcomes then have empty values in their places. */
+  #withValuesApart(
+    id: number,
+    results: ResultsMessage,
+  ): ResultsMessage | Promise<ResultsMessage & LongList<Uint8Array>> {
+    if (valueBytesIn(results) <= messageBytes) return results
     const values: Uint8Array[] = []
-    const result = withReadValues(settled, (value) => {
+    const emptied = withReadValues(results, (value) => {
       values.push(value)
       return new Uint8Array()
     })
-    let bytes = 0
-    for (const value of values) {
-      this.#respond({ id, value }, value.length)
-      bytes += value.length
-      if (bytes < turnBytes) continue
-      bytes = 0
-      await turn()
-      if (this.#isClosed) return
-    }
-    this.#respond({ id, result }, valueBytesIn('execute', result))
-  }
-
-  /** Sends the first items of a long list ahead of the result, because packing them all at once would block Raft. */
-  async #sendAhead<Item>(
-    id: number,
-    all: readonly Item[],
-    bytesIn = (_: readonly Item[]) => 0,
-  ): Promise<LongList<Item>> {
-    let from = 0
-    for (; all.length - from > turnItems && !this.#isClosed; from += turnItems) {
-      const items = all.slice(from, from + turnItems)
-      this.#respond({ id, items }, bytesIn(items))
-      await turn()
-    }
-    return { items: all.slice(from), count: all.length }
+    return this.#sendAhead(id, partsOf(values)).then((list) => ({ ...emptied, ...list }))
   }
 
   /** Aborted when the client of this request has gone. */
@@ -355,34 +365,48 @@ export class NodeHost {
 
   // ── handlers ─────────────────────────────────────────────────────────────────────────────────────────────────
 
-  #makeHandlers(): Handlers {
+  /** Each takes the parameters of a request, and its id. Public only because `RpcMethods` is derived from it. */
+  handlers() {
     const node = this.#node
     const { state } = node
     return {
-      execute: ({ commands, until, trace }) =>
+      /** The commands are encoded and admitted, or refused. */
+      execute: (
+        {
+          commands,
+          until,
+          trace,
+        }: Deadline & { commands: (Uint8Array | ErrorMessage)[]; trace: string | undefined },
+        id: number,
+      ) =>
         // Taken out of the request, so that the message can be freed while the commands wait.
         node
           .executeEncoded(keptCommands(commands.splice(0)), { deadline: deadlineOf(until), trace })
-          .then(wireResults),
-      revision: async ({ until, revision, ...target }, id) => {
+          .then<ResultsMessage & Partial<LongList<Uint8Array>>>((results) =>
+            this.#withValuesApart(id, wireResults(results)),
+          ),
+      revision: async (
+        { until, revision, ...target }: Deadline & ReadTarget & { revision: number },
+        id: number,
+      ) => {
         await node.waitForRevision(revision, { deadline: deadlineOf(until), signal: this.#signal(id) })
         this.#sync(target)
       },
-      clearExpired: async ({ until, ...target }) => {
+      clearExpired: async ({ until, ...target }: Deadline & ReadTarget) => {
         await node.clearExpired({ deadline: deadlineOf(until) })
         this.#sync(target)
       },
-      grants: (target) => this.#sync(target),
-      get: async ({ store, keys, budget }) => {
-        const rest = await state.getAll(store, 'ends' in keys ? unpackKeys(keys) : keys, budget)
-        const items = takeMessage(rest)
-        if (rest.length === 0 || this.#isClosed) return { items, rest: undefined }
-        return {
-          items,
-          rest: this.#open({ next: async () => takeMessage(rest), end: async () => undefined }),
-        }
-      },
-      evaluates: (isOn) => {
+      grants: (target: ReadTarget) => this.#sync(target),
+      get: async (
+        [store, keys, budget]: [Namespace, readonly Uint8Array[] | PackedKeys, ValueBudget],
+        id: number,
+      ) =>
+        this.#sendAhead(
+          id,
+          partsOf(await state.getAll(store, 'ends' in keys ? unpackKeys(keys) : keys, budget)),
+        ),
+      /** Whether the other thread evaluates programs from now on. */
+      evaluates: (isOn: boolean) => {
         this.#removeEvaluator?.()
         if (!isOn || this.#isClosed) return
         this.#removeEvaluator = node.addEvaluator((evaluation) =>
@@ -392,18 +416,20 @@ export class NodeHost {
           ),
         )
       },
-      finishEvaluation: ({ id, effects }) =>
+      finishEvaluation: ({ id, effects }: { id: number; effects: readonly (EncodedEffects | undefined)[] }) =>
         node.finishEncoded(
           id,
           effects.map((one) => one && { ...one, bytes: kept(one.bytes) }),
         ),
-      cancel: (id) => this.#cancellable.get(id)?.abort(),
-      list: async (query, id) => {
-        const page = await state.list(query, { signal: this.#signal(id) })
-        return { ...page, ...(await this.#sendAhead(id, page.items, (items) => valueBytesIn('next', items))) }
+      /** The client of the request with this id has gone. */
+      cancel: (id: number) => this.#cancellable.get(id)?.abort(),
+      list: async (query: ListQuery, id: number) => {
+        const { items, more, revision } = await state.list(query, { signal: this.#signal(id) })
+        return { more, revision, ...(await this.#sendAhead(id, partsOf([...items]))) }
       },
-      readHistory: (query, id) => state.readHistory(query, { signal: this.#signal(id) }),
-      openRead: async ({ ranges, size }) => {
+      readHistory: (query: HistoryQuery, id: number) =>
+        state.readHistory(query, { signal: this.#signal(id) }),
+      openRead: async ({ ranges, size }: { ranges: readonly KeyRange[]; size: PageSize }) => {
         const opened = await state.openRead(ranges, size)
         const pages = opened.pages()
         // `return` waits for the page that is being read.
@@ -415,7 +441,7 @@ export class NodeHost {
         const stream = this.#open({ next: async () => (await nextOf(pages))?.splice(0), end })
         return { stream, revision: opened.revision }
       },
-      watch: (query) => {
+      watch: (query: WatchQuery) => {
         const gone = new AbortController()
         const stream = node.watch(query, { signal: gone.signal })
         const events = stream[Symbol.asyncIterator]()
@@ -433,36 +459,49 @@ export class NodeHost {
         const chunks = node.backup()
         return this.#open({ next: () => nextOf(chunks), end: () => chunks.return() })
       },
-      next: (id) => this.#streams.get(id)?.next(),
-      end: async (id) => {
+      /** Undefined when the stream has ended. */
+      next: (id: StreamId) => this.#streams.get(id)?.next(),
+      end: async (id: StreamId) => {
         const stream = this.#streams.get(id)
         this.#streams.delete(id)
         await stream?.end()
       },
-      closing: (id) => this.#streams.get(id)?.closing?.(),
-      restore: ({ stream, id, token }, requestId) =>
-        node.restore(this.#chunks(stream), { id, token, signal: this.#signal(requestId) }),
-      chunk: ({ stream, chunk, error }) => {
+      /** Ends a watch with `closing`, after the events that wait to be taken. */
+      closing: (id: StreamId) => this.#streams.get(id)?.closing?.(),
+      /** This thread requests the chunks one by one (`wanted`). */
+      restore: ({ stream, ...options }: { stream: StreamId; id: string; token: string }, id: number) =>
+        node.restore(this.#chunks(stream), { ...options, signal: this.#signal(id) }),
+      chunk: ({
+        stream,
+        chunk,
+        error,
+      }: {
+        stream: StreamId
+        chunk?: Uint8Array | undefined
+        error?: ErrorMessage
+      }) => {
         const wanted = this.#wanted.get(stream)
         this.#wanted.delete(stream)
         if (error === undefined) wanted?.resolve(chunk)
         else wanted?.reject(errorOf(error))
       },
-      logIn: ({ request, until }) => node.logIn(request, { deadline: deadlineOf(until) }),
-      transferLeadership: ({ to, until }) => node.transferLeadership(to, { deadline: deadlineOf(until) }),
-      addMember: ({ newcomer, until, replaces, force }) =>
-        node.addMember(newcomer, { deadline: deadlineOf(until), replaces, force }),
-      promoteMember: ({ id, until }) => node.promoteMember(id, { deadline: deadlineOf(until) }),
-      removeMember: ({ id, until, force }) => node.removeMember(id, { deadline: deadlineOf(until), force }),
-      recordAudit: (report) => node.audit.record(report),
-      readAudit: (query) => node.audit.read(query),
-      addUsage: (delta) => node.usage.add(delta),
-      gatherUsage: (limit) => node.usage.gather(limit),
-      report: (name) => reportOf(node, name),
-      stores: (_, id) => this.#sendAhead(id, reportOf(node, 'stores')),
-      apps: (_, id) => this.#sendAhead(id, reportOf(node, 'apps')),
-      tokens: (after) => state.tokens({ after, maxBytes: tokenPageBytes }),
-      leases: (query) => state.leases(query),
+      forward: ([name, argument, until, options]: [
+        Forwarded,
+        unknown,
+        EpochTime,
+        object,
+      ]): Promise<unknown> => node[name](argument as never, { ...options, deadline: deadlineOf(until) }),
+      recordAudit: (report: TokenReport) => node.audit.record(report),
+      readAudit: (query: AuditQuery<number>) => node.audit.read(query),
+      addUsage: (delta: UsageDelta) => node.usage.add(delta),
+      gatherUsage: (limit: number) => node.usage.gather(limit),
+      report: (name: keyof NodeReports) => reportOf(node, name),
+      reportList: (name: 'tokens' | 'stores' | 'apps', id: number) =>
+        this.#sendAhead<unknown>(
+          id,
+          name === 'tokens' ? tokenParts(state) : partsOf([...reportOf(node, name)]),
+        ),
+      leases: (query: LeaseQuery) => state.leases(query),
     }
   }
 
@@ -507,7 +546,7 @@ export class NodeHost {
       const maxBytes = keys.length * freeBytes + spareBytes
       const items = await this.#node.state.getAll(namespaceOf(token.principal, store), keys, { maxBytes })
       for (const [at, { id }] of waiting.entries()) {
-        const result: RpcMethods['barrier']['result'] = { item: items[at] }
+        const result: ReturnType<RpcMethods['barrier']> = { item: items[at] }
         this.#respond({ id, result }, items[at]?.value?.length)
       }
     } catch (error) {
@@ -545,16 +584,6 @@ function kept(command: Uint8Array, requestBytes = command.length): Uint8Array {
   return command.buffer.byteLength > Math.max(keptMessageBytes, 2 * requestBytes)
     ? Buffer.from(command)
     : command
-}
-
-/** Removes the first items, until they fill a message. */
-function takeMessage(items: (LimitedItem | undefined)[]): (LimitedItem | undefined)[] {
-  let count = 0
-  for (let bytes = 0; count < items.length && bytes < messageBytes; count++) {
-    const item = items[count]
-    bytes += item === undefined ? missingBytes : itemBytes + item.key.length + (item.value?.length ?? 0)
-  }
-  return items.splice(0, count)
 }
 
 function stalenessKey({ params: { staleness } }: ReadRpc): string | undefined {

@@ -7,12 +7,8 @@
 import type { MessagePort } from 'node:worker_threads'
 import type {
   BarrierOptions,
-  ChangeOptions,
   CommandResult,
   Evaluator,
-  LoggedIn,
-  LoginRequest,
-  Newcomer,
   NodeApi,
   NodeReports,
   ReadTarget,
@@ -51,16 +47,14 @@ import type {
   Token,
   ValueBudget,
 } from '../store/model/types.ts'
-import { PackedPort, TurnMessages } from './message-port.ts'
+import { PackedPort } from './message-port.ts'
+import type { Forwarded, RpcMethods, RpcRequest } from './node-host.ts'
 import { packKeys } from './packed-keys.ts'
 import {
   epochTimeOf,
   errorOf,
   type LongList,
   namespaceName,
-  type ResultsMessage,
-  type RpcMethods,
-  type RpcRequest,
   type RpcResponse,
   resultsOf,
   type StreamId,
@@ -68,7 +62,6 @@ import {
   type ThreadMessage,
   wireError,
   withReadValues,
-  writtenBytes,
 } from './thread-messages.ts'
 
 /** For this long after a message, its tokens and stores may admit a write. Apply checks the write again. */
@@ -76,12 +69,12 @@ const freshMs = 50
 
 /** Calls the node's thread, and keeps the status that it sends. */
 class NodeThread {
-  readonly #requests: TurnMessages<RpcRequest>
+  readonly #port: PackedPort
+  /** The requests of this turn of the event loop. They become one message after sockets have been read. */
+  readonly #requests: RpcRequest[] = []
   readonly #waiting = new TransientMap<number, Waiter<unknown>>()
-  /** The values that have come ahead of a result. They go with a caller that has left. */
-  readonly #values = new WeakMap<Waiter<unknown>, Uint8Array[]>()
-  /** The same for the items of a long list. */
-  readonly #items = new WeakMap<Waiter<unknown>, readonly unknown[]>()
+  /** The parts of a `LongList` that have come ahead of a result. They go with a caller that has left. */
+  readonly #parts = new WeakMap<Waiter<unknown>, (readonly unknown[])[]>()
   readonly #restores = new Map<StreamId, AsyncIterator<Uint8Array>>()
   #last = 0
   #restore = 0
@@ -107,28 +100,35 @@ class NodeThread {
   readonly readAhead = new WeakMap<Uint8Array, LimitedItem | undefined>()
 
   constructor(port: MessagePort) {
-    const packed = new PackedPort(port)
-    this.#requests = new TurnMessages((requests) => packed.post(requests, writtenBytes(requests)))
-    port.on('message', (message) => this.#take(packed.read(message) as ThreadMessage))
+    this.#port = new PackedPort(port)
+    port.on('message', (message) => this.#take(this.#port.read(message) as ThreadMessage))
   }
 
   /** Rejects with the errors of the node, or with the signal's reason. */
   call<Name extends keyof RpcMethods>(
     method: Name,
-    params: RpcMethods[Name]['params'],
+    params: Parameters<RpcMethods[Name]>[0],
     signal?: AbortSignal | undefined,
-  ): Promise<RpcMethods[Name]['result']> {
+  ): Promise<Awaited<ReturnType<RpcMethods[Name]>>> {
     if (signal?.aborted === true) return Promise.reject(signal.reason)
     this.#last += 1
     const id = this.#last
     // The node's thread watches the deadline.
     const waiter = new Waiter<unknown>({ deadline: Number.POSITIVE_INFINITY, signal }, () => {
       this.#waiting.delete(id)
-      this.#requests.add({ id: 0, method: 'cancel', params: id })
+      this.#send({ id: 0, method: 'cancel', params: id })
     })
     this.#waiting.set(id, waiter)
-    this.#requests.add({ id, method, params } as RpcRequest)
-    return waiter.promise as Promise<RpcMethods[Name]['result']>
+    this.#send({ id, method, params } as RpcRequest)
+    return waiter.promise as Promise<never>
+  }
+
+  #send(request: RpcRequest): void {
+    if (this.#requests.push(request) > 1) return
+    setImmediate(() => {
+      const requests = this.#requests.splice(0)
+      this.#port.post(requests, writtenBytes(requests))
+    })
   }
 
   #take({ responses, tokens, stores, hasMoreStores, ...status }: ThreadMessage): void {
@@ -159,28 +159,18 @@ class NodeThread {
   #settle(response: Extract<RpcResponse, { id: number }>): void {
     const waiting = this.#waiting.get(response.id)
     if (waiting === undefined) return
-    const values = this.#values.get(waiting)
-    if ('value' in response) {
-      if (values === undefined) this.#values.set(waiting, [response.value])
-      else values.push(response.value)
-      return
-    }
-    const items = this.#items.get(waiting)
+    const parts = this.#parts.get(waiting)
     if ('items' in response) {
-      this.#items.set(waiting, items?.concat(response.items) ?? response.items)
+      if (parts === undefined) this.#parts.set(waiting, [response.items])
+      else parts.push(response.items)
       return
     }
     this.#waiting.delete(response.id)
     if ('error' in response) waiting.reject(errorOf(response.error))
-    else if (items !== undefined) {
-      const list = response.result as LongList<unknown>
-      waiting.resolve({ ...list, items: items.concat(list.items) })
-    } else if (values === undefined) waiting.resolve(response.result)
+    else if (parts === undefined) waiting.resolve(response.result)
     else {
-      let places = 0
-      const result = withReadValues(response.result as ResultsMessage, (empty) => values[places++] ?? empty)
-      if (places === values.length) waiting.resolve(result)
-      else waiting.reject(new Error('A message with values of a transaction was lost between threads'))
+      const list = response.result as LongList<unknown>
+      waiting.resolve({ ...list, items: ([] as unknown[]).concat(...parts, list.items) })
     }
   }
 
@@ -205,14 +195,26 @@ class NodeThread {
       const next = await this.#restores.get(stream)?.next()
       await this.call('chunk', { stream, chunk: next?.done === false ? next.value : undefined })
     } catch (error) {
-      await this.call('chunk', { stream, chunk: undefined, error: wireError(error) })
+      await this.call('chunk', { stream, error: wireError(error) })
     }
   }
 }
 
-function itemsOf<Item>({ items, count }: LongList<Item>): readonly Item[] {
+function itemsOf<Item>({ items = [], count = 0 }: Partial<LongList<Item>>): readonly Item[] {
   if (items.length !== count) throw new Error('A message with a part of a list was lost between threads')
   return items
+}
+
+/** The size of the values that these requests write. */
+function writtenBytes(requests: readonly RpcRequest[]): number {
+  let bytes = 0
+  for (const { method, params } of requests) {
+    if (method === 'execute')
+      for (const command of params.commands) bytes += command instanceof Uint8Array ? command.length : 0
+    if (method === 'finishEvaluation')
+      for (const effects of params.effects) bytes += effects?.bytes.length ?? 0
+  }
+  return bytes
 }
 
 function keep<Value>(
@@ -255,7 +257,7 @@ class RemoteState implements StateReader {
   }
 
   async get(store: Namespace, key: Uint8Array): Promise<Item | undefined> {
-    const { items } = await this.#thread.call('get', { store, keys: [key], budget: {} })
+    const { items } = await this.#thread.call('get', [store, [key], {}])
     return items[0] as Item | undefined
   }
 
@@ -275,17 +277,7 @@ class RemoteState implements StateReader {
     }
     if (only === undefined) return []
     const sent = keys.length > pieceItems ? await packKeys(keys) : keys
-    const { items, rest } = await this.#thread.call('get', { store, keys: sent, budget })
-    if (rest === undefined) return items
-    try {
-      for await (const part of parts<(LimitedItem | undefined)[]>(this.#thread, rest)) {
-        for (const item of part) items.push(item)
-        if (items.length === keys.length) break
-      }
-      return items
-    } finally {
-      await this.#thread.call('end', rest)
-    }
+    return itemsOf(await this.#thread.call('get', [store, sent, budget])) as (LimitedItem | undefined)[]
   }
 
   async list<Query extends ListQuery>(
@@ -350,6 +342,11 @@ export class RemoteNode implements NodeApi {
     add: (delta) => void this.#thread.call('addUsage', delta),
     gather: (limit) => this.#thread.call('gatherUsage', limit),
   }
+  readonly logIn = this.#forward('logIn')
+  readonly transferLeadership = this.#forward('transferLeadership')
+  readonly addMember = this.#forward('addMember')
+  readonly promoteMember = this.#forward('promoteMember')
+  readonly removeMember = this.#forward('removeMember')
   readonly #thread: NodeThread
 
   /** `port` is connected to a `NodeHost`. */
@@ -381,22 +378,23 @@ export class RemoteNode implements NodeApi {
   }
 
   execute(command: Command, options: WaitOptions): Promise<CommandResult> {
-    return this.#execute([command], options).then((message) => onlyResult(resultsOf(message)))
-  }
-
-  executeMany(
-    commands: readonly Command[],
-    options: WaitOptions,
-  ): Promise<readonly SettledResult<CommandResult>[]> {
-    return this.#execute(commands, options).then(resultsOf)
+    return this.executeMany([command], options).then(onlyResult)
   }
 
   /** Encodes and checks the commands here, so that Raft's thread only passes their bytes on. */
-  #execute(commands: readonly Command[], { deadline, signal, trace }: WaitOptions): Promise<ResultsMessage> {
+  executeMany(
+    commands: readonly Command[],
+    { deadline, signal, trace }: WaitOptions,
+  ): Promise<readonly SettledResult<CommandResult>[]> {
     const encoded = encodeEach(commands, this.commandVersion).map((bytes) =>
       bytes instanceof Uint8Array ? bytes : wireError(bytes),
     )
-    return this.#thread.call('execute', { commands: encoded, until: epochTimeOf(deadline), trace }, signal)
+    const params = { commands: encoded, until: epochTimeOf(deadline), trace }
+    return this.#thread.call('execute', params, signal).then((message) => {
+      if (message.count === undefined) return resultsOf(message)
+      const values = itemsOf(message).values()
+      return resultsOf(withReadValues(message, (empty) => values.next().value ?? empty))
+    })
   }
 
   addEvaluator(evaluator: Evaluator): () => void {
@@ -453,19 +451,9 @@ export class RemoteNode implements NodeApi {
   }
 
   report<Name extends keyof NodeReports>(name: Name): Promise<NodeReports[Name]>
-  report(name: keyof NodeReports): Promise<NodeReports[keyof NodeReports]> {
-    if (name === 'stores') return this.#thread.call(name, undefined).then(itemsOf)
-    if (name === 'apps') return this.#thread.call(name, undefined).then(itemsOf)
-    return name === 'tokens' ? this.#fetchTokens() : this.#thread.call('report', name)
-  }
-
-  async #fetchTokens(): Promise<readonly Token[]> {
-    const tokens: Token[] = []
-    for (;;) {
-      const page = await this.#thread.call('tokens', tokens.at(-1))
-      if (page.length === 0) return tokens
-      tokens.push(...page)
-    }
+  report(name: keyof NodeReports): Promise<unknown> {
+    const isList = name === 'tokens' || name === 'stores' || name === 'apps'
+    return isList ? this.#thread.call('reportList', name).then(itemsOf) : this.#thread.call('report', name)
   }
 
   async watch(
@@ -494,27 +482,12 @@ export class RemoteNode implements NodeApi {
     return Object.assign(events(), { close: () => void thread.call('closing', stream) })
   }
 
-  logIn(request: LoginRequest, { deadline, signal }: WaitOptions): Promise<LoggedIn> {
-    return this.#thread.call('logIn', { request, until: epochTimeOf(deadline) }, signal)
-  }
-
-  transferLeadership(to: string, { deadline, signal }: WaitOptions): Promise<void> {
-    return this.#thread.call('transferLeadership', { to, until: epochTimeOf(deadline) }, signal)
-  }
-
-  addMember(
-    newcomer: Newcomer,
-    { deadline, signal, replaces, force }: ChangeOptions & { readonly replaces?: string | undefined },
-  ): Promise<void> {
-    return this.#thread.call('addMember', { newcomer, until: epochTimeOf(deadline), replaces, force }, signal)
-  }
-
-  promoteMember(id: string, { deadline, signal }: WaitOptions): Promise<void> {
-    return this.#thread.call('promoteMember', { id, until: epochTimeOf(deadline) }, signal)
-  }
-
-  removeMember(id: string, { deadline, signal, force }: ChangeOptions): Promise<void> {
-    return this.#thread.call('removeMember', { id, until: epochTimeOf(deadline), force }, signal)
+  #forward<Name extends Forwarded>(name: Name): NodeApi[Name] {
+    const forwarded = (
+      argument: unknown,
+      { deadline, signal, replaces, force }: Parameters<NodeApi['addMember']>[1],
+    ) => this.#thread.call('forward', [name, argument, epochTimeOf(deadline), { replaces, force }], signal)
+    return forwarded as NodeApi[Name]
   }
 
   async *backup(): AsyncGenerator<Uint8Array, void> {

@@ -1,44 +1,10 @@
-// The messages between a thread for clients and the node's thread.
+// The messages of the node's thread to a thread for clients. The requests follow from the handlers in `node-host.ts`.
 
 import assert from 'node:assert/strict'
-import type { TokenReport } from '../node/monitoring/audit-log.ts'
-import type { UsageDelta } from '../node/monitoring/usage-meter.ts'
-import type {
-  CommandResult,
-  EncodedEffects,
-  Evaluation,
-  LoggedIn,
-  LoginRequest,
-  Newcomer,
-  NodeReports,
-  ReadTarget,
-  RestoreResult,
-  SettledResult,
-  Staleness,
-  WatchEvent,
-  WatchQuery,
-  WriteTiming,
-} from '../node/node-api.ts'
-import type { AuditPage, AuditQuery } from '../protocol/audit.ts'
+import type { CommandResult, Evaluation, SettledResult, WatchEvent, WriteTiming } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import type { ClockJump } from '../protocol/time-ago.ts'
-import type { ClusterUsage } from '../protocol/usage.ts'
-import type { LeaseQuery, LeaseStatus } from '../store/model/leases.ts'
-import type {
-  HistoryQuery,
-  HistoryResults,
-  KeyRange,
-  LimitedItem,
-  ListPage,
-  ListQuery,
-  Namespace,
-  Outcome,
-  PageSize,
-  StoreStatus,
-  Token,
-  ValueBudget,
-} from '../store/model/types.ts'
-import type { PackedKeys } from './packed-keys.ts'
+import type { LimitedItem, Namespace, Outcome, StoreStatus, Token } from '../store/model/types.ts'
 
 /** Milliseconds since the epoch, because every thread has a `performance.now()` of its own. */
 export type EpochTime = number
@@ -54,168 +20,14 @@ export function deadlineOf(time: EpochTime): number {
 /** The number of a stream that is open until it is ended. Its parts are requested by this number. */
 export type StreamId = number
 
-type Deadline = { readonly until: EpochTime }
+export type StreamPart = readonly WatchEvent[] | readonly LimitedItem[] | Uint8Array
 
-/** Each request with its argument and its response. */
 /** The first items may come ahead of the result, and are put back in front of its own. `count` includes them. */
 export type LongList<Item> = { readonly items: readonly Item[]; readonly count: number }
-
-export type RpcMethods = {
-  execute: {
-    /** The commands are encoded and admitted, or refused. */
-    params: Deadline & {
-      readonly commands: (Uint8Array | ErrorMessage)[]
-      readonly trace: string | undefined
-    }
-    result: ResultsMessage
-  }
-  /** The response contains the key that the caller will read next; undefined when the token may not read it. */
-  barrier: {
-    params: Deadline & ReadTarget & { readonly staleness?: Staleness | undefined }
-    result: { readonly item: LimitedItem | undefined } | undefined
-  }
-  revision: { params: Deadline & ReadTarget & { readonly revision: number }; result: undefined }
-  clearExpired: { params: Deadline & ReadTarget; result: undefined }
-  grants: { params: ReadTarget; result: undefined }
-  /** The first items, as many as fit into one message. The stream `rest` has the others, which were read at the same revision. */
-  get: {
-    params: {
-      readonly store: Namespace
-      readonly keys: readonly Uint8Array[] | PackedKeys
-      readonly budget: ValueBudget
-    }
-    result: { readonly items: (LimitedItem | undefined)[]; readonly rest: StreamId | undefined }
-  }
-  /** Whether the thread evaluates programs from now on. */
-  evaluates: { params: boolean; result: undefined }
-  finishEvaluation: {
-    params: { readonly id: number; readonly effects: readonly (EncodedEffects | undefined)[] }
-    result: undefined
-  }
-  /** The client of the request with this id has gone. */
-  cancel: { params: number; result: undefined }
-  list: { params: ListQuery; result: ListPage<LimitedItem> & LongList<LimitedItem> }
-  readHistory: { params: HistoryQuery; result: HistoryResults[HistoryQuery['type']] }
-  openRead: {
-    params: { readonly ranges: readonly KeyRange[]; readonly size: PageSize }
-    result: { readonly stream: StreamId; readonly revision: number }
-  }
-  watch: { params: WatchQuery; result: StreamId }
-  backup: { params: undefined; result: StreamId }
-  /** Undefined when the stream has ended. */
-  next: { params: StreamId; result: StreamPart | undefined }
-  end: { params: StreamId; result: undefined }
-  /** Ends a watch with `closing`, after the events that wait to be taken. */
-  closing: { params: StreamId; result: undefined }
-  /** The node's thread requests the chunks one by one (`wanted`). */
-  restore: {
-    params: { readonly stream: StreamId; readonly id: string; readonly token: string }
-    result: RestoreResult
-  }
-  chunk: {
-    params: {
-      readonly stream: StreamId
-      readonly chunk: Uint8Array | undefined
-      readonly error?: ErrorMessage
-    }
-    result: undefined
-  }
-  logIn: { params: Deadline & { readonly request: LoginRequest }; result: LoggedIn }
-  transferLeadership: { params: Deadline & { readonly to: string }; result: undefined }
-  addMember: {
-    params: Deadline & {
-      readonly newcomer: Newcomer
-      readonly replaces: string | undefined
-      readonly force: boolean | undefined
-    }
-    result: undefined
-  }
-  promoteMember: { params: Deadline & { readonly id: string }; result: undefined }
-  removeMember: {
-    params: Deadline & { readonly id: string; readonly force: boolean | undefined }
-    result: undefined
-  }
-  recordAudit: { params: TokenReport; result: undefined }
-  readAudit: { params: AuditQuery<number>; result: AuditPage<number> }
-  addUsage: { params: UsageDelta; result: undefined }
-  gatherUsage: { params: number; result: ClusterUsage }
-  report: {
-    params: Exclude<keyof NodeReports, 'tokens' | 'stores' | 'apps'>
-    result: NodeReports[keyof NodeReports]
-  }
-  stores: { params: undefined; result: LongList<NodeReports['stores'][number]> }
-  apps: { params: undefined; result: LongList<NodeReports['apps'][number]> }
-  /** The tokens that follow this one, as many as one message takes. */
-  tokens: { params: Token | undefined; result: readonly Token[] }
-  leases: { params: LeaseQuery; result: readonly LeaseStatus[] }
-}
-
-/** What the handler of a method returns. */
-export type HandlerResult<Result> = [Result] extends [undefined]
-  ? void | Promise<void>
-  : Result | Promise<Result>
-
-export type StreamPart = readonly WatchEvent[] | readonly (LimitedItem | undefined)[] | Uint8Array
-
-/** The size of the values in the response to a request. */
-export function valueBytesIn(method: keyof RpcMethods, result: unknown): number {
-  if (result instanceof Uint8Array) return result.length
-  if (method === 'readHistory') return pastBytesIn(result as RpcMethods['readHistory']['result'])
-  if (method === 'list' || method === 'get')
-    return valueBytesIn('next', (result as RpcMethods['list' | 'get']['result']).items)
-  let bytes = 0
-  if (method === 'next') {
-    for (const one of (result ?? []) as readonly (LimitedItem | WatchEvent | undefined)[]) {
-      if (one === undefined || !('key' in one)) continue
-      const value = 'record' in one ? one.record.value : 'value' in one ? one.value : undefined
-      bytes += one.key.length + (value?.length ?? 0)
-    }
-  } else if (method === 'execute') {
-    for (const outcome of (result as ResultsMessage).outcomes) {
-      if (outcome.type === 'committed') bytes += outcome.reply?.length ?? 0
-      if (outcome.type !== 'transaction') continue
-      for (const result of outcome.results) if (result.type === 'get') bytes += result.item?.value.length ?? 0
-    }
-  }
-  return bytes
-}
-
-function pastBytesIn(result: RpcMethods['readHistory']['result']): number {
-  if ('items' in result) return valueBytesIn('next', result.items)
-  let bytes = 0
-  for (const row of 'keys' in result ? result.keys : result.changes) {
-    const after = 'after' in row ? row.after : undefined
-    bytes += row.key.length + (row.before?.value?.length ?? 0) + (after?.value?.length ?? 0)
-  }
-  return bytes
-}
-
-export type RpcRequest = {
-  [Name in keyof RpcMethods]: {
-    readonly id: number
-    readonly method: Name
-    readonly params: RpcMethods[Name]['params']
-  }
-}[keyof RpcMethods]
-
-/** The size of the values that these requests write. */
-export function writtenBytes(requests: readonly RpcRequest[]): number {
-  let bytes = 0
-  for (const request of requests) {
-    if (request.method === 'execute')
-      for (const command of request.params.commands)
-        bytes += command instanceof Uint8Array ? command.length : 0
-    if (request.method === 'finishEvaluation')
-      for (const effects of request.params.effects) bytes += effects?.bytes.length ?? 0
-  }
-  return bytes
-}
 
 export type RpcResponse =
   | { readonly id: number; readonly result: unknown }
   | { readonly id: number; readonly error: ErrorMessage }
-  /** The next value that the transactions of an `execute` have read. Its result then has empty values in their places. */
-  | { readonly id: number; readonly value: Uint8Array }
   /** The next items of a `LongList`. */
   | { readonly id: number; readonly items: readonly unknown[] }
   /** Requests the next chunk of a restore. */

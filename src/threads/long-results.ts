@@ -1,0 +1,69 @@
+// Measures the results that the node's thread sends, and cuts long ones into parts, because packing one at once would block Raft.
+
+import type { WatchEvent } from '../node/node-api.ts'
+import type { HistoryQuery, HistoryResults, LimitedItem, LocalState, Token } from '../store/model/types.ts'
+import type { ResultsMessage } from './thread-messages.ts'
+
+/** The most bytes in one message to the other thread. Only its last item may exceed it. */
+export const messageBytes = 1024 * 1024
+
+/** An item counts this much besides its key and value, because packing it takes time. So a part has at most 2,000 items. */
+const itemBytes = messageBytes / 2000
+const missingBytes = 32
+
+/** Takes the items out of the list, so that those of a sent part can be freed. No part is empty. */
+export function* partsOf<Item>(items: Item[]): Generator<Item[]> {
+  // Reversed, because taking items from the beginning would move all others each time.
+  for (items.reverse(); items.length > 0; ) {
+    let from = items.length
+    for (let bytes = 0; from > 0 && bytes < messageBytes; ) {
+      const item = items[--from]
+      bytes += item === undefined ? missingBytes : itemBytes + bytesOfItem(item)
+    }
+    yield items.splice(from).reverse()
+  }
+}
+
+/** The tokens as parts. The state cuts them, because it knows the size of their grants. */
+export function* tokenParts(state: LocalState): Generator<readonly Token[]> {
+  const pageAfter = (after?: Token) => state.tokens({ after, maxBytes: messageBytes })
+  for (let page = pageAfter(); page.length > 0; page = pageAfter(page.at(-1))) yield page
+}
+
+/** The size of the keys and values in a result or a part of it. */
+export function valueBytesIn(result: unknown): number {
+  if (result instanceof Uint8Array) return result.length
+  if (Array.isArray(result)) return result.reduce((sum, item) => sum + bytesOfItem(item), 0)
+  if (typeof result !== 'object' || result === null) return 0
+  const bytes = 'items' in result ? valueBytesIn(result.items) : 0
+  return 'outcomes' in result ? bytes + outcomeBytes(result as ResultsMessage) : bytes
+}
+
+/** The same for a page of the history. */
+export function pastBytesIn(result: HistoryResults[HistoryQuery['type']]): number {
+  if ('items' in result) return valueBytesIn(result.items)
+  let bytes = 0
+  for (const row of 'keys' in result ? result.keys : result.changes) {
+    const after = 'after' in row ? row.after : undefined
+    bytes += row.key.length + (row.before?.value?.length ?? 0) + (after?.value?.length ?? 0)
+  }
+  return bytes
+}
+
+function bytesOfItem(item: unknown): number {
+  if (item instanceof Uint8Array) return item.length
+  if (typeof item !== 'object' || item === null || !('key' in item)) return 0
+  const one = item as LimitedItem | Extract<WatchEvent, { readonly key: Uint8Array }>
+  const value = 'record' in one ? one.record.value : 'value' in one ? one.value : undefined
+  return one.key.length + (value?.length ?? 0)
+}
+
+function outcomeBytes({ outcomes }: ResultsMessage): number {
+  let bytes = 0
+  for (const outcome of outcomes) {
+    if (outcome.type === 'committed') bytes += outcome.reply?.length ?? 0
+    if (outcome.type !== 'transaction') continue
+    for (const result of outcome.results) if (result.type === 'get') bytes += result.item?.value.length ?? 0
+  }
+  return bytes
+}
