@@ -199,11 +199,7 @@ export class Api {
    * Starts listening. Port 0 picks a free port. With `reusePort`, other sockets with the same option share the port's
    * connections. Rejects with one sentence for operators when the address is not available.
    */
-  async listen(address: {
-    readonly host: string
-    readonly port: number
-    readonly reusePort?: boolean
-  }): Promise<void> {
+  async listen(address: Pick<ApiAddress, 'host' | 'port'> & { readonly reusePort?: boolean }): Promise<void> {
     try {
       await this.#app.listen({ ...address })
     } catch (cause) {
@@ -354,16 +350,13 @@ async function readJson(bodies: BodyReader, request: FastifyRequest): Promise<un
   })
   if (body.length === 0) return undefined
   try {
-    return orRefused(JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(body)))
+    const parsed: unknown = JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(body))
+    // No route takes it, and Fastify could not tell it from a missing body.
+    if (parsed === null) throw new Error('null is no object')
+    return parsed
   } catch (cause) {
     throw new TrivetError('invalid-request', 'The body is not well-formed JSON', { field: 'body', cause })
   }
-}
-
-/** Refuses `null`, which no route takes, because Fastify can no longer distinguish it from a missing body. */
-function orRefused(parsed: unknown): unknown {
-  if (parsed === null) throw new Error('null is no object')
-  return parsed
 }
 
 /** The methods for which a route matches the request target. */

@@ -1,5 +1,6 @@
 // The listener for the Redis protocol: plain or TLS, from listening to closing.
 
+import { once } from 'node:events'
 import { createServer, type Server } from 'node:net'
 import type { Duplex } from 'node:stream'
 import { createServer as createTlsServer, Server as TlsServer } from 'node:tls'
@@ -58,7 +59,7 @@ export class RedisServer {
       feeds: new Feeds(service, logger),
       thread: new ThreadState(this.#workers, options.queryThreads),
     }
-    const shared = { server: this.#context, logger, authTimeoutMs, commandBytes }
+    const shared = { server: this.#context, authTimeoutMs, commandBytes }
     service.budget.admission.guard(server, {
       accepted: (socket, client) => {
         const connection = new RedisConnection(socket, client, shared)
@@ -84,12 +85,7 @@ export class RedisServer {
     readonly reusePort?: boolean
   }): Promise<void> {
     try {
-      await new Promise<void>((resolve, reject) => {
-        this.#server.once('error', reject).listen({ ...address }, () => {
-          this.#server.off('error', reject)
-          resolve()
-        })
-      })
+      await once(this.#server.listen({ ...address }), 'listening')
     } catch (cause) {
       throw listenFailure('Redis', address, cause)
     }

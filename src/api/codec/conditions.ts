@@ -2,6 +2,7 @@
 
 import type { IncomingHttpHeaders } from 'node:http'
 import { TrivetError } from '../../protocol/errors.ts'
+import { invalid } from '../../service/refusals.ts'
 import type { Condition } from '../../store/model/types.ts'
 
 /**
@@ -44,9 +45,7 @@ export function refuseOtherConditions(
   for (const name of conditionalHeaders) {
     if (headers[name] === undefined || honoured.includes(name)) continue
     if ((method === 'GET' || method === 'HEAD') && idleInReads.includes(name)) continue
-    throw new TrivetError('invalid-request', `This route does not support the header ${name}`, {
-      field: name,
-    })
+    throw invalid(name, `This route does not support the header ${name}`)
   }
 }
 

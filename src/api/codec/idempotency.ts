@@ -1,8 +1,8 @@
 // Exactly-once over HTTP. With `Trivet-Session` or `Idempotency-Key` a client names a write, so that it can safely send it again.
 
 import type { IncomingHttpHeaders } from 'node:http'
-import { TrivetError } from '../../protocol/errors.ts'
 import type { BatchIdempotency, Idempotency } from '../../service/idempotency.ts'
+import { invalid } from '../../service/refusals.ts'
 
 /** The headers that only routes of writes support. */
 export const idempotencyHeaders = ['idempotency-key', 'trivet-session'] as const
@@ -25,10 +25,7 @@ export function parseBatchIdempotency(headers: IncomingHttpHeaders): BatchIdempo
   return { type: 'session', session: id, acked: Number(acked) }
 }
 
-function readHeaders(headers: IncomingHttpHeaders): {
-  readonly key: string | undefined
-  readonly session: string | undefined
-} {
+function readHeaders(headers: IncomingHttpHeaders) {
   const key = headers['idempotency-key']
   const session = headers['trivet-session']
   if (session !== undefined && key !== undefined) {
@@ -75,8 +72,4 @@ function readSession(text: string): Idempotency {
     )
   }
   return repeat
-}
-
-function invalid(field: (typeof idempotencyHeaders)[number], detail: string): TrivetError {
-  return new TrivetError('invalid-request', detail, { field })
 }

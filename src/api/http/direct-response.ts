@@ -5,6 +5,7 @@ import type { Reservation } from '../../budget/reservation.ts'
 import type { WriteTiming } from '../../node/node-api.ts'
 import type { TrivetError } from '../../protocol/errors.ts'
 import { headers } from '../../protocol/rest.ts'
+import { asBuffer } from '../../runtime/bytes.ts'
 import type { Permit } from '../../service/permit.ts'
 import type { Reply } from '../../service/reply.ts'
 import type { Outcome } from '../../store/model/types.ts'
@@ -114,7 +115,7 @@ export class DirectResponse {
       this.#writeHead(status, list)
       if (typeof body === 'string') response.end(body, 'latin1')
       else if (body.length > inlineBytes) response.end(body)
-      else response.end(Buffer.from(body.buffer, body.byteOffset, body.length).toString('latin1'), 'latin1')
+      else response.end(asBuffer(body).toString('latin1'), 'latin1')
     }
     this.#sent(status)
   }
@@ -174,19 +175,11 @@ export class DirectResponse {
     if (!(thrown instanceof ClientGone)) this.#responses.log.failed(this, asTrivetError(thrown))
   }
 
-  /** Answers a HEAD whose value was not read. */
-  sendSize(list: string[], size: number): void {
-    list.push('Content-Length', String(size))
-    this.#writeHead(200, list)
+  /** Sends a response without a body: a 304, or that to a HEAD whose value was not read. */
+  sendHead(status: number, list: string[]): void {
+    this.#writeHead(status, list)
     this.response.end()
-    this.#sent(200)
-  }
-
-  /** Answers that the client already has the newest value (304). */
-  sendNotModified(list: string[]): void {
-    this.#writeHead(304, list)
-    this.response.end()
-    this.#sent(304)
+    this.#sent(status)
   }
 
   /** Answers with the problem document of a thrown error. `more`: further headers, as names and values in turn. */

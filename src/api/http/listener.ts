@@ -5,6 +5,7 @@ import https from 'node:https'
 import type { Admission } from '../../budget/admission.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import type { Logger, TlsPair } from '../../service/listening.ts'
+import { invalid } from '../../service/refusals.ts'
 import { noteExpectContinue, startClock } from './body.ts'
 import { Connections } from './connections.ts'
 import { DirectResponse } from './direct-response.ts'
@@ -64,7 +65,7 @@ export function createListener(options: {
     if (client !== undefined && isOverdue(client, times)) response.setHeader('Connection', 'close')
     const fault = hostError(message)
     if (fault === undefined) routes(message, response)
-    else refuse(new TrivetError('invalid-request', fault, { field: 'host' }), message, response)
+    else refuse(invalid('host', fault), message, response)
   }
   const refuse = (error: TrivetError, message: IncomingMessage, response: ServerResponse): void =>
     new DirectResponse(responses, {
@@ -145,9 +146,7 @@ export function createListener(options: {
   })
   server.on('checkExpectation', (message, response) => {
     connections.began(message, response)
-    const error = new TrivetError('invalid-request', 'The header Expect must be 100-continue', {
-      field: 'expect',
-    })
+    const error = invalid('expect', 'The header Expect must be 100-continue')
     connections.inTurn(message, () => refuse(error, message, response))
   })
   return { server, connections }

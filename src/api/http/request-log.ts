@@ -5,7 +5,6 @@ import type { TrivetError } from '../../protocol/errors.ts'
 import type { Logger } from '../../service/listening.ts'
 import { LoginRefusal } from '../../service/login/logins.ts'
 import type { AnyRequest } from './fast-request.ts'
-import type { RequestSpan } from './request-span.ts'
 import { traceOf } from './request-span.ts'
 
 /** What a log line says of a request. */
@@ -16,8 +15,6 @@ export type LoggedRequest = {
   readonly message: AnyRequest
   /** The name of the request's token, once it was authorized. */
   readonly token: string | undefined
-  /** Only on nodes that run with OpenTelemetry. */
-  readonly span?: RequestSpan | null | undefined
 }
 
 /** The most lines a second about failures, because a cluster without a leader refuses thousands of requests for one reason. */
@@ -36,7 +33,7 @@ export class RequestLog {
     this.#trustProxy = trustProxy
   }
 
-  /** Whether `answered` writes anything. Callers ask first, because collecting the fields costs time. */
+  /** Whether `responded` writes anything. Callers ask first, because collecting the fields costs time. */
   get logsAll(): boolean {
     return this.#logger.isLevelEnabled?.('debug') === true
   }

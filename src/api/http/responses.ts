@@ -12,22 +12,14 @@ import { problemResponse } from './problem.ts'
 import type { RequestLog } from './request-log.ts'
 import { traceOf } from './request-span.ts'
 
-/** Counts requests of this process; the random part tells processes apart. */
-function requestIds(): () => string {
-  const process = randomBytes(5).toString('hex')
-  let count = 0
-  return () => {
-    count += 1
-    return `${process}-${count.toString(36)}`
-  }
-}
-
 export class Responses {
   readonly #status: Status
   #draining = false
   readonly #origins: Origins
   readonly metrics: Metrics
-  readonly nextId = requestIds()
+  /** The random part of request ids tells processes apart. */
+  readonly #idPrefix = randomBytes(5).toString('hex')
+  #requests = 0
   readonly log: RequestLog
 
   constructor(options: {
@@ -40,6 +32,10 @@ export class Responses {
     this.log = options.log
     this.#origins = options.origins
     this.metrics = options.metrics
+  }
+
+  nextId(): string {
+    return `${this.#idPrefix}-${(++this.#requests).toString(36)}`
   }
 
   /** The id of the node that answers. */

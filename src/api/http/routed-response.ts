@@ -33,7 +33,7 @@ type Payload = Readable | Buffer | string | undefined
 
 function send(reply: FastifyReply, payload: Payload = ''): void {
   if (payload instanceof Readable) void sendPieces(reply, piecesOf(payload))
-  else if (reply.statusCode === 304) takeOver(reply).sendNotModified(responseHeaders(reply))
+  else if (reply.statusCode === 304) takeOver(reply).sendHead(304, responseHeaders(reply))
   else {
     const body = typeof payload === 'string' ? Buffer.from(payload) : payload
     takeOver(reply).send(reply.statusCode, responseHeaders(reply.removeHeader('content-length')), body)

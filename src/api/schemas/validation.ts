@@ -5,6 +5,8 @@ import type { FastifySchemaCompiler } from 'fastify'
 import type { TSchema } from 'typebox'
 import { Compile } from 'typebox/schema'
 import { TrivetError } from '../../protocol/errors.ts'
+import type { Keywords } from '../../protocol/json-schema.ts'
+import { invalid } from '../../service/refusals.ts'
 import { queryValues } from '../codec/url.ts'
 
 const words: Readonly<Record<string, string>> = {
@@ -37,7 +39,7 @@ export function compileCheck(schema: TSchema, httpPart: string): (input: unknown
       error:
         fault === undefined
           ? new TrivetError('invalid-request', 'The request is not valid')
-          : faultError(fault, word, schema),
+          : faultError(fault as Fault, word, schema),
     }
   }
 }
@@ -47,7 +49,13 @@ type Fault = {
   /** The place of the violated rule in the schema: `#/properties/limit`. */
   readonly schemaPath: string
   readonly instancePath: string
-  readonly params: object
+  readonly params: {
+    readonly additionalProperties?: readonly string[]
+    readonly requiredProperties?: readonly string[]
+    readonly allowedValues?: readonly string[]
+    /** The limit that a value, or its length, has exceeded. */
+    readonly limit?: number
+  }
   readonly message: string
 }
 
@@ -59,62 +67,36 @@ function rank(keyword: string): number {
 function faultError(fault: Fault, word: string, schema: TSchema): TrivetError {
   const path = fault.instancePath.slice(1).replaceAll('/', '.')
   const within = (name: string): string => (path === '' ? name : `${path}.${name}`)
-  const [unknown] = names(fault.params, 'additionalProperties')
+  const [unknown] = fault.params.additionalProperties ?? []
   if (fault.keyword === 'additionalProperties' && unknown !== undefined) {
     const field = within(unknown)
-    return new TrivetError('invalid-request', `This route has no ${word} ${field}`, { field })
+    return invalid(field, `This route has no ${word} ${field}`)
   }
-  const [missing] = names(fault.params, 'requiredProperties')
+  const [missing] = fault.params.requiredProperties ?? []
   if (fault.keyword === 'required' && missing !== undefined) {
     const field = within(missing)
-    return new TrivetError('invalid-request', `The ${word} ${field} is missing`, { field })
+    return invalid(field, `The ${word} ${field} is missing`)
   }
-  if (path === '') return new TrivetError('invalid-request', `The body ${fault.message}`, { field: 'body' })
+  if (path === '') return invalid('body', `The body ${fault.message}`)
   const rule = fault.keyword === 'pattern' ? described(schema, fault.schemaPath) : undefined
-  const what = rule === undefined ? `${fault.message}${allowed(fault.params)}` : `is not valid (${rule})`
-  return new TrivetError('invalid-request', `The ${word} ${path} ${what}`, {
-    field: path,
-    limit: limitOf(fault.params),
-  })
-}
-
-/** The limit that a value, or its length, has exceeded. */
-function limitOf(params: object): number | undefined {
-  return 'limit' in params && typeof params.limit === 'number' ? params.limit : undefined
+  const { allowedValues, limit } = fault.params
+  const allowed = allowedValues === undefined ? '' : `: ${allowedValues.join(', ')}`
+  const what = rule === undefined ? `${fault.message}${allowed}` : `is not valid (${rule})`
+  return new TrivetError('invalid-request', `The ${word} ${path} ${what}`, { field: path, limit })
 }
 
 /** The description of the violated rule, because few people read patterns. */
-function described(schema: object, path: string): string | undefined {
-  let at: unknown = schema
-  for (const step of path.split('/').slice(1)) {
-    at = isObject(at) ? Object.entries(at).find(([name]) => name === step)?.[1] : undefined
-  }
-  return isObject(at) && 'description' in at ? String(at.description) : undefined
-}
-
-function names(params: object, name: string): readonly string[] {
-  const list: unknown = Object.entries(params).find(([key]) => key === name)?.[1]
-  return Array.isArray(list) ? list.filter((item) => typeof item === 'string') : []
-}
-
-function allowed(params: object): string {
-  const list = names(params, 'allowedValues')
-  return list.length === 0 ? '' : `: ${list.join(', ')}`
+function described(schema: object, path: string): unknown {
+  return [...path.split('/').slice(1), 'description'].reduce<unknown>((at, step) => Object(at)[step], schema)
 }
 
 type TypedParameter = { readonly name: string; readonly type: 'integer' | 'boolean' | 'array' }
 
 /** The parameters of a query schema that are not text. */
-function typedParameters(schema: TSchema): readonly TypedParameter[] {
-  const properties: object = 'properties' in schema && isObject(schema.properties) ? schema.properties : {}
-  return Object.entries(properties).flatMap(([name, property]: [string, unknown]) => {
-    const type = isObject(property) && 'type' in property ? property.type : undefined
-    return type === 'integer' || type === 'boolean' || type === 'array' ? [{ name, type }] : []
-  })
-}
-
-function isObject(value: unknown): value is object {
-  return typeof value === 'object' && value !== null
+function typedParameters({ properties = {} }: Keywords): readonly TypedParameter[] {
+  return Object.entries(properties).flatMap(([name, { type }]) =>
+    type === 'integer' || type === 'boolean' || type === 'array' ? [{ name, type }] : [],
+  )
 }
 
 /** A copy of the query with its numbers, truth values and lists converted. Anything else stays text, and fails its schema. */

@@ -6,9 +6,9 @@
 
 import { nameOf } from '../../service/programs/key-view.ts'
 import { type ClientMemory, nameBytes } from '../client-memory.ts'
-import { keyword } from '../commands/arguments.ts'
+import { keyword, required } from '../commands/arguments.ts'
 import type { Args } from '../resp/command-reader.ts'
-import { RedisError } from '../resp/errors.ts'
+import { RedisError, syntaxError } from '../resp/errors.ts'
 import type { Messages, RedisReply } from '../resp/reply.ts'
 import type { Feed, FeedFollower, KeyChange } from './feed.ts'
 
@@ -79,7 +79,7 @@ export class Tracking implements FeedFollower {
       this.stop()
       return
     }
-    if (wanted !== 'ON') throw new RedisError('ERR syntax error')
+    if (wanted !== 'ON') throw syntaxError()
     const mode = parseMode(args)
     if (version === 2)
       throw new RedisError('ERR CLIENT TRACKING needs RESP3: the connection must send HELLO 3 first')
@@ -237,16 +237,13 @@ function parseMode(args: Args): Mode {
   const found = new Set<string>()
   for (let at = 0; at < args.length; at++) {
     const option = keyword(args[at])
-    if (option === 'PREFIX') {
-      const prefix = args[++at]
-      if (prefix === undefined) throw new RedisError('ERR syntax error')
-      prefixes.push(nameOf(prefix))
-    } else if (['BCAST', 'OPTIN', 'OPTOUT', 'NOLOOP'].includes(option)) found.add(option)
+    if (option === 'PREFIX') prefixes.push(nameOf(args[++at] ?? required()))
+    else if (['BCAST', 'OPTIN', 'OPTOUT', 'NOLOOP'].includes(option)) found.add(option)
     else if (option === 'REDIRECT')
       throw new RedisError(
         'ERR REDIRECT is not supported: use HELLO 3 to get invalidations on the same connection',
       )
-    else throw new RedisError('ERR syntax error')
+    else throw syntaxError()
   }
   const isBroadcast = found.has('BCAST')
   if (prefixes.length > 0 && !isBroadcast)

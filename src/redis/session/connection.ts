@@ -6,7 +6,6 @@ import type { AdmittedClient } from '../../budget/admission.ts'
 import { freeBytes } from '../../budget/budget.ts'
 import { holderOf } from '../../budget/reservation.ts'
 import { TrivetError } from '../../protocol/errors.ts'
-import type { Logger } from '../../service/listening.ts'
 import { ClientMemory, memoryTimeoutMs } from '../client-memory.ts'
 import { type Args, CommandReader } from '../resp/command-reader.ts'
 import { errorReply, RedisError } from '../resp/errors.ts'
@@ -17,7 +16,6 @@ import { Session } from './session.ts'
 
 export type ConnectionOptions = {
   readonly server: ServerContext
-  readonly logger: Logger
   /** The largest command. */
   readonly commandBytes: number
   readonly authTimeoutMs: number
@@ -45,7 +43,6 @@ export class RedisConnection {
   readonly #reader: CommandReader
   readonly #writer: ReplyWriter
   readonly #session: Session
-  readonly #logger: Logger
   readonly #gone = new AbortController()
   #timer: NodeJS.Timeout
   #isWorking = false
@@ -57,7 +54,6 @@ export class RedisConnection {
     const { server, authTimeoutMs } = options
     this.#socket = socket
     this.#admitted = client
-    this.#logger = options.logger
     this.#memory = new ClientMemory(
       server.service.budget,
       client,
@@ -241,7 +237,7 @@ export class RedisConnection {
       this.#finish(errorReply(error))
       return
     }
-    this.#logger.error({ err: error }, 'a command of a Redis client failed')
+    this.#session.client.server.logger.error({ err: error }, 'a command of a Redis client failed')
     this.#finish(new RedisError('ERR Internal error: see the log of the node'))
   }
 

@@ -18,7 +18,7 @@ import type { Client } from './client.ts'
 /** A watched key has changed. Nothing was written. */
 export class WatchFailedError extends Error {}
 
-type ExecuteOptions = Pick<Program, 'watched' | 'maxBytes'> & { readonly login?: Login }
+type ExecuteOptions = Pick<Program, 'watched' | 'maxBytes'> & { readonly login: Login }
 
 /** Whether it only reads the keys that it names, and quickly. */
 export function isPlainRead({ spec }: Command): boolean {
@@ -76,7 +76,7 @@ export async function writeTogether(
 export async function execute(
   client: Client,
   commands: readonly Command[],
-  options: ExecuteOptions = {},
+  options: Partial<ExecuteOptions> = {},
 ): Promise<readonly RedisReply[]> {
   const { login = client.requireDatabase(), watched, maxBytes } = options
   if (watched !== undefined || !commands.every(isPlainRead))
@@ -175,7 +175,7 @@ function keyRequestOf({ tracking, server }: Client, commands: readonly Command[]
 async function runProgram(
   client: Client,
   commands: readonly Command[],
-  options: ExecuteOptions & { readonly login: Login },
+  options: ExecuteOptions,
 ): Promise<readonly RedisReply[]> {
   const scripts = new Map<string, Buffer>()
   const resolved: (Command | RedisError)[] = []
@@ -200,12 +200,7 @@ async function runProgram(
 async function submit(
   client: Client,
   commands: readonly Command[],
-  {
-    login,
-    watched,
-    maxBytes,
-    scripts,
-  }: ExecuteOptions & Pick<ProgramOptions, 'scripts'> & { readonly login: Login },
+  { login, watched, maxBytes, scripts }: ExecuteOptions & Pick<ProgramOptions, 'scripts'>,
 ): Promise<readonly RedisReply[]> {
   const { programs, combiner } = client.server
   const caller = callerOf(client, login)
