@@ -5,6 +5,7 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
+import { templateOf } from '../../src/api/codec/url.ts'
 import { secrets } from './contract.ts'
 import { nameOf } from './document.ts'
 import { type DocumentBed, makeDocumentBed, type Sent } from './document-bed.ts'
@@ -119,12 +120,13 @@ test('every error code is documented', async () => {
 function pagesOfRoutes(): readonly string[] {
   const folder = resolve(import.meta.dirname, '../../src/api/routes')
   const texts = readdirSync(folder).map((file) => readFileSync(resolve(folder, file), 'utf8'))
-  const hidden = texts.filter((text) => text.includes('hide: true'))
   const documented = new Set(bed.operations.map(({ path }) => path))
-  const urls = hidden.flatMap((text) => Array.from(text.matchAll(/\burl: '([^']+)'/g), ([, url = '']) => url))
+  const urls = texts
+    .flatMap((text) => Array.from(text.matchAll(/\burl: '([^']+)'/g), ([, url = '']) => templateOf(url)))
+    .filter((url) => !documented.has(url))
   const isLoaded = (url: string) => urls.some((page) => url.startsWith(`${page}/`))
   // A plugin adds the page of the document.
-  return ['/docs', ...urls.filter((url) => !documented.has(url) && !isLoaded(url))]
+  return ['/docs', ...urls.filter((url) => !isLoaded(url))]
 }
 
 test('the first table lists exactly the routes that a node serves', async () => {

@@ -166,7 +166,7 @@ it('returns the large values of transactions in the right positions', async () =
   expect(found).toEqual([[a, b, '0', undefined, c], undefined, [c, 'x1', b, b]])
 })
 
-it('returns a page of many keys whole and in order, although it comes in several messages', async () => {
+it('returns a page or a read of many keys whole and in order, although it comes in several messages', async () => {
   const { node, remote } = await setUp()
   const keys = Array.from({ length: 4001 }, (_, n) => String(n).padStart(4, '0'))
   for (const key of keys) await node.apply(set(key, key, { token }))
@@ -176,6 +176,14 @@ it('returns a page of many keys whole and in order, although it comes in several
   expect(page.items.map(({ key }) => Buffer.from(key).toString())).toEqual(keys)
   // One request, and three parts.
   expect(posts).toHaveBeenCalledTimes(4)
+  const items = await remote.state.getAll(
+    'default',
+    keys.flatMap((key) => [bytes(key), bytes(`no ${key}`)]),
+  )
+  expect(items.map((item) => item?.value && Buffer.from(item.value).toString())).toEqual(
+    keys.flatMap((key) => [key, undefined]),
+  )
+  expect(posts).toHaveBeenCalledTimes(8)
 })
 
 it('passes commands on as checked bytes, and a small request keeps no large message in memory', async () => {
