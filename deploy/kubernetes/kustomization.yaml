@@ -4,4 +4,4 @@ kind: Kustomization
 resources: [trivet.yaml]
 configMapGenerator: [{ name: trivet, files: [cluster.yml] }]
 # Where your cluster finds the image that deploy/Dockerfile makes:
-images: [{ name: trivet, newName: trivet, newTag: "0.3.0" }]
+images: [{ name: trivet, newName: trivet, newTag: "0.4.0" }]
