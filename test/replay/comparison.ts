@@ -68,10 +68,13 @@ class Comparison {
   async #readAhead(from: number): Promise<void> {
     const { member, written, random } = this.#compared
     const { upkeep } = member.state
-    for (const [, command] of written.entries.slice(from, from + 6).flatMap(({ commands }) => commands)) {
-      const ranges = upkeep.rangesOf(command)
+    const rangesIn = (entries: Written['entries']) =>
+      entries.flatMap(({ commands }) => commands.map(([, command]) => upkeep.rangesOf(command)))
+    for (const ranges of rangesIn(written.entries.slice(from, from + 6))) {
       if (ranges.length === 0 || random.happens(0.6)) continue
-      const read = upkeep.readAhead(ranges)
+      // As for a branch that is not taken. They use up the limit, so the read often ends within a range that may be deleted.
+      const others = random.happens(0.5) ? random.shuffled(rangesIn(written.entries).flat()).slice(0, 2) : []
+      const read = upkeep.readAhead([...others, ...ranges])
       if (random.happens(0.5)) await read
     }
   }
