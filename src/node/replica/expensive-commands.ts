@@ -87,6 +87,8 @@ export class ExpensiveCommands {
   #waiting = 0
   #bytes = 0
   #restsUntil = Number.NEGATIVE_INFINITY
+  /** Ends the wait for `#readAhead`. Only a command that goes alone has one. */
+  #endReading: (() => void) | undefined
 
   constructor(options: ExpensiveCommandsOptions) {
     this.#options = options
@@ -136,6 +138,7 @@ export class ExpensiveCommands {
 
   close(error: TrivetError): void {
     for (const command of this.#all()) this.#refuse(command, error)
+    this.#endReading?.()
   }
 
   #all(): readonly WaitingCommand[] {
@@ -203,6 +206,7 @@ export class ExpensiveCommands {
     const state = machine()
     if (state === undefined || !supports(state.commandVersion, 'tombstones')) return
     const { promise: late, resolve } = Promise.withResolvers<void>()
+    this.#endReading = resolve
     const cancel = clock.after(Math.min(maxAheadMs, (deadline - clock.monotonic()) / 2), resolve)
     const read = state.upkeep.readAhead(ranges, () => announce({ type: 'readAhead', ranges }))
     await Promise.race([read, late]).finally(cancel)
@@ -218,7 +222,9 @@ function costOf(commands: Commands, state: State | undefined): (Cost & { team: s
   const token = 'token' in command ? state.catalog.token(command.token) : undefined
   if (token === undefined) return undefined
   const cost = commands.length > 1 ? { work: commands.length / inLog.keys } : costOfOne(command, token, state)
-  return cost.work >= minWork || cost.scanned?.size ? { ...cost, team: teamOf(token) } : undefined
+  // Ranges have a queue of their own, because they may wait for the collector while the log is idle.
+  if (cost.scanned?.size) return { ...cost, team: `ranges of ${teamOf(token)}` }
+  return cost.work >= minWork ? { ...cost, team: teamOf(token) } : undefined
 }
 
 function mayBeExpensive(bytes: Uint8Array): boolean {

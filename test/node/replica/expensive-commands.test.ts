@@ -167,6 +167,17 @@ it('has all members read a large range before it is proposed, for half of the ti
   expect(names).toEqual(['read', 'slow'])
 })
 
+it('does not keep a client waiting for a read when the node stops', async () => {
+  const { machine, commands, add, names } = setUp()
+  machine.upkeep.rangesOf = () => [{ from: 'a', to: 'b' }]
+  machine.upkeep.readAhead = () => new Promise(() => {})
+  void add('range')
+  commands.close(new TrivetError('shutting-down', 'Stopped'))
+  await turn()
+  // A stopped replica refuses what is proposed.
+  expect(names).toEqual(['range'])
+})
+
 it('sends no member of an earlier version a message that it cannot read', () => {
   const { machine, add, announced } = setUp()
   machine.commandVersion = 8
@@ -210,6 +221,15 @@ it('adds no tombstone to four, but lets other commands pass', async () => {
   machine.upkeep.tombstones = 3
   tick(1)
   expect(names).toEqual(['small', 'large'])
+})
+
+it('lets large writes pass a range of their own team that waits for the collector', () => {
+  const { machine, add, names } = setUp()
+  machine.upkeep.tombstones = 4
+  void add('range')
+  void add('batch', sets(500))
+  void add('transaction', writes(500))
+  expect(names).toEqual(['batch', 'transaction'])
 })
 
 it('lets no range read hidden rows that the leader is removing', async () => {
