@@ -342,7 +342,7 @@ export class RecordFetch {
       for (const record of listed) {
         const head = record.head ?? this.#source.values.record(record)
         if (head !== undefined && !take(record, head)) return false
-        if (this.#slice.isOverAfter(record.name.length)) await this.#slice.pause()
+        if (this.#slice.isOverAfter(record.name.length + (head?.size ?? 0))) await this.#slice.pause()
       }
       for await (const page of storedWithin(source, rest)) {
         for (const { key, value: stored } of page) {

@@ -250,6 +250,17 @@ it.each([1, 2, 3, 4])(
   },
 )
 
+it('deletes the key right after a run of hidden rows in a transaction that scans twice', async () => {
+  await using testStates = new TestStates()
+  const thresholds = { ...defaultThresholds, tombstoneSurvivors: 0 }
+  const machine = await testStates.open(await memory(), { ...options, thresholds })
+  machine.understood = commandVersion
+  await machine.run(...fill(50), range)
+  await machine.run(...Array.from({ length: 12 }, (_, n) => set(`r/new${n}`, 'v', { store })))
+  const deleted = transaction([], [{ type: 'deletePrefix', store, prefix: range.prefix }])
+  expect(await machine.run({ ...deleted, token })).toMatchObject([{ results: [{ deleted: 12 }] }])
+})
+
 describe('a range that is read ahead', () => {
   async function setUpAhead(testStates: TestStates, { count = 50, changedAhead = 3, ...more } = {}) {
     const level = await memory()
@@ -274,6 +285,20 @@ describe('a range that is read ahead', () => {
     expect(await machine.run(range)).toMatchObject([{ deleted: 50 }])
     expect([announced, rowsRead()]).toEqual([1, 0])
     expect(machine.state.catalog.store(store)).toMatchObject({ keys: 0, bytes: 0 })
+  })
+
+  it('lets its delete pause after each large value that has changed (rule 22)', async () => {
+    await using testStates = new TestStates()
+    let [now, pauses] = [0, 0]
+    const clock = { ...realClock, monotonic: () => (now += 10), turn: async () => void pauses++ }
+    const limits = { ...options.limits, rangeKeys: 40 }
+    const { machine } = await setUpAhead(testStates, { changedAhead: 50, clock, limits } as object)
+    await machine.run(...fill(50, 'v'.repeat(20_000)))
+    await machine.state.flush()
+    pauses = 0
+    // A refusal has no pauses of its own.
+    expect(await machine.run(range)).toMatchObject([{ code: 'range-too-large' }])
+    expect(pauses).toBeGreaterThanOrEqual(40)
   })
 
   it('is dropped when too many of its keys change', async () => {
