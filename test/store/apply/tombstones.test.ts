@@ -292,13 +292,25 @@ describe('a range that is read ahead', () => {
     let [now, pauses] = [0, 0]
     const clock = { ...realClock, monotonic: () => (now += 10), turn: async () => void pauses++ }
     const limits = { ...options.limits, rangeKeys: 40 }
-    const { machine } = await setUpAhead(testStates, { changedAhead: 50, clock, limits } as object)
+    const more = { changedAhead: 50, clock, limits, founding: { ...options.founding, valueBytes: 20_000 } }
+    const { machine } = await setUpAhead(testStates, more)
     await machine.run(...fill(50, 'v'.repeat(20_000)))
+    expect(machine.state.revision).toBe(100)
     await machine.state.flush()
     pauses = 0
     // A refusal has no pauses of its own.
     expect(await machine.run(range)).toMatchObject([{ code: 'range-too-large' }])
     expect(pauses).toBeGreaterThanOrEqual(40)
+  })
+
+  it('has the keys of all its ranges that were not on the disk yet', async () => {
+    await using testStates = new TestStates()
+    const { machine, readAhead } = await setUpAhead(testStates, { flushEveryMs: 60_000 } as object)
+    const prefixes = ['s/', 'r/'].map((one) => ({ type: 'deletePrefix', store, prefix: bytes(one) }) as const)
+    const both = { ...transaction([], prefixes), token }
+    await machine.run(set('r/new', 'v', { store }), set('s/new', 'v', { store }))
+    await readAhead(both)
+    expect(await machine.run(both)).toMatchObject([{ results: [{ deleted: 1 }, { deleted: 51 }] }])
   })
 
   it('is dropped when too many of its keys change', async () => {
