@@ -261,6 +261,24 @@ it('deletes the key right after a run of hidden rows in a transaction that scans
   expect(await machine.run({ ...deleted, token })).toMatchObject([{ results: [{ deleted: 12 }] }])
 })
 
+it('gives a full lease the room that a large prefix frees in the same transaction', async () => {
+  await using testStates = new TestStates()
+  const limits = { ...options.limits, leases: { ...formatLimits.leases, 'keys of a lease': 1 } }
+  const machine = await testStates.open(await memory(), { ...options, limits })
+  machine.understood = commandVersion
+  const ttl = { lease: '1'.repeat(32) }
+  await machine.run({ type: 'grantLease', token, ...ttl, ttl: 60_000 }, ...fill(50))
+  await machine.run(set('r/leased', 'v', { store, ttl }))
+  const replaced = transaction(
+    [],
+    [
+      { type: 'deletePrefix', store, prefix: range.prefix },
+      { type: 'set', store, key: bytes('other'), value: bytes('v'), contentType: 'text/plain', ttl },
+    ],
+  )
+  expect(await machine.run({ ...replaced, token })).toMatchObject([{ results: [{ deleted: 51 }, {}] }])
+})
+
 describe('a range that is read ahead', () => {
   async function setUpAhead(testStates: TestStates, { count = 50, changedAhead = 3, ...more } = {}) {
     const level = await memory()
