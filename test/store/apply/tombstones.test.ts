@@ -242,7 +242,8 @@ it.each([1, 2, 3, 4])(
     const thresholds = { ...defaultThresholds, tombstoneSurvivors }
     const machine = await testStates.open(await memory(), { ...options, limits, thresholds })
     machine.understood = commandVersion
-    await machine.run(...fill(11), ...['x', 'y', 'z'].map((key) => set(`r/${key}`, 'v', { store, ttl: 1 })))
+    const expiring = ['x', 'y', 'z'].map((key) => ({ ...set(`r/${key}`, 'v', { store }), ttl: 1 }) as Command)
+    await machine.run(...fill(11), ...expiring)
     expect(await machine.run(range)).toMatchObject([{ deleted: 11 }])
     // These are in no tombstone, so it need not remember them.
     await machine.run(...Array.from({ length: 12 }, (_, n) => set(`s/${n}`, 'v', { store })))
@@ -268,7 +269,7 @@ it('gives a full lease the room that a large prefix frees in the same transactio
   machine.understood = commandVersion
   const ttl = { lease: '1'.repeat(32) }
   await machine.run({ type: 'grantLease', token, ...ttl, ttl: 60_000 }, ...fill(50))
-  await machine.run(set('r/leased', 'v', { store, ttl }))
+  await machine.run({ ...set('r/leased', 'v', { store }), ttl } as Command)
   const replaced = transaction(
     [],
     [
