@@ -62,8 +62,6 @@ export class Leadership {
   /** The voters that have not got the round under way. They get it at the next tick, unless it is confirmed by then. */
   #unasked: readonly MemberId[] = []
   #fetches: FetchRequest[] = []
-  /** A tick has passed, so followers are notified of every commit that they do not know yet. */
-  #notifiesAll = false
   /** An entry of this term is committed, so the commit index is current (thesis 6.4). */
   #committedInTerm = false
   /** The sum of the voters' match indexes at the last tick: it changes when the log of any voter grows. */
@@ -146,15 +144,10 @@ export class Leadership {
     return reachedByMajority(heardAt) + this.#options.electionTicks
   }
 
-  /** So many ticks have passed in which nothing was due. */
-  pass(ticks: number): void {
-    this.#sinceHeartbeat += ticks
-  }
-
-  /** One tick: sends heartbeats when they are due, and gives up a transfer that takes too long. Returns false if it just did. */
-  tick(now: number): boolean {
-    this.#sinceHeartbeat++
-    this.#notifiesAll = true
+  /** `count` ticks have passed. Sends heartbeats when they are due, and gives up a transfer that takes too long. Returns false if it just did. */
+  tick(now: number, count: number): boolean {
+    this.#sinceHeartbeat += count
+    this.#allowCommits()
     if (this.#sinceHeartbeat >= this.#options.heartbeatTicks) this.#beginRound()
     this.#sendRound(this.#unasked)
     this.#unasked = []
@@ -163,6 +156,16 @@ export class Leadership {
     if (this.#transfer === undefined || now - this.#transfer.since < this.#options.electionTicks) return true
     this.#transfer = undefined
     return false
+  }
+
+  /**
+   * A tick allows one `commit` message to each follower. If the follower knows that the whole log is committed, the message is kept for the
+   * next entry. So a quiet cluster hears of a write at once, and a busy one sends no more of these messages than it has ticks.
+   */
+  #allowCommits(): void {
+    const { commitIndex, lastIndex } = this.#log
+    for (const [peer, { sentCommit, matchIndex }] of this.#progress)
+      this.awaited(sentCommit === lastIndex ? lastIndex + 1 : Math.min(matchIndex, commitIndex), [peer])
   }
 
   #watchProgress(now: number): void {
@@ -211,7 +214,6 @@ export class Leadership {
   /** Sends the entries that followers lack, tells them of commits, and begins a round if reads wait. Called with every `ready()`. */
   flush(): void {
     for (const [peer, progress] of this.#progress) this.#replicate(peer, progress)
-    this.#notifiesAll = false
     if (this.#transfer !== undefined && !this.#transfer.isNotified) {
       const progress = this.#progress.get(this.#transfer.to)
       const isReady = this.#transfer.isRelief || progress?.matchIndex === this.#log.lastIndex
@@ -244,10 +246,9 @@ export class Leadership {
       }
       this.#sendEntries(peer, progress, entries)
     }
-    // If no client waits there, the commit index comes with the next entries, because a message of its own costs a follower as much as entries do.
+    // Unless it is awaited, the commit index comes with the next entries, because a message of its own costs a follower as much as entries do.
     const commitIndex = Math.min(progress.matchIndex, log.commitIndex)
-    const isAwaited = this.#notifiesAll || progress.awaitedIndex > progress.sentCommit
-    if (isAwaited && commitIndex > progress.sentCommit) {
+    if (Math.min(progress.awaitedIndex, commitIndex) > progress.sentCommit) {
       progress.sentCommit = commitIndex
       this.#options.send(peer, { type: 'commit', commitIndex })
     }

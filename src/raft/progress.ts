@@ -29,7 +29,7 @@ export class Progress {
   answeredRound = 0
   /** The commit index that was last sent to it. */
   sentCommit = 0
-  /** A client waits there until the entries up to here are committed, so it is notified of their commit at once. */
+  /** It is notified at once of the commit of entries up to here, because a client waits there, or a tick has allowed it. */
   awaitedIndex = 0
   /**
    * The configuration at this index removed it. The leader still sends to it until it knows that this entry is committed, or has been

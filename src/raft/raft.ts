@@ -181,11 +181,10 @@ export class Raft {
   /** So many ticks have passed. More than one only if all but the last were quiet. */
   tick(count = 1): void {
     assert(count === 1 || count <= this.quietTicks + 1, 'only quiet ticks are passed together')
-    this.#leadership?.pass(count - 1)
     this.#now += count
     if (this.#leader !== undefined) this.#ledAt = this.#now
     this.#outbox.tick()
-    if (this.#leadership !== undefined) this.#tickLeader(this.#leadership)
+    if (this.#leadership !== undefined) this.#tickLeader(this.#leadership, count)
     else if (this.#election.tick(this.#now) === 'ask') this.#ask()
   }
 
@@ -243,7 +242,7 @@ export class Raft {
 
   /**
    * Appends commands to the leader's log. `awaiting`: the members at which a client waits for them, all unless given. They learn of the
-   * commit at once; the others learn of it with the next message, or at the next tick.
+   * commit at once, as all do after a quiet tick. The others learn of it with the next message, or at the next tick.
    */
   propose(data: Uint8Array, awaiting?: readonly MemberId[]): ProposalResult {
     if (this.#leadership === undefined) return { type: 'refused', reason: 'not-leader' }
@@ -418,8 +417,8 @@ export class Raft {
     return duty
   }
 
-  #tickLeader(leadership: Leadership): void {
-    const inTime = leadership.tick(this.#now)
+  #tickLeader(leadership: Leadership, count: number): void {
+    const inTime = leadership.tick(this.#now, count)
     if (!leadership.hasQuorum(this.#now)) {
       this.#follow(this.term, undefined)
       // The other voters may still believe in this leader, because of its last heartbeats.

@@ -38,23 +38,42 @@ describe('replication (5.3)', () => {
 
   it('announces a commit at once to followers with waiting clients, and to others with the next message or tick', () => {
     const ensemble = led()
+    // The first commit after a quiet tick goes to all.
+    ensemble.propose('a', bytes('first'), [])
+    ensemble.settle()
     const told = () => ['b', 'c'].map((id) => ensemble.raft(id).status.commitIndex)
     ensemble.propose('a', bytes('one'), ['b'])
     ensemble.settle()
-    expect(told()).toEqual([2, 1])
+    expect(told()).toEqual([3, 2])
     ensemble.propose('a', bytes('two'), [])
     ensemble.settle()
-    expect(told()).toEqual([2, 2])
+    expect(told()).toEqual([3, 3])
     ensemble.tick('a')
     ensemble.settle()
-    expect(told()).toEqual([3, 3])
+    expect(told()).toEqual([4, 4])
     ensemble.propose('a', bytes('three'), [])
     ensemble.settle()
-    expect(told()).toEqual([3, 3])
+    expect(told()).toEqual([4, 4])
     // The read waits at the member that was asked, until everything that was committed before is applied there.
     ensemble.read('c')
     ensemble.settle()
-    expect(told()[1]).toBe(4)
+    expect(told()[1]).toBe(5)
+  })
+
+  it('announces one commit at once after a quiet tick, and none after a tick during a write', () => {
+    const ensemble = led({ tuning: { heartbeatTicks: 9 } })
+    const write = (meanwhile = () => {}) => {
+      ensemble.propose('a', bytes('one'), [])
+      meanwhile()
+      ensemble.settle()
+      return ['b', 'c'].map((id) => ensemble.raft(id).status.commitIndex)
+    }
+    ensemble.run(2)
+    expect(write()).toEqual([2, 2])
+    expect(write(() => ensemble.tick('a'))).toEqual([2, 2])
+    expect(write()).toEqual([3, 3])
+    ensemble.run(2)
+    expect(write()).toEqual([5, 5])
   })
 
   it('refuses proposals at a non-leader', () => {
