@@ -286,6 +286,7 @@ export class ActiveNode {
       onFatal,
       clock,
       environment,
+      keysRead: () => this.#options.load.keysRead,
       // On a disk that is short of space, the log keeps only what the members that are heard still need.
       keepBytes: () => (this.#options.space.isLow ? 0 : keepBytes),
       logger,

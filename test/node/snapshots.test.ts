@@ -52,8 +52,8 @@ type Sending<Level = MemoryState> = {
   machine: StateMachine | undefined
   /** How often a snapshot was taken. */
   readonly taken: () => number
-  /** How long the event loop has worked, by the same clock. */
-  readonly work: { ms: number }
+  /** How long the event loop has worked, by the same clock, and how many keys clients have read. */
+  readonly work: { ms: number; keysRead: number }
   readonly slept: number[]
 }
 
@@ -86,7 +86,7 @@ async function sending<Level extends StateLevel = MemoryState>(from?: Level): Pr
       },
     },
   }) as StateMachine
-  const work = { ms: 0 }
+  const work = { ms: 0, keysRead: 0 }
   const slept: number[] = []
   const made = {
     level,
@@ -100,6 +100,7 @@ async function sending<Level extends StateLevel = MemoryState>(from?: Level): Pr
   const sender = new SnapshotSender({
     machine: () => made.machine,
     worked: () => work.ms,
+    keysRead: () => work.keysRead,
     clock: {
       ...realClock,
       monotonic: () => clock.now,
@@ -203,7 +204,7 @@ describe('the sender', () => {
     expect(await sender.respond({ type: 'sendChunk', index: 20 })).toEqual(first)
   })
 
-  it('throttles until its event loop has been idle for half of its busy time', async () => {
+  it('throttles for clients until its event loop has been idle for half of its busy time', async () => {
     const { sender, clock, work, slept } = await sending()
     await answered(sender)
     const question = { type: 'sendChunk', index: 20 } as const
@@ -218,10 +219,28 @@ describe('the sender', () => {
     ] as const) {
       clock.now += passed
       work.ms += worked
+      work.keysRead += 1
       await sender.respond(question)
     }
     // 30 ms and 15 ms are missing, then none twice, and then more than a chunk ever waits.
     expect(slept).toEqual([30, 15, 100])
+  })
+
+  it('rests only after a read or a write, however much work sending is', async () => {
+    const { sender, clock, work, slept, state } = await sending()
+    await answered(sender)
+    const send = async () => {
+      clock.now += 10
+      work.ms += 10
+      await sender.respond({ type: 'sendChunk', index: 20 })
+      return slept.splice(0)
+    }
+    await send()
+    expect([await send(), await send()]).toEqual([[], []])
+    work.keysRead += 1
+    expect([await send(), await send()]).toEqual([[5], []])
+    await state.apply([entry(21, [batch([[1, set('more', '1')]], { peer: 'peer-3' })])])
+    expect([await send(), await send()]).toEqual([[5], []])
   })
 
   it('never sends all chunks of a state with a missing row', async () => {

@@ -17,13 +17,15 @@ export type SnapshotSenderOptions = {
   readonly clock: Clock
   /** How long the event loop of this node has worked since its start, in milliseconds. */
   readonly worked: () => number
+  /** How many keys clients have read from this node since its start. */
+  readonly keysRead: () => number
 }
 
 /** In bytes per second. If rows must be read a second time, this leaves the processor and the disk to clients. */
 const verifyBytesPerSecond = 16 * 1024 * 1024
 
 /**
- * A node that sends is idle for this share of the time that it works, whatever the work is. That leaves time for its clients. The more they
+ * While clients read or write, a node that sends is idle for this share of the time that it works, whatever the work is. The more they
  * need, the longer a chunk waits.
  */
 const idleShare = 0.5
@@ -48,6 +50,8 @@ export class SnapshotSender {
   readonly #files: HeldSnapshots<StateFiles>
   /** When the last chunk was sent, and how long the event loop had worked by then. */
   #sent = { at: 0, worked: 0 }
+  /** The sum of the revision and the keys read, when the last rest began. */
+  #served = 0
   #rested: Promise<void> = Promise.resolve()
   /** The size of all chunks sent since the start. */
   sentBytes = 0
@@ -80,7 +84,9 @@ export class SnapshotSender {
         case 'sendChunk':
           return await this.#chunk(request)
         case 'sendFile':
-          return await this.#piece(request)
+          return await this.#send(
+            await this.#files.use(request.index).piece(request.name, request.offset, chunkBytes),
+          )
         default:
           return request satisfies never
       }
@@ -109,14 +115,6 @@ export class SnapshotSender {
     return { type: 'snapshot', index, term, configuration, digest }
   }
 
-  async #piece({
-    index,
-    name,
-    offset,
-  }: Extract<SnapshotRequest, { type: 'sendFile' }>): Promise<PeerResponse> {
-    return this.#send(await this.#files.use(index).piece(name, offset, chunkBytes))
-  }
-
   async #chunk({ index, after }: Extract<SnapshotRequest, { type: 'sendChunk' }>): Promise<PeerResponse> {
     const held = this.#rows.use(index)
     const { bytes, crc, next } = await readChunk(held, after)
@@ -137,14 +135,16 @@ export class SnapshotSender {
     return { type: 'chunk', bytes, crc }
   }
 
-  /** Waits until this node has been idle for its share of the time since the last chunk. */
+  /** If a client has read or written since the last chunk, waits until this node has been idle for its share of that time. */
   async #rest(): Promise<void> {
-    const { clock, worked } = this.#options
+    const { clock, worked, machine, keysRead } = this.#options
+    const servedBefore = this.#served
+    this.#served = (machine()?.revision ?? 0) + keysRead()
     const passed = clock.monotonic() - this.#sent.at
     const atWork = worked() - this.#sent.worked
     const idle = passed - atWork
     const missing = Math.min(idleShare * atWork - idle, longestRestMs)
-    if (missing >= 1) await clock.sleep(missing)
+    if (this.#served !== servedBefore && missing >= 1) await clock.sleep(missing)
     this.#sent = { at: clock.monotonic(), worked: worked() }
   }
 }

@@ -40,6 +40,7 @@ export type StateSupervisorOptions = {
   readonly onFatal: (error: Error) => void
   readonly clock: Clock
   readonly environment: Pick<ReplicaEnvironment, 'random' | 'worked'>
+  readonly keysRead: () => number
   /** How much of the log is kept for members that lag; see `compactUpTo`. */
   readonly keepBytes: () => number | undefined
   readonly logger: Logger
@@ -107,6 +108,7 @@ export class StateSupervisor {
       machine: () => (this.#closed === undefined ? storage.opened?.machine : undefined),
       clock,
       worked: environment.worked,
+      keysRead: options.keysRead,
     })
     this.#receiver = new SnapshotReceiver({
       sources: () => this.#sources(),

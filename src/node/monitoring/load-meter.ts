@@ -38,6 +38,8 @@ export class LoadMeter {
   #past: LoadCounts[] = []
   #present: LoadCounts | undefined
   #loads: Loads = { reads: { perSecond: 0 }, writes: { perSecond: 0 } }
+  /** Since the start. */
+  keysRead = 0
 
   /** The clock of `performance.now()`. */
   constructor(clock: Clock) {
@@ -51,6 +53,7 @@ export class LoadMeter {
 
   /** Counts keys that were read. */
   read(keys: number): void {
+    this.keysRead += keys
     if (this.#present !== undefined) this.#present.reads += keys
   }
 
