@@ -3,6 +3,7 @@
 import { crc32 } from 'node:zlib'
 import type { Clock } from '../../runtime/clock.ts'
 import type { DiskFile } from '../../store/disk/disk.ts'
+import type { Chunk } from '../../store/snapshots/chunk.ts'
 import type { StateFile } from '../../store/snapshots/files.ts'
 import type { PeerResponse } from '../transport.ts'
 
@@ -106,7 +107,9 @@ class FileTransfer {
       this.#limit = concurrency.min
       throw error
     })
-    const bytes = checked(response, { name, left: size - offset })
+    const { bytes, crc } = chunkOf(response)
+    if (bytes.length === 0 || bytes.length > size - offset || crc32(bytes) !== crc)
+      throw new Error(`A piece of ${name} was corrupted in transit.`)
     const ms = clock.monotonic() - startedAt
     this.#fastestMs = Math.min(this.#fastestMs, ms)
     const delay = ms - this.#fastestMs
@@ -116,14 +119,13 @@ class FileTransfer {
   }
 }
 
-function checked(
-  response: PeerResponse,
-  { name, left }: { readonly name: string; readonly left: number },
-): Uint8Array {
-  if (response.type === 'refused') throw new Error(response.reason)
-  if (response.type !== 'chunk') throw new Error(`Unexpected response: ${response.type}.`)
-  const { bytes, crc } = response
-  if (bytes.length === 0 || bytes.length > left || crc32(bytes) !== crc)
-    throw new Error(`A piece of ${name} was corrupted in transit.`)
-  return bytes
+/** Throws for any other response. */
+export function chunkOf(response: PeerResponse): Chunk {
+  if (response.type !== 'chunk') throw new Error(reasonOf(response))
+  return response
+}
+
+/** Why a response is not the expected one. */
+export function reasonOf(response: PeerResponse): string {
+  return response.type === 'refused' ? response.reason : `Unexpected response: ${response.type}.`
 }

@@ -6,11 +6,11 @@ import type { MemberId, Snapshot } from '../../raft/types.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import { type DiskFile, isFull } from '../../store/disk/disk.ts'
 import type { StateLevel } from '../../store/engine/level.ts'
-import { type Chunk, ChunkRefusedError, type Cursor, peekNext } from '../../store/snapshots/chunk.ts'
+import { type Cursor, peekNext } from '../../store/snapshots/chunk.ts'
 import { adoptFiles, filesFormat } from '../../store/snapshots/files.ts'
 import { StateLoader } from '../../store/snapshots/loader.ts'
 import type { PeerRequest, PeerResponse } from '../transport.ts'
-import { transferFiles } from './file-transfer.ts'
+import { chunkOf, reasonOf, transferFiles } from './file-transfer.ts'
 
 /** A complete and durable state that is not in use yet. */
 export type LoadedSnapshot = Snapshot & { readonly directory: string; readonly level: StateLevel }
@@ -36,9 +36,14 @@ export type SnapshotReceiverOptions = {
 
 type SnapshotHeader = Extract<PeerResponse, { type: 'snapshot' }>
 
-type SnapshotTransfer = {
+type Transfer = {
   readonly source: MemberId
-  readonly index: number
+  readonly header: SnapshotHeader
+  /** Counts received bytes. Returns whether the snapshot is still wanted. */
+  readonly took: (bytes: number) => boolean
+}
+
+type RowTransfer = Transfer & {
   readonly loader: StateLoader
   /**
    * The chunk that is probably the next one. Together with the chunk that is checked and the one that is written, at most three are in
@@ -59,10 +64,6 @@ const progressMs = 10_000
 /** The files of a member could not be had, or are no complete state. */
 class FilesError extends Error {
   override readonly name = 'FilesError'
-
-  constructor(options: { readonly cause: unknown }) {
-    super('The files of this member are unusable.', options)
-  }
 }
 
 export class SnapshotReceiver {
@@ -104,7 +105,7 @@ export class SnapshotReceiver {
   }
 
   async #run(): Promise<void> {
-    const { sources, needed, clock, name, logger } = this.#options
+    const { sources, clock, name, logger } = this.#options
     while (this.#isWanted()) {
       for (const source of sources()) {
         if (!this.#isWanted()) return
@@ -114,7 +115,7 @@ export class SnapshotReceiver {
           logger.warn({ peer: name(source), err: error }, 'could not get a snapshot from this member')
         }
       }
-      if (needed() !== undefined && !this.#stopped) await clock.sleep(retryMs)
+      if (this.#isWanted()) await clock.sleep(retryMs)
     }
   }
 
@@ -140,107 +141,78 @@ export class SnapshotReceiver {
 
   async #hold(source: MemberId, how: { readonly files?: number }): Promise<SnapshotHeader> {
     const header = await this.#options.request(source, { type: 'holdSnapshot', ...how })
-    this.refusal =
-      header.type === 'snapshot'
-        ? undefined
-        : `${this.#options.name(source)} sends no snapshot: ${reasonOf(header)}`
-    if (header.type !== 'snapshot') throw new Error(reasonOf(header))
-    return header
+    this.refusal = undefined
+    if (header.type === 'snapshot') return header
+    this.refusal = `${this.#options.name(source)} sends no snapshot: ${reasonOf(header)}`
+    throw new Error(reasonOf(header))
   }
 
   async #take(source: MemberId, header: SnapshotHeader): Promise<boolean> {
-    const { needed, nextDirectory, discard, offer, name, logger } = this.#options
+    const { needed, nextDirectory, openLevel, discard, offer, clock, name, logger } = this.#options
     const min = needed()
     if (min === undefined || header.index < min) return false
     const { index, term, configuration, files } = header
-    logger.info({ peer: name(source), index, files: files?.length }, 'receiving a snapshot')
+    const log = logger.child({ peer: name(source), index })
+    log.info({ files: files?.length }, 'receiving a snapshot')
     const directory = await nextDirectory()
-    this.bytes = 0
+    const transfer = { source, header, took: this.#counter(log) }
     let level: StateLevel | undefined
+    let isTaken = false
     try {
-      if (files !== undefined && !(await this.#getFiles({ source, header, directory }))) {
-        await discard(directory, undefined)
-        return false
-      }
-      level = await this.#options.openLevel(directory)
-      if (files !== undefined) await this.#adopt(level, header)
-      else if (!(await this.#load(source, header, level))) {
-        await discard(directory, level)
-        return false
-      }
-      logger.info({ peer: name(source), index, bytes: this.bytes }, 'the snapshot is complete and synced')
-      if (await offer({ index, term, configuration, directory, level })) return true
+      if (files !== undefined && !(await this.#getFiles(transfer, directory))) return false
+      level = await openLevel(directory)
+      if (files !== undefined) await adoptFiles({ level, expected: header, clock })
+      else if (!(await this.#getRows(transfer, level))) return false
+      log.info({ bytes: this.bytes }, 'the snapshot is complete and synced')
+      isTaken = await offer({ index, term, configuration, directory, level })
+      return isTaken
     } catch (error) {
-      await discard(directory, level)
       // A full disk has no space for the rows either.
       const isOwnDisk = isFull(error) || (error instanceof Error && error.name === 'StateDiskError')
-      throw files === undefined || isOwnDisk ? error : new FilesError({ cause: error })
+      throw files === undefined || isOwnDisk
+        ? error
+        : new FilesError('The files of this member are unusable.', { cause: error })
+    } finally {
+      if (!isTaken) await discard(directory, level)
     }
-    await discard(directory, level)
-    return false
   }
 
-  async #getFiles({
-    source,
-    header: { index, files = [] },
-    directory,
-  }: {
-    readonly source: MemberId
-    readonly header: SnapshotHeader
-    readonly directory: string
-  }): Promise<boolean> {
+  /** Returns `took` of a new transfer. It also logs the progress. */
+  #counter(log: Logger): Transfer['took'] {
+    const { clock } = this.#options
+    let logAt = clock.monotonic() + progressMs
+    this.bytes = 0
+    return (bytes) => {
+      this.bytes += bytes
+      this.receivedBytes += bytes
+      if (clock.monotonic() >= logAt) {
+        logAt = clock.monotonic() + progressMs
+        log.info({ bytes: this.bytes }, 'still receiving')
+      }
+      return this.#isWanted()
+    }
+  }
+
+  #getFiles({ source, header: { index, files = [] }, took }: Transfer, directory: string): Promise<boolean> {
     const { request, createFile, clock } = this.#options
-    const progress = this.#progress(source, index)
     return transferFiles({
       files,
       clock,
       request: (name, offset) => request(source, { type: 'sendFile', index, name, offset }),
       create: (name) => createFile(directory, name),
-      took: (bytes) => {
-        this.#took(bytes)
-        progress()
-        return this.#isWanted()
-      },
+      took,
       retrying: (attempt) => this.#retrying(attempt),
     })
   }
 
-  async #adopt(level: StateLevel, expected: SnapshotHeader): Promise<void> {
-    const { clock } = this.#options
-    await adoptFiles({ level, expected, clock })
-  }
-
-  #took(bytes: number): void {
-    this.bytes += bytes
-    this.receivedBytes += bytes
-  }
-
-  /** Returns what logs the progress when it is called often enough. */
-  #progress(source: MemberId, index: number): () => void {
-    const { clock, name, logger } = this.#options
-    let logAt = clock.monotonic() + progressMs
-    return () => {
-      if (clock.monotonic() < logAt) return
-      logAt = clock.monotonic() + progressMs
-      logger.info({ peer: name(source), index, bytes: this.bytes }, 'still receiving')
-    }
-  }
-
   /** Returns false if it was stopped, or if the snapshot is not needed any more. */
-  async #load(source: MemberId, header: SnapshotHeader, level: StateLevel): Promise<boolean> {
-    const { clock } = this.#options
-    const loader = await StateLoader.open({
-      level,
-      expected: header,
-      clock,
-    })
-    const transfer: SnapshotTransfer = { source, index: header.index, loader, ahead: undefined }
-    const progress = this.#progress(source, header.index)
+  async #getRows(transfer: Transfer, level: StateLevel): Promise<boolean> {
+    const loader = await StateLoader.open({ level, expected: transfer.header, clock: this.#options.clock })
+    const rows: RowTransfer = { ...transfer, loader, ahead: undefined }
     try {
       while (!loader.complete) {
         if (!this.#isWanted()) return false
-        progress()
-        await this.#next(transfer)
+        await this.#retrying(() => this.#loadChunk(rows))
       }
       await loader.finish()
       return true
@@ -250,16 +222,6 @@ export class SnapshotReceiver {
     }
   }
 
-  #next(from: SnapshotTransfer): Promise<void> {
-    const { loader } = from
-    return this.#retrying(async () => {
-      const chunk = await this.#chunk(from)
-      this.#prefetch(from, peekNext(chunk))
-      await loader.add(chunk)
-      this.#took(chunk.bytes.length)
-    })
-  }
-
   async #retrying<T>(attempt: () => Promise<T>): Promise<T> {
     for (let tries = 1; ; tries++) {
       try {
@@ -267,26 +229,25 @@ export class SnapshotReceiver {
       } catch (error) {
         // If a connection ended or a chunk was corrupted in transit, another attempt may succeed. If the loader reports an error of its own
         // disk, it will not.
-        const mayPass = error instanceof ChunkRefusedError || !isDiskError(error)
-        if (!mayPass || tries === chunkTries || !this.#isWanted()) throw error
+        if (isDiskError(error) || tries === chunkTries || !this.#isWanted()) throw error
         await this.#options.clock.sleep(retryMs)
       }
     }
   }
 
-  /** Returns the next chunk for the loader. */
-  async #chunk(from: SnapshotTransfer): Promise<Chunk> {
-    const { loader, ahead } = from
+  async #loadChunk(from: RowTransfer): Promise<void> {
+    const { loader, ahead, took } = from
     const after = placeOf(loader.after)
     const isRequested = ahead !== undefined && ahead.after === after
     if (isRequested) from.ahead = undefined
-    const response = await (isRequested ? ahead.response : this.#request(from, after))
-    if (response.type !== 'chunk') throw new Error(reasonOf(response))
-    return response
+    const chunk = chunkOf(await (isRequested ? ahead.response : this.#request(from, after)))
+    this.#prefetch(from, peekNext(chunk))
+    await loader.add(chunk)
+    took(chunk.bytes.length)
   }
 
   /** Asks for the next chunk while this one is checked and written. A chunk that was asked for is not asked for again. */
-  #prefetch(from: SnapshotTransfer, next: Cursor | undefined): void {
+  #prefetch(from: RowTransfer, next: Cursor | undefined): void {
     const after = placeOf(next)
     if (after === undefined || from.ahead?.after === after) return
     const response = this.#request(from, after)
@@ -294,7 +255,7 @@ export class SnapshotReceiver {
     from.ahead = { after, response }
   }
 
-  #request({ source, index }: SnapshotTransfer, after: string | undefined): Promise<PeerResponse> {
+  #request({ source, header: { index } }: Transfer, after: string | undefined): Promise<PeerResponse> {
     const cursor = after === undefined ? {} : { after }
     return this.#options.request(source, { type: 'sendChunk', index, ...cursor })
   }
@@ -311,8 +272,4 @@ export function megabytes(bytes: number): string {
 
 function isDiskError(error: unknown): boolean {
   return error instanceof Error && (error.name === 'StateDiskError' || error.name === 'StateDamagedError')
-}
-
-function reasonOf(response: PeerResponse): string {
-  return response.type === 'refused' ? response.reason : `Unexpected response: ${response.type}.`
 }

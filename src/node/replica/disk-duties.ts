@@ -2,8 +2,9 @@
 
 import { assert } from '../../raft/assert.ts'
 import { entryBytes } from '../../raft/log.ts'
+import type { SaveDuty } from '../../raft/outbox.ts'
 import type { Raft } from '../../raft/raft.ts'
-import type { Duty, Entry } from '../../raft/types.ts'
+import type { ApplyDuty, FetchDuty, InstallDuty } from '../../raft/state-feed.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
 import type { DiskMeter } from './disk-meter.ts'
 import type { ReplicaOptions } from './replica-options.ts'
@@ -21,7 +22,7 @@ type DiskDutiesOptions = Pick<ReplicaOptions, 'wal' | 'machine' | 'install'> & {
   readonly onStateAdvanced: (lastApplied: number) => void
   /** Called when a duty was handed back, so that the core may have new ones. */
   readonly onDone: () => void
-  /** Called when a disk has failed or an invariant is broken. No duty rejects for that. */
+  /** Called at once when an invariant is broken. If a disk fails, the duty rejects instead. */
   readonly onFatal: (error: unknown) => void
 }
 
@@ -56,20 +57,20 @@ export class DiskDuties {
     this.#isStopped = true
   }
 
-  async save(duty: Extract<Duty, { type: 'save' }>): Promise<void> {
-    const { wal, raft, meter, stopwatch, onFatal } = this.#options
+  /** See `Wal.prove`. */
+  async prove(): Promise<void> {
+    if (!this.#isStopped && !this.#isSaving) await this.#options.wal.prove()
+  }
+
+  /** If it rejects, the content of the disk is unknown, so no promise may leave any more (rule 1). */
+  async save(duty: SaveDuty): Promise<void> {
+    const { wal, raft, meter, stopwatch } = this.#options
     const { hardState, entries } = duty
     assert(!this.#isSaving, 'one save at a time')
     this.#isSaving = true
     meter.beginSave(entries.reduce((sum, entry) => sum + entryBytes(entry), 0))
     stopwatch.appended(entries)
-    try {
-      await wal.append(hardState === undefined ? { entries } : { hardState, entries })
-    } catch (error) {
-      // The content of the disk is unknown now, so no promise may leave any more (rule 1).
-      onFatal(error)
-      return
-    }
+    await wal.append(hardState === undefined ? { entries } : { hardState, entries })
     this.#isSaving = false
     meter.endSave()
     this.#handBack(() => {
@@ -78,17 +79,7 @@ export class DiskDuties {
     })
   }
 
-  /** See `Wal.prove`. */
-  async prove(): Promise<void> {
-    if (this.#isStopped || this.#isSaving) return
-    try {
-      await this.#options.wal.prove()
-    } catch (error) {
-      this.#options.onFatal(error)
-    }
-  }
-
-  async apply(duty: Extract<Duty, { type: 'apply' }>): Promise<void> {
+  async apply(duty: ApplyDuty): Promise<void> {
     const { raft, stopwatch, outcomes, onApplied, onStateAdvanced, onFatal } = this.#options
     stopwatch.committed(duty.entries)
     const machine = this.#machine
@@ -111,16 +102,10 @@ export class DiskDuties {
     })
   }
 
-  async install(duty: Extract<Duty, { type: 'install' }>): Promise<void> {
-    const { install, raft, onStateAdvanced, onFatal } = this.#options
-    let machine: StateMachine
-    try {
-      machine = await install(duty.base)
-    } catch (error) {
-      // It is not known whether the log has switched to the snapshot. The next start finds out.
-      onFatal(error)
-      return
-    }
+  /** If it rejects, it is not known whether the log has switched to the snapshot. The next start finds out. */
+  async install(duty: InstallDuty): Promise<void> {
+    const { install, raft, onStateAdvanced } = this.#options
+    const machine = await install(duty.base)
     this.#handBack(() => {
       this.#machine = machine
       raft.advance(duty)
@@ -128,15 +113,9 @@ export class DiskDuties {
     })
   }
 
-  async fetch(duty: Extract<Duty, { type: 'fetch' }>): Promise<void> {
-    const { wal, raft, onFatal } = this.#options
-    let entries: readonly Entry[]
-    try {
-      entries = await wal.read(duty)
-    } catch (error) {
-      onFatal(error)
-      return
-    }
+  async fetch(duty: FetchDuty): Promise<void> {
+    const { wal, raft } = this.#options
+    const entries = await wal.read(duty)
     this.#handBack(() => raft.fetched(duty, entries))
   }
 
