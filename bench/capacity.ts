@@ -1,116 +1,129 @@
-// Measures one node with very many keys: disk, memory, cost of an operation, and time to start.
+// Measures one node at each of several numbers of keys, and prints the figures side by side as Markdown, also after Ctrl-C.
 //
-// `npm run bench:capacity -- [--keys 10000000] [--data DIR] [--only load,restart,kill] [--seconds 5] [--trivet CHECKOUT]`.
-// `--data` keeps the filled directory, so that a later run with the same directory skips the fill.
+// `npm run bench:capacity -- [--keys 1000000,10000000] [--seconds 8] [--trivet CHECKOUT]`. The node is filled once: it is measured at the
+// first number, and then filled on.
 
 import { randomBytes } from 'node:crypto'
+import { once } from 'node:events'
+import { get, type IncomingMessage } from 'node:http'
 import { parseArgs } from 'node:util'
-import { connect } from '../src/sdk/index.ts'
 import { findLoadTool } from './loads/http-load.ts'
 import { keyName, prepare } from './loads/keys.ts'
-import { Cluster } from './systems/cluster.ts'
-import { output, temporaryDirectory } from './systems/processes.ts'
+import { table } from './report/markdown.ts'
+import { inWords } from './scenarios/large.ts'
+import { startGrowing } from './systems/growing.ts'
+import { output } from './systems/processes.ts'
 import { thisTrivet, trivetAt } from './systems/trivet.ts'
 
 const { values: options } = parseArgs({
   options: {
-    keys: { type: 'string', default: '10000000' },
-    data: { type: 'string' },
-    only: { type: 'string', default: 'load,restart,kill' },
-    seconds: { type: 'string', default: '5' },
+    keys: { type: 'string', default: '1000000,10000000' },
+    seconds: { type: 'string', default: '8' },
     trivet: { type: 'string' },
   },
 })
-const keys = Number(options.keys)
-const directory = options.data ?? temporaryDirectory()
+const sizes = options.keys.split(',').map(Number)
 const valueBytes = 256
 const keysPerTransaction = 1_000
 const concurrency = 4
+const node = 'n1'
 
-/** Writes the keys in their order, which costs LevelDB least. Continues where an earlier run ended. */
-async function fill(cluster: Cluster): Promise<void> {
-  const target = cluster.layout.client(cluster.urls)
-  if (target.type !== 'trivet') throw new Error('The system must be Trivet.')
-  await using client = connect({ endpoints: target.endpoints, token: target.token, timeout: 120_000 })
-  const store = client.store('default')
-  const write = (from: number) => {
-    const length = Math.min(keysPerTransaction, keys - from)
-    const bytes = randomBytes(length * valueBytes)
-    const value = (at: number) => bytes.subarray(at * valueBytes, (at + 1) * valueBytes)
-    return store.setMany(Array.from({ length }, (_, at) => [keyName(from + at), value(at)] as const))
-  }
-  const filled = await store.get('filled')
-  for (let next = filled ? Number(Buffer.from(filled).toString()) : 0; next < keys; ) {
-    const [from, end] = [next, Math.min(keys, next + 500_000)]
-    const [startedAt, cpuBefore] = [performance.now(), await cluster.cpuSeconds()]
-    const writer = async () => {
-      while (next < end) {
-        const first = next
-        next = Math.min(end, next + keysPerTransaction)
-        await write(first)
-      }
-    }
-    await Promise.all(Array.from({ length: concurrency }, writer))
-    await store.set('filled', String(end))
-    const [seconds, cpu] = [(performance.now() - startedAt) / 1000, (await cluster.cpuSeconds()) - cpuBefore]
-    console.log(`filled to ${end}: ${rate(end - from, { seconds, cpu })}, ${await usage(cluster)}`)
-  }
+/** The figures of each row, one for each size that was measured. */
+const rows = new Map<string, string[]>()
+
+function record(what: string, value: number, digits = 0): void {
+  const shown = value.toLocaleString('en', { minimumFractionDigits: digits, maximumFractionDigits: digits })
+  console.error(`${process.uptime().toFixed(0)} s: ${what}: ${shown}`)
+  rows.set(what, [...(rows.get(what) ?? []), shown])
 }
 
-function rate(count: number, { seconds, cpu }: { readonly seconds: number; readonly cpu: number }): string {
-  return `${(count / seconds).toFixed(0)}/s, ${((cpu / count) * 1e6).toFixed(0)} µs of CPU each`
-}
-
-async function usage(cluster: Cluster): Promise<string> {
-  const [resident = 0] = await cluster.residentMegabytes()
-  // `du` fails if a compaction removes a file meanwhile, but still prints the sum.
-  const kibibytes = await output({ command: 'sh', args: ['-c', 'du -sk "$0" || true', directory] })
-  const disk = (Number.parseInt(kibibytes, 10) * 1024) / 1e6
-  return `${disk.toFixed(0)} MB on disk, ${resident.toFixed(0)} MB resident`
-}
-
-async function measureLoad(cluster: Cluster): Promise<void> {
-  const tool = await findLoadTool()
-  for (const verb of ['GET', 'PUT']) {
-    const total = { requests: 0, seconds: 0, cpu: 0, p99: 0 }
-    // Each second has a new sample of keys, so that the node's caches do not hold them. The first warms up.
-    for (let second = 0; second <= Number(options.seconds); second++) {
-      const exchanges = prepare(cluster.layout, { reads: verb === 'GET' ? 1 : 0, keys, valueBytes })
-      const before = await cluster.cpuSeconds()
-      const load = await tool.run({ urls: cluster.urls, exchanges, connections: 64, seconds: 1 })
-      if (load.failed > 0) throw new Error(`${load.failed} ${verb}s failed.`)
-      if (second === 0) continue
-      total.requests += load.requests
-      total.seconds += load.seconds
-      total.cpu += (await cluster.cpuSeconds()) - before
-      total.p99 = Math.max(total.p99, load.p99)
-    }
-    const p99 = `worst p99 ${total.p99.toFixed(0)} ms`
-    console.log(`random ${verb}: ${rate(total.requests, total)}, ${p99}, ${await usage(cluster)}`)
-  }
-}
-
-async function stop(cluster: Cluster, signal: NodeJS.Signals): Promise<void> {
-  cluster.signal('n1', signal)
-  await cluster.ended('n1')
-}
-
-async function measureStart(cluster: Cluster, signal: NodeJS.Signals): Promise<void> {
-  await stop(cluster, signal)
-  const startedAt = performance.now()
-  cluster.spawn('n1')
-  await cluster.ready(cluster.ids, 3_600)
-  const [seconds, cpu] = [(performance.now() - startedAt) / 1000, await cluster.cpuSeconds()]
-  console.log(
-    `start after ${signal}: ${seconds.toFixed(1)} s, ${cpu.toFixed(1)} s of CPU, ${await usage(cluster)}`,
-  )
+function printTable(): void {
+  const lines = [...rows].map(([what, cells]) => [what, ...sizes.map((_, at) => cells[at] ?? '–')])
+  console.log(table(['', ...sizes.map(inWords)], lines, 1).join('\n'))
 }
 
 const trivet = await (options.trivet === undefined ? thisTrivet() : trivetAt(options.trivet))
-await using cluster = await Cluster.start({ ...trivet, layOut: () => trivet.layOut(directory, 1) }, 1)
-await fill(cluster)
-const steps = options.only.split(',')
-if (steps.includes('load')) await measureLoad(cluster)
-if (steps.includes('restart')) await measureStart(cluster, 'SIGTERM')
-if (steps.includes('kill')) await measureStart(cluster, 'SIGKILL')
-await stop(cluster, 'SIGTERM')
+const tool = await findLoadTool()
+await using growing = await startGrowing(trivet, { founders: 1, spares: sizes.length })
+const { cluster, client } = growing
+
+/** Writes the keys in their order, which costs LevelDB least. */
+async function fill(from: number, to: number): Promise<void> {
+  const store = client.store('default')
+  const [startedAt, cpuBefore] = [performance.now(), await cluster.cpuSeconds()]
+  let next = from
+  const writer = async () => {
+    while (next < to) {
+      const [first, length] = [next, Math.min(keysPerTransaction, to - next)]
+      next += length
+      const bytes = randomBytes(length * valueBytes)
+      const value = (at: number) => bytes.subarray(at * valueBytes, (at + 1) * valueBytes)
+      const pairs = Array.from({ length }, (_, at) => [keyName(first + at), value(at)] as const)
+      await store.setMany(pairs)
+      if ((first + length) % 1_000_000 === 0)
+        console.error(`${process.uptime().toFixed(0)} s: ${inWords(first + length)}`)
+    }
+  }
+  await Promise.all(Array.from({ length: concurrency }, writer))
+  record('keys a second while filling', (1000 * (to - from)) / (performance.now() - startedAt))
+  record('µs of CPU for each', (1e6 * ((await cluster.cpuSeconds()) - cpuBefore)) / (to - from))
+}
+
+async function measureLoad(verb: 'PUT' | 'GET', keys: number): Promise<void> {
+  const exchanges = prepare(cluster.layout, { reads: verb === 'GET' ? 1 : 0, keys, valueBytes })
+  const run = (seconds: number) => tool.run({ urls: cluster.urls, exchanges, keys, connections: 64, seconds })
+  await run(Math.ceil(Number(options.seconds) / 4))
+  const { requests, failed, seconds, p99 } = await run(Number(options.seconds))
+  if (failed > 0) throw new Error(`${failed} ${verb}s failed.`)
+  record(`random ${verb}s a second, 64 connections`, requests / seconds)
+  record(`p99 of these ${verb}s, ms`, p99)
+}
+
+async function measureSpace(): Promise<void> {
+  const fields = {
+    VmRSS: 'resident memory',
+    VmHWM: 'its peak',
+    RssAnon: 'memory without mapped files',
+  } as const
+  for (const field of ['VmRSS', 'VmHWM', 'RssAnon'] as const)
+    record(`${fields[field]}, MB`, Math.max(...(await cluster.residentMegabytes(field))))
+  // `du` fails if a compaction removes a file meanwhile, but still prints the sum.
+  const kibibytes = await output({ command: 'sh', args: ['-c', 'du -sk "$0" || true', growing.dataOf(node)] })
+  record('disk, MB', (Number.parseInt(kibibytes, 10) * 1024) / 1e6)
+}
+
+async function measureBackup(): Promise<void> {
+  const startedAt = performance.now()
+  const request = get(`${cluster.url(node)}/v1/backup`, {
+    headers: cluster.layout.get('').headers,
+    agent: false,
+  })
+  const [response]: IncomingMessage[] = await once(request, 'response')
+  if (response?.statusCode !== 200) throw new Error(`The backup was refused: ${response?.statusCode}`)
+  let bytes = 0
+  for await (const piece of response) bytes += piece.length
+  record('backup, s', (performance.now() - startedAt) / 1000, 1)
+  record('size of the backup, MB', bytes / 1e6)
+}
+
+async function measureNewMember(): Promise<void> {
+  const id = await growing.addReplica()
+  const startedAt = performance.now()
+  await cluster.ready([id], 3_600)
+  record('a new member, from its start until ready, s', (performance.now() - startedAt) / 1000, 1)
+  if ((await cluster.layout.snapshotsTaken(cluster.url(id))) === 0)
+    console.error(`${id} caught up through the log, without a snapshot.`)
+  await growing.removeReplica(id)
+}
+
+process.once('exit', printTable)
+for (const [at, keys] of sizes.entries()) {
+  await fill(sizes[at - 1] ?? 0, keys)
+  await measureLoad('PUT', keys)
+  await measureLoad('GET', keys)
+  await measureSpace()
+  record('restart, s', await cluster.restart(node, 'SIGTERM'), 1)
+  record('start after a kill, s', await cluster.restart(node, 'SIGKILL'), 1)
+  await measureNewMember()
+  await measureBackup()
+}

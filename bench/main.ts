@@ -1,6 +1,6 @@
 // `npm run bench`: Trivet beside etcd and NATS, on this machine, taking turns in one run; `-- --help` says what it may be told.
 //
-// What it does is in `scenarios/`, one group each. Results lie in `bench/results/`, also when a group fails;
+// What it does is in `scenarios/`, one group each. Results lie in `bench/results/`, also when a group fails or the run is stopped;
 // docs/internals/benchmarks.md says how to read them.
 
 import { join, resolve } from 'node:path'
@@ -9,7 +9,7 @@ import { findLoadTool } from './loads/http-load.ts'
 import { commitOf, load, machineFacts } from './machine.ts'
 import { type Options, readOptions, usage } from './options.ts'
 import { writeResults } from './report/files.ts'
-import { headlineRows } from './report/headline.ts'
+import { headlineRows, targetRows } from './report/headline.ts'
 import { headlineTable } from './report/markdown.ts'
 import type { Sample } from './report/samples.ts'
 import { allocation } from './scenarios/allocation.ts'
@@ -23,15 +23,18 @@ import { history } from './scenarios/history.ts'
 import { hotKey } from './scenarios/hot-key.ts'
 import { http, mixed, nodes, values } from './scenarios/http.ts'
 import { links } from './scenarios/links.ts'
+import { million } from './scenarios/million.ts'
 import { mirror } from './scenarios/mirror.ts'
 import { peers } from './scenarios/peers.ts'
 import { redis } from './scenarios/redis.ts'
+import { release } from './scenarios/release.ts'
 import { readReplicas } from './scenarios/replicas.ts'
 import { size } from './scenarios/size.ts'
 import { start } from './scenarios/start.ts'
 import { threads } from './scenarios/threads.ts'
-import { makeReady, withClusters } from './scenarios/turns.ts'
+import { makeReady, targetRounds, withClusters } from './scenarios/turns.ts'
 import { update } from './scenarios/update.ts'
+import { warmClient } from './scenarios/warm-client.ts'
 import { watchDelay } from './scenarios/watch-delay.ts'
 import { watchers } from './scenarios/watchers.ts'
 import { worstCase } from './scenarios/worst-case.ts'
@@ -41,16 +44,24 @@ import { thisTrivet, trivetAt } from './systems/trivet.ts'
 
 const root = join(import.meta.dirname, '..')
 
-/** Of the groups that share clusters `failover` is the last, because the nodes that it restarts are cold. */
+/**
+ * Of the groups that share clusters, `watch-delay` is the first, because it needs them quiet, and `catch-up`, because it needs them empty.
+ * `failover` and `size` are the last, because the nodes that they restart are cold.
+ */
 const groups: readonly Group[] = [
+  watchDelay,
   http,
   peers,
   clients,
   mixed,
   redis,
-  watchDelay,
   watchers,
   failover,
+  catchUp,
+  million,
+  size,
+  warmClient,
+  release,
   application,
   allocation,
   start,
@@ -60,8 +71,6 @@ const groups: readonly Group[] = [
   update,
   history,
   values,
-  size,
-  catchUp,
   links,
   readReplicas,
   nodes,
@@ -87,14 +96,27 @@ async function findSystems({ baseline, withEtcd }: Options, note: (text: string)
   return systems
 }
 
+/** Both without the Redis protocol, which takes memory, and which a release may lack. */
+async function findReleasePair({ release: directory }: Options): Promise<Bench['releasePair']> {
+  if (directory === undefined) return undefined
+  return [
+    { ...(await trivetAt(root)), name: 'Trivet' },
+    { ...(await trivetAt(directory)), name: 'the release' },
+  ]
+}
+
 /** One line of progress. */
 function progress({ group, scenario, system, figures }: Sample): void {
   const shown = Object.entries(figures).map(([name, value]) => `${name} ${Number(value.toPrecision(4))}`)
   console.error(`${group}: ${scenario}: ${system}: ${shown.join(', ')}`)
 }
 
-/** Runs the groups one after the other; returns how many failed. */
-async function runAll(chosen: readonly Group[], bench: Bench): Promise<number> {
+/** Runs the groups one after the other; returns how many failed. `onEnd` is called after each. */
+async function runAll(
+  chosen: readonly Group[],
+  bench: Bench,
+  onEnd: (name: string, seconds: string) => void,
+): Promise<number> {
   let failures = 0
   const attempt = async ({ name, title }: Pick<Group, 'name' | 'title'>, run: () => Promise<void>) => {
     console.error(`\n${name}: ${title}`)
@@ -107,15 +129,22 @@ async function runAll(chosen: readonly Group[], bench: Bench): Promise<number> {
       const why = error instanceof Error ? error.message : String(error)
       bench.note(`The group "${name}" was not measured to its end: ${why}`)
     }
-    console.error(`${name}: took ${((performance.now() - begun) / 1000).toFixed(0)} s`)
+    onEnd(name, ((performance.now() - begun) / 1000).toFixed(0))
   }
   const sharing = chosen.filter((group) => 'runShared' in group)
   if (sharing.length > 0) {
-    const name = sharing.map((group) => group.name).join(', ')
-    await attempt({ name, title: 'on shared clusters' }, () =>
+    await attempt({ name: 'all on warm clusters', title: 'starting them' }, () =>
       withClusters(bench, 3, async (clusters) => {
         await makeReady(bench, clusters)
         for (const group of sharing) await attempt(group, () => group.runShared(bench, clusters))
+      }),
+    )
+  }
+  const large = chosen.filter((group) => 'runLarge' in group)
+  if (large.length > 0) {
+    await attempt({ name: 'all on large clusters', title: 'starting them' }, () =>
+      withClusters(bench, 3, async (clusters) => {
+        for (const group of large) await attempt(group, () => group.runLarge(bench, clusters))
       }),
     )
   }
@@ -145,7 +174,7 @@ async function main(args: readonly string[]): Promise<number> {
     throw new Error('Processor time and memory are read from /proc: this runs on Linux only.')
   }
   const options = readOptions(args, names)
-  const { rounds, seconds, warmUpSeconds, quick, only, rows, withNats } = options
+  const { rounds, seconds, warmUpSeconds, quick, published, only, rows, withNats } = options
   const begun = new Date()
   const loadBefore = load()
   const { notes, note } = notebook()
@@ -162,31 +191,52 @@ async function main(args: readonly string[]): Promise<number> {
   const systems = await findSystems(options, note)
   const tool = await findLoadTool()
   const chosen = groups.filter(({ name }) => only === undefined || only.includes(name))
-  const bench = { systems, withNats, tool, rounds, seconds, warmUpSeconds, quick, rows, record, note }
-  const failures = await runAll(chosen, bench)
-
-  const minutes = ((Date.now() - begun.getTime()) / 60_000).toFixed(0)
+  const releasePair = await findReleasePair(options)
+  const commit = (await commitOf(root)) ?? 'unknown'
+  const released = options.release === undefined ? undefined : await commitOf(options.release)
   const date = begun.toISOString().slice(0, 16).replace('T', ' ')
-  const facts: [string, string][] = [
-    ...machineFacts(),
-    ...systems.map(({ name, version }): [string, string] => [name, version]),
-    ['commit', (await commitOf(root)) ?? 'unknown'],
-    ['load generator', `${tool.name}; clients: one process each`],
-    [
-      'rounds',
-      `${rounds} of ${seconds} s for each load, after ${warmUpSeconds} s that do not count; the whole run took ${minutes} minutes`,
-    ],
-    ['load of the machine', `${loadBefore.words} before (1, 5, 15 minutes), ${load().words} after`],
-  ]
-  const command = `npm run bench${args.length > 0 ? ` -- ${args.join(' ')}` : ''}`
+  const command = `npm run bench${args.length > 0 ? ` -- ${args.map((arg) => (arg === options.release ? 'DIR' : arg)).join(' ')}` : ''}`
   const stamp = date.replace(' ', '-').replace(':', '')
-  const path = await writeResults(
-    resolve(options.out ?? join(root, 'bench/results')),
-    args.includes('--quick') ? `${stamp}-quick` : stamp,
-    { circumstances: { date, command, facts }, groups: chosen, samples, notes },
-  )
-  console.error(['', ...headlineTable(headlineRows(samples))].join('\n'))
-  console.log(path)
+  const times: string[] = []
+  let isWhole = false
+  const write = (): string => {
+    const minutes = ((Date.now() - begun.getTime()) / 60_000).toFixed(0)
+    const facts: [string, string][] = [
+      ...machineFacts(),
+      ...systems.map(({ name, version }): [string, string] => [name, version]),
+      ['commit', released === undefined ? commit : `${commit}; the release: ${released}`],
+      ['load generator', `${tool.name}; clients: one process each`],
+      [
+        'rounds',
+        `${rounds} of ${seconds} s for each load, after ${warmUpSeconds} s that do not count; ${targetRounds(bench)} for the targets; the whole run took ${minutes} minutes`,
+      ],
+      ['seconds of each group', times.join('; ')],
+      ['load of the machine', `${loadBefore.words} before (1, 5, 15 minutes), ${load().words} after`],
+    ]
+    const allNotes = isWhole
+      ? notes
+      : ['The run has not come to its end: groups and rounds are missing.', ...notes]
+    return writeResults(
+      resolve(options.out ?? join(root, 'bench/results')),
+      args.includes('--quick') ? `${stamp}-quick` : stamp,
+      { circumstances: { date, command, facts }, groups: chosen, samples, notes: allNotes },
+    )
+  }
+  // However the run ends, and before its processes and data are removed, which takes a while.
+  process.prependOnceListener('exit', () => {
+    const tables = [...headlineTable(headlineRows(samples)), ...headlineTable(targetRows(samples), 'Targets')]
+    const path = write()
+    console.error(['', ...tables].join('\n'))
+    console.log(path)
+  })
+  const settings = { withNats, rounds, seconds, warmUpSeconds, quick, published, rows }
+  const bench: Bench = { ...settings, systems, releasePair, tool, record, note }
+  const failures = await runAll(chosen, bench, (name, took) => {
+    console.error(`${name}: took ${took} s`)
+    times.push(`${name} ${took}`)
+    write()
+  })
+  isWhole = true
   return failures === 0 ? 0 : 1
 }
 

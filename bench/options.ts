@@ -5,6 +5,8 @@ import { parseArgs } from 'node:util'
 export type Options = {
   /** Only the main loads of each group. */
   readonly quick: boolean
+  /** Only the loads whose figures are published. */
+  readonly published: boolean
   /** Names of groups; all unless said. */
   readonly only: readonly string[] | undefined
   /** Parts of the names of rows in the group `worst-case`; all unless said. */
@@ -14,6 +16,8 @@ export type Options = {
   readonly warmUpSeconds: number
   /** Another checkout to measure beside this one. */
   readonly baseline: string | undefined
+  /** The same, but only for the group `release`. */
+  readonly release: string | undefined
   readonly withEtcd: boolean
   readonly withNats: boolean
   /** Where results go. */
@@ -24,12 +28,14 @@ export const usage = (groups: readonly string[]) => `npm run bench -- [options]
 
   --quick            the heart of it in less than three minutes
   --headline         the loads of the report's first table, in five rounds: about 11 minutes with a baseline
+  --published        the loads of the README and docs/performance.md: about 35 minutes with a release
   --only A,B         these groups alone: ${groups.join(', ')}
   --rows A,B         of the group worst-case, only rows whose names contain one of these
-  --rounds N         how often each load is repeated, in turns (5; quick: 3)
-  --seconds N        how long each load lasts (4; quick and headline: 2)
-  --warm-up N        how long new clusters are under load before anything counts, in seconds (30; quick: 3; headline: 8)
+  --rounds N         how often each load is repeated, in turns (5; quick and published: 3, but five for the table of targets)
+  --seconds N        how long each load lasts (4; quick, headline and published: 2)
+  --warm-up N        how long new clusters are under load before anything counts, in seconds (30; quick: 3; headline: 8; published: 20)
   --baseline DIR     also measure the build of another checkout
+  --release DIR      the same, but only in the group release
   --without-etcd     leave etcd out
   --without-nats     leave NATS out
   --out DIR          where the results go (bench/results)`
@@ -43,6 +49,15 @@ const presets = {
     seconds: 2,
     warmUp: 8,
   },
+  published: {
+    only: [
+      ...['watch-delay', 'http', 'peers', 'redis', 'failover', 'catch-up', 'million', 'size'],
+      ...['warm-client', 'release', 'application', 'start', 'values', 'worst-case'],
+    ],
+    rounds: 3,
+    seconds: 2,
+    warmUp: 20,
+  },
 }
 
 /** Throws a sentence for what cannot be meant. */
@@ -52,19 +67,22 @@ export function readOptions(args: readonly string[], groups: readonly string[]):
     options: {
       quick: { type: 'boolean', default: false },
       headline: { type: 'boolean', default: false },
+      published: { type: 'boolean', default: false },
       only: { type: 'string' },
       rows: { type: 'string' },
       rounds: { type: 'string' },
       seconds: { type: 'string' },
       'warm-up': { type: 'string' },
       baseline: { type: 'string' },
+      release: { type: 'string' },
       'without-etcd': { type: 'boolean', default: false },
       'without-nats': { type: 'boolean', default: false },
       out: { type: 'string' },
     },
   })
   const quick = values.quick || values.headline
-  const preset = presets[values.headline ? 'headline' : quick ? 'quick' : 'whole']
+  const preset =
+    presets[values.headline ? 'headline' : quick ? 'quick' : values.published ? 'published' : 'whole']
   const only = values.only?.split(',').map((name) => name.trim())
   const unknown = only?.find((name) => !groups.includes(name))
   if (unknown !== undefined) {
@@ -74,12 +92,14 @@ export function readOptions(args: readonly string[], groups: readonly string[]):
   }
   return {
     quick,
+    published: values.published,
     only: only ?? preset.only,
     rows: values.rows?.split(','),
     rounds: positive('rounds', values.rounds, preset.rounds),
     seconds: positive('seconds', values.seconds, preset.seconds),
     warmUpSeconds: positive('warm-up', values['warm-up'], preset.warmUp),
     baseline: values.baseline,
+    release: values.release,
     withEtcd: !values['without-etcd'],
     withNats: !values['without-nats'],
     out: values.out,

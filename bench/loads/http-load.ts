@@ -10,6 +10,8 @@ type HttpLoad = {
   readonly urls: readonly string[]
   /** Each request is drawn from these at random. */
   readonly exchanges: readonly Exchange[]
+  /** wrk gives each request a key drawn from so many, because a sample would stay in the caches. autocannon keeps the keys of `exchanges`. */
+  readonly keys?: number | undefined
   readonly connections: number
   readonly seconds: number
 }
@@ -68,6 +70,7 @@ async function runWrk(load: HttpLoad, directory: string): Promise<LoadFigures> {
     environment: {
       BENCH_NODES: hosts.join(','),
       BENCH_REQUESTS: path,
+      BENCH_KEYS: String(load.keys ?? 0),
       BENCH_SEED: String(Math.floor(Math.random() * 1e9)),
     },
   })

@@ -7,7 +7,7 @@ import type { Exchange, Layout } from '../systems/engine.ts'
 const maxPrepared = 20_000
 const maxPreparedBytes = 48 * 2 ** 20
 
-/** Names of equal length, in the order of their numbers. */
+/** Names of equal length, in the order of their numbers. `load.lua` and `go/load.go` make the same. */
 export function keyName(number: number): string {
   return `bench/${String(number).padStart(8, '0')}`
 }

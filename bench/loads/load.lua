@@ -32,8 +32,33 @@ function init()
   file:close()
 end
 
+local alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
+
+local function base64(text)
+  local codes = {}
+  for at = 1, #text, 3 do
+    local a, b, c = text:byte(at, at + 2)
+    local group = a * 65536 + (b or 0) * 256 + (c or 0)
+    for place = 0, 3 do
+      local digit = math.floor(group / 64 ^ (3 - place)) % 64
+      codes[#codes + 1] = at + place - 1 > #text and ("="):byte() or alphabet:byte(digit + 1)
+    end
+  end
+  return string.char(unpack(codes))
+end
+
+local keys = tonumber(os.getenv("BENCH_KEYS"))
+local prefix = "bench/"
+local encodedPrefix = base64(prefix)
+
+-- With BENCH_KEYS above 0, the request gets a key drawn from so many. etcd's has it in base64.
 function request()
-  return requests[math.random(#requests)]
+  local prepared = requests[math.random(#requests)]
+  if keys == 0 then return prepared end
+  local key = string.format("%s%08d", prefix, math.random(keys) - 1)
+  local at = prepared:find(encodedPrefix, 1, true)
+  if at then key = base64(key) else at = prepared:find(prefix, 1, true) end
+  return prepared:sub(1, at - 1) .. key .. prepared:sub(at + #key)
 end
 
 function done(summary, latency)

@@ -62,7 +62,12 @@ const kinds: readonly Kind[] = [
     title: 'From the loss of the leader to the next write, ms',
     figure: 'milliseconds',
   },
-  { name: 'size', group: 'size', title: 'PUT per second by the number of keys', figure: 'perSecond' },
+  {
+    name: 'million',
+    group: 'million',
+    title: 'Requests per second among 1,000,000 keys',
+    figure: 'perSecond',
+  },
   { name: 'memory', group: 'size', title: 'Resident memory per node, MB', figure: 'megabytes' },
   { name: 'restart', group: 'size', title: 'Restart until ready, s', figure: 'seconds' },
   {

@@ -1,4 +1,4 @@
-// The first table of a report: the few figures by which a change of the write path is judged, against every other system.
+// The first tables of a report: the few figures by which a change is judged, against every other system.
 
 import { type Spread, spreadOf } from '../statistics.ts'
 import type { Figure, Sample } from './samples.ts'
@@ -13,7 +13,10 @@ export type HeadlineRow = {
   readonly ratio: Spread
 }
 
-const lines: readonly (readonly [what: string, group: string, scenario: string, figure: Figure])[] = [
+/** `own` is the system that is compared, `Trivet` unless said. */
+type Line = readonly [what: string, group: string, scenario: string, figure: Figure, own?: string]
+
+const headline: readonly Line[] = [
   ['sets a second, 256 callers', 'peers', 'set, 256 at a time', 'perSecond'],
   ['sets a second, 16 callers', 'peers', 'set, 16 at a time', 'perSecond'],
   ['sets a second, one caller', 'peers', 'set, 1 at a time', 'perSecond'],
@@ -30,17 +33,56 @@ const lines: readonly (readonly [what: string, group: string, scenario: string, 
   ['ms from a killed leader to a write', 'failover', 'the leader killed (SIGKILL)', 'milliseconds'],
 ]
 
-/** Leaves out what was not measured, or only for Trivet. */
+const targets: readonly Line[] = [
+  ['random PUTs a second among 1,000,000 keys', 'million', 'PUT, 64 connections', 'perSecond'],
+  ['KB written to each disk for such a PUT', 'million', 'PUT, 64 connections', 'writtenForEach'],
+  ['random GETs a second among 1,000,000 keys', 'million', 'GET, 64 connections', 'perSecond'],
+  ['MB written to each disk in a minute of such GETs', 'million', 'GET, 64 connections', 'writtenInAMinute'],
+  [
+    'ms until watchers at all nodes have one of 20 writes a second',
+    'watch-delay',
+    'the last of a watcher at each node',
+    'p50',
+  ],
+  [
+    'sets a second, 256 callers, warm client, without history',
+    'warm-client',
+    'set, 256 at a time',
+    'perSecond',
+    'Trivet without history',
+  ],
+  ['the same with history', 'warm-client', 'set, 256 at a time', 'perSecond'],
+  ['sets a second, one caller', 'release', 'set, 1 at a time', 'perSecond'],
+  ['linearizable gets a second, one caller', 'release', 'get, 1 at a time', 'perSecond'],
+  ['ms from a killed leader to a write', 'release', 'the leader killed (SIGKILL)', 'milliseconds'],
+  ['MB of memory, new and idle', 'release', 'resident memory, idle, just started', 'megabytes'],
+  [
+    'MB of memory after one caller',
+    'release',
+    'resident memory of the largest node, after each round',
+    'megabytes',
+  ],
+]
+
 export function headlineRows(samples: readonly Sample[]): readonly HeadlineRow[] {
-  return lines.flatMap(([what, group, scenario, figure]) => {
+  return rowsOf(headline, samples)
+}
+
+/** The loads of large, quiet and busy clusters, and what must not get worse than in a release. */
+export function targetRows(samples: readonly Sample[]): readonly HeadlineRow[] {
+  return rowsOf(targets, samples)
+}
+
+/** Leaves out what was not measured, or only for Trivet. */
+function rowsOf(lines: readonly Line[], samples: readonly Sample[]): readonly HeadlineRow[] {
+  return lines.flatMap(([what, group, scenario, figure, system = 'Trivet']) => {
     const found = samples.filter((sample) => sample.group === group && sample.scenario === scenario)
     const bySystem = Map.groupBy(found, ({ system }) => system)
-    const rounds = (system: string) =>
-      bySystem.get(system)?.flatMap(({ figures }) => figures[figure] ?? []) ?? []
-    const own = rounds('Trivet')
+    const rounds = (name: string) => bySystem.get(name)?.flatMap(({ figures }) => figures[figure] ?? []) ?? []
+    const own = rounds(system)
     return [...bySystem.keys()].flatMap((other) => {
       const theirs = rounds(other)
-      if (other === 'Trivet' || own.length === 0) return []
+      if (other.startsWith('Trivet') || own.length === 0) return []
       const ratios = theirs.slice(0, own.length).map((value, round) => (own[round] ?? Number.NaN) / value)
       return [{ what, other, figure, own: spreadOf(own), theirs: spreadOf(theirs), ratio: spreadOf(ratios) }]
     })

@@ -17,6 +17,7 @@ export type Report = {
   readonly groups: readonly { readonly name: string; readonly title: string }[]
   readonly measured: readonly Measured[]
   readonly headline: readonly HeadlineRow[]
+  readonly targets: readonly HeadlineRow[]
   readonly notes: readonly string[]
   /** Names of the files of charts, by group. */
   readonly charts: readonly { readonly group: string; readonly title: string; readonly file: string }[]
@@ -25,7 +26,15 @@ export type Report = {
 /** The first system of a group; the ratios are its figures by those of each other. */
 const ours = 'Trivet'
 
-export function markdown({ circumstances, groups, measured, headline, notes, charts }: Report): string {
+export function markdown({
+  circumstances,
+  groups,
+  measured,
+  headline,
+  targets,
+  notes,
+  charts,
+}: Report): string {
   const tables = groups.flatMap(({ name, title }) => {
     const own = measured.filter(({ group }) => group === name)
     if (own.length === 0) return []
@@ -44,20 +53,23 @@ export function markdown({ circumstances, groups, measured, headline, notes, cha
     ...notes.flatMap((note) => [`- ${note}`]),
     ...(notes.length > 0 ? [''] : []),
     ...headlineTable(headline),
+    ...headlineTable(targets, 'Targets'),
     ...tables,
   ].join('\n')
 }
 
-export function headlineTable(headline: readonly HeadlineRow[]): readonly string[] {
+export function headlineTable(headline: readonly HeadlineRow[], title = 'Headline'): readonly string[] {
   if (headline.length === 0) return []
   const rows = headline.map(({ what, other, figure, own, theirs, ratio }) => [
     what,
     other,
     cell(figure, own),
     cell(figure, theirs),
-    `${(own.median / theirs.median).toFixed(2)} (${ratio.least.toFixed(2)}–${ratio.most.toFixed(2)})`,
+    theirs.least === 0
+      ? '–'
+      : `${(own.median / theirs.median).toFixed(2)} (${ratio.least.toFixed(2)}–${ratio.most.toFixed(2)})`,
   ])
-  return ['## Headline', '', ...table(['', 'other', ours, 'the other', `${ours} ÷ the other`], rows), '']
+  return [`## ${title}`, '', ...table(['', 'other', ours, 'the other', `${ours} ÷ the other`], rows), '']
 }
 
 /** A table for each set of scenarios in which the same was measured. */
@@ -99,12 +111,17 @@ function cell(figure: Figure, spread: Spread | undefined): string {
 }
 
 function ratioCell(figure: Figure, own: Spread | undefined, other: Spread | undefined): string {
-  if (figure === 'failed' || own === undefined || other === undefined) return ''
+  if (figure === 'failed' || own === undefined || other === undefined || other.median === 0) return ''
   return `_${(own.median / other.median).toFixed(2)}_`
 }
 
-function table(head: readonly string[], rows: readonly (readonly string[])[]): readonly string[] {
+/** The first `labels` columns are text, and the others figures. */
+export function table(
+  head: readonly string[],
+  rows: readonly (readonly string[])[],
+  labels = 2,
+): readonly string[] {
   const line = (cells: readonly string[]) =>
     `| ${cells.map((text) => text.replaceAll('|', '\\|')).join(' | ')} |`
-  return [line(head), line(head.map((_, at) => (at < 2 ? '---' : '---:'))), ...rows.map(line)]
+  return [line(head), line(head.map((_, at) => (at < labels ? '---' : '---:'))), ...rows.map(line)]
 }

@@ -13,7 +13,7 @@ const lines: readonly (readonly [what: string, group: string, scenario: string, 
   ['sets, one caller', 'peers', 'set, 1 at a time'],
   ['sets, one caller, new cluster', 'start', 'set, 1 at a time, on a new cluster'],
   ['HTTP PUTs, 64 connections', 'http', 'PUT, 64 connections, at the leader'],
-  ['the same among 1,000,000 keys', 'size', 'PUT, 64 connections, 1,000,000 keys'],
+  ['the same among 1,000,000 keys', 'million', 'PUT, 64 connections'],
   ['an event for watchers at all nodes', 'watch-delay', 'the last of a watcher at each node', 'p50'],
   ['failover after a kill', 'failover', 'the leader killed (SIGKILL)', 'milliseconds'],
   [
@@ -22,7 +22,7 @@ const lines: readonly (readonly [what: string, group: string, scenario: string, 
     '600,000 keys of 256 bytes, from the start of the process until ready',
     'seconds',
   ],
-  ['memory of an idle node', 'size', 'resident memory, idle, just started', 'megabytes'],
+  ['memory of an idle node', 'start', 'resident memory, idle, just started', 'megabytes'],
 ]
 
 const marks = { begin: '<!-- speed: made by `node bench/readme.ts RESULT.json` -->', end: '<!-- /speed -->' }

@@ -24,6 +24,8 @@ export const figures = {
   megabytes: { label: 'MB per node', digits: 0, better: 'less' },
   megabytesPerSecond: { label: 'MB/s', digits: 1, better: 'more' },
   kilobytes: { label: 'KB allocated for each', digits: 1, better: 'less' },
+  writtenForEach: { label: "KB to a node's disk for each", digits: 1, better: 'less' },
+  writtenInAMinute: { label: "MB to a node's disk in a minute", digits: 1, better: 'less' },
   failed: { label: 'failed', digits: 0, better: 'less' },
 } as const satisfies Record<string, { label: string; digits: number; better: 'more' | 'less' }>
 

@@ -4,51 +4,61 @@
 
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Bench, Group } from '../bench.ts'
-import { fill } from '../loads/fill.ts'
 import type { Cluster } from '../systems/cluster.ts'
-import { inWords } from './size.ts'
-import { withClusters } from './turns.ts'
+import { fillUpTo, inWords, largeScale } from './large.ts'
+import { usual } from './turns.ts'
 
 /** Trivet keeps the log for a member that was heard of within the last minute. */
 const absenceMs = 65_000
-const valueBytes = 256
-const keys = 600_000
 
-async function measure(bench: Bench, cluster: Cluster): Promise<void> {
-  const away = await cluster.follower()
+/** A cluster whose follower `away` was stopped at `leftAt`. */
+type Absence = { readonly cluster: Cluster; readonly away: string; readonly leftAt: number }
+
+function fillWithout({ cluster, away }: Absence, keys: number): Promise<void> {
   const ids = cluster.ids.filter((id) => id !== away)
-  cluster.signal(away, 'SIGTERM')
-  await cluster.ended(away)
-  const left = performance.now()
-  const together = cluster.layout.togetherBeyondLog
-  // The rest is written once the member counts as gone, because logs are cut while they grow.
-  await fill(cluster, { from: 0, to: keys / 2, valueBytes, together, ids })
-  await delay(Math.max(0, absenceMs - (performance.now() - left)))
-  await fill(cluster, { from: keys / 2, to: keys, valueBytes, together, ids })
-  const begun = performance.now()
-  cluster.spawn(away)
-  await cluster.ready([away], 180)
-  const seconds = (performance.now() - begun) / 1000
+  return fillUpTo(cluster, keys, { together: cluster.layout.togetherBeyondLog, ids })
+}
+
+async function measureReturn(bench: Bench, { cluster, away }: Absence, keys: number): Promise<void> {
+  const seconds = await cluster.startAgain(away)
   if ((await cluster.layout.snapshotsTaken(cluster.url(away))) === 0) {
     bench.note(
       `${cluster.engine.name} brought ${away} up to date without a snapshot: its MB/s are those of a log.`,
     )
   }
-  const megabytesPerSecond = (keys * valueBytes) / 1e6 / seconds
-  const scenario = `${inWords(keys)} of 256 bytes, from the start of the process until ready`
   bench.record({
     group: 'catch-up',
-    scenario,
+    scenario: `${inWords(keys)} of 256 bytes, from the start of the process until ready`,
     system: cluster.engine.name,
-    figures: { seconds, megabytesPerSecond },
+    figures: { seconds, megabytesPerSecond: (keys * usual.valueBytes) / 1e6 / seconds },
   })
 }
 
 export const catchUp: Group = {
   name: 'catch-up',
   title: 'A node that was away comes back through a snapshot',
-  run: (bench) =>
-    withClusters(bench, 3, async (clusters) => {
-      for (const cluster of clusters) await measure(bench, cluster)
-    }),
+  runLarge: async (bench, clusters) => {
+    const keys = (largeScale(bench).keys * 3) / 5
+    const absences: Absence[] = []
+    try {
+      for (const cluster of clusters) {
+        const absence = { cluster, away: await cluster.follower(), leftAt: performance.now() }
+        await cluster.stop(absence.away, 'SIGTERM')
+        absences.push(absence)
+        await fillWithout(absence, keys / 2)
+      }
+      // The last first, so that Trivet's minute passes while the others are filled and measured.
+      for (const absence of absences.toReversed()) {
+        // The rest is written once the member counts as gone, because logs are cut while they grow.
+        if (absence.cluster.engine.isTrivet && bench.rounds > 1)
+          await delay(Math.max(0, absence.leftAt + absenceMs - performance.now()))
+        await fillWithout(absence, keys)
+        absences.pop()
+        await measureReturn(bench, absence, keys)
+      }
+    } finally {
+      // After a failure the next groups still need all nodes.
+      for (const { cluster, away } of absences) await cluster.startAgain(away)
+    }
+  },
 }

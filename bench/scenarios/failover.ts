@@ -50,19 +50,23 @@ async function whole(cluster: Cluster): Promise<void> {
   }
 }
 
-async function strikeLeader(bench: Bench, cluster: Cluster, by: 'SIGKILL' | 'SIGSTOP'): Promise<void> {
+export async function strikeLeader(
+  bench: Bench,
+  cluster: Cluster,
+  by: 'SIGKILL' | 'SIGSTOP',
+  group = 'failover',
+): Promise<void> {
   await whole(cluster)
   const leader = await cluster.leader()
   const others = cluster.ids.filter((id) => id !== leader)
   const milliseconds = await untilNextWrite(cluster, others, () => cluster.signal(leader, by))
   if (by === 'SIGSTOP') cluster.signal(leader, 'SIGCONT')
   else {
-    await cluster.ended(leader)
-    cluster.spawn(leader)
+    await cluster.restart(leader, by)
     await cluster.ready()
   }
   const scenario = by === 'SIGKILL' ? 'the leader killed (SIGKILL)' : 'the leader hung (SIGSTOP)'
-  bench.record({ group: 'failover', scenario, system: cluster.engine.name, figures: { milliseconds } })
+  bench.record({ group, scenario, system: cluster.engine.name, figures: { milliseconds } })
 }
 
 export const failover: Group = {

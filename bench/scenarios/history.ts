@@ -14,7 +14,7 @@ const group = 'history'
 const sideBySideFactor = 4
 
 /** Sends a request about the store `default`, and returns the revision of the response. */
-async function storeRequest(cluster: Cluster, changes?: object): Promise<number> {
+export async function storeRequest(cluster: Cluster, changes?: object): Promise<number> {
   const response = await fetch(`${cluster.url(await cluster.leader())}/v1/stores/default`, {
     headers: { ...cluster.layout.get('').headers, 'content-type': 'application/json' },
     ...(changes && { method: 'PATCH', body: JSON.stringify(changes) }),
@@ -73,11 +73,7 @@ async function measureGrowth(bench: Bench, cluster: Cluster): Promise<void> {
     for (; changes < wanted; changes += usual.keys) await overwrite()
     await recordMemory('after the writes')
     // Any writes fill caches and leave garbage. A new process has only what the history itself needs.
-    const id = await cluster.leader()
-    cluster.signal(id, 'SIGTERM')
-    await cluster.ended(id)
-    cluster.spawn(id)
-    await cluster.ready()
+    await cluster.restart(await cluster.leader(), 'SIGTERM')
     await measurePastReads(bench, cluster, first, changes)
     await recordMemory('after a restart and past reads')
   }

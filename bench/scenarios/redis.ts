@@ -38,20 +38,21 @@ export const redis: Group = {
     }
     const single = await startRedis()
     using _ = { [Symbol.dispose]: () => single?.server.signal('SIGKILL') }
-    const loads = (bench.quick ? [64] : [1, 64, 256]).flatMap((clients) =>
+    const loads = (bench.quick ? [64] : bench.published ? [1, 64] : [1, 64, 256]).flatMap((clients) =>
       [1, pipelined].map((pipeline) => ({ clients, pipeline, seconds: bench.seconds })),
     )
     // The counterpart of 256 callers of one SDK client.
-    if (!bench.quick) loads.push({ clients: 1, pipeline: 256, seconds: bench.seconds })
-    for (const operation of ['set', 'get'] as const) {
-      for (const load of loads) {
-        await takeTurns(clusters, bench.rounds, async (cluster) => {
-          const target = cluster.layout.redis?.get(await cluster.leader())
-          if (target !== undefined) await measure(bench, cluster.engine.name, target, { operation, ...load })
-          if (single !== undefined && cluster === clusters[0])
+    if (!bench.quick && !bench.published) loads.push({ clients: 1, pipeline: 256, seconds: bench.seconds })
+    await takeTurns(clusters, bench.rounds, async (cluster) => {
+      const target = cluster.layout.redis?.get(await cluster.leader())
+      if (target === undefined) return
+      for (const operation of ['set', 'get'] as const) {
+        for (const load of loads) {
+          await measure(bench, cluster.engine.name, target, { operation, ...load })
+          if (single !== undefined)
             await measure(bench, 'redis-server', { port: single.port, password: '' }, { operation, ...load })
-        })
+        }
       }
-    }
+    })
   },
 }

@@ -1,11 +1,11 @@
-// The first seconds: how soon a single node is ready, and what one caller gets from a cluster and a client that are both new.
+// The first seconds: how soon a single node is ready, the memory of new nodes, and what one caller gets from a cluster and a client that are both new.
 
 import type { Bench, Group } from '../bench.ts'
 import { fill } from '../loads/fill.ts'
 import { Cluster } from '../systems/cluster.ts'
 import type { Engine } from '../systems/engine.ts'
 import { hasOwnClient, runPhases } from './peers.ts'
-import { inTurn, usual } from './turns.ts'
+import { inTurn, measureMemory, usual, withClusters } from './turns.ts'
 
 const group = 'start'
 
@@ -41,7 +41,8 @@ async function measureFirstSets(bench: Bench, engine: Engine): Promise<void> {
 
 export const start: Group = {
   name: group,
-  title: 'The start of a single node, and the first sets of a new client on a new cluster',
+  title:
+    'The start of a single node, the memory of new nodes, and the first sets of a new client on a new cluster',
   run: async (bench) => {
     for (let round = 0; round < bench.rounds; round++) {
       for (const engine of inTurn(bench.systems, round)) {
@@ -49,5 +50,8 @@ export const start: Group = {
         if (hasOwnClient(engine)) await measureFirstSets(bench, engine)
       }
     }
+    await withClusters(bench, 3, (clusters) =>
+      measureMemory(bench, clusters, { group, scenario: 'resident memory, idle, just started' }),
+    )
   },
 }

@@ -1,5 +1,6 @@
 // What the scenarios share: clusters of all systems side by side, turns, and one load over HTTP as a sample.
 
+import { setTimeout as delay } from 'node:timers/promises'
 import type { Bench } from '../bench.ts'
 import { fill } from '../loads/fill.ts'
 import { type Mix, prepare } from '../loads/keys.ts'
@@ -9,6 +10,11 @@ import { exchange, isDone } from '../systems/http.ts'
 
 /** The set of keys that loads draw from unless they say otherwise, and the size of their values. */
 export const usual = { keys: 10_000, valueBytes: 256 } as const
+
+/** The loads of the report's table of targets have five rounds or more. A run of one round only shows that everything works. */
+export function targetRounds({ rounds }: Bench): number {
+  return rounds === 1 ? 1 : Math.max(5, rounds)
+}
 
 /** Where a load goes. */
 export type Place = 'the leader' | 'a follower' | 'all nodes'
@@ -95,16 +101,20 @@ export type HttpScenario = {
   readonly place: Place
   readonly connections: number
   readonly mix: Mix
+  /** Also records what the nodes write to their disks: for each request of a load of writes, and otherwise for a minute. */
+  readonly countsDisk?: boolean
 }
 
 /** Runs one load and records it, with the processor time that all nodes took for it. */
 export async function measureHttp(bench: Bench, cluster: Cluster, what: HttpScenario): Promise<void> {
-  const { group, scenario, place, connections, mix } = what
+  const { group, scenario, place, connections, mix, countsDisk = false } = what
   const urls = await urlsAt(cluster, place)
   const exchanges = prepare(cluster.layout, mix)
-  const before = await cluster.cpuSeconds()
-  const load = await bench.tool.run({ urls, exchanges, connections, seconds: bench.seconds })
-  const cpu = (await cluster.cpuSeconds()) - before
+  const keys = mix.keys > exchanges.length ? mix.keys : undefined
+  const [cpuBefore, writtenBefore] = [await cluster.cpuSeconds(), await cluster.writtenBytesPerNode()]
+  const load = await bench.tool.run({ urls, exchanges, keys, connections, seconds: bench.seconds })
+  const cpu = (await cluster.cpuSeconds()) - cpuBefore
+  const written = (await cluster.writtenBytesPerNode()) - writtenBefore
   if (place === 'the leader' && cluster.url(await cluster.leader()) !== urls[0]) {
     bench.note(
       `${cluster.engine.name} changed its leader during "${scenario}": figures of that round are not at the leader.`,
@@ -112,10 +122,30 @@ export async function measureHttp(bench: Bench, cluster: Cluster, what: HttpScen
   }
   const { requests, seconds, p50, p99, p999, failed } = load
   const perSecond = (requests - failed) / seconds
+  const disk =
+    mix.reads === 0
+      ? { writtenForEach: written / 1000 / (requests - failed) }
+      : { writtenInAMinute: (written / 1e6) * (60 / seconds) }
   bench.record({
     group,
     scenario,
     system: cluster.engine.name,
-    figures: { perSecond, p50, p99, p999, cpu: (cpu / requests) * 10_000, failed },
+    figures: { perSecond, p50, p99, p999, cpu: (cpu / requests) * 10_000, failed, ...(countsDisk && disk) },
   })
+}
+
+/** How long a cluster is left alone before its memory is read: collectors of garbage give memory back by the clock. */
+const restMs = 10_000
+
+/** Records the resident memory of every node, after a rest. */
+export async function measureMemory(
+  bench: Bench,
+  clusters: readonly Cluster[],
+  what: { readonly group: string; readonly scenario: string },
+): Promise<void> {
+  await delay(restMs)
+  for (const cluster of clusters) {
+    for (const megabytes of await cluster.residentMegabytes())
+      bench.record({ ...what, system: cluster.engine.name, figures: { megabytes } })
+  }
 }

@@ -1,4 +1,4 @@
-// How long a write takes to reach a watcher: one PUT after the other at the leader, and a stream at each node.
+// How long a write takes to reach a watcher: 20 PUTs a second at the leader, and a stream at each node.
 
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
@@ -8,13 +8,13 @@ import type { Bench, Group } from '../bench.ts'
 import { percentile } from '../statistics.ts'
 import type { Cluster } from '../systems/cluster.ts'
 import { exchange, isDone } from '../systems/http.ts'
-import { takeTurns } from './turns.ts'
+import { takeTurns, targetRounds } from './turns.ts'
 
 const group = 'watch-delay'
 const key = 'watched/delay'
 
 /** Long enough for a cluster to fall idle, so that no later message carries the news of a commit. */
-const pauseMs = 10
+const everyMs = 50
 const maxWaitMs = 10_000
 
 async function openStream(cluster: Cluster, id: string, stack: DisposableStack): Promise<IncomingMessage> {
@@ -47,11 +47,7 @@ async function measure(bench: Bench, cluster: Cluster, counts: boolean): Promise
   const leader = await cluster.leader()
   const streams = await Promise.all(cluster.ids.map((id) => openStream(cluster, id, stack)))
   const [atLeader, atLast]: [number[], number[]] = [[], []]
-  for (
-    const until = performance.now() + bench.seconds * 500;
-    performance.now() < until;
-    await delay(pauseMs)
-  ) {
+  for (const until = performance.now() + bench.seconds * 2000; performance.now() < until; ) {
     const value = randomBytes(256)
     const arrivals = Promise.all(streams.map((stream) => arrival(stream, value)))
     const begun = performance.now()
@@ -61,6 +57,7 @@ async function measure(bench: Bench, cluster: Cluster, counts: boolean): Promise
     const [times] = await Promise.all([arrivals, put])
     atLeader.push((times[cluster.ids.indexOf(leader)] ?? Number.NaN) - begun)
     atLast.push(Math.max(...times) - begun)
+    await delay(Math.max(0, begun + everyMs - performance.now()))
   }
   if (!counts) return
   const scenarios = { 'a watcher at the leader': atLeader, 'the last of a watcher at each node': atLast }
@@ -73,8 +70,8 @@ async function measure(bench: Bench, cluster: Cluster, counts: boolean): Promise
 
 export const watchDelay: Group = {
   name: group,
-  title: 'From a PUT of 256 bytes at the leader to its event',
+  title: 'From a PUT of 256 bytes at the leader to its event, at 20 writes a second',
   // Round 0 warms up.
   runShared: (bench, clusters) =>
-    takeTurns(clusters, bench.rounds + 1, (cluster, round) => measure(bench, cluster, round > 0)),
+    takeTurns(clusters, targetRounds(bench) + 1, (cluster, round) => measure(bench, cluster, round > 0)),
 }

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
 import { eventually } from '../../src/testing/eventually.ts'
 import type { ClusterLayout, Engine, Layout, NodePlan } from './engine.ts'
-import { cpuSeconds, type MemoryField, mainThreadSeconds, residentMegabytes } from './proc.ts'
+import { cpuSeconds, type MemoryField, mainThreadSeconds, residentMegabytes, writtenBytes } from './proc.ts'
 import { removeDirectory, Server, temporaryDirectory } from './processes.ts'
 
 export class Cluster<L extends ClusterLayout = Layout> implements AsyncDisposable {
@@ -72,8 +72,24 @@ export class Cluster<L extends ClusterLayout = Layout> implements AsyncDisposabl
   }
 
   /** Resolves when the node's process has ended. */
-  async ended(id: string): Promise<void> {
+  async stop(id: string, signal: 'SIGTERM' | 'SIGKILL'): Promise<void> {
+    this.signal(id, signal)
     await this.#server(id).ended
+    this.#servers.delete(id)
+  }
+
+  /** Starts a node that was stopped. Resolves with the seconds until it serves. */
+  async startAgain(id: string): Promise<number> {
+    const begun = performance.now()
+    this.spawn(id)
+    await this.ready([id], 300)
+    return (performance.now() - begun) / 1000
+  }
+
+  /** `stop` and `startAgain`. */
+  async restart(id: string, signal: 'SIGTERM' | 'SIGKILL'): Promise<number> {
+    await this.stop(id, signal)
+    return this.startAgain(id)
   }
 
   /** Resolves when these nodes, or all, serve. */
@@ -118,6 +134,12 @@ export class Cluster<L extends ClusterLayout = Layout> implements AsyncDisposabl
   async cpuSeconds(): Promise<number> {
     const each = await Promise.all([...this.#servers.values()].map(({ pid }) => cpuSeconds(pid)))
     return each.reduce((sum, seconds) => sum + seconds, 0)
+  }
+
+  /** What a node has written to its disk since it began, on average. */
+  async writtenBytesPerNode(): Promise<number> {
+    const each = await Promise.all([...this.#servers.values()].map(({ pid }) => writtenBytes(pid)))
+    return each.reduce((sum, bytes) => sum + bytes, 0) / each.length
   }
 
   /** Processor time of a node's first thread since it began. */

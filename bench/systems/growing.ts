@@ -1,6 +1,6 @@
-// Three nodes of Trivet that more nodes can join, with an optional delay between all of them.
+// A cluster of Trivet that more nodes can join, with an optional delay between all of them.
 
-import { appendFile, readFile } from 'node:fs/promises'
+import { appendFile, readFile, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { adminVariable } from '../../src/cli/dev/plan.ts'
 import { loadConfig } from '../../src/node/config/config.ts'
@@ -10,8 +10,6 @@ import { freePorts } from '../../test/support/ports.ts'
 import { Cluster } from './cluster.ts'
 import type { Engine, Layout, NodePlan } from './engine.ts'
 
-const founders = 3
-
 type LogLine = { readonly time: string | number; readonly msg: string; readonly bytes?: number }
 
 export type GrowingCluster = AsyncDisposable & {
@@ -19,12 +17,19 @@ export type GrowingCluster = AsyncDisposable & {
   readonly client: Client
   /** Adds the next spare node as a read replica and starts it. Resolves with its id, before it is ready. */
   addReplica(): Promise<string>
+  /** Removes the member, its process and its data. */
+  removeReplica(id: string): Promise<void>
+  dataOf(id: string): string
   log(id: string): Promise<readonly LogLine[]>
 }
 
 export async function startGrowing(
   trivet: Engine,
-  { spares, link }: { readonly spares: number; readonly link?: LinkShape },
+  {
+    founders = 3,
+    spares,
+    link,
+  }: { readonly founders?: number; readonly spares: number; readonly link?: LinkShape },
 ): Promise<GrowingCluster> {
   await using stack = new AsyncDisposableStack()
   const nodes: NodePlan[] = []
@@ -53,7 +58,7 @@ export async function startGrowing(
   }
   const cluster = stack.use(await Cluster.start({ ...trivet, layOut }))
   const token = nodes[0]?.start.environment?.[adminVariable] ?? ''
-  const client = stack.use(connect({ endpoints: cluster.urls, token, timeout: 30_000, discover: false }))
+  const client = stack.use(connect({ endpoints: cluster.urls, token, timeout: 120_000, discover: false }))
   const resources = stack.move()
   return {
     cluster,
@@ -66,6 +71,13 @@ export async function startGrowing(
       cluster.spawn(spare.plan.id)
       return spare.plan.id
     },
+    removeReplica: async (id) => {
+      await client.removeMember(id)
+      await cluster.stop(id, 'SIGKILL')
+      nodes.splice(cluster.ids.indexOf(id), 1)
+      await rm(join(root, id), { recursive: true })
+    },
+    dataOf: (id) => join(root, id),
     log: async (id) =>
       (await readFile(join(root, id, 'node.log'), 'utf8'))
         .split('\n')

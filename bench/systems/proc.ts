@@ -1,4 +1,4 @@
-// What Linux tells about a process: the processor time it took and the memory it holds.
+// What Linux tells about a process: the processor time it took, the memory it holds and the bytes it wrote.
 
 import { readFile } from 'node:fs/promises'
 
@@ -29,6 +29,11 @@ export async function cpuSeconds(pid: number): Promise<number> {
 export async function mainThreadSeconds(pid: number): Promise<number> {
   const [nanoseconds] = (await readFile(`/proc/${pid}/task/${pid}/schedstat`, 'utf8')).split(' ')
   return Number(nanoseconds) / 1e9
+}
+
+/** What a process has caused to be written to disks, in whole pages. */
+export async function writtenBytes(pid: number): Promise<number> {
+  return Number(/^write_bytes: (\d+)$/m.exec(await readFile(`/proc/${pid}/io`, 'utf8'))?.[1])
 }
 
 export async function residentMegabytes(pid: number, field?: MemoryField): Promise<number> {

@@ -20,7 +20,8 @@ function leaveNothing(): void {
 
 process.once('exit', leaveNothing)
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
-  process.once(signal, () => {
+  // Not `once`, because npm passes Ctrl-C on, and the second signal would end the process before it has tidied up.
+  process.on(signal, () => {
     console.error(`ended by ${signal}; ending everything that was started`)
     process.exit(130)
   })

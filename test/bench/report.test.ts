@@ -3,7 +3,7 @@
 import { describe, expect, it } from 'vitest'
 import { readOptions } from '../../bench/options.ts'
 import { drawCharts } from '../../bench/report/charts.ts'
-import { headlineRows } from '../../bench/report/headline.ts'
+import { headlineRows, targetRows } from '../../bench/report/headline.ts'
 import { groupTable, headlineTable } from '../../bench/report/markdown.ts'
 import { speedTable, withSpeed } from '../../bench/report/readme.ts'
 import { type Sample, summarize } from '../../bench/report/samples.ts'
@@ -49,6 +49,27 @@ describe('the headline', () => {
 
   it('is left out when there is nothing to compare with', () => {
     expect(headlineTable(headlineRows([sample('Trivet', { perSecond: 1 })]))).toEqual([])
+  })
+})
+
+describe('the targets', () => {
+  it('compare each form of Trivet with NATS, and not with the other form', () => {
+    const where = { group: 'warm-client', scenario: 'set, 256 at a time' }
+    const rates = Object.entries({ Trivet: 800, 'Trivet without history': 900, NATS: 1000 })
+    const rows = targetRows(rates.map(([system, perSecond]) => sample(system, { perSecond }, where)))
+    expect(rows.map(({ other, ratio }) => [other, ratio.median])).toEqual([
+      ['NATS', 0.9],
+      ['NATS', 0.8],
+    ])
+  })
+
+  it('have no ratio to a system that wrote nothing', () => {
+    const where = { group: 'million', scenario: 'GET, 64 connections' }
+    const written = [
+      sample('Trivet', { writtenInAMinute: 2 }, where),
+      sample('etcd', { writtenInAMinute: 0 }, where),
+    ]
+    expect(headlineTable(targetRows(written)).join('\n')).toContain('| etcd | 2.0 | 0.0 | – |')
   })
 })
 
