@@ -75,6 +75,7 @@ async function sending<Level extends StateLevel = MemoryState>(from?: Level): Pr
   const clock = { now: 1000 }
   let snapshots = 0
   const counted = Object.create(state, {
+    revision: { get: () => state.revision },
     copies: {
       value: {
         snapshot: () => {
