@@ -45,13 +45,18 @@ const ignored = new Set(
 )
 
 /** Everything that an object of the core knows, as text. A field counts unless it is named above. */
-export function stateOf(value: unknown): string {
+export function stateOf(value: unknown, lastIndex = Number.POSITIVE_INFINITY): string {
   if (typeof value === 'function') return ''
   if (typeof value !== 'object' || value === null) return `${value}`
   // A pre-candidate differs from a follower only by a timer that has run out.
   if ('answers' in value && Reflect.get(value, 'role') === 'preCandidate') return 'undefined'
+  const last: number = Reflect.get(value, '$log')?.lastIndex ?? lastIndex
+  // Here all members await every new entry, so it changes nothing if a tick has done so beforehand.
+  const field = (key: string) =>
+    key === 'awaitedIndex' ? Math.min(Reflect.get(value, key), last) : Reflect.get(value, key)
   let text = '('
-  if (Symbol.iterator in value) for (const item of value as Iterable<unknown>) text += `${stateOf(item)} `
-  else for (const key in value) if (!ignored.has(key)) text += `${stateOf(Reflect.get(value, key))} `
+  if (Symbol.iterator in value)
+    for (const item of value as Iterable<unknown>) text += `${stateOf(item, last)} `
+  else for (const key in value) if (!ignored.has(key)) text += `${stateOf(field(key), last)} `
   return `${text})`
 }
