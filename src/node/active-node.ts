@@ -60,6 +60,7 @@ export class ActiveNode {
     const parts = { ...options, replica: this.replica }
     this.supervisor = new StateSupervisor({
       ...parts,
+      keysRead: () => parts.load.keysRead,
       onState: (machine) => {
         state.show(machine)
         hub.show(machine)

@@ -35,6 +35,7 @@ type StateSupervisorOptions = NodeContext & {
   /** Called with the state that may be served; undefined while it is lost or being checked. */
   readonly onState: (machine: StateMachine | undefined) => void
   readonly environment: Pick<ReplicaEnvironment, 'random' | 'worked'>
+  readonly keysRead: () => number
   /** How much of the log is kept for members that lag; see `compactUpTo`. */
   readonly keepBytes?: number | undefined
 }
@@ -103,6 +104,7 @@ export class StateSupervisor {
       machine: () => (this.#closed === undefined ? storage.opened?.machine : undefined),
       clock,
       worked: environment.worked,
+      keysRead: options.keysRead,
     })
     this.#receiver = new SnapshotReceiver({
       ...options,
