@@ -3,7 +3,7 @@
 import { join } from 'node:path'
 import type { AbstractLevel } from 'abstract-level'
 import { Level } from 'level'
-import type { Clock } from '../../runtime/clock.ts'
+import { type Clock, realClock } from '../../runtime/clock.ts'
 import { TimeSlice } from '../../runtime/time-slice.ts'
 import { realDisk } from '../disk/real-disk.ts'
 import { compactionSteps, type KeySpan } from '../leveldb/compaction-steps.ts'
@@ -11,9 +11,11 @@ import { LevelFormatError } from '../leveldb/level-bytes.ts'
 import { manifestOf } from '../leveldb/level-files.ts'
 import { hasChangesInLogs, scanTables, type TakeRow } from '../leveldb/level-scan.ts'
 import { linkLevel } from '../leveldb/link-level.ts'
+import { PointReads } from '../leveldb/point-reads.ts'
 import { tornKeys } from '../leveldb/torn-keys.ts'
 import type { Row } from './overlay.ts'
 import { ReadWriteLock } from './read-write-lock.ts'
+import { SlowReadDetector } from './slow-read-detector.ts'
 
 /** The bounds of a range of rows, and how to read it. */
 export type RowRange = {
@@ -119,11 +121,17 @@ type BatchLevel = Pick<StateLevel, 'lock'> & {
 // Every batch is synced, because LevelDB 1.20 can lose unsynced writes before a synced one when it changes its log file.
 const synced = { sync: true }
 
-/** `write` of a `StateLevel` that has all rows itself. */
-export async function writeRows(level: BatchLevel, rows: readonly Row[], clock: Clock): Promise<void> {
+/** `write` of a `StateLevel` that has all rows itself. `onKey` is called for each row before any is written. */
+export async function writeRows(
+  level: BatchLevel,
+  rows: readonly Row[],
+  clock: Clock,
+  onKey?: (key: Uint8Array) => void,
+): Promise<void> {
   const batch = level.batch()
   const slice = new TimeSlice(clock)
   for (const { key, value } of rows) {
+    onKey?.(key)
     if (value === undefined) batch.del(key)
     else batch.put(key, value)
     if (slice.isOverAfter(key.length + (value?.length ?? 0))) await slice.pause()
@@ -147,7 +155,13 @@ type NativeLevel = {
   approximateSize(from: Uint8Array, to: Uint8Array): Promise<number>
 }
 
-/** A LevelDB in a directory. */
+type LevelOptions = {
+  readonly writeBufferSize: number
+  /** From so many bytes of tables on, `PointReads` reads single rows. Fewer are quick to rewrite. Default: 64 MiB. */
+  readonly pointReadsFrom?: number
+}
+
+/** A LevelDB in a directory. Only `write` may change its rows, because `PointReads` must know of them. */
 export class LevelOnDisk extends Level<Uint8Array, Uint8Array> implements StateLevel {
   readonly lock = new ReadWriteLock()
   readonly hasFiles = true
@@ -160,12 +174,39 @@ export class LevelOnDisk extends Level<Uint8Array, Uint8Array> implements StateL
     },
   }
 
-  constructor(directory: string, options: { readonly writeBufferSize: number }) {
-    super(directory, { ...encodings, ...options })
+  readonly #points: PointReads
+  readonly #slowReads = new SlowReadDetector(realClock)
+
+  constructor(directory: string, { writeBufferSize, pointReadsFrom = 64 * 1024 * 1024 }: LevelOptions) {
+    super(directory, { ...encodings, writeBufferSize })
+    this.#points = new PointReads(directory, pointReadsFrom)
+  }
+
+  override getSync(key: Uint8Array): Uint8Array | undefined {
+    const found = this.status === 'open' ? this.#points.find(key) : undefined
+    return found === undefined ? super.getSync(key) : found.value
+  }
+
+  /** In large tables it reads on the event loop, with pauses. LevelDB's threads read the rest if the disk is slow. */
+  override async getMany(keys: Uint8Array[]): Promise<(Uint8Array | undefined)[]> {
+    if (!this.#points.isUsed) return super.getMany(keys)
+    const rows: (Uint8Array | undefined)[] = []
+    const slice = new TimeSlice(realClock)
+    for (const key of keys) {
+      if (this.#slowReads.isCold) return rows.concat(await super.getMany(keys.slice(rows.length)))
+      rows.push(this.#slowReads.read(() => this.getSync(key)))
+      if (slice.over) await slice.pause()
+    }
+    return rows
+  }
+
+  override async close(): Promise<void> {
+    await super.close()
+    await this.#points.settled()
   }
 
   write(rows: readonly Row[], clock: Clock): Promise<void> {
-    return writeRows(this, rows, clock)
+    return this.#points.during((note) => writeRows(this, rows, clock, note))
   }
 
   /** Removes frozen copies that a killed process has left. Call it once this process has the directory. */
@@ -204,9 +245,7 @@ export class LevelOnDisk extends Level<Uint8Array, Uint8Array> implements StateL
     // The compaction leaves the deepest tables alone, and a key may be torn between two of them. Writing the key again brings its versions
     // together.
     for (const key of await tornKeys(this.location)) {
-      const value = this.getSync(key)
-      const batch = this.batch()
-      await (value === undefined ? batch.del(key) : batch.put(key, value)).write({ sync: true })
+      await this.write([{ key, value: super.getSync(key) }], realClock)
       await this.#compactRange(key, key)
     }
   }

@@ -14,12 +14,12 @@
 // have a gap (`writer.ts`).
 
 import { join } from 'node:path'
-import type { Disk } from '../disk/disk.ts'
-import { hasCode } from '../disk/disk.ts'
+import { type Disk, type DiskFile, hasCode } from '../disk/disk.ts'
 import { LevelFormatError } from './level-bytes.ts'
 import {
   type LiveTable,
   type LogNumbers,
+  logsIn,
   type Manifest,
   numbersInLog,
   readManifest,
@@ -82,7 +82,7 @@ export async function checkLevelFiles(
 export async function findFlawedLog(disk: Disk, directory: string): Promise<string | undefined> {
   for (const name of await disk.list(directory)) {
     if (!name.endsWith('.log')) continue
-    const batches = salvageBatches(await readWhole(disk, join(directory, name)))
+    const batches = salvageBatches(await readFrom(disk, join(directory, name)))
     if (batches.some(({ isIntact }) => !isIntact)) return name
   }
   return undefined
@@ -99,9 +99,9 @@ async function readCurrent(
   if (name === undefined || manifests.length > 1) {
     throw new LevelFormatError(`there are ${manifests.length} MANIFESTs`)
   }
-  const current = await readWhole(disk, join(directory, 'CURRENT'))
+  const current = await readFrom(disk, join(directory, 'CURRENT'))
   if (current.toString() !== `${name}\n`) throw new LevelFormatError(`CURRENT does not name ${name}`)
-  const bytes = await readWhole(disk, join(directory, name))
+  const bytes = await readFrom(disk, join(directory, name))
   const { comparator, logNumber, tables } = manifestIn(name, bytes)
   if (comparator !== 'leveldb.BytewiseComparator' || logNumber === undefined) {
     throw new LevelFormatError(`${name} is incomplete`)
@@ -123,16 +123,12 @@ async function doubtInLogs(
   directory: string,
   { names, from }: { readonly names: ReadonlySet<string>; readonly from: number },
 ): Promise<string | undefined> {
-  const logs = [...names]
-    .filter((name) => name.endsWith('.log'))
-    .map((name) => ({ name, number: Number.parseInt(name, 10) }))
-    .filter(({ number }) => number >= from)
-    .sort((one, other) => one.number - other.number)
+  const logs = logsIn(names, from)
   if (logs[0]?.number !== from) return `log ${from} is missing`
   let before: LogNumbers
   for (const { name } of logs) {
     try {
-      const numbers = numbersInLog(await readWhole(disk, join(directory, name)))
+      const numbers = numbersInLog(await readFrom(disk, join(directory, name)))
       if (numbers === undefined) continue
       if (before !== undefined && before.to !== numbers.from) return `batches are missing before ${name}`
       before = numbers
@@ -187,19 +183,31 @@ type LoadedTable =
 /** Returns an error instead of rejecting, because the result may not be looked at for long. */
 async function loadTable(disk: Disk, path: string, into: Spare): Promise<LoadedTable> {
   try {
-    return { type: 'read', file: await readInto(disk, path, into) }
+    return { type: 'read', file: await readFrom(disk, path, 0, into) }
   } catch (error) {
     return { type: 'failed', error }
   }
 }
 
-/** Reads the whole file into the spare buffer, which grows if necessary. Returns a view of it. */
-async function readInto(disk: Disk, path: string, into: Spare): Promise<Buffer> {
+/** Reads a file from a position on into the spare buffer, which grows if necessary. Returns a view of it. */
+export function readFrom(
+  disk: Disk,
+  path: string,
+  from = 0,
+  into: Spare = { buffer: Buffer.alloc(0) },
+): Promise<Buffer> {
+  return withFile(disk, path, async (file) => {
+    const size = (await file.size()) - from
+    if (into.buffer.length < size) into.buffer = Buffer.allocUnsafeSlow(size)
+    return into.buffer.subarray(0, await file.read(from, into.buffer.subarray(0, size)))
+  })
+}
+
+/** Opens a file for reading while `use` runs. */
+export async function withFile<T>(disk: Disk, path: string, use: (file: DiskFile) => Promise<T>): Promise<T> {
   const file = await disk.open(path, { access: 'read' })
   try {
-    const size = await file.size()
-    if (into.buffer.length < size) into.buffer = Buffer.allocUnsafeSlow(size)
-    return into.buffer.subarray(0, await file.read(0, into.buffer.subarray(0, size)))
+    return await use(file)
   } finally {
     await file.close()
   }
@@ -207,12 +215,8 @@ async function readInto(disk: Disk, path: string, into: Spare): Promise<Buffer> 
 
 /** Reads the MANIFEST that CURRENT names. Throws `LevelFormatError` if it is not a MANIFEST. */
 export async function manifestOf(disk: Disk, directory: string): Promise<Manifest> {
-  const name = (await readWhole(disk, join(directory, 'CURRENT'))).toString().trimEnd()
-  return readManifest(await readWhole(disk, join(directory, name)))
-}
-
-function readWhole(disk: Disk, path: string): Promise<Buffer> {
-  return readInto(disk, path, { buffer: Buffer.alloc(0) })
+  const name = (await readFrom(disk, join(directory, 'CURRENT'))).toString().trimEnd()
+  return readManifest(await readFrom(disk, join(directory, name)))
 }
 
 /** The reason as the end of a sentence: an error of the disk, or what is wrong with a file. */

@@ -12,10 +12,10 @@ export const headerSize = 7
 export const partTypes = { full: 1, first: 2, last: 4 } as const
 const { full, first, last } = partTypes
 
-/** All records of a file. Throws `LevelFormatError` if the file has anything else, up to its last byte. */
-export function* levelRecords(file: Buffer): Generator<Buffer, void> {
+/** All records of a file from the position `from` on. Throws `LevelFormatError` if the file has anything else, up to its last byte. */
+export function* levelRecords(file: Buffer, from = 0): Generator<Buffer, void> {
   let parts: Buffer[] | undefined
-  let at = 0
+  let at = from
   while (at < file.length) {
     const blockEnd = Math.min(file.length, at - (at % blockSize) + blockSize)
     if (blockSize - (at % blockSize) < headerSize) {
@@ -77,16 +77,64 @@ export function userKey(key: Buffer): Buffer {
   return key.subarray(0, key.length - changeBytes)
 }
 
+/** Orders the first `size` bytes of `one` and of `other`. For short keys that is faster than `Buffer.compare`. */
+export function compareKeys(
+  one: Uint8Array,
+  size: number,
+  other: Uint8Array,
+  otherSize = other.length,
+): number {
+  for (let at = 0; at < size && at < otherSize; at++) {
+    const order = (one[at] ?? 0) - (other[at] ?? 0)
+    if (order !== 0) return order
+  }
+  return size - otherSize
+}
+
 /** Sorts tables by their first row. The newer version of a row has the larger number and comes first. */
-export function byFirstRow({ smallest: one }: LiveTable, { smallest: other }: LiveTable): number {
-  const order = Buffer.compare(userKey(one), userKey(other))
+function byFirstRow({ smallest: one }: LiveTable, { smallest: other }: LiveTable): number {
+  const order = compareKeys(one, one.length - changeBytes, other, other.length - changeBytes)
   if (order !== 0) return order
   const [first, second] = [one, other].map((key) => key.readBigUInt64LE(key.length - changeBytes))
   return (first ?? 0n) > (second ?? 0n) ? -1 : 1
 }
 
+/** Tables that follow each other in the order of their keys. A table of level 0 is a run by itself. The runs with newer versions come first. */
+export function sortedRuns(tables: readonly LiveTable[]): readonly (readonly LiveTable[])[] {
+  const runs = Map.groupBy(tables, ({ level, number }) => (level === 0 ? -number : level))
+  return [...runs].sort(([one], [other]) => one - other).map(([, run]) => run.sort(byFirstRow))
+}
+
+/** The first table of a run whose range has this key. */
+export function tableWith(run: readonly LiveTable[], key: Uint8Array): LiveTable | undefined {
+  let low = 0
+  for (let high = run.length; low < high; ) {
+    const middle = (low + high) >>> 1
+    if (compareToKey((run[middle] as LiveTable).largest, key) < 0) low = middle + 1
+    else high = middle
+  }
+  const table = run[low]
+  return table !== undefined && compareToKey(table.smallest, key) <= 0 ? table : undefined
+}
+
+/** Orders one of LevelDB's own keys and a key of the user. */
+export function compareToKey(own: Buffer, key: Uint8Array): number {
+  return compareKeys(own, own.length - changeBytes, key)
+}
+
 export function tableFile({ number }: Pick<LiveTable, 'number'>): string {
   return `${String(number).padStart(6, '0')}.ldb`
+}
+
+/** The logs among the names in a directory, from the number `from` on, oldest first. */
+export function logsIn(
+  names: Iterable<string>,
+  from = 0,
+): { readonly name: string; readonly number: number }[] {
+  return [...names]
+    .map((name) => ({ name, number: Number.parseInt(name, 10) }))
+    .filter(({ name, number }) => name.endsWith('.log') && number >= from)
+    .sort((one, other) => one.number - other.number)
 }
 
 /** The result of all records of a MANIFEST. */
@@ -97,12 +145,11 @@ export type Manifest = {
   readonly tables: readonly LiveTable[]
 }
 
-/** Throws `LevelFormatError` unless the MANIFEST is sound to its last byte. */
-export function readManifest(file: Buffer): Manifest {
-  let comparator: string | undefined
-  let logNumber: number | undefined
-  const tables = new Map<string, LiveTable>()
-  for (const record of levelRecords(file)) {
+/** Throws `LevelFormatError` unless the MANIFEST is sound to its last byte. `before` is the result of the records before the position `from`. */
+export function readManifest(file: Buffer, from = 0, before?: Manifest): Manifest {
+  let { comparator, logNumber } = before ?? {}
+  const tables = new Map(before?.tables.map((table) => [`${table.level}/${table.number}`, table]))
+  for (const record of levelRecords(file, from)) {
     const edit = levelReader(record)
     const added = new Map<string, LiveTable>()
     while (edit.left > 0) {

@@ -3,8 +3,8 @@
 
 import { join } from 'node:path'
 import type { Disk } from '../disk/disk.ts'
-import { manifestOf } from './level-files.ts'
-import { byFirstRow, type LiveTable } from './level-records.ts'
+import { manifestOf, withFile } from './level-files.ts'
+import { logsIn, sortedRuns } from './level-records.ts'
 import { TableRun } from './table-run.ts'
 
 /** The bytes are valid only until the function returns. */
@@ -36,26 +36,10 @@ export async function* scanTables(
 /** Whether changes are in no table yet. LevelDB makes a table of them when it opens the directory. */
 export async function hasChangesInLogs(disk: Disk, directory: string): Promise<boolean> {
   const { logNumber = 0 } = await manifestOf(disk, directory)
-  for (const name of await disk.list(directory)) {
-    if (!name.endsWith('.log') || Number.parseInt(name, 10) < logNumber) continue
-    if ((await sizeOf(disk, join(directory, name))) > 0) return true
+  for (const { name } of logsIn(await disk.list(directory), logNumber)) {
+    if ((await withFile(disk, join(directory, name), (file) => file.size())) > 0) return true
   }
   return false
-}
-
-async function sizeOf(disk: Disk, path: string): Promise<number> {
-  const file = await disk.open(path, { access: 'read' })
-  try {
-    return await file.size()
-  } finally {
-    await file.close()
-  }
-}
-
-/** Tables that follow each other in the order of their keys. A table of level 0 is a run by itself. */
-function sortedRuns(tables: readonly LiveTable[]): readonly (readonly LiveTable[])[] {
-  const runs = Map.groupBy(tables, ({ level, number }) => (level === 0 ? `table ${number}` : level))
-  return [...runs.values()].map((run) => run.toSorted(byFirstRow))
 }
 
 async function* merge(all: readonly TableRun[], take: TakeRow): AsyncGenerator<void, void> {
@@ -69,11 +53,8 @@ async function* merge(all: readonly TableRun[], take: TakeRow): AsyncGenerator<v
     let isMore = true
     do {
       if (order === 0 && next !== undefined) next.isOld = true
-      const { bytes, keySize, valueFrom, valueTo } = run
-      if (!run.isOld && !run.isDeletion) {
-        const key = run.key.subarray(0, keySize)
-        take(key, bytes.subarray(valueFrom, valueTo))
-      }
+      const { keySize, valueFrom, valueTo } = run
+      if (!run.isOld && !run.isDeletion) take(run.key.subarray(0, keySize), run.value)
       passed += keySize + valueTo - valueFrom + rowBytes
       if (passed >= turnBytes) {
         passed = 0

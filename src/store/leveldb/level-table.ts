@@ -4,8 +4,9 @@
 // metaindex confirm each other, and no byte of the file is left unchecked.
 
 import type { ByteReader } from '../../runtime/byte-reader.ts'
+import { blockEntries } from './block-cursor.ts'
 import { maskedCrc32c } from './crc32c.ts'
-import { blockEntries, LevelFormatError, levelReader, unsnap } from './level-bytes.ts'
+import { LevelFormatError, levelReader, unsnap } from './level-bytes.ts'
 import type { LiveTable } from './level-records.ts'
 
 /** The footer: two positions, padded to 40 bytes, and a magic number. */
@@ -99,7 +100,8 @@ export function onlyHandle(bytes: Buffer): BlockHandle {
   return location
 }
 
-function endOf({ offset, size }: BlockHandle): number {
+/** The position after a block and its trailer. */
+export function endOf({ offset, size }: BlockHandle): number {
   return offset + size + trailerSize
 }
 
@@ -125,8 +127,8 @@ function blockAt(file: Buffer, location: BlockHandle): Buffer {
   return contentOf(file, location)
 }
 
-/** The same without a look at the checksum. */
-export function contentOf(file: Buffer, { offset, size }: BlockHandle): Buffer {
+/** The same without a look at the checksum. `spare`: see `unsnap`. */
+export function contentOf(file: Buffer, { offset, size }: BlockHandle, spare?: Buffer): Buffer {
   const bytes = file.subarray(offset, offset + size)
-  return file[offset + size] === 1 ? unsnap(bytes) : bytes
+  return file[offset + size] === 1 ? unsnap(bytes, spare) : bytes
 }

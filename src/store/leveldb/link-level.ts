@@ -2,9 +2,10 @@
 
 import { copyFile, mkdir, readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { hasCode } from '../disk/disk.ts'
 import { realDisk } from '../disk/real-disk.ts'
 import { LevelFormatError } from './level-bytes.ts'
-import { readManifest, tableFile } from './level-records.ts'
+import { logsIn, readManifest, tableFile } from './level-records.ts'
 
 /** The number of attempts. An attempt fails if a compaction removes a table that the MANIFEST has just named. */
 const attempts = 20
@@ -31,14 +32,11 @@ async function linkOnce(from: string, to: string): Promise<void> {
   const name = current.toString().trimEnd()
   const bytes = await readFile(join(from, name))
   const { tables, logNumber = 0 } = readManifest(bytes)
-  const logs = (await readdir(from)).filter(
-    (file) => file.endsWith('.log') && Number.parseInt(file, 10) >= logNumber,
-  )
+  const logs = logsIn(await readdir(from), logNumber)
   // If this log is gone, LevelDB has already moved its rows to a table that this MANIFEST does not name yet.
-  if (!logs.some((file) => Number.parseInt(file, 10) === logNumber))
-    throw new LevelFormatError(`log ${logNumber} is missing`)
+  if (logs[0]?.number !== logNumber) throw new LevelFormatError(`log ${logNumber} is missing`)
   // Copy the logs, because LevelDB keeps writing to the last one, and a link would show later changes.
-  for (const log of logs) await copyFile(join(from, log), join(to, log))
+  for (const log of logs) await copyFile(join(from, log.name), join(to, log.name))
   await Promise.all(
     tables.map(async (table) => {
       const name = tableFile(table)
@@ -51,9 +49,5 @@ async function linkOnce(from: string, to: string): Promise<void> {
 
 /** The cause may be a table that a compaction has removed, or a MANIFEST that was read while LevelDB wrote its last record. */
 function isPassing(error: unknown): boolean {
-  return codeOf(error) === 'ENOENT' || error instanceof LevelFormatError
-}
-
-function codeOf(error: unknown): string {
-  return error instanceof Error && 'code' in error ? String(error.code) : ''
+  return hasCode(error, 'ENOENT') || error instanceof LevelFormatError
 }

@@ -2,12 +2,10 @@
 
 import { join } from 'node:path'
 import type { Disk, DiskFile } from '../disk/disk.ts'
-import { blockEntries, LevelFormatError, unsnap } from './level-bytes.ts'
-import { changeBytes, type LiveTable, tableFile, userKey } from './level-records.ts'
-import { type BlockHandle, footerSize, onlyHandle, readFooter, trailerSize } from './level-table.ts'
-
-/** The kind of the change of a row that was deleted. */
-const deletion = 0
+import { BlockCursor, blockEntries } from './block-cursor.ts'
+import { LevelFormatError } from './level-bytes.ts'
+import { compareKeys, compareToKey, type LiveTable, tableFile } from './level-records.ts'
+import { type BlockHandle, contentOf, endOf, footerSize, onlyHandle, readFooter } from './level-table.ts'
 
 /** About so many bytes of a table are read at once. */
 const readBytes = 256 * 1024
@@ -15,20 +13,8 @@ const readBytes = 256 * 1024
 /** Blocks that lie one behind the other in a table, and their bytes. */
 type Piece = { readonly bytes: Buffer; readonly blocks: readonly BlockHandle[] }
 
-/**
- * A cursor over the rows. The fields describe the present row, and are valid until the next step. `advance` steps to the next row
- * in memory. When it returns false, `load` reads more from the disk.
- */
-export class TableRun {
-  /** The first `keySize` bytes are the key. */
-  key: Buffer = Buffer.alloc(256)
-  keySize: number = -changeBytes
-  /** The value lies in these bytes, from `valueFrom` to `valueTo`. */
-  bytes: Buffer = Buffer.alloc(0)
-  valueFrom = 0
-  valueTo = 0
-  /** There is a newer version of this row. */
-  isOld = false
+/** A cursor over the rows. `advance` steps to the next row in memory. When it returns false, `load` reads more from the disk. */
+export class TableRun extends BlockCursor {
   readonly #from: Uint8Array
   readonly #pieces: AsyncGenerator<Piece, void>
   /** The read that is under way. */
@@ -36,59 +22,31 @@ export class TableRun {
   #blocks: readonly BlockHandle[] = []
   #piece: Buffer = Buffer.alloc(0)
   #block = 0
-  /** Where the next row begins in `bytes`, and where the rows of this block end. */
-  #at = 0
-  #end = 0
 
   constructor(disk: Disk, directory: string, tables: readonly LiveTable[], from: Uint8Array) {
+    super()
     this.#from = from
     this.#pieces = pieces(disk, directory, tables, from)
     this.#ahead = this.#readAhead()
   }
 
-  /** The row was deleted. */
-  get isDeletion(): boolean {
-    return this.key[this.keySize] === deletion
-  }
-
   /** Steps to the next row. Returns false if more must be read before. */
   advance(): boolean {
-    while (this.#at === this.#end) {
+    while (!this.step()) {
       const block = this.#blocks[this.#block]
       if (block === undefined) return false
       this.#block += 1
-      this.#enter(block)
+      if ((this.#piece[block.offset + block.size] ?? 0) > 1)
+        throw new LevelFormatError('a block is compressed in an unknown way')
+      this.enter(contentOf(this.#piece, block))
     }
-    const shared = this.#varint()
-    const added = this.#varint()
-    const size = this.#varint()
-    const keyEnd = shared + added
-    const { bytes } = this
-    let at = this.#at
-    if (shared > this.keySize + changeBytes || keyEnd < changeBytes || added + size > this.#end - at) {
-      throw new LevelFormatError('a row in a table is longer than its block')
-    }
-    if (keyEnd > this.key.length) this.key = Buffer.concat([this.key], keyEnd * 2)
-    const { key } = this
-    const keySize = keyEnd - changeBytes
-    let isSame = keySize === this.keySize
-    for (let into = shared; into < keyEnd; into++, at++) {
-      const byte = bytes[at] ?? 0
-      if (into < keySize && key[into] !== byte) isSame = false
-      key[into] = byte
-    }
-    this.keySize = keySize
-    this.isOld = isSame
-    this.valueFrom = at
-    this.valueTo = at + size
-    this.#at = this.valueTo
     return true
   }
 
   /** Steps to the first row. Returns false if there is none. */
   async start(): Promise<boolean> {
     let isThere = await this.load()
-    while (isThere && Buffer.compare(this.key.subarray(0, this.keySize), this.#from) < 0) {
+    while (isThere && compareKeys(this.key, this.keySize, this.#from) < 0) {
       isThere = this.advance() || (await this.load())
     }
     return isThere
@@ -96,14 +54,10 @@ export class TableRun {
 
   /** Negative if this row comes first, and 0 if it is a newer version of the same row. */
   compare(other: TableRun): number {
-    const size = Math.min(this.keySize, other.keySize)
-    const [one, two] = [this.key, other.key]
-    for (let at = 0; at < size; at++) {
-      const order = (one[at] ?? 0) - (two[at] ?? 0)
-      if (order !== 0) return order
-    }
-    if (this.keySize !== other.keySize) return this.keySize - other.keySize
-    return one.readBigUInt64LE(size) >= two.readBigUInt64LE(size) ? 0 : 1
+    const { key, keySize } = this
+    const order = compareKeys(key, keySize, other.key, other.keySize)
+    if (order !== 0) return order
+    return key.readBigUInt64LE(keySize) >= other.key.readBigUInt64LE(keySize) ? 0 : 1
   }
 
   /** Reads more rows and steps to the next one. Returns false at the end. */
@@ -130,38 +84,6 @@ export class TableRun {
     ahead.catch(() => {})
     return ahead
   }
-
-  #enter({ offset, size }: BlockHandle): void {
-    const kind = this.#piece[offset + size]
-    if (kind === 0) {
-      this.bytes = this.#piece
-      this.#at = offset
-      this.#end = offset + size
-    } else if (kind === 1) {
-      this.bytes = unsnap(this.#piece.subarray(offset, offset + size))
-      this.#at = 0
-      this.#end = this.bytes.length
-    } else {
-      throw new LevelFormatError('a block is compressed in an unknown way')
-    }
-    // Behind the rows are the positions of those with a whole key, and their number.
-    const restarts = this.#end - this.#at < 4 ? 0 : 4 + 4 * this.bytes.readUInt32LE(this.#end - 4)
-    if (restarts === 0 || restarts > this.#end - this.#at) throw new LevelFormatError('a block is too short')
-    this.#end -= restarts
-  }
-
-  #varint(): number {
-    const { bytes } = this
-    let byte = bytes[this.#at++] ?? 0
-    if (byte < 128) return byte
-    let value = byte & 127
-    for (let factor = 128; factor <= 2 ** 28; factor *= 128) {
-      byte = bytes[this.#at++] ?? 0
-      value += (byte & 127) * factor
-      if (byte < 128) return value
-    }
-    throw new LevelFormatError('a number is too large')
-  }
 }
 
 /** Reads the tables from front to back, without the blocks whose keys all come before `from`. A piece is valid until the next but one. */
@@ -174,7 +96,7 @@ async function* pieces(
   const spare = [Buffer.alloc(0), Buffer.alloc(0)]
   let turn = 0
   for (const table of tables) {
-    if (isBefore(table.largest, from)) continue
+    if (compareToKey(table.largest, from) < 0) continue
     const file = await disk.open(join(directory, tableFile(table)), { access: 'read' })
     try {
       let blocks: BlockHandle[] = []
@@ -205,18 +127,17 @@ async function blocksOf(file: DiskFile, { bytes }: LiveTable, from: Uint8Array):
   if (bytes < footerSize) throw new LevelFormatError('a table is too short')
   const { index } = readFooter(await readPart(file, bytes - footerSize, Buffer.alloc(footerSize)))
   if (endOf(index) !== bytes - footerSize) throw new LevelFormatError('an index is not where its table ends')
-  const content = await readPart(file, index.offset, Buffer.alloc(index.size + trailerSize))
-  const block = content.subarray(0, index.size)
+  const content = await readPart(file, index.offset, Buffer.alloc(index.size + 1))
   const blocks: BlockHandle[] = []
   let end = 0
-  for (const { key, value } of blockEntries(content[index.size] === 1 ? unsnap(block) : block)) {
+  for (const { key, value } of blockEntries(contentOf(content, { offset: 0, size: index.size }))) {
     const location = onlyHandle(value)
     if (location.offset !== end || endOf(location) > index.offset) {
       throw new LevelFormatError('a block does not follow the one before it')
     }
     end = endOf(location)
     // No key in the block is larger than its key in the index.
-    if (!isBefore(key, from)) blocks.push(location)
+    if (compareToKey(key, from) >= 0) blocks.push(location)
   }
   return blocks
 }
@@ -224,13 +145,4 @@ async function blocksOf(file: DiskFile, { bytes }: LiveTable, from: Uint8Array):
 async function readPart(file: DiskFile, position: number, into: Buffer): Promise<Buffer> {
   if ((await file.read(position, into)) < into.length) throw new LevelFormatError('a table is cut short')
   return into
-}
-
-function endOf({ offset, size }: BlockHandle): number {
-  return offset + size + trailerSize
-}
-
-/** Whether the key of a row, with its change, comes before `from`. */
-function isBefore(key: Buffer, from: Uint8Array): boolean {
-  return Buffer.compare(userKey(key), from) < 0
 }

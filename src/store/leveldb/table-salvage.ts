@@ -1,7 +1,8 @@
 // Reads what is left of a table of LevelDB, block by block.
 
+import { blockEntries } from './block-cursor.ts'
 import { findChecksum } from './crc32c.ts'
-import { blockEntries, LevelFormatError } from './level-bytes.ts'
+import { LevelFormatError } from './level-bytes.ts'
 import { changeBytes, userKey } from './level-records.ts'
 import { type BlockHandle, checkBlock, checkLookup, contentOf, trailerSize } from './level-table.ts'
 
@@ -73,7 +74,6 @@ function versionsIn(file: Buffer, location: BlockHandle): readonly RowVersion[] 
   faultOf(() => {
     for (const { key, value } of blockEntries(contentOf(file, location))) {
       const size = key.length - changeBytes
-      if (size < 0) return
       const sequence = key.readUIntLE(size + 1, 6)
       versions.push({
         name: key.toString('latin1', 0, size),

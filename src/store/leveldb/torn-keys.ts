@@ -2,7 +2,7 @@
 
 import { realDisk } from '../disk/real-disk.ts'
 import { manifestOf } from './level-files.ts'
-import { byFirstRow, type LiveTable, userKey } from './level-records.ts'
+import { sortedRuns, userKey } from './level-records.ts'
 
 /**
  * The keys that are the last of one table and the first of the next table in the same level. The LevelDB may be open, but must not be
@@ -10,16 +10,10 @@ import { byFirstRow, type LiveTable, userKey } from './level-records.ts'
  */
 export async function tornKeys(directory: string): Promise<Buffer[]> {
   const { tables } = await manifestOf(realDisk, directory)
-  const torn: Buffer[] = []
-  const before = new Map<number, Buffer>()
-  for (const { level, smallest, largest } of tables.filter(isSorted).sort(byFirstRow)) {
-    const first = userKey(smallest)
-    if (before.get(level)?.equals(first)) torn.push(first)
-    before.set(level, userKey(largest))
-  }
-  return torn
-}
-
-function isSorted({ level }: LiveTable): boolean {
-  return level > 0
+  return sortedRuns(tables).flatMap((run) =>
+    run.flatMap(({ largest }, at) => {
+      const next = run[at + 1]
+      return next !== undefined && userKey(next.smallest).equals(userKey(largest)) ? [userKey(largest)] : []
+    }),
+  )
 }

@@ -1,0 +1,106 @@
+// Reads the entries of a block in a table of LevelDB. Each key leaves out the beginning that it shares with the previous key.
+
+import { LevelFormatError } from './level-bytes.ts'
+import { changeBytes, compareKeys } from './level-records.ts'
+
+/** The kind of the change of a row that was deleted. */
+const deletion = 0
+
+/** The fields describe the present entry, and are valid until the next step. Throws `LevelFormatError` if the bytes are no block. */
+export class BlockCursor {
+  /** The first `keySize` bytes are the key. Its change follows. */
+  key: Buffer = Buffer.allocUnsafe(256)
+  keySize: number = -changeBytes
+  /** The value lies in these bytes, from `valueFrom` to `valueTo`. */
+  bytes: Buffer = Buffer.alloc(0)
+  valueFrom = 0
+  valueTo = 0
+  /** There is a newer version of this row. */
+  isOld = false
+  /** Where the next entry begins, and where the entries end. Behind them are the positions of those with a whole key, and their number. */
+  #at = 0
+  #end = 0
+
+  get isDeletion(): boolean {
+    return this.key[this.keySize] === deletion
+  }
+
+  /** A view into the block. */
+  get value(): Buffer {
+    return this.bytes.subarray(this.valueFrom, this.valueTo)
+  }
+
+  /** Goes before the first entry of an uncompressed block. */
+  enter(block: Buffer): void {
+    this.bytes = block
+    this.#at = 0
+    this.#end = block.length < 4 ? -1 : block.length - 4 - 4 * block.readUInt32LE(block.length - 4)
+    if (this.#end < 0) throw new LevelFormatError('a block is too short')
+  }
+
+  /** Steps to the next entry. Returns false at the end of the block. */
+  step(): boolean {
+    if (this.#at === this.#end) return false
+    const shared = this.#varint()
+    const added = this.#varint()
+    const size = this.#varint()
+    const keyEnd = shared + added
+    const { bytes } = this
+    let at = this.#at
+    if (shared > this.keySize + changeBytes || keyEnd < changeBytes || added + size > this.#end - at) {
+      throw new LevelFormatError('a row in a table is longer than its block')
+    }
+    if (keyEnd > this.key.length) this.key = Buffer.concat([this.key], keyEnd * 2)
+    const { key } = this
+    const keySize = keyEnd - changeBytes
+    let isSame = keySize === this.keySize
+    for (let into = shared; into < keyEnd; into++, at++) {
+      const byte = bytes[at] ?? 0
+      if (into < keySize && key[into] !== byte) isSame = false
+      key[into] = byte
+    }
+    this.keySize = keySize
+    this.isOld = isSame
+    this.valueFrom = at
+    this.valueTo = at + size
+    this.#at = this.valueTo
+    return true
+  }
+
+  /** Goes to the first entry of a block whose key is not below `key`. Returns false if there is none. */
+  seek(block: Buffer, key: Uint8Array): boolean {
+    this.enter(block)
+    let low = 0
+    for (let high = (block.length - this.#end) / 4 - 2; low < high; ) {
+      const middle = (low + high + 1) >>> 1
+      this.#at = block.readUInt32LE(this.#end + 4 * middle)
+      if (this.step() && compareKeys(this.key, this.keySize, key) < 0) low = middle
+      else high = middle - 1
+    }
+    this.#at = block.readUInt32LE(this.#end + 4 * low)
+    while (this.step()) if (compareKeys(this.key, this.keySize, key) >= 0) return true
+    return false
+  }
+
+  #varint(): number {
+    const { bytes } = this
+    let byte = bytes[this.#at++] ?? 0
+    if (byte < 128) return byte
+    let value = byte & 127
+    for (let factor = 128; factor <= 2 ** 28; factor *= 128) {
+      byte = bytes[this.#at++] ?? 0
+      value += (byte & 127) * factor
+      if (byte < 128) return value
+    }
+    throw new LevelFormatError('a number is too large')
+  }
+}
+
+/** The entries of an uncompressed block, in order. The keys are copies, with their changes. */
+export function* blockEntries(
+  block: Buffer,
+): Generator<{ readonly key: Buffer; readonly value: Buffer }, void> {
+  const cursor = new BlockCursor()
+  for (cursor.enter(block); cursor.step(); )
+    yield { key: Buffer.from(cursor.key.subarray(0, cursor.keySize + changeBytes)), value: cursor.value }
+}

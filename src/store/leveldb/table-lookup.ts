@@ -1,0 +1,95 @@
+// Finds one key in one table of LevelDB, by the table's index and Bloom filters (`table/table.cc`, `util/bloom.cc`).
+
+import { closeSync, openSync, readSync } from 'node:fs'
+import { BlockCursor, blockEntries } from './block-cursor.ts'
+import { LevelFormatError } from './level-bytes.ts'
+import { compareKeys } from './level-records.ts'
+import { type BlockHandle, contentOf, footerSize, onlyHandle, readFooter } from './level-table.ts'
+
+/** Every lookup uses these, because it does not pause. */
+const cursor = new BlockCursor()
+const spare = { stored: Buffer.allocUnsafeSlow(16 * 1024), content: Buffer.allocUnsafeSlow(16 * 1024) }
+
+/** It keeps no file open, so it holds neither a descriptor nor the space of a table that LevelDB has removed. */
+export class TableLookup {
+  /** The memory of index and filters. */
+  readonly bytes: number
+  readonly #path: string
+  readonly #fileBytes: number
+  readonly #index: Buffer
+  readonly #filters: Buffer
+
+  /** Reads the end of the file. Like `find` it throws the error of the disk, or an error about bytes that are no table. */
+  constructor(path: string, fileBytes: number) {
+    this.#path = path
+    this.#fileBytes = fileBytes
+    const { metaindex, index } = readFooter(this.#read(fileBytes - footerSize, footerSize))
+    const [filters] = blockEntries(this.#block(metaindex))
+    if (filters === undefined) throw new LevelFormatError('a table has no filter')
+    this.#index = this.#block(index)
+    this.#filters = this.#block(onlyHandle(filters.value))
+    this.bytes = this.#index.length + this.#filters.length
+  }
+
+  /** The newest version of a row in this table, as a copy; undefined if it has none. `hash` is `hashOfKey(key)`. */
+  find(key: Uint8Array, hash: number): { readonly value: Buffer | undefined } | undefined {
+    if (!cursor.seek(this.#index, key)) return undefined
+    const block = onlyHandle(cursor.value)
+    if (!this.#mayHave(block, hash) || !cursor.seek(this.#block(block, spare), key)) return undefined
+    if (compareKeys(cursor.key, cursor.keySize, key) !== 0) return undefined
+    return { value: cursor.isDeletion ? undefined : Buffer.from(cursor.value) }
+  }
+
+  // filters: (bits | probes u8)... | start of each filter u32... | start of those starts u32 | log2 of the table's bytes for one filter u8
+  #mayHave({ offset }: BlockHandle, hash: number): boolean {
+    const filters = this.#filters
+    const at =
+      filters.readUInt32LE(filters.length - 5) + 4 * (offset >>> filters.readUInt8(filters.length - 1))
+    const last = filters.readUInt32LE(at + 4) - 1
+    return hasBits(filters, filters.readUInt32LE(at), last, filters.readUInt8(last), hash)
+  }
+
+  #block({ offset, size }: BlockHandle, into?: typeof spare): Buffer {
+    return contentOf(this.#read(offset, size + 1, into?.stored), { offset: 0, size }, into?.content)
+  }
+
+  #read(position: number, size: number, into?: Buffer): Buffer {
+    if (position + size > this.#fileBytes) throw new LevelFormatError('a block reaches past its end')
+    const bytes = into !== undefined && size <= into.length ? into : Buffer.allocUnsafeSlow(size)
+    const file = openSync(this.#path, 'r')
+    try {
+      if (readSync(file, bytes, 0, size, position) < size) throw new LevelFormatError('a table is cut short')
+      return bytes
+    } finally {
+      closeSync(file)
+    }
+  }
+}
+
+/** The hash that LevelDB's filters use (`util/hash.cc`). */
+export function hashOfKey(key: Uint8Array): number {
+  const factor = 0xc6a4a793
+  let hash = 0xbc9f1d34 ^ Math.imul(key.length, factor)
+  for (let at = 0; at < key.length; at += 4) {
+    let word = 0
+    for (let byte = Math.min(at + 4, key.length) - 1; byte >= at; byte--)
+      word = (word << 8) | (key[byte] ?? 0)
+    hash = Math.imul(hash + word, factor)
+    hash ^= hash >>> (at + 4 <= key.length ? 16 : 24)
+  }
+  return hash
+}
+
+/** The n-th bit that a key sets in a Bloom filter of so many bytes. */
+export function bitOf(hash: number, n: number, bytes: number): number {
+  return ((hash + Math.imul(n, (hash >>> 17) | (hash << 15))) >>> 0) % (8 * bytes)
+}
+
+/** Whether the Bloom filter in the bytes from `from` to `to` may have the key with this hash. */
+export function hasBits(bytes: Uint8Array, from: number, to: number, probes: number, hash: number): boolean {
+  for (let n = 0; n < probes; n++) {
+    const bit = bitOf(hash, n, to - from)
+    if (((bytes[from + (bit >>> 3)] ?? 0) & (1 << (bit & 7))) === 0) return false
+  }
+  return true
+}

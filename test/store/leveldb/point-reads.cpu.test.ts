@@ -1,0 +1,190 @@
+// Point reads return what LevelDB's `get` returns, while it compacts, and after restarts and damage.
+
+import { mkdir, mkdtemp, readdir, readFile, rm, truncate, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { Level } from 'level'
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
+import { realClock } from '../../../src/runtime/clock.ts'
+import { realDisk } from '../../../src/store/disk/real-disk.ts'
+import { LevelOnDisk, writeRows } from '../../../src/store/engine/level.ts'
+import type { Row } from '../../../src/store/engine/overlay.ts'
+import { manifestOf } from '../../../src/store/leveldb/level-files.ts'
+import { blockSize } from '../../../src/store/leveldb/level-records.ts'
+import { PointReads } from '../../../src/store/leveldb/point-reads.ts'
+import { seeded } from '../../../src/testing/simulator/storage/memory-disk.ts'
+
+const seed = Number(process.env.TRIVET_SEED ?? 1)
+const never = Number.POSITIVE_INFINITY
+const allRows = { first: Buffer.of(0), last: Buffer.alloc(400, 255) }
+
+let directory: string
+let level: LevelOnDisk
+let random: () => number
+
+beforeEach(async () => {
+  directory = await mkdtemp(join(tmpdir(), 'trivet-point-reads-'))
+  random = seeded(seed)
+})
+
+afterEach(async () => {
+  vi.restoreAllMocks()
+  await level.close()
+  await rm(directory, { recursive: true })
+})
+
+async function open(pointReadsFrom: number, writeBufferSize = 64 * 1024): Promise<void> {
+  level = new LevelOnDisk(directory, { writeBufferSize, pointReadsFrom })
+  await level.open()
+}
+
+const below = (limit: number) => Math.floor(random() * limit)
+const noise = (length: number) => Buffer.from(Array.from({ length }, () => below(256)))
+const hex = (value: Uint8Array | undefined) => value && Buffer.from(value).toString('hex')
+
+/** Keys of every length modulo 4, with high bytes. Some are long, and some begin with another one. */
+function drawKeys(count: number): Buffer[] {
+  const keys: Buffer[] = []
+  while (keys.length < count) {
+    const start = below(3) === 0 ? keys[below(keys.length)] : undefined
+    keys.push(
+      Buffer.concat([start?.subarray(0, 300) ?? Buffer.of(1), noise(below(10) === 0 ? 300 : 1 + below(9))]),
+    )
+  }
+  return keys
+}
+
+/** Deletes, and values that are empty, that compress, that do not, and that are larger than the spare buffers. */
+function drawRows(keys: readonly Buffer[], count: number): Row[] {
+  return Array.from({ length: count }, () => {
+    const kind = below(200)
+    const size = kind === 199 ? 20_000 : below(400)
+    const value = below(2) === 0 ? noise(size) : Buffer.alloc(size, String(random()))
+    return {
+      key: keys[below(keys.length)] as Buffer,
+      value: kind < 40 ? undefined : kind < 45 ? Buffer.alloc(0) : value,
+    }
+  })
+}
+
+/** LevelDB's own answer. */
+const fromLevelDb = (key: Buffer) =>
+  hex(Level.prototype.getSync.call(level, key, {}) as Uint8Array | undefined)
+
+describe(`point reads (seed ${seed})`, () => {
+  /** Writes to `level`, and compares after and during each batch. Returns how many reads the tables have answered. */
+  async function compare(points: PointReads, keys: readonly Buffer[], batches: number): Promise<number> {
+    let answered = 0
+    const check = (some: readonly Uint8Array[]) => {
+      for (const key of some) {
+        const found = points.find(key)
+        if (found === undefined) continue
+        answered += 1
+        if (hex(found.value) !== fromLevelDb(key as Buffer)) expect.fail(`the key ${hex(key)} differs`)
+      }
+    }
+    const some = () => Array.from({ length: 40 }, () => keys[below(keys.length)] as Buffer)
+    let latest: Uint8Array[] = []
+    for (let batch = 0; batch < batches; batch++) {
+      const rows = drawRows(keys, 1 + below(120))
+      const written = points.during((note) => writeRows(level, rows, realClock, note))
+      check(some())
+      await written
+      latest = [...rows.map(({ key }) => key), ...latest].slice(0, 300)
+      if (below(2) === 0) await points.settled()
+      if (below(40) === 0)
+        await level.tables.compact({ first: allRows.first, last: Buffer.of(1, below(64)) }, () => true)
+      check([...latest, ...some()])
+    }
+    await points.settled()
+    return answered
+  }
+
+  it('agree with LevelDB during batches and compactions, and after restarts', async () => {
+    const keys = drawKeys(3000)
+    for (let start = 0; start < 3; start++) {
+      if (start > 0) await level.close()
+      await open(never)
+      expect(await compare(new PointReads(directory, 0), keys, start === 0 ? 300 : 40)).toBeGreaterThan(500)
+      if (start > 0) continue
+      const name = (await readFile(join(directory, 'CURRENT'), 'utf8')).trimEnd()
+      // It was read in pieces, across the end of a block.
+      expect((await readFile(join(directory, name))).length).toBeGreaterThan(blockSize / 8)
+    }
+  })
+
+  it('agree with LevelDB while its MANIFEST cannot be read, and afterwards', async () => {
+    const keys = drawKeys(2000)
+    await open(never)
+    const points = new PointReads(directory, 0)
+    const second = join(directory, 'MANIFEST-999999')
+    for (let round = 0; round < 4; round++) {
+      expect(await compare(points, keys, 20)).toBeGreaterThan(0)
+      await mkdir(second)
+      await compare(points, keys, 1 + below(12))
+      await rm(second, { recursive: true, force: true })
+    }
+  })
+
+  /** Leaves three tables that each have a third of these keys. */
+  async function fillThreeTables(keys: readonly Buffer[]): Promise<void> {
+    for (let table = 0; table < 3; table++) {
+      await open(never, 2 ** 24)
+      const third = keys.filter((_, at) => at % 3 === table)
+      await level.write(
+        third.map((key) => ({ key, value: key })),
+        realClock,
+      )
+      await level.close()
+    }
+    await open(0, 2 ** 24)
+    await level.write([{ key: Buffer.of(0), value: undefined }], realClock)
+    await vi.waitUntil(async () => {
+      const own = vi.spyOn(PointReads.prototype, 'find')
+      level.getSync(keys[0] as Buffer)
+      const [result] = own.mock.results
+      own.mockRestore()
+      return result?.value !== undefined
+    }, 600_000)
+  }
+
+  const numbered = Array.from({ length: 3000 }, (_, n) =>
+    Buffer.from(`key ${String((n + 1500) % 3000).padStart(4, '0')}`),
+  )
+
+  it('leave the tables as they are, where the same reads make LevelDB compact', async () => {
+    await fillThreeTables(numbered)
+    const tables = async () => (await manifestOf(realDisk, directory)).tables.map(({ number }) => number)
+    const before = await tables()
+
+    expect(numbered.map((key) => hex(level.getSync(key)))).toEqual(numbered.map(hex))
+    // A compaction of nothing waits for any that has begun.
+    await level.tables.compact({ first: Buffer.of(255), last: Buffer.of(255) }, () => true)
+    expect(await tables()).toEqual(expect.arrayContaining(before))
+
+    expect((await level.getMany(numbered)).map(hex)).toEqual(numbered.map(hex))
+    for (const key of numbered) fromLevelDb(key)
+    await level.tables.compact({ first: Buffer.of(255), last: Buffer.of(255) }, () => true)
+    expect(await tables()).not.toEqual(expect.arrayContaining(before))
+  })
+
+  it.each([
+    ['is missing', (path: string) => rm(path)],
+    ['is cut short', (path: string) => truncate(path, 100)],
+    ['is overwritten', async (path: string) => writeFile(path, noise((await readFile(path)).length))],
+  ])('leave the answer to LevelDB if a table %s', async (_, damage) => {
+    await fillThreeTables(numbered)
+    const points = new PointReads(directory, 0)
+    await points.during(async () => {})
+    await points.settled()
+    const key = numbered[0] as Buffer
+    expect(hex(points.find(key)?.value)).toBe(hex(key))
+
+    await level.close()
+    for (const name of await readdir(directory))
+      if (name.endsWith('.ldb')) await damage(join(directory, name))
+
+    expect(points.find(key)).toBeUndefined()
+    await points.settled()
+  })
+})
