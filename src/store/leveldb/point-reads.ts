@@ -19,7 +19,7 @@ import {
   tableFile,
   tableWith,
 } from './level-records.ts'
-import { bitOf, hasBits, hashOfKey, TableLookup } from './table-lookup.ts'
+import { bitOf, closeTables, hasBits, hashOfKey, TableLookup } from './table-lookup.ts'
 
 /** The indexes and filters in memory, in bytes. They take about 1 % of their tables. LevelDB reads the tables beyond that. */
 const maxLookupBytes = 64 * 1024 * 1024
@@ -97,8 +97,9 @@ export class PointReads {
   }
 
   /** Resolves when no file is open. */
-  settled(): Promise<void> {
-    return this.#refreshed
+  async settled(): Promise<void> {
+    await this.#refreshed
+    closeTables()
   }
 
   #note(hash: number): void {

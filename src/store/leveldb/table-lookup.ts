@@ -10,7 +10,19 @@ import { type BlockHandle, contentOf, footerSize, onlyHandle, readFooter } from 
 const cursor = new BlockCursor()
 const spare = { stored: Buffer.allocUnsafeSlow(16 * 1024), content: Buffer.allocUnsafeSlow(16 * 1024) }
 
-/** It keeps no file open, so it holds neither a descriptor nor the space of a table that LevelDB has removed. */
+/** Opening a file costs more than reading a block. But an open file keeps its space after LevelDB has removed it, so none stays open for long. */
+const keptOpen = { files: 256, ms: 1000 } as const
+const openFiles = new Map<TableLookup, number>()
+let closing: NodeJS.Timeout | undefined
+
+/** Closes the files of all lookups. They open them again when they need them. */
+export function closeTables(): void {
+  for (const file of openFiles.values()) closeSync(file)
+  openFiles.clear()
+  clearTimeout(closing)
+  closing = undefined
+}
+
 export class TableLookup {
   /** The memory of index and filters. */
   readonly bytes: number
@@ -56,13 +68,17 @@ export class TableLookup {
   #read(position: number, size: number, into?: Buffer): Buffer {
     if (position + size > this.#fileBytes) throw new LevelFormatError('a block reaches past its end')
     const bytes = into !== undefined && size <= into.length ? into : Buffer.allocUnsafeSlow(size)
+    if (readSync(openFiles.get(this) ?? this.#open(), bytes, 0, size, position) < size)
+      throw new LevelFormatError('a table is cut short')
+    return bytes
+  }
+
+  #open(): number {
+    if (openFiles.size === keptOpen.files) closeTables()
+    closing ??= setTimeout(closeTables, keptOpen.ms).unref()
     const file = openSync(this.#path, 'r')
-    try {
-      if (readSync(file, bytes, 0, size, position) < size) throw new LevelFormatError('a table is cut short')
-      return bytes
-    } finally {
-      closeSync(file)
-    }
+    openFiles.set(this, file)
+    return file
   }
 }
 
@@ -82,7 +98,7 @@ export function hashOfKey(key: Uint8Array): number {
 
 /** The n-th bit that a key sets in a Bloom filter of so many bytes. */
 export function bitOf(hash: number, n: number, bytes: number): number {
-  return ((hash + Math.imul(n, (hash >>> 17) | (hash << 15))) >>> 0) % (8 * bytes)
+  return ((hash + Math.imul(n, (hash >>> 17) | (hash << 15))) >>> 0) % ((8 * bytes) >>> 0)
 }
 
 /** Whether the Bloom filter in the bytes from `from` to `to` may have the key with this hash. */
