@@ -6,7 +6,6 @@ import { rowName } from '../rows/record.ts'
 import { hashRow, hexOf, type RowHash } from '../rows/row-hash.ts'
 import type { DeferredRow } from './deferred-row.ts'
 import { Overlay, type Row } from './overlay.ts'
-import type { PackedAction, PackedRows } from './packed-rows.ts'
 import { RowHashes } from './row-hashes.ts'
 
 /** The sum of no rows. */
@@ -102,12 +101,6 @@ export class Ledger {
   add(name: string, value: Uint8Array | DeferredRow, hash: RowHash): void {
     this.#overlay.put(name, value, hash, false, 0)
     this.#sum.add(hash)
-  }
-
-  /** Adds or deletes rows by `Overlay.append`. */
-  append(rows: PackedRows, action: PackedAction): void {
-    this.#overlay.append(rows, action)
-    rows.eachHash((hash) => (action === 'add' ? this.#sum.add(hash) : this.#sum.remove(hash)))
   }
 
   /** Deletes a row that was not fetched. `before` is its hash. */

@@ -2,13 +2,10 @@
 // looks here first.
 
 import { putLatin1 } from '../../runtime/byte-fields.ts'
-import { asBuffer } from '../../runtime/bytes.ts'
 import { defaultThresholds } from '../model/limits.ts'
-import { rowName } from '../rows/record.ts'
 import { hashRow, type RowHash } from '../rows/row-hash.ts'
 import { ByteRing } from './byte-ring.ts'
 import { DeferredRow } from './deferred-row.ts'
-import type { PackedAction, PackedRows } from './packed-rows.ts'
 
 /** A row's key, and its name in maps. */
 export type RowLocation = { readonly key: Buffer; readonly name: string }
@@ -67,8 +64,6 @@ type OverlayRow = {
  */
 type StoredBatch = { readonly batch: number; readonly at: number; readonly entries: OverlayRow[] }
 
-type AppendedRows = { readonly rows: PackedRows; readonly action: PackedAction }
-
 /**
  * How much is remembered of the rows that LevelDB has: the last 12 MiB. A row larger than a piece is not
  * remembered.
@@ -106,9 +101,6 @@ export class Overlay {
   /** The rows that are being written. Some of them may have changed again, and then wait in `#fresh` too. */
   #leaving: readonly OverlayRow[] = []
   #leavingBytes = 0
-  /** The rows of `append` that wait, and those that are being written. */
-  #appended: AppendedRows[] = []
-  #leavingAppended: readonly AppendedRows[] = []
   /** One function for each command under way: it returns the content that the command leaves in a row that it changes. */
   #covers: readonly ((name: string) => RowContent | undefined)[] = []
   readonly #trackers = new Set<(name: string) => void>()
@@ -255,21 +247,6 @@ export class Overlay {
     if (entry !== undefined) entry.lasts = false
   }
 
-  /** Cheaper than `put`, but only `withinAll` finds the rows. A key that was `put` must not be appended afterwards. */
-  append(rows: PackedRows, action: PackedAction): void {
-    this.#appended.push({ rows, action })
-    // The batch makes an object of each row.
-    this.#freshBytes += perRow * rows.count + rows.size
-  }
-
-  /** Like `within`, with the appended rows. */
-  withinAll(from: string, to: string): readonly Row[] {
-    const all = [...unpacked([...this.#leavingAppended, ...this.#appended]), ...this.within(from, to)]
-    const newest = new Map(all.map((row) => [rowName(asBuffer(row.key)), row]))
-    const found = [...newest].filter(([name]) => name >= from && name < to)
-    return found.sort(([left], [right]) => (left < right ? -1 : 1)).map(([, row]) => row)
-  }
-
   /** Returns work in pieces that results in the rows for one batch. Rows that are put after this call wait for the next one. */
   take(): Generator<void, Row[]> {
     this.#leaving = this.#fresh
@@ -277,15 +254,13 @@ export class Overlay {
     this.#fresh = []
     this.#freshBytes = 0
     this.#next += 1
-    this.#leavingAppended = this.#appended
-    this.#appended = []
     // These are noted at once, because later commands change the objects.
     const values = this.#leaving.map(({ value }) => value)
     const replaced = this.#leaving.map(({ replacedBytes }) => replacedBytes)
     const hashes = this.#leaving.map(({ value, a, b, c, d }): RowHash | undefined =>
       this.givesHashes && (value?.length ?? 0) >= minHashedBytes ? [a, b, c, d] : undefined,
     )
-    return rowsOfBatch(this.#leavingAppended, this.#leaving, ({ name }, at) => {
+    return rowsOfBatch(this.#leaving, ({ name }, at) => {
       const value = values[at]
       return value instanceof DeferredRow ? value : new NamedRow(name, value, replaced[at], hashes[at])
     })
@@ -296,7 +271,6 @@ export class Overlay {
     const batch = this.#next - 1
     const written = this.#leaving
     this.#leaving = []
-    this.#leavingAppended = []
     this.#leavingBytes = 0
     for (let from = 0; from < written.length; from += pieceRows) {
       if (from > 0) yield
@@ -379,12 +353,6 @@ export class Overlay {
   }
 }
 
-function unpacked(appended: readonly AppendedRows[]): Row[] {
-  const all: Row[] = []
-  for (const { rows, action } of appended) rows.unpack(all, action)
-  return all
-}
-
 /** A row that makes its key at every access, so that a large batch does not hold all keys a second time. */
 class NamedRow {
   readonly value: Uint8Array | undefined
@@ -412,16 +380,10 @@ class NamedRow {
 }
 
 function* rowsOfBatch(
-  appended: readonly AppendedRows[],
   entries: readonly OverlayRow[],
   make: (entry: OverlayRow, at: number) => Row,
 ): Generator<void, Row[]> {
   const all: Row[] = []
-  for (const { rows, action } of appended) {
-    const pieces = Math.floor(all.length / pieceRows)
-    rows.unpack(all, action)
-    if (Math.floor(all.length / pieceRows) > pieces) yield
-  }
   for (let at = 0; at < entries.length; at++)
     if (all.push(make(entries[at] as OverlayRow, at)) % pieceRows === 0) yield
   return all

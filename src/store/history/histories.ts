@@ -9,7 +9,6 @@ import { DeadRows } from '../engine/dead-rows.ts'
 import { DeferredRow } from '../engine/deferred-row.ts'
 import type { Ledger } from '../engine/digest.ts'
 import type { Row } from '../engine/overlay.ts'
-import type { PackedRows } from '../engine/packed-rows.ts'
 import { Slabs } from '../engine/slabs.ts'
 import type { ChangeStamp, HistoryReach } from '../model/history.ts'
 import { historyHeaderKey, historyValueKey } from '../rows/history-keys.ts'
@@ -68,8 +67,8 @@ export type ObsoleteRow = { readonly name: string; readonly hash: RowHash; reado
 export type HistoryEdit = {
   readonly store: number
   readonly removed: readonly ObsoleteRow[]
-  /** Further rows to delete: references into the timeline, which the overlay does not know by name. */
-  readonly references?: readonly PackedRows[]
+  /** Further rows to delete. They lie all over `historyChanges`, so they do not count as a range to compact. */
+  readonly references?: readonly ObsoleteRow[]
   readonly added: readonly SealedRow[]
   readonly trimmed?: {
     readonly last: ChunkHead
@@ -265,14 +264,10 @@ export class Histories {
     if (removed.length === 0) return
     const header = this.#edit(store)
     const bytesBefore = header.bytes
-    for (const { name, hash, bytes } of removed) {
+    for (const { name, bytes } of removed) this.deadRows.add(name, bytes)
+    for (const { name, hash, bytes } of [...removed, ...references]) {
       this.#options.ledger.remove(name, hash)
-      this.deadRows.add(name, bytes)
       header.bytes -= bytes
-    }
-    for (const rows of references) {
-      this.#options.ledger.append(rows, 'delete')
-      header.bytes -= rows.size
     }
     for (const row of added) this.#add(header, row)
     if (trimmed === undefined) return
@@ -325,9 +320,7 @@ export class Histories {
     const row = chunk.seal(store)
     this.#spare = chunk
     this.#add(header, row)
-    const references = referencesTo(row)
-    if (references.count > 0) this.#options.ledger.append(references, 'add')
-    this.#grow(header, references.size)
+    for (const { key, value } of referencesTo(row)) this.#add(header, { key, value: this.#slabs.keep(value) })
     header.oldest ??= decodeChunkHead(row.key, row.value)
   }
 

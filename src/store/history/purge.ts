@@ -102,8 +102,7 @@ class PurgeReader {
     let floor = header?.clusterId === undefined ? Number.POSITIVE_INFINITY : Math.max(after, header.since)
     const find = (revision: number) => this.#unindexedChange(revision)
     const range = { gte: successorOf(changeKey(rowKey, after)), lt: changeKey(successorOf(rowKey), 0) }
-    const within = (from: string, to: string) => overlay.withinAll(from, to)
-    for await (const page of rowsWithin({ level, overlay: { within } }, range)) {
+    for await (const page of rowsWithin({ level, overlay }, range)) {
       for (const { key, value } of page) {
         const last = await this.#indexedChange(key, value)
         yield* await runOf(last, floor, find)

@@ -4,11 +4,10 @@
 // which only grows at its end.
 
 import assert from 'node:assert/strict'
-import { putUint16, putUint32, putUint48, uint16At, uint48At } from '../../runtime/byte-fields.ts'
+import { putBytes, putUint16, putUint32, putUint48, uint16At, uint48At } from '../../runtime/byte-fields.ts'
 import { asBuffer } from '../../runtime/bytes.ts'
-import { PackedRows } from '../engine/packed-rows.ts'
 import type { ChangeType, Position } from '../model/history.ts'
-import { changeKeySize, timelineKey, writeChangeKey } from '../rows/history-keys.ts'
+import { changeKeyOf, timelineKey } from '../rows/history-keys.ts'
 import {
   type ChunkHead,
   changeSize,
@@ -19,7 +18,6 @@ import {
   readChange,
   type StoredChange,
   sealHistoryRow,
-  sealHistoryRowWithin,
   writeChange,
 } from '../rows/history-rows.ts'
 import { sealSize } from '../rows/record.ts'
@@ -109,29 +107,18 @@ export class OpenChunk {
 }
 
 /** The rows of `historyChanges` that lead into a checked chunk. They follow from the chunk alone, so a trim need not read them. */
-export function referencesTo({ key, value: chunk }: SealedRow): PackedRows {
+export function referencesTo({ key, value: chunk }: SealedRow): SealedRow[] {
   const store = key.readUInt32BE(1)
-  let size = 0
-  for (let at = eventsAt; at < chunk.length; at = eventEnd(chunk, at))
-    if (hasReference(chunk, at))
-      size += changeKeySize(chunk, at + eventHeadSize, changeStart(chunk, at)) + referenceSize
-  const rows = Buffer.allocUnsafe(size)
-  const ends: number[] = []
-  for (let at = eventsAt, start = 0; at < chunk.length; at = eventEnd(chunk, at)) {
+  const references: SealedRow[] = []
+  for (let at = eventsAt; at < chunk.length; at = eventEnd(chunk, at)) {
     if (!hasReference(chunk, at)) continue
-    const from = at + eventHeadSize
-    const to = changeStart(chunk, at)
-    const revision = uint48At(chunk, at + 1)
-    const rowAt = writeChangeKey(rows, start, { store, bytes: chunk, from, to, revision })
-    let end = rowAt + sealSize
-    rows[end++] = referenceMark
-    for (let byte = positionAt; byte < key.length; byte++) rows[end++] = key[byte] ?? 0
-    end = rows.writeUInt16BE(at, end)
-    sealHistoryRowWithin(rows, start, rowAt, end)
-    ends.push(end)
-    start = end
+    const row = Buffer.allocUnsafe(referenceSize)
+    row[sealSize] = referenceMark
+    putUint16(row, putBytes(row, sealSize + 1, key, positionAt), at)
+    const stored = chunk.subarray(at + eventHeadSize, changeStart(chunk, at))
+    references.push(sealHistoryRow(changeKeyOf(store, stored, uint48At(chunk, at + 1)), row))
   }
-  return new PackedRows(rows, ends, referenceSize)
+  return references
 }
 
 /** Undefined if this row of `historyChanges` has the change itself. */

@@ -5,7 +5,6 @@ import type { Clock } from '../../runtime/clock.ts'
 import { TimeSlice } from '../../runtime/time-slice.ts'
 import type { StateLevel } from '../engine/level.ts'
 import type { Overlay } from '../engine/overlay.ts'
-import type { PackedRows } from '../engine/packed-rows.ts'
 import { rowsWithin } from '../engine/pages.ts'
 import type { TrimCommand } from '../model/history.ts'
 import type { Limits } from '../model/limits.ts'
@@ -13,7 +12,7 @@ import { changeKeyOf, historyValueKey, timelineEnd, timelineKey } from '../rows/
 import { type ChunkHead, decodeChange, type StoredChange } from '../rows/history-rows.ts'
 import { recordSize, rowName } from '../rows/record.ts'
 import { hashRow } from '../rows/row-hash.ts'
-import { recordKey, type SealedRow } from '../rows/rows.ts'
+import { recordKey } from '../rows/rows.ts'
 import type { Histories, HistoryEdit, ObsoleteRow } from './histories.ts'
 import {
   changeIn,
@@ -26,7 +25,7 @@ import {
 
 export type EditSource = {
   readonly level: StateLevel
-  readonly overlay: Pick<Overlay, 'get' | 'within' | 'withinAll'>
+  readonly overlay: Pick<Overlay, 'get' | 'within'>
   readonly histories: Histories
   readonly known: { readonly limits: Limits }
   readonly clock: Clock
@@ -44,7 +43,18 @@ export async function planTrim(
   const header = source.histories.header(store)
   if (header?.oldest === undefined) return undefined
   const target = source.histories.trimTarget(header, maxBytes)
-  const trim = new Trim(store, source)
+  const { historyStepChanges, historyStepBytes } = source.known.limits
+  const removed: ObsoleteRow[] = []
+  const references: ObsoleteRow[] = []
+  let [changes, readBytes, leftBytes] = [0, 0, header.bytes]
+  let last: ChunkHead | undefined
+  const remove = (rows: readonly ObsoleteRow[], into = removed): void => {
+    into.push(...rows)
+    for (const { bytes } of rows) leftBytes -= bytes
+  }
+  const isFull = () => changes >= historyStepChanges || readBytes >= historyStepBytes
+  const plan = (next: ChunkHead | undefined): HistoryEdit | undefined =>
+    last && { store, removed, references, added: [], trimmed: { last, next, isFull: isFull() } }
   const slice = new TimeSlice(source.clock)
   for await (const page of rowsWithin(source, {
     gte: timelineKey(store, header.oldest),
@@ -52,90 +62,53 @@ export async function planTrim(
   })) {
     for (const { key, value } of page) {
       const head = decodeChunkHead(key, value)
-      const isDue =
-        head.revision <= target.revision ||
-        head.time < target.time ||
-        header.bytes - trim.freedBytes > target.bytes
-      if (!isDue || trim.isFull) return trim.plan(head)
-      await trim.add(head, { key, value: asBuffer(value) })
-      if (slice.isOverAfter(value.length)) await slice.pause()
+      const isDue = head.revision <= target.revision || head.time < target.time || leftBytes > target.bytes
+      if (!isDue || isFull()) return plan(head)
+      const chunk = asBuffer(value)
+      const { count, events } = eventsWithRows(chunk)
+      remove(
+        referencesTo({ key, value: chunk }).map((row) => obsolete(row.key, row.value)),
+        references,
+      )
+      for (const { key, offset } of events)
+        if (offset !== undefined) remove(movedValue(recordKey(store, key), changeIn(chunk, offset)))
+      if (events.length > 0)
+        remove(
+          await ownRows(
+            store,
+            events.filter(({ offset }) => offset === undefined),
+            source,
+          ),
+        )
+      remove([obsolete(key, chunk)])
+      changes += count
+      readBytes += chunk.length
+      last = head
+      if (slice.isOverAfter(chunk.length)) await slice.pause()
     }
   }
-  return trim.plan(undefined)
+  return plan(undefined)
 }
 
-class Trim {
-  freedBytes = 0
-  readonly #store: number
-  readonly #source: EditSource
-  readonly #removed: ObsoleteRow[] = []
-  readonly #references: PackedRows[] = []
-  #changes = 0
-  #readBytes = 0
-  #last: ChunkHead | undefined
-
-  constructor(store: number, source: EditSource) {
-    this.#store = store
-    this.#source = source
-  }
-
-  get isFull(): boolean {
-    const { historyStepChanges, historyStepBytes } = this.#source.known.limits
-    return this.#changes >= historyStepChanges || this.#readBytes >= historyStepBytes
-  }
-
-  plan(next: ChunkHead | undefined): HistoryEdit | undefined {
-    const last = this.#last
-    return (
-      last && {
-        store: this.#store,
-        removed: this.#removed,
-        references: this.#references,
-        added: [],
-        trimmed: { last, next, isFull: this.isFull },
-      }
-    )
-  }
-
-  /** The chunk must be checked. */
-  async add(head: ChunkHead, chunk: SealedRow): Promise<void> {
-    const references = referencesTo(chunk)
-    this.#references.push(references)
-    this.freedBytes += references.size
-    const { count, events } = eventsWithRows(chunk.value)
-    for (const { key, offset } of events)
-      if (offset !== undefined)
-        this.#remove(...movedValue(recordKey(this.#store, key), changeIn(chunk.value, offset)))
-    if (events.length > 0) await this.#addOwnRows(events.filter(({ offset }) => offset === undefined))
-    this.#remove(obsolete(chunk.key, chunk.value))
-    this.#changes += count
-    this.#readBytes += chunk.value.length
-    this.#last = head
-  }
-
-  async #addOwnRows(events: readonly TimelineEvent[]): Promise<void> {
-    const located = events.map((event) => ({
-      event,
-      key: changeKeyOf(this.#store, event.key, event.revision),
-    }))
-    const rows = await readRows(
-      located.map(({ key }) => key),
-      this.#source,
-    )
-    for (const [at, { event, key }] of located.entries()) {
-      const value = rows[at]
-      // The `expire` before a write has no row. What it finds belongs to the event of that write.
-      if (value === undefined || decodeReference(key, value) !== undefined) continue
-      const change = decodeChange(key, value)
-      if (change.type === event.type)
-        this.#remove(obsolete(key, value), ...movedValue(recordKey(this.#store, event.key), change))
-    }
-  }
-
-  #remove(...rows: readonly ObsoleteRow[]): void {
-    this.#removed.push(...rows)
-    for (const { bytes } of rows) this.freedBytes += bytes
-  }
+/** The rows of changes that their chunk does not have. */
+async function ownRows(
+  store: number,
+  events: readonly TimelineEvent[],
+  source: EditSource,
+): Promise<ObsoleteRow[]> {
+  const located = events.map((event) => ({ event, key: changeKeyOf(store, event.key, event.revision) }))
+  const rows = await readRows(
+    located.map(({ key }) => key),
+    source,
+  )
+  return located.flatMap(({ event, key }, at) => {
+    const value = rows[at]
+    // The `expire` before a write has no row. What it finds belongs to the event of that write.
+    if (value === undefined || decodeReference(key, value) !== undefined) return []
+    const change = decodeChange(key, value)
+    if (change.type !== event.type) return []
+    return [obsolete(key, value), ...movedValue(recordKey(store, event.key), change)]
+  })
 }
 
 export async function readRows(

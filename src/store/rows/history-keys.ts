@@ -29,41 +29,17 @@ export function changeKey(rowKey: Uint8Array, revision: number): Buffer {
 
 /** The same from the store and the key as it is stored. */
 export function changeKeyOf(store: number, stored: Uint8Array, revision: number): Buffer {
-  const key = Buffer.allocUnsafe(changeKeySize(stored, 0, stored.length))
-  writeChangeKey(key, 0, { store, bytes: stored, from: 0, to: stored.length, revision })
-  return key
-}
-
-/** The size of the key of a change, if the stored key lies in `bytes`, from `from` to `to`. */
-export function changeKeySize(bytes: Uint8Array, from: number, to: number): number {
-  let size = storeEnd + to - from + changeTailSize
-  for (let at = from; at < to; at++) if (bytes[at] === 0) size += 1
-  return size
-}
-
-type ChangeKeyParts = {
-  readonly store: number
-  readonly bytes: Uint8Array
-  readonly from: number
-  readonly to: number
-  readonly revision: number
-}
-
-/** Writes such a key at `start`. Returns the offset after it. */
-export function writeChangeKey(
-  target: Buffer,
-  start: number,
-  { store, bytes, from, to, revision }: ChangeKeyParts,
-): number {
-  target[start] = historyTables.historyChanges
-  let end = target.writeUInt32BE(store, start + 1)
-  for (let at = from; at < to; at++) {
-    target[end++] = bytes[at] ?? 0
-    if (bytes[at] === 0) target[end++] = 0xff
+  let size = storeEnd + stored.length + changeTailSize
+  for (let at = 0; at < stored.length; at++) if (stored[at] === 0) size += 1
+  const key = Buffer.allocUnsafe(size)
+  key[0] = historyTables.historyChanges
+  let end = key.writeUInt32BE(store, 1)
+  for (let at = 0; at < stored.length; at++) {
+    key[end++] = stored[at] ?? 0
+    if (stored[at] === 0) key[end++] = 0xff
   }
-  target[end] = 0
-  target[end + 1] = 0
-  return target.writeUIntBE(revision, end + 2, 6)
+  key.writeUIntBE(revision, key.writeUInt16BE(0, end), 6)
+  return key
 }
 
 /** The key of the user, as it is stored. */

@@ -15,7 +15,6 @@ import {
   StateDamagedError,
   seal,
   sealSize,
-  sealWithin,
   unseal,
 } from './record.ts'
 import type { RowHash } from './row-hash.ts'
@@ -85,11 +84,6 @@ export function encodeChange(rowKey: Uint8Array, change: StoredChange): SealedRo
 
 export function sealHistoryRow(key: Buffer, row: Buffer): SealedRow {
   return { key, value: seal(key, rowFormat, row) }
-}
-
-/** See `sealWithin`. */
-export function sealHistoryRowWithin(bytes: Buffer, keyAt: number, rowAt: number, end: number): void {
-  sealWithin(bytes, keyAt, rowAt, end, rowFormat)
 }
 
 /** Cached, because consecutive changes mostly have one author. */

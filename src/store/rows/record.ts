@@ -42,12 +42,6 @@ function crcOver(bytes: Uint8Array, start: number, end: number, before: number):
   return ~crc
 }
 
-/** Like `seal`, for a row that lies in `bytes` after its key. */
-export function sealWithin(bytes: Buffer, keyAt: number, rowAt: number, end: number, format: number): void {
-  bytes[rowAt] = format
-  putUint32(bytes, rowAt + 1, crcOver(bytes, rowAt + sealSize, end, crcOver(bytes, keyAt, rowAt, format)))
-}
-
 /**
  * Throws `StateDamagedError` unless `row` is as `seal` wrote it under this key. Throws another error if it has another format, because then
  * another version wrote it.

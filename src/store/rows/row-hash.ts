@@ -25,15 +25,6 @@ export function hashRow(key: Uint8Array, value: Uint8Array): RowHash {
   return finish(fill(value, fill(key, lengthSize)), lengthSize + key.length + value.length)
 }
 
-/** Like `hashRow`, for a row of less than 32 KiB that lies in `bytes`. Its value follows its key. */
-export function hashWithin(bytes: Uint8Array, keyAt: number, valueAt: number, end: number): RowHash {
-  begin(valueAt - keyAt)
-  let size = lengthSize
-  // For some dozen bytes a loop is faster than a view and its copy.
-  for (let at = keyAt; at < end; at++) scratch[size++] = bytes[at] ?? 0
-  return finish(size, size)
-}
-
 function begin(keySize: number): void {
   for (let at = 0; at < 4; at++) {
     lanes[at] = 0
