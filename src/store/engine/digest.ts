@@ -6,7 +6,6 @@ import { rowName } from '../rows/record.ts'
 import { hashRow, hexOf, type RowHash } from '../rows/row-hash.ts'
 import type { DeferredRow } from './deferred-row.ts'
 import { Overlay, type Row } from './overlay.ts'
-import { RowHashes } from './row-hashes.ts'
 
 /** The sum of no rows. */
 export const emptySum = '0'.repeat(32)
@@ -16,35 +15,24 @@ export const emptySum = '0'.repeat(32)
  * missing, old or damaged leaves the sum wrong permanently, even if the row is overwritten later.
  */
 export class RowSum {
-  #a: number
-  #b: number
-  #c: number
-  #d: number
+  readonly #lanes = new Int32Array(4)
 
   constructor(hex: string = emptySum) {
     const bytes = Buffer.from(hex, 'hex')
-    this.#a = bytes.readInt32BE(0)
-    this.#b = bytes.readInt32BE(4)
-    this.#c = bytes.readInt32BE(8)
-    this.#d = bytes.readInt32BE(12)
+    for (let at = 0; at < 4; at++) this.#lanes[at] = bytes.readInt32BE(4 * at)
   }
 
-  add(row: RowHash): void {
-    this.#a = (this.#a + row[0]) | 0
-    this.#b = (this.#b + row[1]) | 0
-    this.#c = (this.#c + row[2]) | 0
-    this.#d = (this.#d + row[3]) | 0
+  add(row: RowHash, sign: 1 | -1 = 1): void {
+    for (let at = 0; at < 4; at++) this.#lanes[at] = (this.#lanes[at] ?? 0) + sign * (row[at] ?? 0)
   }
 
   remove(row: RowHash): void {
-    this.#a = (this.#a - row[0]) | 0
-    this.#b = (this.#b - row[1]) | 0
-    this.#c = (this.#c - row[2]) | 0
-    this.#d = (this.#d - row[3]) | 0
+    this.add(row, -1)
   }
 
   get hex(): string {
-    return hexOf([this.#a, this.#b, this.#c, this.#d])
+    const [a = 0, b = 0, c = 0, d = 0] = this.#lanes
+    return hexOf([a, b, c, d])
   }
 }
 
@@ -55,8 +43,8 @@ export class RowSum {
 export class Ledger {
   readonly #overlay = new Overlay()
   readonly #sum: RowSum
-  /** The hash of each row of the tables that are kept in memory. */
-  readonly #kept = new RowHashes()
+  /** The hash of each row of the tables that are kept in memory, by `packed`. */
+  readonly #kept = new Map<string, string>()
 
   constructor(sum: string) {
     this.#sum = new RowSum(sum)
@@ -74,7 +62,7 @@ export class Ledger {
 
   /** Takes a row that LevelDB already has, of a table that is kept in memory. Such a table changes by `write`. */
   load(key: Uint8Array, value: Uint8Array): void {
-    this.#kept.set(rowName(asBuffer(key)), hashRow(key, value))
+    this.#kept.set(rowName(asBuffer(key)), packed(hashRow(key, value)))
   }
 
   /**
@@ -113,16 +101,29 @@ export class Ledger {
   write(row: Row): void {
     const name = rowName(asBuffer(row.key))
     const before = this.#kept.get(name)
-    if (before !== undefined) this.#sum.remove(before)
+    if (before !== undefined) this.#sum.remove(unpacked(before))
     const hash = row.value === undefined ? undefined : hashRow(row.key, row.value)
     this.#overlay.put(name, row.value, hash, false)
     if (hash === undefined) {
       this.#kept.delete(name)
     } else {
-      this.#kept.set(name, hash)
+      this.#kept.set(name, packed(hash))
       this.#sum.add(hash)
     }
   }
+}
+
+const lanes = Buffer.alloc(16)
+
+/** A hash as a string of 16 bytes. An array would take 80 bytes, and the garbage collector would have to visit it. */
+function packed(hash: RowHash): string {
+  for (const [at, lane] of hash.entries()) lanes.writeInt32LE(lane, 4 * at)
+  return lanes.toString('latin1')
+}
+
+function unpacked(hash: string): RowHash {
+  lanes.write(hash, 'latin1')
+  return [lanes.readInt32LE(0), lanes.readInt32LE(4), lanes.readInt32LE(8), lanes.readInt32LE(12)]
 }
 
 function asHash(key: Uint8Array, before: Uint8Array | RowHash): RowHash {
