@@ -35,27 +35,37 @@ export type PreviousHash = { readonly hash: RowHash | undefined }
  * The newest version of a row. The object is changed in place, and remembered values lie in a ring. A new object for each version would
  * live long enough to reach the old generation of the garbage collector, where it costs more.
  */
-type OverlayRow = {
+class OverlayRow {
   readonly name: string
   /** Whether the row is remembered after LevelDB has it. */
   lasts: boolean
   /** The value until LevelDB has it; undefined if the row is to be deleted. */
   value: Uint8Array | DeferredRow | undefined
   /** After that: the position and size of the value in the ring. -1 before, and if the row was deleted. */
-  at: number
-  size: number
+  at = -1
+  size = 0
   /** Whether the row exists. Then `a` to `d` are its hash in the digest. */
-  isHashed: boolean
-  a: number
-  b: number
-  c: number
-  d: number
+  isHashed = false
+  a = 0
+  b = 0
+  c = 0
+  d = 0
   /** About how many bytes of memory the row takes while it waits. */
-  bytes: number
+  bytes = 0
   /** See `Row`. It concerns the batch of this version. */
   replacedBytes: number | undefined
   /** The batch that writes this version to LevelDB, or has written it. 0 if the row was remembered when it was read. */
-  batch: number
+  batch = 0
+
+  constructor(name: string, lasts: boolean) {
+    this.name = name
+    this.lasts = lasts
+  }
+
+  setHash(hash: RowHash | undefined): void {
+    this.isHashed = hash !== undefined
+    if (hash !== undefined) ({ 0: this.a, 1: this.b, 2: this.c, 3: this.d } = hash)
+  }
 }
 
 /**
@@ -81,8 +91,6 @@ const pieceRows = 1024
 
 /** A smaller row is quick to read and hash again. In bytes. */
 const minHashedBytes = 512
-
-const nothing: RowHash = [0, 0, 0, 0]
 
 /**
  * A row waits for the next batch, then is being written with it, and is then remembered for some time. A row that was written lately is
@@ -199,46 +207,28 @@ export class Overlay {
     const bytes = perRow + 2 * name.length + (value instanceof DeferredRow ? perRow : (value?.length ?? 0))
     this.#freshBytes += bytes
     if (this.#trackers.size > 0) for (const tracker of this.#trackers) tracker(name)
-    const { 0: a, 1: b, 2: c, 3: d } = hash ?? nothing
-    const isHashed = hash !== undefined
-    const entry = this.#entries.get(name)
-    if (entry === undefined) {
-      const batch = this.#next
-      const added: OverlayRow = {
-        name,
-        lasts,
-        value,
-        at: -1,
-        size: 0,
-        isHashed,
-        a,
-        b,
-        c,
-        d,
-        bytes,
-        replacedBytes,
-        batch,
-      }
-      this.#entries.set(name, added)
-      this.#fresh.push(added)
-      return undefined
-    }
+    const known = this.#entries.get(name)
+    const entry = known ?? this.#add(name, lasts)
     if (entry.batch === this.#next) this.#freshBytes -= entry.bytes
     else {
       entry.batch = this.#next
-      entry.replacedBytes = storedBytesOf(entry)
+      entry.replacedBytes = known === undefined ? replacedBytes : storedBytesOf(entry)
       this.#fresh.push(entry)
     }
-    const had: PreviousHash = { hash: entry.isHashed ? [entry.a, entry.b, entry.c, entry.d] : undefined }
+    const had: PreviousHash | undefined = known && {
+      hash: entry.isHashed ? [entry.a, entry.b, entry.c, entry.d] : undefined,
+    }
     entry.value = value
     entry.at = -1
-    entry.isHashed = isHashed
-    entry.a = a
-    entry.b = b
-    entry.c = c
-    entry.d = d
     entry.bytes = bytes
+    entry.setHash(hash)
     return had
+  }
+
+  #add(name: string, lasts: boolean): OverlayRow {
+    const entry = new OverlayRow(name, lasts)
+    this.#entries.set(name, entry)
+    return entry
   }
 
   /** The row that was just put is not remembered after its batch, because it is one of very many that nobody will ask for. */
@@ -260,10 +250,17 @@ export class Overlay {
     const hashes = this.#leaving.map(({ value, a, b, c, d }): RowHash | undefined =>
       this.givesHashes && (value?.length ?? 0) >= minHashedBytes ? [a, b, c, d] : undefined,
     )
-    return rowsOfBatch(this.#leaving, ({ name }, at) => {
-      const value = values[at]
-      return value instanceof DeferredRow ? value : new NamedRow(name, value, replaced[at], hashes[at])
-    })
+    const leaving = this.#leaving
+    return (function* () {
+      const rows: Row[] = []
+      for (const { name } of leaving) {
+        const at = rows.length
+        const value = values[at]
+        rows.push(value instanceof DeferredRow ? value : new NamedRow(name, value, replaced[at], hashes[at]))
+        if (rows.length % pieceRows === 0) yield
+      }
+      return rows
+    })()
   }
 
   /** Called when the batch taken last is durable. Rows may be put and read between the pieces of this work. */
@@ -298,25 +295,10 @@ export class Overlay {
       last = { batch: 0, at: this.#ring.end, entries: [] }
       this.#settled.push(last)
     }
-    const [a, b, c, d] = hashRow(key, value)
-    const size = value.length
-    const at = this.#ring.write(value)
-    const entry: OverlayRow = {
-      name,
-      lasts: true,
-      value: undefined,
-      at,
-      size,
-      isHashed: true,
-      a,
-      b,
-      c,
-      d,
-      bytes: 0,
-      replacedBytes: undefined,
-      batch: 0,
-    }
-    this.#entries.set(name, entry)
+    const entry = this.#add(name, true)
+    entry.setHash(hashRow(key, value))
+    entry.at = this.#ring.write(value)
+    entry.size = value.length
     last.entries.push(entry)
     this.#settledRows += 1
     this.#forgetOldest()
@@ -325,7 +307,9 @@ export class Overlay {
   #forgetOldest(): void {
     for (let first = this.#settled[0]; first !== undefined; first = this.#settled[0]) {
       if (first.at >= this.#ring.oldest && this.#settledRows <= this.cachedRows) break
-      this.#forget(first)
+      this.#settled.shift()
+      this.#settledRows -= first.entries.length
+      for (const entry of first.entries) if (entry.batch === first.batch) this.#entries.delete(entry.name)
     }
   }
 
@@ -343,13 +327,6 @@ export class Overlay {
     entry.at = this.#ring.write(value)
     entry.size = size
     return true
-  }
-
-  /** Forgets the oldest batch. */
-  #forget({ batch, entries }: StoredBatch): void {
-    this.#settled.shift()
-    this.#settledRows -= entries.length
-    for (const entry of entries) if (entry.batch === batch) this.#entries.delete(entry.name)
   }
 }
 
@@ -377,16 +354,6 @@ class NamedRow {
     putLatin1(key, 0, this.#name)
     return key
   }
-}
-
-function* rowsOfBatch(
-  entries: readonly OverlayRow[],
-  make: (entry: OverlayRow, at: number) => Row,
-): Generator<void, Row[]> {
-  const all: Row[] = []
-  for (let at = 0; at < entries.length; at++)
-    if (all.push(make(entries[at] as OverlayRow, at)) % pieceRows === 0) yield
-  return all
 }
 
 /** For a row that LevelDB has, or gets with the batch under way. A deferred row goes to a value file, however small it is. */

@@ -23,8 +23,6 @@ const batchSlots = 32_768
  */
 export type CapturedRows = { readonly lastApplied: number; readonly meta: Row; readonly own: readonly Row[] }
 
-type FlushWaiter = { readonly resolve: () => void; readonly reject: (error: Error) => void }
-
 type WriterOptions = {
   readonly level: StateLevel
   readonly overlay: Pick<Overlay, 'take' | 'settle'>
@@ -49,13 +47,9 @@ const busyFactor = 4
 
 /** Writes one batch at a time, at most one every `flushEveryMs` unless a caller waits for it. After the first error it writes none. */
 export class StateWriter {
-  readonly #level: StateLevel
-  readonly #overlay: Pick<Overlay, 'take' | 'settle'>
+  readonly #options: WriterOptions
+  /** Counts its pauses. */
   readonly #clock: Clock
-  readonly #flushEveryMs: number
-  readonly #capture: () => CapturedRows
-  readonly #onWritten: () => void
-  readonly #onFailure: (failure: StateFailure) => void
   #lastBatch: number
   #durableIndex: number
   /** Something was applied that is in no batch yet. */
@@ -69,25 +63,20 @@ export class StateWriter {
   /** Cancels the timer of the next batch, if there is one. */
   #cancelTimer: (() => void) | undefined
   #failure: StateFailure | undefined
-  /** The waiters for the next batch, and for the batch that is being written. */
-  #waiting: FlushWaiter[] = []
-  #flushing: FlushWaiter[] = []
+  /** The ends of the next batch and of the batch that is being written, if somebody waits for them. */
+  #waiting: PromiseWithResolvers<void> | undefined
+  #flushing: PromiseWithResolvers<void> | undefined
 
   constructor(options: WriterOptions) {
-    this.#level = options.level
-    this.#overlay = options.overlay
+    this.#options = options
     const turn = () => {
       this.#pauses += 1
       return options.clock.turn()
     }
     this.#clock = { ...options.clock, turn }
-    this.#flushEveryMs = options.flushEveryMs
     this.#lastBatch = options.lastBatch
     this.#durableIndex = options.durableIndex
-    this.#capture = options.capture
     this.#changed = options.isChanged ?? false
-    this.#onWritten = options.onWritten
-    this.#onFailure = options.onFailure
   }
 
   /** The last batch in LevelDB. */
@@ -127,11 +116,11 @@ export class StateWriter {
   flush(): Promise<void> {
     if (this.#failure !== undefined) return Promise.reject(this.#failure.error)
     if (!this.#changed && !this.#writing) return Promise.resolve()
-    const { promise, resolve, reject } = Promise.withResolvers<void>()
-    const waiters = this.#changed ? this.#waiting : this.#flushing
-    waiters.push({ resolve, reject })
+    const end = (this.#changed ? this.#waiting : this.#flushing) ?? Promise.withResolvers<void>()
+    if (this.#changed) this.#waiting = end
+    else this.#flushing = end
     this.#schedule()
-    return promise
+    return end.promise
   }
 
   /** Ends all writing permanently. Returns the first failure, which may be an earlier one. */
@@ -139,10 +128,9 @@ export class StateWriter {
     if (this.#failure !== undefined) return this.#failure
     this.#failure = failureOf(error)
     this.#cancelTimer?.()
-    for (const waiter of [...this.#flushing, ...this.#waiting]) waiter.reject(error)
-    this.#flushing = []
-    this.#waiting = []
-    this.#onFailure(this.#failure)
+    this.#flushing?.reject(error)
+    this.#waiting?.reject(error)
+    this.#options.onFailure(this.#failure)
     return this.#failure
   }
 
@@ -152,13 +140,14 @@ export class StateWriter {
 
   #schedule(): void {
     if (!this.#ready) return
-    if (this.#waiting.length > 0) {
+    if (this.#waiting !== undefined) {
       this.#cancelTimer?.()
       this.#cancelTimer = undefined
       void this.#write()
     } else if (this.#cancelTimer === undefined) {
-      const busyMs = Math.round(this.#lastBegunAt + busyFactor * this.#flushEveryMs - this.#clock.monotonic())
-      this.#cancelTimer = this.#clock.after(Math.max(this.#flushEveryMs, busyMs), () => {
+      const { flushEveryMs } = this.#options
+      const busyMs = Math.round(this.#lastBegunAt + busyFactor * flushEveryMs - this.#clock.monotonic())
+      this.#cancelTimer = this.#clock.after(Math.max(flushEveryMs, busyMs), () => {
         this.#cancelTimer = undefined
         if (this.#ready) void this.#write()
       })
@@ -170,24 +159,25 @@ export class StateWriter {
     this.#changed = false
     this.#writing = true
     this.#lastBegunAt = this.#clock.monotonic()
-    this.#flushing = this.#waiting.splice(0)
+    this.#flushing = this.#waiting
+    this.#waiting = undefined
+    const { level, overlay, capture, onWritten } = this.#options
     try {
-      const { lastApplied, meta, own: local } = this.#capture()
+      const { lastApplied, meta, own: local } = capture()
       const number = this.#lastBatch + 1
       const mark = markOf({ number, lastApplied })
       const own = [...local, singleOf({ number, lastApplied })]
-      const rows = await new TimeSlice(this.#clock).through(this.#overlay.take())
-      await writeBatch(this.#level, rows.concat(own, meta, mark), this.#clock)
-      await new TimeSlice(this.#clock).through(this.#overlay.settle())
+      const rows = await new TimeSlice(this.#clock).through(overlay.take())
+      await writeBatch(level, rows.concat(own, meta, mark), this.#clock)
+      await new TimeSlice(this.#clock).through(overlay.settle())
       this.#lastBatch = number
       this.#durableIndex = lastApplied
-      this.#onWritten()
+      onWritten()
     } catch (error) {
       this.fail(error instanceof Error ? error : new Error(String(error)))
     }
     this.#writing = false
-    for (const waiter of this.#flushing) waiter.resolve()
-    this.#flushing = []
+    this.#flushing?.resolve()
     this.#schedule()
   }
 }

@@ -15,6 +15,7 @@ import {
   sealHistoryRow,
 } from '../rows/history-rows.ts'
 import { checkRecord, revisionOf, rowName } from '../rows/record.ts'
+import { countWhile } from '../rows/record-range.ts'
 import { keyOfRecord, recordKey, type SealedRow } from '../rows/rows.ts'
 import type { ObsoleteRow } from './histories.ts'
 import { missingRow } from './history-view.ts'
@@ -134,7 +135,7 @@ class PurgeReader {
         limit: 1,
       }
       const [stored] = await level.lock.read(() => level.iterator(range).all())
-      const waiting = this.#waitingFrom(range.gte)
+      const waiting = this.#waiting[countWhile(this.#waiting, ({ key }) => range.gte.compare(key) > 0)]
       const isWaiting =
         waiting !== undefined && (stored === undefined || Buffer.compare(waiting.key, stored[0]) <= 0)
       const [key, value] = isWaiting ? [waiting.key, waiting.value] : (stored ?? [])
@@ -144,16 +145,6 @@ class PurgeReader {
     const change = this.#unindexed.get(revision)
     if (change === undefined) throw missingRow()
     return change
-  }
-
-  #waitingFrom(key: Buffer): Row | undefined {
-    let [low, high] = [0, this.#waiting.length]
-    while (low < high) {
-      const middle = (low + high) >> 1
-      if (key.compare(this.#waiting[middle]?.key ?? key) > 0) low = middle + 1
-      else high = middle
-    }
-    return this.#waiting[low]
   }
 
   #copy(key: Buffer, row: Uint8Array | undefined): Chunk {

@@ -84,9 +84,9 @@ export const storage: readonly Variant[] = [
   one(
     'writes the applied index in a batch of its own',
     'store/engine/writer.ts',
-    'await writeBatch(this.#level, rows.concat(own, meta, mark), this.#clock)',
-    `await writeBatch(this.#level, rows, this.#clock)
-      await writeBatch(this.#level, [...own, meta, mark], this.#clock)`,
+    'await writeBatch(level, rows.concat(own, meta, mark), this.#clock)',
+    `await writeBatch(level, rows, this.#clock)
+      await writeBatch(level, [...own, meta, mark], this.#clock)`,
   ),
   one(
     'writes the state unsynced',
