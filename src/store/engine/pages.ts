@@ -1,6 +1,7 @@
 // Reads a range of rows page by page, so that other work can run in between: those of LevelDB, alone or with those that are not written yet.
 
 import { asBuffer } from '../../runtime/bytes.ts'
+import { readAhead } from '../leveldb/read-ahead.ts'
 import { rowName } from '../rows/record.ts'
 import { countWhile, type RecordRange } from '../rows/record-range.ts'
 import { DeferredRow } from './deferred-row.ts'
@@ -59,23 +60,6 @@ async function* pagesInTurns(
 export async function firstPage(rows: Rows, range: RowRange): Promise<StoredRows> {
   for await (const page of pages(rows, range)) return page
   return []
-}
-
-/** Reads the next item while the caller works on the present one. */
-export async function* readAhead<T>(source: AsyncGenerator<T, void>): AsyncGenerator<T, void> {
-  try {
-    let next = source.next()
-    for (;;) {
-      const read = await next
-      if (read.done === true) return
-      next = source.next()
-      // If the caller ends the loop early, nobody looks at the error of this read.
-      next.catch(() => {})
-      yield read.value
-    }
-  } finally {
-    await source.return()
-  }
 }
 
 /** The rows of a range in the order of their keys. The caller checks them. A row that is changed meanwhile may come in any version, or not at all. */

@@ -7,6 +7,17 @@ export class LevelFormatError extends Error {
   override readonly name = 'LevelFormatError'
 }
 
+/** Runs a reader of LevelDB's formats. Returns what is wrong with the bytes; undefined if nothing is. */
+export function faultOf(read: () => void): string | undefined {
+  try {
+    read()
+    return undefined
+  } catch (error) {
+    if (error instanceof LevelFormatError) return error.message
+    throw error
+  }
+}
+
 /** A reader that throws `LevelFormatError`. */
 export function levelReader(bytes: Buffer): ByteReader {
   return new ByteReader(bytes, (fault) => new LevelFormatError(fault))

@@ -15,7 +15,7 @@
 
 import { join } from 'node:path'
 import { type Disk, type DiskFile, hasCode } from '../disk/disk.ts'
-import { LevelFormatError } from './level-bytes.ts'
+import { faultOf, LevelFormatError } from './level-bytes.ts'
 import {
   type LiveTable,
   type LogNumbers,
@@ -27,6 +27,7 @@ import {
 } from './level-records.ts'
 import { checkTable } from './level-table.ts'
 import { salvageBatches } from './log-salvage.ts'
+import { readAhead } from './read-ahead.ts'
 
 /**
  * `unproven`: the files do not prove that the state is complete. Perhaps only the end of a log is torn. LevelDB and the rows themselves
@@ -145,48 +146,25 @@ async function checkTables(
   tables: readonly LiveTable[],
   how: FileCheck,
 ): Promise<LevelFiles> {
-  const spare: Spare[] = Array.from({ length: 1 + readAhead }, () => ({ buffer: Buffer.alloc(0) }))
-  const load = (at: number): Promise<LoadedTable> | undefined => {
-    const [table, into] = [tables[at], spare[at % spare.length]]
-    return table && into && loadTable(disk, join(directory, tableFile(table)), into)
-  }
-  let bytes = 0
-  const loading = tables.slice(0, readAhead).map((_, at) => load(at))
-  for (const [at, table] of tables.entries()) {
-    const loaded = await loading.shift()
-    // Reads the next tables while this one is checked.
-    loading.push(load(at + readAhead))
-    try {
-      if (loaded === undefined) continue
-      if (loaded.type === 'failed') {
-        const type = hasCode(loaded.error, 'ENOENT') ? 'damaged' : 'unproven'
-        return { type, why: `${tableFile(table)}: ${reasonOf(loaded.error)}` }
-      }
-      checkTable(loaded.file, table)
-      bytes += loaded.file.length
-      await how.pace?.(bytes)
-    } catch (error) {
-      if (!(error instanceof LevelFormatError)) throw error
-      return { type: 'damaged', why: `${tableFile(table)}: ${error.message}` }
+  const spare = [{ buffer: Buffer.alloc(0) }, { buffer: Buffer.alloc(0) }]
+  async function* load() {
+    for (const [at, table] of tables.entries()) {
+      const reading = readFrom(disk, join(directory, tableFile(table)), 0, spare[at % 2])
+      yield { table, read: (await Promise.allSettled([reading]))[0] }
     }
   }
-  return { type: 'whole', bytes }
-}
-
-/** So many tables are read while another one is checked. */
-const readAhead = 2
-
-type Spare = { buffer: Buffer }
-type LoadedTable =
-  { readonly type: 'read'; readonly file: Buffer } | { readonly type: 'failed'; readonly error: unknown }
-
-/** Returns an error instead of rejecting, because the result may not be looked at for long. */
-async function loadTable(disk: Disk, path: string, into: Spare): Promise<LoadedTable> {
-  try {
-    return { type: 'read', file: await readFrom(disk, path, 0, into) }
-  } catch (error) {
-    return { type: 'failed', error }
+  let bytes = 0
+  for await (const { table, read } of readAhead(load())) {
+    if (read.status === 'rejected') {
+      const type = hasCode(read.reason, 'ENOENT') ? 'damaged' : 'unproven'
+      return { type, why: `${tableFile(table)}: ${reasonOf(read.reason)}` }
+    }
+    const fault = faultOf(() => checkTable(read.value, table))
+    if (fault !== undefined) return { type: 'damaged', why: `${tableFile(table)}: ${fault}` }
+    bytes += table.bytes
+    await how.pace?.(bytes)
   }
+  return { type: 'whole', bytes }
 }
 
 /** Reads a file from a position on into the spare buffer, which grows if necessary. Returns a view of it. */
@@ -194,7 +172,7 @@ export function readFrom(
   disk: Disk,
   path: string,
   from = 0,
-  into: Spare = { buffer: Buffer.alloc(0) },
+  into: { buffer: Buffer } = { buffer: Buffer.alloc(0) },
 ): Promise<Buffer> {
   return withFile(disk, path, async (file) => {
     const size = (await file.size()) - from

@@ -2,11 +2,11 @@
 
 import { join } from 'node:path'
 import { type Disk, hasCode, isUnreadable } from '../disk/disk.ts'
-import { LevelFormatError, levelReader } from './level-bytes.ts'
+import { faultOf, LevelFormatError, levelReader } from './level-bytes.ts'
 import { manifestOf } from './level-files.ts'
-import { tableFile, userKey } from './level-records.ts'
+import { logsIn, tableFile, userKey } from './level-records.ts'
 import { salvageBatches } from './log-salvage.ts'
-import { byName, type Flaw, faultOf, type RowVersion, salvageTable } from './table-salvage.ts'
+import { byName, type Flaw, type RowVersion, salvageTable } from './table-salvage.ts'
 
 export type FileFlaw = Flaw & { readonly file: string }
 
@@ -59,11 +59,8 @@ export async function* salvageLevel(source: Source): AsyncGenerator<SalvagedRow,
 /** The files that the MANIFEST names. Without a MANIFEST all files count. */
 async function listFiles(source: Source): Promise<{ tables: readonly Table[]; logs: readonly string[] }> {
   const { disk, directory, onFlaw } = source
-  const numberOf = (name: string) => Number.parseInt(name, 10)
-  const names = (await disk.list(directory))
-    .filter((name) => /^\d+\./.test(name))
-    .sort((one, other) => numberOf(one) - numberOf(other))
-  const logs = names.filter((name) => name.endsWith('.log'))
+  const names = await disk.list(directory)
+  const logsFrom = (number: number) => logsIn(names, number).map(({ name }) => name)
   try {
     const { tables, logNumber = 0 } = await manifestOf(disk, directory)
     const nameOf = (key: Buffer) => userKey(key).toString('latin1')
@@ -73,19 +70,19 @@ async function listFiles(source: Source): Promise<{ tables: readonly Table[]; lo
         from: nameOf(table.smallest),
         to: nameOf(table.largest),
       })),
-      logs: logs.filter((name) => numberOf(name) >= logNumber),
+      logs: logsFrom(logNumber),
     }
   } catch (error) {
     if (!(error instanceof LevelFormatError || isLost(error))) throw error
     onFlaw({ file: 'MANIFEST', why: 'it cannot be read' })
   }
   const tables: Table[] = []
-  for (const file of names.filter((name) => name.endsWith('.ldb'))) {
+  for (const file of names.filter((name) => /^\d+\.ldb$/.test(name)).sort()) {
     // Its flaws are reported when it is read as a whole.
     const [first] = salvageTable(await readRemains(source, file), () => {})
     tables.push({ file, from: first?.name ?? '', to: undefined })
   }
-  return { tables, logs }
+  return { tables, logs: logsFrom(0) }
 }
 
 async function readTable(source: Source, { file, from, to }: Table): Promise<Iterator<RowVersion>> {

@@ -117,8 +117,8 @@ export function checkBlock(file: Buffer, { offset, size }: BlockHandle): void {
   if (maskedCrc32c(file, offset, end) !== file.readUInt32LE(end)) {
     throw new LevelFormatError(`the block at ${offset} fails its checksum`)
   }
-  const compression = file[offset + size] ?? 0
-  if (compression > 1) throw new LevelFormatError(`the block at ${offset} is compressed in an unknown way`)
+  if ((file[offset + size] ?? 0) > 1)
+    throw new LevelFormatError(`the block at ${offset} is compressed in an unknown way`)
 }
 
 /** Returns the content of a block, decompressed. */

@@ -6,39 +6,29 @@ import { BlockCursor, blockEntries } from './block-cursor.ts'
 import { LevelFormatError } from './level-bytes.ts'
 import { compareKeys, compareToKey, type LiveTable, tableFile } from './level-records.ts'
 import { type BlockHandle, contentOf, endOf, footerSize, onlyHandle, readFooter } from './level-table.ts'
+import { readAhead } from './read-ahead.ts'
 
 /** About so many bytes of a table are read at once. */
 const readBytes = 256 * 1024
 
-/** Blocks that lie one behind the other in a table, and their bytes. */
-type Piece = { readonly bytes: Buffer; readonly blocks: readonly BlockHandle[] }
-
 /** A cursor over the rows. `advance` steps to the next row in memory. When it returns false, `load` reads more from the disk. */
 export class TableRun extends BlockCursor {
   readonly #from: Uint8Array
-  readonly #pieces: AsyncGenerator<Piece, void>
-  /** The read that is under way. */
-  #ahead: Promise<IteratorResult<Piece, void>>
-  #blocks: readonly BlockHandle[] = []
-  #piece: Buffer = Buffer.alloc(0)
-  #block = 0
+  readonly #pieces: AsyncGenerator<Iterator<Buffer>, void>
+  #blocks: Iterator<Buffer> = [].values()
 
   constructor(disk: Disk, directory: string, tables: readonly LiveTable[], from: Uint8Array) {
     super()
     this.#from = from
-    this.#pieces = pieces(disk, directory, tables, from)
-    this.#ahead = this.#readAhead()
+    this.#pieces = readAhead(pieces(disk, directory, tables, from))
   }
 
   /** Steps to the next row. Returns false if more must be read before. */
   advance(): boolean {
     while (!this.step()) {
-      const block = this.#blocks[this.#block]
-      if (block === undefined) return false
-      this.#block += 1
-      if ((this.#piece[block.offset + block.size] ?? 0) > 1)
-        throw new LevelFormatError('a block is compressed in an unknown way')
-      this.enter(contentOf(this.#piece, block))
+      const block = this.#blocks.next()
+      if (block.done === true) return false
+      this.enter(block.value)
     }
     return true
   }
@@ -63,58 +53,43 @@ export class TableRun extends BlockCursor {
   /** Reads more rows and steps to the next one. Returns false at the end. */
   async load(): Promise<boolean> {
     for (;;) {
-      const read = await this.#ahead
+      const read = await this.#pieces.next()
       if (read.done === true) return false
-      this.#piece = read.value.bytes
-      this.#blocks = read.value.blocks
-      this.#block = 0
-      this.#ahead = this.#readAhead()
+      this.#blocks = read.value
       if (this.advance()) return true
     }
   }
 
   async close(): Promise<void> {
-    await this.#ahead.catch(() => 'a read that nobody waits for')
     await this.#pieces.return()
-  }
-
-  #readAhead(): Promise<IteratorResult<Piece, void>> {
-    const ahead = this.#pieces.next()
-    // Its error is thrown when the rows are needed.
-    ahead.catch(() => {})
-    return ahead
   }
 }
 
-/** Reads the tables from front to back, without the blocks whose keys all come before `from`. A piece is valid until the next but one. */
+/** Reads the tables from front to back, without the blocks whose keys all come before `from`. A piece is the content of some blocks, and is valid until the next but one. */
 async function* pieces(
   disk: Disk,
   directory: string,
   tables: readonly LiveTable[],
   from: Uint8Array,
-): AsyncGenerator<Piece, void> {
+): AsyncGenerator<Iterator<Buffer>, void> {
   const spare = [Buffer.alloc(0), Buffer.alloc(0)]
-  let turn = 0
   for (const table of tables) {
     if (compareToKey(table.largest, from) < 0) continue
     const file = await disk.open(join(directory, tableFile(table)), { access: 'read' })
     try {
-      let blocks: BlockHandle[] = []
-      for (const block of [...(await blocksOf(file, table, from)), undefined]) {
-        const [first] = blocks
-        if (first !== undefined && (block === undefined || endOf(block) - first.offset > readBytes)) {
-          turn = 1 - turn
-          const size = endOf(blocks.at(-1) ?? first) - first.offset
-          let into = spare[turn] ?? Buffer.alloc(0)
-          if (into.length < size) into = spare[turn] = Buffer.allocUnsafeSlow(size)
-          const bytes = await readPart(file, first.offset, into.subarray(0, size))
-          yield {
-            bytes,
-            blocks: blocks.map(({ offset, size }) => ({ offset: offset - first.offset, size })),
-          }
-          blocks = []
-        }
-        if (block !== undefined) blocks.push(block)
+      const all = await blocksOf(file, table, from)
+      for (const blocks of Map.groupBy(all, ({ offset }) => Math.floor(offset / readBytes)).values()) {
+        const start = blocks[0]?.offset ?? 0
+        const size = Math.max(...blocks.map(endOf)) - start
+        let into = spare.shift()
+        if (into === undefined || into.length < size) into = Buffer.allocUnsafeSlow(size)
+        spare.push(into)
+        const bytes = await readPart(file, start, into.subarray(0, size))
+        yield blocks.values().map(({ offset, size }) => {
+          if ((bytes[offset - start + size] ?? 0) > 1)
+            throw new LevelFormatError('a block is compressed in an unknown way')
+          return contentOf(bytes, { offset: offset - start, size })
+        })
       }
     } finally {
       await file.close()

@@ -2,7 +2,7 @@
 
 import { blockEntries } from './block-cursor.ts'
 import { findChecksum } from './crc32c.ts'
-import { LevelFormatError } from './level-bytes.ts'
+import { faultOf } from './level-bytes.ts'
 import { changeBytes, userKey } from './level-records.ts'
 import { type BlockHandle, checkBlock, checkLookup, contentOf, trailerSize } from './level-table.ts'
 
@@ -55,17 +55,6 @@ export function* salvageTable(file: Buffer, onFlaw: (flaw: Flaw) => void): Gener
 export function byName(one: RowVersion, other: RowVersion): number {
   if (one.name === other.name) return other.sequence - one.sequence
   return one.name < other.name ? -1 : 1
-}
-
-/** Runs a reader of LevelDB's formats. Returns what is wrong with the bytes; undefined if nothing is. */
-export function faultOf(read: () => void): string | undefined {
-  try {
-    read()
-    return undefined
-  } catch (error) {
-    if (error instanceof LevelFormatError) return error.message
-    throw error
-  }
 }
 
 /** The versions in a block, up to the first that cannot be decoded. */
