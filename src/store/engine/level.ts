@@ -188,13 +188,14 @@ export class LevelOnDisk extends Level<Uint8Array, Uint8Array> implements StateL
   }
 
   /** In large tables it reads on the event loop, with pauses. LevelDB's threads read the rest if the disk is slow. */
-  override async getMany(keys: Uint8Array[]): Promise<(Uint8Array | undefined)[]> {
+  override async getMany(keys: Uint8Array[]): Promise<Uint8Array[]> {
     if (!this.#points.isUsed) return super.getMany(keys)
-    const rows: (Uint8Array | undefined)[] = []
+    const rows: Uint8Array[] = []
     const slice = new TimeSlice(realClock)
     for (const key of keys) {
       if (this.#slowReads.isCold) return rows.concat(await super.getMany(keys.slice(rows.length)))
-      rows.push(this.#slowReads.read(() => this.getSync(key)))
+      // The type of `level` leaves out that a row may be missing. `Rows` says so.
+      rows.push(this.#slowReads.read(() => this.getSync(key)) as Uint8Array)
       if (slice.over) await slice.pause()
     }
     return rows

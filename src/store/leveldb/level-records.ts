@@ -93,7 +93,7 @@ export function compareKeys(
 }
 
 /** Sorts tables by their first row. The newer version of a row has the larger number and comes first. */
-function byFirstRow({ smallest: one }: LiveTable, { smallest: other }: LiveTable): number {
+export function byFirstRow({ smallest: one }: LiveTable, { smallest: other }: LiveTable): number {
   const order = compareKeys(one, one.length - changeBytes, other, other.length - changeBytes)
   if (order !== 0) return order
   const [first, second] = [one, other].map((key) => key.readBigUInt64LE(key.length - changeBytes))

@@ -85,15 +85,20 @@ async function* pieces(
         if (into === undefined || into.length < size) into = Buffer.allocUnsafeSlow(size)
         spare.push(into)
         const bytes = await readPart(file, start, into.subarray(0, size))
-        yield blocks.values().map(({ offset, size }) => {
-          if ((bytes[offset - start + size] ?? 0) > 1)
-            throw new LevelFormatError('a block is compressed in an unknown way')
-          return contentOf(bytes, { offset: offset - start, size })
-        })
+        yield contentsOf(bytes, start, blocks)
       }
     } finally {
       await file.close()
     }
+  }
+}
+
+/** Decompresses one block at a time. `bytes` begin at the position `start` of their table. */
+function* contentsOf(bytes: Buffer, start: number, blocks: readonly BlockHandle[]): Generator<Buffer, void> {
+  for (const { offset, size } of blocks) {
+    if ((bytes[offset - start + size] ?? 0) > 1)
+      throw new LevelFormatError('a block is compressed in an unknown way')
+    yield contentOf(bytes, { offset: offset - start, size })
   }
 }
 

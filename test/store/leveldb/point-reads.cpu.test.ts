@@ -14,7 +14,7 @@ import { blockSize } from '../../../src/store/leveldb/level-records.ts'
 import { PointReads } from '../../../src/store/leveldb/point-reads.ts'
 import { seeded } from '../../../src/testing/simulator/storage/memory-disk.ts'
 
-const seed = Number(process.env.TRIVET_SEED ?? 1)
+const seed = Number(process.env['TRIVET_SEED'] ?? 1)
 const never = Number.POSITIVE_INFINITY
 const allRows = { first: Buffer.of(0), last: Buffer.alloc(400, 255) }
 
@@ -39,7 +39,11 @@ async function open(pointReadsFrom: number, writeBufferSize = 64 * 1024): Promis
 }
 
 const below = (limit: number) => Math.floor(random() * limit)
-const noise = (length: number) => Buffer.from(Array.from({ length }, () => below(256)))
+const pool = Buffer.from(Array.from({ length: 2 ** 17 }, seeded(seed)).map((share) => share * 256))
+function noise(length: number): Buffer {
+  const from = below(pool.length - length)
+  return pool.subarray(from, from + length)
+}
 const hex = (value: Uint8Array | undefined) => value && Buffer.from(value).toString('hex')
 
 /** Keys of every length modulo 4, with high bytes. Some are long, and some begin with another one. */
@@ -48,7 +52,7 @@ function drawKeys(count: number): Buffer[] {
   while (keys.length < count) {
     const start = below(3) === 0 ? keys[below(keys.length)] : undefined
     keys.push(
-      Buffer.concat([start?.subarray(0, 300) ?? Buffer.of(1), noise(below(10) === 0 ? 300 : 1 + below(9))]),
+      Buffer.concat([start?.subarray(0, 300) ?? Buffer.of(1), noise(below(3) === 0 ? 300 : 1 + below(9))]),
     )
   }
   return keys
@@ -100,16 +104,25 @@ describe(`point reads (seed ${seed})`, () => {
     return answered
   }
 
+  /** How often the tables answer depends on how fast LevelDB compacts. So this goes on until they have answered enough. */
+  async function compareEnough(points: PointReads, keys: readonly Buffer[], reads: number): Promise<void> {
+    let answered = 0
+    for (let round = 0; round < 200 && answered < reads; round++) answered += await compare(points, keys, 10)
+    expect(answered).toBeGreaterThanOrEqual(reads)
+  }
+
   it('agree with LevelDB during batches and compactions, and after restarts', async () => {
-    const keys = drawKeys(3000)
-    for (let start = 0; start < 3; start++) {
-      if (start > 0) await level.close()
+    const keys = drawKeys(2000)
+    await open(never)
+    const points = new PointReads(directory, 0)
+    const manifest = join(directory, (await readFile(join(directory, 'CURRENT'), 'utf8')).trimEnd())
+    // The MANIFEST is read in pieces, and these must cross the end of a block.
+    while ((await readFile(manifest)).length < blockSize) await compare(points, keys, 10)
+    await compareEnough(points, keys, 2000)
+    for (let restart = 0; restart < 2; restart++) {
+      await level.close()
       await open(never)
-      expect(await compare(new PointReads(directory, 0), keys, start === 0 ? 300 : 40)).toBeGreaterThan(500)
-      if (start > 0) continue
-      const name = (await readFile(join(directory, 'CURRENT'), 'utf8')).trimEnd()
-      // It was read in pieces, across the end of a block.
-      expect((await readFile(join(directory, name))).length).toBeGreaterThan(blockSize / 8)
+      await compareEnough(new PointReads(directory, 0), keys, 500)
     }
   })
 
@@ -119,7 +132,7 @@ describe(`point reads (seed ${seed})`, () => {
     const points = new PointReads(directory, 0)
     const second = join(directory, 'MANIFEST-999999')
     for (let round = 0; round < 4; round++) {
-      expect(await compare(points, keys, 20)).toBeGreaterThan(0)
+      await compareEnough(points, keys, 200)
       await mkdir(second)
       await compare(points, keys, 1 + below(12))
       await rm(second, { recursive: true, force: true })
@@ -138,14 +151,9 @@ describe(`point reads (seed ${seed})`, () => {
       await level.close()
     }
     await open(0, 2 ** 24)
+    const during = vi.spyOn(PointReads.prototype, 'during')
     await level.write([{ key: Buffer.of(0), value: undefined }], realClock)
-    await vi.waitUntil(async () => {
-      const own = vi.spyOn(PointReads.prototype, 'find')
-      level.getSync(keys[0] as Buffer)
-      const [result] = own.mock.results
-      own.mockRestore()
-      return result?.value !== undefined
-    }, 600_000)
+    await (during.mock.contexts[0] as PointReads).settled()
   }
 
   const numbered = Array.from({ length: 3000 }, (_, n) =>
@@ -156,16 +164,22 @@ describe(`point reads (seed ${seed})`, () => {
     await fillThreeTables(numbered)
     const tables = async () => (await manifestOf(realDisk, directory)).tables.map(({ number }) => number)
     const before = await tables()
+    // It waits for a compaction that has begun.
+    const compactNothing = () =>
+      level.tables.compact({ first: Buffer.of(255), last: Buffer.of(255) }, () => true)
 
     expect(numbered.map((key) => hex(level.getSync(key)))).toEqual(numbered.map(hex))
-    // A compaction of nothing waits for any that has begun.
-    await level.tables.compact({ first: Buffer.of(255), last: Buffer.of(255) }, () => true)
+    await compactNothing()
     expect(await tables()).toEqual(expect.arrayContaining(before))
 
     expect((await level.getMany(numbered)).map(hex)).toEqual(numbered.map(hex))
-    for (const key of numbered) fromLevelDb(key)
-    await level.tables.compact({ first: Buffer.of(255), last: Buffer.of(255) }, () => true)
-    expect(await tables()).not.toEqual(expect.arrayContaining(before))
+    let now = before
+    for (let round = 0; round < 1000 && before.every((table) => now.includes(table)); round++) {
+      for (const key of numbered.slice(0, 200)) fromLevelDb(key)
+      await compactNothing()
+      now = await tables()
+    }
+    expect(now).not.toEqual(expect.arrayContaining(before))
   })
 
   it.each([
