@@ -1,6 +1,7 @@
 // Finds one key in one table of LevelDB, by the table's index and Bloom filters (`table/table.cc`, `util/bloom.cc`).
 
 import { closeSync, openSync, readSync } from 'node:fs'
+import { realClock } from '../../runtime/clock.ts'
 import { BlockCursor, blockEntries } from './block-cursor.ts'
 import { LevelFormatError } from './level-bytes.ts'
 import { compareKeys } from './level-records.ts'
@@ -13,14 +14,14 @@ const spare = { stored: Buffer.allocUnsafeSlow(16 * 1024), content: Buffer.alloc
 /** Opening a file costs more than reading a block. But an open file keeps its space after LevelDB has removed it, so none stays open for long. */
 const keptOpen = { files: 256, ms: 1000 } as const
 const openFiles = new Map<TableLookup, number>()
-let closing: NodeJS.Timeout | undefined
+let cancelClosing: (() => void) | undefined
 
 /** Closes the files of all lookups. They open them again when they need them. */
 export function closeTables(): void {
   for (const file of openFiles.values()) closeSync(file)
   openFiles.clear()
-  clearTimeout(closing)
-  closing = undefined
+  cancelClosing?.()
+  cancelClosing = undefined
 }
 
 export class TableLookup {
@@ -75,7 +76,7 @@ export class TableLookup {
 
   #open(): number {
     if (openFiles.size === keptOpen.files) closeTables()
-    closing ??= setTimeout(closeTables, keptOpen.ms).unref()
+    cancelClosing ??= realClock.after(keptOpen.ms, closeTables)
     const file = openSync(this.#path, 'r')
     openFiles.set(this, file)
     return file
