@@ -14,12 +14,12 @@
 // have a gap (`writer.ts`).
 
 import { join } from 'node:path'
-import type { Disk } from '../disk/disk.ts'
-import { hasCode } from '../disk/disk.ts'
-import { LevelFormatError } from './level-bytes.ts'
+import { type Disk, type DiskFile, hasCode } from '../disk/disk.ts'
+import { faultOf, LevelFormatError } from './level-bytes.ts'
 import {
   type LiveTable,
   type LogNumbers,
+  logsIn,
   type Manifest,
   numbersInLog,
   readManifest,
@@ -27,6 +27,7 @@ import {
 } from './level-records.ts'
 import { checkTable } from './level-table.ts'
 import { salvageBatches } from './log-salvage.ts'
+import { readAhead } from './read-ahead.ts'
 
 /**
  * `unproven`: the files do not prove that the state is complete. Perhaps only the end of a log is torn. LevelDB and the rows themselves
@@ -82,7 +83,7 @@ export async function checkLevelFiles(
 export async function findFlawedLog(disk: Disk, directory: string): Promise<string | undefined> {
   for (const name of await disk.list(directory)) {
     if (!name.endsWith('.log')) continue
-    const batches = salvageBatches(await readWhole(disk, join(directory, name)))
+    const batches = salvageBatches(await readFrom(disk, join(directory, name)))
     if (batches.some(({ isIntact }) => !isIntact)) return name
   }
   return undefined
@@ -99,9 +100,9 @@ async function readCurrent(
   if (name === undefined || manifests.length > 1) {
     throw new LevelFormatError(`there are ${manifests.length} MANIFESTs`)
   }
-  const current = await readWhole(disk, join(directory, 'CURRENT'))
+  const current = await readFrom(disk, join(directory, 'CURRENT'))
   if (current.toString() !== `${name}\n`) throw new LevelFormatError(`CURRENT does not name ${name}`)
-  const bytes = await readWhole(disk, join(directory, name))
+  const bytes = await readFrom(disk, join(directory, name))
   const { comparator, logNumber, tables } = manifestIn(name, bytes)
   if (comparator !== 'leveldb.BytewiseComparator' || logNumber === undefined) {
     throw new LevelFormatError(`${name} is incomplete`)
@@ -123,16 +124,12 @@ async function doubtInLogs(
   directory: string,
   { names, from }: { readonly names: ReadonlySet<string>; readonly from: number },
 ): Promise<string | undefined> {
-  const logs = [...names]
-    .filter((name) => name.endsWith('.log'))
-    .map((name) => ({ name, number: Number.parseInt(name, 10) }))
-    .filter(({ number }) => number >= from)
-    .sort((one, other) => one.number - other.number)
+  const logs = logsIn(names, from)
   if (logs[0]?.number !== from) return `log ${from} is missing`
   let before: LogNumbers
   for (const { name } of logs) {
     try {
-      const numbers = numbersInLog(await readWhole(disk, join(directory, name)))
+      const numbers = numbersInLog(await readFrom(disk, join(directory, name)))
       if (numbers === undefined) continue
       if (before !== undefined && before.to !== numbers.from) return `batches are missing before ${name}`
       before = numbers
@@ -149,57 +146,46 @@ async function checkTables(
   tables: readonly LiveTable[],
   how: FileCheck,
 ): Promise<LevelFiles> {
-  const spare: Spare[] = Array.from({ length: 1 + readAhead }, () => ({ buffer: Buffer.alloc(0) }))
-  const load = (at: number): Promise<LoadedTable> | undefined => {
-    const [table, into] = [tables[at], spare[at % spare.length]]
-    return table && into && loadTable(disk, join(directory, tableFile(table)), into)
+  const spare = [{ buffer: Buffer.alloc(0) }, { buffer: Buffer.alloc(0) }]
+  async function* load() {
+    for (const [at, table] of tables.entries()) {
+      const reading = readFrom(disk, join(directory, tableFile(table)), 0, spare[at % 2])
+      yield { table, read: (await Promise.allSettled([reading]))[0] }
+    }
   }
   let bytes = 0
-  const loading = tables.slice(0, readAhead).map((_, at) => load(at))
-  for (const [at, table] of tables.entries()) {
-    const loaded = await loading.shift()
-    // Reads the next tables while this one is checked.
-    loading.push(load(at + readAhead))
-    try {
-      if (loaded === undefined) continue
-      if (loaded.type === 'failed') {
-        const type = hasCode(loaded.error, 'ENOENT') ? 'damaged' : 'unproven'
-        return { type, why: `${tableFile(table)}: ${reasonOf(loaded.error)}` }
-      }
-      checkTable(loaded.file, table)
-      bytes += loaded.file.length
-      await how.pace?.(bytes)
-    } catch (error) {
-      if (!(error instanceof LevelFormatError)) throw error
-      return { type: 'damaged', why: `${tableFile(table)}: ${error.message}` }
+  for await (const { table, read } of readAhead(load())) {
+    if (read.status === 'rejected') {
+      const type = hasCode(read.reason, 'ENOENT') ? 'damaged' : 'unproven'
+      return { type, why: `${tableFile(table)}: ${reasonOf(read.reason)}` }
     }
+    const fault = faultOf(() => checkTable(read.value, table))
+    if (fault !== undefined) return { type: 'damaged', why: `${tableFile(table)}: ${fault}` }
+    bytes += table.bytes
+    await how.pace?.(bytes)
   }
   return { type: 'whole', bytes }
 }
 
-/** So many tables are read while another one is checked. */
-const readAhead = 2
-
-type Spare = { buffer: Buffer }
-type LoadedTable =
-  { readonly type: 'read'; readonly file: Buffer } | { readonly type: 'failed'; readonly error: unknown }
-
-/** Returns an error instead of rejecting, because the result may not be looked at for long. */
-async function loadTable(disk: Disk, path: string, into: Spare): Promise<LoadedTable> {
-  try {
-    return { type: 'read', file: await readInto(disk, path, into) }
-  } catch (error) {
-    return { type: 'failed', error }
-  }
+/** Reads a file from a position on into the spare buffer, which grows if necessary. Returns a view of it. */
+export function readFrom(
+  disk: Disk,
+  path: string,
+  from = 0,
+  into: { buffer: Buffer } = { buffer: Buffer.alloc(0) },
+): Promise<Buffer> {
+  return withFile(disk, path, async (file) => {
+    const size = (await file.size()) - from
+    if (into.buffer.length < size) into.buffer = Buffer.allocUnsafeSlow(size)
+    return into.buffer.subarray(0, await file.read(from, into.buffer.subarray(0, size)))
+  })
 }
 
-/** Reads the whole file into the spare buffer, which grows if necessary. Returns a view of it. */
-async function readInto(disk: Disk, path: string, into: Spare): Promise<Buffer> {
+/** Opens a file for reading while `use` runs. */
+export async function withFile<T>(disk: Disk, path: string, use: (file: DiskFile) => Promise<T>): Promise<T> {
   const file = await disk.open(path, { access: 'read' })
   try {
-    const size = await file.size()
-    if (into.buffer.length < size) into.buffer = Buffer.allocUnsafeSlow(size)
-    return into.buffer.subarray(0, await file.read(0, into.buffer.subarray(0, size)))
+    return await use(file)
   } finally {
     await file.close()
   }
@@ -207,12 +193,8 @@ async function readInto(disk: Disk, path: string, into: Spare): Promise<Buffer> 
 
 /** Reads the MANIFEST that CURRENT names. Throws `LevelFormatError` if it is not a MANIFEST. */
 export async function manifestOf(disk: Disk, directory: string): Promise<Manifest> {
-  const name = (await readWhole(disk, join(directory, 'CURRENT'))).toString().trimEnd()
-  return readManifest(await readWhole(disk, join(directory, name)))
-}
-
-function readWhole(disk: Disk, path: string): Promise<Buffer> {
-  return readInto(disk, path, { buffer: Buffer.alloc(0) })
+  const name = (await readFrom(disk, join(directory, 'CURRENT'))).toString().trimEnd()
+  return readManifest(await readFrom(disk, join(directory, name)))
 }
 
 /** The reason as the end of a sentence: an error of the disk, or what is wrong with a file. */
