@@ -219,6 +219,27 @@ describe('the source', () => {
     ])
   })
 
+  // Lower a budget when its folder shrinks. To raise one, lower another: the sum stays below the 74,413 lines of version 0.3.0.
+  it('keeps each folder of the server within its budget of lines', () => {
+    const budgets = {
+      raft: 2950,
+      store: 27_100,
+      node: 20_250,
+      service: 6600,
+      budget: 1070,
+      threads: 2000,
+      api: 7700,
+      redis: 6700,
+    }
+    const linesOf = (file: string) => readFileSync(join(source, file), 'utf8').split('\n').length - 1
+    for (const [folder, budget] of Object.entries(budgets)) {
+      const own = files().filter((file) => within(file, 1) === folder)
+      const lines = own.reduce((sum, file) => sum + linesOf(file), 0)
+      expect(lines, `the lines of src/${folder}`).toBeLessThanOrEqual(budget)
+    }
+    expect(Object.values(budgets).reduce((sum, lines) => sum + lines)).toBeLessThan(74_413)
+  })
+
   it('opens every file with a summary comment', () => {
     const silent = files().filter(
       (file) => !/^(#!.*\n)?\/\/ \S/.test(readFileSync(join(source, file), 'utf8')),

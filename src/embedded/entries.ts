@@ -10,7 +10,7 @@ export function keyText(key: Uint8Array): string {
   return decoder.decode(key)
 }
 
-export function headOf({
+export function entryHeadOf({
   key,
   revision,
   contentType,

@@ -50,7 +50,7 @@ import type { Call, Permit } from '../service/permit.ts'
 import { tryReadTransaction } from '../service/read-transaction.ts'
 import type { Service } from '../service/service.ts'
 import { executeSingle } from '../service/single.ts'
-import { headOf, keyText } from './entries.ts'
+import { entryHeadOf, keyText } from './entries.ts'
 import { nodeUndo } from './node-undo.ts'
 import { watchNode } from './node-watch.ts'
 
@@ -160,7 +160,9 @@ export class NodeBackend implements Backend {
       for (let page = await scan.next(); page !== undefined; page = await scan.next()) {
         // Values are copied, because other readers may share their memory.
         for (const item of page)
-          yield values && item.value ? { ...headOf(item), value: new Uint8Array(item.value) } : headOf(item)
+          yield values && item.value
+            ? { ...entryHeadOf(item), value: new Uint8Array(item.value) }
+            : entryHeadOf(item)
       }
     } finally {
       await scan.close()
@@ -190,7 +192,7 @@ export class NodeBackend implements Backend {
       )
       const last = more ? items.at(-1) : undefined
       const entries = items.map((item) =>
-        withValue({ ...headOf(item), ...(item.value && { value: new Uint8Array(item.value) }) }),
+        withValue({ ...entryHeadOf(item), ...(item.value && { value: new Uint8Array(item.value) }) }),
       )
       return { entries, cursor: last && sealCursor(sealed, last.key), revision }
     } finally {
@@ -210,7 +212,7 @@ export class NodeBackend implements Backend {
         for (const item of page)
           yield isPrefixItem(item, range)
             ? { type: 'prefix', prefix: keyText(item.key) }
-            : { type: 'key', ...headOf(item) }
+            : { type: 'key', ...entryHeadOf(item) }
       }
     } finally {
       await scan.close()

@@ -10,7 +10,7 @@ import { formatPosition, isAfter, parsePosition } from '../sdk/watch/position.ts
 import { markLast, progressEvent, RevisionEnds, type StreamEvent } from '../sdk/watch/revision-ends.ts'
 import type { Permit } from '../service/permit.ts'
 import type { Service } from '../service/service.ts'
-import { headOf, keyText } from './entries.ts'
+import { entryHeadOf, keyText } from './entries.ts'
 
 /** The pause before the next try, after the node has stopped or had no leader. */
 const pauseMs = 250
@@ -166,7 +166,7 @@ function eventOf(event: SentEvent): StreamEvent {
   if (event.type !== 'set') return { type: event.type, key, revision, id: formatPosition(event.id), ...stamp }
   const { value, contentType, expires } = event.record
   if (value === undefined) throw new Error('a watch with values came without them')
-  const head = headOf({ key: event.key, contentType, expires, revision })
+  const head = entryHeadOf({ key: event.key, contentType, expires, revision })
   const id = event.id === undefined ? {} : { id: formatPosition(event.id) }
   return withReaders({ type: 'set', ...head, value: new Uint8Array(value), ...id, ...stamp })
 }

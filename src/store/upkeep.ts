@@ -50,7 +50,7 @@ export class Upkeep {
   }
 
   /** See `NextExpiry.takeWrites`. */
-  takeExpiringWrites(): number {
+  takeTtlWriteCount(): number {
     return this.#options.applied.changes.expiries.takeWrites()
   }
 

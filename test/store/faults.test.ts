@@ -412,7 +412,7 @@ describe('a damaged row', () => {
       await expect(testStates.open(survivor)).rejects.toThrow(StateDamagedError)
       tried += 1
     }
-    // Batches, the marks of a clean close and of single versions, the history's header, the first row, stores, tokens, an origin and its
+    // Batches, the marks of a clean close and of single versions, the history's header, the metadata row, stores, tokens, an origin and its
     // outcomes.
     expect(tried).toBe(2 + 2 + 1 + 1 + 2 + 4 + 1 + 1)
   })

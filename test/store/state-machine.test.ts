@@ -204,7 +204,7 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
     expect(machine.state.revision).toBe(3)
   })
 
-  it('refuses in the order of the contract, and a refusal takes no revision', async () => {
+  it('checks token, grant, store, fields, size, then conditions, and a refusal takes no revision', async () => {
     const wrong = { contentType: 'text/plän', conditions: [{ type: 'exists' as const }] }
     const large = 'x'.repeat(17)
     expect(

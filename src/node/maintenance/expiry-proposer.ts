@@ -52,7 +52,7 @@ export class ExpiryProposer extends LeaderUpkeep<UpkeepOptions & { readonly repl
     const { replica } = this.options
     const { machine } = replica
     // Taken on every node, because a new leader must not count the writes of hours.
-    const writes = machine?.upkeep.takeExpiringWrites() ?? 0
+    const writes = machine?.upkeep.takeTtlWriteCount() ?? 0
     if (machine === undefined || !this.leads) return
     const logTime = replica.logTime()
     const { records, tokens } = await machine.upkeep.due(logTime, maxDue)

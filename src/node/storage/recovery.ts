@@ -192,7 +192,7 @@ function check(
   }
 }
 
-/** Returns the first of these states whose first row can be read and which is not known to be damaged. */
+/** Returns the first of these states whose metadata row can be read and which is not known to be damaged. */
 async function readState(options: RecoveryDirectory, names: readonly string[]): Promise<StateFinding> {
   const { disk, directory, openLevel } = options
   await forgetProof(disk, directory)

@@ -196,7 +196,7 @@ export class StateDirectories {
     }
   }
 
-  /** Reads the first row of the newest readable state, for a node that knows nothing else. */
+  /** Reads the metadata row of the newest readable state, for a node that knows nothing else. */
   async salvage(): Promise<{ readonly name: string; readonly meta: Meta } | undefined> {
     const { disk, directory } = this.#options
     for (const name of await this.list()) {

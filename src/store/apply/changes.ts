@@ -114,7 +114,7 @@ export class RecordChanges {
   readonly expiries = new NextExpiry()
   readonly deadRows = new DeadRows()
   readonly #ledger: Ledger
-  readonly #known: ReadContext
+  readonly #readContext: ReadContext
   readonly #feed: ChangeFeed
   readonly #values: StoredValues
   readonly #histories: Histories
@@ -122,14 +122,14 @@ export class RecordChanges {
 
   constructor(options: {
     readonly ledger: Ledger
-    readonly known: ReadContext
+    readonly readContext: ReadContext
     readonly feed: ChangeFeed
     readonly values: StoredValues
     readonly histories: Histories
   }) {
-    this.#pieceRecords = options.known.thresholds.pieceRecords
+    this.#pieceRecords = options.readContext.thresholds.pieceRecords
     this.#ledger = options.ledger
-    this.#known = options.known
+    this.#readContext = options.readContext
     this.#feed = options.feed
     this.#values = options.values
     this.#histories = options.histories
@@ -139,7 +139,7 @@ export class RecordChanges {
   execute(mutations: readonly Mutation[], context: ChangeContext): void {
     this.#takeBudget(mutations, context.revision)
     for (const mutation of mutations) {
-      this.#known.stores.count(mutation.store, countOf(mutation))
+      this.#readContext.stores.count(mutation.store, countOf(mutation))
       if (mutation.before === undefined) this.removeHidden(mutation.location)
       this.#change(mutation, context)
     }
@@ -159,7 +159,7 @@ export class RecordChanges {
     const { overlay } = this.#ledger
     this.#takeBudget(all, revision)
     for (const range of ranges) this.#takeBudgetForRange(range, revision)
-    for (const [store, count] of counts) this.#known.stores.count(store, count)
+    for (const [store, count] of counts) this.#readContext.stores.count(store, count)
     const removal = this.#hide(ranges, context)
     const uncover = overlay.cover((name) => {
       const mutation = byName.get(name)
@@ -196,7 +196,7 @@ export class RecordChanges {
     { revision, time, expiryCutoff }: ChangeContext,
   ): Generator<void, void> | undefined {
     if (ranges.length === 0) return undefined
-    const { stores, tombstones, limits, thresholds, commandVersion } = this.#known
+    const { stores, tombstones, limits, thresholds, commandVersion } = this.#readContext
     for (const { store, keys, bytes } of ranges) stores.count(store, { keys: -keys.length, bytes: -bytes })
     const stamp = { type: 'delete', revision, time, by: this.#feed.author } as const
     const tombstone = { stamp, expiryCutoff, ranges: joined(ranges.map(({ bounds }) => namesOf(bounds))) }
@@ -228,7 +228,7 @@ export class RecordChanges {
 
   /** Removes the row at this place if a tombstone hides it. Returns the size of its value in bytes, or 0. */
   removeHidden(location: RowLocation): number {
-    const { tombstones, stores } = this.#known
+    const { tombstones, stores } = this.#readContext
     if (!isInAny(tombstones.all, location.name)) return 0
     const record = this.#values.record(location)
     const stamp = record && hiding(tombstones.all, location.name, record)?.stamp
@@ -244,7 +244,7 @@ export class RecordChanges {
   removeRow(location: RowLocation, before: PreviousRecord, stamp: ChangeStamp | undefined): void {
     const number = storeOfRecord(location.key)
     // A dropped store is forgotten once it has no keys, which may be before its hidden rows are removed.
-    const store = this.#known.stores.numbered(number)
+    const store = this.#readContext.stores.numbered(number)
     const removal = { location, before, after: undefined }
     if (store !== undefined) this.#moveToWatchLog({ store, ...removal })
     const replaced = this.#write(removal, undefined, stamp !== undefined)
@@ -254,7 +254,7 @@ export class RecordChanges {
   #takeBudgetForRange({ store, keys, historyCost }: DeletedRange, revision: number): void {
     if (this.#histories.room === undefined || !keepsHistory(store)) return
     const { keyBytes } = keys
-    const cost = supports(this.#known.commandVersion, 'exactHistoryCost')
+    const cost = supports(this.#readContext.commandVersion, 'exactHistoryCost')
       ? historyCost
       : estimatedCost(keys.length, { keyBytes, valueBytes: store.bytes - keyBytes })
     this.#histories.takeBudget(store, cost, revision)
@@ -266,7 +266,7 @@ export class RecordChanges {
     for (const { store, location, before, after } of mutations) {
       if (before === undefined || after !== undefined || !keepsHistory(store)) continue
       const keyBytes = keySizeOfRecord(location.key)
-      const cost = supports(this.#known.commandVersion, 'exactHistoryCost')
+      const cost = supports(this.#readContext.commandVersion, 'exactHistoryCost')
         ? costOfDelete(keyBytes, before)
         : estimatedCost(1, { keyBytes, valueBytes: before.size })
       costs.set(store, (costs.get(store) ?? 0) + cost)
@@ -275,7 +275,7 @@ export class RecordChanges {
   }
 
   *#publishRange({ store, keys }: DeletedRange, context: ChangeContext): Generator<void, void> {
-    const { leases } = this.#known
+    const { leases } = this.#readContext
     let count = 0
     for (const key of keys) {
       if (leases.total.keys > 0) leases.track(rowName(key), undefined)
@@ -299,8 +299,8 @@ export class RecordChanges {
     const isChange = isOpen(store) && after?.revision !== before?.revision
     const isKept = isChange && this.#histories.keeps(store, context.revision)
     this.#moveToWatchLog(mutation)
-    this.#known.leases.track(name, after)
-    if (after !== undefined) this.#known.tombstones.wrote(name)
+    this.#readContext.leases.track(name, after)
+    if (after !== undefined) this.#readContext.tombstones.wrote(name)
     const row = rowOf(mutation)
     const replaced = this.#write(mutation, row, isKept)
     if (rows.has(name)) rows.set(name, row)

@@ -19,7 +19,7 @@ export type CommandState = ReadContext & {
   readonly histories: Histories
   readonly clientOutcomes: ClientOutcomeTable
   readonly feed: ChangeFeed
-  /** Called after each change of tokens, because the first row cannot pause for the rows of very many. */
+  /** Called after each change of tokens, because the metadata row cannot pause for the rows of very many. */
   writeTokens(): void
 }
 

@@ -52,7 +52,7 @@ export function* decideEffects(command: EffectsCommand, { state, step, found, to
 /** Fills `leased`. */
 function* findConflict(
   command: EffectsCommand,
-  { token: { principal }, state: known, found, rows }: EffectsContext,
+  { token: { principal }, state: readContext, found, rows }: EffectsContext,
   leased: KeptLeases | undefined,
 ): Generator<void, Outcome | undefined> {
   const listings = found.ranges.values()
@@ -64,9 +64,9 @@ function* findConflict(
       continue
     }
     const { name } = rowAt(rows, at++)
-    const present = live(recordIn(found, name), known)
+    const present = live(recordIn(found, name), readContext)
     if (!holds(expected, present)) return { type: 'conflict', key: Buffer.from(expected.key) }
-    const lease = leased && expected.type !== 'exists' ? known.leases.leaseOf(name) : undefined
+    const lease = leased && expected.type !== 'exists' ? readContext.leases.leaseOf(name) : undefined
     if (lease !== undefined) leased?.set(name, lease)
     if (at % piece.keys === 0 || (expected.type === 'content' && expected.size > piece.largeBytes)) yield
   }
@@ -79,13 +79,13 @@ function* decideWrites(
   store: OpenStore,
   leased: KeptLeases | undefined,
 ): Deciding {
-  const { state: known, found, rows } = context
-  const limits = { store: store.definition, valueBytes: known.valueBytes }
+  const { state: readContext, found, rows } = context
+  const limits = { store: store.definition, valueBytes: readContext.valueBytes }
   let at = command.expected.length - countOfType(command.expected, 'listing')
   /** By row name, the last write of the earlier steps. */
   const written = command.steps.length > 1 ? new Map<string, Mutation>() : undefined
   const steps: Changes[] = []
-  let { revision } = known
+  let { revision } = readContext
   for (const step of command.steps) {
     revision += 1
     const changes: Mutation[] = []
@@ -107,7 +107,7 @@ function* decideWrites(
           value,
           contentType,
           revision,
-          createdRevision: live(before, known)?.createdRevision ?? revision,
+          createdRevision: live(before, readContext)?.createdRevision ?? revision,
           expires,
           lease: expires === undefined ? leased?.get(location.name) : undefined,
         }
@@ -122,14 +122,14 @@ function* decideWrites(
     steps.push({ mutations: changes, byName })
   }
   const all = steps.length > 1 ? steps.flatMap(({ mutations }) => mutations) : (steps[0]?.mutations ?? [])
-  const exceeded = refuseGrowth(all, known)
+  const exceeded = refuseGrowth(all, readContext)
   if (exceeded !== undefined) return { outcome: exceeded }
   const outcome = {
     type: 'committed',
     revision: steps.length > 0 ? revision : 0,
     reply: command.reply,
   } as const
-  return steps.length === 0 ? { outcome } : { outcome, revision: known.revision + 1, steps }
+  return steps.length === 0 ? { outcome } : { outcome, revision: readContext.revision + 1, steps }
 }
 
 function rowAt(rows: readonly RowLocation[], at: number): RowLocation {

@@ -20,13 +20,13 @@ const noRanges: readonly DeletedRange[] = []
 /** Takes all changes of one command, in order, before any is executed. Its `ranges` have no leased key. */
 export function refuseGrowth(
   mutations: readonly Mutation[],
-  known: ReadContext,
+  readContext: ReadContext,
   ranges: readonly DeletedRange[] = noRanges,
 ): Refused | undefined {
   if (!mutations.some(isLimited)) return undefined
-  const refusal = refuseByStores(mutations, known, ranges)
+  const refusal = refuseByStores(mutations, readContext, ranges)
   // Only an attached key makes a count of leases grow.
-  return refusal ?? (mutations.some(isLeased) ? refuseByLeases(mutations, known) : undefined)
+  return refusal ?? (mutations.some(isLeased) ? refuseByLeases(mutations, readContext) : undefined)
 }
 
 export function refuseNewLease(team: string, { leases, limits }: ReadContext): Refused | undefined {
@@ -47,22 +47,22 @@ function isLeased({ after }: Mutation): boolean {
 
 function refuseByStores(
   mutations: readonly Mutation[],
-  known: ReadContext,
+  readContext: ReadContext,
   ranges: readonly DeletedRange[],
 ): Refused | undefined {
   const only = mutations.length === 1 ? mutations[0] : undefined
-  if (only !== undefined) return refuseByStore(only.store, mutations, known, ranges)
+  if (only !== undefined) return refuseByStore(only.store, mutations, readContext, ranges)
   const byStore = [...Map.groupBy(mutations, ({ store }) => store)]
   let refusal: Refused | undefined
   for (const [store, own] of byStore.sort(([left], [right]) => left.number - right.number))
-    refusal ??= refuseByStore(store, own, known, ranges)
+    refusal ??= refuseByStore(store, own, readContext, ranges)
   return refusal
 }
 
 function refuseByStore(
   store: OpenStore,
   mutations: readonly Mutation[],
-  known: ReadContext,
+  readContext: ReadContext,
   ranges: readonly DeletedRange[],
 ): Refused | undefined {
   let keys = 0
@@ -72,7 +72,7 @@ function refuseByStore(
     keys -= range.keys.length
     bytes -= range.bytes
   }
-  let onlyLocks = supports(known.commandVersion, 'lockAllowance')
+  let onlyLocks = supports(readContext.commandVersion, 'lockAllowance')
   for (const mutation of mutations) {
     const count = countOf(mutation)
     keys += count.keys
@@ -81,7 +81,7 @@ function refuseByStore(
   }
   const { maxKeys = Number.POSITIVE_INFINITY, maxBytes = Number.POSITIVE_INFINITY } = store.definition
   // The job that frees space in a full store must get its lock first.
-  const allowance = onlyLocks ? lockAllowance(store, known.limits) : { keys: 0, bytes: 0 }
+  const allowance = onlyLocks ? lockAllowance(store, readContext.limits) : { keys: 0, bytes: 0 }
   if (keys > 0 && store.keys + keys > maxKeys + allowance.keys) return exceeded('maxKeys', maxKeys)
   if (bytes > 0 && store.bytes + bytes > maxBytes + allowance.bytes) return exceeded('maxBytes', maxBytes)
   return undefined

@@ -14,12 +14,12 @@ import { countWhile, type RecordRange } from '../rows/record-range.ts'
 import { isRecord, keySizeOfRecord } from '../rows/rows.ts'
 import { boundsOf, contains, joined, type NameRange, namesOf } from '../rows/tombstone.ts'
 import type { ReadContext } from './steps.ts'
-import { headOf } from './stored-values.ts'
+import { checkedHeadOf } from './stored-values.ts'
 
 type ReadAheadOptions = {
   readonly level: StateLevel
   readonly overlay: Pick<Overlay, 'observe' | 'within'>
-  readonly known: ReadContext
+  readonly readContext: ReadContext
   readonly guard: StateGuard
   readonly clock: Clock
 }
@@ -68,10 +68,10 @@ export class ReadAhead {
 
   /** Reads as many records as one command may delete. Calls `onLarge` once they are enough for a tombstone, and drops them otherwise. */
   async read(ranges: readonly NameRange[], onLarge: () => void = () => undefined): Promise<void> {
-    const { overlay, known, clock } = this.#options
+    const { overlay, readContext, clock } = this.#options
     const all = joined(ranges)
     const note = (name: string): void => {
-      if (contains(all, name) && reading.changed.add(name).size > known.thresholds.changedAhead)
+      if (contains(all, name) && reading.changed.add(name).size > readContext.thresholds.changedAhead)
         this.#drop(reading)
     }
     const unobserve = overlay.observe(note)
@@ -82,7 +82,7 @@ export class ReadAhead {
     // The guard has ended the state if it is damaged. After any other error apply reads the range itself.
     reading.parts = this.#read(reading, onLarge).catch(() => [])
     const count = (await reading.parts).reduce((sum, { records }) => sum + records.length, 0)
-    if (count <= known.limits.smallRangeKeys) this.#drop(reading)
+    if (count <= readContext.limits.smallRangeKeys) this.#drop(reading)
   }
 
   /** Hands over what was read for a command with this range. No command may be applied while the result is used. */
@@ -99,8 +99,8 @@ export class ReadAhead {
       const part = parts.find((one) => one.from <= from && from < one.to)
       if (part === undefined) return { listed: [], rest: [bounds] }
       const rest = part.to < to ? [boundsOf({ from: part.to, to })] : []
-      const known = { from, to: rest.length > 0 ? part.to : to }
-      return { listed: merged(within(part.records, known), within(changed, known)), rest }
+      const covered = { from, to: rest.length > 0 ? part.to : to }
+      return { listed: merged(within(part.records, covered), within(changed, covered)), rest }
     }
   }
 
@@ -117,19 +117,21 @@ export class ReadAhead {
   }
 
   async #read(reading: Reading, onLarge: () => void): Promise<readonly Part[]> {
-    const { level, known, guard, clock } = this.#options
-    const { smallRangeKeys, rangeKeys, rangeKeyBytes } = known.limits
+    const { level, readContext, guard, clock } = this.#options
+    const { smallRangeKeys, rangeKeys, rangeKeyBytes } = readContext.limits
     const slice = new TimeSlice(clock)
     const parts: Part[] = []
     let [count, keyBytes] = [0, 0]
-    for (const bounds of reading.ranges.flatMap((range) => known.tombstones.partsToRead(boundsOf(range)))) {
+    for (const bounds of reading.ranges.flatMap((range) =>
+      readContext.tombstones.partsToRead(boundsOf(range)),
+    )) {
       const part = { ...namesOf(bounds), records: [] as ListedRecord[] }
       parts.push(part)
       const isWhole = await guard.usable(async () => {
         for await (const page of storedWithin({ level, overlay: { within: () => [] } }, [bounds])) {
           for (const { key, value } of page) {
             const isWanted = this.#readings.has(reading) && count <= rangeKeys && keyBytes <= rangeKeyBytes
-            const head = isWanted && isRecord(key) ? headOf(key, value) : undefined
+            const head = isWanted && isRecord(key) ? checkedHeadOf(key, value) : undefined
             if (head === undefined) {
               part.to = rowName(key)
               return false

@@ -22,12 +22,12 @@ import type { PreviousRecord } from './changes.ts'
 import { KeyList } from './key-list.ts'
 import type { HeadsAhead, ReadAhead } from './read-ahead.ts'
 import type { ReadContext } from './steps.ts'
-import { FetchedRecord, headOf, type StoredValues } from './stored-values.ts'
+import { checkedHeadOf, FetchedRecord, type StoredValues } from './stored-values.ts'
 
 export type RecordSource = {
   readonly level: StateLevel
   readonly overlay: Pick<Overlay, 'get' | 'within'>
-  readonly known: ReadContext
+  readonly readContext: ReadContext
   readonly slowReads: SlowReadDetector
   /** Whether the watch log takes over the row of this record when the record is removed. Then the row is kept if it fits. */
   readonly keepsRow: (record: KeptRecord) => boolean
@@ -92,10 +92,10 @@ function keysPerRead({ valueBytes, thresholds: { readKeys, readBytes } }: ReadCo
 /** Returns the pointer into a value file instead of its row if `follows` says no. */
 export async function readRows(
   keys: readonly Buffer[],
-  source: Pick<RecordSource, 'level' | 'known' | 'slowReads'>,
+  source: Pick<RecordSource, 'level' | 'readContext' | 'slowReads'>,
   follows: Follows = () => true,
 ): Promise<readonly StoredRow[]> {
-  const warm = keys.length > source.known.thresholds.warmReadKeys ? [] : readWarm(keys, source, follows)
+  const warm = keys.length > source.readContext.thresholds.warmReadKeys ? [] : readWarm(keys, source, follows)
   if (warm.length === keys.length) return warm
   return warm.concat(await readRest(keys.slice(warm.length), source, follows))
 }
@@ -105,13 +105,13 @@ type StoredRow = Uint8Array | undefined
 /** Reads the first rows on the event loop, as long as that is fast, they are small, and none must be read from a value file. */
 function readWarm(
   keys: readonly Buffer[],
-  { level, known, slowReads }: Pick<RecordSource, 'level' | 'known' | 'slowReads'>,
+  { level, readContext, slowReads }: Pick<RecordSource, 'level' | 'readContext' | 'slowReads'>,
   follows: Follows,
 ): StoredRow[] {
   const rows: StoredRow[] = []
   let bytes = 0
   for (const key of keys) {
-    if (slowReads.isCold || bytes > known.thresholds.eagerValueBytes) break
+    if (slowReads.isCold || bytes > readContext.thresholds.eagerValueBytes) break
     const row = slowReads.read(() => (level.stored ?? level).getSync(key))
     if (row !== undefined && isPointer(row) && follows(key, row)) break
     bytes += row?.length ?? 0
@@ -122,10 +122,10 @@ function readWarm(
 
 async function readRest(
   keys: Buffer[],
-  { level, known }: Pick<RecordSource, 'level' | 'known'>,
+  { level, readContext }: Pick<RecordSource, 'level' | 'readContext'>,
   follows: Follows,
 ): Promise<readonly StoredRow[]> {
-  if (level.lock.isFree || keys.length > known.thresholds.syncReadKeys)
+  if (level.lock.isFree || keys.length > readContext.thresholds.syncReadKeys)
     return level.lock.read(() => level.getSome?.(keys, follows) ?? level.getMany(keys))
   return keys.map((key) => {
     const row = (level.stored ?? level).getSync(key)
@@ -156,9 +156,9 @@ export class RecordFetch {
 
   /** Adds these records to `records`. Their values cannot be read yet. */
   async heads(locations: Iterable<RowLocation>): Promise<void> {
-    const { overlay, known } = this.#source
+    const { overlay, readContext } = this.#source
     // The first released version wrote large values into LevelDB itself, so a head may come with its value.
-    const count = keysPerRead(known)
+    const count = keysPerRead(readContext)
     const missing: RowLocation[] = []
     const readMissing = async (): Promise<void> => {
       const some = missing.splice(0)
@@ -167,7 +167,7 @@ export class RecordFetch {
       for (const [at, location] of some.entries()) {
         const row = rows[at]
         if (row === undefined) continue
-        const head = headOf(location.key, row)
+        const head = checkedHeadOf(location.key, row)
         if (head === undefined) await this.#addWhole(location)
         else this.#add(location, head, row)
         if (this.#slice.isOverAfter(row.length)) await this.#slice.pause()
@@ -200,7 +200,7 @@ export class RecordFetch {
    * when they are used, so a command that is refused does not pay for them. An undefined location is only a chance to pause.
    */
   async prefetch(locations: Iterable<RowLocation | undefined>, maxBytes: number): Promise<void> {
-    const { thresholds } = this.#source.known
+    const { thresholds } = this.#source.readContext
     const wanted = new Map<FetchedRecord, RowLocation>()
     let wantedBytes = 0
     const readWanted = async (): Promise<void> => {
@@ -219,7 +219,7 @@ export class RecordFetch {
       if (this.#slice.isOverAfter(0)) await this.#slice.pause()
       if (location === undefined) continue
       const record = this.records.get(location.name)
-      if (record === undefined || record.known !== undefined || wanted.has(record)) continue
+      if (record === undefined || record.rowOrHash !== undefined || wanted.has(record)) continue
       if (record.size > left || (record.hash !== undefined && !record.isReadable)) continue
       left -= record.size
       wanted.set(record, location)
@@ -239,7 +239,7 @@ export class RecordFetch {
     limit: RangeLimit,
     needsHead: (name: string) => boolean = () => false,
   ): Promise<void> {
-    const { expiryCutoff, thresholds } = this.#source.known
+    const { expiryCutoff, thresholds } = this.#source.readContext
     this.#ahead ??= await this.#source.readAhead.take(ranges[0]?.[1])
     const source = this.#narrowedTo(ranges.flatMap(([, bounds]) => bounds ?? []))
     const seen = ranges.length > 1 ? new Set<string>() : undefined
@@ -281,7 +281,7 @@ export class RecordFetch {
 
   /** Reads the next rows of the oldest tombstone into `hidden`. Records that it does not hide count too, because they may be any number. */
   async nextHidden(): Promise<void> {
-    const { tombstones, limits } = this.#source.known
+    const { tombstones, limits } = this.#source.readContext
     const [oldest] = tombstones.all
     if (oldest === undefined) return
     const { collectedTo = '' } = tombstones.meta
@@ -311,7 +311,7 @@ export class RecordFetch {
 
   /** Like `#eachHead`, without hidden records. A command may name one range a thousand times, so it reads no long run of them twice. */
   async #eachVisible(source: RowSource, bounds: RecordRange, take: Visit): Promise<boolean> {
-    const { tombstones } = this.#source.known
+    const { tombstones } = this.#source.readContext
     const runs = [...(this.#hiddenRuns ?? [])]
     const parts =
       this.#hiddenRuns === undefined
@@ -346,7 +346,7 @@ export class RecordFetch {
       }
       for await (const page of storedWithin(source, rest)) {
         for (const { key, value: stored } of page) {
-          const head = headOf(key, stored)
+          const head = checkedHeadOf(key, stored)
           const row = head === undefined ? await this.#readWhole(key) : stored
           if (!take({ key, name: rowName(key) }, head ?? new RecordView(row), row)) return false
           if (this.#slice.isOverAfter(key.length + row.length)) await this.#slice.pause()
@@ -377,7 +377,7 @@ export class RecordFetch {
 
   /** `stored` is the checked row, or the pointer to it. */
   #add(location: RowLocation, head: RecordHead, stored: Uint8Array): void {
-    if (hiding(this.#source.known.tombstones.all, location.name, head) !== undefined) return
+    if (hiding(this.#source.readContext.tombstones.all, location.name, head) !== undefined) return
     const record = new FetchedRecord(location, head, stored, this.#source.values)
     this.records.set(location.name, record)
     if (!isPointer(stored)) this.#keep(record, location.key, stored, this.#asked.has(location.name))
@@ -388,6 +388,6 @@ export class RecordFetch {
     const { keepsRow, values } = this.#source
     const isHeld = (mayBeRead || keepsRow(record)) && values.fits(row.length, this.#heldBytes)
     if (isHeld) this.#heldBytes += row.length
-    record.known = isHeld ? row : hashRow(key, row)
+    record.rowOrHash = isHeld ? row : hashRow(key, row)
   }
 }

@@ -97,11 +97,11 @@ export function clientOf(token: Token, { commandVersion }: ReadContext): Client 
 /** The places of the records that effects name, in the order of `keysOfEffects`. There are none if the store does not exist. */
 export function* rowsOfEffects(
   command: EffectsCommand,
-  known: ReadContext,
+  readContext: ReadContext,
 ): Generator<NonNullable<CommandStep['row']>, void> {
   const { store, token } = command
   for (const key of keysOfEffects(command)) {
-    const row = locate({ store, key }, token, known)
+    const row = locate({ store, key }, token, readContext)
     if (row === undefined) return
     yield row
   }
@@ -129,10 +129,10 @@ function sizeOf(row: Uint8Array | undefined): number {
  */
 export function* commandGroups(
   entries: readonly Entry[],
-  known: ReadContext,
+  readContext: ReadContext,
   bound: FetchBound = new FetchBound(),
 ): Generator<readonly Step[], void> {
-  const { stores, valueBytes, thresholds } = known
+  const { stores, valueBytes, thresholds } = readContext
   let steps: Step[] = []
   let keys = 0
   let bytes = 0
@@ -147,14 +147,14 @@ export function* commandGroups(
     const reader = entry.type === 'commands' ? new EntryReader(entry.data) : undefined
     steps.push({ type: 'begin', entry, time: reader?.time })
     // A renewal in this group may still save the lease, so the group is applied first.
-    if (known.leases.hasDue(reader?.time ?? 0)) {
+    if (readContext.leases.hasDue(reader?.time ?? 0)) {
       yield cut()
-      yield* leaseEnds(entry, known)
+      yield* leaseEnds(entry, readContext)
     }
     for (let batch = reader?.nextBatch(); reader && batch; batch = reader.nextBatch()) {
       steps.push({ type: 'origin', batch })
       while (reader.nextCommand()) {
-        const step = commandStep(reader, batch, entry.index, known)
+        const step = commandStep(reader, batch, entry.index, readContext)
         const maxBytes = Math.min(bound.bytes, thresholds.groupBytes)
         // If everything that is stored is smaller than the bound, no choice of keys can exceed it.
         const max = stores.bytes > maxBytes ? largest(step, valueBytes) : 0
@@ -163,10 +163,11 @@ export function* commandGroups(
         steps.push(step)
         keys += (step.rows?.length || 1) + (step.memory === undefined ? 0 : 1)
         bytes += max
-        const changesRules = step.version > known.commandVersion && supports(step.version, 'versionedRules')
+        const changesRules =
+          step.version > readContext.commandVersion && supports(step.version, 'versionedRules')
         if (step.needsOwnFetch || changesRules || rowOf(step.command.type).endsGroup) {
           yield cut()
-          if (step.command.type === 'revokeLease') yield* leaseEnds(entry, known)
+          if (step.command.type === 'revokeLease') yield* leaseEnds(entry, readContext)
         }
       }
     }
@@ -208,7 +209,7 @@ function commandStep(
   { data, number, start, end }: EntryReader,
   { peer, boot }: Omit<CommandId, 'number'>,
   index: number,
-  known: ReadContext,
+  readContext: ReadContext,
 ): CommandStep {
   const command = decodeLogged(data, start, end)
   return {
@@ -219,10 +220,12 @@ function commandStep(
     command,
     needsOwnFetch: rowOf(command.type).needsOwnFetch(command),
     size: end - start,
-    row: isKeyed(command) ? locate(command, command.token, known) : undefined,
+    row: isKeyed(command) ? locate(command, command.token, readContext) : undefined,
     rows:
-      command.type === 'effects' && isSmallEffects(command) ? [...rowsOfEffects(command, known)] : undefined,
-    memory: memoryOf(command, known),
+      command.type === 'effects' && isSmallEffects(command)
+        ? [...rowsOfEffects(command, readContext)]
+        : undefined,
+    memory: memoryOf(command, readContext),
   }
 }
 

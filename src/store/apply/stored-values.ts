@@ -42,7 +42,7 @@ type TouchedFields = Pick<StoredRecord, 'revision' | 'expires' | 'leased'>
 type Origin = (revision: number) => Uint8Array
 
 /** Checks a record or the pointer to one. Undefined for a pointer of an earlier version, which has no head. */
-export function headOf(key: Buffer, stored: Uint8Array): RecordHead | undefined {
+export function checkedHeadOf(key: Buffer, stored: Uint8Array): RecordHead | undefined {
   return isPointer(stored) ? headBehind(key, stored) : new RecordView(checkRecord(key, stored))
 }
 
@@ -57,7 +57,7 @@ export class FetchedRecord {
   /** This must not depend on the watch log or the memory of this node, because every member must decide alike. */
   isReadable = false
   /** The row, or its hash if the row was read and is not kept. */
-  known: Uint8Array | RowHash | undefined
+  rowOrHash: Uint8Array | RowHash | undefined
   /** From its pointer. With it the record can be replaced without being read. */
   readonly hash: RowHash | undefined
   readonly #location: RowLocation
@@ -78,14 +78,16 @@ export class FetchedRecord {
 
   get value(): Uint8Array | undefined {
     if (!this.isReadable) return undefined
-    const { known } = this
-    return readRecord(known instanceof Uint8Array ? known : this.#values.row(this.#location, this.revision))
-      .value
+    const { rowOrHash } = this
+    return readRecord(
+      rowOrHash instanceof Uint8Array ? rowOrHash : this.#values.row(this.#location, this.revision),
+    ).value
   }
 
   get row(): Uint8Array | RowHash {
-    this.known ??= this.hash ?? hashRow(this.#location.key, this.#values.row(this.#location, this.revision))
-    return this.known
+    this.rowOrHash ??=
+      this.hash ?? hashRow(this.#location.key, this.#values.row(this.#location, this.revision))
+    return this.rowOrHash
   }
 }
 

@@ -70,12 +70,12 @@ function grants(principal: Principal, conditions: readonly TransactionCondition[
 /** Whether the branch `then` is taken. `records` has the records of the conditions. */
 export function conditionsHold(
   transaction: Transaction,
-  known: ReadContext,
+  readContext: ReadContext,
   records: FetchedRecords['records'],
 ): boolean {
   return transaction.if.every((condition) => {
-    const location = locate(condition, transaction.token, known)
-    return holds(condition, live(location && records.get(location.name), known))
+    const location = locate(condition, transaction.token, readContext)
+    return holds(condition, live(location && records.get(location.name), readContext))
   })
 }
 
@@ -139,18 +139,18 @@ class TransactionView {
   take(operation: KeyOperation, revision: number): OperationResult | Refusal {
     const located = this.locate(operation)
     if (located === undefined) return { type: 'refused', code: 'no-such-store' }
-    const { state: known, step, token } = this.#context
-    const { valueBytes, commandVersion, logTime: time } = known
+    const { state: readContext, step, token } = this.#context
+    const { valueBytes, commandVersion, logTime: time } = readContext
     const invalid =
       refuseContent(operation, { store: located.store.definition, valueBytes, version: step.version }) ??
-      refuseLease(operation, token, known.leases)
+      refuseLease(operation, token, readContext.leases)
     if (invalid !== undefined) return invalid
     const staged = this.#staged.get(located.name)
     const context = {
       store: located.store.definition,
       valueBytes,
       present: this.#at(located.name),
-      lease: staged === undefined ? known.leases.leaseOf(located.name) : staged.after?.lease,
+      lease: staged === undefined ? readContext.leases.leaseOf(located.name) : staged.after?.lease,
       revision,
       time,
       commandVersion,

@@ -37,7 +37,7 @@ export class RowSum {
 }
 
 /**
- * The only way by which replicated rows change, so that no table can be forgotten in the digest. The first row is the exception, because it
+ * The only way by which replicated rows change, so that no table can be forgotten in the digest. The metadata row is the exception, because it
  * holds the sum.
  */
 export class Ledger {

@@ -18,7 +18,7 @@ import type { Overlay, Row } from './overlay.ts'
 const batchSlots = 32_768
 
 /**
- * The rows of a batch that are not in the overlay: the first row, which says up to which entry the batch brings the state, and local rows
+ * The rows of a batch that are not in the overlay: the metadata row, which says up to which entry the batch brings the state, and local rows
  * of this node.
  */
 export type CapturedRows = { readonly lastApplied: number; readonly meta: Row; readonly own: readonly Row[] }

@@ -48,7 +48,7 @@ export async function planPurge(
   const purged: SealedRow[] = []
   const erased = new Set<Chunk>()
   const slice = new TimeSlice(source.clock)
-  const { historyStepChanges, historyStepBytes } = source.known.limits
+  const { historyStepChanges, historyStepBytes } = source.readContext.limits
   let [count, keyBytes, next] = [0, 0, 0]
   for await (const { row, place, ...change } of reader.changes(after)) {
     const { before } = change

@@ -27,7 +27,7 @@ export type EditSource = {
   readonly level: StateLevel
   readonly overlay: Pick<Overlay, 'get' | 'within'>
   readonly histories: Histories
-  readonly known: { readonly limits: Limits }
+  readonly readContext: { readonly limits: Limits }
   readonly clock: Clock
 }
 
@@ -43,7 +43,7 @@ export async function planTrim(
   const header = source.histories.header(store)
   if (header?.oldest === undefined) return undefined
   const target = source.histories.trimTarget(header, maxBytes)
-  const { historyStepChanges, historyStepBytes } = source.known.limits
+  const { historyStepChanges, historyStepBytes } = source.readContext.limits
   const removed: ObsoleteRow[] = []
   const references: ObsoleteRow[] = []
   let [changes, readBytes, leftBytes] = [0, 0, header.bytes]

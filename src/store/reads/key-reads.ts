@@ -19,7 +19,7 @@ import { hiding, type Tombstone } from '../rows/tombstone.ts'
 import type { StoreTable } from '../tables/stores.ts'
 import type { TombstoneTable } from '../tables/tombstones.ts'
 import { isPointer, sizeBehind } from '../values/value-pointer.ts'
-import { headOf, itemOf, withoutValue } from './list.ts'
+import { itemHeadOf, itemOf, withoutValue } from './list.ts'
 
 export type KeyReadsOptions = {
   readonly level: StateLevel
@@ -180,7 +180,7 @@ export class KeyReads {
     const stored = this.#slowReads.read(() => (level.stored ?? level).getSync(row.key))
     if (stored === undefined) return undefined
     if (isPointer(stored)) {
-      const head = sizeBehind(stored) > maxBytes ? headOf(part, row.key, stored) : undefined
+      const head = sizeBehind(stored) > maxBytes ? itemHeadOf(part, row.key, stored) : undefined
       return head !== undefined && head.size > maxBytes ? head : this.#readSync(part, row)
     }
     const item = itemOf(part, row.key, stored)
@@ -199,7 +199,7 @@ export class KeyReads {
     let left = maxBytes
     const follow = async (key: Uint8Array, row: Uint8Array | undefined): Promise<LimitedItem | undefined> => {
       if (row === undefined || !isPointer(row)) return row && itemOf(part, key, row)
-      const head = headOf(part, key, row)
+      const head = itemHeadOf(part, key, row)
       if (head !== undefined && (head.size > left || isExpired(head, by))) return head
       const read = () => level.get(key).then((whole) => whole && itemOf(part, key, whole))
       if (head === undefined && sizeBehind(row) > left) {

@@ -93,7 +93,7 @@ export async function readPage(
       /** The common prefix of the last row, if it is in the page. */
       let listed: Buffer | undefined
       for (const [rowKey, row] of read) {
-        const found: LimitedItem = headOf(part, rowKey, row) ?? itemOf(part, rowKey, row)
+        const found: LimitedItem = itemHeadOf(part, rowKey, row) ?? itemOf(part, rowKey, row)
         const prefix = commonPrefix(found.key, query)
         if (prefix !== undefined && listed?.equals(prefix)) continue
         listed = undefined
@@ -144,7 +144,7 @@ function pointerFilter(part: KeyPrefix, query: PageQuery, isHidden: IsHidden) {
 }
 
 /** Undefined unless the row is a pointer that has the head of its record. */
-export function headOf({ prefix }: KeyPrefix, rowKey: Uint8Array, row: Uint8Array): ItemHead | undefined {
+export function itemHeadOf({ prefix }: KeyPrefix, rowKey: Uint8Array, row: Uint8Array): ItemHead | undefined {
   const head = isPointer(row) ? headBehind(rowKey, row) : undefined
   return head && { key: keyOfRecord(rowKey).subarray(prefix.length), ...head }
 }

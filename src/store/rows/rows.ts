@@ -298,7 +298,7 @@ export function tokenKey(hash: string): Buffer {
   return encode(text('utf8'), hash, [tables.tokens])
 }
 
-/** Covers this first row by its content, and all other rows by their sum. */
+/** Covers this metadata row by its content, and all other rows by their sum. */
 export function digestOf(meta: Meta): Digest {
   return {
     index: meta.lastApplied,

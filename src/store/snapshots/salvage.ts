@@ -57,7 +57,7 @@ export type Survey = {
 /** The copy is written in batches of about so many bytes. */
 const batchBytes = 1024 * 1024
 
-/** Reads all rows. Returns undefined if no version of the first row is left, because then nothing says which entries the state has applied. */
+/** Reads all rows. Returns undefined if no version of the metadata row is left, because then nothing says which entries the state has applied. */
 export async function surveyState(
   source: SalvageSource,
   onLoss: (loss: Loss) => void,
@@ -150,7 +150,7 @@ async function* readableRows(
         continue
       }
       onLoss({ type: 'row', key })
-      // An older value of a key or token would be wrong. But all keys need the first row, and the name of their store.
+      // An older value of a key or token would be wrong. But all keys need the metadata row, and the name of their store.
       const older = previous && (await checked(key, previous, files))
       if (older !== undefined && ['meta', 'stores'].includes(tableOf(key))) yield { key, value: older }
     }

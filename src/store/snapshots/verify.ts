@@ -178,13 +178,13 @@ export class Sweep {
   bytes = 0
 
   add(key: Uint8Array, value: Uint8Array): void {
-    // The first row is left out, because it holds the sum of the others.
+    // The metadata row is left out, because it holds the sum of the others.
     if (this.#rows > 0) this.#sum.add(hashRow(sealedKey(key), value))
     this.#rows += 1
     this.bytes += key.length + value.length
   }
 
-  /** Throws `StateDamagedError` unless the sum of the rows is the one in their first row, `meta`. */
+  /** Throws `StateDamagedError` unless the sum of the rows is the one in their metadata row, `meta`. */
   hold(meta: Meta): VerifiedState {
     const { hex } = this.#sum
     if (hex !== meta.sum) {
@@ -196,7 +196,7 @@ export class Sweep {
   }
 }
 
-/** Reads the first row. */
+/** Reads the metadata row. */
 export async function readMeta(rows: Rows): Promise<Meta> {
   const row = await rows.get(metaKey)
   if (row === undefined) throw corrupt('its first row is missing')

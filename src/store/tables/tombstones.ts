@@ -40,7 +40,7 @@ export class TombstoneTable {
     return this.#all
   }
 
-  /** Its part of the first row. */
+  /** Its part of the metadata row. */
   get meta(): Pick<Meta, 'tombstones' | 'collectedTo'> {
     const revisions = this.#all.map(({ stamp }) => stamp.revision)
     return { tombstones: revisions.length === 0 ? undefined : revisions, collectedTo: this.#collectedTo }
@@ -105,7 +105,7 @@ export class TombstoneTable {
   }
 }
 
-/** The tombstones of the state with this first row, oldest first. Those in `loaded` need not be read. */
+/** The tombstones of the state with this metadata row, oldest first. Those in `loaded` need not be read. */
 export async function readTombstones(
   rows: Pick<Rows, 'get'>,
   meta: Meta,

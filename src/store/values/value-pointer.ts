@@ -140,11 +140,11 @@ export function sizeBehind(pointer: Uint8Array): number {
 }
 
 /** The first `headSize` bytes of the row that the pointer stands for. */
-export function headOf(pointer: Uint8Array): Buffer {
+export function headBytesOf(pointer: Uint8Array): Buffer {
   return firstBytesOf(pointer).subarray(0, headSize)
 }
 
 /** Whether the pointer stands for this row. Both must belong to the same record. */
 export function pointsTo(pointer: Uint8Array, row: Uint8Array): boolean {
-  return sizeBehind(pointer) === row.length && headOf(pointer).equals(row.subarray(0, headSize))
+  return sizeBehind(pointer) === row.length && headBytesOf(pointer).equals(row.subarray(0, headSize))
 }

@@ -48,7 +48,7 @@ async function damageOf(level: MemoryState): Promise<unknown> {
   }
 }
 
-/** All versions must compute the same digest. A different function would need another format of the first row. */
+/** All versions must compute the same digest. A different function would need another format of the metadata row. */
 const pinned = [
   '0b9abddd2cf2a185573ea0332633db9f',
   '869055f92d57a8a6915614c945760c85',
@@ -169,7 +169,7 @@ describe('an altered row', () => {
   it.each(['absent', 'altered'] as const)('is detected if it is %s, for every row (rule 9)', async (how) => {
     const level = await killed(9)
     const all = await rows(level)
-    // The first row, stores, tokens, an origin and its outcomes, records.
+    // The metadata row, stores, tokens, an origin and its outcomes, records.
     expect(all.length).toBe(1 + 2 + 4 + 1 + 1 + 5)
     for (const [key, value] of all) {
       const changed = Buffer.from(value)

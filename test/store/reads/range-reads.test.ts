@@ -6,7 +6,12 @@ import { realClock } from '../../../src/runtime/clock.ts'
 import type { Disk } from '../../../src/store/disk/disk.ts'
 import { type LimitedItem, valueSize } from '../../../src/store/model/types.ts'
 import { ValueLevel } from '../../../src/store/values/value-level.ts'
-import { decodePointer, encodePointer, headOf, isPointer } from '../../../src/store/values/value-pointer.ts'
+import {
+  decodePointer,
+  encodePointer,
+  headBytesOf,
+  isPointer,
+} from '../../../src/store/values/value-pointer.ts'
 import { keyBeforeReplaced, keyWhenReplaced } from '../../../src/store/watch-log/watch-log-rows.ts'
 import { MemoryDisk } from '../../../src/testing/simulator/storage/memory-disk.ts'
 import { MemoryState } from '../../../src/testing/simulator/storage/memory-state.ts'
@@ -62,7 +67,7 @@ async function filled(testStates: TestStates, { isCold = false, isOld = false })
   expect(pointers).toHaveLength(3)
   const shortened = pointers.map(([key, row]) => ({
     key,
-    value: encodePointer(key, decodePointer(key, row), headOf(row)),
+    value: encodePointer(key, decodePointer(key, row), headBytesOf(row)),
   }))
   if (isOld) await level.write(shortened, clock)
   for (let n = 0; n < 12; n++) await state.reads.get('default', Buffer.from('missing'))

@@ -1,5 +1,5 @@
 // Opens a state that release 0.3.0 has left within a range delete. That release removed the rows in several batches, and named the ranges
-// in the first row until the last one. The remaining rows are removed here, before anything is read or applied.
+// in the metadata row until the last one. The remaining rows are removed here, before anything is read or applied.
 
 import type { Clock } from '../../../runtime/clock.ts'
 import { TimeSlice } from '../../../runtime/time-slice.ts'

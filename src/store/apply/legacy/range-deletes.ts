@@ -1,4 +1,4 @@
-// What a delete leaves in the first row before command version 9. The digest covers it, so it must stay as release 0.3.0 has it.
+// What a delete leaves in the metadata row before command version 9. The digest covers it, so it must stay as release 0.3.0 has it.
 //
 // Such a log has no tombstones: each range delete removes all its rows before the next command.
 
