@@ -1,6 +1,7 @@
 // The service enforces its rules by itself, whatever a protocol has checked or forgotten.
 
-import { expect, onTestFinished, test } from 'vitest'
+import { hash } from 'node:crypto'
+import { expect, onTestFinished, test, vi } from 'vitest'
 import type { Call } from '../../src/service/permit.ts'
 import { createService } from '../../src/service/service.ts'
 import { founding, secrets } from '../api/contract.ts'
@@ -58,4 +59,60 @@ test('a permit that passed no barrier cannot read (rule 19)', async () => {
   const { authorize, reads } = await start()
   const permit = await authorize('cart', { mode: 'write', target: carts })
   await expect(reads.get(permit, Buffer.from('k'), {})).rejects.toThrow('only a permit for reading')
+})
+
+test('a token that may open no store proposes no command for a lease', async () => {
+  const { node, authorize, leases } = await start()
+  const change = { permit: await authorize('monitor', { mode: 'write' }), idempotency: undefined }
+  const id = 'a'.repeat(32)
+  for (const call of [
+    () => leases.grant(change, '1m'),
+    () => leases.renew(change, id),
+    () => leases.revoke(change, id),
+  ]) {
+    await expect(call(), String(call)).rejects.toMatchObject(denied)
+  }
+  expect(node.executed).toEqual([])
+})
+
+test('changes of stores and leases keep their digest, because a retry may reach a node of another version', async () => {
+  const { node, authorize, admin, leases } = await start()
+  const permit = await authorize('admin', { mode: 'write' })
+  await admin.dropStore({ permit, idempotency: { type: 'key', key: 'a' } }, 'carts')
+  await leases.grant({ permit, idempotency: { type: 'key', key: 'b' } }, '1m')
+  expect(node.executed).toMatchObject(
+    ['["dropStore","carts"]', '["grantLease",60000]'].map((request) => ({
+      once: { digest: hash('sha256', request, 'buffer') },
+    })),
+  )
+})
+
+test('a watch names at most 64 keys and prefixes', async () => {
+  const { authorize, reads } = await start()
+  const permit = await authorize('cart', { mode: 'read', target: carts })
+  const keys = Array.from({ length: 64 }, (_, n) => Buffer.from(`${n}`))
+  const query = { keys, prefixes: [Buffer.from('p')], start: { type: 'now' }, values: false } as const
+  await expect(reads.watch(permit, query)).rejects.toMatchObject({
+    code: 'invalid-request',
+    limit: 64,
+    actual: 65,
+  })
+})
+
+test('a token that is revoked while it waits for memory gets no page of a history (rule 20)', async () => {
+  const { authorize, admin, history, budget } = await start()
+  const change = { permit: await authorize('admin', { mode: 'write' }), idempotency: undefined }
+  await admin.updateStore(change, 'carts', { history: '1h' })
+  const permit = await authorize('cart', { mode: 'read', target: carts })
+  const query = { order: 'newest', limit: 1, values: false } as const
+  const reservation = budget.answers.reservation(permit.tokenHash)
+  onTestFinished(() => reservation.close())
+  await history.changes(permit, query, { reservation })
+  vi.spyOn(reservation, 'tryResize').mockReturnValueOnce(false)
+  vi.spyOn(reservation, 'resize').mockImplementationOnce(async () => {
+    await admin.revokeToken(change, 'cart')
+  })
+  await expect(history.changes(permit, query, { reservation })).rejects.toMatchObject({
+    code: 'unauthenticated',
+  })
 })

@@ -254,7 +254,7 @@ export class Libp2pTransport implements Transport {
     clearInterval(this.#ticker)
     this.#gate.shut()
     this.#ticker = undefined
-    // The last messages of a leader are important.
+    // Waits a short time until the outboxes are empty, because the last messages of a leader are important.
     await this.#until(() => [...this.#links.values()].every((link) => link.empty || !link.isConnected))
     for (const link of this.#links.values()) link.close('gently')
     this.#links.clear()

@@ -378,6 +378,33 @@ describe('messages between members', () => {
     }
   })
 
+  test('keep their type byte if they are MessagePack, and leave out a field that is undefined', () => {
+    const member = { peer: 'a', id: 'n1', http: '', p2p: '', voter: true, since: 0, commandVersion: 8 }
+    const progress = {
+      role: 'leader',
+      term: 1,
+      commitIndex: 2,
+      lastApplied: 2,
+      configurationIndex: 0,
+    } as const
+    const machine = { version: '1', clock: 5, freeBytes: 9, alarms: [], http: '', p2p: '', commandVersion: 8 }
+    const released: [number, PeerMessage][] = [
+      [33, { type: 'forwardRefused', attempt: 1, numbers: [2], code: 'no-leader' }],
+      [34, { type: 'status', ...progress, ...machine, repairing: false }],
+      [35, { type: 'transferLeadership', to: 'n1' }],
+      [36, { type: 'members', index: 3, members: [member] }],
+      [37, { type: 'traced', boot: 1, number: 2, trace: 't' }],
+    ]
+    for (const [byte, message] of released) {
+      const { type, ...fields } = message
+      const packed = new Packr({ useRecords: false, variableMapSize: true }).pack(fields)
+      const bytes = Buffer.concat([Buffer.of(1, byte), packed])
+      const withUndefined = { ...message, ...({ after: undefined, redis: undefined } as object) }
+      expect(encodePeerMessage(withUndefined, link), type).toEqual(bytes)
+      expect(decodePeerMessage(bytes, link)).toEqual(message)
+    }
+  })
+
   test('survive a round trip', async () => {
     await fc.assert(
       fc.property(peerMessage, (message) => {

@@ -1,0 +1,26 @@
+// A wait ends with its work or with its signal, and leaves no listener behind.
+
+import { getEventListeners } from 'node:events'
+import { expect, it } from 'vitest'
+import { orAborted } from '../../src/runtime/abort.ts'
+
+const reason = new Error('the caller has gone')
+
+it('rejects if the signal was aborted before, also if the work is done', async () => {
+  await expect(orAborted(Promise.resolve(1), AbortSignal.abort(reason))).rejects.toBe(reason)
+})
+
+it('rejects when the signal is aborted, and a later failure of the work ends no process', async () => {
+  const caller = new AbortController()
+  const work = Promise.withResolvers<void>()
+  const waiting = orAborted(work.promise, caller.signal)
+  caller.abort(reason)
+  await expect(waiting).rejects.toBe(reason)
+  work.reject(new Error('too late'))
+})
+
+it('leaves no listener on a signal that outlives the work', async () => {
+  const { signal } = new AbortController()
+  expect(await orAborted(Promise.resolve(1), signal)).toBe(1)
+  expect(getEventListeners(signal, 'abort')).toEqual([])
+})
