@@ -5,9 +5,9 @@ import type { Clock } from '../../runtime/clock.ts'
 import { hasCode } from '../disk/disk.ts'
 import type { FrozenRows, StateLevel } from '../engine/level.ts'
 import type { StateGuard } from '../engine/state-guard.ts'
-import { StateDamagedError } from '../rows/record.ts'
+import { corrupt, StateDamagedError } from '../rows/record.ts'
 import { backupOf } from './backup.ts'
-import { StateFiles } from './files.ts'
+import { type StateFiles, stateFilesOf } from './files.ts'
 import type { FrozenStates, HeldRows } from './frozen-states.ts'
 import { StateSnapshot } from './snapshot.ts'
 import { readMeta, type VerifiedState, type VerifyOptions, verify, verifyFrozen } from './verify.ts'
@@ -91,9 +91,7 @@ export class StateCopies {
       if (this.#guard.isClosed) return []
       if (!hasCode(cause, 'ENOENT'))
         throw cause instanceof StateDamagedError ? this.#guard.fail(cause) : cause
-      throw this.#guard.fail(
-        new StateDamagedError('The state on this disk is corrupt: its directory is missing.', { cause }),
-      )
+      throw this.#guard.fail(corrupt('its directory is missing', cause))
     }
   }
 
@@ -105,7 +103,7 @@ export class StateCopies {
       meta: await this.#guard.reading(() => readMeta(this.#level)),
       frozen: await this.#level.freeze(),
     }))
-    return StateFiles.of(meta, frozen)
+    return stateFilesOf(meta, frozen)
   }
 
   /** Returns the state as a backup, with everything applied before the first read. It ends when the state machine is closed. */

@@ -242,13 +242,43 @@ it.each([1, 2, 3, 4])(
     const thresholds = { ...defaultThresholds, tombstoneSurvivors }
     const machine = await testStates.open(await memory(), { ...options, limits, thresholds })
     machine.understood = commandVersion
-    await machine.run(...fill(11), ...['x', 'y', 'z'].map((key) => set(`r/${key}`, 'v', { store, ttl: 1 })))
+    const expiring = ['x', 'y', 'z'].map((key) => ({ ...set(`r/${key}`, 'v', { store }), ttl: 1 }) as Command)
+    await machine.run(...fill(11), ...expiring)
     expect(await machine.run(range)).toMatchObject([{ deleted: 11 }])
     // These are in no tombstone, so it need not remember them.
     await machine.run(...Array.from({ length: 12 }, (_, n) => set(`s/${n}`, 'v', { store })))
     expect(await machine.run({ ...range, prefix: bytes('') })).toMatchObject([{ code: 'range-too-large' }])
   },
 )
+
+it('deletes the key right after a run of hidden rows in a transaction that scans twice', async () => {
+  await using testStates = new TestStates()
+  const thresholds = { ...defaultThresholds, tombstoneSurvivors: 0 }
+  const machine = await testStates.open(await memory(), { ...options, thresholds })
+  machine.understood = commandVersion
+  await machine.run(...fill(50), range)
+  await machine.run(...Array.from({ length: 12 }, (_, n) => set(`r/new${n}`, 'v', { store })))
+  const deleted = transaction([], [{ type: 'deletePrefix', store, prefix: range.prefix }])
+  expect(await machine.run({ ...deleted, token })).toMatchObject([{ results: [{ deleted: 12 }] }])
+})
+
+it('gives a full lease the room that a large prefix frees in the same transaction', async () => {
+  await using testStates = new TestStates()
+  const limits = { ...options.limits, leases: { ...formatLimits.leases, 'keys of a lease': 1 } }
+  const machine = await testStates.open(await memory(), { ...options, limits })
+  machine.understood = commandVersion
+  const ttl = { lease: '1'.repeat(32) }
+  await machine.run({ type: 'grantLease', token, ...ttl, ttl: 60_000 }, ...fill(50))
+  await machine.run({ ...set('r/leased', 'v', { store }), ttl } as Command)
+  const replaced = transaction(
+    [],
+    [
+      { type: 'deletePrefix', store, prefix: range.prefix },
+      { type: 'set', store, key: bytes('other'), value: bytes('v'), contentType: 'text/plain', ttl },
+    ],
+  )
+  expect(await machine.run({ ...replaced, token })).toMatchObject([{ results: [{ deleted: 51 }, {}] }])
+})
 
 describe('a range that is read ahead', () => {
   async function setUpAhead(testStates: TestStates, { count = 50, changedAhead = 3, ...more } = {}) {
@@ -274,6 +304,32 @@ describe('a range that is read ahead', () => {
     expect(await machine.run(range)).toMatchObject([{ deleted: 50 }])
     expect([announced, rowsRead()]).toEqual([1, 0])
     expect(machine.state.catalog.store(store)).toMatchObject({ keys: 0, bytes: 0 })
+  })
+
+  it('lets its delete pause after each large value that has changed (rule 22)', async () => {
+    await using testStates = new TestStates()
+    let [now, pauses] = [0, 0]
+    const clock = { ...realClock, monotonic: () => (now += 10), turn: async () => void pauses++ }
+    const limits = { ...options.limits, rangeKeys: 40 }
+    const more = { changedAhead: 50, clock, limits, founding: { ...options.founding, valueBytes: 20_000 } }
+    const { machine } = await setUpAhead(testStates, more)
+    await machine.run(...fill(50, 'v'.repeat(20_000)))
+    expect(machine.state.revision).toBe(100)
+    await machine.state.flush()
+    pauses = 0
+    // A refusal has no pauses of its own.
+    expect(await machine.run(range)).toMatchObject([{ code: 'range-too-large' }])
+    expect(pauses).toBeGreaterThanOrEqual(40)
+  })
+
+  it('has the keys of all its ranges that were not on the disk yet', async () => {
+    await using testStates = new TestStates()
+    const { machine, readAhead } = await setUpAhead(testStates, { flushEveryMs: 60_000 } as object)
+    const prefixes = ['s/', 'r/'].map((one) => ({ type: 'deletePrefix', store, prefix: bytes(one) }) as const)
+    const both = { ...transaction([], prefixes), token }
+    await machine.run(set('r/new', 'v', { store }), set('s/new', 'v', { store }))
+    await readAhead(both)
+    expect(await machine.run(both)).toMatchObject([{ results: [{ deleted: 1 }, { deleted: 51 }] }])
   })
 
   it('is dropped when too many of its keys change', async () => {
