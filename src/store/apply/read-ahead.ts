@@ -25,7 +25,7 @@ type ReadAheadOptions = {
 }
 
 /** A record by its row name. Without a head it has changed since it was read, and may be gone. */
-export class ListedRecord implements RowLocation {
+class ListedRecord implements RowLocation {
   readonly name: string
   readonly head: RecordHead | undefined
 

@@ -157,7 +157,7 @@ export class ValueLevel extends ValueRows implements StateLevel {
   }
 
   getSome(keys: Uint8Array[], follows: Follows): Promise<(Uint8Array | undefined)[]> {
-    return this.getMany(keys, follows)
+    return super.getMany(keys, follows)
   }
 
   write(rows: readonly Row[], clock: Clock): Promise<void> {
