@@ -75,6 +75,7 @@ export function or<Value, const Other>(
   }
 }
 
+/** A missing value is null. */
 export function optional<Value>(shape: Shape<Value>): Shape<Value | undefined> {
   return or(shape, undefined, null)
 }

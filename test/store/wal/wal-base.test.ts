@@ -4,6 +4,7 @@
 import { describe, expect, it } from 'vitest'
 import type { Entry } from '../../../src/raft/types.ts'
 import type { Wal } from '../../../src/store/wal/wal.ts'
+import { salvageLog } from '../../../src/store/wal/wal-segment.ts'
 import type { MemoryDisk } from '../../../src/testing/simulator/storage/memory-disk.ts'
 import {
   command,
@@ -14,6 +15,7 @@ import {
   firstBatch,
   foundedBase,
   founding,
+  node,
   openLog,
   plain,
   readAll,
@@ -177,6 +179,20 @@ describe('an install', () => {
     await again.append({ entries: [command(next, 5, 'goes on')] })
     disk.losePower({ keep: 0 })
     expect((await openLog(disk)).recovered.lastIndex).toBe(next)
+  })
+
+  it.each([
+    ['keeps a later configuration with its entry', 2, 7, configurationOf('n8')],
+    ['forgets a later configuration with its entry', 3, 4, configuration],
+  ])('%s (rule 6)', async (_, term, index, latest) => {
+    const { disk, wal } = await logOf(6)
+    await wal.append({
+      entries: [{ type: 'configuration', index: 7, term: 2, configuration: configurationOf('n8') }],
+    })
+    await wal.install({ directory: 'state-1', index: 4, term, configuration })
+    await wal.close()
+    const { header } = (await salvageLog({ disk, directory, node })) ?? {}
+    expect(header?.configuration).toEqual({ index, configuration: latest })
   })
 
   it('leaves one log or the other after a loss of power at any disk call (rule 6)', async () => {
