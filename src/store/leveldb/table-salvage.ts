@@ -1,7 +1,8 @@
 // Reads what is left of a table of LevelDB, block by block.
 
+import { blockEntries } from './block-cursor.ts'
 import { findChecksum } from './crc32c.ts'
-import { blockEntries, LevelFormatError } from './level-bytes.ts'
+import { faultOf } from './level-bytes.ts'
 import { changeBytes, userKey } from './level-records.ts'
 import { type BlockHandle, checkBlock, checkLookup, contentOf, trailerSize } from './level-table.ts'
 
@@ -56,24 +57,12 @@ export function byName(one: RowVersion, other: RowVersion): number {
   return one.name < other.name ? -1 : 1
 }
 
-/** Runs a reader of LevelDB's formats. Returns what is wrong with the bytes; undefined if nothing is. */
-export function faultOf(read: () => void): string | undefined {
-  try {
-    read()
-    return undefined
-  } catch (error) {
-    if (error instanceof LevelFormatError) return error.message
-    throw error
-  }
-}
-
 /** The versions in a block, up to the first that cannot be decoded. */
 function versionsIn(file: Buffer, location: BlockHandle): readonly RowVersion[] {
   const versions: RowVersion[] = []
   faultOf(() => {
     for (const { key, value } of blockEntries(contentOf(file, location))) {
       const size = key.length - changeBytes
-      if (size < 0) return
       const sequence = key.readUIntLE(size + 1, 6)
       versions.push({
         name: key.toString('latin1', 0, size),
