@@ -417,6 +417,25 @@ describe('the receiver', () => {
     expect(seen.discarded).toEqual(['state-1'])
   })
 
+  it.each([
+    ['is declined', () => Promise.resolve(false)],
+    ['does not open', () => Promise.reject(new Error('it does not open'))],
+  ])('closes a state that %s, and removes it once', async (_, offer) => {
+    const { sender } = await sending()
+    const level = await memory()
+    const discarded: [string, boolean][] = []
+    const { run, seen } = await receiving(answering(sender), {
+      openLevel: async () => level,
+      offer: () => {
+        seen.needed = undefined
+        return offer()
+      },
+      discard: async (directory, given) => void discarded.push([directory, given === level]),
+    })
+    await run()
+    expect(discarded).toEqual([['state-1', true]])
+  })
+
   it('stops before the next chunk on request, and starts no other transfer', async () => {
     const { sender } = await sending()
     const { receiver, seen } = await receiving(async (peer, question) => {
@@ -573,6 +592,25 @@ describe('a file snapshot', () => {
     expect(seen.discarded).toEqual(['state-1'])
     expect(seen.asked).toContain('b sendChunk')
     expect(state.digest).toEqual(from.state.digest)
+  })
+
+  it('is removed, and never opened, if it is not needed any more after a piece', async () => {
+    const from = await sending(await openLevel(await testStates.directory()))
+    await from.state.apply(log(20))
+    const root = await testStates.directory()
+    let opened = 0
+    const to = await receiving(answering(from.sender), {
+      createFile: (_, name) => {
+        to.seen.needed = undefined
+        return realDisk.open(join(root, name), { access: 'create' })
+      },
+      openLevel: () => {
+        opened++
+        return memory()
+      },
+    })
+    await to.run()
+    expect({ opened, discarded: to.seen.discarded }).toEqual({ opened: 0, discarded: ['state-1'] })
   })
 
   it("does not fall back to rows if the receiver's disk is full", async () => {

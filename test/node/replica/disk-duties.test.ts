@@ -1,0 +1,65 @@
+// A node ends when its log fails, whichever duty meets the failure.
+
+import { describe, expect, it } from 'vitest'
+import type { Wal } from '../../../src/store/wal/wal.ts'
+import { eventually } from '../../../src/testing/eventually.ts'
+import { SimulatedCluster } from '../../support/simulated-cluster.ts'
+import { inVirtualTime } from '../../support/virtual-time.ts'
+
+const sleep = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms))
+
+/** Makes a method of the node's log reject from now on. Resolves when the node has ended with that error. */
+async function endsBy(cluster: SimulatedCluster, id: string, method: keyof Wal): Promise<void> {
+  const error = new Error(`EIO: ${method}`)
+  const { wal } = await eventually('the log', () => cluster.node(id).inside)
+  Object.assign(wal, { [method]: () => Promise.reject(error) })
+  expect(await eventually(`${id} to end`, () => cluster.failure(id))).toBe(error)
+}
+
+/** A cluster with a stopped follower that has missed 40 writes. */
+async function withStraggler(parts = {}) {
+  const cluster = await SimulatedCluster.start({ seed: 4, parts })
+  const leader = await cluster.leader()
+  const [straggler = '', other = ''] = cluster.ids.filter((id) => id !== leader)
+  await cluster.stop(straggler)
+  for (let n = 0; n < 40; n++) await cluster.set(leader, `key-${n}`, 'x'.repeat(500))
+  // After a start the others have no entries in memory, and keep none on disk for a member that they have not heard.
+  await cluster.crash(leader, other)
+  await Promise.all([leader, other].map((id) => cluster.start(id)))
+  await cluster.ready([leader, other])
+  return { cluster, straggler }
+}
+
+describe('a node ends if its log fails', () => {
+  it.each(['append', 'prove'] as const)(
+    'in %s',
+    inVirtualTime(async (method: 'append' | 'prove') => {
+      await using cluster = await SimulatedCluster.start({ seed: 4 })
+      const leader = await cluster.leader()
+      const ended = endsBy(cluster, cluster.ids.find((id) => id !== leader) ?? '', method)
+      await sleep(10)
+      await cluster.set(leader, 'key', 'value')
+      await ended
+    }),
+  )
+
+  it(
+    'while it reads entries for a follower',
+    inVirtualTime(async () => {
+      const made = await withStraggler()
+      await using cluster = made.cluster
+      await Promise.all([endsBy(cluster, await cluster.leader(), 'read'), cluster.start(made.straggler)])
+    }),
+  )
+
+  it(
+    'while it installs a snapshot',
+    inVirtualTime(async () => {
+      const made = await withStraggler({ segmentBytes: 4096, keepBytes: 0 })
+      await using cluster = made.cluster
+      await sleep(2000)
+      await cluster.start(made.straggler)
+      await endsBy(cluster, made.straggler, 'install')
+    }),
+  )
+})
