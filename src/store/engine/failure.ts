@@ -46,7 +46,7 @@ export function levelFailure(error: unknown, verb: 'read' | 'written'): Error {
   if (isCorruption(error)) {
     return new StateDamagedError(`The state on this disk is corrupt: ${reason(error)}.`, { cause: error })
   }
-  if (verb === 'read' && !hasCode(error, 'LEVEL_IO_ERROR')) {
+  if (verb === 'read' && !isIoError(error)) {
     return error instanceof Error ? error : new Error(String(error))
   }
   return new StateDiskError(
@@ -61,7 +61,12 @@ export function levelFailure(error: unknown, verb: 'read' | 'written'): Error {
  */
 export function isCorruption(error: unknown): boolean {
   if (hasCode(error, 'LEVEL_CORRUPTION')) return true
-  return hasCode(error, 'LEVEL_IO_ERROR') && /: Invalid argument$/.test(reason(error))
+  return isIoError(error) && /: Invalid argument$/.test(reason(error))
+}
+
+/** `getSync` gives this error no code, so only LevelDB's words tell. */
+function isIoError(error: unknown): boolean {
+  return hasCode(error, 'LEVEL_IO_ERROR') || reason(error).startsWith('IO error: ')
 }
 
 /** The refusal of a read that found no free file descriptor. That does not damage the state. */
