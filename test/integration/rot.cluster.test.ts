@@ -2,13 +2,15 @@
 
 import { readdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { expect, it } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import { recordReading } from '../../src/node/storage/state-proof.ts'
 import { realClock } from '../../src/runtime/clock.ts'
 import { openLevel } from '../../src/store/apply/open.ts'
 import { realDisk } from '../../src/store/disk/real-disk.ts'
+import { PointReads } from '../../src/store/leveldb/point-reads.ts'
 import { eventually } from '../../src/testing/eventually.ts'
 import { seeded } from '../../src/testing/simulator/storage/memory-disk.ts'
+import { clearFilters } from '../store/leveldb/table-damage.ts'
 import { InProcessCluster } from '../support/in-process-cluster.ts'
 import { clientOf, startProcessCluster } from '../support/process-cluster.ts'
 import { end, Gardener, inWords, rot } from './rot.ts'
@@ -72,6 +74,60 @@ it('is found by the next full row check if LevelDB has copied it into valid file
   expect(cluster.said(id, 'rows are absent, stale or altered')).toHaveLength(1)
   expect(cluster.failures).toEqual([])
 }, 60_000)
+
+it('is found by a point read, which returns no older value before or after the repair', async () => {
+  await using cluster = await InProcessCluster.start({ open: (path) => openLevel(path, undefined, 0) })
+  const [id = 'none', other = 'none'] = cluster.running
+    .filter((node) => node.leader !== node.id)
+    .map((node) => node.id)
+  const keys = Array.from({ length: 20 }, (_, key) => `key-${key}`)
+  const batches = vi.spyOn(PointReads.prototype, 'during')
+  const finds = vi.spyOn(PointReads.prototype, 'find')
+  onTestFinished(() => void vi.restoreAllMocks())
+  /** Each value gets a table of its own, because opening brings what is in LevelDB's log into one. */
+  const writeTables = async (...values: string[]) => {
+    for (const value of values) {
+      await Promise.all(keys.map((key) => cluster.write(id, key, value)))
+      await cluster.stop(id)
+      batches.mockClear()
+      await cluster.start(id)
+      await cluster.ready(id)
+    }
+  }
+  /** Point reads begin after the first batch. A refusal is no wrong answer, so it is asked again. */
+  const readAll = async () => {
+    await cluster.write(other, 'another', '')
+    await eventually(
+      'point reads',
+      () => batches.mock.contexts.some((points) => (points as PointReads).isUsed) || undefined,
+    )
+    finds.mockClear()
+    const read = (key: string) =>
+      cluster.read(id, key).then(
+        (value) => value ?? 'missing',
+        () => undefined,
+      )
+    return Promise.all(keys.map((key) => eventually(`a read of ${key}`, () => read(key))))
+  }
+
+  await writeTables('first', 'second')
+  const state = join(cluster.data(id), 'state-0')
+  const newest =
+    (await readdir(state))
+      .filter((name) => name.endsWith('.ldb'))
+      .sort()
+      .at(-1) ?? ''
+  await clearFilters(join(state, newest))
+  expect(await readAll()).toEqual(keys.map(() => 'second'))
+  expect(cluster.said(id, 'the state is corrupt')).toMatchObject([
+    { why: expect.stringMatching(`${newest}: the block at \\d+ fails its checksum`) },
+  ])
+
+  await writeTables('third', 'fourth')
+  expect(await readAll()).toEqual(keys.map(() => 'fourth'))
+  expect(finds.mock.results.filter(({ value }) => value?.value !== undefined)).not.toHaveLength(0)
+  expect(cluster.failures).toEqual([])
+})
 
 it('is repaired or without effect wherever a bit is flipped, and loses no acknowledged write', async () => {
   const seed = Date.now() % 1_000_000

@@ -33,15 +33,17 @@ export class InProcessCluster implements AsyncDisposable {
   readonly #directory: string
   readonly #places: readonly Place[]
   readonly #nodes = new Map<string, Node>()
+  readonly #openLevel: typeof openLevel
   /** How far the clock of all nodes is ahead of the machine's clock, so that a minute of absence need not take a minute. */
   #ahead = 0
 
-  private constructor(directory: string, places: readonly Place[]) {
+  private constructor(directory: string, places: readonly Place[], open: typeof openLevel) {
+    this.#openLevel = open
     this.#directory = directory
     this.#places = places
   }
 
-  static async start({ nodes = 3 } = {}): Promise<InProcessCluster> {
+  static async start({ nodes = 3, open = openLevel } = {}): Promise<InProcessCluster> {
     const directory = await mkdtemp(join(tmpdir(), 'trivet-cluster-'))
     const port = await freePorts(nodes)
     const places = await Promise.all(
@@ -52,7 +54,7 @@ export class InProcessCluster implements AsyncDisposable {
         return { id: `n${at + 1}`, key: await generatePeerKey(), p2p, data }
       }),
     )
-    const cluster = new InProcessCluster(directory, places)
+    const cluster = new InProcessCluster(directory, places, open)
     await Promise.all(places.map(({ id }) => cluster.start(id)))
     await Promise.all(places.map(({ id }) => cluster.ready(id)))
     return cluster
@@ -117,7 +119,7 @@ export class InProcessCluster implements AsyncDisposable {
       {
         data,
         disk: realDisk,
-        openLevel,
+        openLevel: this.#openLevel,
         checkFiles: (directory, how) => checkLevelFiles(realDisk, directory, how),
         transport: new Libp2pTransport({ key, listen: p2p, hello: { clusterId: undefined, id, boot: 0 } }),
         environment: {

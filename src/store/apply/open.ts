@@ -53,10 +53,14 @@ const writeBufferSize = 32 * 1024 * 1024
 
 /**
  * Opens LevelDB in this directory, and creates it if it does not exist. Rejects with a sentence for the operator if another process has it
- * open, with `StateDiskError` if the disk refuses, and with `StateDamagedError` if LevelDB itself finds damage. `limits` are for tests.
+ * open, with `StateDiskError` if the disk refuses, and with `StateDamagedError` if LevelDB itself finds damage. The sizes are for tests.
  */
-export async function openLevel(directory: string, limits?: ValueLimits): Promise<StateLevel> {
-  const level = new LevelOnDisk(directory, { writeBufferSize })
+export async function openLevel(
+  directory: string,
+  limits?: ValueLimits,
+  pointReadsFrom?: number,
+): Promise<StateLevel> {
+  const level = new LevelOnDisk(directory, { writeBufferSize, pointReadsFrom })
   try {
     await level.open()
   } catch (error) {

@@ -158,7 +158,7 @@ type NativeLevel = {
 type LevelOptions = {
   readonly writeBufferSize: number
   /** From so many bytes of tables on, `PointReads` reads single rows. Fewer are quick to rewrite. Default: 64 MiB. */
-  readonly pointReadsFrom?: number
+  readonly pointReadsFrom?: number | undefined
 }
 
 /** A LevelDB in a directory. Only `write` may change its rows, because `PointReads` must know of them. */

@@ -111,13 +111,17 @@ function follows(location: BlockHandle, before: BlockHandle): void {
 }
 
 /** Throws `LevelFormatError` unless the block passes its checksum. */
-export function checkBlock(file: Buffer, { offset, size }: BlockHandle): void {
-  const end = offset + size + 1
-  if (end + 4 > file.length - footerSize) throw new LevelFormatError('a block reaches past its end')
-  if (maskedCrc32c(file, offset, end) !== file.readUInt32LE(end)) {
+export function checkBlock(file: Buffer, block: BlockHandle): void {
+  if (endOf(block) > file.length - footerSize) throw new LevelFormatError('a block reaches past its end')
+  checkStored(file.subarray(block.offset), block)
+}
+
+/** The same for bytes that begin with the block and its trailer. */
+export function checkStored(stored: Buffer, { offset, size }: BlockHandle): void {
+  if (maskedCrc32c(stored, 0, size + 1) !== stored.readUInt32LE(size + 1)) {
     throw new LevelFormatError(`the block at ${offset} fails its checksum`)
   }
-  if ((file[offset + size] ?? 0) > 1)
+  if ((stored[size] ?? 0) > 1)
     throw new LevelFormatError(`the block at ${offset} is compressed in an unknown way`)
 }
 

@@ -8,6 +8,7 @@
 
 import { join } from 'node:path'
 import { realDisk } from '../disk/real-disk.ts'
+import { LevelFormatError } from './level-bytes.ts'
 import { readFrom } from './level-files.ts'
 import {
   blockSize,
@@ -72,7 +73,10 @@ export class PointReads {
     }
   }
 
-  /** The present content of a row; undefined if LevelDB must be asked. It reads the disk on the event loop. */
+  /**
+   * The present content of a row; undefined if LevelDB must be asked. It reads the disk on the event loop. For a damaged table it throws as
+   * LevelDB does, with the code `LEVEL_CORRUPTION`.
+   */
   find(key: Uint8Array): { readonly value: Uint8Array | undefined } | undefined {
     if (!this.isUsed) return undefined
     const hash = hashOfKey(key)
@@ -81,19 +85,25 @@ export class PointReads {
     const tables = this.#runs.map((run) => tableWith(run, key)).filter((table) => table !== undefined)
     // Then LevelDB passes no table, and it is faster.
     if (tables.length < 2) return undefined
-    try {
-      for (const table of tables) {
+    for (const table of tables) {
+      try {
         const lookup = this.#lookups.get(table) ?? this.#load(table)
         if (lookup === undefined) return undefined
         const found = lookup.find(key, hash)
         if (found !== undefined) return found
+      } catch (error) {
+        // LevelDB looks at no checksum, so it might answer wrongly.
+        if (error instanceof LevelFormatError)
+          throw Object.assign(new Error(`${tableFile(table)}: ${error.message}`), {
+            code: 'LEVEL_CORRUPTION',
+          })
+        // Mostly a compaction has removed the table. If the disk has a fault, LevelDB's read reports it. It may need a descriptor for that.
+        closeTables()
+        this.#refreshSoon()
+        return undefined
       }
-      return { value: undefined }
-    } catch {
-      // Mostly a compaction has removed the table. If the disk or the table has a fault, LevelDB's read reports it.
-      this.#refreshSoon()
-      return undefined
     }
+    return { value: undefined }
   }
 
   /** Resolves when no file is open. */

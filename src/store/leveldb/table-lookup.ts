@@ -5,7 +5,15 @@ import { realClock } from '../../runtime/clock.ts'
 import { BlockCursor, blockEntries } from './block-cursor.ts'
 import { LevelFormatError } from './level-bytes.ts'
 import { compareKeys } from './level-records.ts'
-import { type BlockHandle, contentOf, footerSize, onlyHandle, readFooter } from './level-table.ts'
+import {
+  type BlockHandle,
+  checkStored,
+  contentOf,
+  footerSize,
+  onlyHandle,
+  readFooter,
+  trailerSize,
+} from './level-table.ts'
 
 /** Every lookup uses these, because it does not pause. */
 const cursor = new BlockCursor()
@@ -32,7 +40,7 @@ export class TableLookup {
   readonly #index: Buffer
   readonly #filters: Buffer
 
-  /** Reads the end of the file. Like `find` it throws the error of the disk, or an error about bytes that are no table. */
+  /** Reads the end of the file. Like `find` it throws the error of the disk, or `LevelFormatError` if a block is damaged. */
   constructor(path: string, fileBytes: number) {
     this.#path = path
     this.#fileBytes = fileBytes
@@ -62,8 +70,11 @@ export class TableLookup {
     return hasBits(filters, filters.readUInt32LE(at), last, filters.readUInt8(last), hash)
   }
 
-  #block({ offset, size }: BlockHandle, into?: typeof spare): Buffer {
-    return contentOf(this.#read(offset, size + 1, into?.stored), { offset: 0, size }, into?.content)
+  /** Checked, because a damaged block or filter would hide a row, and an older table would answer instead. */
+  #block(block: BlockHandle, into?: typeof spare): Buffer {
+    const stored = this.#read(block.offset, block.size + trailerSize, into?.stored)
+    checkStored(stored, block)
+    return contentOf(stored, { offset: 0, size: block.size }, into?.content)
   }
 
   #read(position: number, size: number, into?: Buffer): Buffer {

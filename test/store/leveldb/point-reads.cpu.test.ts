@@ -7,12 +7,15 @@ import { Level } from 'level'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { realClock } from '../../../src/runtime/clock.ts'
 import { realDisk } from '../../../src/store/disk/real-disk.ts'
+import { failureOf, levelFailure } from '../../../src/store/engine/failure.ts'
 import { LevelOnDisk, writeRows } from '../../../src/store/engine/level.ts'
 import type { Row } from '../../../src/store/engine/overlay.ts'
 import { manifestOf } from '../../../src/store/leveldb/level-files.ts'
 import { blockSize } from '../../../src/store/leveldb/level-records.ts'
+import { type BlockHandle, checkLookup, endOf } from '../../../src/store/leveldb/level-table.ts'
 import { PointReads } from '../../../src/store/leveldb/point-reads.ts'
 import { seeded } from '../../../src/testing/simulator/storage/memory-disk.ts'
+import { clearFilters } from './table-damage.ts'
 
 const seed = Number(process.env['TRIVET_SEED'] ?? 1)
 const never = Number.POSITIVE_INFINITY
@@ -140,7 +143,7 @@ describe(`point reads (seed ${seed})`, () => {
   })
 
   /** Leaves three tables that each have a third of these keys. */
-  async function fillThreeTables(keys: readonly Buffer[]): Promise<void> {
+  async function fillThreeTables(keys: readonly Buffer[], pointReadsFrom = 0): Promise<void> {
     for (let table = 0; table < 3; table++) {
       await open(never, 2 ** 24)
       const third = keys.filter((_, at) => at % 3 === table)
@@ -150,11 +153,15 @@ describe(`point reads (seed ${seed})`, () => {
       )
       await level.close()
     }
-    await open(0, 2 ** 24)
+    await open(pointReadsFrom, 2 ** 24)
     const during = vi.spyOn(PointReads.prototype, 'during')
     await level.write([{ key: Buffer.of(0), value: undefined }], realClock)
     await (during.mock.contexts[0] as PointReads).settled()
   }
+
+  /** It begins a new log, and waits for a compaction that has begun. */
+  const compactNothing = () =>
+    level.tables.compact({ first: Buffer.of(255), last: Buffer.of(255) }, () => true)
 
   const numbered = Array.from({ length: 3000 }, (_, n) =>
     Buffer.from(`key ${String((n + 1500) % 3000).padStart(4, '0')}`),
@@ -164,9 +171,6 @@ describe(`point reads (seed ${seed})`, () => {
     await fillThreeTables(numbered)
     const tables = async () => (await manifestOf(realDisk, directory)).tables.map(({ number }) => number)
     const before = await tables()
-    // It waits for a compaction that has begun.
-    const compactNothing = () =>
-      level.tables.compact({ first: Buffer.of(255), last: Buffer.of(255) }, () => true)
 
     expect(numbered.map((key) => hex(level.getSync(key)))).toEqual(numbered.map(hex))
     await compactNothing()
@@ -182,23 +186,96 @@ describe(`point reads (seed ${seed})`, () => {
     expect(now).not.toEqual(expect.arrayContaining(before))
   })
 
-  it.each([
-    ['is missing', (path: string) => rm(path)],
-    ['is cut short', (path: string) => truncate(path, 100)],
-    ['is overwritten', async (path: string) => writeFile(path, noise((await readFile(path)).length))],
-  ])('leave the answer to LevelDB if a table %s', async (_, damage) => {
+  it('return the latest write through `getSync` and `getMany`, as bytes that later reads leave alone', async () => {
+    await fillThreeTables(numbered)
+    const rows = numbered.slice(0, 90).map((key, at) => ({ key, value: [undefined, noise(9)][at % 2] }))
+    await level.write(rows, realClock)
+    const expected = [...rows.map(({ value }) => value), ...numbered.slice(rows.length)].map(hex)
+
+    expect(numbered.map((key) => level.getSync(key)).map(hex)).toEqual(expected)
+    expect((await level.getMany(numbered)).map(hex)).toEqual(expected)
+  })
+
+  it('know the keys of a batch that waited while LevelDB began a new log', async () => {
     await fillThreeTables(numbered)
     const points = new PointReads(directory, 0)
-    await points.during(async () => {})
+    const refresh = async () => {
+      await points.during(async () => {})
+      await points.settled()
+    }
+    await refresh()
+    const row = { key: numbered[0] as Buffer, value: noise(9) }
+    await points.during(async (note) => {
+      note(row.key)
+      await refresh()
+      await compactNothing()
+      await refresh()
+      await writeRows(level, [row], realClock)
+    })
     await points.settled()
-    const key = numbered[0] as Buffer
-    expect(hex(points.find(key)?.value)).toBe(hex(key))
 
-    await level.close()
-    for (const name of await readdir(directory))
-      if (name.endsWith('.ldb')) await damage(join(directory, name))
+    expect(points.find(numbered[1] as Buffer)).toBeDefined()
+    expect(points.find(row.key)).toBeUndefined()
+  })
 
-    expect(points.find(key)).toBeUndefined()
-    await points.settled()
+  it('know the keys of a batch in a new log if the directory could not be read after it', async () => {
+    await fillThreeTables(numbered)
+    const points = new PointReads(directory, 0)
+    const write = async (...rows: Row[]) => {
+      await points.during((note) => writeRows(level, rows, realClock, note))
+      await points.settled()
+    }
+    await write()
+    await compactNothing()
+    const row = { key: numbered[0] as Buffer, value: noise(9) }
+    vi.spyOn(realDisk, 'list').mockRejectedValueOnce(new Error('Too many open files'))
+    await write(row)
+    await write()
+
+    expect(points.find(numbered[1] as Buffer)).toBeDefined()
+    expect(points.find(row.key)).toBeUndefined()
+  })
+
+  const inPlace = (change: (file: Buffer) => Buffer) => async (path: string) =>
+    writeFile(path, change(await readFile(path)), { flag: 'r+' })
+
+  /** How reads of all keys end after damage to the two older tables, which LevelDB has not opened. */
+  async function failuresAfter(damage: (path: string) => Promise<void>, pointReadsFrom = 0) {
+    await fillThreeTables(numbered, pointReadsFrom)
+    const tables = (await readdir(directory)).filter((name) => name.endsWith('.ldb')).sort()
+    for (const name of tables.slice(0, 2)) await damage(join(directory, name))
+    const reads = [async () => numbered.map((key) => level.getSync(key)), () => level.getMany(numbered)]
+    return Promise.all(
+      reads.map((read) =>
+        read().then(
+          () => 'none',
+          (error) => failureOf(levelFailure(error, 'read')).type,
+        ),
+      ),
+    )
+  }
+
+  it.each([
+    ['is cut short', (path: string) => truncate(path, 100)],
+    ['is overwritten', inPlace((file) => noise(file.length))],
+    [
+      'has a block of zeros',
+      inPlace((file) => file.fill(0, 0, endOf(checkLookup(file)[0]?.location as BlockHandle))),
+    ],
+    ['has filters that hide its keys', clearFilters],
+    ['has a flaw in its index', inPlace((file) => file.fill(1, file.length - 90, file.length - 88))],
+  ])('report damage if a table %s', async (_, damage) => {
+    expect(await failuresAfter(damage)).toEqual(['damaged', 'damaged'])
+  })
+
+  it.each([0, never])(
+    'report a table that cannot be opened as a fault of the disk, from %d bytes on',
+    async (from) => {
+      expect(await failuresAfter((path) => rm(path), from)).toEqual(['disk', 'disk'])
+    },
+  )
+
+  it('report damage if LevelDB itself finds a table cut short', async () => {
+    expect(await failuresAfter((path) => truncate(path, 100), never)).toEqual(['damaged', 'damaged'])
   })
 })
