@@ -25,7 +25,7 @@ export class HeldSnapshots<Snapshot extends Holdable> {
   #held: Held<Snapshot>[] = []
   #taking: Promise<Snapshot> | undefined
 
-  /** `machine` is the state that is known to be complete, if there is one. `now` is the clock of `performance.now()`. */
+  /** `machine` is the state that is known to be complete, if there is one. */
   constructor(options: {
     readonly machine: () => StateMachine | undefined
     readonly clock: Clock

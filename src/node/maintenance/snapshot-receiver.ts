@@ -70,7 +70,7 @@ export class SnapshotReceiver {
   readonly #options: SnapshotReceiverOptions
   #running: Promise<void> | undefined
   #stopped = false
-  /** The size of the rows received so far, for metrics. */
+  /** The size of what has arrived of the present snapshot, for metrics. */
   bytes = 0
   /** The size of all snapshots received since the start. */
   receivedBytes = 0

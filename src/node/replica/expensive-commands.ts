@@ -43,6 +43,7 @@ type WaitingCommand = Cost & {
   /** In bytes. */
   readonly size: number
   readonly commands: Commands
+  isReadAhead?: true
   readonly propose: () => Promise<Results>
 }
 
@@ -52,7 +53,7 @@ type ExpensiveCommandsOptions = {
   readonly machine: () => State | undefined
   /** Sends a message to all other members. */
   readonly announce: (message: PeerMessage) => void
-  readonly clock: Pick<Clock, 'monotonic' | 'after'>
+  readonly clock: Pick<Clock, 'monotonic'>
 }
 
 /** The work that a node may have in the log: so many keys, bytes of stored values, or bytes of programs. A larger command goes alone. */
@@ -67,9 +68,6 @@ const minWork = 1 / 8
 
 /** Fewer writes in one call do not wait, because the SDK makes such batches of ordinary calls. */
 const minWrites = 500
-
-/** The longest wait for the ranges of a command to be read ahead, in milliseconds. It is at most half of the time that the client gives. */
-const maxAheadMs = 30_000
 
 /** No tombstone is added to so many. It is far below the limit, at which a delete would block the log, because other nodes add some too. */
 const maxTombstones = 4
@@ -87,8 +85,7 @@ export class ExpensiveCommands {
   #waiting = 0
   #bytes = 0
   #restsUntil = Number.NEGATIVE_INFINITY
-  /** Ends the wait for `#readAhead`. Only a command that goes alone has one. */
-  #endReading: (() => void) | undefined
+  #isReading = false
 
   constructor(options: ExpensiveCommandsOptions) {
     this.#options = options
@@ -138,7 +135,6 @@ export class ExpensiveCommands {
 
   close(error: TrivetError): void {
     for (const command of this.#all()) this.#refuse(command, error)
-    this.#endReading?.()
   }
 
   #all(): readonly WaitingCommand[] {
@@ -166,6 +162,7 @@ export class ExpensiveCommands {
       if (first === undefined || waitsForCollector(first, machine())) continue
       const work = [...this.#proposed].reduce((sum, one) => sum + one.work, first.work)
       if (this.#proposed.size > 0 && work > 1) return
+      if (this.#waitsForReading(first)) continue
       this.#remove(first)
       this.#sendBack(team)
       void this.#propose(first)
@@ -181,7 +178,6 @@ export class ExpensiveCommands {
   async #propose(command: WaitingCommand): Promise<void> {
     const { clock } = this.#options
     this.#proposed.add(command)
-    if (command.large?.length) await this.#readAhead(command.large, command.waiter.deadline)
     const begunAt = clock.monotonic()
     // A command whose client has gone or given up may still be in the log.
     let mayBeInLog = true
@@ -200,16 +196,24 @@ export class ExpensiveCommands {
     this.#proposeNext()
   }
 
-  /** The other members read at the same time, and about as fast. */
-  async #readAhead(ranges: NonNullable<Cost['large']>, deadline: number): Promise<void> {
-    const { machine, announce, clock } = this.#options
-    const state = machine()
-    if (state === undefined || !supports(state.commandVersion, 'tombstones')) return
-    const { promise: late, resolve } = Promise.withResolvers<void>()
-    this.#endReading = resolve
-    const cancel = clock.after(Math.min(maxAheadMs, (deadline - clock.monotonic()) / 2), resolve)
+  /**
+   * Has all members read its ranges, for one command at a time. The others are about as fast as this one. If the command's deadline comes
+   * first, its retry finds them read.
+   */
+  #waitsForReading(command: WaitingCommand): boolean {
+    const { machine, announce } = this.#options
+    const { large: ranges = [], isReadAhead } = command
+    const state = ranges.length === 0 || isReadAhead ? undefined : machine()
+    if (state === undefined || !supports(state.commandVersion, 'tombstones')) return false
+    if (this.#isReading) return true
+    this.#isReading = true
     const read = state.upkeep.readAhead(ranges, () => announce({ type: 'readAhead', ranges }))
-    await Promise.race([read, late]).finally(cancel)
+    void read.then(() => {
+      this.#isReading = false
+      command.isReadAhead = true
+      this.#proposeNext()
+    })
+    return true
   }
 }
 

@@ -1,6 +1,7 @@
 // Reads the heads of a large range before its delete is in the log, because all later commands would wait for that read (`safety.md`,
 // rule 22). It is only a cache: what it lacks is read from the disk, and no outcome depends on it.
 
+import { isDeepStrictEqual } from 'node:util'
 import { asBuffer } from '../../runtime/bytes.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import { TimeSlice } from '../../runtime/time-slice.ts'
@@ -47,7 +48,8 @@ export type HeadsAhead = (range: RecordRange) => { listed: Iterable<ListedRecord
 
 type Reading = {
   readonly ranges: readonly NameRange[]
-  readonly begunAt: number
+  askedAt: number
+  isTaken?: true
   /** The names of the rows in its ranges that may differ from what it has read. */
   readonly changed: Set<string>
   readonly unobserve: () => void
@@ -66,16 +68,25 @@ export class ReadAhead {
     this.#options = options
   }
 
-  /** Reads as many records as one command may delete. Calls `onLarge` once they are enough for a tombstone, and drops them otherwise. */
+  /**
+   * Reads as many records as one command may delete, unless it has them. Calls `onLarge` once they are enough for a tombstone, and drops
+   * them otherwise.
+   */
   async read(ranges: readonly NameRange[], onLarge: () => void = () => undefined): Promise<void> {
     const { overlay, readContext, clock } = this.#options
+    const same = [...this.#readings].find((one) => !one.isTaken && isDeepStrictEqual(one.ranges, ranges))
+    if (same !== undefined) {
+      same.askedAt = clock.monotonic()
+      onLarge()
+      return void (await same.parts)
+    }
     const all = joined(ranges)
     const note = (name: string): void => {
       if (contains(all, name) && reading.changed.add(name).size > readContext.thresholds.changedAhead)
         this.#drop(reading)
     }
     const unobserve = overlay.observe(note)
-    const reading: Reading = { ranges, begunAt: clock.monotonic(), changed: new Set(), unobserve }
+    const reading: Reading = { ranges, askedAt: clock.monotonic(), changed: new Set(), unobserve }
     this.#readings.add(reading)
     const unwritten = overlay.within(all[0]?.from ?? '', all.at(-1)?.to ?? '', (name) => contains(all, name))
     for (const { key } of unwritten) note(rowName(asBuffer(key)))
@@ -91,8 +102,10 @@ export class ReadAhead {
     const reading = [...this.#readings].find(({ ranges }) =>
       ranges.some((one) => one.from === from && one.to === to),
     )
-    const parts = reading && (await reading.parts)
-    if (reading === undefined || parts === undefined || !this.#drop(reading)) return undefined
+    if (reading === undefined) return undefined
+    reading.isTaken = true
+    const parts = await reading.parts
+    if (parts === undefined || !this.#drop(reading)) return undefined
     const changed = [...reading.changed].sort().map((name) => new ListedRecord(name))
     return (bounds) => {
       const { from, to } = namesOf(bounds)
@@ -107,7 +120,7 @@ export class ReadAhead {
   /** Call it about every second. */
   tick(): void {
     for (const reading of this.#readings)
-      if (this.#options.clock.monotonic() - reading.begunAt > maxReadings.ms) this.#drop(reading)
+      if (this.#options.clock.monotonic() - reading.askedAt > maxReadings.ms) this.#drop(reading)
   }
 
   /** Returns false if it was dropped before. */

@@ -64,14 +64,7 @@ function setUp({ maxWaiting = 100, maxBytes = MiB } = {}) {
     },
   }
   let now = 0
-  const timers = new Map<() => void, number>()
-  const clock = {
-    monotonic: () => now,
-    after: (ms: number, run: () => void) => {
-      timers.set(run, now + ms)
-      return () => void timers.delete(run)
-    },
-  }
+  const clock = { monotonic: () => now }
   const announced: unknown[] = []
   const announce = (message: unknown) => announced.push(message)
   const commands = new ExpensiveCommands({ maxWaiting, maxBytes, machine: () => machine, announce, clock })
@@ -94,7 +87,6 @@ function setUp({ maxWaiting = 100, maxBytes = MiB } = {}) {
     )
   const tick = (ms: number) => {
     now += ms
-    for (const [run, at] of timers) if (at <= now) run()
     commands.tick(now)
   }
   /** Answers the oldest command in the log. */
@@ -144,7 +136,7 @@ it('answers each write of a batch that gets no turn', async () => {
   expect(await late).toEqual(Array(500).fill({ error: expect.objectContaining({ code: 'overloaded' }) }))
 })
 
-it('has all members read a large range before it is proposed, for half of the time at most', async () => {
+it('has all members read a large range before it is proposed, and lets other writes pass meanwhile', async () => {
   const { machine, add, answer, tick, names, announced } = setUp()
   const ranges = [{ from: 'a', to: 'b' }]
   const reads: (() => void)[] = []
@@ -153,29 +145,30 @@ it('has all members read a large range before it is proposed, for half of the ti
     onLarge?.()
     return new Promise((resolve) => reads.push(resolve))
   }
-  for (const name of ['read', 'slow']) void add(name)
-  await turn()
-  expect([names, announced]).toEqual([[], [{ type: 'readAhead', ranges }]])
+  void add('read')
+  const late = add('late', range('many', tokens.cart.hash), { deadline: 5 })
+  void add('batch', sets(500))
+  await answer()
+  expect([names, announced]).toEqual([['batch'], [{ type: 'readAhead', ranges }]])
   reads[0]?.()
   await turn()
   await answer()
-  tick(4499)
+  expect([names, reads.length]).toEqual([['batch', 'read'], 2])
+  // In the log it would stop all others for the rest of the read.
+  tick(5)
+  expect(await late).toMatchObject([{ error: { code: 'overloaded' } }])
+  reads[1]?.()
   await turn()
-  expect(names).toEqual(['read'])
-  tick(1)
-  await turn()
-  expect(names).toEqual(['read', 'slow'])
+  expect(names).toEqual(['batch', 'read'])
 })
 
 it('does not keep a client waiting for a read when the node stops', async () => {
   const { machine, commands, add, names } = setUp()
   machine.upkeep.rangesOf = () => [{ from: 'a', to: 'b' }]
   machine.upkeep.readAhead = () => new Promise(() => {})
-  void add('range')
+  const stopped = add('range')
   commands.close(new TrivetError('shutting-down', 'Stopped'))
-  await turn()
-  // A stopped replica refuses what is proposed.
-  expect(names).toEqual(['range'])
+  expect([await stopped, names]).toMatchObject([[{ error: { code: 'shutting-down' } }], []])
 })
 
 it('sends no member of an earlier version a message that it cannot read', () => {

@@ -332,6 +332,18 @@ describe('a range that is read ahead', () => {
     expect(await machine.run(both)).toMatchObject([{ results: [{ deleted: 1 }, { deleted: 51 }] }])
   })
 
+  it('is not read again for a retry, which tells the other members again', async () => {
+    await using testStates = new TestStates()
+    const { machine, rowsRead } = await setUpAhead(testStates)
+    const { upkeep } = machine.state
+    let isAnnounced = false
+    await upkeep.readAhead(upkeep.rangesOf(range), () => {
+      isAnnounced = true
+    })
+    expect(await machine.run(range)).toMatchObject([{ deleted: 50 }])
+    expect([isAnnounced, rowsRead()]).toEqual([true, 0])
+  })
+
   it('is dropped when too many of its keys change', async () => {
     await using testStates = new TestStates()
     const { machine, rowsRead } = await setUpAhead(testStates)
