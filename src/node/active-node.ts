@@ -172,6 +172,12 @@ export class ActiveNode {
       },
       heartbeatMs: settings.heartbeatMs,
       send: (to, message) => transport.send(to, message),
+      askOthers: (request, signal) => {
+        const others = members.newest.filter(
+          ({ peer }) => peer !== transport.self && transport.isConnected(peer),
+        )
+        return Promise.allSettled(others.map(({ peer }) => transport.request(peer, request, { signal })))
+      },
       clusterTime: (min) => view.time(members.present, min),
       onStatus: (status) => {
         this.#options.onStatus(status)

@@ -203,9 +203,6 @@ export class MessageRouter {
       case 'traced':
         replica.traced(from, message)
         return
-      case 'readAhead':
-        void replica.machine?.upkeep.readAhead(message.ranges)
-        return
       case 'forwardRefused':
         replica.forwardRefused({ from, ...message })
         return
@@ -228,17 +225,22 @@ export class MessageRouter {
     }
   }
 
-  #response(from: MemberId, request: PeerRequest): Promise<PeerResponse> {
+  #isMember(from: MemberId): boolean {
+    return this.#deps.members.newest.some(({ peer }) => peer === from)
+  }
+
+  async #response(from: MemberId, request: PeerRequest): Promise<PeerResponse> {
     switch (request.type) {
       case 'changeMembers':
       case 'drain':
         return this.#deps.members.respond(request)
       case 'usage':
-        return Promise.resolve(
-          this.#deps.members.newest.some(({ peer }) => peer === from)
-            ? { type: 'usage', ...this.#deps.usage() }
-            : { type: 'refused', reason: 'Only members may ask for the usage' },
-        )
+        if (!this.#isMember(from)) return { type: 'refused', reason: 'Only members may ask for the usage' }
+        return { type: 'usage', ...this.#deps.usage() }
+      case 'readAhead':
+        if (!this.#isMember(from)) return { type: 'refused', reason: 'Only members may announce a delete' }
+        await this.#deps.participant()?.replica.machine?.upkeep.readAhead(request.ranges)
+        return { type: 'done' }
       case 'holdSnapshot':
       case 'sendChunk':
       case 'sendFile':
@@ -253,9 +255,9 @@ export class MessageRouter {
    * while.
    */
   async #sendSnapshot(from: MemberId, request: SnapshotRequest): Promise<PeerResponse> {
-    const { own, members, participant } = this.#deps
+    const { own, participant } = this.#deps
     const supervisor = participant()?.supervisor
-    if (supervisor === undefined || !members.newest.some(({ peer }) => peer === from)) {
+    if (supervisor === undefined || !this.#isMember(from)) {
       return { type: 'refused', reason: `${own.id} sends snapshots only to members that it knows` }
     }
     return supervisor.respond(from, request)

@@ -7,7 +7,6 @@ import type { RequestedChange } from './model/membership.ts'
 import type {
   forwardRefusedShape,
   membersShape,
-  readAheadShape,
   requestShape,
   responseShape,
   statusShape,
@@ -25,7 +24,6 @@ export type PeerMessage =
   | { readonly type: 'forward'; readonly attempt: number; readonly batch: CommandBatch }
   | Replaced<Tagged<'forwardRefused', typeof forwardRefusedShape>, { after: number | undefined }>
   | Tagged<'traced', typeof tracedShape>
-  | Tagged<'readAhead', typeof readAheadShape>
   | StatusMessage
   | Tagged<'members', typeof membersShape>
   | Tagged<'transferLeadership', typeof transferShape>

@@ -61,17 +61,6 @@ export const forwardRefusedShape = object({
 /** The command with this number, which is forwarded next, belongs to this span. Only sent to members that understand version 5. */
 export const tracedShape = object({ boot: whole, number: whole, trace: Type.String({ maxLength: 55 }) })
 
-/** A byte for each character. */
-const rowName = Type.String({ maxLength: 4_352 })
-
-/** So many ranges of a command are read ahead, so that their message fits its lane. */
-export const maxRangesAhead = 32
-
-/** A command that deletes these rows will soon be in the log (`store/apply/read-ahead.ts`). Only sent from command version 9 on. */
-export const readAheadShape = object({
-  ranges: Type.Array(object({ from: rowName, to: rowName }), { maxItems: maxRangesAhead }),
-})
-
 const digest = object({ index: whole, digest: hex128 })
 const measure = Type.Number({ minimum: 0 })
 const load = object({ perSecond: measure, p50: Type.Optional(measure), p99: Type.Optional(measure) })
@@ -208,6 +197,12 @@ const founding = object({
   commandVersion: whole,
 })
 
+/** A byte for each character. */
+const rowName = Type.String({ maxLength: 4_352 })
+
+/** So many ranges of a command are read ahead. */
+export const maxRangesAhead = 32
+
 const fileName = Type.String({ pattern: fileNamePattern })
 
 /** A question between nodes outside of the log: about founding, joining, members and snapshots. Each gets one answer. */
@@ -231,6 +226,10 @@ export const requestShape = Type.Union([
   tagged('drain', {}),
   /** Asks for the load of the receiver by token. Only sent to members with the feature `tokenUsage`. */
   tagged('usage', {}),
+  /** A delete of these rows is about to be proposed. Answered when they are read (`store/apply/read-ahead.ts`). Only sent from command version 9 on. */
+  tagged('readAhead', {
+    ranges: Type.Array(object({ from: rowName, to: rowName }), { maxItems: maxRangesAhead }),
+  }),
   /**
    * Asks the other node to hold a snapshot of its present state. Answered with `snapshot`. `files`: the format of files that the asker takes
    * (`store/snapshots/files.ts`). Earlier versions do not know this field.

@@ -13,7 +13,7 @@ import type { Command, StoreStatus, Token } from '../../store/model/types.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
 import { maxRangesAhead } from '../model/peer-messages.ts'
 import type { CommandResult, SettledResult, WaitOptions } from '../node-api.ts'
-import type { PeerMessage } from '../transport.ts'
+import type { ReplicaOptions } from './replica-options.ts'
 import { EarliestDeadline, Waiter } from './waiters.ts'
 
 type State = Pick<StateMachine, 'commandVersion'> & {
@@ -51,9 +51,8 @@ type ExpensiveCommandsOptions = {
   readonly maxWaiting: number
   readonly maxBytes: number
   readonly machine: () => State | undefined
-  /** Sends a message to all other members. */
-  readonly announce: (message: PeerMessage) => void
-  readonly clock: Pick<Clock, 'monotonic'>
+  readonly askOthers: ReplicaOptions['askOthers']
+  readonly clock: Pick<Clock, 'monotonic' | 'after'>
 }
 
 /** The work that a node may have in the log: so many keys, bytes of stored values, or bytes of programs. A larger command goes alone. */
@@ -196,24 +195,31 @@ export class ExpensiveCommands {
     this.#proposeNext()
   }
 
-  /**
-   * Has all members read its ranges, for one command at a time. The others are about as fast as this one. If the command's deadline comes
-   * first, its retry finds them read.
-   */
+  /** Has all members read its ranges, for one command at a time. If the command's deadline comes first, its retry finds them read. */
   #waitsForReading(command: WaitingCommand): boolean {
-    const { machine, announce } = this.#options
     const { large: ranges = [], isReadAhead } = command
-    const state = ranges.length === 0 || isReadAhead ? undefined : machine()
+    const state = ranges.length === 0 || isReadAhead ? undefined : this.#options.machine()
     if (state === undefined || !supports(state.commandVersion, 'tombstones')) return false
     if (this.#isReading) return true
     this.#isReading = true
-    const read = state.upkeep.readAhead(ranges, () => announce({ type: 'readAhead', ranges }))
-    void read.then(() => {
+    void this.#readAhead(state, ranges).then(() => {
       this.#isReading = false
       command.isReadAhead = true
       this.#proposeNext()
     })
     return true
+  }
+
+  /** Never rejects. The others may take twice as long as this member, so that one that hangs cannot prevent the command. */
+  async #readAhead({ upkeep }: State, ranges: NonNullable<Cost['large']>): Promise<void> {
+    const { askOthers, clock } = this.#options
+    const [begunAt, late] = [clock.monotonic(), new AbortController()]
+    let others: Promise<unknown> | undefined
+    await upkeep.readAhead(ranges, () => {
+      others = askOthers({ type: 'readAhead', ranges: [...ranges] }, late.signal)
+    })
+    if (others !== undefined)
+      await others.finally(clock.after(clock.monotonic() - begunAt, () => late.abort()))
   }
 }
 

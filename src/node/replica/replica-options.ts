@@ -7,7 +7,7 @@ import type { StateMachine } from '../../store/state-machine.ts'
 import type { Wal } from '../../store/wal/wal.ts'
 import type { LoadMeter } from '../monitoring/load-meter.ts'
 import type { Evaluator } from '../node-api.ts'
-import type { PeerMessage } from '../transport.ts'
+import type { PeerMessage, PeerRequest } from '../transport.ts'
 import type { QueueBounds, ReplicaEnvironment } from './replica-environment.ts'
 import type { AppliedCommands } from './write-outcomes.ts'
 
@@ -34,6 +34,8 @@ export type ReplicaOptions = {
   readonly electionMs: number
   /** Returns false if the message was dropped. */
   readonly send: (to: MemberId, message: PeerMessage) => boolean
+  /** Resolves when all other members have answered or failed. */
+  readonly askOthers: (request: PeerRequest, signal: AbortSignal) => Promise<unknown>
   readonly evaluators: ReadonlySet<Evaluator>
   /** The cluster was founded just now. */
   readonly fresh: boolean

@@ -27,7 +27,6 @@ export function laneOf(message: PeerMessage): Lane {
     case 'raft':
       return message.message.type === 'append' ? 'bulk' : 'control'
     case 'forwardRefused':
-    case 'readAhead':
     case 'status':
     case 'members':
     case 'transferLeadership':

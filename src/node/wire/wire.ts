@@ -15,7 +15,6 @@ import {
   forwardRefusedShape,
   helloShape,
   membersShape,
-  readAheadShape,
   refusalShape,
   requestShape,
   responseShape,
@@ -65,7 +64,6 @@ const plainTypes = {
   transferLeadership: [35, transferShape],
   members: [36, membersShape],
   traced: [37, tracedShape],
-  readAhead: [38, readAheadShape],
 } as const
 
 /** Why a node refuses to talk: it belongs to another cluster, it is empty, or the key of the peer is not that of a member. */

@@ -1,5 +1,6 @@
 // Expensive commands wait for their turn before they enter the log (rule 22).
 
+import { once } from 'node:events'
 import { setImmediate as turn } from 'node:timers/promises'
 import { expect, it } from 'vitest'
 import { ExpensiveCommands } from '../../../src/node/replica/expensive-commands.ts'
@@ -64,10 +65,21 @@ function setUp({ maxWaiting = 100, maxBytes = MiB } = {}) {
     },
   }
   let now = 0
-  const clock = { monotonic: () => now }
+  const timers = new Map<() => void, number>()
+  const clock = {
+    monotonic: () => now,
+    after: (ms: number, run: () => void) => {
+      timers.set(run, now + ms)
+      return () => void timers.delete(run)
+    },
+  }
   const announced: unknown[] = []
-  const announce = (message: unknown) => announced.push(message)
-  const commands = new ExpensiveCommands({ maxWaiting, maxBytes, machine: () => machine, announce, clock })
+  const others = { hangs: false }
+  const askOthers = async (request: unknown, signal: AbortSignal) => {
+    announced.push(request)
+    if (others.hangs) await once(signal, 'abort')
+  }
+  const commands = new ExpensiveCommands({ maxWaiting, maxBytes, machine: () => machine, askOthers, clock })
   const names: string[] = []
   const answers: (() => void)[] = []
   const add = (
@@ -87,6 +99,7 @@ function setUp({ maxWaiting = 100, maxBytes = MiB } = {}) {
     )
   const tick = (ms: number) => {
     now += ms
+    for (const [run, at] of timers) if (at <= now) run()
     commands.tick(now)
   }
   /** Answers the oldest command in the log. */
@@ -94,7 +107,7 @@ function setUp({ maxWaiting = 100, maxBytes = MiB } = {}) {
     answers.shift()?.()
     await turn()
   }
-  return { machine, commands, add, tick, answer, names, announced }
+  return { machine, commands, add, tick, answer, names, announced, others }
 }
 
 it('has one large range in the log at a time, and lets teams take turns', async () => {
@@ -160,6 +173,21 @@ it('has all members read a large range before it is proposed, and lets other wri
   reads[1]?.()
   await turn()
   expect(names).toEqual(['batch', 'read'])
+})
+
+it('waits for the other members to read a range, but for no longer than twice its own time', async () => {
+  const { machine, add, tick, names, others } = setUp()
+  others.hangs = true
+  machine.upkeep.rangesOf = () => [{ from: 'a', to: 'b' }]
+  void add('range')
+  tick(300)
+  await turn()
+  tick(299)
+  await turn()
+  expect(names).toEqual([])
+  tick(1)
+  await turn()
+  expect(names).toEqual(['range'])
 })
 
 it('does not keep a client waiting for a read when the node stops', async () => {

@@ -159,10 +159,6 @@ const peerMessage: fc.Arbitrary<PeerMessage> = fc.oneof(
     }),
   }),
   fc.record({
-    type: fc.constant('readAhead' as const),
-    ranges: fc.array(fc.constant({ from: '\x01\0\xff', to: '\x02' }), { maxLength: 32 }),
-  }),
-  fc.record({
     type: fc.constant('traced' as const),
     boot: whole,
     number: whole,
@@ -268,6 +264,7 @@ const newcomer = { id: 'n4', http: 'http://h:1', p2p: '/dns4/h/tcp/2', peer: '12
 
 const questions: readonly PeerRequest[] = [
   { type: 'whoAreYou' },
+  { type: 'readAhead', ranges: [{ from: '\x01\0\xff', to: '\x02' }] },
   { type: 'found', founding },
   { type: 'begin', clusterId },
   { type: 'changeMembers', wish: { type: 'add', newcomer }, again: false, timeoutMs: 4_000 },
