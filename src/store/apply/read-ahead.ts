@@ -113,7 +113,8 @@ export class ReadAhead {
       if (part === undefined) return { listed: [], rest: [bounds] }
       const rest = part.to < to ? [boundsOf({ from: part.to, to })] : []
       const covered = { from, to: rest.length > 0 ? part.to : to }
-      return { listed: merged(within(part.records, covered), within(changed, covered)), rest }
+      const read = within(part.records, covered)
+      return { listed: changed.length === 0 ? read : merged(read, within(changed, covered)), rest }
     }
   }
 

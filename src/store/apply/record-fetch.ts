@@ -241,8 +241,10 @@ export class RecordFetch {
   ): Promise<void> {
     const { expiryCutoff, thresholds } = this.#source.readContext
     this.#ahead ??= await this.#source.readAhead.take(ranges[0]?.[1])
-    const source = this.#narrowedTo(ranges.flatMap(([, bounds]) => bounds ?? []))
-    const seen = ranges.length > 1 ? new Set<string>() : undefined
+    const all = ranges.flatMap(([, bounds]) => bounds ?? [])
+    const source = this.#narrowedTo(all)
+    // Only if ranges overlap, because hashing 100,000 names takes as long as all the rest.
+    const seen = joined(all.map(namesOf)).length < all.length ? new Set<string>() : undefined
     let { keys, keyBytes = Number.POSITIVE_INFINITY, bytes = Number.POSITIVE_INFINITY } = limit
     for (const [owner, bounds] of ranges) {
       const expired: string[] = []
@@ -276,7 +278,7 @@ export class RecordFetch {
 
   /** Whether `heads` was asked for the record with this row name. */
   isNamed(name: string): boolean {
-    return this.#asked.has(name)
+    return this.#asked.size > 0 && this.#asked.has(name)
   }
 
   /** Reads the next rows of the oldest tombstone into `hidden`. Records that it does not hide count too, because they may be any number. */
