@@ -74,6 +74,9 @@ const maxTombstones = 4
 /** After a command that went alone and took `min` milliseconds, the next one waits as long, up to `max`. So others get half of the time. */
 const restMs = { min: 50, max: 1000 } as const
 
+/** Giving up a question closes the connection to a member that was not heard since, so it is left open for so many milliseconds more. */
+const lateAnswerMs = 5000
+
 /** Teams take turns. The commands have no number yet, so waiting here changes neither outcomes nor deduplication. */
 export class ExpensiveCommands {
   readonly #options: ExpensiveCommandsOptions
@@ -205,6 +208,8 @@ export class ExpensiveCommands {
     void this.#readAhead(state, ranges).then(() => {
       this.#isReading = false
       command.isReadAhead = true
+      // Or a team whose clients keep leaving would get all reads.
+      if (command.waiter.settled) this.#sendBack(command.team)
       this.#proposeNext()
     })
     return true
@@ -218,8 +223,10 @@ export class ExpensiveCommands {
     await upkeep.readAhead(ranges, () => {
       others = askOthers({ type: 'readAhead', ranges: [...ranges] }, late.signal)
     })
-    if (others !== undefined)
-      await others.finally(clock.after(clock.monotonic() - begunAt, () => late.abort()))
+    if (others === undefined) return
+    const [tookMs, waited] = [clock.monotonic() - begunAt, Promise.withResolvers<void>()]
+    void others.then(clock.after(tookMs + lateAnswerMs, () => late.abort()))
+    await Promise.race([others, waited.promise]).finally(clock.after(tookMs, waited.resolve))
   }
 }
 

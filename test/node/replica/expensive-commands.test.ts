@@ -74,10 +74,12 @@ function setUp({ maxWaiting = 100, maxBytes = MiB } = {}) {
     },
   }
   const announced: unknown[] = []
-  const others = { hangs: false }
+  const others = { hangs: false, givenUp: 0 }
   const askOthers = async (request: unknown, signal: AbortSignal) => {
     announced.push(request)
-    if (others.hangs) await once(signal, 'abort')
+    if (!others.hangs) return
+    await once(signal, 'abort')
+    others.givenUp += 1
   }
   const commands = new ExpensiveCommands({ maxWaiting, maxBytes, machine: () => machine, askOthers, clock })
   const names: string[] = []
@@ -188,6 +190,38 @@ it('waits for the other members to read a range, but for no longer than twice it
   tick(1)
   await turn()
   expect(names).toEqual(['range'])
+})
+
+it('gives up no question before a member could be heard, because that closes its connection', async () => {
+  const { machine, add, tick, names, others } = setUp()
+  others.hangs = true
+  machine.upkeep.rangesOf = () => [{ from: 'a', to: 'b' }]
+  void add('read before')
+  await turn()
+  tick(4999)
+  await turn()
+  expect([names, others.givenUp]).toEqual([['read before'], 0])
+  tick(1)
+  await turn()
+  expect(others.givenUp).toBe(1)
+})
+
+it('counts a read as the turn of its team if the client has left', async () => {
+  const { machine, add, names } = setUp()
+  const reads: (() => void)[] = []
+  machine.upkeep.rangesOf = () => [{ from: 'a', to: 'b' }]
+  machine.upkeep.readAhead = () => new Promise((resolve) => reads.push(resolve))
+  const gone = new AbortController()
+  const left = add('left', range(), { signal: gone.signal })
+  void add('same team')
+  void add('other team', range('many', tokens.cart.hash))
+  gone.abort(new Error('gone'))
+  await expect(left).rejects.toThrow('gone')
+  for (const n of [0, 1]) {
+    reads[n]?.()
+    await turn()
+  }
+  expect(names).toEqual(['other team'])
 })
 
 it('does not keep a client waiting for a read when the node stops', async () => {
