@@ -300,6 +300,6 @@ function refusals(commands: Commands, error: TrivetError): Results {
 function noTurn(): TrivetError {
   return new TrivetError(
     'overloaded',
-    'This node is busy with other range deletes or large writes, so the request has no effect: try again in a few seconds',
+    'This node is busy with large ranges or writes, so the request has no effect: try again in a few seconds',
   )
 }
