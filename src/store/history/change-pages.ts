@@ -27,7 +27,7 @@ import { changeIn, decodeTimeline, type TimelineEvent } from './timeline.ts'
 import { readWrittenValues } from './written-values.ts'
 
 /** One read looks at no more changes, because batches wait for it. With values each change costs a walk through a run. */
-const maxChanges = { plain: 1000, withValues: 64 } as const
+const maxChanges = { plain: 1000, withValues: 64, ofWatcher: 256 } as const
 
 /** The changes between two positions, both exclusive. */
 type Span = {
@@ -145,7 +145,7 @@ export async function readEvents(
   store: number,
   { after, through, matches, values }: EventQuery,
 ): Promise<{ readonly events: ChangeEvent[]; readonly next: Position | undefined }> {
-  const span = { low: after, high: endOf(through), reverse: false, limit: maxChanges.plain }
+  const span = { low: after, high: endOf(through), reverse: false, limit: maxChanges.ofWatcher }
   const scan = await inView(async (view) => {
     checkContinues(view, after, 'from')
     return scanTimeline(view, span, matches)
