@@ -38,7 +38,7 @@ const defaults = {
   /** The largest number of streams. Tokens that have few may open a twentieth more. */
   maxWatchers: 20_000,
   /** So many events of one revision are put into outboxes, for all watchers together. */
-  maxDeliveries: 20_000,
+  maxDeliveries: 100_000,
 }
 
 export type WatchHubOptions = Partial<typeof defaults> & { readonly clock: Clock }
