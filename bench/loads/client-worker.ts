@@ -1,12 +1,10 @@
 // The load through a packaged client, a process of its own: one job from its argument, one line of JSON for each phase.
 //
-// All callers share one client, with what it does by default.
+// All callers share one client.
 
-import { randomBytes } from 'node:crypto'
-import { Etcd3 } from 'etcd3'
 import type { ClientTarget } from '../systems/engine.ts'
 import { type Callers, measure } from './callers.ts'
-import { keyName } from './keys.ts'
+import { callerOf, operationsOf } from './operations.ts'
 
 export type Phase = Callers & { readonly operation: 'set' | 'get' | 'stale get' }
 
@@ -17,46 +15,8 @@ export type ClientJob = {
   readonly valueBytes: number
 }
 
-type Caller = {
-  set(key: string, value: Buffer): Promise<unknown>
-  get(key: string): Promise<unknown>
-  staleGet(key: string): Promise<unknown>
-  close(): Promise<unknown>
-}
-
-async function callerOf(target: ClientTarget): Promise<Caller> {
-  if (target.type !== 'trivet') {
-    const etcd = new Etcd3({ hosts: [...target.endpoints] })
-    return {
-      set: (key, value) => etcd.put(key).value(value).exec(),
-      get: (key) => etcd.get(key).buffer(),
-      staleGet: (key) => etcd.get(key).serializable(true).buffer(),
-      close: async () => etcd.close(),
-    }
-  }
-  const { connect }: typeof import('../../src/sdk/index.ts') = await import(target.sdk)
-  const client = connect({ endpoints: target.endpoints, token: target.token })
-  const store = await client.open('default')
-  return {
-    set: (key, value) => store.set(key, value),
-    get: (key) => store.get(key),
-    staleGet: (key) => store.get(key, { maxStale: '100ms' }),
-    close: () => client.close(),
-  }
-}
-
-const { target, phases, keys, valueBytes }: ClientJob = JSON.parse(process.argv[2] ?? '')
+const { target, phases, ...sizes }: ClientJob = JSON.parse(process.argv[2] ?? '')
 const caller = await callerOf(target)
-const noise = randomBytes(1 << 20)
-const value = () => {
-  const at = Math.floor(Math.random() * (noise.length - valueBytes))
-  return noise.subarray(at, at + valueBytes)
-}
-const key = () => keyName(Math.floor(Math.random() * keys))
-const operations = {
-  set: () => caller.set(key(), value()),
-  get: () => caller.get(key()),
-  'stale get': () => caller.staleGet(key()),
-}
+const operations = operationsOf(caller, sizes)
 for (const phase of phases) console.log(JSON.stringify(await measure(operations[phase.operation], phase)))
 await caller.close()

@@ -56,12 +56,7 @@ const targets: readonly Line[] = [
   ['linearizable gets a second, one caller', 'release', 'get, 1 at a time', 'perSecond'],
   ['ms from a killed leader to a write', 'release', 'the leader killed (SIGKILL)', 'milliseconds'],
   ['MB of memory, new and idle', 'release', 'resident memory, idle, just started', 'megabytes'],
-  [
-    'MB of memory after one caller',
-    'release',
-    'resident memory of the largest node, after each round',
-    'megabytes',
-  ],
+  ['MB of memory under one caller', 'release', 'resident memory of the largest node', 'megabytes'],
 ]
 
 export function headlineRows(samples: readonly Sample[]): readonly HeadlineRow[] {
