@@ -168,6 +168,7 @@ export class StateMachine {
       applied,
       ranges,
       overlayShare,
+      isWritingLarge: () => this.#applier.overlayBound > overlayBytes,
       readAhead: this.#applier.readAhead,
     })
   }

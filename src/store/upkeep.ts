@@ -21,6 +21,7 @@ type UpkeepOptions = RowSource & {
   readonly clock: Clock
   /** The share of the overlay that is in use. */
   readonly overlayShare: () => number
+  readonly isWritingLarge: () => boolean
   readonly flush: () => Promise<void>
 }
 
@@ -67,6 +68,11 @@ export class Upkeep {
   /** How many range deletes still have rows for `collectRange` to remove. */
   get tombstones(): number {
     return this.#options.applied.tombstones.all.length
+  }
+
+  /** Whether the rows of one large command are being written to LevelDB. */
+  get isWritingLarge(): boolean {
+    return this.#options.isWritingLarge()
   }
 
   /** Whether a range in the store with this number may have to read many hidden rows. */

@@ -20,7 +20,7 @@ type State = Pick<StateMachine, 'commandVersion'> & {
   readonly catalog: Pick<StateMachine['catalog'], 'token' | 'store'>
   readonly upkeep: Pick<
     StateMachine['upkeep'],
-    'tombstones' | 'isSlowToScan' | 'rangesOf' | 'readAhead' | 'keysOfLease'
+    'tombstones' | 'isWritingLarge' | 'isSlowToScan' | 'rangesOf' | 'readAhead' | 'keysOfLease'
   >
 }
 
@@ -158,7 +158,10 @@ export class ExpensiveCommands {
 
   #proposeNext(): void {
     const { machine, clock } = this.#options
-    if (this.#waiting === 0 || clock.monotonic() < this.#restsUntil) return
+    if (this.#waiting === 0) return
+    // It would wait for that batch at the head of the log. Other members may end theirs a little later.
+    if (machine()?.upkeep.isWritingLarge) this.#restsUntil = clock.monotonic() + restMs.max
+    if (clock.monotonic() < this.#restsUntil) return
     for (const [team, queue] of this.#queues) {
       const [first] = queue
       if (first === undefined || waitsForCollector(first, machine())) continue

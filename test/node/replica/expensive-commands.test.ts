@@ -48,6 +48,7 @@ function setUp({ maxWaiting = 100, maxBytes = MiB } = {}) {
     commandVersion: 9,
     upkeep: {
       tombstones: 0,
+      isWritingLarge: false,
       isSlowToScan: (_: number): boolean => false,
       keysOfLease: (id: string) => (id === fullLease ? 10_000 : 10),
       rangesOf: (): readonly NameRange[] => [],
@@ -119,6 +120,19 @@ it('has one large range in the log at a time, and lets teams take turns', async 
   expect(names).toEqual(['a1'])
   for (let n = 0; n < 4; n++) await answer()
   expect([await first, names]).toEqual([[], ['a1', 'b1', 'a2', 'b2', 'a3']])
+})
+
+it('proposes nothing while the rows of a large command are written, and for a second more', async () => {
+  const { machine, add, answer, tick, names } = setUp()
+  for (const name of ['first', 'second']) void add(name, reads('files', 100))
+  machine.upkeep.isWritingLarge = true
+  await answer()
+  tick(3000)
+  machine.upkeep.isWritingLarge = false
+  tick(999)
+  expect(names).toEqual(['first'])
+  tick(1)
+  expect(names).toEqual(['first', 'second'])
 })
 
 it.each([
