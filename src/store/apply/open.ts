@@ -1,7 +1,6 @@
 // Opens the state machine: LevelDB in its directory, and the part of the state that is kept in memory.
 
 import assert from 'node:assert/strict'
-import { open } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { realClock } from '../../runtime/clock.ts'
 import { realDisk } from '../disk/real-disk.ts'
@@ -14,7 +13,7 @@ import { commandVersion } from '../model/features.ts'
 import type { Limits } from '../model/limits.ts'
 import type { Founding, Token } from '../model/types.ts'
 import { decodeHistoryHeader, type HistoryHeader } from '../rows/history-rows.ts'
-import { StateDamagedError } from '../rows/record.ts'
+import { corrupt, StateDamagedError } from '../rows/record.ts'
 import {
   type BatchRow,
   closedKey,
@@ -33,7 +32,6 @@ import {
   unknownRanges,
 } from '../rows/rows.ts'
 import { AuditTable } from '../tables/audit.ts'
-import { ClientOutcomeTable } from '../tables/client-deduplication.ts'
 import { IdempotencyKeys } from '../tables/idempotency.ts'
 import { LeaseTable } from '../tables/leases.ts'
 import { OriginTable } from '../tables/node-deduplication.ts'
@@ -41,7 +39,7 @@ import { Sessions } from '../tables/sessions.ts'
 import { appStore } from '../tables/stores.ts'
 import { TombstoneTable } from '../tables/tombstones.ts'
 import { ValueLevel, type ValueLimits } from '../values/value-level.ts'
-import { emptyWatchLog, type LoadedWatchLog, loadWatchLog } from '../watch-log/watch-log.ts'
+import { emptyWatchLog, loadWatchLog } from '../watch-log/watch-log.ts'
 import { keyBeforeReplaced, keyWhenReplaced } from '../watch-log/watch-log-rows.ts'
 
 /**
@@ -78,8 +76,8 @@ export async function openLevel(
   }
   await level.sweep()
   // LevelDB syncs its files. Their names survive a loss of power only if the directories are synced too.
-  await syncDirectory(directory)
-  await syncDirectory(dirname(directory))
+  await realDisk.syncDirectory(directory)
+  await realDisk.syncDirectory(dirname(directory))
   try {
     return await ValueLevel.open({
       level,
@@ -96,35 +94,33 @@ export async function openLevel(
   }
 }
 
-async function syncDirectory(directory: string): Promise<void> {
-  const handle = await open(directory)
-  try {
-    await handle.sync()
-  } finally {
-    await handle.close()
-  }
-}
-
 /** The part of the replicated state that is kept in memory: everything except the records. */
-export type State = {
-  readonly meta: Meta
-  /** Has the hashes of all rows that are kept in memory. */
-  readonly ledger: Ledger
-  readonly stores: readonly StoreRow[]
-  readonly tokens: readonly Token[]
-  readonly leases: LeaseTable
-  readonly tombstones: TombstoneTable
-  readonly audit: AuditTable
-  readonly origins: OriginTable
-  readonly clientOutcomes: ClientOutcomeTable
-  /** The rows of the restore under way, in the order of their keys. Empty if there is none. */
-  readonly restore: readonly Row[]
-  readonly watchLog: LoadedWatchLog
-  readonly historyHeaders: readonly HistoryHeader[]
-  /** The number of the last batch; 0 if LevelDB is empty and the state is that of the founding. */
-  readonly lastBatch: number
-  /** LevelDB was closed by `StateMachine.close` last time, and the state was complete. */
-  readonly clean: boolean
+export type State = Readonly<ReturnType<typeof emptyState>>
+
+/** A state with this metadata row, before any other row is loaded. */
+function emptyState(meta: Meta, limits: Limits) {
+  const ledger = new Ledger(meta.sum)
+  return {
+    meta,
+    /** Has the hashes of all rows that are kept in memory. */
+    ledger,
+    stores: [] as StoreRow[],
+    tokens: [] as Token[],
+    leases: new LeaseTable(ledger),
+    tombstones: new TombstoneTable(ledger, meta.collectedTo),
+    audit: new AuditTable(limits),
+    origins: new OriginTable(),
+    sessions: new Sessions(limits),
+    idempotencyKeys: new IdempotencyKeys(limits),
+    /** The rows of the restore under way, in the order of their keys. Empty if there is none. */
+    restore: [] as Row[],
+    watchLog: emptyWatchLog(meta.revision),
+    historyHeaders: [] as HistoryHeader[],
+    /** The number of the last batch; 0 if LevelDB is empty and the state is that of the founding. */
+    lastBatch: 0,
+    /** LevelDB was closed by `StateMachine.close` last time, and the state was complete. */
+    clean: true,
+  }
 }
 
 /**
@@ -159,9 +155,7 @@ export async function loadState({
   const metaRow = await level.get(metaKey)
   if (batch === undefined || metaRow === undefined) {
     for await (const _ of level.keys({ limit: 1 })) {
-      throw new StateDamagedError(
-        'The state on this disk is corrupt: it has rows, but its first row is missing.',
-      )
+      throw corrupt('it has rows, but its first row is missing')
     }
     return foundedState(founding, limits)
   }
@@ -180,16 +174,11 @@ export async function loadState({
     )
   }
   if (meta.lastApplied !== batch.lastApplied) {
-    throw new StateDamagedError(
-      `The state on this disk is corrupt: it says entry ${meta.lastApplied}, and its last batch says ${batch.lastApplied}.`,
-    )
+    throw corrupt(`it says entry ${meta.lastApplied}, and its last batch says ${batch.lastApplied}`)
   }
-  const stores: StoreRow[] = []
-  const tokens: Token[] = []
-  const origins = new OriginTable()
-  const sessions = new Sessions(limits)
-  const keys = new IdempotencyKeys(limits)
-  const ledger = new Ledger(meta.sum)
+  const state = emptyState(meta, limits)
+  const { ledger, stores, tokens, origins, sessions, leases, tombstones, audit, restore, historyHeaders } =
+    state
   const load = async (
     table: ReplicatedTable,
     take: (key: Uint8Array, value: Uint8Array) => void,
@@ -204,39 +193,17 @@ export async function loadState({
   await load('origins', (key, value) => origins.loadOrigin(key, value))
   await load('outcomes', (key, value) => origins.loadOutcomes(key, value))
   await load('sessions', (key, value) => sessions.load(key, value))
-  const leases = new LeaseTable(ledger)
   await load('leases', (key, value) => leases.loadLease(key, value))
   for await (const [key, value] of level.iterator(tableRange('leasedKeys'))) leases.loadKey(key, value)
-  const tombstones = new TombstoneTable(ledger, meta.collectedTo)
   await load('tombstones', (key, value) => tombstones.load(key, value))
-  const audit = new AuditTable(limits)
   await load('audit', (key, value) => audit.load(key, value))
-  const restore: Row[] = []
   await load('restore', (key, value) => restore.push({ key, value }))
-  for await (const [key, value] of level.iterator(tableRange('idempotencyKeys'))) keys.load(key, value)
-  const historyHeaders: HistoryHeader[] = []
+  for await (const [key, value] of level.iterator(tableRange('idempotencyKeys')))
+    state.idempotencyKeys.load(key, value)
   await load('historyHeaders', (key, value) => historyHeaders.push(decodeHistoryHeader(key, value)))
   const closed = await markUnder(level, closedKey)
   const clean = isSingle && closed?.number === batch.number && closed.lastApplied === batch.lastApplied
-  const clientOutcomes = new ClientOutcomeTable(sessions, keys, limits)
-  const watchLog = await loadWatchLog(level, meta.revision)
-  const last = batch.number
-  return {
-    meta,
-    ledger,
-    stores,
-    tokens,
-    leases,
-    tombstones,
-    origins,
-    clientOutcomes,
-    restore,
-    watchLog,
-    historyHeaders,
-    audit,
-    lastBatch: last,
-    clean,
-  }
+  return { ...state, watchLog: await loadWatchLog(level, meta.revision), lastBatch: batch.number, clean }
 }
 
 async function markUnder(level: StateLevel, key: Buffer): Promise<BatchRow | undefined> {
@@ -253,39 +220,25 @@ function foundedState(founding: Founding, limits: Limits): State {
   const apps = founding.tokens.flatMap(({ principal }) => (principal.type === 'app' ? [principal.app] : []))
   const definitions = [...founding.stores, ...[...new Set(apps)].map(appStore)]
   assert(new Set(definitions.map(({ name }) => name)).size === definitions.length, 'Store names are unique')
-  const ledger = new Ledger(emptySum)
-  return {
-    meta: {
-      clusterId,
-      cluster,
-      lastApplied: 0,
-      lastAppliedTerm: 0,
-      revision: 0,
-      time: foundedAt,
-      nextStore: definitions.length + 1,
-      valueBytes,
-      commandVersion,
-      configuration,
-      sum: emptySum,
-      checkpoint: undefined,
-    },
-    ledger,
-    leases: new LeaseTable(ledger),
-    tombstones: new TombstoneTable(ledger),
-    stores: definitions.map((definition, index) => ({
-      number: index + 1,
-      definition,
-      keys: 0,
-      bytes: 0,
-    })),
-    tokens: founding.tokens,
-    audit: new AuditTable(limits),
-    origins: new OriginTable(),
-    clientOutcomes: new ClientOutcomeTable(new Sessions(limits), new IdempotencyKeys(limits), limits),
-    restore: [],
-    watchLog: emptyWatchLog(0),
-    historyHeaders: [],
-    lastBatch: 0,
-    clean: true,
+  const meta = {
+    clusterId,
+    cluster,
+    lastApplied: 0,
+    lastAppliedTerm: 0,
+    revision: 0,
+    time: foundedAt,
+    nextStore: definitions.length + 1,
+    valueBytes,
+    commandVersion,
+    configuration,
+    sum: emptySum,
+    checkpoint: undefined,
   }
+  const stores = definitions.map((definition, index) => ({
+    number: index + 1,
+    definition,
+    keys: 0,
+    bytes: 0,
+  }))
+  return { ...emptyState(meta, limits), stores, tokens: [...founding.tokens] }
 }

@@ -9,12 +9,12 @@ import type { Overlay, RowLocation } from '../engine/overlay.ts'
 import type { RecordHead } from '../rows/history-rows.ts'
 import {
   checkRecord,
+  corrupt,
   encodeRecord,
   RecordView,
   readRecord,
   recordSize,
   revisionOf,
-  StateDamagedError,
   type StoredRecord,
 } from '../rows/record.ts'
 import { hashRow, type RowHash } from '../rows/row-hash.ts'
@@ -171,9 +171,7 @@ export class StoredValues {
       const row = level.getSync(key)
       const found = row === undefined ? 0 : revisionOf(checkRecord(key, row))
       if (row !== undefined && found >= first && found <= revision) return row
-      throw new StateDamagedError(
-        `The state on this disk is corrupt: the record of revision ${revision} is missing.`,
-      )
+      throw corrupt(`the record of revision ${revision} is missing`)
     } catch (error) {
       throw onError(error)
     }
