@@ -3,7 +3,6 @@
 import assert from 'node:assert/strict'
 import { sameBytes } from '../../runtime/bytes.ts'
 import type { RowLocation } from '../engine/overlay.ts'
-import { isExpired } from '../model/expiry.ts'
 import { permits } from '../model/grants.ts'
 import { namespaceOf } from '../model/namespaces.ts'
 import { type NewRecord, operations } from '../model/operations.ts'
@@ -21,9 +20,9 @@ import type { OpenStore } from '../tables/stores.ts'
 import type { Changes, Mutation, PreviousRecord } from './changes.ts'
 import { type Context, type Deciding, refused } from './commit.ts'
 import { recordIn } from './fetch.ts'
+import { live } from './key-checks.ts'
 import { refuseGrowth } from './quotas.ts'
 import type { FetchedRange } from './record-fetch.ts'
-import type { ReadContext } from './steps.ts'
 
 /** `rows` are the places of its keys (`rowsOfEffects`). */
 type EffectsContext = Context & { readonly rows: readonly RowLocation[] }
@@ -134,10 +133,6 @@ function* decideWrites(
 
 function rowAt(rows: readonly RowLocation[], at: number): RowLocation {
   return rows[at] ?? assert.fail('Every key of the effects was located')
-}
-
-function live(record: PreviousRecord | undefined, { expiryCutoff }: ReadContext): PreviousRecord | undefined {
-  return record === undefined || isExpired(record, expiryCutoff) ? undefined : record
 }
 
 function* isGranted(

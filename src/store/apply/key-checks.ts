@@ -1,33 +1,48 @@
-// The checks that every operation on one key passes before `model/operations.ts` decides it.
+// Checks an operation on one key, and lets `model/operations.ts` decide it. Commands and transactions both come here.
 
 import assert from 'node:assert/strict'
 import { maxKeyBytes } from '../model/bounds.ts'
+import { isExpired } from '../model/expiry.ts'
 import { supports } from '../model/features.ts'
 import {
   type CurrentRecord,
   type DecisionContext,
   definitionOf,
   type KeyOperation,
-  type Refusal,
 } from '../model/operations.ts'
 import type { Condition, Outcome } from '../model/types.ts'
+import type { PreviousRecord } from './changes.ts'
+import type { Context } from './commit.ts'
+import { refuseLease } from './leases.ts'
+import type { ReadContext } from './steps.ts'
 
-/** `version` is that of the command's encoding. */
-type CheckContext = DecisionContext & { readonly version: number }
-
-/** Refuses keys, content types and values that no store can hold, whatever the key holds now. */
-export function refuseContent(
+/** The caller has checked the grants and found the store. The order of refusals is that of the API: 403, 404, 400, 413, 412. */
+export function decideOperation(
   operation: KeyOperation,
-  context: Pick<CheckContext, 'store' | 'valueBytes' | 'version'>,
-): Refusal | undefined {
-  const { version } = context
-  if (operation.key.length > maxKeyBytes || (operation.key.length === 0 && !supports(version, 'emptyKey'))) {
-    return { type: 'refused', code: 'invalid-key', limit: maxKeyBytes }
-  }
-  return definitionOf(operation.type).validate?.(operation, context)
+  conditions: readonly Condition[],
+  { store, present, lease }: Pick<DecisionContext, 'store' | 'present' | 'lease'>,
+  { state, step, token }: Context,
+) {
+  const { length } = operation.key
+  if (length > maxKeyBytes || (length === 0 && !supports(step.version, 'emptyKey')))
+    return { type: 'refused', code: 'invalid-key', limit: maxKeyBytes } as const
+  const { valueBytes, commandVersion, logTime: time } = state
+  const context = { store, valueBytes, present, lease, revision: state.revision + 1, time, commandVersion }
+  const definition = definitionOf(operation.type)
+  return (
+    definition.validate?.(operation, context) ??
+    refuseLease(operation, token, state.leases) ??
+    refuseConditions(conditions, present) ??
+    definition.decide(operation, context)
+  )
 }
 
-export function refuseConditions(
+/** The record as commands see it: absent once it has expired. */
+export function live(record: PreviousRecord | undefined, state: ReadContext): PreviousRecord | undefined {
+  return record === undefined || isExpired(record, state.expiryCutoff) ? undefined : record
+}
+
+function refuseConditions(
   conditions: readonly Condition[],
   present: CurrentRecord | undefined,
 ): Extract<Outcome, { type: 'refused' }> | undefined {

@@ -11,50 +11,35 @@ import { isOpen } from '../tables/stores.ts'
 import type { Mutation } from './changes.ts'
 import { type Context, type Deciding, type Decision, done, refused } from './commit.ts'
 import { recordIn } from './fetch.ts'
-import { refuseConditions, refuseContent } from './key-checks.ts'
-import { refuseLease } from './leases.ts'
+import { decideOperation, live } from './key-checks.ts'
 import { refuseGrowth } from './quotas.ts'
 import { rowLocation } from './steps.ts'
 
 type UpkeepContext = Omit<Context, 'token'>
 
-export function decideKey(
-  command: KeyCommand,
-  { state, step: { row, version }, found, token }: Context,
-): Decision {
-  const before = row && recordIn(found, row.name)
-  const present = before === undefined || isExpired(before, state.expiryCutoff) ? undefined : before
-  const { valueBytes, commandVersion, leases, logTime: time } = state
+export function decideKey(command: KeyCommand, context: Context): Decision {
+  const { state, step, found, token } = context
+  const { row } = step
   if (
     !permits(token.principal, { store: command.store, access: accessOf(command.type), within: command.key })
   )
     return refused('access-denied')
   if (row === undefined) return refused('no-such-store')
-  const revision = state.revision + 1
-  const lease = leases.leaseOf(row.name)
-  const context = {
+  const before = recordIn(found, row.name)
+  const seen = {
     store: row.store.definition,
-    valueBytes,
-    version,
-    present,
-    lease,
-    revision,
-    time,
-    commandVersion,
+    present: live(before, state),
+    lease: state.leases.leaseOf(row.name),
   }
-  const { decide, takesRevision } = definitionOf(command.type)
-  // The order of refusals is that of the API: 403, 404, 400, 413, 412.
-  const decision =
-    refuseContent(command, context) ??
-    refuseLease(command, token, leases) ??
-    refuseConditions(command.conditions, present) ??
-    decide(command, context)
+  const decision = decideOperation(command, command.conditions, seen, context)
   if (decision.type === 'refused') return { outcome: decision }
   const { result } = decision
   const after = decision.type === 'put' ? decision.record : undefined
   const mutations = [{ store: row.store, location: row, before, after }]
   const exceeded = refuseGrowth(mutations, state)
   if (exceeded !== undefined) return { outcome: exceeded }
+  const { takesRevision } = definitionOf(command.type)
+  const revision = state.revision + 1
   return {
     outcome: (takesRevision && !('revision' in result) ? { ...result, revision } : result) as Outcome,
     revision: takesRevision || 'revision' in result ? revision : undefined,

@@ -21,6 +21,9 @@ import type { TokenTable } from '../tables/tokens.ts'
 import type { TombstoneTable } from '../tables/tombstones.ts'
 import { isPointer, sizeBehind } from '../values/value-pointer.ts'
 
+/** The place of a record, and its store. */
+export type LocatedKey = RowLocation & { readonly store: OpenStore }
+
 export type Step =
   | { readonly type: 'begin'; readonly entry: Entry; readonly time: number | undefined }
   /** The commands of one node begin. */
@@ -40,9 +43,9 @@ export type CommandStep = {
   /** The size of the encoded command in bytes. */
   readonly size: number
   /** The place of the record that the command names; undefined if it names none, or if there is no such store. */
-  readonly row: (RowLocation & { readonly store: OpenStore }) | undefined
+  readonly row: LocatedKey | undefined
   /** The places of the records that small effects name. */
-  readonly rows: readonly (RowLocation & { readonly store: OpenStore })[] | undefined
+  readonly rows: readonly LocatedKey[] | undefined
   /** The place where the outcome is kept under the command's idempotency key; undefined if it has no such key, or if its token is unknown. */
   readonly memory: RowLocation | undefined
   /** Set for an `expire` that is not in the log, and removes the records of this lease. It has no origin and no outcome. */
@@ -98,7 +101,7 @@ export function clientOf(token: Token, { commandVersion }: ReadContext): Client 
 export function* rowsOfEffects(
   command: EffectsCommand,
   readContext: ReadContext,
-): Generator<NonNullable<CommandStep['row']>, void> {
+): Generator<LocatedKey, void> {
   const { store, token } = command
   for (const key of keysOfEffects(command)) {
     const row = locate({ store, key }, token, readContext)
@@ -238,7 +241,7 @@ export function locate(
   { store, key }: { readonly store: string; readonly key: Uint8Array },
   token: string,
   { stores, tokens }: Pick<ReadContext, 'stores' | 'tokens'>,
-): (RowLocation & { readonly store: OpenStore }) | undefined {
+): LocatedKey | undefined {
   const principal = tokens.get(token)?.principal
   const namespace = principal === undefined ? store : namespaceOf(principal, store)
   const open = stores.at(namespace)

@@ -2,12 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { sameBytes } from '../../runtime/bytes.ts'
-import type { RowLocation } from '../engine/overlay.ts'
-import { isExpired } from '../model/expiry.ts'
 import { permits, permitsOperation } from '../model/grants.ts'
 import {
   type CurrentRecord,
-  definitionOf,
   type KeyOperation,
   type NewRecord,
   operations,
@@ -15,14 +12,12 @@ import {
   withLifetime,
 } from '../model/operations.ts'
 import type { Command, Operation, OperationResult, Principal, TransactionCondition } from '../model/types.ts'
-import type { OpenStore } from '../tables/stores.ts'
 import type { DeletedRange, Mutation, PreviousRecord } from './changes.ts'
 import { type Context, type Deciding, refused } from './commit.ts'
-import { refuseContent } from './key-checks.ts'
-import { refuseLease } from './leases.ts'
+import { decideOperation, live } from './key-checks.ts'
 import { refuseGrowth } from './quotas.ts'
 import type { FetchedRecords } from './record-fetch.ts'
-import { locate, type ReadContext } from './steps.ts'
+import { type LocatedKey, locate, type ReadContext } from './steps.ts'
 
 export type Transaction = Extract<Command, { type: 'transaction' }>
 
@@ -49,9 +44,7 @@ export function* decideTransaction(transaction: Transaction, context: Context): 
   const results: OperationResult[] = []
   for (const [index, operation] of (succeeded ? then : otherwise).entries()) {
     const result =
-      operation.type === 'deletePrefix'
-        ? yield* view.deletePrefix(operation)
-        : view.take(operation, state.revision + 1)
+      operation.type === 'deletePrefix' ? yield* view.deletePrefix(operation) : view.take(operation)
     if (result.type === 'refused') return { outcome: { ...result, index } }
     if (operations[operation.type].takesRevision || 'revision' in result) revision = state.revision + 1
     results.push(result)
@@ -79,10 +72,6 @@ export function conditionsHold(
   })
 }
 
-function live(record: PreviousRecord | undefined, { expiryCutoff }: ReadContext): PreviousRecord | undefined {
-  return record === undefined || isExpired(record, expiryCutoff) ? undefined : record
-}
-
 function holds(condition: TransactionCondition, present: CurrentRecord | undefined): boolean {
   switch (condition.type) {
     case 'revision':
@@ -107,14 +96,8 @@ function touched(
   return { ...record, keepsValue: earlier === undefined || earlier.keepsValue === true }
 }
 
-type LocatedKey = RowLocation & { readonly store: OpenStore }
-
 /** A record that an operation has written, and its state before the transaction. */
-type StagedRecord = {
-  readonly located: LocatedKey
-  readonly before: PreviousRecord | undefined
-  after: NewRecord | undefined
-}
+type StagedRecord = Omit<Mutation, 'after'> & { after: NewRecord | undefined }
 
 /** The state as the next operation sees it: the fetched rows with the changes of earlier operations. */
 class TransactionView {
@@ -136,26 +119,14 @@ class TransactionView {
     return locate(target, this.#token, this.#context.state)
   }
 
-  take(operation: KeyOperation, revision: number): OperationResult | Refusal {
+  take(operation: KeyOperation): OperationResult | Refusal {
     const located = this.locate(operation)
     if (located === undefined) return { type: 'refused', code: 'no-such-store' }
-    const { state: readContext, step, token } = this.#context
-    const { valueBytes, commandVersion, logTime: time } = readContext
-    const invalid =
-      refuseContent(operation, { store: located.store.definition, valueBytes, version: step.version }) ??
-      refuseLease(operation, token, readContext.leases)
-    if (invalid !== undefined) return invalid
-    const staged = this.#staged.get(located.name)
-    const context = {
-      store: located.store.definition,
-      valueBytes,
-      present: this.#at(located.name),
-      lease: staged === undefined ? readContext.leases.leaseOf(located.name) : staged.after?.lease,
-      revision,
-      time,
-      commandVersion,
-    }
-    const decision = definitionOf(operation.type).decide(operation, context)
+    const { store, name } = located
+    const staged = this.#staged.get(name)
+    const lease = staged === undefined ? this.#context.state.leases.leaseOf(name) : staged.after?.lease
+    const seen = { store: store.definition, present: this.#at(name), lease }
+    const decision = decideOperation(operation, [], seen, this.#context)
     if (decision.type === 'refused') return decision
     if (decision.type !== 'nothing')
       this.#stage(located, decision.type === 'put' ? decision.record : undefined)
@@ -165,9 +136,9 @@ class TransactionView {
   /** The change of each record that is different now. */
   *mutations(): Deciding<readonly Mutation[]> {
     const all: Mutation[] = []
-    for (const { located, before, after } of this.#staged.values()) {
-      if (before === undefined && after === undefined) continue
-      if (all.push({ store: located.store, location: located, before, after }) % pieceKeys === 0) yield
+    for (const staged of this.#staged.values()) {
+      if (staged.before === undefined && staged.after === undefined) continue
+      if (all.push(staged) % pieceKeys === 0) yield
     }
     return all
   }
@@ -206,7 +177,7 @@ class TransactionView {
     const before = this.#context.found.records.get(located.name)
     const earlier = this.#staged.get(located.name)
     const after = record?.keepsValue ? touched(record, before, earlier?.after) : record
-    const staged = earlier ?? { located, before, after }
+    const staged = earlier ?? { store: located.store, location: located, before, after }
     staged.after = after
     this.#staged.set(located.name, staged)
     if (after !== undefined) this.#written.add(staged)
@@ -231,7 +202,7 @@ class TransactionView {
       deleted += 1
     }
     for (const staged of this.#written) {
-      if (staged.after === undefined || !staged.located.name.startsWith(within.name)) continue
+      if (staged.after === undefined || !staged.location.name.startsWith(within.name)) continue
       staged.after = undefined
       deleted += 1
     }
