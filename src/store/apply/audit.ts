@@ -16,8 +16,8 @@ import { identityOf, nameOfIdentity } from '../model/identity.ts'
 import { countOfType, type EffectsCommand, listingsOf } from '../model/programs.ts'
 import type { SettingChanges } from '../model/settings.ts'
 import type { CommandOf, Outcome, Principal, Token, Ttl } from '../model/types.ts'
-import type { LeaseTable } from '../tables/leases.ts'
 import type { TokenTable } from '../tables/tokens.ts'
+import type { Context } from './commit.ts'
 
 export type AuditedAction = {
   readonly action: AuditAction
@@ -25,16 +25,11 @@ export type AuditedAction = {
   readonly details: RawDetails
 }
 
-export type AuditContext = {
-  /** As it was before the command, which may have revoked it. */
-  readonly token: Token
-  readonly tokens: TokenTable
-  /** A lease that the command has revoked is still there. */
-  readonly leases: LeaseTable
-  readonly time: number
-  /** After the command. */
-  readonly revision: number
-}
+/**
+ * The token is as it was before the command, which may have revoked it. The state is that after the command, but a lease that the command
+ * has revoked is still there.
+ */
+export type AuditContext = Pick<Context, 'state' | 'token'>
 
 /** Tokens that were minted through more levels share one account, because the chain is walked for each record. */
 const maxMintDepth = 16
@@ -54,14 +49,13 @@ export function decideAudit({ report: { action, range } }: AuditCommand, { princ
 export function auditRecords(
   actionsOf: () => readonly AuditedAction[],
   outcome: Outcome,
-  context: AuditContext,
+  { state, token }: AuditContext,
 ): AuditRecord[] {
   if (outcome.type === 'refused' || outcome.replayed === true) return []
-  const { token, tokens, time } = context
   // The end of a lease has not raised the revision yet.
-  const revision = outcome.type === 'leaseRevoked' ? outcome.revision : context.revision
+  const revision = outcome.type === 'leaseRevoked' ? outcome.revision : state.revision
   return actionsOf().map(({ action, store, details }) => ({
-    time,
+    time: state.logTime,
     revision,
     token: token.name,
     action,
@@ -69,7 +63,7 @@ export function auditRecords(
     // With the minter, because it may give a token the name of a former admin.
     details: toDetails({ ...details, ...holderOf(token.principal), tokenMintedBy: token.mintedBy }),
     pool: token.principal.type === 'admin' ? 'admin' : 'other',
-    account: accountOf(action, token, tokens),
+    account: accountOf(action, token, state.tokens),
   }))
 }
 
@@ -115,9 +109,9 @@ export function auditPurge(
 export function auditLeaseRevocation(
   { lease }: CommandOf<'revokeLease'>,
   outcome: Outcome,
-  { token, leases }: AuditContext,
+  { state, token }: AuditContext,
 ): readonly AuditedAction[] {
-  const identity = leases.get(lease)?.owner
+  const identity = state.leases.get(lease)?.owner
   if (outcome.type !== 'leaseRevoked' || identity === identityOf(token)) return []
   const owner = identity && nameOfIdentity(identity)
   return [{ action: 'lease-revoke', details: { lease, owner, deleted: outcome.deleted } }]

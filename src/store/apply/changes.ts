@@ -58,47 +58,44 @@ const largeValueBytes = 1024
 /** So many changes are prepared between two chances to pause. */
 const preparedAtOnce = 128
 
-/** Facts that are the same for all changes of one command. */
-export type ChangeContext = {
+/** The parts of the state that the change of a record reads and changes. */
+export type ChangedState = ReadContext & {
+  /** While changes are carried out, it is theirs. */
   readonly revision: number
-  /** The log time of the entry. */
-  readonly time: number
-  /** Records that expire at this log time or before have expired (`expiry.ts`). */
-  readonly expiryCutoff: number
-  /** Why records are removed. Default: `delete`. */
-  readonly gone?: 'delete' | 'expire' | undefined
-  /** The rows fetched for this group. They are kept up to date for later commands. */
-  readonly rows: Map<string, Uint8Array | undefined>
+  /** The log time of the entry, in milliseconds since the epoch. */
+  readonly logTime: number
+  readonly histories: Histories
+  readonly feed: ChangeFeed
 }
+
+/** The rows fetched for this group. They are kept up to date for later commands. */
+type GroupRows = Map<string, Uint8Array | undefined>
+
+type WritableChange = { -readonly [Field in keyof RecordChange]: RecordChange[Field] }
 
 /** The change of a store's counts. */
 type Count = { keys: number; bytes: number }
 
 /** The changes of one revision. Each record is named once. */
-export type Changes = Pick<ChangeContext, 'gone'> & {
+export type Changes = {
+  /** Why records are removed. Default: `delete`. */
+  readonly gone?: 'delete' | 'expire'
   readonly mutations: readonly Mutation[]
   /** The same by row name, if the caller has that anyway. */
   readonly byName?: ReadonlyMap<string, Mutation>
   readonly ranges?: readonly DeletedRange[]
 }
 
-type PreparedChanges = Required<Pick<Changes, 'byName' | 'ranges'>> & {
-  readonly all: readonly Mutation[]
-  readonly counts: ReadonlyMap<OpenStore, Readonly<Count>>
-}
+type PreparedChanges = Required<Changes> & { readonly counts: ReadonlyMap<OpenStore, Readonly<Count>> }
 
 /** Does the work that must precede the moment at which many changes become visible. Nothing changes yet. */
-export function* prepare({
-  mutations,
-  byName: named,
-  ranges = [],
-}: Changes): Generator<void, PreparedChanges> {
-  const all: Mutation[] = []
+export function* prepare(changes: Changes): Generator<void, PreparedChanges> {
+  const { mutations, byName: named, ranges = [], gone = 'delete' } = changes
   const byName = new Map<string, Mutation>()
   const counts = new Map<OpenStore, Count>()
-  for (const mutation of mutations) {
+  for (const [at, mutation] of mutations.entries()) {
     const { store, location, before, after } = mutation
-    if (all.push(mutation) % preparedAtOnce === 0) yield
+    if ((at + 1) % preparedAtOnce === 0) yield
     if (before === undefined && after === undefined) continue
     if (named === undefined) byName.set(location.name, mutation)
     const { keys, bytes } = countOf(mutation)
@@ -107,43 +104,31 @@ export function* prepare({
     count.bytes += bytes
     counts.set(store, count)
   }
-  return { all, byName: named ?? byName, counts, ranges }
+  return { mutations, byName: named ?? byName, counts, ranges, gone }
 }
 
 export class RecordChanges {
   readonly expiries = new NextExpiry()
   readonly deadRows = new DeadRows()
   readonly #ledger: Ledger
-  readonly #readContext: ReadContext
-  readonly #feed: ChangeFeed
+  readonly #state: ChangedState
   readonly #values: StoredValues
-  readonly #histories: Histories
-  readonly #pieceRecords: number
 
-  constructor(options: {
-    readonly ledger: Ledger
-    readonly readContext: ReadContext
-    readonly feed: ChangeFeed
-    readonly values: StoredValues
-    readonly histories: Histories
-  }) {
-    this.#pieceRecords = options.readContext.thresholds.pieceRecords
-    this.#ledger = options.ledger
-    this.#readContext = options.readContext
-    this.#feed = options.feed
-    this.#values = options.values
-    this.#histories = options.histories
+  constructor(state: ChangedState, ledger: Ledger, values: StoredValues) {
+    this.#state = state
+    this.#ledger = ledger
+    this.#values = values
   }
 
   /** Carries out the changes of one revision. */
-  execute(mutations: readonly Mutation[], context: ChangeContext): void {
-    this.#takeBudget(mutations, context.revision)
+  execute(mutations: readonly Mutation[], rows?: GroupRows): void {
+    this.#takeBudget(mutations)
     for (const mutation of mutations) {
-      this.#readContext.stores.count(mutation.store, countOf(mutation))
+      this.#state.stores.count(mutation.store, countOf(mutation))
       if (mutation.before === undefined) this.removeHidden(mutation.location)
-      this.#change(mutation, context)
+      this.#change(mutation, rows, 'delete')
     }
-    this.#feed.done()
+    this.#state.feed.done()
   }
 
   /**
@@ -152,53 +137,51 @@ export class RecordChanges {
    * done (rule 22).
    */
   *executeSlowly(
-    { all, byName, counts, ranges }: PreparedChanges,
-    context: ChangeContext,
+    { mutations, byName, counts, ranges, gone }: PreparedChanges,
+    rows: GroupRows,
   ): Generator<void, void> {
-    const { revision, time } = context
+    const { revision, logTime, histories, feed, thresholds } = this.#state
     const { overlay } = this.#ledger
-    this.#takeBudget(all, revision)
-    for (const range of ranges) this.#takeBudgetForRange(range, revision)
-    for (const [store, count] of counts) this.#readContext.stores.count(store, count)
-    const removal = this.#hide(ranges, context)
+    this.#takeBudget(mutations)
+    for (const range of ranges) this.#takeBudgetForRange(range)
+    for (const [store, count] of counts) this.#state.stores.count(store, count)
+    const removal = this.#hide(ranges)
     const uncover = overlay.cover((name) => {
       const mutation = byName.get(name)
       return mutation && { value: rowOf(mutation) }
     })
     const stores = [...counts.keys(), ...ranges.map(({ store }) => store)]
-    const isKept = stores.length > 0 && stores.every((store) => this.#histories.keeps(store, revision))
+    const isKept = stores.length > 0 && stores.every((store) => histories.keeps(store, revision))
     if (isKept)
-      this.#feed.watchLog.skipIfLarge(
+      feed.watchLog.skipIfLarge(
         revision,
         sumOf(ranges, ({ keys }) => keys.keyBytes),
       )
-    for (const range of ranges) yield* this.#publishRange(range, context)
-    for (const [at, mutation] of all.entries()) {
+    for (const range of ranges) yield* this.#publishRange(range)
+    for (const [at, mutation] of mutations.entries()) {
       const hiddenBytes = mutation.before === undefined ? this.removeHidden(mutation.location) : 0
-      this.#change(mutation, context)
-      if ((at + 1) % this.#pieceRecords !== 0) {
+      this.#change(mutation, rows, gone)
+      if ((at + 1) % thresholds.pieceRecords !== 0) {
         // Watchers are notified at fixed places, but a large row is a reason to pause at once.
         if (isLarge(mutation) || hiddenBytes > largeValueBytes) yield
         continue
       }
-      this.#feed.doneSoFar()
+      feed.doneSoFar()
       yield
     }
-    this.#feed.done()
-    if (isKept) this.#feed.watchLog.shedIfLarge(revision, time)
+    feed.done()
+    if (isKept) feed.watchLog.shedIfLarge(revision, logTime)
     uncover()
     if (removal !== undefined) yield* removal
   }
 
   /** Deletes the records of these ranges by one tombstone. Returns the removal of their rows, unless that is left to `collectRange`. */
-  #hide(
-    ranges: readonly DeletedRange[],
-    { revision, time, expiryCutoff }: ChangeContext,
-  ): Generator<void, void> | undefined {
+  #hide(ranges: readonly DeletedRange[]): Generator<void, void> | undefined {
     if (ranges.length === 0) return undefined
-    const { stores, tombstones, limits, thresholds, commandVersion } = this.#readContext
+    const { stores, tombstones, limits, thresholds, commandVersion, revision, logTime, expiryCutoff } =
+      this.#state
     for (const { store, keys, bytes } of ranges) stores.count(store, { keys: -keys.length, bytes: -bytes })
-    const stamp = { type: 'delete', revision, time, by: this.#feed.author } as const
+    const stamp = { type: 'delete', revision, time: logTime, by: this.#state.feed.author } as const
     const tombstone = { stamp, expiryCutoff, ranges: joined(ranges.map(({ bounds }) => namesOf(bounds))) }
     const isLarge =
       sumOf(ranges, ({ keys }) => keys.length) > limits.smallRangeKeys ||
@@ -220,7 +203,7 @@ export class RecordChanges {
       for (const key of keys) {
         const bytes = this.removeHidden({ key, name: rowName(key) })
         this.#ledger.overlay.passThrough(rowName(key))
-        if (++count % this.#pieceRecords === 0 || bytes > largeValueBytes) yield
+        if (++count % this.#state.thresholds.pieceRecords === 0 || bytes > largeValueBytes) yield
       }
     }
     onRemoved()
@@ -228,14 +211,14 @@ export class RecordChanges {
 
   /** Removes the row at this place if a tombstone hides it. Returns the size of its value in bytes, or 0. */
   removeHidden(location: RowLocation): number {
-    const { tombstones, stores } = this.#readContext
+    const { tombstones, stores } = this.#state
     if (!isInAny(tombstones.all, location.name)) return 0
     const record = this.#values.record(location)
     const stamp = record && hiding(tombstones.all, location.name, record)?.stamp
     if (record === undefined || stamp === undefined) return 0
     const store = stores.numbered(storeOfRecord(location.key))
     // If the history begins later by now, no trim would find the row of this delete.
-    const isKept = store !== undefined && this.#histories.keeps(store, stamp.revision)
+    const isKept = store !== undefined && this.#state.histories.keeps(store, stamp.revision)
     this.removeRow(location, record, isKept ? stamp : undefined)
     return record.size
   }
@@ -244,44 +227,44 @@ export class RecordChanges {
   removeRow(location: RowLocation, before: PreviousRecord, stamp: ChangeStamp | undefined): void {
     const number = storeOfRecord(location.key)
     // A dropped store is forgotten once it has no keys, which may be before its hidden rows are removed.
-    const store = this.#readContext.stores.numbered(number)
+    const store = this.#state.stores.numbered(number)
     const removal = { location, before, after: undefined }
     if (store !== undefined) this.#moveToWatchLog({ store, ...removal })
     const replaced = this.#write(removal, undefined, stamp !== undefined)
-    if (stamp !== undefined) this.#histories.keepOfRange(number, location.key, stamp, replaced)
+    if (stamp !== undefined) this.#state.histories.keepOfRange(number, location.key, stamp, replaced)
   }
 
-  #takeBudgetForRange({ store, keys, historyCost }: DeletedRange, revision: number): void {
-    if (this.#histories.room === undefined || !keepsHistory(store)) return
+  #takeBudgetForRange({ store, keys, historyCost }: DeletedRange): void {
+    if (this.#state.histories.room === undefined || !keepsHistory(store)) return
     const { keyBytes } = keys
-    const cost = supports(this.#readContext.commandVersion, 'exactHistoryCost')
+    const cost = supports(this.#state.commandVersion, 'exactHistoryCost')
       ? historyCost
       : estimatedCost(keys.length, { keyBytes, valueBytes: store.bytes - keyBytes })
-    this.#histories.takeBudget(store, cost, revision)
+    this.#state.histories.takeBudget(store, cost, this.#state.revision)
   }
 
-  #takeBudget(mutations: readonly Mutation[], revision: number): void {
-    if (this.#histories.room === undefined) return
+  #takeBudget(mutations: readonly Mutation[]): void {
+    if (this.#state.histories.room === undefined) return
     const costs = new Map<OpenStore, number>()
     for (const { store, location, before, after } of mutations) {
       if (before === undefined || after !== undefined || !keepsHistory(store)) continue
       const keyBytes = keySizeOfRecord(location.key)
-      const cost = supports(this.#readContext.commandVersion, 'exactHistoryCost')
+      const cost = supports(this.#state.commandVersion, 'exactHistoryCost')
         ? costOfDelete(keyBytes, before)
         : estimatedCost(1, { keyBytes, valueBytes: before.size })
       costs.set(store, (costs.get(store) ?? 0) + cost)
     }
-    for (const [store, cost] of costs) this.#histories.takeBudget(store, cost, revision)
+    for (const [store, cost] of costs) this.#state.histories.takeBudget(store, cost, this.#state.revision)
   }
 
-  *#publishRange({ store, keys }: DeletedRange, context: ChangeContext): Generator<void, void> {
-    const { leases } = this.#readContext
+  *#publishRange({ store, keys }: DeletedRange): Generator<void, void> {
+    const { leases, feed, thresholds } = this.#state
     let count = 0
     for (const key of keys) {
       if (leases.total.keys > 0) leases.track(rowName(key), undefined)
-      this.#feed.add(this.#changeOf('delete', store, key, context))
-      if (++count % this.#pieceRecords !== 0) continue
-      this.#feed.doneSoFar()
+      feed.add(this.#changeOf('delete', store, key))
+      if (++count % thresholds.pieceRecords !== 0) continue
+      feed.doneSoFar()
       yield
     }
   }
@@ -291,25 +274,25 @@ export class RecordChanges {
    * `expire` followed by the write. Without the `expire` nobody could see why the key was free, and a watcher that waits for a lock to
    * expire would miss it.
    */
-  #change(mutation: Mutation, context: ChangeContext): void {
+  #change(mutation: Mutation, rows: GroupRows | undefined, gone: PreparedChanges['gone']): void {
     const { store, location, before, after } = mutation
     const { key, name } = location
-    const { rows } = context
+    const { histories, leases, tombstones, feed, revision } = this.#state
     if (before === undefined && after === undefined) return
     const isChange = isOpen(store) && after?.revision !== before?.revision
-    const isKept = isChange && this.#histories.keeps(store, context.revision)
+    const isKept = isChange && histories.keeps(store, revision)
     this.#moveToWatchLog(mutation)
-    this.#readContext.leases.track(name, after)
-    if (after !== undefined) this.#readContext.tombstones.wrote(name)
+    leases.track(name, after)
+    if (after !== undefined) tombstones.wrote(name)
     const row = rowOf(mutation)
     const replaced = this.#write(mutation, row, isKept)
-    if (rows.has(name)) rows.set(name, row)
+    if (rows?.has(name)) rows.set(name, row)
     if (store.dropped === true) this.#ledger.overlay.passThrough(name)
     if (!isChange) return
-    const hasExpired = before !== undefined && isExpired(before, context.expiryCutoff)
-    if (hasExpired && after !== undefined) this.#feed.add(this.#changeOf('expire', store, key, context))
-    const type = after !== undefined ? 'set' : hasExpired ? 'expire' : (context.gone ?? 'delete')
-    const change = this.#changeOf(type, store, key, context)
+    const hasExpired = before !== undefined && isExpired(before, this.#state.expiryCutoff)
+    if (hasExpired && after !== undefined) feed.add(this.#changeOf('expire', store, key))
+    const type = after !== undefined ? 'set' : hasExpired ? 'expire' : gone
+    const change = this.#changeOf(type, store, key)
     change.isKept = isKept
     change.before = replaced
     if (after !== undefined && row !== undefined) {
@@ -318,16 +301,12 @@ export class RecordChanges {
       change.after = { row, size, contentType, expires, leased: after.lease !== undefined || undefined }
       change.leavesValue = after.createdRevision === after.revision || this.#leavesValues(store)
     }
-    this.#feed.add(change)
+    feed.add(change)
   }
 
   /** A change without its records. */
-  #changeOf(
-    type: ChangeType,
-    store: OpenStore,
-    rowKey: Buffer,
-    { revision, time }: Pick<ChangeContext, 'revision' | 'time'>,
-  ): { -readonly [Field in keyof RecordChange]: RecordChange[Field] } {
+  #changeOf(type: ChangeType, store: OpenStore, rowKey: Buffer): WritableChange {
+    const { revision, logTime: time, feed } = this.#state
     return {
       type,
       store: store.number,
@@ -336,7 +315,7 @@ export class RecordChanges {
       n: 0,
       last: false,
       time,
-      by: type === 'expire' ? undefined : this.#feed.author,
+      by: type === 'expire' ? undefined : feed.author,
       before: undefined,
       after: undefined,
       isKept: false,
@@ -346,14 +325,14 @@ export class RecordChanges {
 
   /** Whether watchers must find even small replaced values in the history of the store. */
   #leavesValues(store: OpenStore): boolean {
-    return keepsHistory(store) && !this.#feed.isWatched(store.number)
+    return keepsHistory(store) && !this.#state.feed.isWatched(store.number)
   }
 
   #moveToWatchLog({ store, location, before, after }: Mutation): void {
     if (before === undefined || after?.revision === before.revision) return
-    if (!isOpen(store) || !this.#feed.watchLog.wants(before)) return
+    if (!isOpen(store) || !this.#state.feed.watchLog.wants(before)) return
     if (this.#leavesValues(store) || (keepsHistory(store) && isMoved(before))) return
-    this.#feed.watchLog.replaced(before.revision, location.key, this.#values.replaced(location, before))
+    this.#state.feed.watchLog.replaced(before.revision, location.key, this.#values.replaced(location, before))
   }
 
   /** `row` is the new row of the record. With `isKept`, returns the previous record as the history of the store has taken it over. */
@@ -373,7 +352,7 @@ export class RecordChanges {
     const bytes = recordSize(before.contentType, before.size)
     const freed = row === undefined ? key.length + bytes : bytes - row.length
     if (freed > 0) this.deadRows.add(name, freed)
-    return old && hash && this.#histories.keepRecord(storeOfRecord(key), key, before, old, hash)
+    return old && hash && this.#state.histories.keepRecord(storeOfRecord(key), key, before, old, hash)
   }
 
   #moveExpiry(key: Buffer, before: PreviousRecord | undefined, after: NewRecord | undefined): void {

@@ -1,24 +1,17 @@
 // The one form of a command: its handler decides, and changes nothing. Then the decision is committed here, unless deduplication refuses it.
 
-import type { Histories } from '../history/histories.ts'
 import type { Outcome, Token } from '../model/types.ts'
 import type { Meta } from '../rows/rows.ts'
 import type { ClientOutcomeTable } from '../tables/client-deduplication.ts'
-import type { ChangeFeed } from '../watch-log/change-feed.ts'
-import { type ChangeContext, type Changes, prepare, type RecordChanges } from './changes.ts'
+import { type ChangedState, type Changes, prepare, type RecordChanges } from './changes.ts'
 import { nextCheckpointAfter } from './legacy/range-deletes.ts'
 import type { FetchedRows } from './record-fetch.ts'
-import type { CommandStep, ReadContext } from './steps.ts'
+import type { CommandStep } from './steps.ts'
 
 /** The parts of the state that commands read and change. */
-export type CommandState = ReadContext & {
-  readonly revision: number
-  /** The log time of the entry, in milliseconds since the epoch. */
-  readonly logTime: number
+export type CommandState = ChangedState & {
   readonly changes: RecordChanges
-  readonly histories: Histories
   readonly clientOutcomes: ClientOutcomeTable
-  readonly feed: ChangeFeed
   /** Called after each change of tokens, because the metadata row cannot pause for the rows of very many. */
   writeTokens(): void
 }
@@ -93,7 +86,7 @@ export class Commits {
     execute?.()
     for (const step of steps) {
       this.#revision = revision++
-      this.#state.changes.execute(step.mutations, this.#context(found))
+      this.#state.changes.execute(step.mutations, found.rows)
     }
   }
 
@@ -108,15 +101,10 @@ export class Commits {
       if (at === 0) execute?.()
       this.#checkpointAfter = nextCheckpointAfter(this.#checkpointAfter, prepared.ranges, this.#state)
       this.#isPublished = !isNew
-      yield* this.#state.changes.executeSlowly(prepared, { ...this.#context(found), gone: step.gone })
+      yield* this.#state.changes.executeSlowly(prepared, found.rows)
       this.#isPublished = true
       yield
     }
     yield* rest
-  }
-
-  #context({ rows }: FetchedRows): ChangeContext {
-    const { logTime: time, expiryCutoff } = this.#state
-    return { revision: this.#revision, time, expiryCutoff, rows }
   }
 }

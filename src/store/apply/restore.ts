@@ -13,14 +13,12 @@ import { isContentType } from '../model/operations.ts'
 import { maxRevision } from '../model/revisions.ts'
 import { pickSettings } from '../model/settings.ts'
 import type { RestoreCommand, RestoreStep, StoreDefinition, Token } from '../model/types.ts'
-import { rowName } from '../rows/record.ts'
 import {
   decodeRestore,
   decodeRestorePart,
   encodeRestore,
   encodeRestorePart,
   type RestoreRow,
-  recordKey,
   restoreHeaderKey,
   restoreKey,
   restoreTokensKey,
@@ -36,6 +34,7 @@ import {
 import type { OpenStore, StoreTable } from '../tables/stores.ts'
 import { type CommandState, type Context, type Deciding, done, refused } from './commit.ts'
 import { mergeTokens } from './restored-tokens.ts'
+import { rowLocation } from './steps.ts'
 
 /** A restore is given up if no step comes for this long, in milliseconds of log time. */
 export const restoreTimeoutMs = 2 * 60 * 1000
@@ -197,7 +196,7 @@ export class Restore {
   *#takeRecords(
     underway: Underway,
     { rows, hasEmptyKey }: Extract<RestoreStep, { type: 'rows' }>,
-    { changes, valueBytes, revision, logTime: time }: CommandState,
+    { changes, valueBytes, logTime: time }: CommandState,
   ): Deciding {
     const { row, header, stores } = underway
     const digest = new BackupDigest(row.digest)
@@ -205,7 +204,6 @@ export class Restore {
       soundRows(rows, digest, { after: row.last, header, valueBytes, hasEmptyKey }),
     )
     if (taken === undefined) return refused('invalid-request')
-    const context = { revision, time, expiryCutoff: 0, rows: new Map() }
     const execute = (): void => {
       const last = taken.at(-1)
       this.#advance(underway, {
@@ -218,11 +216,7 @@ export class Restore {
     const rest = eachOf(taken, ({ store: at, key, ...after }) => {
       const store = stores[at]
       if (store === undefined) return
-      const rowKey = recordKey(store.number, key)
-      changes.execute(
-        [{ store, location: { key: rowKey, name: rowName(rowKey) }, before: undefined, after }],
-        context,
-      )
+      changes.execute([{ store, location: rowLocation(store.number, key), before: undefined, after }])
     })
     return { ...done, execute, rest }
   }
