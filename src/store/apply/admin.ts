@@ -2,24 +2,18 @@
 
 import type { EndedAuthority } from '../model/change.ts'
 import { supports } from '../model/features.ts'
-import type { Limits } from '../model/limits.ts'
 import { isName } from '../model/names.ts'
 import { invalidSetting, maxSettings, type SettingChanges } from '../model/settings.ts'
 import type { CommandOf, Namespace, StoreDefinition, Token } from '../model/types.ts'
-import type { StoreTable } from '../tables/stores.ts'
-import type { TokenTable } from '../tables/tokens.ts'
 import { type Decision, refused } from './commit.ts'
+import type { ReadContext } from './steps.ts'
 
 /** The state on which decisions about stores and tokens depend, and which these change. */
-export type AdminState = {
+export type AdminState = Pick<
+  ReadContext,
+  'stores' | 'tokens' | 'valueBytes' | 'limits' | 'commandVersion'
+> & {
   readonly token: Token
-  readonly stores: StoreTable
-  readonly tokens: TokenTable
-  /** The largest value that the cluster takes, in bytes. */
-  readonly valueBytes: number
-  readonly limits: Limits
-  /** The version whose rules are in force. */
-  readonly commandVersion: number
   /** The revision that the command takes if it succeeds. */
   readonly revision: number
   /** The log time of the entry, in milliseconds since the epoch. */

@@ -10,28 +10,19 @@ import { supports } from '../model/features.ts'
 import type { ChangeStamp, ChangeType } from '../model/history.ts'
 import type { NewRecord } from '../model/operations.ts'
 import type { ReplacedRecord } from '../rows/history-rows.ts'
-import { encodeRecord, recordSize, rowName, type StoredRecord } from '../rows/record.ts'
+import { encodeRecord, recordSize, rowName } from '../rows/record.ts'
 import type { RecordChange } from '../rows/record-change.ts'
 import type { RecordRange } from '../rows/record-range.ts'
-import { hashRow, type RowHash } from '../rows/row-hash.ts'
+import { hashRow } from '../rows/row-hash.ts'
 import { encodeExpiry, keySizeOfRecord, storeOfRecord } from '../rows/rows.ts'
 import { hiding, isInAny, joined, namesOf } from '../rows/tombstone.ts'
 import { isOpen, type OpenStore } from '../tables/stores.ts'
 import type { ChangeFeed } from '../watch-log/change-feed.ts'
 import type { KeyList } from './key-list.ts'
 import { estimatedCost } from './legacy/range-deletes.ts'
+import type { FetchedRange, FetchedRows } from './record-fetch.ts'
 import type { ReadContext } from './steps.ts'
-import type { StoredValues } from './stored-values.ts'
-
-/** The present record of a key, before a command changes it. */
-export type PreviousRecord = Omit<StoredRecord, 'value'> & {
-  /** Undefined if no command reads it. Every access may read the disk, and must come before the value is replaced. */
-  readonly value: Uint8Array | undefined
-  /** The size of the value in bytes. */
-  readonly size: number
-  /** The row, or its hash in the digest. */
-  readonly row: Uint8Array | RowHash
-}
+import type { PreviousRecord, StoredValues } from './stored-values.ts'
 
 /** The change of one record by a command: `after` replaces `before`. Without `before`, a hidden row at its place is removed first. */
 export type Mutation = {
@@ -41,16 +32,8 @@ export type Mutation = {
   readonly after: NewRecord | undefined
 }
 
-/** The records of a range that a command deletes without a mutation for each. See `FetchedRange`. */
-export type DeletedRange = {
-  readonly store: OpenStore
-  readonly bounds: RecordRange
-  readonly keys: KeyList
-  readonly bytes: number
-  readonly historyCost: number
-  readonly locations: readonly RowLocation[]
-  readonly expired: readonly string[]
-}
+/** The records of a range that a command deletes without a mutation for each. */
+export type DeletedRange = FetchedRange & { readonly store: OpenStore; readonly bounds: RecordRange }
 
 /** A piece ends with a value of more bytes, because its row may be read, copied and hashed. */
 const largeValueBytes = 1024
@@ -67,9 +50,6 @@ export type ChangedState = ReadContext & {
   readonly histories: Histories
   readonly feed: ChangeFeed
 }
-
-/** The rows fetched for this group. They are kept up to date for later commands. */
-type GroupRows = Map<string, Uint8Array | undefined>
 
 type WritableChange = { -readonly [Field in keyof RecordChange]: RecordChange[Field] }
 
@@ -121,7 +101,7 @@ export class RecordChanges {
   }
 
   /** Carries out the changes of one revision. */
-  execute(mutations: readonly Mutation[], rows?: GroupRows): void {
+  execute(mutations: readonly Mutation[], rows?: FetchedRows['rows']): void {
     this.#takeBudget(mutations)
     for (const mutation of mutations) {
       this.#state.stores.count(mutation.store, countOf(mutation))
@@ -138,7 +118,7 @@ export class RecordChanges {
    */
   *executeSlowly(
     { mutations, byName, counts, ranges, gone }: PreparedChanges,
-    rows: GroupRows,
+    rows: FetchedRows['rows'],
   ): Generator<void, void> {
     const { revision, logTime, histories, feed, thresholds } = this.#state
     const { overlay } = this.#ledger
@@ -274,7 +254,7 @@ export class RecordChanges {
    * `expire` followed by the write. Without the `expire` nobody could see why the key was free, and a watcher that waits for a lock to
    * expire would miss it.
    */
-  #change(mutation: Mutation, rows: GroupRows | undefined, gone: PreparedChanges['gone']): void {
+  #change(mutation: Mutation, rows: FetchedRows['rows'] | undefined, gone: PreparedChanges['gone']): void {
     const { store, location, before, after } = mutation
     const { key, name } = location
     const { histories, leases, tombstones, feed, revision } = this.#state

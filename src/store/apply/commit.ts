@@ -47,7 +47,7 @@ export function refused(
   return { outcome: { type: 'refused', code, ...more } }
 }
 
-type Refused = Extract<Outcome, { type: 'refused' }>
+export type Refused = Extract<Outcome, { type: 'refused' }>
 
 export const done = { outcome: { type: 'done' } } as const
 

@@ -17,12 +17,13 @@ import type { Namespace, Outcome, Principal } from '../model/types.ts'
 import { encodeRecord, RecordView, type StoredRecord } from '../rows/record.ts'
 import { keyOfRecord } from '../rows/rows.ts'
 import type { OpenStore } from '../tables/stores.ts'
-import type { Changes, Mutation, PreviousRecord } from './changes.ts'
+import type { Changes, Mutation } from './changes.ts'
 import { type Context, type Deciding, refused } from './commit.ts'
 import { recordIn } from './fetch.ts'
 import { live } from './key-checks.ts'
 import { refuseGrowth } from './quotas.ts'
 import type { FetchedRange } from './record-fetch.ts'
+import type { PreviousRecord } from './stored-values.ts'
 
 /** `rows` are the places of its keys (`rowsOfEffects`). */
 type EffectsContext = Context & { readonly rows: readonly RowLocation[] }

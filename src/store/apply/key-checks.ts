@@ -10,11 +10,11 @@ import {
   definitionOf,
   type KeyOperation,
 } from '../model/operations.ts'
-import type { Condition, Outcome } from '../model/types.ts'
-import type { PreviousRecord } from './changes.ts'
-import type { Context } from './commit.ts'
+import type { Condition } from '../model/types.ts'
+import type { Context, Refused } from './commit.ts'
 import { refuseLease } from './leases.ts'
 import type { ReadContext } from './steps.ts'
+import type { PreviousRecord } from './stored-values.ts'
 
 /** The caller has checked the grants and found the store. The order of refusals is that of the API: 403, 404, 400, 413, 412. */
 export function decideOperation(
@@ -45,7 +45,7 @@ export function live(record: PreviousRecord | undefined, state: ReadContext): Pr
 function refuseConditions(
   conditions: readonly Condition[],
   present: CurrentRecord | undefined,
-): Extract<Outcome, { type: 'refused' }> | undefined {
+): Refused | undefined {
   for (const condition of conditions) {
     if (!holds(condition, present))
       return { type: 'refused', code: 'condition-failed', revision: present?.revision ?? 0 }

@@ -4,13 +4,11 @@
 
 import { supports } from '../model/features.ts'
 import type { Limits } from '../model/limits.ts'
-import type { Outcome } from '../model/types.ts'
 import { countKey, type LeaseUsage, noUsage, type OpenLease } from '../tables/leases.ts'
 import type { OpenStore } from '../tables/stores.ts'
 import { countOf, type DeletedRange, type Mutation } from './changes.ts'
+import type { Refused } from './commit.ts'
 import type { ReadContext } from './steps.ts'
-
-type Refused = Extract<Outcome, { type: 'refused' }>
 
 /** Every key of a lock has this after the lock's name (`sdk/locks/queue.ts`). */
 const lockInfix = '/.lock/'

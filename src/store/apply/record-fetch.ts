@@ -18,11 +18,10 @@ import { keySizeOfRecord } from '../rows/rows.ts'
 import { boundsOf, hides, hiding, joined, type NameRange, namesOf, without } from '../rows/tombstone.ts'
 import { isPointer } from '../values/value-pointer.ts'
 import type { KeptRecord } from '../watch-log/watch-log.ts'
-import type { PreviousRecord } from './changes.ts'
 import { KeyList } from './key-list.ts'
 import type { HeadsAhead, ReadAhead } from './read-ahead.ts'
 import type { ReadContext } from './steps.ts'
-import { checkedHeadOf, FetchedRecord, type StoredValues } from './stored-values.ts'
+import { checkedHeadOf, FetchedRecord, type PreviousRecord, type StoredValues } from './stored-values.ts'
 
 export type RecordSource = {
   readonly level: StateLevel
@@ -56,21 +55,17 @@ export type FetchedRange = {
 /** The row keys for one `collectRange`, and the name at which the next one begins; undefined if none is needed. */
 type HiddenRows = { readonly keys: KeyList; next: string | undefined }
 
-/** What is fetched for a command that has a group of its own. */
-export type FetchedRecords = {
-  /** The records that it names or that lie in its ranges, by row name. No tombstone hides them. */
+/** The rows that the commands of a group need. `rows` is kept up to date while the commands are applied. */
+export type FetchedRows = {
+  /** Rows by name; undefined if there is no such row. The checksums of records have been checked. Read records by `recordIn`. */
+  readonly rows: Map<string, Uint8Array | undefined>
+  /** For a command that has a group of its own: the records that it names or that lie in its ranges, by row name. No tombstone hides them. */
   readonly records: ReadonlyMap<string, PreviousRecord>
   /** The place of each record that it names, in order and with repetitions. */
   readonly named: readonly RowLocation[]
   /** Its range, or that of each operation or expected listing, in order. */
   readonly ranges: ReadonlyMap<object, FetchedRange>
   readonly hidden?: Readonly<HiddenRows> | undefined
-}
-
-/** The rows that the commands of a group need. `rows` is kept up to date while the commands are applied. */
-export type FetchedRows = FetchedRecords & {
-  /** Rows by name; undefined if there is no such row. The checksums of records have been checked. Read records by `recordIn`. */
-  readonly rows: Map<string, Uint8Array | undefined>
   /** For a trim or a purge: what it changes. */
   readonly historyEdit?: PlannedEdit | undefined
 }
@@ -165,11 +160,11 @@ export class RecordFetch {
       const keys = some.map(({ key }) => key)
       const rows = await readRows(keys, this.#source, () => false)
       for (const [at, location] of some.entries()) {
-        const row = rows[at]
-        if (row === undefined) continue
-        const head = checkedHeadOf(location.key, row)
-        if (head === undefined) await this.#addWhole(location)
-        else this.#add(location, head, row)
+        const stored = rows[at]
+        if (stored === undefined) continue
+        const head = checkedHeadOf(location.key, stored)
+        const row = head === undefined ? await this.#readWhole(location.key) : stored
+        this.#add(location, head ?? new RecordView(row), row)
         if (this.#slice.isOverAfter(row.length)) await this.#slice.pause()
       }
     }
@@ -363,12 +358,6 @@ export class RecordFetch {
     const record = this.#source.values.record(location)
     if (record instanceof RecordView) this.#add(location, record, record.row)
     else if (record !== undefined) this.records.set(location.name, record)
-  }
-
-  async #addWhole(location: RowLocation): Promise<void> {
-    const row = await this.#readWhole(location.key)
-    this.#add(location, new RecordView(row), row)
-    if (this.#slice.isOverAfter(row.length)) await this.#slice.pause()
   }
 
   /** For the pointers of earlier versions, which have no head. */

@@ -29,9 +29,13 @@ type StoredValuesOptions = {
   readonly onError: (error: unknown) => unknown
 }
 
-/** The present record of a key, with its row or only the hash of the row. `size` is the size of the value in bytes. */
-type PresentRecord = Pick<StoredRecord, 'revision' | 'contentType' | 'expires' | 'leased'> & {
+/** The present record of a key, before a command changes it. */
+export type PreviousRecord = Omit<StoredRecord, 'value'> & {
+  /** Undefined if no command reads it. Every access may read the disk, and must come before the value is replaced. */
+  readonly value: Uint8Array | undefined
+  /** The size of the value in bytes. */
   readonly size: number
+  /** The row, or its hash in the digest. */
   readonly row: Uint8Array | RowHash
 }
 
@@ -129,7 +133,7 @@ export class StoredValues {
   }
 
   /** The row that the history takes over when this record is replaced or removed. */
-  replaced(location: RowLocation, record: PresentRecord): Uint8Array | DeferredRow {
+  replaced(location: RowLocation, record: PreviousRecord): Uint8Array | DeferredRow {
     const { row, revision, contentType, size, expires, leased } = record
     if (row instanceof Uint8Array && this.fits(row.length)) return row
     const unwritten = this.#options.overlay.unwritten(location.name)

@@ -2,11 +2,10 @@
 
 import { supports } from '../model/features.ts'
 import { teamOf } from '../model/identity.ts'
-import type { Limits } from '../model/limits.ts'
 import type { Outcome, Token } from '../model/types.ts'
-import { grantBytesOf, type TokenTable } from '../tables/tokens.ts'
-
-type Refused = Extract<Outcome, { type: 'refused' }>
+import { overloaded } from '../tables/shares.ts'
+import { grantBytesOf } from '../tables/tokens.ts'
+import type { AdminState } from './admin.ts'
 
 /**
  * How far a secret may exceed the limits, in percent. So a full table still takes rotations. After components have used
@@ -14,14 +13,12 @@ type Refused = Extract<Outcome, { type: 'refused' }>
  */
 const reservePercent = { mint: 0, rotation: 5, admin: 10 } as const
 
-type State = { readonly tokens: TokenTable; readonly limits: Limits; readonly commandVersion: number }
-
 /** Refuses one more secret with the grants of this token. */
 export function refuseSecret(
   token: Token,
   purpose: keyof typeof reservePercent,
-  state: State,
-): Refused | undefined {
+  state: AdminState,
+): Outcome | undefined {
   const { tokens, limits, commandVersion } = state
   if (!supports(commandVersion, 'identities'))
     return tokens.size >= limits.tokens ? overloaded('tokens', limits.tokens) : undefined
@@ -33,8 +30,8 @@ export function refuseGrowth(
   token: Token,
   growth: { readonly secrets: number; readonly grantBytes: number },
   purpose: keyof typeof reservePercent,
-  { tokens, limits }: State,
-): Refused | undefined {
+  { tokens, limits }: AdminState,
+): Outcome | undefined {
   const raise = (limit: number): number => limit + Math.ceil((limit * reservePercent[purpose]) / 100)
   const team = teamOf(token)
   const secrets = { team: raise(limits.tokens), cluster: raise(limits.clusterTokens) }
@@ -47,13 +44,9 @@ export function refuseGrowth(
 }
 
 /** Refuses the token of one more subject. It is not `overloaded`, because clients would try again, and each attempt is an entry in the log. */
-export function refuseSubject(token: Token, { tokens, limits }: State): Refused | undefined {
+export function refuseSubject(token: Token, { tokens, limits }: AdminState): Outcome | undefined {
   const logins = { team: limits.ruleLogins, cluster: limits.clusterLogins }
   const full = tokens.logins.exceeded(teamOf(token), 1, logins)
   const field = full === 'team' ? 'logins of a rule' : 'logins of a cluster'
   return full && { type: 'refused', code: 'quota-exceeded', limit: logins[full], field }
-}
-
-function overloaded(field: NonNullable<Refused['field']>, limit: number): Refused {
-  return { type: 'refused', code: 'overloaded', limit, field }
 }

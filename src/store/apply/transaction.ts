@@ -12,12 +12,13 @@ import {
   withLifetime,
 } from '../model/operations.ts'
 import type { Command, Operation, OperationResult, Principal, TransactionCondition } from '../model/types.ts'
-import type { DeletedRange, Mutation, PreviousRecord } from './changes.ts'
+import type { DeletedRange, Mutation } from './changes.ts'
 import { type Context, type Deciding, refused } from './commit.ts'
 import { decideOperation, live } from './key-checks.ts'
 import { refuseGrowth } from './quotas.ts'
-import type { FetchedRecords } from './record-fetch.ts'
+import type { FetchedRows } from './record-fetch.ts'
 import { type LocatedKey, locate, type ReadContext } from './steps.ts'
+import type { PreviousRecord } from './stored-values.ts'
 
 export type Transaction = Extract<Command, { type: 'transaction' }>
 
@@ -64,7 +65,7 @@ function grants(principal: Principal, conditions: readonly TransactionCondition[
 export function conditionsHold(
   transaction: Transaction,
   readContext: ReadContext,
-  records: FetchedRecords['records'],
+  records: FetchedRows['records'],
 ): boolean {
   return transaction.if.every((condition) => {
     const location = locate(condition, transaction.token, readContext)
