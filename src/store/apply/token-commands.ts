@@ -14,6 +14,7 @@ import type { CommandOf, Outcome, Principal, TokenDefinition, TokenRow, Ttl } fr
 import { type JoinedToken, type TokenChanges, weightOf } from '../tables/tokens.ts'
 import { type AdminDecision, type AdminState, isAdmin } from './admin.ts'
 import { refused } from './commit.ts'
+import { rotateIntoOwnRow } from './legacy/rotation.ts'
 import { refuseGrowth, refuseSecret, refuseSubject } from './token-limits.ts'
 
 const tokenHash = /^[\w-]{43}$/
@@ -126,31 +127,6 @@ export function* rotateToken(
         : { type: 'tokenRotated', ...(overlap === 0 ? {} : { expires }) }
     return { outcome, token: withSecrets({ ...token, hash }, secrets) }
   })
-}
-
-/** Before the feature `tokenSecrets` the replaced secret gets a row of its own, and those before it stay as they are. */
-function rotateIntoOwnRow(
-  found: TokenRow,
-  { hash, overlap }: CommandOf<'rotateToken'>,
-  state: AdminState,
-): AdminDecision {
-  const { token, tokens, time, commandVersion } = state
-  // Without an overlap the table does not grow.
-  if (overlap > 0 || !supports(commandVersion, 'identities')) {
-    const full = refuseSecret(found, isAdmin(token) ? 'admin' : 'rotation', state)
-    if (full !== undefined) return { outcome: full }
-  }
-  const until = overlap === 0 ? undefined : Math.min(time + overlap, found.expires ?? lastExpiry)
-  const execute = (): void => {
-    tokens.remove(found)
-    if (until !== undefined) tokens.add({ ...found, expires: until, replaced: true })
-    tokens.add({ ...found, hash })
-  }
-  return {
-    outcome: { type: 'tokenRotated', ...(until === undefined ? {} : { expires: until }) },
-    execute,
-    ends: { tokens: [found] },
-  }
 }
 
 export function* updateToken(

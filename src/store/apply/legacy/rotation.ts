@@ -1,0 +1,32 @@
+// Rotates a token before command version 9.
+
+import { lastExpiry } from '../../model/bounds.ts'
+import { supports } from '../../model/features.ts'
+import type { CommandOf, TokenRow } from '../../model/types.ts'
+import { type AdminDecision, type AdminState, isAdmin } from '../admin.ts'
+import { refuseSecret } from '../token-limits.ts'
+
+/** Before the feature `tokenSecrets` the replaced secret gets a row of its own, and those before it stay as they are. */
+export function rotateIntoOwnRow(
+  found: TokenRow,
+  { hash, overlap }: CommandOf<'rotateToken'>,
+  state: AdminState,
+): AdminDecision {
+  const { token, tokens, time, commandVersion } = state
+  // Without an overlap the table does not grow.
+  if (overlap > 0 || !supports(commandVersion, 'identities')) {
+    const full = refuseSecret(found, isAdmin(token) ? 'admin' : 'rotation', state)
+    if (full !== undefined) return { outcome: full }
+  }
+  const until = overlap === 0 ? undefined : Math.min(time + overlap, found.expires ?? lastExpiry)
+  const execute = (): void => {
+    tokens.remove(found)
+    if (until !== undefined) tokens.add({ ...found, expires: until, replaced: true })
+    tokens.add({ ...found, hash })
+  }
+  return {
+    outcome: { type: 'tokenRotated', ...(until === undefined ? {} : { expires: until }) },
+    execute,
+    ends: { tokens: [found] },
+  }
+}
