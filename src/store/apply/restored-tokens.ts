@@ -6,7 +6,7 @@ import { identityOf, newIdentity, teamOf } from '../model/identity.ts'
 import type { Limits } from '../model/limits.ts'
 import type { Token } from '../model/types.ts'
 import { TokenTable } from '../tables/tokens.ts'
-import { within } from './token-commands.ts'
+import { narrowingTo } from './token-commands.ts'
 
 /**
  * Returns a new table with the present tokens and those of the backup, for `TokenTable.replaceBy`. If a present token has the name of one of
@@ -74,7 +74,7 @@ function* revokeBeyond(
   yield* eachOf(merged.mintedBy(name), (minted) => {
     const token = merged.named(minted)
     const isNew = token !== undefined && present.get(token.hash) !== undefined && !successors.has(token.hash)
-    if (isNew && minter !== undefined && within(token, minter) !== token) beyond.push(minted)
+    if (isNew && minter !== undefined && narrowingTo(minter)(token) !== token) beyond.push(minted)
   })
   for (const minted of beyond) {
     merged.change(yield* merged.withDescendants(minted))

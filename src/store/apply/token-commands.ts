@@ -2,7 +2,6 @@
 // more time than its minter (`safety.md`, rule 39).
 
 import { createHash } from 'node:crypto'
-import { eachOf } from '../../runtime/time-slice.ts'
 import { lastExpiry, maxTtlMs } from '../model/bounds.ts'
 import { isExpired } from '../model/expiry.ts'
 import { supports } from '../model/features.ts'
@@ -164,7 +163,10 @@ function* changeToken(
   const changes: TokenChanges = new Map()
   const growth = { secrets: 0, grantBytes: 0 }
   function* replace({ rows }: JoinedToken, successor: TokenRow): Generator<void, void> {
-    yield* eachOf(rows, (row) => changes.set(row, successor))
+    for (const row of rows) {
+      changes.set(row, successor)
+      if (rows.length > 1) yield
+    }
     const { secrets, grantBytes } = growthOf(successor, rows)
     // What shrinks does not count, because members walk the minted tokens in different orders, and may stop early.
     growth.secrets += Math.max(0, secrets)
@@ -174,14 +176,15 @@ function* changeToken(
   // By name, because the tokens of a backup may form a circle.
   const minters = new Map(update.principal === undefined && ttl === undefined ? [] : [[token.name, token]])
   for (const minter of minters.values()) {
+    const narrow = narrowingTo(minter)
     for (const name of tokens.mintedBy(minter.name)) {
       yield
       // One wide grant of each token may become very many narrow ones. That far beyond the limit, the refusal is certain.
       if (growth.grantBytes > 2 * limits.teamGrantBytes) break
       const minted = minters.has(name) ? undefined : yield* tokens.join(name, limits.tokenSecrets)
       if (minted === undefined) continue
-      const narrowed = within(minted.token, minter)
-      minters.set(name, narrowed)
+      const narrowed = narrow(minted.token)
+      if (tokens.hasMinted(name)) minters.set(name, narrowed)
       if (narrowed !== minted.token) yield* replace(minted, narrowed)
     }
   }
@@ -216,11 +219,17 @@ function refuseUpdate(
   return isWeaker && tokens.isLastAdmin(before) ? refused('access-denied') : undefined
 }
 
-/** The same object if the token has no more than its minter. */
-export function within(token: TokenRow, minter: TokenRow): TokenRow {
-  const principal = narrowedTo(token.principal, minter.principal)
-  if (principal === token.principal && !outlasts(token.expires, minter.expires)) return token
-  return withExpiry({ ...token, principal }, earlier(token.expires, minter.expires))
+/** The function returns the same object if a token has no more than this minter. Tokens in a row that lose equal grants share the result. */
+export function narrowingTo(minter: TokenRow): (token: TokenRow) => TokenRow {
+  let last: { readonly had: string; readonly keeps: Principal } | undefined
+  return (token) => {
+    const known = last !== undefined && last.had === JSON.stringify(token.principal) ? last.keeps : undefined
+    const principal = known ?? narrowedTo(token.principal, minter.principal)
+    if (principal === token.principal && !outlasts(token.expires, minter.expires)) return token
+    if (known === undefined && principal !== token.principal)
+      last = { had: JSON.stringify(token.principal), keeps: principal }
+    return withExpiry({ ...token, principal }, earlier(token.expires, minter.expires))
+  }
 }
 
 function growthOf(successor: TokenRow, rows: readonly TokenRow[]) {

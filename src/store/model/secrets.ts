@@ -32,6 +32,8 @@ export function withSecrets(
 }
 
 /** The row with another expiry, or without one. */
-export function withExpiry({ expires: _, ...row }: TokenRow, expires: number | undefined): TokenRow {
+export function withExpiry(token: TokenRow, expires: number | undefined): TokenRow {
+  if (expires !== undefined && token.secrets === undefined) return { ...token, expires }
+  const { expires: _, ...row } = token
   return withSecrets({ ...row, ...(expires === undefined ? {} : { expires }) }, row.secrets ?? [])
 }

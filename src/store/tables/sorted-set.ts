@@ -30,10 +30,12 @@ export class SortedSet<Item> {
     if (run.length > maxRun) this.#runs.splice(number + 1, 0, run.splice(maxRun / 2))
   }
 
-  delete(item: Item): void {
+  /** A `successor` takes its place, and must belong there. */
+  delete(item: Item, successor?: Item): void {
     const { number, run, at } = this.#seek((other) => this.#compare(other, item) >= 0)
     assert(run !== undefined && run[at] === item, 'Only an item of the set is deleted')
-    run.splice(at, 1)
+    if (successor === undefined) run.splice(at, 1)
+    else run[at] = successor
     if (run.length === 0) this.#runs.splice(number, 1)
   }
 

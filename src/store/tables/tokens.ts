@@ -42,7 +42,7 @@ export function weightOf({ principal, secrets, login }: TokenRow): {
   return { secrets: count, grantBytes: count * grantBytesOf(principal) }
 }
 
-/** A revocation of more than one in so many secrets filters the sorted rows instead of seeking each one. */
+/** A change of more than one in so many secrets filters the sorted rows instead of seeking each one. */
 const filteredShare = 16
 
 const unchanged: ReadonlyMap<TokenRow, undefined> = new Map()
@@ -180,10 +180,10 @@ export class TokenTable {
   /** Beyond `maxSecrets`, which only rows of earlier versions can exceed, the secrets that expire first are left out. */
   *join(name: string, maxSecrets: number): Generator<void, JoinedToken | undefined> {
     const rows: TokenRow[] = []
-    yield* eachOf(this.#rowsOf(name), (row) => rows.push(row))
-    const [first, ...others] = rows
-    if (first === undefined || others.length === 0) return first && { token: first, rows }
-    const secrets = others.slice(0, maxSecrets).map(({ hash, expires = lastExpiry }) => ({ hash, expires }))
+    for (const row of this.#rowsOf(name)) if (rows.push(row) > 1) yield
+    const [first] = rows
+    if (first === undefined || rows.length === 1) return first && { token: first, rows }
+    const secrets = rows.slice(1, maxSecrets + 1).map(({ hash, expires = lastExpiry }) => ({ hash, expires }))
     return { token: withSecrets(first, [...(first.secrets ?? []), ...secrets], maxSecrets), rows }
   }
 
@@ -245,7 +245,8 @@ export class TokenTable {
   }
 
   remove(row: TokenRow): void {
-    this.#unsort(row)
+    this.#ordered.delete(row)
+    this.#dropExpiries(row)
     this.#unlink(row)
   }
 
@@ -278,13 +279,17 @@ export class TokenTable {
     const staged = this.#staged
     if (staged.size === 0) return
     const [first] = staged.values()
-    const isFiltered = first === undefined && staged.size * filteredShare > this.size
-    if (isFiltered) yield* this.#ordered.deleteAll(staged)
+    const isFiltered = staged.size * filteredShare > this.size
+    if (isFiltered) yield* this.#byExpiry.deleteAll(staged)
+    if (isFiltered && first === undefined) yield* this.#ordered.deleteAll(staged)
     let added: TokenRow | undefined
     for (const [row, successor] of staged) {
-      this.#unsort(row, isFiltered)
-      this.#unlink(row)
-      if (successor !== undefined && successor !== added) this.add(successor)
+      // The only row of a name is overwritten where it is, because large maps pay for each removal.
+      const heir = this.#sharedNames.has(row.name) ? undefined : successor
+      if (!isFiltered || first !== undefined) this.#ordered.delete(row, heir)
+      this.#dropExpiries(row, isFiltered)
+      this.#unlink(row, heir)
+      if (heir === undefined && successor !== undefined && successor !== added) this.add(successor)
       added = successor
       yield
     }
@@ -323,13 +328,17 @@ export class TokenTable {
   }
 
   #link(row: TokenRow): void {
-    const { name, hash, principal, mintedBy, secrets = [] } = row
-    this.changes += 1
-    this.#byHash.set(hash, row)
     this.#ordered.add(row)
-    const first = this.#byName.get(name)
-    if (first !== undefined) this.#sharedNames.add(name)
-    if (first === undefined || compareTokens(row, first) < 0) this.#byName.set(name, row)
+    const first = this.#byName.get(row.name)
+    if (first !== undefined) this.#sharedNames.add(row.name)
+    if (first === undefined || compareTokens(row, first) < 0) this.#byName.set(row.name, row)
+    this.#index(row)
+  }
+
+  /** Adds it to the indexes that do not go by name. */
+  #index(row: TokenRow): void {
+    const { hash, principal, mintedBy, secrets = [] } = row
+    this.#byHash.set(hash, row)
     if (isExpiring(row)) this.#byExpiry.add(row)
     if (isWatchedForExpiry(row)) this.#unmintedByExpiry.add(row)
     for (const secret of secrets) {
@@ -341,32 +350,35 @@ export class TokenTable {
     this.#count(row, 1)
   }
 
-  #unsort(row: TokenRow, isFiltered = false): void {
-    if (!isFiltered) this.#ordered.delete(row)
-    if (isExpiring(row)) this.#byExpiry.delete(row)
+  #dropExpiries(row: TokenRow, isFiltered = false): void {
+    if (!isFiltered && isExpiring(row)) this.#byExpiry.delete(row)
     if (isWatchedForExpiry(row)) this.#unmintedByExpiry.delete(row)
     for (const secret of row.secrets ?? []) this.#byExpiry.delete(secret)
   }
 
-  /** Called after `#unsort`. Other rows may keep the name, even those of another principal if a backup was edited. */
-  #unlink(row: TokenRow): void {
+  /**
+   * Called once it has left the sorted sets. `heir` has taken its place in `#ordered`. Other rows may keep the name, even those of another
+   * principal if a backup was edited.
+   */
+  #unlink(row: TokenRow, heir?: TokenRow): void {
     const { name, principal, mintedBy, secrets = [] } = row
-    this.changes += 1
-    const [first] = this.#sharedNames.has(name) ? this.#rowsOf(name) : []
+    const [first] = this.#sharedNames.has(name) ? this.#rowsOf(name) : [heir]
     if (first !== undefined) this.#byName.set(name, first)
     else {
       this.#byName.delete(name)
       this.#sharedNames.delete(name)
     }
+    if (heir !== undefined) this.#index(heir)
     // Its successor may have taken a secret over already.
     for (const { hash } of [row, ...secrets]) if (this.#byHash.get(hash) === row) this.#byHash.delete(hash)
     if (mintedBy !== undefined) leave(this.#byMinter, mintedBy, row)
     if (principal.type === 'app') leave(this.#byApp, principal.app, row)
     this.#count(row, -1)
-    this.#changed.add(row.hash)
+    this.#changed.add(row.hash).add((heir ?? row).hash)
   }
 
   #count(row: TokenRow, sign: 1 | -1): void {
+    this.changes += 1
     const team = teamOf(row)
     const { secrets, grantBytes } = weightOf(row)
     this.secrets.add(team, sign * secrets)

@@ -149,6 +149,33 @@ describe('an update', () => {
     expect(brief(decide(rows, web, 'leaf', minter('b/')))).toBe('grants')
   })
 
+  it.each([0, 200])(
+    'narrows each token by its own grants, and keeps the indexes, beside %i others',
+    (others) => {
+      const prefixes = ['', '', 'b/', 'b/', 'a/1', '', 'a/1']
+      const table = new TokenTable([
+        row('web', minter('')),
+        ...prefixes.map((prefix, n) => ({ ...row(`child-${n}`, minter(prefix)), expires: 97 + n })),
+        ...Array.from({ length: others }, (_, n) => row(`other-${n}`, minter(''), 'admin')),
+      ])
+      const state = { stores: new StoreTable([], 1), valueBytes: 1, commandVersion: 9, revision: 1, time: 0 }
+      runToCompletion(
+        updateToken(
+          { type: 'updateToken', token: admin, name: 'web', principal: minter('a/'), ttl: 101 },
+          { ...state, token: tokens.admin, tokens: table, limits: formatLimits },
+        ),
+      ).execute?.()
+      runToCompletion(table.sweep())
+      const children = [...table.mintedBy('web')].sort().map((name) => table.named(name))
+      const kept = [['a/'], ['a/'], [], [], ['a/1'], ['a/'], ['a/1']]
+      expect(children.map((child) => child?.principal)).toEqual(kept.map((own) => minter(...own)))
+      expect(table.list().slice(0, 7)).toEqual(children)
+      expect(prefixes.map((_, n) => table.get(`child-${n}`))).toEqual(children)
+      expect(table.due(101, 100)).toEqual([...children, table.named('web')])
+      expect(table.due(1000, 100)).toHaveLength(8)
+    },
+  )
+
   it('shows readers all its tokens as before or all as after, at every pause (rule 39)', () => {
     const row = (name: string, key: string, more = {}): TokenRow => ({
       name,
