@@ -17,7 +17,7 @@ import { hashRow } from '../rows/row-hash.ts'
 import { keySizeOfRecord } from '../rows/rows.ts'
 import { boundsOf, hides, hiding, joined, type NameRange, namesOf, without } from '../rows/tombstone.ts'
 import { isPointer } from '../values/value-pointer.ts'
-import type { KeptRecord } from '../watch-log/watch-log.ts'
+import type { WatchLog } from '../watch-log/watch-log.ts'
 import { KeyList } from './key-list.ts'
 import type { HeadsAhead, ReadAhead } from './read-ahead.ts'
 import type { ReadContext } from './steps.ts'
@@ -28,8 +28,8 @@ export type RecordSource = {
   readonly overlay: Pick<Overlay, 'get' | 'within'>
   readonly readContext: ReadContext
   readonly slowReads: SlowReadDetector
-  /** Whether the watch log takes over the row of this record when the record is removed. Then the row is kept if it fits. */
-  readonly keepsRow: (record: KeptRecord) => boolean
+  /** If it `wants` a record, it takes over the row when the record is removed. Then the row is kept if it fits. */
+  readonly watchLog: Pick<WatchLog, 'wants'>
   readonly values: StoredValues
   readonly readAhead: Pick<ReadAhead, 'take'>
   readonly clock: Clock
@@ -376,8 +376,8 @@ export class RecordFetch {
 
   /** Keeps the row if it may be used and fits, and otherwise its hash. */
   #keep(record: FetchedRecord, key: Buffer, row: Uint8Array, mayBeRead = record.isReadable): void {
-    const { keepsRow, values } = this.#source
-    const isHeld = (mayBeRead || keepsRow(record)) && values.fits(row.length, this.#heldBytes)
+    const { watchLog, values } = this.#source
+    const isHeld = (mayBeRead || watchLog.wants(record)) && values.fits(row.length, this.#heldBytes)
     if (isHeld) this.#heldBytes += row.length
     record.rowOrHash = isHeld ? row : hashRow(key, row)
   }

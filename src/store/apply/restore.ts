@@ -56,17 +56,16 @@ export class Restore {
   #rows: Row[] = []
 
   /** Loads the restore from its rows in LevelDB. */
-  static load(rows: readonly Row[], stores: StoreTable): Restore {
-    const restore = new Restore()
+  constructor(rows: readonly Row[], stores: StoreTable) {
     const [progress, ...parts] = rows
     const [first, ...later] = parts.flatMap(({ key, value }) =>
       value ? [decodeRestorePart(key, value)] : [],
     )
-    if (progress?.value === undefined || first === undefined) return restore
+    if (progress?.value === undefined || first === undefined) return
     const row = decodeRestore(progress.value)
     const header = decodeHeader(first)
     const tokens = [header.tokens, ...later.map((part) => runToCompletion(decodeTokens(part)))].flat()
-    restore.#underway = {
+    this.#underway = {
       row,
       header: { ...header, tokens: [] },
       stores: row.stores.map((number) => {
@@ -77,7 +76,6 @@ export class Restore {
       tokens: new Map(tokens.map((token) => [token.hash, token])),
       partKeys: parts.map(({ key }) => key),
     }
-    return restore
   }
 
   /**

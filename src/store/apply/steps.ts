@@ -10,7 +10,7 @@ import { identityOf, ownerOf } from '../model/identity.ts'
 import type { Limits, Thresholds } from '../model/limits.ts'
 import { namespaceOf } from '../model/namespaces.ts'
 import { type EffectsCommand, isSmallEffects, keysOfEffects } from '../model/programs.ts'
-import type { Command, CommandBatch, CommandId, KeyCommand, Namespace, Token } from '../model/types.ts'
+import type { Command, CommandBatch, CommandId, Namespace, Token } from '../model/types.ts'
 import { rowName } from '../rows/record.ts'
 import { recordKey } from '../rows/rows.ts'
 import { idempotencyKeyRow } from '../tables/idempotency.ts'
@@ -223,17 +223,13 @@ function commandStep(
     command,
     needsOwnFetch: rowOf(command.type).needsOwnFetch(command),
     size: end - start,
-    row: isKeyed(command) ? locate(command, command.token, readContext) : undefined,
+    row: 'key' in command ? locate(command, command.token, readContext) : undefined,
     rows:
       command.type === 'effects' && isSmallEffects(command)
         ? [...rowsOfEffects(command, readContext)]
         : undefined,
     memory: memoryOf(command, readContext),
   }
-}
-
-function isKeyed(command: Command): command is KeyCommand {
-  return 'key' in command
 }
 
 /** The place of a key that the bearer of a token names. */

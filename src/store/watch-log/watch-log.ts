@@ -66,7 +66,7 @@ function keepsValue(leavesValue: boolean, size: number): boolean {
 }
 
 /** What must be known of a record to decide that: its revision, the revision that created its key, and the size of its value in bytes. */
-export type KeptRecord = {
+type KeptRecord = {
   readonly revision: number
   readonly createdRevision: number
   readonly size: number
