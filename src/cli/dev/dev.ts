@@ -5,6 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 
 import { TrivetError } from '../../protocol/errors.ts'
 import { shellWord } from '../../protocol/shell-word.ts'
+import type { ExitStatus, NodeProcess } from '../../runtime/node-process.ts'
 import { connect } from '../../sdk/client.ts'
 import { isRoutine, lastError, logPath } from '../server/log.ts'
 import { holdDirectory, nodePidPath, refuseHeld } from '../server/pid-file.ts'
@@ -13,7 +14,6 @@ import { ignoreOutputErrors, untilStopped } from '../server/signals.ts'
 import { defaultThreadCount } from '../server/thread-count.ts'
 import { curlLines, shortPath, tokenFrom } from '../shell.ts'
 import { allowOrigins, checkPorts, type DevFiles, filesIn, findPlan, makeFiles } from './files.ts'
-import { describeExit, type ExitStatus, mainFile, NodeProcess, startArguments } from './node-process.ts'
 import {
   adminVariable,
   type DevNode,
@@ -23,6 +23,7 @@ import {
   environmentOf,
   isLoopback,
 } from './plan.ts'
+import { describeExit, mainFile, startArguments, startNode } from './start-node.ts'
 
 /** How long a node may take to stop before it is killed. */
 const stopMs = 20_000
@@ -105,7 +106,7 @@ class DevCluster {
     ignoreOutputErrors()
     const stopped = untilStopped({
       onSecondInterrupt: () => {
-        for (const { process } of this.#nodes) process?.kill()
+        for (const { process } of this.#nodes) void process?.end('SIGKILL')
       },
     }).then(() => {
       this.#stopping = true
@@ -150,7 +151,7 @@ class DevCluster {
 
   #start(watched: WatchedNode): void {
     const { node } = watched
-    const process = new NodeProcess(node, {
+    const process = startNode(node, {
       configPath: this.#files.configPath,
       threads: this.#threads,
       redis: this.#redisOf(node),
@@ -163,7 +164,7 @@ class DevCluster {
       },
     })
     watched.process = process
-    void process.ended.then((exit) => this.#onExit(watched, process, exit))
+    void process.ended().then((exit) => this.#onExit(watched, process, exit))
   }
 
   async #onExit(watched: WatchedNode, process: NodeProcess, exit: ExitStatus): Promise<void> {
@@ -341,11 +342,12 @@ class DevCluster {
       for (const { id, process } of own) {
         if (process.exitStatus === undefined)
           printLine(`${id} has not stopped within ${stopMs / 1000} s and is killed.`, 'stderr')
-        process.kill()
+        void process.end('SIGKILL')
       }
     }, stopMs)
-    for (const { process } of own) process.stop()
-    const exits = await Promise.all(own.map(async ({ id, process }) => ({ id, exit: await process.ended })))
+    const exits = await Promise.all(
+      own.map(async ({ id, process }) => ({ id, exit: await process.end('SIGTERM') })),
+    )
     clearTimeout(timer)
     const bad = exits.filter(({ exit }) => exit.code !== 0)
     for (const { id, exit } of bad) printLine(`${id} ${describeExit(exit)} while stopping.`, 'stderr')

@@ -6,6 +6,7 @@ import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { extname, join } from 'node:path'
 import { loadPeerKey } from '../../../node/libp2p/peer-key.ts'
+import { NodeProcess, type NodeState } from '../../../runtime/node-process.ts'
 import { type Client, connect } from '../../../sdk/index.ts'
 import { eventually } from '../../eventually.ts'
 import { Random } from '../../simulator/random.ts'
@@ -20,7 +21,6 @@ import {
   requestPauseMs,
   timeoutMs,
 } from './local-nodes.ts'
-import { NodeProcess, type NodeState } from './node-process.ts'
 import { Mesh } from './proxy.ts'
 
 const ownMain = join(import.meta.dirname, `../../../cli/main${extname(import.meta.filename)}`)
@@ -237,8 +237,10 @@ export class ProcessCluster implements AsyncDisposable {
       args: [main, ...args, ...flags],
       env: { ...inherited, ...env },
       isDetached: faults !== undefined,
-      onLine: (line) => this.onLine(id, line),
-      onUnexpectedEnd: (code, signal) => {
+      onLine: (line, stream) => {
+        if (stream === 'stdout') this.onLine(id, line)
+      },
+      onUnexpectedEnd: ({ code, signal }) => {
         if (signal === null && this.#mayDie.get(id)?.test(started.output.slice(-2000)) === true) return
         this.#reportCrash(
           id,

@@ -9,6 +9,8 @@ const maxOutput = 2 ** 20
 
 export type NodeState = 'up' | 'paused' | 'down'
 
+export type ExitStatus = { readonly code: number | null; readonly signal: NodeJS.Signals | null }
+
 type Launch = {
   /** The arguments of Node. */
   readonly args: readonly string[]
@@ -18,16 +20,16 @@ type Launch = {
    * when this process ends.
    */
   readonly isDetached: boolean
-  /** Called for each line of standard output. */
-  readonly onLine: (line: string) => void
+  readonly onLine: (line: string, stream: 'stdout' | 'stderr') => void
   /** Called after the last output, unless the process has ended as `end` asked it to. */
-  readonly onUnexpectedEnd: (code: number | null, signal: NodeJS.Signals | null) => void
+  readonly onUnexpectedEnd?: (exit: ExitStatus) => void
 }
 
 export class NodeProcess {
   readonly #child: ChildProcess
-  readonly #closed: Promise<unknown>
+  readonly #closed: Promise<ExitStatus>
   #output = ''
+  #exitStatus: ExitStatus | undefined
   #isEndExpected = false
   #isPaused = false
 
@@ -38,17 +40,20 @@ export class NodeProcess {
       detached: isDetached,
     })
     this.#child = child
-    this.#closed = once(child, 'close')
-    for (const stream of [child.stdout, child.stderr]) {
-      stream?.setEncoding('utf8').on('data', (text: string) => {
+    this.#closed = once(child, 'close').then(([code, signal]) => ({ code, signal }))
+    for (const name of ['stdout', 'stderr'] as const) {
+      const stream = child[name]
+      if (stream === null) continue
+      stream.setEncoding('utf8').on('data', (text: string) => {
         this.#output += text
         if (this.#output.length > 2 * maxOutput) this.#output = this.#output.slice(-maxOutput)
       })
+      createInterface(stream).on('line', (line) => onLine(line, name))
     }
-    if (child.stdout !== null) createInterface(child.stdout).on('line', onLine)
     child.once('close', (code, signal) => {
+      this.#exitStatus = { code, signal }
       const isAsAsked = this.#isEndExpected && (code === 0 || signal === 'SIGKILL' || signal === 'SIGTERM')
-      if (!isAsAsked) onUnexpectedEnd(code, signal)
+      if (!isAsAsked) onUnexpectedEnd?.(this.#exitStatus)
     })
   }
 
@@ -66,18 +71,23 @@ export class NodeProcess {
     return this.#child.exitCode
   }
 
+  /** Undefined until the process has ended and its output is complete. */
+  get exitStatus(): ExitStatus | undefined {
+    return this.#exitStatus
+  }
+
   /** Standard output and standard error. */
   get output(): string {
     return this.#output
   }
 
   /** Resolves when the process has ended and its output is complete. */
-  async ended(): Promise<void> {
-    await this.#closed
+  ended(): Promise<ExitStatus> {
+    return this.#closed
   }
 
   /** Sends the signal at once. Resolves when the process has ended. */
-  end(signal: 'SIGKILL' | 'SIGTERM'): Promise<void> {
+  end(signal: 'SIGKILL' | 'SIGTERM'): Promise<ExitStatus> {
     if (this.state !== 'down') {
       this.#isEndExpected = true
       this.#child.kill(signal)
