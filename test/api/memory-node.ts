@@ -25,6 +25,7 @@ import { type LocalNode, type NodeReports, reportOf } from '../../src/node/node-
 import { NodeState } from '../../src/node/node-state.ts'
 import { WatchHub } from '../../src/node/watch/watch-hub.ts'
 import { type ErrorCode, TrivetError } from '../../src/protocol/errors.ts'
+import { orAborted } from '../../src/runtime/abort.ts'
 import { realClock } from '../../src/runtime/clock.ts'
 import { decodeCommand, encodeCommand } from '../../src/store/commands/commands.ts'
 import { encodeEntryData } from '../../src/store/commands/entry-data.ts'
@@ -290,7 +291,7 @@ export class MemoryNode implements LocalNode {
     const { refuse, noLeader, barrier } = this.faults
     if (refuse !== undefined) throw refuse
     if (noLeader === true) await untilDeadline(options, 'no-leader')
-    if (barrier !== undefined) await orAborted(barrier, options)
+    if (barrier !== undefined) await orAborted(barrier, options.signal)
     const { behind } = this
     this.behind = undefined
     await behind?.()
@@ -458,10 +459,4 @@ function untilDeadline({ deadline, signal }: WaitOptions, code: ErrorCode): Prom
   )
   signal?.addEventListener('abort', () => reject(signal.reason), { once: true })
   return promise.finally(() => clearTimeout(timer))
-}
-
-function orAborted(wait: Promise<void>, { signal }: WaitOptions): Promise<void> {
-  const { promise, reject } = Promise.withResolvers<never>()
-  signal?.addEventListener('abort', () => reject(signal.reason), { once: true })
-  return Promise.race([wait, promise])
 }
