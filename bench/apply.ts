@@ -59,9 +59,9 @@ function commandOf(n: number): Command {
   const place = { token: hash, store: 'default', key, conditions: [] }
   if (options.kind === 'increment') return { type: 'increment', ...place, delta: 1n }
   randomFillSync(value)
-  const once = { type: 'session', session, seq: n, acked: Math.max(0, n - 256) } as const
+  const requestId = { type: 'session', session, seq: n, acked: Math.max(0, n - 256) } as const
   const set = { type: 'set', ...place, value, contentType: 'application/octet-stream' } as const
-  return options.kind === 'session' ? { ...set, once } : set
+  return options.kind === 'session' ? { ...set, requestId } : set
 }
 
 /** Entries that follow each other, as a leader makes them of the commands of one node. */

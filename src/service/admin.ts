@@ -370,8 +370,11 @@ export async function executeChange<Type extends Outcome['type']>(
 ): Promise<Reply<Type>> {
   const { command, request, success, messages } = action
   const digest = () => hash('sha256', JSON.stringify([command.type, request]), 'buffer')
-  const once = idempotency?.type === 'key' ? { ...idempotency, digest: digest() } : idempotency
-  const result = await node.execute({ ...command, token: permit.tokenHash, ...(once && { once }) }, permit)
+  const requestId = idempotency?.type === 'key' ? { ...idempotency, digest: digest() } : idempotency
+  const result = await node.execute(
+    { ...command, token: permit.tokenHash, ...(requestId && { requestId }) },
+    permit,
+  )
   return new Reply(result, success, permit, messages)
 }
 

@@ -42,8 +42,9 @@ export function idempotencyInBatch(
 
 export function withRequestId<C extends DataCommand>(command: C, idempotency: Idempotency | undefined): C {
   if (idempotency === undefined) return command
-  const once = idempotency.type === 'session' ? idempotency : { ...idempotency, digest: digestOf(command) }
-  return { once, ...command }
+  const requestId =
+    idempotency.type === 'session' ? idempotency : { ...idempotency, digest: digestOf(command) }
+  return { requestId, ...command }
 }
 
 /** Like `withRequestId`, for the write of one key. Copies the operation only once, because most commands are made here. */
@@ -54,7 +55,7 @@ export function keyCommandOf(
   idempotency: Idempotency | undefined,
 ): KeyCommand {
   return idempotency?.type === 'session'
-    ? { token, conditions, once: idempotency, ...operation }
+    ? { token, conditions, requestId: idempotency, ...operation }
     : withRequestId({ token, conditions, ...operation }, idempotency)
 }
 

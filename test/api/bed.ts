@@ -25,7 +25,7 @@ const operator: Token = { name: 'operator', hash: hashOf('operator'), principal:
 
 type Administering = Command extends infer One
   ? One extends AdminCommand
-    ? Omit<One, 'token' | 'once'>
+    ? Omit<One, 'token' | 'requestId'>
     : never
   : never
 

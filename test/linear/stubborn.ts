@@ -111,7 +111,7 @@ class Client {
   async #write(operation: Write): Promise<void> {
     const { cluster, history } = this.#place
     this.#seq += 1
-    const change = { ...changeOf(operation), once: this.#once(operation) }
+    const change = { ...changeOf(operation), requestId: this.#requestId(operation) }
     const invocation = history.invoke({ client: this.#name, node: 'any', operation })
     const executed = await this.#untilAnswered((node, ms) => cluster.change(node, change, ms))
     if (executed === undefined) {
@@ -134,7 +134,7 @@ class Client {
     }
   }
 
-  #once(operation: Write): RequestId {
+  #requestId(operation: Write): RequestId {
     const seq = this.#seq
     // Also acknowledges calls that were given up, which can no longer take effect after that.
     if (this.#session !== undefined) return { type: 'session', session: this.#session, seq, acked: seq - 1 }

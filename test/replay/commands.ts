@@ -59,11 +59,11 @@ export type CommandTarget = {
 type Draw = () => Command | Promise<Command>
 
 /** The probabilities of these kinds of requests. */
-type Shares = Readonly<Record<'once' | 'leased' | 'admin' | 'otherStore' | 'lock', number>>
+type Shares = Readonly<Record<'requestId' | 'leased' | 'admin' | 'otherStore' | 'lock', number>>
 
 /** Types and kinds of requests that reach a limit only together. */
 const themes: readonly (readonly [readonly Command['type'][], Partial<Shares>])[] = [
-  [['openSession', 'transaction'], { once: 0.8, admin: 0.2 }],
+  [['openSession', 'transaction'], { requestId: 0.8, admin: 0.2 }],
   [['grantLease', 'touch', 'revokeLease'], { leased: 0.8 }],
   [['mintToken', 'mintToken', 'rotateToken'], { admin: 0.8 }],
   [['updateStore'], { lock: 0.5, otherStore: 0 }],
@@ -101,7 +101,7 @@ export class CommandSource {
     const [types, shares] = random.pick(themes)
     const themed = [set, set, ...allowed(types).map(([, draw]) => draw)]
     this.#draws = random.pick([all, [set, set, ...few], themed])
-    const usual = { once: 0.15, leased: 0.2, admin: 0.8, otherStore: 0.15, lock: 0 }
+    const usual = { requestId: 0.15, leased: 0.2, admin: 0.8, otherStore: 0.15, lock: 0 }
     this.#share = this.#draws === themed ? { ...usual, ...shares } : usual
   }
 
@@ -293,9 +293,9 @@ export class CommandSource {
     return Buffer.alloc(this.#random.pick([0, 1, 1, 30, 300, 600, 1000]), this.#random.pick(['1', '2']))
   }
 
-  #from(token: string): { readonly token: string; readonly once?: RequestId } {
+  #from(token: string): { readonly token: string; readonly requestId?: RequestId } {
     const random = this.#random
-    if (!random.happens(this.#share.once)) return { token }
+    if (!random.happens(this.#share.requestId)) return { token }
     const session = this.#sessions.get(token)
     if (random.happens(session === undefined ? 0.9 : 0.3))
       return { token, ...underKey(`k${random.below(6)}`) }

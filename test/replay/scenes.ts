@@ -147,9 +147,9 @@ export class Scenes {
     yield [{ type: 'mintToken', token: tokens.minter.hash, minted }]
     for (let left = 4; left > 0; left--) {
       const [token, n] = [random.pick([minted.hash, minted.hash, tokens.minter.hash]), 10 + this.#names++]
-      const once = random.happens(0.7) ? inSession(n, 1) : underKey(`k${n}`)
+      const requestId = random.happens(0.7) ? inSession(n, 1) : underKey(`k${n}`)
       const granted: Command = { type: 'grantLease', token, lease: `${n}`.padEnd(32, 'a'), ttl: 150 }
-      yield [openSession(n, token), set('cart/0', 'v', { token, ...once }), granted]
+      yield [openSession(n, token), set('cart/0', 'v', { token, ...requestId }), granted]
     }
   }
 

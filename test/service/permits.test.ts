@@ -82,7 +82,7 @@ test('changes of stores and leases keep their digest, because a retry may reach 
   await leases.grant({ permit, idempotency: { type: 'key', key: 'b' } }, '1m')
   expect(node.executed).toMatchObject(
     ['["dropStore","carts"]', '["grantLease",60000]'].map((request) => ({
-      once: { digest: hash('sha256', request, 'buffer') },
+      requestId: { digest: hash('sha256', request, 'buffer') },
     })),
   )
 })

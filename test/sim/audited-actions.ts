@@ -12,7 +12,7 @@ const commands: readonly Command[] = [
     token,
     store: 'default',
     prefix: Buffer.from('audited/'),
-    once: { type: 'key', key: 'audited', digest: Buffer.alloc(32) },
+    requestId: { type: 'key', key: 'audited', digest: Buffer.alloc(32) },
   },
 ]
 

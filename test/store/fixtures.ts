@@ -83,7 +83,7 @@ type SetOptions = {
   readonly store?: string
   readonly contentType?: string
   readonly conditions?: readonly Condition[]
-  readonly once?: RequestId
+  readonly requestId?: RequestId
 }
 
 export function set(key: string | Uint8Array, value: string | Uint8Array, options: SetOptions = {}): Command {
@@ -120,13 +120,13 @@ export function openSession(n: number, token = tokens.admin.hash): Command {
 }
 
 /** A write of the n-th session. */
-export function inSession(n: number, seq: number, acked = 0): { readonly once: RequestId } {
-  return { once: { type: 'session', session: sessionId(n), seq, acked } }
+export function inSession(n: number, seq: number, acked = 0): { readonly requestId: RequestId } {
+  return { requestId: { type: 'session', session: sessionId(n), seq, acked } }
 }
 
 /** A write under an idempotency key; requests of another `request` have another digest. */
-export function underKey(key: string, request = 0): { readonly once: RequestId } {
-  return { once: { type: 'key', key, digest: Buffer.alloc(32, request) } }
+export function underKey(key: string, request = 0): { readonly requestId: RequestId } {
+  return { requestId: { type: 'key', key, digest: Buffer.alloc(32, request) } }
 }
 
 /**

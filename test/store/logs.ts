@@ -40,7 +40,7 @@ const condition: fc.Arbitrary<Condition> = fc.oneof(
 )
 
 /** A few sessions, numbers and keys, so that they meet again. */
-const once: fc.Arbitrary<{ readonly once?: RequestId }> = fc.oneof(
+const requestId: fc.Arbitrary<{ readonly requestId?: RequestId }> = fc.oneof(
   { weight: 16, arbitrary: fc.constant({}) },
   {
     weight: 3,
@@ -187,7 +187,7 @@ const minted: fc.Arbitrary<TokenDefinition> = join(
   fc.oneof(fc.constant({}), fc.record({ ttl: fc.constantFrom(1, 100, lifeMs) })),
 )
 
-export const byToken = join(fc.record({ token }), once)
+export const byToken = join(fc.record({ token }), requestId)
 const conditional = join(byToken, fc.record({ conditions: fc.array(condition, { maxLength: 1 }) }))
 
 /** The holders of one app. Only this generator mints their tokens. */

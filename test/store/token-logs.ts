@@ -38,7 +38,7 @@ const token = fc.oneof({ weight: 3, arbitrary: fc.constant(admin) }, root, hash)
 const lifetime = fc.constantFrom(15, 45, 1000)
 const ttl = fc.oneof(lifetime, fc.constant<Ttl>('none'))
 const overlap = fc.constantFrom(0, 30, 1000)
-const once = fc.constantFrom('x', 'y').map((key) => underKey(key).once)
+const requestId = fc.constantFrom('x', 'y').map((key) => underKey(key).requestId)
 
 function command<Type extends Command['type']>(type: Type, required: object, optional: object = {}) {
   const model = { type: fc.constant(type), token, ...required, ...optional }
@@ -72,7 +72,7 @@ const ofVersion9 = fc.oneof(
       { forget: lifetime },
     ),
   },
-  command('updateToken', { name, ttl, once }),
+  command('updateToken', { name, ttl, requestId }),
   command('rotateToken', { name, hash, overlap, ttl }),
   command('revokeToken', { name: fc.constantFrom('middle', 'leaf', 'ann', 'ann', 'root') }),
   { weight: 2, arbitrary: fc.constant({ type: 'sweep', ahead: 0, limit: 1000 } as const) },

@@ -10,7 +10,7 @@ import type {
 } from '../../src/store/model/types.ts'
 
 /** A change of keys in a store. */
-export type Change = (KeyChange | Several) & { readonly once?: RequestId }
+export type Change = (KeyChange | Several) & { readonly requestId?: RequestId }
 
 type KeyChange = Step & { readonly conditions?: readonly Condition[] }
 
@@ -38,8 +38,8 @@ export function changeThrough(
   options: Errand & WaitOptions,
 ): Promise<CommandResult> {
   const { token, store, ...wait } = options
-  const { once } = change
-  const repeat = once === undefined ? {} : { once }
+  const { requestId } = change
+  const repeat = requestId === undefined ? {} : { requestId }
   if (change.type === 'transaction') {
     const { steps, when } = change
     return node.execute(

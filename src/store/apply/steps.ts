@@ -256,9 +256,9 @@ export function rowLocation(store: number, key: Uint8Array): RowLocation {
 }
 
 function memoryOf(command: Command, { tokens }: ReadContext): CommandStep['memory'] {
-  if (!('once' in command) || command.once?.type !== 'key') return undefined
+  if (!('requestId' in command) || command.requestId?.type !== 'key') return undefined
   const token = tokens.get(command.token)
-  return token === undefined ? undefined : named(idempotencyKeyRow(identityOf(token), command.once.key))
+  return token === undefined ? undefined : named(idempotencyKeyRow(identityOf(token), command.requestId.key))
 }
 
 function named(key: Buffer): RowLocation {

@@ -41,11 +41,11 @@ export function admit(bytes: Uint8Array): Command | TrivetError {
 
 /** The limits that decoding does not check. */
 function refusalOf(command: Command): TrivetError | undefined {
-  if ('once' in command && command.once?.type === 'session' && command.once.acked > maxAcked) {
+  if ('requestId' in command && command.requestId?.type === 'session' && command.requestId.acked > maxAcked) {
     return new TrivetError('invalid-request', `acked must be at most ${maxAcked}: open a new session`, {
       field: 'trivet-session',
       limit: maxAcked,
-      actual: command.once.acked,
+      actual: command.requestId.acked,
     })
   }
   if (hasInvalidLifetime(command)) {

@@ -80,14 +80,14 @@ function unpackCondition(condition: unknown): Condition {
   return { type: 'revision', revisions }
 }
 
-function packRequestId(once: RequestId): Fields {
-  return once.type === 'session'
-    ? [requestIdNumbers.session, once.session, once.seq, once.acked]
-    : [requestIdNumbers.key, once.key, once.digest]
+function packRequestId(requestId: RequestId): Fields {
+  return requestId.type === 'session'
+    ? [requestIdNumbers.session, requestId.session, requestId.seq, requestId.acked]
+    : [requestIdNumbers.key, requestId.key, requestId.digest]
 }
 
-function unpackRequestId(once: unknown): RequestId {
-  const fields = fieldsOf(once)
+function unpackRequestId(requestId: unknown): RequestId {
+  const fields = fieldsOf(requestId)
   const type = fields[0]
   if (type === requestIdNumbers.session) {
     const { 1: session, 2: seq, 3: acked } = fields

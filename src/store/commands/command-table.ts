@@ -347,7 +347,7 @@ export function expireVersion(understood: number): number {
 
 /**
  * The row of a write of one key, from its row in `model/operations.ts`. Its fields are token, store, key, conditions and those of the
- * operation. From version 2 on the last one is `once`, which may be null from version 3 on.
+ * operation. From version 2 on the last one is `requestId`, which may be null from version 3 on.
  */
 function keyCommand<Type extends KeyCommand['type']>(
   type: Type,
@@ -358,10 +358,10 @@ function keyCommand<Type extends KeyCommand['type']>(
     number,
     since: operation.since,
     versionOf: (command, understood) =>
-      Math.max(operationVersion(command, understood), command.once === undefined ? 1 : sessions),
+      Math.max(operationVersion(command, understood), command.requestId === undefined ? 1 : sessions),
     shape: {
       pack(command: KeyCommand, version) {
-        const { token, store, key, conditions, once } = command
+        const { token, store, key, conditions, requestId } = command
         const own = operation.pack(command, version)
         // Filled by position, because an array that grows takes several times the memory.
         const fields = new Array<unknown>(own.length + (version >= sessions ? 5 : 4))
@@ -371,7 +371,7 @@ function keyCommand<Type extends KeyCommand['type']>(
         fields[3] = conditions.length === 0 ? conditions : conditions.map(parts.packCondition)
         for (let at = 0; at < own.length; at++) fields[4 + at] = own[at]
         if (version >= sessions)
-          fields[4 + own.length] = once === undefined ? null : parts.requestId.pack(once, version)
+          fields[4 + own.length] = requestId === undefined ? null : parts.requestId.pack(requestId, version)
         return fields
       },
       unpack(packed, version) {
@@ -390,7 +390,7 @@ function keyCommand<Type extends KeyCommand['type']>(
         command['key'] = key
         command['conditions'] = parts.unpackConditions(conditions)
         if (version === sessions || (version > sessions && fields[end] !== null))
-          command['once'] = parts.requestId.unpack(fields[end], version)
+          command['requestId'] = parts.requestId.unpack(fields[end], version)
         return command as KeyCommand
       },
     },
@@ -400,9 +400,9 @@ function keyCommand<Type extends KeyCommand['type']>(
   return row as CommandRow<unknown> as CommandRow<CommandOf<Type>>
 }
 
-/** The shape of any other write that a client may send again. Its fields are the token, its own, and `once` or null. */
-function repeatable<C extends { readonly token: string; readonly once?: RequestId }>(
-  own: NoInfer<Layout<Omit<C, 'token' | 'once'>>>,
+/** The shape of any other write that a client may send again. Its fields are the token, its own, and `requestId` or null. */
+function repeatable<C extends { readonly token: string; readonly requestId?: RequestId }>(
+  own: NoInfer<Layout<Omit<C, 'token' | 'requestId'>>>,
 ): Shape<C, Fields> {
-  return tuple<C>({ token: text, ...own, once: optional(parts.requestId) } as Layout<C>)
+  return tuple<C>({ token: text, ...own, requestId: optional(parts.requestId) } as Layout<C>)
 }

@@ -11,7 +11,7 @@ export const foundedVersion = 3
 
 /** The first command version that has each feature. Version 1 has `set` and `delete`. A released number never changes. */
 export const featureVersions = {
-  /** `openSession`, and `once` in a `set` or `delete`, by which the client can repeat it. */
+  /** `openSession`, and `requestId` in a `set` or `delete`, by which the client can repeat it. */
   sessions: 2,
 
   /** Lifetimes, increments, ranges, transactions, administration and restores. */

@@ -194,7 +194,7 @@ export type KeyWrite = KeyTarget &
   )
 
 /** A command of a client. `token` is the hash of its token, which is checked again when the command is applied. */
-type ByToken = { readonly token: string; readonly once?: RequestId }
+type ByToken = { readonly token: string; readonly requestId?: RequestId }
 
 export type KeyCommand = KeyWrite & ByToken & { readonly conditions: readonly Condition[] }
 

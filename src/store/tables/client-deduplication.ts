@@ -12,7 +12,7 @@ import type { Client } from './shares.ts'
 /** A write that its client may send again. */
 export type Repeatable = {
   readonly client: Client
-  readonly once: RequestId
+  readonly requestId: RequestId
   /** The place of its idempotency key, and the present row there; undefined for a write of a session. */
   readonly memory: (RowLocation & { readonly row: Uint8Array | undefined }) | undefined
 }
@@ -46,27 +46,27 @@ export class ClientOutcomeTable {
   }
 
   /** Returns the first outcome of a write, or a refusal; undefined if the write is to be decided now. */
-  recall({ client, once, memory }: Repeatable): Outcome | undefined {
-    if (once.type === 'session') return this.#sessions.recall(client, once, this.#moment())
-    return memory && this.#keys.recall(memory.key, memory.row, { digest: once.digest, time: this.#time })
+  recall({ client, requestId, memory }: Repeatable): Outcome | undefined {
+    if (requestId.type === 'session') return this.#sessions.recall(client, requestId, this.#moment())
+    return memory && this.#keys.recall(memory.key, memory.row, { digest: requestId.digest, time: this.#time })
   }
 
   /** Returns a refusal if the outcome of a new write cannot be kept. For a write of a session, `recall` has already checked that. */
-  refuse({ client, once }: Repeatable, outcome: Outcome): Outcome | undefined {
-    return once.type === 'key' && isKept(outcome) ? this.#keys.refuse(client) : undefined
+  refuse({ client, requestId }: Repeatable, outcome: Outcome): Outcome | undefined {
+    return requestId.type === 'key' && isKept(outcome) ? this.#keys.refuse(client) : undefined
   }
 
   /** Keeps the outcome of a new write. Returns its row if it has one of its own. */
-  remember({ client, once, memory }: Repeatable, outcome: Outcome): Row | undefined {
-    if (once.type === 'session') {
-      this.#sessions.remember(once, outcome)
+  remember({ client, requestId, memory }: Repeatable, outcome: Outcome): Row | undefined {
+    if (requestId.type === 'session') {
+      this.#sessions.remember(requestId, outcome)
       return undefined
     }
     if (memory === undefined || !isKept(outcome)) return undefined
     return this.#keys.remember(memory.key, {
       moment: this.#moment(),
       owner: client.owner,
-      digest: once.digest,
+      digest: requestId.digest,
       outcome,
     })
   }

@@ -49,8 +49,8 @@ describe('a node that was recovered from a lost quorum', () => {
       expect(id).toBe(recovered.clusterId)
       expect(id).not.toBe(recovered.formerId)
       expect(members.map((member) => [member.id, member.voter])).toEqual([['n1', true]])
-      const once = { type: 'session', session, seq: 1, acked: 0 } as const
-      const { outcome } = await cluster.change('n1', { type: 'set', key: 'more', value: 'x', once })
+      const requestId = { type: 'session', session, seq: 1, acked: 0 } as const
+      const { outcome } = await cluster.change('n1', { type: 'set', key: 'more', value: 'x', requestId })
       expect(outcome).toMatchObject({ type: 'set', revision: expect.any(Number) })
       expect(cluster.node('n1').cluster().revision).toBeGreaterThan(1_000_000_000)
       await cluster.losePower('n1')

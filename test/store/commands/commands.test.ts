@@ -14,7 +14,7 @@ const condition = fc.oneof(
   fc.constant({ type: 'absent' as const }),
 )
 const count = fc.integer({ min: 0, max: 2 ** 48 })
-const once = fc.oneof(
+const requestId = fc.oneof(
   fc
     .tuple(fc.string({ minLength: 22, maxLength: 22 }), count, fc.integer({ min: 1, max: 2000 }))
     .map(([session, acked, above]) => ({ type: 'session' as const, session, seq: acked + above, acked })),
@@ -92,14 +92,14 @@ function later<Type extends Command['type'], Fields extends object>(
 ) {
   const head = fc.record({ type: fc.constant(type), token: fc.string() })
   const rest: fc.Arbitrary<Fields> = fc.record<Fields>(fields)
-  const repeat = fc.oneof(fc.constant({}), fc.record({ once }))
+  const repeat = fc.oneof(fc.constant({}), fc.record({ requestId }))
   return fc.tuple(head, rest, repeat).map(([one, two, three]) => ({ ...one, ...two, ...three }))
 }
 
 const command: fc.Arbitrary<Command> = fc.oneof(
   fc.record({ ...setFields, ttl }),
   fc.record({ ...setFields, ttl: fc.record({ until: count }) }),
-  fc.record({ ...setFields, ttl, once }),
+  fc.record({ ...setFields, ttl, requestId }),
   later('increment', { ...common, delta }),
   later('increment', { ...common, delta, ttl }),
   later('touch', { ...common, ttl }),
@@ -135,9 +135,9 @@ const command: fc.Arbitrary<Command> = fc.oneof(
     ),
   }),
   fc.record(setFields),
-  fc.record({ ...setFields, once }),
+  fc.record({ ...setFields, requestId }),
   fc.record(deleteFields),
-  fc.record({ ...deleteFields, once }),
+  fc.record({ ...deleteFields, requestId }),
   fc.record({ type: fc.constant('openSession' as const), token: fc.string(), session: fc.string() }),
 )
 const batches: fc.Arbitrary<readonly CommandBatch[]> = fc.array(
@@ -192,7 +192,7 @@ describe('an encoded command', () => {
 
   it('uses the lowest possible version, so that older members can apply it', () => {
     const plain = { type: 'delete', token: 't', store: 's', key: Buffer.from('k'), conditions: [] } as const
-    const repeated: Command = { ...plain, once: { type: 'session', session: 'x', seq: 1, acked: 0 } }
+    const repeated: Command = { ...plain, requestId: { type: 'session', session: 'x', seq: 1, acked: 0 } }
     const packr = new Packr({ useRecords: false })
     expect(packr.unpack(encodeCommand(plain))[0]).toBe(1)
     expect(packr.unpack(encodeCommand(repeated))[0]).toBe(2)

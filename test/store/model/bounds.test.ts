@@ -38,7 +38,7 @@ const largest: Command = {
   contentType,
   ttl: 3650 * 86_400_000,
   conditions: [{ type: 'revision', revisions: Array.from({ length: 10_000 }, (_, n) => 2 ** 52 + n) }],
-  once: { type: 'key', key: 'k'.repeat(128), digest: Buffer.alloc(32, 1) },
+  requestId: { type: 'key', key: 'k'.repeat(128), digest: Buffer.alloc(32, 1) },
 }
 const gathered: Command = { type: 'deleteRange', token, store: 'default', prefix: Buffer.alloc(1000, 1) }
 

@@ -49,7 +49,10 @@ const grant = (n: number, key: string): Command => ({
   lease: leaseId(n),
   ttl: 60_000,
 })
-const write = (key: string, once: object): Command => ({ ...set('k', 'v', { token: secret(key) }), ...once })
+const write = (key: string, requestId: object): Command => ({
+  ...set('k', 'v', { token: secret(key) }),
+  ...requestId,
+})
 const brief = (outcome: Outcome) =>
   outcome.type === 'refused' ? (outcome.field ?? outcome.code) : outcome.replayed ? 'replayed' : 'ok'
 
@@ -209,7 +212,9 @@ describe('a team', () => {
     await using testStates = new TestStates()
     const { run } = await setUp(testStates, { teamSessionBytes: 512 + 100 })
     await run(mint('root'), openSession(1, secret('root')))
-    const writes = [inSession(1, 1), inSession(1, 2), inSession(1, 2, 1)].map((once) => write('root', once))
+    const writes = [inSession(1, 1), inSession(1, 2), inSession(1, 2, 1)].map((requestId) =>
+      write('root', requestId),
+    )
     expect(await run(...writes)).toEqual(['ok', 'bytes of sessions of a team', 'ok'])
   })
 

@@ -76,27 +76,27 @@ export function execute(model: Model, command: Command): Outcome {
       allowed(token.principal, store, 'read-write', text(prefix)),
     )
   if (command.type === 'effects') return applyEffects(model, command, token)
-  const { once } = command
-  if (once === undefined) return decide(model, command, token)
-  return once.type === 'session'
-    ? inSession(model, token, once, command)
-    : underKey(model, token, once, command)
+  const { requestId } = command
+  if (requestId === undefined) return decide(model, command, token)
+  return requestId.type === 'session'
+    ? inSession(model, token, requestId, command)
+    : underKey(model, token, requestId, command)
 }
 
 function inSession(
   model: Model,
   token: Token,
-  once: Extract<RequestId, { type: 'session' }>,
+  requestId: Extract<RequestId, { type: 'session' }>,
   command: RepeatableCommand,
 ): Outcome {
-  const { seq, acked } = once
-  const session = model.sessions.get(once.session)
+  const { seq, acked } = requestId
+  const session = model.sessions.get(requestId.session)
   if (session === undefined || session.owner !== identityOf(token) || !isAlive(model, session)) {
     return { type: 'refused', code: 'session-expired' }
   }
   session.used = model.time
-  model.sessions.delete(once.session)
-  model.sessions.set(once.session, session)
+  model.sessions.delete(requestId.session)
+  model.sessions.set(requestId.session, session)
   session.floor = Math.max(session.floor, acked)
   for (const number of session.outcomes.keys()) if (number <= acked) session.outcomes.delete(number)
   if (seq <= session.floor) return { type: 'refused', code: 'invalid-request', field: 'trivet-session' }
@@ -115,11 +115,11 @@ function inSession(
 function underKey(
   model: Model,
   token: Token,
-  once: Extract<RequestId, { type: 'key' }>,
+  requestId: Extract<RequestId, { type: 'key' }>,
   command: RepeatableCommand,
 ): Outcome {
-  const id = `${identityOf(token)} ${once.key}`
-  const digest = Buffer.from(once.digest).toString('hex')
+  const id = `${identityOf(token)} ${requestId.key}`
+  const digest = Buffer.from(requestId.digest).toString('hex')
   const lives = ({ at }: ModelKey) => at + model.limits.idempotencyMs > model.time
   const known = model.keys.get(id)
   if (known !== undefined && lives(known)) {
