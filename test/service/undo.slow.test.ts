@@ -342,7 +342,7 @@ describe('a revert', () => {
 
 /** The opening and the frames of a backup of the test's store. */
 function framesOf(entries: readonly (readonly [string, string | Buffer, Partial<BackupRow>?])[]) {
-  async function* rows(): AsyncGenerator<BackupRow> {
+  async function* rows(): AsyncGenerator<BackupRow[]> {
     const usual = {
       store: 0,
       revision: 1,
@@ -351,7 +351,7 @@ function framesOf(entries: readonly (readonly [string, string | Buffer, Partial<
       contentType: 'text/plain; charset=utf-8',
     }
     for (const [key, value, more] of entries)
-      yield { ...usual, key: Buffer.from(key), value: Buffer.from(value), ...more }
+      yield [{ ...usual, key: Buffer.from(key), value: Buffer.from(value), ...more }]
   }
   const saved = [{ name: store.name, keys: entries.length, bytes: 0 }]
   return Array.fromAsync(

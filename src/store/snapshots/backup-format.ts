@@ -13,6 +13,7 @@ import {
   isCount,
   rowHeadSize,
 } from '../../protocol/backup.ts'
+import { putLatin1 } from '../../runtime/byte-fields.ts'
 import { asBuffer } from '../../runtime/bytes.ts'
 import { type Clock, realClock } from '../../runtime/clock.ts'
 import { runToCompletion, TimeSlice } from '../../runtime/time-slice.ts'
@@ -125,9 +126,13 @@ export function* encodeTokens(tokens: readonly Token[], partBytes: number): Gene
   }
 }
 
-function encodeRow(row: BackupRow): Buffer {
+function sizeOfRow({ key, contentType, value }: BackupRow): number {
+  return rowHeadSize + key.length + contentType.length + value.length
+}
+
+/** Fills `bytes`, which must have the size of the row. */
+function putRow(bytes: Buffer, row: BackupRow): Buffer {
   const { key, contentType, value } = row
-  const bytes = Buffer.allocUnsafe(rowHeadSize + key.length + contentType.length + value.length)
   let at = bytes.writeUInt32BE(row.store, 0)
   at = bytes.writeUIntBE(row.revision, at, 6)
   at = bytes.writeUIntBE(row.createdRevision, at, 6)
@@ -136,9 +141,7 @@ function encodeRow(row: BackupRow): Buffer {
   at = bytes.writeUInt8(contentType.length, at)
   at = bytes.writeUInt32BE(value.length, at)
   bytes.set(key, at)
-  at += key.length
-  at += bytes.write(contentType, at, 'latin1')
-  bytes.set(value, at)
+  bytes.set(value, putLatin1(bytes, at + key.length, contentType))
   return bytes
 }
 
@@ -183,37 +186,37 @@ async function* encodeOpening(
   return digest
 }
 
-/** Encodes a backup. `rows` must come in order. Everything else is in the header. Yields at most one chunk at a time. */
+/** Encodes a backup. The rows of `pages` must come in order. Everything else is in the header. Yields at most one chunk at a time. */
 export async function* encodeBackup(
   header: HeaderSource,
-  rows: AsyncIterable<BackupRow>,
+  pages: AsyncIterable<readonly BackupRow[]>,
   clock: Clock = realClock,
 ): AsyncGenerator<Uint8Array, void> {
   const digest = yield* encodeOpening(header, new TimeSlice(clock))
-  let chunk: Buffer[] = []
-  let bytes = 0
-  let count = 0
-  for await (const row of rows) {
-    const encoded = encodeRow(row)
-    digest.add(locationOfRow(row), encoded)
-    count += 1
-    if (bytes > 0 && bytes + encoded.length > chunkBytes) {
-      yield frame(frameTypes.rows, chunk)
-      chunk = []
-      bytes = 0
+  let chunk = Buffer.alloc(0)
+  let [bytes, count] = [0, 0]
+  for await (const rows of pages) {
+    for (const row of rows) {
+      const size = sizeOfRow(row)
+      if (bytes > 0 && bytes + size > chunkBytes) {
+        yield frame(frameTypes.rows, chunk.subarray(0, bytes))
+        bytes = 0
+      }
+      if (bytes + size > chunk.length)
+        chunk = Buffer.concat([chunk], Math.max(size, Math.min(2 * (bytes + size), chunkBytes)))
+      digest.add(locationOfRow(row), putRow(chunk.subarray(bytes, bytes + size), row))
+      bytes += size
     }
-    chunk.push(encoded)
-    bytes += encoded.length
+    count += rows.length
   }
-  if (bytes > 0) yield frame(frameTypes.rows, chunk)
+  if (bytes > 0) yield frame(frameTypes.rows, chunk.subarray(0, bytes))
   const end: BackupEnd = { rows: count, digest: digest.hex }
-  yield frame(frameTypes.end, [Buffer.from(JSON.stringify(end))])
+  yield frame(frameTypes.end, Buffer.from(JSON.stringify(end)))
 }
 
-function frame(type: number, parts: readonly Buffer[]): Buffer {
-  const bytes = Buffer.concat([Buffer.alloc(frameHeadSize), ...parts])
-  bytes.set(frameHead(type, bytes.subarray(frameHeadSize)))
-  return bytes
+/** A copy, so `content` may be used again. */
+function frame(type: number, content: Buffer): Buffer {
+  return Buffer.concat([frameHead(type, content), content])
 }
 
 function frameHead(type: number, content: Buffer): Buffer {

@@ -8,6 +8,7 @@ import type { Clock } from '../../runtime/clock.ts'
 import type { RowRange, Rows } from '../engine/level.ts'
 import { pages } from '../engine/pages.ts'
 import { type GuardedRead, guarded } from '../engine/state-guard.ts'
+import { readAhead } from '../leveldb/read-ahead.ts'
 import { secretsOf } from '../model/secrets.ts'
 import type { Token } from '../model/types.ts'
 import { addressOf, decodeLeasedKey } from '../rows/lease-rows.ts'
@@ -78,31 +79,35 @@ async function readTables(rows: Rows): Promise<Tables> {
 /** One item for each secret, as every version reads it. */
 async function* readTokens(source: BackupSource): AsyncGenerator<Token, void> {
   // A restore gives new identities, and an identity is all that a subject's token has over a new login.
-  for await (const { identity, team, login, ...row } of decoded(source, tableRange('tokens'), decodeToken))
-    if (login !== true) yield* secretsOf(row)
+  for await (const page of decoded(source, tableRange('tokens'), decodeToken))
+    for (const { identity, team, login, ...row } of page) if (login !== true) yield* secretsOf(row)
 }
 
 async function* readRows(
   source: BackupSource,
   { stores, tombstones }: Tables,
-): AsyncGenerator<BackupRow, void> {
+): AsyncGenerator<readonly BackupRow[], void> {
   for (const [store, { number }] of stores.entries()) {
     const range = recordsWith(number, everything)
     const own = overlapping(tombstones, range)
     yield* decoded(source, range, (rowKey, row) => {
       const record = decodeRecord(rowKey, row)
       if (own.length > 0 && hiding(own, rowName(asBuffer(rowKey)), record) !== undefined) return undefined
-      return record.leased === true ? undefined : { store, key: keyOfRecord(rowKey), ...record }
+      const { leased, value, contentType, revision, createdRevision, expires } = record
+      if (leased === true) return undefined
+      return { store, key: keyOfRecord(rowKey), value, contentType, revision, createdRevision, expires }
     })
   }
 }
 
-/** Leaves out the rows for which `decode` returns undefined. */
+/** Page by page, without the rows for which `decode` returns undefined. A large state is not in memory, so the disk reads ahead. */
 async function* decoded<Item>(
   { rows, reading }: BackupSource,
   range: RowRange,
   decode: (key: Uint8Array, value: Uint8Array) => Item | undefined,
-): AsyncGenerator<Item, void> {
-  for await (const page of guarded(pages(rows, range), reading))
-    yield* await reading(async () => page.flatMap(([key, value]) => decode(key, value) ?? []))
+): AsyncGenerator<readonly Item[], void> {
+  for await (const page of guarded(readAhead(pages(rows, range)), reading))
+    yield await reading(async () =>
+      page.map(([key, value]) => decode(key, value)).filter((item) => item !== undefined),
+    )
 }

@@ -54,9 +54,9 @@ const header: BackupHeader = {
 
 /** A backup of one key, with valid checksums whatever its fields say. */
 function backupWith(fields: Partial<BackupHeader> = {}): AsyncIterable<Uint8Array> {
-  async function* rows(): AsyncGenerator<BackupRow> {
+  async function* rows(): AsyncGenerator<BackupRow[]> {
     const record = { contentType: 'text/plain', revision: 5, createdRevision: 5, expires: undefined }
-    yield { store: 0, key: bytes('a'), value: bytes('1'), ...record }
+    yield [{ store: 0, key: bytes('a'), value: bytes('1'), ...record }]
   }
   return encodeBackup({ ...header, ...fields }, rows())
 }

@@ -100,6 +100,6 @@ describe('the largest value that can be configured', () => {
   })
 })
 
-async function* rowsOf<T>(row: T): AsyncGenerator<T> {
-  yield row
+async function* rowsOf<T>(row: T): AsyncGenerator<T[]> {
+  yield [row]
 }

@@ -56,8 +56,8 @@ const rowArbitrary: fc.Arbitrary<BackupRow> = fc.record({
   expires: fc.option(fc.integer({ min: 1, max: 2 ** 48 - 1 }), { nil: undefined }),
 })
 
-async function* rowsOf(rows: readonly BackupRow[]): AsyncGenerator<BackupRow> {
-  yield* rows
+async function* rowsOf(rows: readonly BackupRow[]): AsyncGenerator<readonly BackupRow[]> {
+  for (let at = 0; at < rows.length; at += 3) yield rows.slice(at, at + 3)
 }
 
 async function written(rows: readonly BackupRow[]): Promise<Buffer> {
