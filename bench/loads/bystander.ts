@@ -42,10 +42,10 @@ export class Bystander implements AsyncDisposable {
     this.#worker = worker
   }
 
-  /** The state must have the store `other`. */
+  /** The state must have the store `other`. The bystander gets a token of its own, as another team would. */
   static async start(state: FullState): Promise<Bystander> {
-    const { cluster, token } = state.node
-    const workerData = { urls: cluster.urls.map((url) => `${url}/v1/stores/other/keys`), token }
+    const token = await state.mint('bystander', { stores: ['other'] })
+    const workerData = { urls: state.node.cluster.urls.map((url) => `${url}/v1/stores/other/keys`), token }
     const worker = new Worker(new URL('bystander-worker.ts', import.meta.url), { workerData })
     await once(worker, 'message')
     return new Bystander(state, worker)
