@@ -1,17 +1,20 @@
 // Measures one node at each of several numbers of keys, and prints the figures side by side as Markdown, also after Ctrl-C.
 //
-// `npm run bench:capacity -- [--keys 1000000,10000000] [--seconds 8] [--trivet CHECKOUT]`. The node is filled once: it is measured at the
-// first number, and then filled on.
+// `npm run bench:capacity -- [--keys 1000000,10000000] [--seconds 8] [--trivet CHECKOUT]`. Each number has a node of its own, and they
+// take turns, because the speed of a machine changes during a fill.
 
+import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { get, type IncomingMessage } from 'node:http'
+import { setTimeout as delay } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { findLoadTool } from './loads/http-load.ts'
 import { keyName, prepare } from './loads/keys.ts'
 import { table } from './report/markdown.ts'
 import { inWords } from './scenarios/large.ts'
-import { startGrowing } from './systems/growing.ts'
+import { takeTurns } from './scenarios/turns.ts'
+import { type GrowingCluster, startGrowing } from './systems/growing.ts'
 import { output } from './systems/processes.ts'
 import { thisTrivet, trivetAt } from './systems/trivet.ts'
 
@@ -42,19 +45,16 @@ function printTable(): void {
   console.log(table(['', ...sizes.map(inWords)], lines, 1).join('\n'))
 }
 
-const trivet = await (options.trivet === undefined ? thisTrivet() : trivetAt(options.trivet))
-const tool = await findLoadTool()
-await using growing = await startGrowing(trivet, { founders: 1, spares: sizes.length })
-const { cluster, client } = growing
+type Node = GrowingCluster & { readonly keys: number }
 
 /** Writes the keys in their order, which costs LevelDB least. */
-async function fill(from: number, to: number): Promise<void> {
+async function fill({ cluster, client, keys }: Node): Promise<void> {
   const store = client.store('default')
   const [startedAt, cpuBefore] = [performance.now(), await cluster.cpuSeconds()]
-  let next = from
+  let next = 0
   const writer = async () => {
-    while (next < to) {
-      const [first, length] = [next, Math.min(keysPerTransaction, to - next)]
+    while (next < keys) {
+      const [first, length] = [next, Math.min(keysPerTransaction, keys - next)]
       next += length
       const bytes = randomBytes(length * valueBytes)
       const value = (at: number) => bytes.subarray(at * valueBytes, (at + 1) * valueBytes)
@@ -65,11 +65,11 @@ async function fill(from: number, to: number): Promise<void> {
     }
   }
   await Promise.all(Array.from({ length: concurrency }, writer))
-  record('keys a second while filling', (1000 * (to - from)) / (performance.now() - startedAt))
-  record('µs of CPU for each', (1e6 * ((await cluster.cpuSeconds()) - cpuBefore)) / (to - from))
+  record('keys a second while filling', (1000 * keys) / (performance.now() - startedAt))
+  record('µs of CPU for each', (1e6 * ((await cluster.cpuSeconds()) - cpuBefore)) / keys)
 }
 
-async function measureLoad(verb: 'PUT' | 'GET', keys: number): Promise<void> {
+async function measureLoad({ cluster, keys }: Node, verb: 'PUT' | 'GET'): Promise<void> {
   const exchanges = prepare(cluster.layout, { reads: verb === 'GET' ? 1 : 0, keys, valueBytes })
   const run = (seconds: number) => tool.run({ urls: cluster.urls, exchanges, keys, connections: 64, seconds })
   await run(Math.ceil(Number(options.seconds) / 4))
@@ -79,7 +79,7 @@ async function measureLoad(verb: 'PUT' | 'GET', keys: number): Promise<void> {
   record(`p99 of these ${verb}s, ms`, p99)
 }
 
-async function measureSpace(): Promise<void> {
+async function measureSpace({ cluster, dataOf }: Node): Promise<void> {
   const fields = {
     VmRSS: 'resident memory',
     VmHWM: 'its peak',
@@ -88,12 +88,12 @@ async function measureSpace(): Promise<void> {
   for (const field of ['VmRSS', 'VmHWM', 'RssAnon'] as const)
     record(`${fields[field]}, MB`, Math.max(...(await cluster.residentMegabytes(field))))
   // `du` fails if a compaction removes a file meanwhile, but still prints the sum.
-  const kibibytes = await output({ command: 'sh', args: ['-c', 'du -sk "$0" || true', growing.dataOf(node)] })
+  const kibibytes = await output({ command: 'sh', args: ['-c', 'du -sk "$0" || true', dataOf(node)] })
   record('disk, MB', (Number.parseInt(kibibytes, 10) * 1024) / 1e6)
 }
 
-async function measureBackup(): Promise<void> {
-  const startedAt = performance.now()
+/** Resolves with its size in bytes. */
+async function backUp({ cluster }: Node): Promise<number> {
   const request = get(`${cluster.url(node)}/v1/backup`, {
     headers: cluster.layout.get('').headers,
     agent: false,
@@ -102,28 +102,64 @@ async function measureBackup(): Promise<void> {
   if (response?.statusCode !== 200) throw new Error(`The backup was refused: ${response?.statusCode}`)
   let bytes = 0
   for await (const piece of response) bytes += piece.length
-  record('backup, s', (performance.now() - startedAt) / 1000, 1)
-  record('size of the backup, MB', bytes / 1e6)
+  return bytes
 }
 
-async function measureNewMember(): Promise<void> {
-  const id = await growing.addReplica()
+/** A backup takes minutes, so all run together, and each node gets turns in proportion to its keys. Only those count. */
+async function measureBackups(nodes: readonly Node[]): Promise<void> {
+  const turnMsForAKey = 2000 / Math.max(...sizes)
+  for (const { cluster } of nodes) cluster.signal(node, 'SIGSTOP')
+  const backups = nodes.map((one) => ({ ...one, bytes: backUp(one), ms: 0, isDone: false }))
+  while (backups.some(({ isDone }) => !isDone)) {
+    for (const backup of backups.filter(({ isDone }) => !isDone)) {
+      const begun = performance.now()
+      backup.cluster.signal(node, 'SIGCONT')
+      backup.isDone = await Promise.race([
+        backup.bytes.then(() => true),
+        delay(backup.keys * turnMsForAKey, false),
+      ])
+      backup.cluster.signal(node, 'SIGSTOP')
+      backup.ms += performance.now() - begun
+    }
+  }
+  for (const { ms, bytes, cluster } of backups) {
+    cluster.signal(node, 'SIGCONT')
+    record('backup, s', ms / 1000, 1)
+    record('size of the backup, MB', (await bytes) / 1e6)
+  }
+}
+
+async function measureNewMember({ cluster, addReplica, removeReplica }: Node): Promise<void> {
+  const id = await addReplica()
   const startedAt = performance.now()
   await cluster.ready([id], 3_600)
   record('a new member, from its start until ready, s', (performance.now() - startedAt) / 1000, 1)
   if ((await cluster.layout.snapshotsTaken(cluster.url(id))) === 0)
     console.error(`${id} caught up through the log, without a snapshot.`)
-  await growing.removeReplica(id)
+  await removeReplica(id)
+}
+
+const trivet = await (options.trivet === undefined ? thisTrivet() : trivetAt(options.trivet))
+const tool = await findLoadTool()
+await using all = new AsyncDisposableStack()
+const nodes: Node[] = []
+for (const keys of sizes)
+  nodes.push({ ...all.use(await startGrowing(trivet, { founders: 1, spares: 1 })), keys })
+
+/** Measures each node while the others stand still. */
+function eachNode(measure: (one: Node) => Promise<void>): Promise<void> {
+  const clusters = nodes.map(({ cluster }) => cluster)
+  return takeTurns(clusters, 1, (cluster) => measure(nodes[clusters.indexOf(cluster)] ?? assert.fail()))
 }
 
 process.once('exit', printTable)
-for (const [at, keys] of sizes.entries()) {
-  await fill(sizes[at - 1] ?? 0, keys)
-  await measureLoad('PUT', keys)
-  await measureLoad('GET', keys)
-  await measureSpace()
-  record('restart, s', await cluster.restart(node, 'SIGTERM'), 1)
-  record('start after a kill, s', await cluster.restart(node, 'SIGKILL'), 1)
-  await measureNewMember()
-  await measureBackup()
-}
+await eachNode(fill)
+await eachNode((one) => measureLoad(one, 'PUT'))
+await eachNode((one) => measureLoad(one, 'GET'))
+await eachNode(measureSpace)
+await eachNode(async ({ cluster }) => record('restart, s', await cluster.restart(node, 'SIGTERM'), 1))
+await eachNode(async ({ cluster }) =>
+  record('start after a kill, s', await cluster.restart(node, 'SIGKILL'), 1),
+)
+await eachNode(measureNewMember)
+await measureBackups(nodes)
