@@ -5,8 +5,8 @@
 import { describe, expect, it } from 'vitest'
 import { LevelOnDisk } from '../../src/store/engine/level.ts'
 import { ReadWriteLock } from '../../src/store/engine/read-write-lock.ts'
+import { tornKeys } from '../../src/store/leveldb/legacy/torn-keys.ts'
 import { LevelFormatError } from '../../src/store/leveldb/level-bytes.ts'
-import { tornKeys } from '../../src/store/leveldb/torn-keys.ts'
 import { xorshift } from '../../src/testing/simulator/storage/memory-state.ts'
 import { batch, entry, founding, set, TestStates } from './fixtures.ts'
 

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { LevelOnDisk } from '../../../src/store/engine/level.ts'
-import { tornKeys } from '../../../src/store/leveldb/torn-keys.ts'
+import { tornKeys } from '../../../src/store/leveldb/legacy/torn-keys.ts'
 
 let directory: string
 let level: LevelOnDisk

@@ -1,8 +1,8 @@
 // Finds keys that have versions in two tables of one level. Only a LevelDB with issue 320 produces them.
 
-import { realDisk } from '../disk/real-disk.ts'
-import { manifestOf } from './level-files.ts'
-import { sortedRuns, userKey } from './level-records.ts'
+import { realDisk } from '../../disk/real-disk.ts'
+import { manifestOf } from '../level-files.ts'
+import { sortedRuns, userKey } from '../level-records.ts'
 
 /**
  * The keys that are the last of one table and the first of the next table in the same level. The LevelDB may be open, but must not be
