@@ -34,10 +34,15 @@ function readParts<Part extends Expectation | Effect>(
     const type: Part['type'] = read(dry).type
     counts[type] = (counts[type] ?? 0) + 1
   }
-  return new PackedParts(length, counts, function* () {
-    const cursor = dry.from(start)
-    for (let left = length; left > 0; left--) yield read(cursor)
-  })
+  return new PackedParts(length, counts, () => partsAt(dry.from(start), length, read))
+}
+
+function* partsAt<Part>(
+  cursor: Cursor,
+  length: number,
+  read: (cursor: Cursor) => Part,
+): Generator<Part, void> {
+  for (let left = length; left > 0; left--) yield read(cursor)
 }
 
 function readExpectation(cursor: Cursor): Expectation {

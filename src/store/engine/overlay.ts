@@ -253,17 +253,10 @@ export class Overlay {
     const hashes = this.#leaving.map(({ value, a, b, c, d }): RowHash | undefined =>
       this.givesHashes && (value?.length ?? 0) >= minHashedBytes ? [a, b, c, d] : undefined,
     )
-    const leaving = this.#leaving
-    return (function* () {
-      const rows: Row[] = []
-      for (const { name } of leaving) {
-        const at = rows.length
-        const value = values[at]
-        rows.push(value instanceof DeferredRow ? value : new NamedRow(name, value, replaced[at], hashes[at]))
-        if (rows.length % pieceRows === 0) yield
-      }
-      return rows
-    })()
+    return inPieces(this.#leaving, ({ name }, at) => {
+      const value = values[at]
+      return value instanceof DeferredRow ? value : new NamedRow(name, value, replaced[at], hashes[at])
+    })
   }
 
   /** Called when the batch taken last is durable. Rows may be put and read between the pieces of this work. */
@@ -331,6 +324,16 @@ export class Overlay {
     entry.size = size
     return true
   }
+}
+
+/** Declared here, because V8 keeps a generator function that is made for one call until a full collection, with all that it can see. */
+function* inPieces(
+  entries: readonly OverlayRow[],
+  make: (entry: OverlayRow, at: number) => Row,
+): Generator<void, Row[]> {
+  const rows: Row[] = []
+  for (const entry of entries) if (rows.push(make(entry, rows.length)) % pieceRows === 0) yield
+  return rows
 }
 
 /** A row that makes its key at every access, so that a large batch does not hold all keys a second time. */

@@ -224,3 +224,22 @@ describe('the overlay', () => {
     })
   })
 })
+
+it('lets the rows of a written batch die in the young generation', () => {
+  const collect = exposeCollector()
+  setFlagsFromString('--no-expose-gc')
+  const overlay = new Overlay()
+  const write = () => {
+    overlay.put('row', Buffer.allocUnsafeSlow(2 ** 20), undefined, false)
+    runToCompletion(overlay.take())
+    runToCompletion(overlay.settle())
+  }
+  collect()
+  collect()
+  const before = process.memoryUsage().arrayBuffers
+  for (let batch = 0; batch < 20; batch++) {
+    write()
+    collect({ type: 'minor' })
+  }
+  expect(process.memoryUsage().arrayBuffers - before).toBeLessThan(8 * 2 ** 20)
+})
