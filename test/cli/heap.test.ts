@@ -6,7 +6,7 @@ import { stripTypeScriptTypes } from 'node:module'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, it } from 'vitest'
-import { CollectionRate, OldGrowth } from '../../src/cli/server/heap.ts'
+import { CollectionRate } from '../../src/cli/server/heap.ts'
 import { temporaryDirectory } from './run.ts'
 
 /** Compiled to JavaScript first, because a loader for TypeScript would create more objects than the tested code. */
@@ -65,19 +65,4 @@ it('counts as busy while the last collections happened within a short time', () 
     return pace.isQuick
   })
   expect(isQuick).toEqual([false, false, true, true, false, false, true])
-})
-
-it('lets the old generation grow by what is added in ten seconds, within its bounds', () => {
-  const growth = new OldGrowth(30)
-  let [time, present, next] = [0, 30, 30]
-  const settledAt = (percentInASecond: number) => {
-    for (let n = 0; n < 3; n++) {
-      time += (1000 * present) / percentInASecond
-      present = next
-      next = growth.collected(time, 150)
-    }
-    return present
-  }
-  expect([1, 5, 50, 8, 1, 50].map(settledAt)).toEqual([30, 50, 150, 80, 30, 150])
-  expect(growth.calm()).toBe(30)
 })
