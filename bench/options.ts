@@ -28,7 +28,7 @@ export const usage = (groups: readonly string[]) => `npm run bench -- [options]
 
   --quick            the heart of it in less than three minutes
   --headline         the loads of the report's first table, in five rounds: about 11 minutes with a baseline
-  --published        the loads of the README and docs/performance.md: about 35 minutes with a release
+  --published        the loads of the README and docs/performance.md: about 40 minutes with a release
   --only A,B         these groups alone: ${groups.join(', ')}
   --rows A,B         of the group worst-case, only rows whose names contain one of these
   --rounds N         how often each load is repeated, in turns (5; quick and published: 3, but five for the table of targets)

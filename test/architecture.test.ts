@@ -223,12 +223,12 @@ describe('the source', () => {
   it('keeps each folder of the server within its budget of lines', () => {
     const budgets = {
       raft: 2950,
-      store: 27_100,
+      store: 26_950,
       node: 20_250,
       service: 6600,
       budget: 1070,
       threads: 2000,
-      api: 7700,
+      api: 7660,
       redis: 6700,
     }
     const linesOf = (file: string) => readFileSync(join(source, file), 'utf8').split('\n').length - 1
