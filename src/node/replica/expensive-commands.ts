@@ -74,6 +74,9 @@ const maxTombstones = 4
 /** After a command that went alone and took `min` milliseconds, the next one waits as long, up to `max`. So others get half of the time. */
 const restMs = { min: 50, max: 1000 } as const
 
+/** Large batches hold commands back for so many milliseconds at most, because other nodes and changes of tokens can cause them without end. */
+const maxHeldMs = 10_000
+
 /** Giving up a question closes the connection to a member that was not heard since, so it is left open for so many milliseconds more. */
 const lateAnswerMs = 5000
 
@@ -87,6 +90,8 @@ export class ExpensiveCommands {
   #waiting = 0
   #bytes = 0
   #restsUntil = Number.NEGATIVE_INFINITY
+  /** When a large batch first held a command back, since the last one was proposed. It outlasts the command, so that a retry gains by it. */
+  #heldSince: number | undefined
   #isReading = false
 
   constructor(options: ExpensiveCommandsOptions) {
@@ -159,9 +164,13 @@ export class ExpensiveCommands {
   #proposeNext(): void {
     const { machine, clock } = this.#options
     if (this.#waiting === 0) return
+    const now = clock.monotonic()
     // It would wait for that batch at the head of the log. Other members may end theirs a little later.
-    if (machine()?.upkeep.isWritingLarge) this.#restsUntil = clock.monotonic() + restMs.max
-    if (clock.monotonic() < this.#restsUntil) return
+    if (machine()?.upkeep.isWritingLarge) {
+      this.#heldSince ??= now
+      if (now + restMs.max <= this.#heldSince + maxHeldMs) this.#restsUntil = now + restMs.max
+    }
+    if (now < this.#restsUntil) return
     for (const [team, queue] of this.#queues) {
       const [first] = queue
       if (first === undefined || waitsForCollector(first, machine())) continue
@@ -183,6 +192,7 @@ export class ExpensiveCommands {
   async #propose(command: WaitingCommand): Promise<void> {
     const { clock } = this.#options
     this.#proposed.add(command)
+    this.#heldSince = undefined
     const begunAt = clock.monotonic()
     // A command whose client has gone or given up may still be in the log.
     let mayBeInLog = true

@@ -135,6 +135,27 @@ it('proposes nothing while the rows of a large command are written, and for a se
   expect(names).toEqual(['first', 'second'])
 })
 
+it('proposes a command every ten seconds although large batches never end, also if it is a retry', async () => {
+  const { machine, add, answer, tick, names } = setUp()
+  const wait = (seconds: number) => {
+    for (let n = 0; n < seconds; n++) tick(1000)
+  }
+  machine.upkeep.isWritingLarge = true
+  void add('refused', range('few'), { deadline: 5000 })
+  wait(6)
+  void add('retry', range('few'), { deadline: 60_000 })
+  wait(3)
+  expect(names).toEqual([])
+  wait(1)
+  expect(names).toEqual(['retry'])
+  await answer()
+  void add('next', range('few'), { deadline: 60_000 })
+  wait(9)
+  expect(names).toEqual(['retry'])
+  wait(1)
+  expect(names).toEqual(['retry', 'next'])
+})
+
 it.each([
   ['ranges of a store with few keys', range('few'), 2],
   ['ranges of a store with large values', range('files'), 1],
