@@ -1,9 +1,12 @@
 // The metrics and the page of the API's documentation: who may open them, and that they load nothing from other servers.
 
+import { AggregatorRegistry } from 'prom-client'
 import { expect, test } from 'vitest'
-import { appendMetrics } from '../../src/api/metrics/node-metrics.ts'
+import { Metrics } from '../../src/api/metrics/metrics.ts'
+import { appendMetrics, type ServerFigures } from '../../src/api/metrics/node-metrics.ts'
 import { TrivetError } from '../../src/protocol/errors.ts'
 import { DurationHistogram } from '../../src/runtime/duration-histogram.ts'
+import type { Service } from '../../src/service/service.ts'
 import type { Token } from '../../src/store/model/types.ts'
 import { eventually } from '../../src/testing/eventually.ts'
 import { makeBed, often } from './bed.ts'
@@ -233,6 +236,22 @@ test('a trace is propagated to the response and the log', async () => {
   const other = await as('GET', '/v1/me', { headers: { traceparent: 'not one "' } })
   expect(other.headers['traceparent']).toBeUndefined()
   expect(JSON.stringify(logger.lines)).not.toContain('not one')
+})
+
+test('requests and Redis commands are timed in seconds', async () => {
+  const service = { auth: { usage: { counts: [] } } } as unknown as Service
+  const metrics = new Metrics(service, () => ({ connections: 0 }) as ServerFigures)
+  metrics.took({ method: 'GET', route: 'none', status: 404 }, 2.5)
+  metrics.redis.took('GET', 2.5)
+  const text = await AggregatorRegistry.aggregate([(await metrics.counted()).responses]).metrics()
+  for (const [kind, labels] of [
+    ['http_request', 'method="GET",route="none",status="404"'],
+    ['redis_command', 'command="GET"'],
+  ]) {
+    expect(text).toContain(`trivet_${kind}_duration_seconds_bucket{le="0.001",${labels}} 0`)
+    expect(text).toContain(`trivet_${kind}_duration_seconds_bucket{le="0.0025",${labels}} 1`)
+    expect(text).toContain(`trivet_${kind}_duration_seconds_sum{${labels}} 0.0025`)
+  }
 })
 
 test('a duration counts in the first bucket that fits, and a longer one only in +Inf', () => {

@@ -149,6 +149,23 @@ describe('an update', () => {
     expect(brief(decide(rows, web, 'leaf', minter('b/')))).toBe('grants')
   })
 
+  it('changes each token of a circle once, which a backup may have', () => {
+    const table = new TokenTable([
+      row('web', minter('b/'), 'child'),
+      row('child', minter('a/1', 'b/')),
+      row('leaf', minter(''), 'child'),
+    ])
+    const state = { stores: new StoreTable([], 1), valueBytes: 1, commandVersion: 9, revision: 1, time: 0 }
+    runToCompletion(
+      updateToken(
+        { type: 'updateToken', token: admin, name: 'web', principal: minter('a/12') },
+        { ...state, token: tokens.admin, tokens: table, limits: formatLimits },
+      ),
+    ).execute?.()
+    runToCompletion(table.sweep())
+    expect(table.list().map(({ principal }) => principal)).toEqual(Array(3).fill(minter('a/12')))
+  })
+
   it.each([0, 200])(
     'narrows each token by its own grants, and keeps the indexes, beside %i others',
     (others) => {

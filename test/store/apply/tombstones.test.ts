@@ -420,11 +420,11 @@ describe('the batch of a large command', () => {
     const machine = await testStates.open(level, options)
     await machine.run(...keys.map((key) => set(key, 'v')))
     await machine.state.flush()
-    const { promise, resolve: goOn } = Promise.withResolvers<void>()
+    const { promise, resolve: goOn, reject: fail } = Promise.withResolvers<void>()
     const write = level.write.bind(level)
     level.write = (rows, clock) => promise.then(() => write(rows, clock))
     const isApplied = await isDone(machine.run(command))
-    return { machine, isApplied, goOn }
+    return { machine, isApplied, goOn, fail }
   }
 
   it.each([
@@ -442,6 +442,18 @@ describe('the batch of a large command', () => {
     await filling
     await machine.state.flush()
     expect(machine.state.overlay).toEqual({ bytes: 0, bound: overlayBytes })
+  })
+
+  it.each(['written', 'refused by the disk'])('is known to the node until it is %s', async (end) => {
+    await using testStates = new TestStates()
+    const { machine, goOn, fail } = await holdBatchOf(testStates, prefix)
+    const { upkeep } = machine.state
+    const meanwhile = upkeep.isWritingLarge
+    if (end === 'written') goOn()
+    else fail(new Error('No space left on device'))
+    await Promise.allSettled([machine.state.flush()])
+    expect([meanwhile, upkeep.isWritingLarge]).toEqual([true, false])
+    expect(testStates.failures).toHaveLength(end === 'written' ? 0 : 1)
   })
 
   it('is written before a large entry begins', async () => {

@@ -32,6 +32,20 @@ const mint = (name: string, by: string): Command => ({
 })
 
 describe('the audit log (rule 35)', () => {
+  it('gives the revocation of a lease the revision that deletes its keys', async () => {
+    await using testStates = new TestStates()
+    const machine = await testStates.open(new MemoryState(), { founding: { ...founding, commandVersion: 9 } })
+    const [lease, owner] = ['a'.repeat(32), tokens.cart.hash]
+    await machine.run({ type: 'grantLease', token: owner, lease, ttl: 60_000 })
+    await machine.run({ ...set('cart/1', 'v', { token: owner }), ttl: { lease } } as Command)
+    const before = machine.state.revision
+    await machine.run({ type: 'revokeLease', token, lease })
+    expect(machine.state.revision).toBe(before + 1)
+    expect(machine.state.catalog.audit({}).entries).toMatchObject([
+      { action: 'lease-revoke', revision: before + 1 },
+    ])
+  })
+
   it('keeps its row format, because members compare the rows', async () => {
     await using testStates = new TestStates()
     const level = new MemoryState()
