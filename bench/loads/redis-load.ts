@@ -34,11 +34,13 @@ async function send(
   commands: number,
 ): Promise<RedisFigures> {
   const { operation, clients, pipeline } = load
+  // It sends whole pipelines, and may take more replies than it wanted for lost connections.
+  const count = Math.ceil(commands / pipeline) * pipeline
   const printed = await output({
     command: 'redis-benchmark',
     args: [
       ...['-p', String(port), '-t', operation, '-c', String(clients), '-P', String(pipeline)],
-      ...['-n', String(commands), '-d', String(usual.valueBytes), '-r', String(usual.keys), '--csv'],
+      ...['-n', String(count), '-d', String(usual.valueBytes), '-r', String(usual.keys), '--csv'],
       ...(password === '' ? [] : ['-a', password]),
     ],
   })
