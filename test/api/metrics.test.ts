@@ -2,17 +2,16 @@
 
 import { AggregatorRegistry } from 'prom-client'
 import { expect, test } from 'vitest'
+import { Durations, histogram } from '../../src/api/metrics/durations.ts'
 import { Metrics } from '../../src/api/metrics/metrics.ts'
-import { appendMetrics, type ServerFigures } from '../../src/api/metrics/node-metrics.ts'
+import type { ServerFigures } from '../../src/api/metrics/node-metrics.ts'
 import { TrivetError } from '../../src/protocol/errors.ts'
-import { DurationHistogram } from '../../src/runtime/duration-histogram.ts'
 import type { Service } from '../../src/service/service.ts'
 import type { Token } from '../../src/store/model/types.ts'
 import { eventually } from '../../src/testing/eventually.ts'
 import { makeBed, often } from './bed.ts'
 import { ask, listeningLogger } from './client.ts'
 import { secrets } from './contract.ts'
-import { memoryMetrics } from './memory-metrics.ts'
 import { hashOf } from './memory-node.ts'
 
 const paths = ['/metrics', '/docs', '/docs/static/index.css', '/docs/json', '/docs/yaml']
@@ -255,10 +254,10 @@ test('requests and Redis commands are timed in seconds', async () => {
 })
 
 test('a duration counts in the first bucket that fits, and a longer one only in +Inf', () => {
-  const durations = new DurationHistogram([1, 2.5, 60_000])
-  for (const ms of [1, 2, 61_000]) durations.add(ms)
-  const log = memoryMetrics.log && { ...memoryMetrics.log, appends: durations.counts }
-  const { values } = appendMetrics({ ...memoryMetrics, log })[0] as {
+  const durations = new Durations(JSON.stringify)
+  const labels = { method: 'GET', route: 'none', status: 404 }
+  for (const seconds of [0.001, 0.002, 61]) durations.add(labels, seconds)
+  const { values } = histogram('durations', '', durations.series) as {
     values: { labels: { le?: unknown }; value: number }[]
   }
   const upTo = (le: unknown) => values.find((one) => one.labels.le === le)?.value

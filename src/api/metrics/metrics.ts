@@ -1,8 +1,9 @@
 // Metrics for Prometheus: the figures of the node at the time of the scrape, the counters of HTTP and Redis, and the process.
 
-import { AggregatorRegistry, collectDefaultMetrics, Histogram, Registry } from 'prom-client'
+import { AggregatorRegistry, collectDefaultMetrics, Registry } from 'prom-client'
 import type { ErrorCode } from '../../protocol/errors.ts'
 import type { Service } from '../../service/service.ts'
+import { Durations, histogram } from './durations.ts'
 import { appendMetrics, by, counter, gauge, nodeMetrics, type ServerFigures } from './node-metrics.ts'
 
 /** What one of the servers of a node has counted. */
@@ -17,30 +18,16 @@ export type ProcessMetrics = { readonly servers: readonly ServerCounters[]; read
 
 type ResponseLabels = { readonly method: string; readonly route: string; readonly status: number }
 
-/** In seconds. */
-const buckets = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 60]
-
-/** In no registry, because a process may have several servers. */
-function durations(name: string, help: string, labelNames: readonly string[]): Histogram {
-  return new Histogram({ name, help, labelNames, buckets, registers: [] })
-}
-
 /** The metrics of one server. A scrape adds up the counters of all servers of the node. */
 export class Metrics {
   readonly contentType = Registry.PROMETHEUS_CONTENT_TYPE
   readonly #service: Service
   readonly #server: () => ServerFigures
   readonly #gather: () => Promise<ProcessMetrics>
-  readonly #responses = durations(
-    'trivet_http_request_duration_seconds',
-    'Time from the request headers to the end of the response, without event streams',
-    ['method', 'route', 'status'],
+  readonly #responses = new Durations<ResponseLabels>(
+    ({ method, route, status }) => `${method}${status}${route}`,
   )
-  readonly #commands = durations(
-    'trivet_redis_command_duration_seconds',
-    'Time from the start of a Redis command to its reply',
-    ['command'],
-  )
+  readonly #commands = new Durations<{ readonly command: string }>(({ command }) => command)
   /** The number of errors by their code. */
   readonly #errors = { http: new Map<string, number>(), redis: new Map<string, number>() }
   /** In seconds since 1970. */
@@ -49,7 +36,7 @@ export class Metrics {
   /** Counts the commands and error replies of the Redis server on this thread. */
   readonly redis = {
     took: (command: string, milliseconds: number): void =>
-      this.#commands.observe({ command }, milliseconds / 1000),
+      this.#commands.add({ command }, milliseconds / 1000),
     failed: (code: string): void => increment(this.#errors.redis, code),
   }
 
@@ -93,8 +80,16 @@ export class Metrics {
       this.#lastBackup,
     )
     const responses = [
-      await this.#responses.get(),
-      await this.#commands.get(),
+      histogram(
+        'trivet_http_request_duration_seconds',
+        'Time from the request headers to the end of the response, without event streams',
+        this.#responses.series,
+      ),
+      histogram(
+        'trivet_redis_command_duration_seconds',
+        'Time from the start of a Redis command to its reply',
+        this.#commands.series,
+      ),
       counter('trivet_redis_errors_total', 'Error replies of the Redis protocol by code', by('code', redis)),
       { ...lastBackup, aggregator: 'max' },
       counter(
@@ -113,7 +108,7 @@ export class Metrics {
 
   /** Counts a complete response that took this many milliseconds. */
   took(labels: ResponseLabels, milliseconds: number): void {
-    this.#responses.observe(labels, milliseconds / 1000)
+    this.#responses.add(labels, milliseconds / 1000)
   }
 
   backupSent(): void {

@@ -2,6 +2,7 @@
 
 import type { NodeMetrics, QueueLevel } from '../../node/node-api.ts'
 import type { NodeFigures } from '../../service/status.ts'
+import { histogram } from './durations.ts'
 
 /** What the server reports of itself. */
 export type ServerFigures = {
@@ -187,19 +188,10 @@ function serverMetrics(
   ]
 }
 
-/** Empty while the node has no log. Made by hand, because prom-client's histogram cannot take finished buckets. */
+/** Empty while the node has no log. */
 export function appendMetrics({ log }: NodeMetrics): object[] {
   if (log === undefined) return []
   const { bounds, counts, count, sum } = log.appends
-  const name = 'trivet_wal_append_duration_seconds'
-  const values = [
-    ...[...counts, count].map((value, at) => ({
-      labels: { le: inSeconds(bounds[at]) ?? '+Inf' },
-      value,
-      metricName: `${name}_bucket`,
-    })),
-    { labels: {}, value: sum / 1000, metricName: `${name}_sum` },
-    { labels: {}, value: count, metricName: `${name}_count` },
-  ]
-  return [{ ...gauge(name, 'Appends to the log, written and synced'), type: 'histogram', values }]
+  const series = { labels: {}, bounds: bounds.map((ms) => ms / 1000), counts, count, sum: sum / 1000 }
+  return [histogram('trivet_wal_append_duration_seconds', 'Appends to the log, written and synced', [series])]
 }
