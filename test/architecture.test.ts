@@ -222,14 +222,14 @@ describe('the source', () => {
   // Lower a budget when its folder shrinks. To raise one, lower another: the sum stays below the 74,413 lines of version 0.3.0.
   it('keeps each folder of the server within its budget of lines', () => {
     const budgets = {
-      raft: 2950,
-      store: 26_950,
-      node: 20_250,
-      service: 6600,
-      budget: 1070,
-      threads: 2000,
-      api: 7660,
-      redis: 6700,
+      raft: 2925,
+      store: 27_010,
+      node: 20_275,
+      service: 6580,
+      budget: 1065,
+      threads: 1985,
+      api: 7670,
+      redis: 6670,
     }
     const linesOf = (file: string) => readFileSync(join(source, file), 'utf8').split('\n').length - 1
     for (const [folder, budget] of Object.entries(budgets)) {

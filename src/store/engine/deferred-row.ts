@@ -14,6 +14,8 @@ export class DeferredRow {
   readonly length: number
   /** The hash of `value` under its first name, if that is known. So a batch can move the row without reading it. */
   readonly movedHash: RowHash | undefined
+  /** See `Row`. The overlay sets it when a batch takes the row. */
+  hash: RowHash | undefined
   readonly #name: string
   readonly #formerName: string | undefined
   readonly #load: () => Uint8Array

@@ -255,7 +255,9 @@ export class Overlay {
     )
     return inPieces(this.#leaving, ({ name }, at) => {
       const value = values[at]
-      return value instanceof DeferredRow ? value : new NamedRow(name, value, replaced[at], hashes[at])
+      if (!(value instanceof DeferredRow)) return new NamedRow(name, value, replaced[at], hashes[at])
+      value.hash = hashes[at]
+      return value
     })
   }
 

@@ -15,7 +15,7 @@ import {
 import { keyBeforeReplaced, keyWhenReplaced } from '../../../src/store/watch-log/watch-log-rows.ts'
 import { MemoryDisk } from '../../../src/testing/simulator/storage/memory-disk.ts'
 import { MemoryState } from '../../../src/testing/simulator/storage/memory-state.ts'
-import { founding, set, TestStates } from '../fixtures.ts'
+import { founding, memory, set, TestStates, tokens } from '../fixtures.ts'
 
 const sizes = { a: 30_000, b: 90_000, c: 20_000 }
 const keys = Object.keys(sizes).map((name) => Buffer.from(name))
@@ -74,6 +74,35 @@ async function filled(testStates: TestStates, { isCold = false, isOld = false })
   reads.count = 0
   return { state, reads }
 }
+
+it('deletes a large value without reading it, also after a touch', async () => {
+  await using testStates = new TestStates()
+  const disk = new MemoryDisk({ seed: 1 })
+  await disk.makeDirectory('/state')
+  const reads = countReads(disk)
+  const [level, moves] = [await memory(), { movedTo: keyWhenReplaced, movedFrom: keyBeforeReplaced }]
+  const values = await ValueLevel.open({ level, disk, directory: '/state', clock: realClock, ...moves })
+  const machine = await testStates.open(values, {
+    founding: { ...founding, valueBytes: 1_000_000, commandVersion: 9 },
+    overlayBytes: 100_000,
+    flushEveryMs: 60_000,
+  })
+  await machine.run(set('k', Buffer.alloc(600_000)))
+  await machine.state.flush()
+  const token = tokens.admin.hash
+  await machine.run({
+    type: 'touch',
+    token,
+    store: 'default',
+    key: Buffer.from('k'),
+    ttl: 9000,
+    conditions: [],
+  })
+  await machine.state.flush()
+  reads.count = 0
+  await machine.run({ type: 'deleteRange', token, store: 'default', prefix: Buffer.from('k') })
+  expect([reads.count, await machine.text('k')]).toEqual([0, undefined])
+})
 
 function shown(items: readonly (LimitedItem | undefined)[]): string {
   return items
