@@ -90,8 +90,8 @@ export class ExpensiveCommands {
   #waiting = 0
   #bytes = 0
   #restsUntil = Number.NEGATIVE_INFINITY
-  /** When a large batch first held a command back, since the last one was proposed. It outlasts the command, so that a retry gains by it. */
-  #heldSince: number | undefined
+  /** When large batches first and last held a command back, since the last proposal. It outlasts the command, so that a retry gains by it. */
+  #held: { readonly since: number; readonly last: number } | undefined
   #isReading = false
 
   constructor(options: ExpensiveCommandsOptions) {
@@ -167,8 +167,9 @@ export class ExpensiveCommands {
     const now = clock.monotonic()
     // It would wait for that batch at the head of the log. Other members may end theirs a little later.
     if (machine()?.upkeep.isWritingLarge) {
-      this.#heldSince ??= now
-      if (now + restMs.max <= this.#heldSince + maxHeldMs) this.#restsUntil = now + restMs.max
+      const since = this.#held !== undefined && now - this.#held.last < maxHeldMs ? this.#held.since : now
+      this.#held = { since, last: now }
+      if (now + restMs.max <= since + maxHeldMs) this.#restsUntil = now + restMs.max
     }
     if (now < this.#restsUntil) return
     for (const [team, queue] of this.#queues) {
@@ -192,7 +193,7 @@ export class ExpensiveCommands {
   async #propose(command: WaitingCommand): Promise<void> {
     const { clock } = this.#options
     this.#proposed.add(command)
-    this.#heldSince = undefined
+    this.#held = undefined
     const begunAt = clock.monotonic()
     // A command whose client has gone or given up may still be in the log.
     let mayBeInLog = true

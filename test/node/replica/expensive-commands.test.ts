@@ -156,6 +156,18 @@ it('proposes a command every ten seconds although large batches never end, also 
   expect(names).toEqual(['retry', 'next'])
 })
 
+it('holds a command for a large batch long after an earlier one has timed out', async () => {
+  const { machine, add, tick, names } = setUp()
+  machine.upkeep.isWritingLarge = true
+  void add('refused', range('few'), { deadline: 5000 })
+  for (let seconds = 0; seconds < 15; seconds++) tick(1000)
+  void add('later', range('few'), { deadline: 60_000 })
+  for (let seconds = 0; seconds < 9; seconds++) tick(1000)
+  expect(names).toEqual([])
+  tick(1000)
+  expect(names).toEqual(['later'])
+})
+
 it.each([
   ['ranges of a store with few keys', range('few'), 2],
   ['ranges of a store with large values', range('files'), 1],
