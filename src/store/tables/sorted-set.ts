@@ -30,13 +30,16 @@ export class SortedSet<Item> {
     if (run.length > maxRun) this.#runs.splice(number + 1, 0, run.splice(maxRun / 2))
   }
 
-  /** A `successor` takes its place, and must belong there. */
-  delete(item: Item, successor?: Item): void {
-    const { number, run, at } = this.#seek((other) => this.#compare(other, item) >= 0)
-    assert(run !== undefined && run[at] === item, 'Only an item of the set is deleted')
-    if (successor === undefined) run.splice(at, 1)
-    else run[at] = successor
+  delete(item: Item): void {
+    const { number, run, at } = this.#placeOf(item)
+    run.splice(at, 1)
     if (run.length === 0) this.#runs.splice(number, 1)
+  }
+
+  /** `successor` must belong at the same place. */
+  replace(item: Item, successor: Item): void {
+    const { run, at } = this.#placeOf(item)
+    run[at] = successor
   }
 
   /** Deletes items, one run in each step. For a large share of the set that is faster than `delete`. Do not add any meanwhile. */
@@ -54,6 +57,12 @@ export class SortedSet<Item> {
     for (; run !== undefined; run = this.#runs[++number], at = 0) {
       for (; at < run.length; at++) yield run[at] as Item
     }
+  }
+
+  #placeOf(item: Item) {
+    const { number, run, at } = this.#seek((other) => this.#compare(other, item) >= 0)
+    assert(run !== undefined && run[at] === item, 'Only an item of the set is deleted or replaced')
+    return { number, run, at }
   }
 
   /** The place of the first item that `isReached`, or else the end of the last run. */

@@ -286,7 +286,8 @@ export class TokenTable {
     for (const [row, successor] of staged) {
       // The only row of a name is overwritten where it is, because large maps pay for each removal.
       const heir = this.#sharedNames.has(row.name) ? undefined : successor
-      if (!isFiltered || first !== undefined) this.#ordered.delete(row, heir)
+      if (heir !== undefined) this.#ordered.replace(row, heir)
+      else if (!isFiltered || first !== undefined) this.#ordered.delete(row)
       this.#dropExpiries(row, isFiltered)
       this.#unlink(row, heir)
       if (heir === undefined && successor !== undefined && successor !== added) this.add(successor)
