@@ -7,6 +7,7 @@ import { expireVersion } from '../../store/commands/command-table.ts'
 import { supports } from '../../store/model/features.ts'
 import type { InternalCommand } from '../../store/model/types.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
+import type { ClusterView } from '../members/cluster-view.ts'
 import { LeaderUpkeep, type UpkeepOptions } from './leader-upkeep.ts'
 
 /** The parts of a replica that are used here. */
@@ -25,21 +26,38 @@ const maxDue = 1000
 const maxFurtherBytes = 8 * 1024 * 1024
 const bytesPerRecord = 16
 
+/**
+ * While a member lags by more `entries`, the leader rests after a step of a removal, `factor` times as long as it took and at most `maxMs`.
+ * A busy member applies the steps more slowly than the leader, and its clients would wait behind all that it has not applied.
+ */
+const rest = { entries: 2, factor: 2, maxMs: 500 } as const
+
+type ExpiryOptions = UpkeepOptions & {
+  readonly replica: ExpiringReplica
+  readonly view: Pick<ClusterView, 'maxLag'>
+}
+
 /** Call `tick` also when this node becomes the leader or the members change. */
-export class ExpiryProposer extends LeaderUpkeep<UpkeepOptions & { readonly replica: ExpiringReplica }> {
+export class ExpiryProposer extends LeaderUpkeep<ExpiryOptions> {
   /** Proposes commands until there is nothing to do. */
   protected async round(): Promise<void> {
+    const { clock, view } = this.options
     for (let hasMore = true; hasMore; ) {
       const proposed: Promise<unknown>[] = []
+      const begunAt = clock.monotonic()
+      let isRemoving = false
       hasMore = false
       for await (const command of this.#commands()) {
         const outcome = this.propose(command)
         outcome.catch(() => 'it is awaited below')
         proposed.push(outcome)
+        isRemoving = command.type !== 'expire'
         // After a command that is not full, whatever becomes due can wait for the next round.
         hasMore = command.type !== 'expire' || command.records.length + command.tokens.length >= maxDue
       }
       await Promise.all(proposed)
+      if (isRemoving && view.maxLag > rest.entries)
+        await clock.sleep(Math.min(rest.factor * (clock.monotonic() - begunAt), rest.maxMs))
     }
   }
 

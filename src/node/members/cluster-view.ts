@@ -66,6 +66,12 @@ export class ClusterView {
     )
   }
 
+  /** How many committed entries the slowest other member had not applied, among those that were heard lately. */
+  get maxLag(): number {
+    const all = [...this.#heard.keys()].flatMap((peer) => this.#fresh(peer) ?? [])
+    return Math.max(0, ...all.map(({ commitIndex, status }) => commitIndex - status.lastApplied))
+  }
+
   /** Forgets all other members. */
   retain(members: readonly Member[]): void {
     const peers = new Set(members.map((member) => member.peer))

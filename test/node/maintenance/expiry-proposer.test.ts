@@ -58,9 +58,12 @@ class Alone {
 async function setUp(testStates: TestStates, options = {}) {
   const machine = await testStates.open(await memory(), { flushEveryMs: 0, ...options })
   const replica = new Alone(machine)
+  const [view, time, rests] = [{ maxLag: 0 }, { stepMs: 0 }, [] as number[]]
+  const sleep = async (ms: number) => void rests.push(ms)
   const proposer = new ExpiryProposer({
     replica,
-    clock: realClock,
+    view,
+    clock: { ...realClock, monotonic: () => replica.proposed.length * time.stepMs, sleep },
     logger: pino({ level: 'silent' }),
   })
   /** Runs one round, and returns the proposed commands. */
@@ -68,7 +71,7 @@ async function setUp(testStates: TestStates, options = {}) {
     await proposer.tick()
     return replica.proposed.splice(0)
   }
-  return { machine, replica, proposer, round }
+  return { machine, replica, proposer, round, view, time, rests }
 }
 
 function lasting(count: number, ttl: number, store = 'default'): readonly Command[] {
@@ -150,6 +153,26 @@ describe('the expiry proposer', () => {
     replica.time = foundedAt + 2_000_000
     expect(await round()).toEqual([])
   })
+
+  it.each([
+    { maxLag: 2, stepMs: 100, expected: [] },
+    { maxLag: 3, stepMs: 100, expected: [200, 200] },
+    { maxLag: 3, stepMs: 400, expected: [500, 500] },
+  ])(
+    'rests $expected ms after removals of $stepMs ms if a member lags by $maxLag entries, and not after an expiry',
+    async ({ maxLag, stepMs, expected }) => {
+      await using testStates = new TestStates()
+      const { machine, replica, round, view, time, rests } = await setUp(testStates)
+      await machine.runAt(foundedAt, ...lasting(1, 10), ...lasting(1500, 1_000_000, 'sessions'))
+      await machine.run({ type: 'dropStore', token: tokens.admin.hash, name: 'sessions' })
+      view.maxLag = maxLag
+      time.stepMs = stepMs
+      await round()
+      replica.time = foundedAt + 10
+      expect((await round()).map(({ type }) => type)).toEqual(['expire'])
+      expect(rests).toEqual(expected)
+    },
+  )
 
   it('enables exact expiry once, as soon as every member supports it', async () => {
     await using testStates = new TestStates()

@@ -175,3 +175,15 @@ describe('a duration after the clocks have jumped forward', () => {
     expect(step(0, [0, 0], [10])).toEqual([-9])
   })
 })
+
+it('knows how far the slowest member lags, until it falls silent', () => {
+  const { clock, view } = setUp()
+  view.heard('b', status({ lastApplied: 4 }), { commitIndex: 12, term: 3 })
+  clock.now = 1000
+  view.heard('c', status({ lastApplied: 9 }), { commitIndex: 10, term: 3 })
+  expect(view.maxLag).toBe(8)
+  clock.now = 3001
+  expect(view.maxLag).toBe(1)
+  clock.now = 4001
+  expect(view.maxLag).toBe(0)
+})
