@@ -43,6 +43,12 @@ const defaults = {
 
 export type WatchHubOptions = Partial<typeof defaults> & { readonly clock: Clock }
 
+/** This share of `maxDeliveries` is handed out of any revision. Beyond it, the first tenth of a revision may take a tenth, and so on. */
+const sampledShare = 1 / 20
+
+/** After a page of the past, other work gets so many turns of the event loop, or so many milliseconds. Idle turns take no time. */
+const afterPage = { turns: 8, ms: 20 } as const
+
 /** A stream that is at most so many revisions behind is registered for new changes while it reads the rest of the watch log. */
 const nearRevisions = 10_000
 
@@ -84,8 +90,8 @@ export class WatchHub {
   readonly #unfinished = new Set<Watcher>()
   /** The events of the present revision that were put into outboxes. */
   #deliveries = 0
-  /** The turn of the event loop that the last stream has got for a page of the watch log. */
-  #lastTurn = Promise.resolve()
+  /** Resolves when the next stream may read a page of the past. Never rejects. */
+  #nextPage = Promise.resolve()
   #state: WatchedState | undefined
   #unfollow: () => void = () => undefined
   #leaderSeen: number
@@ -125,7 +131,7 @@ export class WatchHub {
     this.#state = state
     this.#unfollow =
       state?.follow({
-        changed: (events) => this.#changed(events),
+        changed: (events, expected) => this.#changed(events, expected),
         wants: (store) => this.#index.has(store) || this.#unfinished.size > 0,
         restored: (revision) => {
           this.#restoredAt = revision
@@ -246,10 +252,10 @@ export class WatchHub {
 
   // ── events ───────────────────────────────────────────────────────────────────────────────────────────────────
 
-  #changed(events: readonly ChangeEvent[]): void {
+  #changed(events: readonly ChangeEvent[], expected: number): void {
     for (const event of events) {
       if (event.n === 1) this.#deliveries = 0
-      if (this.#index.has(event.store)) this.#publish(event)
+      if (this.#index.has(event.store)) this.#publish(event, expected)
       if (!event.last || this.#unfinished.size === 0) continue
       // Otherwise they would learn only seconds later that they have all of the revision.
       for (const watcher of this.#unfinished) watcher.progress(event.revision)
@@ -257,9 +263,11 @@ export class WatchHub {
     }
   }
 
-  #publish(event: ChangeEvent): void {
+  #publish(event: ChangeEvent, expected: number): void {
+    // If the revision would pass the bound at this rate, its watchers would have to read it anyway.
+    const max = this.#options.maxDeliveries * Math.min(1, Math.max(sampledShare, event.n / expected))
     this.#index.find(event.store, nameOf(event.key), (watcher) => {
-      const isTooMuch = event.n > 1 && (this.#deliveries >= this.#options.maxDeliveries || watcher.isHalfFull)
+      const isTooMuch = event.n > 1 && (this.#deliveries >= max || watcher.isHalfFull)
       if (isTooMuch) {
         this.#index.remove(watcher)
         watcher.fallBehind(event)
@@ -457,7 +465,7 @@ export class WatchHub {
     let progressAt = this.#options.clock.monotonic() + progressMs
     let sent = after.revision
     yield* announcePage(watcher)
-    for await (const { events, through } of this.#inTurns(pages)) {
+    for await (const { events, through } of this.#inTurns(watcher, pages)) {
       if (watcher.ended !== undefined) return
       const now = this.#options.clock.monotonic()
       if (now >= until) throw new StreamEnded({ type: 'lagged' })
@@ -473,14 +481,24 @@ export class WatchHub {
     }
   }
 
-  /** One page begins in each turn of the event loop, because many streams read at once after a large revision. */
-  async *#inTurns<Page>(pages: AsyncIterable<Page>): AsyncGenerator<Page, void> {
-    const turn = () => (this.#lastTurn = this.#lastTurn.then(this.#options.clock.turn))
-    await turn()
-    for await (const page of pages) {
-      yield page
-      await turn()
+  /** All streams together read one page at a time, because after a large revision they would fill every turn of the event loop. */
+  #inTurns<Page>(watcher: Watcher, pages: AsyncIterable<Page>): AsyncIterable<Page> {
+    const iterator = pages[Symbol.asyncIterator]()
+    const end = async () => (await iterator.return?.()) ?? { done: true as const, value: undefined }
+    const next = () => {
+      const page = this.#nextPage.then(() => (watcher.ended === undefined ? iterator.next() : end()))
+      this.#nextPage = page.then(this.#letOthersRun, this.#letOthersRun)
+      return page
     }
+    return { [Symbol.asyncIterator]: () => ({ next, return: end }) }
+  }
+
+  readonly #letOthersRun = async (): Promise<void> => {
+    const { clock } = this.#options
+    // The page is sent in the first turn.
+    await clock.turn()
+    const until = clock.monotonic() + afterPage.ms
+    for (let turns = 0; turns < afterPage.turns && clock.monotonic() < until; turns++) await clock.turn()
   }
 }
 

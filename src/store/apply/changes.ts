@@ -93,11 +93,17 @@ export class RecordChanges {
   readonly #ledger: Ledger
   readonly #state: ChangedState
   readonly #values: StoredValues
+  #changing: readonly OpenStore[] = []
 
   constructor(state: ChangedState, ledger: Ledger, values: StoredValues) {
     this.#state = state
     this.#ledger = ledger
     this.#values = values
+  }
+
+  /** Whether readers see changes in the store with this number whose rows are not all in the overlay yet. */
+  isChanging(store: number): boolean {
+    return this.#changing.some(({ number }) => number === store)
   }
 
   /** Carries out the changes of one revision. */
@@ -131,6 +137,8 @@ export class RecordChanges {
       return mutation && { value: rowOf(mutation) }
     })
     const stores = [...counts.keys(), ...ranges.map(({ store }) => store)]
+    this.#changing = stores
+    feed.expected = mutations.length + sumOf(ranges, ({ keys }) => keys.length)
     const isKept = stores.length > 0 && stores.every((store) => histories.keeps(store, revision))
     if (isKept)
       feed.watchLog.skipIfLarge(
@@ -152,6 +160,7 @@ export class RecordChanges {
     feed.done()
     if (isKept) feed.watchLog.shedIfLarge(revision, logTime)
     uncover()
+    this.#changing = []
     if (removal !== undefined) yield* removal
   }
 

@@ -55,8 +55,11 @@ export type EndedAuthority = {
 
 /** Gets all changes in order, while they are applied. Its functions must not throw, and must return quickly. */
 export type ChangeFollower = {
-  /** All changes of one command. Their values are views of rows that never change. */
-  readonly changed?: (events: readonly ChangeEvent[]) => void
+  /**
+   * The next changes of one revision. Their values are views of rows that never change. `expected` is about the number of all its changes,
+   * or 0 if they are few.
+   */
+  readonly changed?: (events: readonly ChangeEvent[], expected: number) => void
   /** Whether `changed` needs the changes of this store. It may get others too. Default: all stores. */
   readonly wants?: (store: number) => boolean
   /** A restore has replaced the state at this revision. No earlier change leads to it, and any token or store may have ended. */

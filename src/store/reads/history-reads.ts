@@ -34,8 +34,6 @@ export class HistoryReads {
   readonly #options: HistoryReadsOptions
   /** No memory is reserved for the rows that a read passes over, so few run at a time. */
   readonly #running = new Semaphore(8)
-  /** All watchers of a large revision read it at once. Their pages together would fill every turn of the event loop, and starve apply. */
-  readonly #watchers = new Semaphore(1)
 
   constructor(options: HistoryReadsOptions) {
     this.#options = options
@@ -87,7 +85,7 @@ export class HistoryReads {
     let after: Position = { revision: query.after.revision, n: query.after.n ?? endOfRevision }
     for (;;) {
       const rest = { ...query, after, through }
-      const { events, next } = await this.#watchers.run(() => readEvents(inView, query.store, rest))
+      const { events, next } = await readEvents(inView, query.store, rest)
       yield { events, through: next === undefined ? through : next.revision - 1 }
       if (next === undefined) return
       after = next

@@ -10,6 +10,8 @@ type Follower = ChangeFollower & { readonly recorded?: (change: RecordChange) =>
 export class ChangeFeed {
   /** The name of the token of the present command. */
   author: string | undefined
+  /** See `ChangeFollower.changed`. It holds until `done`. */
+  expected = 0
   readonly watchLog: WatchLog
   #followers: readonly Follower[] = []
   /** The changes that have not been passed on yet. The list is used again for every command. */
@@ -45,10 +47,12 @@ export class ChangeFeed {
   /** Called when all changes of the present revision were added. */
   done(): void {
     this.#added = 0
-    if (this.#waitingCount === 0) return
-    const last = this.#waiting[this.#waitingCount - 1] as RecordChange
-    last.last = true
-    this.#publish(this.#waitingCount)
+    if (this.#waitingCount > 0) {
+      const last = this.#waiting[this.#waitingCount - 1] as RecordChange
+      last.last = true
+      this.#publish(this.#waitingCount)
+    }
+    this.expected = 0
   }
 
   /**
@@ -78,7 +82,8 @@ export class ChangeFeed {
     }
     this.#waitingCount -= count
     if (this.#waitingCount > 0) [waiting[0], waiting[count]] = [waiting[count], undefined]
-    if (events !== undefined) for (const follower of this.#followers) follower.changed?.(events)
+    if (events !== undefined)
+      for (const follower of this.#followers) follower.changed?.(events, this.expected)
   }
 
   /** Called when another state replaces this one at this revision. No earlier change leads to it. `time` is the log time of the entry. */

@@ -32,23 +32,48 @@ function expectIdsInOrder({ events }: Reader): void {
 }
 
 describe('a large revision', () => {
-  it('is handed to its watchers only up to a bound, and they read the rest', async () => {
+  it.each([
+    [5000, 5000],
+    [2500, 125],
+    [100, 10],
+  ])(
+    'with a bound of %i is handed out %i times, and its watchers read the rest',
+    async (maxDeliveries, count) => {
+      await using testStates = new TestStates()
+      const bed = await WatchBed.make(testStates, { maxDeliveries })
+      const keys = keysOf('k', 500)
+      await bed.machine.run(...keys.map((key) => set(key, 'v')))
+      const readers = Array.from({ length: 10 }, () => bed.watch())
+      for (const reader of readers) await reader.read()
+      const publish = vi.spyOn(Watcher.prototype, 'publish')
+      onTestFinished(() => publish.mockRestore())
+      await bed.machine.run(deleteRange('k'))
+      expect(publish).toHaveBeenCalledTimes(count)
+      for (const reader of readers) await reader.until(({ events }) => events.length > keys.length)
+      await bed.machine.run(set('after', 'v'))
+      for (const reader of readers) {
+        await reader.until(({ types }) => types.at(-1) === 'set')
+        expect(changesOf(reader)).toEqual([...keys.map((key) => `delete ${key}`), 'set after v'])
+      }
+    },
+  )
+
+  it('is read one page at a time, with turns for other work in between', async () => {
     await using testStates = new TestStates()
-    const bed = await WatchBed.make(testStates, { maxDeliveries: 100 })
-    const keys = keysOf('k', 500)
-    await bed.machine.run(...keys.map((key) => set(key, 'v')))
+    const bed = await WatchBed.make(testStates, { maxDeliveries: 1 })
+    await bed.machine.run(...keysOf('k', 50).map((key) => set(key, 'v')))
     const readers = Array.from({ length: 10 }, () => bed.watch())
     for (const reader of readers) await reader.read()
-    const publish = vi.spyOn(Watcher.prototype, 'publish')
-    onTestFinished(() => publish.mockRestore())
     await bed.machine.run(deleteRange('k'))
-    expect(publish).toHaveBeenCalledTimes(100)
-    for (const reader of readers) await reader.upTo(501)
-    await bed.machine.run(set('after', 'v'))
-    for (const reader of readers) {
-      await reader.until(({ types }) => types.at(-1) === 'set')
-      expect(changesOf(reader)).toEqual([...keys.map((key) => `delete ${key}`), 'set after v'])
-    }
+    let turns = 0
+    const servedAt: number[] = []
+    const reading = readers.map((reader) =>
+      reader.until(() => changesOf(reader).length === 50).then(() => servedAt.push(turns)),
+    )
+    for (; servedAt.length < readers.length; turns++) await turn()
+    await Promise.all(reading)
+    for (const [n, at] of servedAt.slice(1).entries())
+      expect(at - (servedAt[n] ?? 0)).toBeGreaterThanOrEqual(8)
   })
 
   it('does not end a watcher whose outbox it would overflow, nor take its position back', async () => {

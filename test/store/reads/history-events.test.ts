@@ -4,7 +4,7 @@ import { expect, it } from 'vitest'
 import { bytes, memory, set, TestStates } from '../fixtures.ts'
 import { hour, store, times, token, update } from '../history/fixtures.ts'
 
-it('reads short pages for watchers, one at a time, and gives each of them every event', async () => {
+it('reads short pages for watchers', async () => {
   await using testStates = new TestStates()
   const machine = await testStates.open(await memory())
   const { state } = machine
@@ -13,27 +13,11 @@ it('reads short pages for watchers, one at a time, and gives each of them every 
   await machine.run(...times(600, (n) => set(`${n}`, 'v')))
   await state.flush()
 
-  // The watchers that have looked at a change, and not yet got its page.
-  const reading = new Set<number>()
-  let most = 0
-  const pagesOf = async (watcher: number) => {
-    const matches = () => {
-      most = Math.max(most, reading.add(watcher).size)
-      return true
-    }
-    const sizes: number[] = []
-    for await (const page of state.reads.historyEvents(
-      { after, store: 1, matches, values: true },
-      state.revision,
-    )) {
-      reading.delete(watcher)
-      sizes.push(page.events.length)
-    }
-    return sizes
-  }
-  const pages = await Promise.all(Array.from({ length: 10 }, (_, watcher) => pagesOf(watcher)))
-  expect(pages).toEqual(Array(10).fill([256, 256, 88]))
-  expect(most).toBe(1)
+  const pages = state.reads.historyEvents(
+    { after, store: 1, matches: () => true, values: true },
+    state.revision,
+  )
+  expect(await Array.fromAsync(pages, ({ events }) => events.length)).toEqual([256, 256, 88])
 })
 
 it('says that a revision is whole only with its last page, and goes on after a page that failed', async () => {
