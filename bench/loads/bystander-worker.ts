@@ -40,7 +40,6 @@ async function measure(): Promise<Waits> {
   const [written, read, listing] = await Promise.all([
     longest(write, 10),
     longest((url) => send(`${url}/key`), 10),
-    // Each listing causes a batch.
     longest(send, 100),
   ])
   return { write: written, read, listing }

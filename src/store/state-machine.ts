@@ -159,7 +159,7 @@ export class StateMachine {
       reading: <T>(read: () => Promise<T>) => this.#guard.usable(read),
     }
     const freeze = () => this.#copies.freeze()
-    const ranges = new RangeReads({ ...sources, tokens, expiries: applied.changes.expiries, freeze })
+    const ranges = new RangeReads({ ...sources, applied, tokens, expiries: applied.changes.expiries, freeze })
     this.reads = readsOf({ ...sources, audit, ranges, checkUsable: () => this.#guard.checkUsable() })
     this.catalog = new Catalog(applied)
     const overlayShare = () => ledger.overlay.bytes / this.#applier.overlayBound

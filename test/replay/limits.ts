@@ -85,6 +85,7 @@ const thresholdChoices: Choices<Thresholds> = {
   warmReadKeys: few,
   eagerValueBytes: bytes,
   tombstoneSurvivors: [0, 1, 3, 1000],
+  listedUnwritten: [0, ...few],
   changedAhead: [0, 2, 8, 1000, 1000],
   pieceRecords: few,
   cachedRows: few,

@@ -345,12 +345,12 @@ describe('a failing write', () => {
     expect(testStates.failures.map(({ type }) => type)).toEqual(['damaged'])
   })
 
-  it('ends a listing that waits for it, and an apply that waits for buffer space', async () => {
+  it('ends a stream of keys that waits for it, and an apply that waits for buffer space', async () => {
     const level = await memory()
     const { state } = await testStates.open(level, { overlayBytes: 10_000, flushEveryMs: 60_000 })
     level.failWrite(1, 'EIO')
     await state.apply(log(1))
-    const listing = state.reads.list({ store: 'default', limit: 1, maxBytes: 1 })
+    const listing = state.reads.openRead([{ store: 'default' }], { limit: 1, maxBytes: 1 })
     const applying = state.apply(log(40).slice(1))
     await expect(listing).rejects.toThrow('Input/output error')
     await expect(applying).rejects.toThrow('Input/output error')

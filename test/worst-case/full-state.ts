@@ -235,9 +235,12 @@ export class FullState {
     })
   }
 
-  /** By a listing, which waits until everything is in LevelDB. */
+  /** By a stream of keys, which waits until everything is in LevelDB. */
   async revision(): Promise<number> {
-    return (await this.node.json<{ revision: number }>('GET /v1/stores/default/keys?limit=1')).revision
+    const headers = { accept: 'application/x-ndjson' }
+    const response = await this.node.open('GET /v1/stores/default/keys?prefix=none/', { headers })
+    await response.toArray()
+    return Number(response.headers['trivet-revision'])
   }
 
   newName(): string {

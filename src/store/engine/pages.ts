@@ -82,10 +82,10 @@ export async function* storedWithin(
 
 /** Reads several ranges like one, in the order of `options`. */
 export function iteratorOver(
-  rows: { iterator(range: RowRange): Pick<RowIterator, 'nextv' | 'close'> },
+  rows: Iterated,
   ranges: readonly RecordRange[],
   options: RowRange,
-): Pick<RowIterator, 'nextv' | 'close'> {
+): ReturnType<Iterated['iterator']> {
   const left = options.reverse === true ? [...ranges] : ranges.toReversed()
   const open = (range = left.pop()) => range && rows.iterator({ ...range, ...options })
   let iterator = open()
@@ -99,6 +99,55 @@ export function iteratorOver(
       return []
     },
     close: async () => iterator?.close(),
+  }
+}
+
+/** Rows that can be read in ranges. */
+export type Iterated = { iterator(range: RowRange): Pick<RowIterator, 'nextv' | 'close'> }
+
+/**
+ * The rows of LevelDB in a range, together with those that wait for a batch. Make and use it within one turn of the lock. Undefined if more
+ * than `max` rows wait, or one whose value is on the disk.
+ */
+export function withUnwritten(
+  { level, overlay }: RowSource,
+  { gte, lt }: RecordRange,
+  max: number,
+): Iterated | undefined {
+  let count = 0
+  const waiting = overlay.within(rowName(gte), rowName(lt), () => ++count <= max)
+  if (count > max || waiting.some((row) => row instanceof DeferredRow)) return undefined
+  const before = (end: Uint8Array) => countWhile(waiting, ({ key }) => Buffer.compare(key, end) < 0)
+  return {
+    iterator: (range) => {
+      const some = waiting.slice(before(range.gte ?? gte), before(range.lt ?? lt))
+      return some.length === 0 ? level.iterator(range) : mergingIterator(level, range, some)
+    },
+  }
+}
+
+/** `waiting` are sorted by key. `nextv` may return all of them besides what it is asked for. */
+function mergingIterator(
+  level: Rows,
+  range: RowRange,
+  waiting: readonly Row[],
+): ReturnType<Iterated['iterator']> {
+  const { follows = () => true, reverse = false } = range
+  const names = new Set(waiting.map(({ key }) => rowName(asBuffer(key))))
+  const stored = level.iterator({
+    ...range,
+    follows: (key, pointer) => !names.has(rowName(asBuffer(key))) && follows(key, pointer),
+  })
+  const merge = new Merge(reverse ? waiting.toReversed() : waiting, reverse ? -1 : 1)
+  return {
+    async nextv(size) {
+      for (;;) {
+        const page = await stored.nextv(size)
+        const rows = page.length === 0 ? merge.rest() : merge.upToEndOf(page)
+        if (rows.length > 0 || page.length === 0) return rows.map(({ key, value }) => [key, value])
+      }
+    },
+    close: () => stored.close(),
   }
 }
 
@@ -125,25 +174,44 @@ async function* merged(
   stored: AsyncIterable<StoredRows>,
 ): AsyncGenerator<readonly RangeRow[], void> {
   // A batch that ends between two pages brings LevelDB only rows that are in this list.
-  const waiting = overlay.within(rowName(gte), rowName(lt))
-  let at = 0
-  for await (const page of stored) {
+  const merge = new Merge(overlay.within(rowName(gte), rowName(lt)), 1)
+  for await (const page of stored) yield merge.upToEndOf(page)
+  yield merge.rest()
+}
+
+/** Merges waiting rows into pages of LevelDB. Both come in the order of their keys, or with `direction` -1 in reverse. */
+class Merge {
+  readonly #waiting: readonly Row[]
+  readonly #direction: 1 | -1
+  #at = 0
+
+  constructor(waiting: readonly Row[], direction: 1 | -1) {
+    this.#waiting = waiting
+    this.#direction = direction
+  }
+
+  upToEndOf(page: StoredRows): RangeRow[] {
     const rows: RangeRow[] = []
     for (const [bytes, value] of page) {
       const key = asBuffer(bytes)
       let isNewest = true
-      for (let next = waiting[at]; next !== undefined; next = waiting[at]) {
-        const order = Buffer.compare(next.key, key)
+      for (let next = this.#waiting[this.#at]; next !== undefined; next = this.#waiting[++this.#at]) {
+        const order = this.#direction * Buffer.compare(next.key, key)
         if (order > 0) break
-        at += 1
         isNewest = order < 0
         rows.push(...existing(next))
       }
       if (isNewest) rows.push({ key, value })
     }
-    yield rows
+    return rows
   }
-  yield waiting.slice(at).flatMap(existing)
+
+  /** The waiting rows after the last page, once. */
+  rest(): RangeRow[] {
+    const rest = this.#waiting.slice(this.#at)
+    this.#at = this.#waiting.length
+    return rest.flatMap(existing)
+  }
 }
 
 function existing(row: Row): readonly RangeRow[] {

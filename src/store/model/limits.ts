@@ -104,6 +104,8 @@ export const defaultThresholds = {
   eagerValueBytes: 64 * 1024,
   /** A scan jumps over the ranges of a tombstone while it knows all other rows in them, and they are no more than this. */
   tombstoneSurvivors: 1000,
+  /** A listing merges up to so many rows that wait for a batch. With more it waits for that batch. */
+  listedUnwritten: 1000,
   /** What was read ahead for a range delete is dropped when more of its records change before the command comes. */
   changedAhead: 10_000,
   /** A command changes so many records between two chances to pause. */

@@ -1,8 +1,7 @@
 // Reads one page of a store's keys, as of one moment.
 
 import { asBuffer } from '../../runtime/bytes.ts'
-import type { RowIterator, RowRange } from '../engine/level.ts'
-import { iteratorOver } from '../engine/pages.ts'
+import { type Iterated, iteratorOver } from '../engine/pages.ts'
 import { commonPrefix } from '../model/delimiters.ts'
 import { isExpired } from '../model/expiry.ts'
 import type { KeyPrefix } from '../model/namespaces.ts'
@@ -54,7 +53,7 @@ type Page = { readonly items: LimitedItem[]; readonly more: boolean; readonly is
  * aborted, throws its reason between two reads.
  */
 export async function readPage(
-  rows: { iterator(range: RowRange): Pick<RowIterator, 'nextv' | 'close'> },
+  rows: Iterated,
   part: KeyPrefix,
   query: PageQuery,
   signal: AbortSignal | undefined,
@@ -168,7 +167,7 @@ export function itemOf({ prefix }: Pick<KeyPrefix, 'prefix'>, rowKey: Uint8Array
 }
 
 /** The range that satisfies all bounds of the query. */
-function rowRange({ store, prefix: within }: KeyPrefix, query: ListQuery) {
+export function rowRange({ store, prefix: within }: KeyPrefix, query: ListQuery) {
   const { prefix, start, end, after, reverse } = query
   const row = (key: Uint8Array) => recordKey(store, Buffer.concat([within, key]))
   const withPrefix = (bytes: Uint8Array) => recordsWith(store, Buffer.concat([within, bytes]))

@@ -3,8 +3,10 @@
 import { TrivetError } from '../../protocol/errors.ts'
 import { orAborted } from '../../runtime/abort.ts'
 import { TimeSlice } from '../../runtime/time-slice.ts'
+import type { AppliedState } from '../apply/apply.ts'
 import type { ReadRow, Rows } from '../engine/level.ts'
 import type { Row } from '../engine/overlay.ts'
+import { type Iterated, withUnwritten } from '../engine/pages.ts'
 import { Semaphore } from '../engine/read-write-lock.ts'
 import { expiryCutoff, type NextExpiry } from '../model/expiry.ts'
 import { type KeyPrefix, nameOf } from '../model/namespaces.ts'
@@ -29,11 +31,12 @@ import { readMeta } from '../snapshots/verify.ts'
 import type { TokenTable } from '../tables/tokens.ts'
 import { readTombstones } from '../tables/tombstones.ts'
 import { type KeyReadsOptions, partOf } from './key-reads.ts'
-import { readPage } from './list.ts'
+import { readPage, rowRange } from './list.ts'
 
 type RangeReadsOptions = KeyReadsOptions & {
   readonly tokens: TokenTable
   readonly expiries: NextExpiry
+  readonly applied: Pick<AppliedState, 'revision' | 'thresholds' | 'changes'>
   /** Resolves when everything applied so far is in LevelDB. */
   readonly flush: () => Promise<void>
   /** Returns a frozen copy of the rows in LevelDB. */
@@ -42,7 +45,9 @@ type RangeReadsOptions = KeyReadsOptions & {
 
 type ListOptions = { readonly signal?: AbortSignal | undefined }
 
-/** The revision of a state in LevelDB, and what decides which of its rows count. */
+type PageLimits = { readonly maxSeeks?: number; readonly maxHidden?: number }
+
+/** The revision of a state, and what decides which of its rows count. */
 type Moment = {
   readonly revision: number
   readonly expiryCutoff: number
@@ -77,9 +82,7 @@ export class RangeReads {
     const reading = this.#readingPage
     const part = partOf(this.#options.stores, query.store)
     if (part === undefined) throw noSuchStore(query.store)
-    await orAborted(flush(), signal)
-    const read = async (rows: Rows, limits: { readonly maxSeeks?: number; readonly maxHidden?: number }) => {
-      const { revision, ...moment } = await this.#momentOf(rows)
+    const readAt = async (rows: Iterated, { revision, ...moment }: Moment, limits: PageLimits) => {
       const { isCut, ...page } = await readPage(rows, part, { ...query, ...limits, ...moment }, signal)
       this.#checkStoreExists(query.store, part)
       return {
@@ -88,9 +91,19 @@ export class RangeReads {
         page: { ...page, revision } as ListPage<ItemFor<Query>>,
       }
     }
-    const { isCut, hasTombstones, page } = await reading(() =>
-      level.lock.read(() => read(level, { maxHidden })),
-    )
+    const read = async (rows: Rows, limits: PageLimits) => readAt(rows, await this.#momentOf(rows), limits)
+    const inTurn = <Read>(run: () => Promise<Read>) => reading(() => level.lock.read(run))
+    // The next batch may be far away, behind the large command of another store.
+    const present = await inTurn(async () => {
+      const { applied, tombstones, expiryCutoff } = this.#options
+      if (applied.changes.isChanging(part.store)) return undefined
+      const rows = withUnwritten(this.#options, rowRange(part, query), applied.thresholds.listedUnwritten)
+      return (
+        rows && readAt(rows, this.#moment(applied.revision, expiryCutoff(), tombstones.all), { maxHidden })
+      )
+    })
+    if (present === undefined || present.isCut) await orAborted(flush(), signal)
+    const { isCut, hasTombstones, page } = present ?? (await inTurn(() => read(level, { maxHidden })))
     if (isCut !== true) return page
     // Many large prefixes or hidden rows take longer than a batch may wait.
     const readCopy = async () => {
@@ -101,9 +114,7 @@ export class RangeReads {
       } catch (error) {
         if (!(error instanceof TrivetError) || error.code !== 'storage-full') throw error
         // A caller continues after the last item, so the page must have one.
-        return page.items.length > 0
-          ? page
-          : (await reading(() => level.lock.read(() => read(level, {})))).page
+        return page.items.length > 0 ? page : (await inTurn(() => read(level, {}))).page
       }
       return (await reading(() => read(copy.rows, { maxSeeks: query.limit })).finally(copy.close)).page
     }
@@ -113,12 +124,16 @@ export class RangeReads {
   async #momentOf(rows: Rows): Promise<Moment> {
     const meta = await readMeta(rows)
     const tombstones = await readTombstones(rows, meta, this.#options.tombstones.all)
-    return {
-      revision: meta.revision,
-      expiryCutoff: expiryCutoff({ version: meta.commandVersion, logTime: meta.time }),
+    return this.#moment(
+      meta.revision,
+      expiryCutoff({ version: meta.commandVersion, logTime: meta.time }),
       tombstones,
-      partsToRead: (range) => this.#options.tombstones.partsToRead(range, tombstones),
-    }
+    )
+  }
+
+  #moment(revision: number, expiryCutoff: number, tombstones: readonly Tombstone[]): Moment {
+    const partsToRead = (range: RecordRange) => this.#options.tombstones.partsToRead(range, tombstones)
+    return { revision, expiryCutoff, tombstones, partsToRead }
   }
 
   /** Reads a single page at once and keeps it in memory. For more than a page it makes a frozen copy of the state. */

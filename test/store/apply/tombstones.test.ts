@@ -98,6 +98,7 @@ describe('a tombstone', () => {
     expect(await machine.text('r/49', store)).toBeUndefined()
     expect(state.catalog.store(store)).toMatchObject({ keys: 1, bytes: 6 })
     expect((await state.reads.list({ store, ...size })).items).toHaveLength(1)
+    await state.flush()
     expect([await rowsIn('records', level), state.digest.index]).toEqual([51, 2])
     expect(await collectAll(machine)).toBe(3)
     expect([await rowsIn('records', level), await rowsIn('tombstones', level)]).toEqual([1, 0])

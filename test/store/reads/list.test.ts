@@ -42,8 +42,10 @@ it('lists each key or its shortest prefix that ends in a delimiter, in pages and
   const compare = (left: string, right: string) => Buffer.compare(bytes(left), bytes(right))
   const keys = [...new Set(await fc.sample(text(6, 1), { seed: 1, numRuns: 250 }))].sort(compare)
   await using testStates = new TestStates()
-  const machine = await testStates.open(new MemoryState())
-  await machine.run(...keys.map((key) => set(key, 'v')))
+  const machine = await testStates.open(new MemoryState(), { flushEveryMs: 3_600_000 })
+  await machine.run(...keys.filter((_, n) => n % 3 > 0).map((key) => set(key, 'v')))
+  await machine.state.flush()
+  await machine.run(...keys.filter((_, n) => n % 3 < 2).map((key) => set(key, 'w')))
   const queries = fc.record({
     prefix: text(2),
     start: text(3),
@@ -108,6 +110,7 @@ it('reads the same number of rows however many keys lie below the level', async 
     [10, 400],
   ] as const) {
     await machine.run(...fill(5, from, to))
+    await machine.state.flush()
     for (const reverse of [false, true]) {
       count = 0
       expect(await allPages(machine.state, { ...level, reverse })).toHaveLength(5)

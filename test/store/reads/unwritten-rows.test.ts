@@ -1,0 +1,99 @@
+// A listing merges the rows that wait for a batch, so that it does not wait for the large command of another store (rule 22).
+
+import { setImmediate as turn } from 'node:timers/promises'
+import { expect, it } from 'vitest'
+import { realClock } from '../../../src/runtime/clock.ts'
+import { openLevel } from '../../../src/store/apply/open.ts'
+import { defaultThresholds, formatLimits } from '../../../src/store/model/limits.ts'
+import type { Command } from '../../../src/store/model/types.ts'
+import { Random } from '../../../src/testing/simulator/random.ts'
+import { bytes, del, founding, memory, set, TestStates, tokens } from '../fixtures.ts'
+import { transaction } from '../logs.ts'
+
+const token = tokens.admin.hash
+const store = 'default'
+const all = { store, limit: 10_000, maxBytes: 1_000_000 }
+const noBatches = { flushEveryMs: 3_600_000, founding: { ...founding, commandVersion: 9 } }
+
+const sets = (count: number, value: string): Command => ({
+  ...transaction(
+    [],
+    Array.from({ length: count }, (_, n) => ({
+      type: 'set',
+      store,
+      key: bytes(`k${n}`),
+      value: bytes(value),
+      contentType: 'text/plain',
+    })),
+  ),
+  token,
+})
+
+it.each([1, 2, 3])('lists the same pages before and after a batch, with seed %i', async (seed) => {
+  await using testStates = new TestStates()
+  const random = new Random(seed)
+  const level = await openLevel(await testStates.directory(), { largeBytes: 200, fullBytes: 1_000_000 })
+  const machine = await testStates.open(level, {
+    ...noBatches,
+    limits: { ...formatLimits, smallRangeKeys: 2 },
+  })
+  const { state } = machine
+  machine.understood = 9
+  const text = (length: number) => Array.from({ length }, () => 'ab/'[random.below(3)]).join('')
+  const command = (): Command => {
+    const key = text(1 + random.below(3))
+    if (random.happens(0.03)) return { type: 'deleteRange', token, store, prefix: bytes(text(2)) }
+    if (random.happens(0.1)) return { type: 'collectRange' }
+    if (random.happens(0.3)) return del(key)
+    const ttl = random.happens(0.2) ? 1 + random.below(30) : undefined
+    return { ...set(key, text(random.happens(0.5) ? 3 : 400)), ...(ttl && { ttl }) }
+  }
+  for (let round = 0; round < 30; round++) {
+    for (let count = 1 + random.below(12); count > 0; count--) await machine.run(command())
+    const queries = Array.from({ length: 12 }, () => ({
+      store,
+      prefix: bytes(text(random.below(2))),
+      after: random.happens(0.3) ? bytes(text(2)) : undefined,
+      reverse: random.happens(0.5),
+      delimiters: random.happens(0.3) ? [bytes('/')] : undefined,
+      limit: 1 + random.below(30),
+      maxBytes: 1 + random.below(4000),
+      ...(random.happens(0.3) && { valueBytes: random.below(3) * 500 }),
+    }))
+    const pages = () => Promise.all(queries.map((query) => state.reads.list(query)))
+    const before = await pages()
+    expect(state.durableIndex).toBeLessThan(state.lastApplied)
+    await state.flush()
+    expect(before).toEqual(await pages())
+  }
+})
+
+it('waits for a batch if its range has too many rows to merge', async () => {
+  await using testStates = new TestStates()
+  const machine = await testStates.open(await memory(), noBatches)
+  const { state } = machine
+  await machine.run(sets(defaultThresholds.listedUnwritten, 'v'))
+  expect([(await state.reads.list(all)).items.length, state.durableIndex]).toEqual([1000, 0])
+  await machine.run(set('more', 'v'))
+  expect([(await state.reads.list({ ...all, prefix: bytes('m') })).items.length, state.durableIndex]).toEqual(
+    [1, 0],
+  )
+  expect([(await state.reads.list(all)).items.length, state.durableIndex]).toEqual([1001, 2])
+})
+
+it('sees all of a command that pauses or nothing, and in another store does not wait for it', async () => {
+  await using testStates = new TestStates()
+  let now = 0
+  const clock = { ...realClock, monotonic: () => (now += 10) }
+  const thresholds = { ...defaultThresholds, pieceRecords: 1 }
+  const machine = await testStates.open(await memory(), { ...noBatches, clock, thresholds })
+  const { state } = machine
+  await machine.run(sets(100, 'old'))
+  const running = machine.run(sets(100, 'new'))
+  while (state.isPublished) await turn()
+  const own = state.reads.list(all)
+  await state.reads.list({ ...all, store: 'sessions' })
+  expect(state.isPublished).toBe(false)
+  expect((await own).items.map(({ value }) => String(value))).toEqual(Array(100).fill('new'))
+  await running
+})
