@@ -172,6 +172,8 @@ class Comparison {
     const { member, written } = this.#compared
     const { state } = member
     const found = await resultOf(() => glances[written.glance](state))
+    // A listing may see a part of an entry. `listings.ts` checks those pages.
+    if (from < to && (written.glance === 'listing' || written.glance === 'last keys')) return
     const allowed = written.moments.slice(from, to + 1).map(({ glance }) => glance)
     // A restore replaces the store under a reader.
     const applied = written.moments.slice(from + 1, to + 1).flatMap((moment) => moment.applied)

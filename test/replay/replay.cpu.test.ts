@@ -1,4 +1,5 @@
 import { describe, expect, it } from 'vitest'
+import { listThroughout } from './listings.ts'
 import { replay } from './replay.ts'
 
 describe('a generated log', () => {
@@ -23,5 +24,14 @@ describe('a generated log', () => {
       /^a power cut within/,
     ])
       expect([...seen]).toContainEqual(expect.stringMatching(name))
+  })
+
+  it('is listed as of the revision that the page names, also within an entry (rule 22)', async () => {
+    let within = 0
+    for (let seed = 1; seed <= 30; seed++)
+      within += await listThroughout(seed).catch((cause: unknown) => {
+        throw new Error(`seed ${seed}`, { cause })
+      })
+    expect(within).toBeGreaterThan(100)
   })
 })

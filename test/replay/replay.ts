@@ -132,7 +132,7 @@ function withoutCorrections(command: Command, limits: Limits): Command {
   return command.type === 'rotateToken' ? del('none') : withoutSizesOfHistory(command, limits)
 }
 
-function drawCluster(random: Random, commandVersion: number, hasScenes: boolean): Cluster {
+export function drawCluster(random: Random, commandVersion: number, hasScenes: boolean): Cluster {
   const history = random.happens(0.65) ? { history: 60_000 } : {}
   const stores = ['default', 'other'].map((name) => ({ name, ...history }))
   const founded: Founding = { ...founding, stores, commandVersion }

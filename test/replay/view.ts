@@ -41,7 +41,7 @@ export async function resultOf(read: () => Promise<unknown>): Promise<string> {
   }
 }
 
-/** Reads that see the state after some entry, even while others are applied. */
+/** Reads that run while entries are applied. Only the listings may see a part of an entry. */
 export const glances = {
   listing: (state: StateMachine) => state.reads.list({ store: 'default', ...size }),
   'last keys': (state: StateMachine) =>
@@ -67,7 +67,7 @@ export async function viewOf(state: StateMachine, isExact: boolean): Promise<Vie
     ...state.catalog.stores().map(({ name }) => name),
     ...state.catalog.apps().map(({ id }) => ({ app: id, prefix: new Uint8Array() })),
   ]
-  // These come first, because a listing writes what waits in memory.
+  // These come first, because a backup writes what waits in memory.
   for (const store of stores) {
     await note(`the keys of ${textOf(store)}`, () => state.reads.getAll(store, keys))
     await note(`the heads of ${textOf(store)}`, () => state.reads.getAll(store, keys, { maxBytes: 0 }))
