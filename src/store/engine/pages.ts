@@ -126,7 +126,7 @@ export function withUnwritten(
   }
 }
 
-/** `waiting` are sorted by key. `nextv` may return all of them besides what it is asked for. */
+/** `waiting` are sorted by key. `nextv` may return as many rows more than it is asked for. */
 function mergingIterator(
   level: Rows,
   range: RowRange,
@@ -141,8 +141,9 @@ function mergingIterator(
   const merge = new Merge(reverse ? waiting.toReversed() : waiting, reverse ? -1 : 1)
   return {
     async nextv(size) {
-      for (;;) {
-        const page = await stored.nextv(size)
+      // Batches wait for these reads, and all rows of a short page may be deleted.
+      for (let count = size; ; count *= 2) {
+        const page = await stored.nextv(count)
         const rows = page.length === 0 ? merge.rest() : merge.upToEndOf(page)
         if (rows.length > 0 || page.length === 0) return rows.map(({ key, value }) => [key, value])
       }

@@ -92,7 +92,9 @@ export class RangeReads {
       }
     }
     const read = async (rows: Rows, limits: PageLimits) => readAt(rows, await this.#momentOf(rows), limits)
-    const inTurn = <Read>(run: () => Promise<Read>) => reading(() => level.lock.read(run))
+    // The guard is asked again after the wait, because a command that fails meanwhile may leave half of its rows in the overlay.
+    const inTurn = <Read>(run: () => Promise<Read>) =>
+      reading(() => level.lock.read(() => this.#options.reading(run)))
     // The next batch may be far away, behind the large command of another store.
     const present = await inTurn(async () => {
       const { applied, tombstones, expiryCutoff } = this.#options

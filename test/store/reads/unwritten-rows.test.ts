@@ -1,9 +1,10 @@
 // A listing merges the rows that wait for a batch, so that it does not wait for the large command of another store (rule 22).
 
 import { setImmediate as turn } from 'node:timers/promises'
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { realClock } from '../../../src/runtime/clock.ts'
 import { openLevel } from '../../../src/store/apply/open.ts'
+import { StoredValues } from '../../../src/store/apply/stored-values.ts'
 import { defaultThresholds, formatLimits } from '../../../src/store/model/limits.ts'
 import type { Command } from '../../../src/store/model/types.ts'
 import { Random } from '../../../src/testing/simulator/random.ts'
@@ -96,4 +97,51 @@ it('sees all of a command that pauses or nothing, and in another store does not 
   expect(state.isPublished).toBe(false)
   expect((await own).items.map(({ value }) => String(value))).toEqual(Array(100).fill('new'))
   await running
+})
+
+it('passes over rows that are deleted in memory with few reads, because batches wait for it', async () => {
+  await using testStates = new TestStates()
+  const level = await memory()
+  const machine = await testStates.open(level, noBatches)
+  await machine.run(sets(500, 'v'), set('last', 'v'))
+  await machine.state.flush()
+  await machine.run(...Array.from({ length: 500 }, (_, n) => del(`k${n}`)))
+  const opened = level.iterator()
+  await opened.close()
+  using reads = vi.spyOn(Object.getPrototypeOf(opened), 'nextv')
+  const { items } = await machine.state.reads.list({ ...all, limit: 1 })
+  expect(items.map(({ key }) => String(key))).toEqual(['last'])
+  expect(reads.mock.calls.length).toBeLessThan(12)
+})
+
+it('shows no half of a command that fails while the listing waits for its turn', async () => {
+  await using testStates = new TestStates()
+  const level = await memory()
+  const machine = await testStates.open(level, {
+    ...noBatches,
+    limits: { ...formatLimits, smallRangeKeys: 0 },
+  })
+  const { state } = machine
+  machine.understood = 9
+  await machine.run(set('hidden', 'v'), { type: 'deleteRange', token, store, prefix: bytes('h') })
+  const batch = Promise.withResolvers<void>()
+  void level.lock.write(() => batch.promise)
+  const listing = state.reads.list(all)
+  // The second write removes the hidden row first.
+  using _ = vi.spyOn(StoredValues.prototype, 'record').mockImplementation(() => {
+    throw new Error('Input/output error')
+  })
+  const step = ['a', 'hidden'].map(
+    (key) =>
+      ({
+        type: 'set',
+        key: bytes(key),
+        value: bytes('v'),
+        contentType: 'text/plain',
+        expires: undefined,
+      }) as const,
+  )
+  const effects = { type: 'effects', token, store, expected: [], steps: [step], reply: bytes('') } as const
+  await expect(machine.run(effects).finally(batch.resolve)).rejects.toThrow('Input/output error')
+  await expect(listing).rejects.toThrow('Input/output error')
 })
