@@ -15,7 +15,7 @@ import { teamOf } from '../../store/model/identity.ts'
 import { namespaceOf } from '../../store/model/namespaces.ts'
 import type { KeyRange, LimitedItem, Principal } from '../../store/model/types.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
-import { WatchLogGoneError } from '../../store/watch-log/watch-log-reader.ts'
+import { WatchLogGoneError, type WatchLogPage } from '../../store/watch-log/watch-log-reader.ts'
 import type { QueueLevel, WatchEnd, WatchEvent, WatchQuery, WatchStream } from '../node-api.ts'
 import { WaitingEvents } from './waiting-events.ts'
 import { type WatchedRange, WatchFilter } from './watch-filter.ts'
@@ -49,6 +49,9 @@ const sampledShare = 1 / 20
 /** After a page of the past, other work gets so many turns of the event loop, or so many milliseconds. Idle turns take no time. */
 const afterPage = { turns: 8, ms: 20 } as const
 
+/** A last page with fewer events gets only one turn, because after a failover all streams come back for such a page. */
+const fewEvents = 32
+
 /** A stream that is at most so many revisions behind is registered for new changes while it reads the rest of the watch log. */
 const nearRevisions = 10_000
 
@@ -66,6 +69,8 @@ const page = { limit: 1000, maxBytes: 1024 * 1024 } as const
 
 /** A paced stream sends so many bytes without announcing them. All watchers may do that at once. */
 const unannouncedBytes = 4096
+
+type Pages = AsyncIterable<WatchLogPage>
 
 /** Thrown within a stream to end it. */
 class StreamEnded extends Error {
@@ -437,11 +442,8 @@ export class WatchHub {
         )
       }
       try {
-        yield* this.#watchEvents(
-          watcher,
-          position,
-          isKept ? watchLog.pages(query) : state.reads.historyEvents(query, watchLog.through),
-        )
+        const pages = isKept ? watchLog.pages(query) : state.reads.historyEvents(query, watchLog.through)
+        yield* this.#watchEvents(watcher, position, this.#inTurns(watcher, pages, watchLog.through))
       } catch (error) {
         if (!(error instanceof TrivetError) || error.code !== 'compacted') throw error
         const { revision: lost = watchLog.since } = error
@@ -459,13 +461,13 @@ export class WatchHub {
   async *#watchEvents(
     watcher: Watcher,
     after: ChangePosition,
-    pages: ReturnType<Awaited<ReturnType<WatchedState['reads']['openWatchLog']>>['pages']>,
+    pages: Pages,
   ): AsyncGenerator<readonly WatchEvent[], void> {
     const until = this.#options.clock.monotonic() + readingMs
     let progressAt = this.#options.clock.monotonic() + progressMs
     let sent = after.revision
     yield* announcePage(watcher)
-    for await (const { events, through } of this.#inTurns(watcher, pages)) {
+    for await (const { events, through } of pages) {
       if (watcher.ended !== undefined) return
       const now = this.#options.clock.monotonic()
       if (now >= until) throw new StreamEnded({ type: 'lagged' })
@@ -482,23 +484,28 @@ export class WatchHub {
   }
 
   /** All streams together read one page at a time, because after a large revision they would fill every turn of the event loop. */
-  #inTurns<Page>(watcher: Watcher, pages: AsyncIterable<Page>): AsyncIterable<Page> {
+  #inTurns(watcher: Watcher, pages: Pages, last: number): Pages {
     const iterator = pages[Symbol.asyncIterator]()
     const end = async () => (await iterator.return?.()) ?? { done: true as const, value: undefined }
     const next = () => {
       const page = this.#nextPage.then(() => (watcher.ended === undefined ? iterator.next() : end()))
-      this.#nextPage = page.then(this.#letOthersRun, this.#letOthersRun)
+      // An end takes no turn. Otherwise the streams of clients that hang up after a silence and come back would make the queue endless.
+      this.#nextPage = page.then(
+        (step) => (step.done === true ? undefined : this.#letOthersRun(step.value, last)),
+        () => undefined,
+      )
       return page
     }
     return { [Symbol.asyncIterator]: () => ({ next, return: end }) }
   }
 
-  readonly #letOthersRun = async (): Promise<void> => {
+  async #letOthersRun({ events, through }: WatchLogPage, last: number): Promise<void> {
     const { clock } = this.#options
+    const max = through >= last && events.length < fewEvents ? 0 : afterPage.turns
     // The page is sent in the first turn.
     await clock.turn()
     const until = clock.monotonic() + afterPage.ms
-    for (let turns = 0; turns < afterPage.turns && clock.monotonic() < until; turns++) await clock.turn()
+    for (let turns = 0; turns < max && clock.monotonic() < until; turns++) await clock.turn()
   }
 }
 

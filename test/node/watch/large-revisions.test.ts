@@ -180,6 +180,54 @@ describe('a large revision', () => {
   )
 })
 
+describe('streams that read the past', () => {
+  async function turnsOf(work: Promise<unknown>): Promise<number> {
+    let [turns, isDone] = [0, false]
+    const end = () => {
+      isDone = true
+    }
+    for (work.then(end, end); !isDone; turns++) await turn()
+    await work
+    return turns
+  }
+
+  const resumed = (bed: WatchBed, signal?: AbortSignal) =>
+    bed.watch({ start: { type: 'after', position: { revision: 0 } } }, signal)
+
+  it('take few turns each if they have missed little', async () => {
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates)
+    await bed.machine.run(set('k', 'v'))
+    const readers = Array.from({ length: 50 }, () => resumed(bed))
+    expect(await turnsOf(Promise.all(readers.map((reader) => reader.upTo(1))))).toBeLessThan(50 * 3)
+  })
+
+  // Clients hang up after a silence and come back. If their old streams took turns, the queue would only grow.
+  it('do not wait for those whose clients have gone', async () => {
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates)
+    await bed.machine.run(...keysOf('k', 100).map((key) => set(key, 'v')))
+    await bed.machine.state.flush()
+    const gone = new AbortController()
+    for (let count = 0; count < 10; count++) void resumed(bed, gone.signal).until(() => false)
+    await turn()
+    gone.abort()
+    expect(await turnsOf(resumed(bed).upTo(100))).toBeLessThan(25)
+  })
+
+  it('go on beside one that stalls, and after one whose page has failed', async () => {
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates)
+    await bed.machine.run(set('k', 'v'))
+    await resumed(bed).read()
+    vi.spyOn(bed.level, 'iterator').mockImplementationOnce(() => {
+      throw new Error('No page')
+    })
+    await expect(resumed(bed).read()).rejects.toThrow('No page')
+    expect(changesOf(await resumed(bed).upTo(1))).toEqual(['set k v'])
+  })
+})
+
 it('checks only the watchers of a token or store that ends', async () => {
   await using testStates = new TestStates()
   const bed = await WatchBed.make(testStates)
