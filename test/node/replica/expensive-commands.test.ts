@@ -8,6 +8,7 @@ import { TrivetError } from '../../../src/protocol/errors.ts'
 import { encodeCommand } from '../../../src/store/commands/commands.ts'
 import type { Command, Namespace } from '../../../src/store/model/types.ts'
 import type { NameRange } from '../../../src/store/rows/tombstone.ts'
+import { Random } from '../../../src/testing/simulator/random.ts'
 import { bytes, set, tokens } from '../../store/fixtures.ts'
 import { transaction } from '../../store/logs.ts'
 
@@ -167,6 +168,29 @@ it('holds a command for a large batch long after an earlier one has timed out', 
   tick(1000)
   expect(names).toEqual(['later'])
 })
+
+it.each([1, 2, 3, 4, 5])(
+  'holds a client that retries for at most ten seconds, whenever large batches come, with seed %i',
+  async (seed) => {
+    const { machine, commands, add, answer, tick, names } = setUp()
+    const random = new Random(seed)
+    const maxPauseMs = 3000
+    let [since, retryAt] = [0, 0]
+    for (let now = 0; now < 300_000; now += 100, tick(100)) {
+      if (random.happens(machine.upkeep.isWritingLarge ? 0.01 : 0.2))
+        machine.upkeep.isWritingLarge = !machine.upkeep.isWritingLarge
+      if (names.length === 0 && commands.waiting === 0 && now >= retryAt) {
+        const deadline = now + 100 + random.below(5000)
+        retryAt = deadline + random.below(maxPauseMs)
+        void add('retry', range('few'), { deadline })
+      }
+      expect(now - since).toBeLessThanOrEqual(10_100 + maxPauseMs)
+      if (names.splice(0).length === 0) continue
+      await answer()
+      ;[since, retryAt] = [now, now]
+    }
+  },
+)
 
 it.each([
   ['ranges of a store with few keys', range('few'), 2],

@@ -1,0 +1,50 @@
+// The pointer of a touched value has the hash of its new row, so that the digest stays right if that row is replaced unread.
+
+import { expect, it } from 'vitest'
+import { openLevel } from '../../../src/store/apply/open.ts'
+import { featureVersions } from '../../../src/store/model/features.ts'
+import type { Command } from '../../../src/store/model/types.ts'
+import { hashRow } from '../../../src/store/rows/row-hash.ts'
+import { recordsWith } from '../../../src/store/rows/rows.ts'
+import { hashBehind } from '../../../src/store/values/value-pointer.ts'
+import { Random } from '../../../src/testing/simulator/random.ts'
+import { bytes, del, founding, set, TestStates, tokens } from '../fixtures.ts'
+
+const token = tokens.admin.hash
+const store = 'default'
+
+it.each([
+  { seed: 1, commandVersion: featureVersions.hashedPointers, history: {} },
+  { seed: 2, commandVersion: featureVersions.hashedPointers, history: { history: 60_000 } },
+  { seed: 3, commandVersion: featureVersions.hashedPointers - 1, history: { history: 60_000 } },
+])('has the right hash or none, by command version $commandVersion, with seed $seed', async (row) => {
+  await using testStates = new TestStates()
+  const { seed, commandVersion, history } = row
+  const random = new Random(seed)
+  const level = await openLevel(await testStates.directory(), { largeBytes: 600, fullBytes: 8000 })
+  const machine = await testStates.open(level, {
+    founding: { ...founding, stores: [{ name: store, ...history }], commandVersion },
+    overlayBytes: 1,
+  })
+  machine.understood = commandVersion
+  const command = (): Command => {
+    const key = `k${random.below(4)}`
+    if (random.happens(0.6))
+      return { type: 'touch', token, store, key: bytes(key), ttl: 9000 + random.below(1000), conditions: [] }
+    return random.happens(0.2) ? del(key) : set(key, Buffer.alloc(900, random.below(256)))
+  }
+  const range = recordsWith(machine.state.catalog.store(store)?.number ?? 0, bytes(''))
+  for (let round = 0; round < 25; round++) {
+    await machine.run(...Array.from({ length: 1 + random.below(4) }, command))
+    await machine.state.flush()
+    const [pointers, rows] = await level.lock.read(() =>
+      Promise.all([level.stored?.iterator(range).all(), level.iterator(range).all()]),
+    )
+    expect(pointers?.map(([, pointer]) => hashBehind(pointer))).toEqual(
+      rows.map(([key, value]) =>
+        commandVersion < featureVersions.hashedPointers ? undefined : [...hashRow(key, value)],
+      ),
+    )
+  }
+  await machine.state.recompute()
+})
