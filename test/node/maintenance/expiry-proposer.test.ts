@@ -2,6 +2,7 @@
 // (rule 23).
 
 import { createHash } from 'node:crypto'
+import { setImmediate as turn } from 'node:timers/promises'
 import { pino } from 'pino'
 import { describe, expect, it } from 'vitest'
 import { ExpiryProposer } from '../../../src/node/maintenance/expiry-proposer.ts'
@@ -59,7 +60,11 @@ async function setUp(testStates: TestStates, options = {}) {
   const machine = await testStates.open(await memory(), { flushEveryMs: 0, ...options })
   const replica = new Alone(machine)
   const [view, time, rests] = [{ maxLag: 0 }, { stepMs: 0 }, [] as number[]]
-  const sleep = async (ms: number) => void rests.push(ms)
+  const sleep = async (ms: number) => {
+    const { length } = replica.proposed
+    for (let turns = 0; turns < 50; turns++) await turn()
+    if (replica.proposed.length === length) rests.push(ms)
+  }
   const proposer = new ExpiryProposer({
     replica,
     view,

@@ -7,6 +7,7 @@ import { realClock } from '../../../src/runtime/clock.ts'
 import type { Command } from '../../../src/store/model/types.ts'
 import { Random } from '../../../src/testing/simulator/random.ts'
 import { bytes, set, TestStates, tokens } from '../../store/fixtures.ts'
+import { transaction } from '../../store/logs.ts'
 import { type Reader, told, WatchBed } from './watch-bed.ts'
 
 const admin = tokens.admin.hash
@@ -57,6 +58,19 @@ describe('a large revision', () => {
       }
     },
   )
+
+  it('tells followers how many changes it has, which the next small one does not', async () => {
+    await using testStates = new TestStates()
+    const { machine } = await WatchBed.make(testStates)
+    await machine.run(...keysOf('k', 3).map((key) => set(key, 'v')))
+    const counts: number[] = []
+    machine.state.follow({ changed: (_, expected) => counts.push(expected) })
+    const deletes = keysOf('k', 2).map(
+      (key) => ({ type: 'delete', store: 'default', key: bytes(key) }) as const,
+    )
+    await machine.run({ ...transaction([], deletes), token: admin }, set('after', 'v'))
+    expect(counts).toEqual([2, 0])
+  })
 
   it('is read one page at a time, with turns for other work in between', async () => {
     await using testStates = new TestStates()
@@ -181,12 +195,12 @@ describe('a large revision', () => {
 })
 
 describe('streams that read the past', () => {
-  async function turnsOf(work: Promise<unknown>): Promise<number> {
+  async function turnsOf(work: Promise<unknown>, inTurn = () => {}): Promise<number> {
     let [turns, isDone] = [0, false]
     const end = () => {
       isDone = true
     }
-    for (work.then(end, end); !isDone; turns++) await turn()
+    for (work.then(end, end); !isDone; turns++) await turn().then(inTurn)
     await work
     return turns
   }
@@ -200,6 +214,16 @@ describe('streams that read the past', () => {
     await bed.machine.run(set('k', 'v'))
     const readers = Array.from({ length: 50 }, () => resumed(bed))
     expect(await turnsOf(Promise.all(readers.map((reader) => reader.upTo(1))))).toBeLessThan(50 * 3)
+  })
+
+  it('rest for fewer turns if those are long', async () => {
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates)
+    await bed.machine.run(...keysOf('k', 100).map((key) => set(key, 'v')))
+    const reading = turnsOf(Promise.all(Array.from({ length: 10 }, () => resumed(bed).upTo(100))), () => {
+      bed.now += 20
+    })
+    expect(await reading).toBeLessThan(10 * 5)
   })
 
   // Clients hang up after a silence and come back. If their old streams took turns, the queue would only grow.

@@ -145,3 +145,54 @@ it('shows no half of a command that fails while the listing waits for its turn',
   await expect(machine.run(effects).finally(batch.resolve)).rejects.toThrow('Input/output error')
   await expect(listing).rejects.toThrow('Input/output error')
 })
+
+it('sees all of a command that pauses also in the last of its stores', async () => {
+  await using testStates = new TestStates()
+  let now = 0
+  const clock = { ...realClock, monotonic: () => (now += 10) }
+  const thresholds = { ...defaultThresholds, pieceRecords: 1 }
+  const machine = await testStates.open(await memory(), { ...noBatches, clock, thresholds })
+  const { state } = machine
+  const writes = [...Array(20).fill(store), 'sessions'].map(
+    (store, n) =>
+      ({ type: 'set', store, key: bytes(`k${n}`), value: bytes('v'), contentType: 'text/plain' }) as const,
+  )
+  const running = machine.run({ ...transaction([], writes), token })
+  while (state.isPublished) await turn()
+  expect((await state.reads.list({ ...all, store: 'sessions' })).items).toHaveLength(1)
+  await running
+})
+
+it('has the unwritten rows also in a page that goes on in a frozen copy', async () => {
+  await using testStates = new TestStates()
+  const machine = await testStates.open(await memory(), noBatches)
+  const folders = (count: number) => Array.from({ length: count }, (_, n) => `${100 + n}/`)
+  const keys = folders(70).flatMap((folder) => Array.from({ length: 20 }, (_, n) => `${folder}${n}`))
+  await machine.run(...keys.map((key) => set(key, 'v')))
+  await machine.state.flush()
+  await machine.run(set('170/0', 'v'))
+  const { items } = await machine.state.reads.list({ ...all, delimiters: [bytes('/')] })
+  expect(items.map(({ key }) => String(key))).toEqual(folders(71))
+  expect(machine.state.durableIndex).toBe(2)
+})
+
+it('waits for a batch if a renewed value of its range is on the disk', async () => {
+  await using testStates = new TestStates()
+  const machine = await testStates.open(await memory(), { ...noBatches, overlayBytes: 20_000 })
+  const { state } = machine
+  const keys = Array.from({ length: 30 }, (_, n) => `k${n}`)
+  await machine.run(...keys.map((key) => set(key, Buffer.alloc(1000))))
+  await state.flush()
+  const touches = keys.map(
+    (key): Command => ({ type: 'touch', token, store, key: bytes(key), ttl: 9000, conditions: [] }),
+  )
+  // No batch begins within an entry, so the listing begins before the one that the full overlay causes.
+  let listing: Promise<number> | undefined
+  state.follow({
+    changed: () => {
+      listing ??= state.reads.list(all).then(() => state.durableIndex)
+    },
+  })
+  await machine.run(...touches, set('k', 'v'), { type: 'deleteRange', token, store, prefix: bytes('none') })
+  expect(await listing).toBe(2)
+})
