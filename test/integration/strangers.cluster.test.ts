@@ -130,7 +130,9 @@ it.concurrent('founds no new cluster when two of three data directories are dele
   const put = await cluster.fetch('n1', '/v1/stores/default/keys/k', { method: 'PUT', body: 'kept' })
   expect(put.status).toBe(201)
   await eventually('n3 to have it', async () => ((await dumpOf(cluster, 'n3')).has('k') ? true : undefined))
-  await cluster.kill(...cluster.ids)
+  // Killed, n3 might have the write only in its log, and without a leader it would not learn that it is committed.
+  await cluster.stop('n3')
+  await cluster.kill('n1', 'n2')
   for (const wiped of ['n1', 'n2']) {
     // The key is put back, as an operator would: the configuration names it.
     const key = await readFile(join(cluster.node(wiped).data, 'peer.key'))
