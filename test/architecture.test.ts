@@ -223,13 +223,13 @@ describe('the source', () => {
   it('keeps each folder of the server within its budget of lines', () => {
     const budgets = {
       raft: 2925,
-      store: 27_010,
+      store: 27_025,
       node: 20_275,
-      service: 6580,
+      service: 6575,
       budget: 1065,
       threads: 1985,
-      api: 7670,
-      redis: 6670,
+      api: 7665,
+      redis: 6665,
     }
     const linesOf = (file: string) => readFileSync(join(source, file), 'utf8').split('\n').length - 1
     for (const [folder, budget] of Object.entries(budgets)) {

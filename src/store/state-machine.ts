@@ -160,7 +160,14 @@ export class StateMachine {
     }
     const freeze = () => this.#copies.freeze()
     const ranges = new RangeReads({ ...sources, applied, tokens, expiries: applied.changes.expiries, freeze })
-    this.reads = readsOf({ ...sources, audit, ranges, checkUsable: () => this.#guard.checkUsable() })
+    this.reads = readsOf({
+      ...sources,
+      audit,
+      ranges,
+      watchLog: this.#watchLog,
+      givingWay: this.#applier.givingWay,
+      checkUsable: () => this.#guard.checkUsable(),
+    })
     this.catalog = new Catalog(applied)
     const overlayShare = () => ledger.overlay.bytes / this.#applier.overlayBound
     this.upkeep = new Upkeep({

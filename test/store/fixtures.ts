@@ -4,6 +4,7 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Entry } from '../../src/raft/types.ts'
+import { type Clock, realClock } from '../../src/runtime/clock.ts'
 import { openLevel } from '../../src/store/apply/open.ts'
 import { encodeCommand } from '../../src/store/commands/commands.ts'
 import { encodeEntryData } from '../../src/store/commands/entry-data.ts'
@@ -224,6 +225,18 @@ export class Machine {
   async text(key: string, store = 'default'): Promise<string | undefined> {
     const item = await this.state.reads.get(store, bytes(key))
     return item === undefined ? undefined : Buffer.from(item.value).toString()
+  }
+}
+
+/** With this clock, long work pauses wherever it can. `holdNextPause` resolves at the next pause, with a function that ends it. */
+export function pausingClock(): { readonly clock: Clock; holdNextPause(): Promise<() => void> } {
+  let now = 0
+  const holders: ((goOn: () => void) => void)[] = []
+  const turn = () =>
+    holders.length > 0 ? new Promise<void>((goOn) => holders.pop()?.(goOn)) : realClock.turn()
+  return {
+    clock: { ...realClock, monotonic: () => (now += 10), turn },
+    holdNextPause: () => new Promise((resolve) => holders.push(resolve)),
   }
 }
 

@@ -5,7 +5,7 @@
 // change is missed, and none is delivered twice.
 //
 // A large revision is not handed to every watcher while it is applied, because all writes would wait for that. Its watchers fall behind, and
-// read it from the watch log like streams that come back.
+// read it from the watch log like streams that come back. Those readers wait while a command on many records is applied.
 
 import { TrivetError } from '../../protocol/errors.ts'
 import type { Clock } from '../../runtime/clock.ts'
@@ -25,7 +25,7 @@ import { Watcher } from './watcher.ts'
 /** The parts of a state machine that are used here. */
 export type WatchedState = Pick<StateMachine, 'revision' | 'isPublished' | 'follow'> & {
   readonly catalog: Pick<StateMachine['catalog'], 'token' | 'store'>
-  readonly reads: Pick<StateMachine['reads'], 'openWatchLog' | 'openRead' | 'historyEvents'>
+  readonly reads: Pick<StateMachine['reads'], 'openWatchLog' | 'openRead' | 'historyEvents' | 'givingWay'>
 }
 
 const defaults = {
@@ -48,6 +48,8 @@ const sampledShare = 1 / 20
 
 /** After a page of the past, other work gets so many turns of the event loop, or so many milliseconds. Idle turns take no time. */
 const afterPage = { turns: 8, ms: 20 } as const
+
+const streamsPerTurn = 64
 
 /** A last page with fewer events gets only one turn, because after a failover all streams come back for such a page. */
 const fewEvents = 32
@@ -97,6 +99,8 @@ export class WatchHub {
   #deliveries = 0
   /** Resolves when the next stream may read a page of the past. Never rejects. */
   #nextPage = Promise.resolve()
+  #woken = 0
+  #crowd = Promise.resolve()
   #state: WatchedState | undefined
   #unfollow: () => void = () => undefined
   #leaderSeen: number
@@ -338,6 +342,8 @@ export class WatchHub {
       yield* this.#toNow(watcher, state, watcher.query.start.type === 'snapshot' ? undefined : from)
       while (watcher.ended === undefined || watcher.waitingBytes > 0) {
         await watcher.ready()
+        if (watcher.behind !== undefined) await state.reads.givingWay()
+        await this.#inCrowd()
         if (watcher.waitingBytes === 0 && watcher.behind !== undefined)
           yield* this.#toNow(watcher, state, watcher.behind)
         const isPaced = watcher.query.isPaced === true
@@ -354,6 +360,12 @@ export class WatchHub {
       this.#group(watcher, 'delete')
       this.#index.remove(watcher)
     }
+  }
+
+  /** One change or one batch may wake thousands of streams. They go on in the same order, but only some in each turn of the event loop. */
+  #inCrowd(): Promise<void> {
+    if (++this.#woken % streamsPerTurn === 0) this.#crowd = this.#crowd.then(() => this.#options.clock.turn())
+    return this.#crowd
   }
 
   #group(watcher: Watcher, change: 'add' | 'delete'): void {
@@ -428,10 +440,12 @@ export class WatchHub {
     for (let isLive = false; (!isLive || watcher.behind !== undefined) && watcher.ended === undefined; ) {
       watcher.take()
       watcher.behind = undefined
-      isLive = state.revision - position.revision <= nearRevisions
+      // In the middle of a large revision it would only fall behind again.
+      isLive = state.isPublished && state.revision - position.revision <= nearRevisions
       if (isLive) this.#index.add(watcher)
       if (position.n === undefined && position.revision >= state.revision && state.isPublished) break
       const watchLog = await state.reads.openWatchLog(watcher.store)
+      await this.#inCrowd()
       const { revision, n } = position
       const isKept = n === undefined ? revision >= watchLog.since : revision > watchLog.since
       const query = queryOf(watcher, position)
@@ -488,7 +502,9 @@ export class WatchHub {
     const iterator = pages[Symbol.asyncIterator]()
     const end = async () => (await iterator.return?.()) ?? { done: true as const, value: undefined }
     const next = () => {
-      const page = this.#nextPage.then(() => (watcher.ended === undefined ? iterator.next() : end()))
+      const page = this.#nextPage
+        .then(() => this.#state?.reads.givingWay())
+        .then(() => (watcher.ended === undefined ? iterator.next() : end()))
       // An end takes no turn. Otherwise the streams of clients that hang up after a silence and come back would make the queue endless.
       this.#nextPage = page.then(
         (step) => (step.done === true ? undefined : this.#letOthersRun(step.value, last)),

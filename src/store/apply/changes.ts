@@ -18,11 +18,10 @@ import { encodeExpiry, keySizeOfRecord, storeOfRecord } from '../rows/rows.ts'
 import { hiding, isInAny, joined, namesOf } from '../rows/tombstone.ts'
 import { isOpen, type OpenStore } from '../tables/stores.ts'
 import type { ChangeFeed } from '../watch-log/change-feed.ts'
-import type { KeyList } from './key-list.ts'
 import { estimatedCost } from './legacy/range-deletes.ts'
 import type { FetchedRange, FetchedRows } from './record-fetch.ts'
 import type { ReadContext } from './steps.ts'
-import type { PreviousRecord, StoredValues } from './stored-values.ts'
+import type { PreviousRecord, RenewedRow, StoredValues } from './stored-values.ts'
 
 /** The change of one record by a command: `after` replaces `before`. Without `before`, a hidden row at its place is removed first. */
 export type Mutation = {
@@ -138,13 +137,10 @@ export class RecordChanges {
     })
     const stores = [...counts.keys(), ...ranges.map(({ store }) => store)]
     this.#changing = stores
-    feed.expected = mutations.length + sumOf(ranges, ({ keys }) => keys.length)
+    feed.expected = mutations.length + sumOf(ranges, ({ names }) => names.length)
     const isKept = stores.length > 0 && stores.every((store) => histories.keeps(store, revision))
-    if (isKept)
-      feed.watchLog.skipIfLarge(
-        revision,
-        sumOf(ranges, ({ keys }) => keys.keyBytes),
-      )
+    const keyBytes = sumOf(ranges, (range) => range.keyBytes)
+    if (isKept) feed.watchLog.skipIfLarge(revision, keyBytes)
     for (const range of ranges) yield* this.#publishRange(range)
     for (const [at, mutation] of mutations.entries()) {
       const hiddenBytes = mutation.before === undefined ? this.removeHidden(mutation.location) : 0
@@ -169,11 +165,11 @@ export class RecordChanges {
     if (ranges.length === 0) return undefined
     const { stores, tombstones, limits, thresholds, commandVersion, revision, logTime, expiryCutoff } =
       this.#state
-    for (const { store, keys, bytes } of ranges) stores.count(store, { keys: -keys.length, bytes: -bytes })
+    for (const { store, names, bytes } of ranges) stores.count(store, { keys: -names.length, bytes: -bytes })
     const stamp = { type: 'delete', revision, time: logTime, by: this.#state.feed.author } as const
     const tombstone = { stamp, expiryCutoff, ranges: joined(ranges.map(({ bounds }) => namesOf(bounds))) }
     const isLarge =
-      sumOf(ranges, ({ keys }) => keys.length) > limits.smallRangeKeys ||
+      sumOf(ranges, ({ names }) => names.length) > limits.smallRangeKeys ||
       sumOf(ranges, ({ bytes }) => bytes) > limits.smallRangeBytes
     if (!isLarge || !supports(commandVersion, 'tombstones') || tombstones.all.length >= limits.tombstones)
       return this.removeRows(ranges, tombstones.addForNow(tombstone))
@@ -186,12 +182,12 @@ export class RecordChanges {
   }
 
   /** Removes hidden rows in pieces. No reader notices that. */
-  *removeRows(lists: readonly { readonly keys: KeyList }[], onRemoved: () => void): Generator<void, void> {
+  *removeRows(lists: readonly Pick<FetchedRange, 'names'>[], onRemoved: () => void): Generator<void, void> {
     let count = 0
-    for (const { keys } of lists) {
-      for (const key of keys) {
-        const bytes = this.removeHidden({ key, name: rowName(key) })
-        this.#ledger.overlay.passThrough(rowName(key))
+    for (const { names } of lists) {
+      for (const name of names) {
+        const bytes = this.removeHidden({ key: Buffer.from(name, 'latin1'), name })
+        this.#ledger.overlay.passThrough(name)
         if (++count % this.#state.thresholds.pieceRecords === 0 || bytes > largeValueBytes) yield
       }
     }
@@ -223,12 +219,11 @@ export class RecordChanges {
     if (stamp !== undefined) this.#state.histories.keepOfRange(number, location.key, stamp, replaced)
   }
 
-  #takeBudgetForRange({ store, keys, historyCost }: DeletedRange): void {
+  #takeBudgetForRange({ store, names, keyBytes, historyCost }: DeletedRange): void {
     if (this.#state.histories.room === undefined || !keepsHistory(store)) return
-    const { keyBytes } = keys
     const cost = supports(this.#state.commandVersion, 'exactHistoryCost')
       ? historyCost
-      : estimatedCost(keys.length, { keyBytes, valueBytes: store.bytes - keyBytes })
+      : estimatedCost(names.length, { keyBytes, valueBytes: store.bytes - keyBytes })
     this.#state.histories.takeBudget(store, cost, this.#state.revision)
   }
 
@@ -246,12 +241,12 @@ export class RecordChanges {
     for (const [store, cost] of costs) this.#state.histories.takeBudget(store, cost, this.#state.revision)
   }
 
-  *#publishRange({ store, keys }: DeletedRange): Generator<void, void> {
+  *#publishRange({ store, names }: DeletedRange): Generator<void, void> {
     const { leases, feed, thresholds } = this.#state
     let count = 0
-    for (const key of keys) {
-      if (leases.total.keys > 0) leases.track(rowName(key), undefined)
-      feed.add(this.#changeOf('delete', store, key))
+    for (const name of names) {
+      if (leases.total.keys > 0) leases.track(name, undefined)
+      feed.add(this.#changeOf('delete', store, Buffer.from(name, 'latin1')))
       if (++count % thresholds.pieceRecords !== 0) continue
       feed.doneSoFar()
       yield
@@ -273,9 +268,10 @@ export class RecordChanges {
     this.#moveToWatchLog(mutation)
     leases.track(name, after)
     if (after !== undefined) tombstones.wrote(name)
-    const row = rowOf(mutation)
-    const replaced = this.#write(mutation, row, isKept)
-    if (rows?.has(name)) rows.set(name, row)
+    const renewed = before && after?.keepsValue ? this.#values.renewed(location, before, after) : undefined
+    const row = renewed?.rest ?? rowOf(mutation)
+    const replaced = this.#write(mutation, renewed ?? row, isKept)
+    if (rows?.has(name)) rows.set(name, renewed ? Buffer.concat([renewed.head, renewed.rest]) : row)
     if (store.dropped === true) this.#ledger.overlay.passThrough(name)
     if (!isChange) return
     const hasExpired = before !== undefined && isExpired(before, this.#state.expiryCutoff)
@@ -286,7 +282,7 @@ export class RecordChanges {
     change.before = replaced
     if (after !== undefined && row !== undefined) {
       const { contentType, expires } = after
-      const size = row.length - recordSize(contentType, 0)
+      const size = row.length - (renewed ? 0 : recordSize(contentType, 0))
       change.after = { row, size, contentType, expires, leased: after.lease !== undefined || undefined }
       change.leavesValue = after.createdRevision === after.revision || this.#leavesValues(store)
     }
@@ -327,19 +323,17 @@ export class RecordChanges {
   /** `row` is the new row of the record. With `isKept`, returns the previous record as the history of the store has taken it over. */
   #write(
     mutation: Omit<Mutation, 'store'>,
-    row: Buffer | undefined,
+    row: Uint8Array | RenewedRow | undefined,
     isKept: boolean,
   ): ReplacedRecord | undefined {
     const { location, before, after } = mutation
     const { key, name } = location
-    const deferred =
-      before && row && after?.keepsValue ? this.#values.renewed(location, row, before.revision) : undefined
     const old = isKept && before ? this.#values.replaced(location, before) : undefined
-    const hash = this.#ledger.replace(name, { key, value: row }, before?.row, deferred)
+    const hash = this.#ledger.replace(location, row, before?.row)
     this.#moveExpiry(key, before, after)
     if (before === undefined) return undefined
     const bytes = recordSize(before.contentType, before.size)
-    const freed = row === undefined ? key.length + bytes : bytes - row.length
+    const freed = row === undefined ? key.length + bytes : row instanceof Uint8Array ? bytes - row.length : 0
     if (freed > 0) this.deadRows.add(name, freed)
     return old && hash && this.#state.histories.keepRecord(storeOfRecord(key), key, before, old, hash)
   }

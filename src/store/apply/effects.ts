@@ -172,8 +172,8 @@ function* digestOf(
   if (range?.whole !== true) return undefined
   const hidden = typeof namespace === 'string' ? 0 : namespace.prefix.length
   const digest = new ListingDigest()
-  for (const key of range.keys) {
-    digest.add(keyOfRecord(key).subarray(hidden))
+  for (const name of range.names) {
+    digest.add(keyOfRecord(Buffer.from(name, 'latin1')).subarray(hidden))
     yield
   }
   return digest.finish()

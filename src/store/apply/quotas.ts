@@ -67,7 +67,7 @@ function refuseByStore(
   let bytes = 0
   for (const range of ranges) {
     if (range.store !== store) continue
-    keys -= range.keys.length
+    keys -= range.names.length
     bytes -= range.bytes
   }
   let onlyLocks = supports(readContext.commandVersion, 'lockAllowance')

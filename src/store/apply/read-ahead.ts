@@ -23,6 +23,7 @@ type ReadAheadOptions = {
   readonly readContext: ReadContext
   readonly guard: StateGuard
   readonly clock: Clock
+  readonly givingWay: () => Promise<void> | undefined
 }
 
 /** A record by its row name. Without a head it has changed since it was read, and may be gone. */
@@ -50,6 +51,8 @@ type Reading = {
   readonly ranges: readonly NameRange[]
   askedAt: number
   isTaken?: true
+  /** From then on apply waits for it, so it must not wait for apply. */
+  readonly taken: PromiseWithResolvers<void>
   /** The names of the rows in its ranges that may differ from what it has read. */
   readonly changed: Set<string>
   readonly unobserve: () => void
@@ -86,7 +89,8 @@ export class ReadAhead {
         this.#drop(reading)
     }
     const unobserve = overlay.observe(note)
-    const reading: Reading = { ranges, askedAt: clock.monotonic(), changed: new Set(), unobserve }
+    const taken = Promise.withResolvers<void>()
+    const reading: Reading = { ranges, askedAt: clock.monotonic(), taken, changed: new Set(), unobserve }
     this.#readings.add(reading)
     const unwritten = overlay.within(all[0]?.from ?? '', all.at(-1)?.to ?? '', (name) => contains(all, name))
     for (const { key } of unwritten) note(rowName(asBuffer(key)))
@@ -104,6 +108,7 @@ export class ReadAhead {
     )
     if (reading === undefined) return undefined
     reading.isTaken = true
+    reading.taken.resolve()
     const parts = await reading.parts
     if (parts === undefined || !this.#drop(reading)) return undefined
     const changed = [...reading.changed].sort().map((name) => new ListedRecord(name))
@@ -131,7 +136,7 @@ export class ReadAhead {
   }
 
   async #read(reading: Reading, onLarge: () => void): Promise<readonly Part[]> {
-    const { level, readContext, guard, clock } = this.#options
+    const { level, readContext, guard, clock, givingWay } = this.#options
     const { smallRangeKeys, rangeKeys, rangeKeyBytes } = readContext.limits
     const slice = new TimeSlice(clock)
     const parts: Part[] = []
@@ -157,6 +162,7 @@ export class ReadAhead {
             if (count++ === smallRangeKeys) this.#beginLarge(onLarge)
             if (slice.isOverAfter(key.length + value.length)) await slice.pause()
           }
+          await Promise.race([givingWay(), reading.taken.promise])
         }
         return true
       })

@@ -18,7 +18,6 @@ import { keySizeOfRecord } from '../rows/rows.ts'
 import { boundsOf, hides, hiding, joined, type NameRange, namesOf, without } from '../rows/tombstone.ts'
 import { isPointer } from '../values/value-pointer.ts'
 import type { WatchLog } from '../watch-log/watch-log.ts'
-import { KeyList } from './key-list.ts'
 import type { HeadsAhead, ReadAhead } from './read-ahead.ts'
 import type { ReadContext } from './steps.ts'
 import { checkedHeadOf, FetchedRecord, type PreviousRecord, type StoredValues } from './stored-values.ts'
@@ -43,17 +42,18 @@ export type FetchedRange = {
   readonly whole: boolean
   /** The records whose heads were kept. */
   readonly locations: readonly RowLocation[]
-  /** The row keys of the others. */
-  readonly keys: KeyList
-  /** The size of these keys and their values, and what their deletes would add to a history, in bytes. */
+  /** The row names of the others. */
+  readonly names: readonly string[]
+  /** The size of their keys, of their keys and values, and what their deletes would add to a history, in bytes. */
+  readonly keyBytes: number
   readonly bytes: number
   readonly historyCost: number
   /** The names of those that have expired, up to one more than `tombstoneSurvivors`. */
   readonly expired: readonly string[]
 }
 
-/** The row keys for one `collectRange`, and the name at which the next one begins; undefined if none is needed. */
-type HiddenRows = { readonly keys: KeyList; next: string | undefined }
+/** The row names for one `collectRange`, and the name at which the next one begins; undefined if none is needed. */
+type HiddenRows = { readonly names: string[]; next: string | undefined }
 
 /** The rows that the commands of a group need. `rows` is kept up to date while the commands are applied. */
 export type FetchedRows = {
@@ -226,7 +226,7 @@ export class RecordFetch {
 
   /**
    * Reads each range for its owner. All ranges share the limit, and none is read after one that exceeds it. An expired record counts,
-   * because it costs as much to read. Records for which `needsHead` holds are added to `records`. Of the others only the key is kept, under
+   * because it costs as much to read. Records for which `needsHead` holds are added to `records`. Of the others only the name is kept, under
    * the first range that has it, and only if the record has not expired.
    */
   async scan(
@@ -242,8 +242,8 @@ export class RecordFetch {
     const seen = joined(all.map(namesOf)).length < all.length ? new Set<string>() : undefined
     let { keys, keyBytes = Number.POSITIVE_INFINITY, bytes = Number.POSITIVE_INFINITY } = limit
     for (const [owner, bounds] of ranges) {
-      const expired: string[] = []
-      const range = { locations: [] as RowLocation[], keys: new KeyList(), bytes: 0, historyCost: 0 }
+      const [names, expired]: [string[], string[]] = [[], []]
+      const range = { locations: [] as RowLocation[], keyBytes: 0, bytes: 0, historyCost: 0 }
       const take: Visit = (location, head, row) => {
         const { name } = location
         const keySize = keySizeOfRecord(name)
@@ -259,14 +259,15 @@ export class RecordFetch {
           if (expired.length <= thresholds.tombstoneSurvivors) expired.push(name)
         } else if (seen?.has(name) !== true) {
           seen?.add(name)
-          range.keys.push(name)
+          names.push(name)
+          range.keyBytes += keySize
           range.bytes += keySize + head.size
           range.historyCost += costOfDelete(keySize, head)
         }
         return true
       }
       const whole = bounds === undefined || (await this.#eachVisible(source, bounds, take))
-      this.ranges.set(owner, { ...range, expired, bounds, whole })
+      this.ranges.set(owner, { ...range, names, expired, bounds, whole })
       if (!whole) return
     }
   }
@@ -287,12 +288,12 @@ export class RecordFetch {
       .filter(({ to }) => to > collectedTo)
       .map((range) => narrowed(boundsOf(range), start, undefined))
     const source = this.#narrowedTo(ranges)
-    const hidden: HiddenRows = { keys: new KeyList(), next: undefined }
+    const hidden: HiddenRows = { names: [], next: undefined }
     let { collectedKeys: rows, smallRangeBytes: bytes } = limits
     const take: Visit = ({ name }, head) => {
       if (rows <= 0 || bytes <= 0) hidden.next = name
       else if (hides(oldest, name, head)) {
-        hidden.keys.push(name)
+        hidden.names.push(name)
         bytes -= head.size
       }
       rows -= 1
@@ -309,26 +310,32 @@ export class RecordFetch {
   /** Like `#eachHead`, without hidden records. A command may name one range a thousand times, so it reads no long run of them twice. */
   async #eachVisible(source: RowSource, bounds: RecordRange, take: Visit): Promise<boolean> {
     const { tombstones } = this.#source.readContext
-    const runs = [...(this.#hiddenRuns ?? [])]
-    const parts =
-      this.#hiddenRuns === undefined
-        ? tombstones.partsToRead(bounds)
-        : without([namesOf(bounds)], runs).map(boundsOf)
-    let run = { from: '', rows: 0 }
-    const endRun = (to: string): void => {
-      if (run.rows >= minRunRows) runs.push({ from: run.from, to })
-      run = { from: '', rows: 0 }
+    const { from, to } = namesOf(bounds)
+    this.#hiddenRuns ??= tombstones.knownHidden()
+    const runs: NameRange[] = []
+    let lastVisible: string | undefined
+    // A seek to the next part counts as a long run.
+    let passed = -minRunRows
+    const endRun = (end: string): void => {
+      if (passed >= minRunRows)
+        runs.push({ from: lastVisible === undefined ? from : `${lastVisible}\0`, to: end })
+      lastVisible = end
+      passed = 0
     }
-    const whole = await this.#eachHead(source, parts, (location, head, row) => {
-      if (hiding(tombstones.all, location.name, head) === undefined) {
-        if (run.rows > 0) endRun(location.name)
-        return take(location, head, row)
-      }
-      if (run.rows++ === 0) run.from = location.name
-      return true
-    })
-    endRun(rowName(bounds.lt))
-    this.#hiddenRuns = joined(runs)
+    const visit: Visit = (location, head, row) => {
+      const isHidden = hiding(tombstones.all, location.name, head) !== undefined
+      if (isHidden) passed += 1
+      else endRun(location.name)
+      return isHidden || take(location, head, row)
+    }
+    let whole = true
+    for (const part of without([{ from, to }], this.#hiddenRuns)) {
+      passed += minRunRows
+      whole &&= await this.#eachHead(source, [boundsOf(part)], visit)
+    }
+    if (whole) endRun(to)
+    if (runs.length > 0) this.#hiddenRuns = joined(runs.concat(this.#hiddenRuns))
+    if (this.#slice.isOverAfter(this.#hiddenRuns.length)) await this.#slice.pause()
     return whole
   }
 

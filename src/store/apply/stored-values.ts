@@ -4,13 +4,16 @@
 // a renewed record needs its old value. LevelDB has both until the next batch, so that batch can read them one at a time.
 
 import { DeferredRow, minDeferredBytes } from '../engine/deferred-row.ts'
+import type { HashedDeferredRow } from '../engine/digest.ts'
 import type { StateLevel } from '../engine/level.ts'
 import type { Overlay, RowLocation } from '../engine/overlay.ts'
+import type { NewRecord } from '../model/operations.ts'
 import type { RecordHead } from '../rows/history-rows.ts'
 import {
   checkRecord,
   corrupt,
   encodeRecord,
+  encodeRecordHead,
   RecordView,
   readRecord,
   recordSize,
@@ -38,6 +41,9 @@ export type PreviousRecord = Omit<StoredRecord, 'value'> & {
   /** The row, or its hash in the digest. */
   readonly row: Uint8Array | RowHash
 }
+
+/** `head` and `rest` are the bytes of the row. */
+export type RenewedRow = HashedDeferredRow & { readonly head: Buffer; readonly rest: Uint8Array }
 
 /** What a touch can change. */
 type TouchedFields = Pick<StoredRecord, 'revision' | 'expires' | 'leased'>
@@ -143,20 +149,22 @@ export class StoredValues {
     return deferred(location.name, origin, { revision, expires, leased }, recordSize(contentType, size), hash)
   }
 
-  /**
-   * What waits in the overlay instead of `row`, which keeps the value of the present record. Undefined if `row` itself must wait.
-   * `presentRevision` is the revision of that record.
-   */
-  renewed(location: RowLocation, row: Uint8Array, presentRevision: number): DeferredRow | undefined {
-    if (this.fits(row.length)) return undefined
-    const { revision, expires, leased } = readRecord(row)
-    // Without a new revision no history takes over the row that waits, so `row` only takes its place.
-    if (revision === presentRevision && this.#options.overlay.unwritten(location.name) instanceof Uint8Array)
+  /** The row of `after`, which keeps the value of `before`, without a copy of that value. Undefined if the whole row must wait in the overlay. */
+  renewed(location: RowLocation, before: PreviousRecord, after: NewRecord): RenewedRow | undefined {
+    const { key, name } = location
+    const length = recordSize(before.contentType, before.size)
+    if (this.fits(length)) return undefined
+    // Without a new revision no history takes over the row that waits, so the new one only takes its place.
+    if (after.revision === before.revision && this.#options.overlay.unwritten(name) instanceof Uint8Array)
       return undefined
-    const origin = this.#originOf(location, presentRevision)
-    const renewed = deferred(location.name, origin, { revision, expires, leased }, row.length)
-    this.#origins.set(renewed, origin)
-    return renewed
+    // Reads the value once.
+    const record = { ...after }
+    const head = encodeRecordHead(key, record)
+    const { revision, expires, leased } = new RecordView(head)
+    const origin = this.#originOf(location, before.revision)
+    const row = deferred(name, origin, { revision, expires, leased }, length)
+    this.#origins.set(row, origin)
+    return { deferred: row, hash: hashRow(key, head, record.value), head, rest: record.value }
   }
 
   #originOf({ name }: RowLocation, revision: number): Origin {

@@ -194,7 +194,7 @@ class TransactionView {
     if (!range.whole)
       return { type: 'refused', code: 'range-too-large', limit: this.#context.state.limits.rangeKeys }
     const { store } = within
-    let deleted = range.keys.length
+    let deleted = range.names.length
     if (range.bounds !== undefined && deleted > 0) this.ranges.push({ ...range, store, bounds: range.bounds })
     for (const [at, location] of range.locations.entries()) {
       if (at % pieceKeys === pieceKeys - 1) yield

@@ -5,7 +5,9 @@ import { asBuffer } from '../../runtime/bytes.ts'
 import { rowName } from '../rows/record.ts'
 import { hashRow, hexOf, type RowHash } from '../rows/row-hash.ts'
 import type { DeferredRow } from './deferred-row.ts'
-import { Overlay, type Row } from './overlay.ts'
+import { Overlay, type Row, type RowLocation } from './overlay.ts'
+
+export type HashedDeferredRow = { readonly deferred: DeferredRow; readonly hash: RowHash }
 
 /** The sum of no rows. */
 export const emptySum = '0'.repeat(32)
@@ -67,19 +69,18 @@ export class Ledger {
 
   /**
    * Changes a row that was fetched. `before`: the previous value, or its hash. It is ignored if the overlay knows the previous version.
-   * `deferred` results in the same bytes as `row`, and waits in the overlay instead. Returns the hash of the previous row.
+   * Returns the hash of the previous row.
    */
   replace(
-    name: string,
-    row: Row,
+    { key, name }: RowLocation,
+    row: Uint8Array | HashedDeferredRow | undefined,
     before: Uint8Array | RowHash | undefined,
-    deferred?: DeferredRow,
   ): RowHash | undefined {
-    const { key, value } = row
-    const hash = value === undefined ? undefined : hashRow(key, value)
+    const isPlain = row === undefined || row instanceof Uint8Array
+    const hash = isPlain ? row && hashRow(key, row) : row.hash
     if (hash !== undefined) this.#sum.add(hash)
     const replacedBytes = before === undefined ? 0 : before instanceof Uint8Array ? before.length : undefined
-    const known = this.#overlay.put(name, deferred ?? value, hash, true, replacedBytes)
+    const known = this.#overlay.put(name, isPlain ? row : row.deferred, hash, true, replacedBytes)
     const old = known === undefined ? before && asHash(key, before) : known.hash
     if (old !== undefined) this.#sum.remove(old)
     return old

@@ -18,6 +18,8 @@ import {
 /** Every lookup uses these, because it does not pause. */
 const cursor = new BlockCursor()
 const spare = { stored: Buffer.allocUnsafeSlow(16 * 1024), content: Buffer.allocUnsafeSlow(16 * 1024) }
+/** The block in `spare`. Removals and watchers look keys up in their order, so they need it several times. */
+let last: { readonly table: TableLookup; readonly offset: number; readonly rows: Buffer } | undefined
 
 /** Opening a file costs more than reading a block. But an open file keeps its space after LevelDB has removed it, so none stays open for long. */
 const keptOpen = { files: 256, ms: 1000 } as const
@@ -28,6 +30,7 @@ let cancelClosing: (() => void) | undefined
 export function closeTables(): void {
   for (const file of openFiles.values()) closeSync(file)
   openFiles.clear()
+  last = undefined
   cancelClosing?.()
   cancelClosing = undefined
 }
@@ -56,7 +59,7 @@ export class TableLookup {
   find(key: Uint8Array, hash: number): { readonly value: Buffer | undefined } | undefined {
     if (!cursor.seek(this.#index, key)) return undefined
     const block = onlyHandle(cursor.value)
-    if (!this.#mayHave(block, hash) || !cursor.seek(this.#block(block, spare), key)) return undefined
+    if (!this.#mayHave(block, hash) || !cursor.seek(this.#rowsOf(block), key)) return undefined
     if (compareKeys(cursor.key, cursor.keySize, key) !== 0) return undefined
     return { value: cursor.isDeletion ? undefined : Buffer.from(cursor.value) }
   }
@@ -68,6 +71,14 @@ export class TableLookup {
       filters.readUInt32LE(filters.length - 5) + 4 * (offset >>> filters.readUInt8(filters.length - 1))
     const last = filters.readUInt32LE(at + 4) - 1
     return hasBits(filters, filters.readUInt32LE(at), last, filters.readUInt8(last), hash)
+  }
+
+  #rowsOf(block: BlockHandle): Buffer {
+    if (last?.table === this && last.offset === block.offset) return last.rows
+    // A read that fails has overwritten it too.
+    last = undefined
+    last = { table: this, offset: block.offset, rows: this.#block(block, spare) }
+    return last.rows
   }
 
   /** Checked, because a damaged block or filter would hide a row, and an older table would answer instead. */

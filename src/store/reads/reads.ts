@@ -1,6 +1,7 @@
 // The reads of keys, of their past and of the watch log. Each rejects once the state has failed or is being closed.
 
 import type { HistoryQuery, HistoryResults, LocalState } from '../model/types.ts'
+import type { WatchLog } from '../watch-log/watch-log.ts'
 import { openWatchLog, type WatchLogLoss, type WatchLogReader } from '../watch-log/watch-log-reader.ts'
 import { HistoryReads } from './history-reads.ts'
 import { KeyReads } from './key-reads.ts'
@@ -10,11 +11,15 @@ export type Reads = Pick<LocalState, 'get' | 'getAll' | 'list' | 'openRead' | 'r
   readonly historyEvents: HistoryReads['events']
   /** The watch log, up to everything applied so far. With `store` it begins where all values of that store are kept. */
   openWatchLog(store?: number): Promise<WatchLogReader>
+  /** See `EntryApplier.givingWay`. */
+  givingWay(): Promise<void> | undefined
 }
 
 type ReadsOptions = ConstructorParameters<typeof KeyReads>[0] &
   ConstructorParameters<typeof HistoryReads>[0] & {
     readonly ranges: RangeReads
+    readonly watchLog: Pick<WatchLog, 'durable'>
+    readonly givingWay: Reads['givingWay']
     /** Throws if nothing may be read any more. */
     readonly checkUsable: () => void
   }
@@ -48,10 +53,12 @@ export function readsOf(options: ReadsOptions): Reads {
       checkUsable()
       return (await history.read(query, options?.signal)) as HistoryResults[Query['type']]
     },
+    givingWay: options.givingWay,
     historyEvents: (query, through) => history.events(query, through),
     async openWatchLog(store) {
       await flush()
-      return reading(() => openWatchLog({ level, reading, loss, historyValues }, store))
+      checkUsable()
+      return openWatchLog({ level, reading, loss, historyValues }, options.watchLog.durable, store)
     },
   }
 }

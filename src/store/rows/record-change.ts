@@ -7,7 +7,7 @@ import { keyOfRecord } from './rows.ts'
 
 /** What a `set` wrote. The value is the last `size` bytes of `row`, which never changes. */
 type WrittenRecord = Pick<RecordHead, 'size' | 'contentType' | 'expires' | 'leased'> & {
-  readonly row: Buffer
+  readonly row: Uint8Array
 }
 
 export type RecordChange = StoredChange & {

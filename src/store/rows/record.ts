@@ -106,6 +106,13 @@ export function encodeRecord(
   return seal(rowKey, recordFormat, row)
 }
 
+/** The bytes that `encodeRecord` puts before the value. */
+export function encodeRecordHead(rowKey: Uint8Array, record: Parameters<typeof encodeRecord>[1]): Buffer {
+  const head = encodeRecord(rowKey, { ...record, value: new Uint8Array() })
+  putUint32(head, 1, crcOver(record.value, 0, record.value.length, head.readInt32BE(1)))
+  return head
+}
+
 /** Decodes a row. The value of the record is a view into it. Throws `StateDamagedError` if the row is not what was written. */
 export function decodeRecord(rowKey: Uint8Array, row: Uint8Array): StoredRecord {
   return readRecord(checkRecord(rowKey, row))

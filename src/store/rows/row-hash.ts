@@ -19,10 +19,11 @@ const isBigEndian = endianness() === 'BE'
 const lanes = new Int32Array(4)
 const lengthSize = 4
 
-/** Hashes key and value together. The hash also depends on where the key ends. */
-export function hashRow(key: Uint8Array, value: Uint8Array): RowHash {
+/** Hashes key and value together. The hash also depends on where the key ends. `rest` continues the value. */
+export function hashRow(key: Uint8Array, value: Uint8Array, rest?: Uint8Array): RowHash {
   begin(key.length)
-  return finish(fill(value, fill(key, lengthSize)), lengthSize + key.length + value.length)
+  const end = fill(value, fill(key, lengthSize))
+  return finish(rest ? fill(rest, end) : end, lengthSize + key.length + value.length + (rest?.length ?? 0))
 }
 
 function begin(keySize: number): void {

@@ -122,7 +122,7 @@ export class LeaseTable {
     if (before !== undefined) this.#detach(name, before)
     if (record?.lease === undefined) {
       if (old !== undefined)
-        this.#ledger.replace(rowName(old.key), { key: old.key, value: undefined }, old.value)
+        this.#ledger.replace({ key: old.key, name: rowName(old.key) }, undefined, old.value)
       return
     }
     const lease = this.#leases.get(record.lease)
@@ -130,7 +130,7 @@ export class LeaseTable {
     const attachment = { lease, revision: record.revision, size: record.value.length }
     this.#attach(name, attachment)
     const row = encodeLeasedKey({ ...attachment, name, lease: lease.id })
-    this.#ledger.replace(rowName(row.key), row, old?.value)
+    this.#ledger.replace({ key: row.key, name: rowName(row.key) }, row.value, old?.value)
   }
 
   /** Whether a lease expires at this time or before. */

@@ -13,6 +13,7 @@ import {
   encodeTombstone,
   isInAny,
   joined,
+  type NameRange,
   namesOf,
   overlapping,
   type Tombstone,
@@ -72,17 +73,22 @@ export class TombstoneTable {
     return overlapping(this.#all, range).some((tombstone) => !this.#survivors.has(tombstone))
   }
 
-  /** The parts of a range outside which all rows are hidden, in order. `among` are the tombstones of the state that is read. */
-  partsToRead(range: RecordRange, among = this.#all): readonly RecordRange[] {
-    const skipped = overlapping(among, range).flatMap((tombstone) => {
+  /** Ranges that have only rows which these tombstones hide, in order. */
+  knownHidden(among = this.#all): readonly NameRange[] {
+    const hidden = among.flatMap((tombstone) => {
       const names = this.#survivors.get(tombstone)?.names
       if (names === undefined) return []
       // The name after a name has a zero byte more.
       const kept = [...names].sort().map((from) => ({ from, to: `${from}\0` }))
       return without(tombstone.ranges, kept)
     })
-    if (skipped.length === 0) return [range]
-    return without([namesOf(range)], joined(skipped)).map(boundsOf)
+    return joined(hidden)
+  }
+
+  /** The parts of a range outside which all rows are hidden, in order. `among` are the tombstones of the state that is read. */
+  partsToRead(range: RecordRange, among = this.#all): readonly RecordRange[] {
+    const hidden = this.knownHidden(overlapping(among, range))
+    return hidden.length === 0 ? [range] : without([namesOf(range)], hidden).map(boundsOf)
   }
 
   /** For a command that removes its rows itself: hides them until it calls the returned function. No row is written. */

@@ -10,8 +10,8 @@ import { type GuardedRead, guarded } from '../engine/state-guard.ts'
 import { type ChangeEvent, type ChangePosition, isAfter } from '../model/change.ts'
 import { decodeRecord, StateDamagedError } from '../rows/record.ts'
 import { recordKey, watchLogTables } from '../rows/rows.ts'
-import { readMeta } from '../snapshots/verify.ts'
 import { isPointer, revisionBehind } from '../values/value-pointer.ts'
+import type { WatchLogEnds } from './watch-log.ts'
 import { decodeChunk, type KeptEvent, rangeOf, readHeader, replacedKey } from './watch-log-rows.ts'
 
 /** The events that are wanted. */
@@ -27,10 +27,7 @@ export type WatchLogQuery = {
 export type WatchLogPage = { readonly events: ChangeEvent[]; readonly through: number }
 
 /** The watch log up to one revision. */
-export type WatchLogReader = {
-  /** Every event after this revision, up to `through`, is kept. */
-  readonly since: number
-  readonly through: number
+export type WatchLogReader = WatchLogEnds & {
   /**
    * Events after a position. The position must not lie before `since`. A page may be empty if no event matches for long. Throws
    * `WatchLogGoneError` if events were removed before they were read, and `compacted` if the history of the store had a value and lost it.
@@ -67,22 +64,18 @@ export type WatchLogSource = {
   ) => Promise<readonly (Uint8Array | undefined)[]>
 }
 
-/** Rejects with `StateDamagedError` if rows are damaged. */
-export async function openWatchLog(source: WatchLogSource, store = 0): Promise<WatchLogReader> {
-  const { level, reading, loss } = source
-  return level.lock.read(async () => {
-    const { revision } = await readMeta(level)
-    const header = await readHeader(level)
-    return {
-      // Before the first batch, LevelDB still has the header from before it was opened (see `loadWatchLog`).
-      since:
-        header?.through === revision
-          ? Math.max(header.since, loss.through, loss.ofStores.get(store) ?? 0)
-          : revision,
-      through: revision,
-      pages: (query) => guarded(read(source, revision, query), reading),
-    }
-  })
+/** It reads nothing, because thousands of watchers may open it at once. */
+export function openWatchLog(
+  source: WatchLogSource,
+  { since, through }: WatchLogEnds,
+  store = 0,
+): WatchLogReader {
+  const { reading, loss } = source
+  return {
+    since: Math.max(since, loss.through, loss.ofStores.get(store) ?? 0),
+    through,
+    pages: (query) => guarded(read(source, through, query), reading),
+  }
 }
 
 /** Throws unless every event after this revision is still kept. Call it in the same turn in which events or values are read. */

@@ -100,13 +100,15 @@ export async function loadWatchLog(level: Rows, revision: number): Promise<Loade
   return { since, blocks, openedAt, bytes }
 }
 
+/** Every event after the revision `since`, up to `through`, is kept. */
+export type WatchLogEnds = { readonly since: number; readonly through: number }
+
 /** Adds what is applied, and removes what is old. */
 export class WatchLog {
   readonly #limits: WatchLogLimits
   /** Every event after this revision is kept. */
   #since: number
-  /** The value of `#since` in LevelDB. Everything up to here may be removed. */
-  #durableSince: number
+  #durable: WatchLogEnds
   /** Everything up to here has been removed. After a start it is removed again, in case an earlier process left some. */
   #clearedTo = -1
   /** Whether rows were removed since the last `takeCleared`. */
@@ -132,8 +134,8 @@ export class WatchLog {
   #revisionBytes = 0
   /** See `skipIfLarge`. */
   #skippedRevision = 0
-  /** The value of `#since` in the batch that is being written. */
-  #takenSince: number
+  /** The ends in the batch that is being written. */
+  #taken: WatchLogEnds
 
   constructor(
     loaded: LoadedWatchLog,
@@ -141,13 +143,18 @@ export class WatchLog {
   ) {
     this.#limits = limits
     this.#since = loaded.since
-    this.#takenSince = loaded.since
-    this.#durableSince = loaded.since
+    this.#taken = { since: loaded.since, through: revision }
+    this.#durable = this.#taken
     this.#blocks = [...loaded.blocks]
     this.#blockBytes = loaded.blocks.reduce((sum, { bytes }) => sum + bytes, 0)
     this.#openedAt = loaded.openedAt
     this.#openBytes = loaded.bytes
     this.#last = { revision, time }
+  }
+
+  /** The ends in LevelDB. Everything up to `since` may be removed. */
+  get durable(): WatchLogEnds {
+    return this.#durable
   }
 
   /** About how many bytes of memory wait here for the next batch. */
@@ -235,13 +242,8 @@ export class WatchLog {
   takeRows(revision: number, time: number): readonly Row[] {
     this.#closeChunk()
     this.#drop(Math.max(time, this.#time))
-    this.#takenSince = this.#since
-    const header = encodeHeader({
-      since: this.#since,
-      through: revision,
-      openedAt: this.#openedAt,
-      bytes: this.#openBytes,
-    })
+    this.#taken = { since: this.#since, through: revision }
+    const header = encodeHeader({ ...this.#taken, openedAt: this.#openedAt, bytes: this.#openBytes })
     // A record whose event was just dropped is not written, because nobody can ask for it.
     const replaced = this.#replaced.filter((one) => one.revision > this.#since).map(({ row }) => row)
     const rows = [...this.#rows, ...replaced, header]
@@ -253,17 +255,17 @@ export class WatchLog {
 
   /** Called when the last batch is durable. */
   settled(): void {
-    this.#durableSince = this.#takenSince
+    this.#durable = this.#taken
   }
 
   /** Whether there is anything for `clear` to remove. */
   get clearable(): boolean {
-    return this.#clearedTo < this.#durableSince
+    return this.#clearedTo < this.#durable.since
   }
 
   /** Removes rows that are no longer kept, one step at a time. Rejects with the error of LevelDB. */
   async clear(level: StateLevel, clock: Clock): Promise<void> {
-    const upTo = this.#durableSince
+    const upTo = this.#durable.since
     for (const table of [watchLogTables.events, watchLogTables.replaced, watchLogTables.blocks]) {
       const range = rangeOf(table, Math.max(0, this.#clearedTo), upTo)
       // LevelDB's own `clear` would delete while its iterator holds a snapshot open.

@@ -6,7 +6,7 @@ import { Watcher } from '../../../src/node/watch/watcher.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
 import type { Command } from '../../../src/store/model/types.ts'
 import { Random } from '../../../src/testing/simulator/random.ts'
-import { bytes, set, TestStates, tokens } from '../../store/fixtures.ts'
+import { bytes, pausingClock, set, TestStates, tokens } from '../../store/fixtures.ts'
 import { transaction } from '../../store/logs.ts'
 import { type Reader, told, WatchBed } from './watch-bed.ts'
 
@@ -226,6 +226,28 @@ describe('streams that read the past', () => {
     expect(await reading).toBeLessThan(10 * 5)
   })
 
+  it('read no page while a range is applied, and go on after it', async () => {
+    await using testStates = new TestStates()
+    const { clock, holdNextPause } = pausingClock()
+    const bed = await WatchBed.make(testStates, { clock })
+    await bed.machine.run(...keysOf('k', 40).map((key) => set(key, 'v')))
+    await bed.machine.run(...keysOf('l', 40).map((key) => set(key, 'v')))
+    const reader = bed.watch({ start: { type: 'after', position: { revision: 0 } }, isPaced: true })
+    await reader.read()
+    const pause = holdNextPause()
+    const applying = bed.machine.run(deleteRange('l'))
+    const goOn = await pause
+    const reading = reader.until(({ types }) => types.filter((type) => type === 'delete').length === 40)
+    for (let turns = 0; turns < 100; turns++) await turn()
+    const meanwhile = told(reader)
+    goOn()
+    await Promise.all([applying, reading])
+    expect([meanwhile, changesOf(reader).filter((line) => line !== 'reserve').length]).toEqual([
+      ['reserve'],
+      120,
+    ])
+  })
+
   // Clients hang up after a silence and come back. If their old streams took turns, the queue would only grow.
   it('do not wait for those whose clients have gone', async () => {
     await using testStates = new TestStates()
@@ -250,6 +272,25 @@ describe('streams that read the past', () => {
     await expect(resumed(bed).read()).rejects.toThrow('No page')
     expect(changesOf(await resumed(bed).upTo(1))).toEqual(['set k v'])
   })
+})
+
+it('lets at most 64 of the streams that one change wakes go on in one turn', async () => {
+  await using testStates = new TestStates()
+  const bed = await WatchBed.make(testStates)
+  const readers = Array.from({ length: 300 }, () => bed.watch())
+  for (const reader of readers) await reader.read()
+  let [served, most] = [0, 0]
+  for (const reader of readers) void reader.read().then(() => served++)
+  const applying = bed.machine.run(set('k', 'v'))
+  for (let before = 0; before < readers.length; before = served) {
+    await turn()
+    most = Math.max(most, served - before)
+  }
+  await applying
+  expect([most, new Set(readers.map((reader) => changesOf(reader).join()))]).toEqual([
+    64,
+    new Set(['set k v']),
+  ])
 })
 
 it('checks only the watchers of a token or store that ends', async () => {

@@ -19,6 +19,7 @@ import {
   founding,
   type Machine,
   memory,
+  pausingClock,
   rows,
   set,
   TestStates,
@@ -218,16 +219,22 @@ describe('a tombstone', () => {
     expect([await machine.run(range), read()]).toMatchObject([[{ deleted: 2 }], 3 + 3 + 2])
   })
 
-  it('is read once by a transaction that names its range many times', async () => {
+  it.each([
+    ['not read', 1, 0],
+    ['read once, if its other keys are not known,', 0, 49],
+  ])('is %s by a transaction that names its range many times', async (_, tombstoneSurvivors, hidden) => {
     await using testStates = new TestStates()
-    const { level, machine, state } = await setUp(testStates)
-    await machine.run(set('r/25', 'new', { store }))
-    await state.flush()
+    const level = await memory()
+    const thresholds = { ...defaultThresholds, tombstoneSurvivors }
+    const machine = await testStates.open(level, { ...options, thresholds })
+    machine.understood = commandVersion
+    await machine.run(...fill(50), range, set('r/25', 'new', { store }))
+    await machine.state.flush()
     const read = countRows(level)
     const prefixes = Array(5).fill({ type: 'deletePrefix', store, prefix: bytes('r/') })
     const results = [1, 0, 0, 0, 0].map((deleted) => ({ deleted }))
     expect(await machine.run({ ...transaction([], prefixes), token })).toMatchObject([{ results }])
-    expect([read(), state.upkeep.isSlowToScan(2)]).toEqual([49 + 5, false])
+    expect([read(), machine.state.upkeep.isSlowToScan(2)]).toEqual([hidden + 5, hidden > 0])
   })
 
   it('keeps the bytes of the command that collects it (rule 21)', () => {
@@ -366,6 +373,23 @@ describe('a range that is read ahead', () => {
     const { machine, rowsRead } = await setUpAhead(testStates, { limits } as object)
     expect(await machine.run(range)).toMatchObject([{ code: 'range-too-large' }])
     expect(rowsRead()).toBe(0)
+  })
+
+  it('pauses while another range is applied, but not for its own delete', async () => {
+    await using testStates = new TestStates()
+    const { clock, holdNextPause } = pausingClock()
+    const { machine, readAhead } = await setUpAhead(testStates, { clock } as object)
+    await machine.run(...Array.from({ length: 20 }, (_, n) => set(`s/${n}`, 'v', { store })))
+    await machine.state.flush()
+    const other = { ...range, prefix: bytes('s/') }
+    const pause = holdNextPause()
+    const applying = machine.run(range, other)
+    const goOn = await pause
+    const reading = readAhead(other)
+    const isRead = await isDone(reading)
+    goOn()
+    expect([isRead, await applying]).toMatchObject([false, [{ deleted: 50 }, { deleted: 20 }]])
+    await reading
   })
 
   it('gives way to three later ones (rule 25)', async () => {

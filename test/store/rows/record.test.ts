@@ -1,6 +1,13 @@
 import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { decodeRecord, encodeRecord, StateDamagedError, seal } from '../../../src/store/rows/record.ts'
+import {
+  decodeRecord,
+  encodeRecord,
+  encodeRecordHead,
+  StateDamagedError,
+  seal,
+} from '../../../src/store/rows/record.ts'
+import { hashRow } from '../../../src/store/rows/row-hash.ts'
 
 const key = Buffer.from('row key')
 const record = {
@@ -11,20 +18,33 @@ const record = {
   expires: 1_700_000_000_000,
 }
 
+const u48 = fc.integer({ min: 1, max: 2 ** 48 - 1 })
+const records = fc.record({
+  value: fc.uint8Array().map((array) => Buffer.from(array)),
+  contentType: fc.string({ minLength: 1, maxLength: 255 }),
+  revision: u48,
+  createdRevision: u48,
+  expires: fc.option(u48, { nil: undefined }),
+})
+
 describe('a record', () => {
   it('survives a round trip', async () => {
-    const u48 = fc.integer({ min: 1, max: 2 ** 48 - 1 })
-    const records = fc.record({
-      value: fc.uint8Array().map((array) => Buffer.from(array)),
-      contentType: fc.string({ minLength: 1, maxLength: 255 }),
-      revision: u48,
-      createdRevision: u48,
-      expires: fc.option(u48, { nil: undefined }),
-    })
     const keys = fc.uint8Array()
     await fc.assert(
       fc.property(keys, records, (at, before) => {
         expect(decodeRecord(at, encodeRecord(at, before))).toEqual(before)
+      }),
+    )
+  })
+
+  it('has the same bytes and the same hash if its head is encoded apart from its value', async () => {
+    const padding = fc.constantFrom(0, 65_400, 65_536, 200_000)
+    await fc.assert(
+      fc.property(fc.uint8Array(), records, padding, (at, small, bytes) => {
+        const value = Buffer.concat([small.value, Buffer.alloc(bytes, 'abc')])
+        const [row, head] = [encodeRecord(at, { ...small, value }), encodeRecordHead(at, { ...small, value })]
+        expect(Buffer.concat([head, value]).equals(row)).toBe(true)
+        expect(hashRow(at, head, value)).toEqual(hashRow(at, row))
       }),
     )
   })

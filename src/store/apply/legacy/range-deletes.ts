@@ -3,7 +3,6 @@
 // Such a log has no tombstones: each range delete removes all its rows before the next command.
 
 import { supports } from '../../model/features.ts'
-import type { KeyList } from '../key-list.ts'
 import type { ReadContext } from '../steps.ts'
 
 const removedKeysPerMs = 5
@@ -12,10 +11,10 @@ const deleteCost = { keyCopies: 3, fixedBytes: 150, valueBytes: 2048 } as const
 /** `Meta.checkpointAfter` after a command that has deleted these ranges. */
 export function nextCheckpointAfter(
   present: number | undefined,
-  ranges: readonly { readonly keys: KeyList }[],
+  ranges: readonly { readonly names: readonly string[] }[],
   { commandVersion, limits, logTime }: ReadContext & { readonly logTime: number },
 ): number | undefined {
-  const keys = ranges.reduce((sum, range) => sum + range.keys.length, 0)
+  const keys = ranges.reduce((sum, range) => sum + range.names.length, 0)
   const isNoted = supports(commandVersion, 'largeRanges') && !supports(commandVersion, 'tombstones')
   if (!isNoted || keys <= limits.smallRangeKeys) return present
   return Math.max(present ?? 0, logTime + Math.ceil(keys / removedKeysPerMs))
