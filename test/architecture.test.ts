@@ -222,14 +222,14 @@ describe('the source', () => {
   // Lower a budget when its folder shrinks. To raise one, lower another: the sum stays below the 74,413 lines of version 0.3.0.
   it('keeps each folder of the server within its budget of lines', () => {
     const budgets = {
-      raft: 2925,
-      store: 27_025,
-      node: 20_275,
-      service: 6575,
-      budget: 1065,
-      threads: 1985,
-      api: 7665,
-      redis: 6665,
+      raft: 2920,
+      store: 27_022,
+      node: 20_297,
+      service: 6572,
+      budget: 1062,
+      threads: 1979,
+      api: 7664,
+      redis: 6664,
     }
     const linesOf = (file: string) => readFileSync(join(source, file), 'utf8').split('\n').length - 1
     for (const [folder, budget] of Object.entries(budgets)) {

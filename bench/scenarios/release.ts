@@ -61,7 +61,8 @@ async function measureOneCaller(bench: Bench, clusters: readonly Cluster[]): Pro
   const sides: Side[] = []
   for (const cluster of clusters) {
     await fill(cluster, { from: 0, to: usual.keys, valueBytes: usual.valueBytes })
-    const caller = await callerOf(cluster.layout.client(cluster.urls))
+    // Of several endpoints a client picks one at random, and reads are a tenth slower at a follower.
+    const caller = await callerOf(cluster.layout.client([cluster.url(await cluster.leader())]))
     clients.defer(async () => void (await caller.close()))
     sides.push({ cluster, operations: operationsOf(caller, usual) })
   }

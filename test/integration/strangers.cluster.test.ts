@@ -11,9 +11,9 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { Libp2pTransport } from '../../src/node/libp2p/libp2p.ts'
-import { generatePeerKey } from '../../src/node/libp2p/peer-key.ts'
 import { eventually } from '../../src/testing/eventually.ts'
 import { trivet } from '../cli/run.ts'
+import { generatePeerKey } from '../support/peer-keys.ts'
 import {
   createProcessCluster,
   dumpOf,

@@ -34,6 +34,7 @@ import {
 import { createMuxer, muxerNames } from './muxers.ts'
 import { acknowledgeProbes } from './pacer.ts'
 import { Corks } from './patches/corking.ts'
+import { stopAtLastFrame } from './patches/last-frame.ts'
 import { guardedEncrypter, guardedMuxer, guardNegotiation } from './patches/negotiation.ts'
 import { PeerGate, Refusals } from './peer-gate.ts'
 import type { PeerKey } from './peer-key.ts'
@@ -271,12 +272,13 @@ export class Libp2pTransport implements Transport {
   }
 
   #createNode(): Promise<Libp2p> {
+    const encrypter = guardedEncrypter(noise({ crypto: frameCrypto }), muxerNames)
     return createLibp2p({
       start: false,
       privateKey: this.#privateKey,
       addresses: { listen: [this.#listen] },
       transports: [tcp()],
-      connectionEncrypters: [guardedEncrypter(noise({ crypto: frameCrypto }), muxerNames)],
+      connectionEncrypters: [(components) => stopAtLastFrame(encrypter(components))],
       streamMuxers: muxerNames.map((name) => guardedMuxer(() => createMuxer(name), Object.values(protocols))),
       connectionMonitor: { enabled: false },
       connectionManager: {

@@ -33,11 +33,6 @@ export function peerKeyPath(dataDirectory: string): string {
   return join(dataDirectory, 'peer.key')
 }
 
-/** Makes a key without writing it anywhere. */
-export async function generatePeerKey(): Promise<PeerKey> {
-  return keyFromSeed(randomBytes(seedBytes))
-}
-
 /** The seed of the first key that the secret of a cluster gives to the node with this id. */
 export function firstSeed(
   secret: string,
@@ -110,7 +105,7 @@ export function isPeerId(text: string): boolean {
 }
 
 /** OpenSSL makes the public key, because in JavaScript it would take 50 ms of every start. */
-function keyFromSeed(seed: Uint8Array): PeerKey {
+export function keyFromSeed(seed: Uint8Array): PeerKey {
   const key = createPrivateKey({ key: Buffer.concat([pkcs8Opening, seed]), format: 'der', type: 'pkcs8' })
   const { x = '' } = createPublicKey(key).export({ format: 'jwk' })
   const privateKey = privateKeyFromRaw(Buffer.concat([seed, Buffer.from(x, 'base64url')]))

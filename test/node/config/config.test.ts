@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 
 import { type ClusterConfig, ConfigError, loadConfig } from '../../../src/node/config/config.ts'
-import { generatePeerKey } from '../../../src/node/libp2p/peer-key.ts'
+import { generatePeerKey } from '../../support/peer-keys.ts'
 
 const peers = await Promise.all(Array.from({ length: 3 }, async () => (await generatePeerKey()).peer))
 const secret = 'correct-horse-battery-staple-0123456789'

@@ -2,7 +2,7 @@
 // and reports what it receives.
 
 import { Libp2pTransport } from '../../../src/node/libp2p/libp2p.ts'
-import { generatePeerKey } from '../../../src/node/libp2p/peer-key.ts'
+import { generatePeerKey } from '../../support/peer-keys.ts'
 import { freePorts } from '../../support/ports.ts'
 import { cluster } from '../names-of-clusters.ts'
 

@@ -60,7 +60,8 @@ export function guardNegotiation(source: object, taken: Iterable<string>): void 
       Reflect.apply(abort, source, [new Error('the incoming bytes are not a protocol negotiation')])
       return
     }
-    if (found === 'agreed') Reflect.deleteProperty(source, 'onData')
+    // Deleting the property would make V8 slow at all others.
+    if (found === 'agreed') Reflect.set(source, 'onData', onData)
     Reflect.apply(onData, source, [data])
   }
   Object.defineProperty(source, 'onData', { value: guarded, configurable: true, writable: true })

@@ -3,15 +3,19 @@
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, Socket } from 'node:net'
 import { setTimeout as delay } from 'node:timers/promises'
-import type { Stream } from '@libp2p/interface'
+import type { ConnectionEncrypter, Stream } from '@libp2p/interface'
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import { Corks } from '../../../../src/node/libp2p/patches/corking.ts'
+import { stopAtLastFrame } from '../../../../src/node/libp2p/patches/last-frame.ts'
 import { guardNegotiation } from '../../../../src/node/libp2p/patches/negotiation.ts'
 import { spareWindowUpdates } from '../../../../src/node/libp2p/patches/window-updates.ts'
 import { eventually } from '../../../../src/testing/eventually.ts'
 import { PlainPair } from './plain-pair.ts'
 
-afterEach(() => vi.restoreAllMocks())
+afterEach(() => {
+  vi.restoreAllMocks()
+  vi.unstubAllGlobals()
+})
 
 type Conversation = {
   readonly messages: number
@@ -19,17 +23,18 @@ type Conversation = {
   /** Applies patches before the first message: to the sender's connection, and to the receiver's stream. */
   readonly sender?: (pair: PlainPair) => void
   readonly receiver?: (stream: Stream) => void
+  readonly encrypter?: ((encrypter: ConnectionEncrypter) => ConnectionEncrypter) | undefined
 }
 
 /** Sends this many messages, each after the previous one has arrived. */
-async function converse({ messages, bytes, sender, receiver }: Conversation): Promise<void> {
+async function converse({ messages, bytes, sender, receiver, encrypter }: Conversation): Promise<void> {
   let received = 0
   await using pair = await PlainPair.start((stream) => {
     receiver?.(stream)
     stream.addEventListener('message', ({ data }) => {
       received += data.byteLength
     })
-  })
+  }, encrypter)
   sender?.(pair)
   const stream = await pair.open()
   for (let at = 1; at <= messages; at++) {
@@ -58,6 +63,24 @@ describe('a frame', () => {
     expect(await calls(true)).toBeLessThan(75)
     expect(await calls(false)).toBeGreaterThanOrEqual(100)
   })
+})
+
+describe('the decoder of frames', () => {
+  /** The errors that 50 messages cause. One of 100,000 bytes has several frames, which come in several pieces. */
+  async function errors(bytes: number, encrypter?: typeof stopAtLastFrame): Promise<number> {
+    const apply = vi.fn(Reflect.apply)
+    const sender = () => void vi.stubGlobal('RangeError', new Proxy(RangeError, { apply }))
+    await converse({ messages: 50, bytes, sender, encrypter })
+    return apply.mock.calls.length
+  }
+
+  it.each([100, 100_000])(
+    'throws nothing for %i bytes, where the unpatched one does for each message',
+    async (bytes) => {
+      expect(await errors(bytes, stopAtLastFrame)).toBeLessThan(5)
+      expect(await errors(bytes)).toBeGreaterThanOrEqual(50)
+    },
+  )
 })
 
 describe('a socket', () => {

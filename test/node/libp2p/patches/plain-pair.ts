@@ -1,7 +1,7 @@
 // Two unpatched libp2p nodes on loopback, as the baseline for the tests of patches.
 
 import { Socket } from 'node:net'
-import type { Connection, Stream, StreamMuxer } from '@libp2p/interface'
+import type { Connection, ConnectionEncrypter, Stream, StreamMuxer } from '@libp2p/interface'
 import { noise } from '@libp2p/noise'
 import { tcp } from '@libp2p/tcp'
 import { yamux } from '@libp2p/yamux'
@@ -19,12 +19,15 @@ export class PlainPair implements AsyncDisposable {
   }
 
   /** `take` is given each stream that the other node takes. */
-  static async start(take: (stream: Stream) => void): Promise<PlainPair> {
+  static async start(
+    take: (stream: Stream) => void,
+    patch = (encrypter: ConnectionEncrypter) => encrypter,
+  ): Promise<PlainPair> {
     const make = () =>
       createLibp2p({
         addresses: { listen: ['/ip4/127.0.0.1/tcp/0'] },
         transports: [tcp()],
-        connectionEncrypters: [noise()],
+        connectionEncrypters: [(components) => patch(noise()(components))],
         streamMuxers: [yamux({ streamOptions: { maxStreamWindowSize: 256 * 1_024 } })],
         connectionMonitor: { enabled: false },
       })

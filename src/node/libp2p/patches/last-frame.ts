@@ -1,0 +1,25 @@
+// What: the decoder of noise's frames stops when it has no bytes left.
+// Why: it learns that from a thrown RangeError, once for every message. That takes a twentieth of the time of a quiet node.
+// Until: the decoder of `@libp2p/utils` checks how many bytes there are before it decodes a length.
+
+import type { ConnectionEncrypter } from '@libp2p/interface'
+import type { LengthPrefixedDecoder } from '@libp2p/utils'
+
+export function stopAtLastFrame(encrypter: ConnectionEncrypter): ConnectionEncrypter {
+  for (const direction of ['secureInbound', 'secureOutbound'] as const) {
+    const secure = encrypter[direction].bind(encrypter)
+    encrypter[direction] = async (connection, options) => {
+      const secured = await secure(connection, options)
+      const decoder: LengthPrefixedDecoder = Reflect.get(secured.connection, 'decoder')
+      const [decode, left] = [decoder.decode.bind(decoder), Reflect.get(decoder, 'buffer')]
+      decoder.decode = function* (bytes) {
+        for (const frame of decode(bytes)) {
+          yield frame
+          if (left.byteLength === 0) return
+        }
+      }
+      return secured
+    }
+  }
+  return encrypter
+}

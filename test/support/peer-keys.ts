@@ -1,0 +1,8 @@
+// Keys of nodes that are written nowhere.
+
+import { randomBytes } from 'node:crypto'
+import { keyFromSeed, type PeerKey } from '../../src/node/libp2p/peer-key.ts'
+
+export async function generatePeerKey(): Promise<PeerKey> {
+  return keyFromSeed(randomBytes(32))
+}
