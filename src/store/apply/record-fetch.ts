@@ -140,8 +140,9 @@ export class RecordFetch {
   readonly #asked = new Map<string, RowLocation>()
   /** The size of the rows that `records` hold. */
   #heldBytes = 0
-  /** Ranges that have only hidden rows, in order. Undefined before the first scan. */
-  #hiddenRuns: readonly NameRange[] | undefined
+  /** Ranges that have only hidden rows, in order. They include all that is known of `#metTombstones`. */
+  #hiddenRuns: readonly NameRange[] = []
+  readonly #metTombstones = new Set<object>()
   #ahead: HeadsAhead | undefined
 
   constructor(source: RecordSource) {
@@ -311,8 +312,7 @@ export class RecordFetch {
   async #eachVisible(source: RowSource, bounds: RecordRange, take: Visit): Promise<boolean> {
     const { tombstones } = this.#source.readContext
     const { from, to } = namesOf(bounds)
-    this.#hiddenRuns ??= tombstones.knownHidden()
-    const runs: NameRange[] = []
+    const runs = [...tombstones.knownHidden(bounds, this.#metTombstones)]
     let lastVisible: string | undefined
     // A seek to the next part counts as a long run.
     let passed = -minRunRows
@@ -329,7 +329,7 @@ export class RecordFetch {
       return isHidden || take(location, head, row)
     }
     let whole = true
-    for (const part of without([{ from, to }], this.#hiddenRuns)) {
+    for (const part of without(without([{ from, to }], runs), this.#hiddenRuns)) {
       passed += minRunRows
       whole &&= await this.#eachHead(source, [boundsOf(part)], visit)
     }

@@ -73,11 +73,12 @@ export class TombstoneTable {
     return overlapping(this.#all, range).some((tombstone) => !this.#survivors.has(tombstone))
   }
 
-  /** Ranges that have only rows which these tombstones hide, in order. */
-  knownHidden(among = this.#all): readonly NameRange[] {
-    const hidden = among.flatMap((tombstone) => {
+  /** Ranges that have only hidden rows, in order, from the tombstones that overlap `range`. Skips those in `met`, and adds the others to it. */
+  knownHidden(range: RecordRange, met: Set<object>, among = this.#all): readonly NameRange[] {
+    const hidden = overlapping(among, range).flatMap((tombstone) => {
       const names = this.#survivors.get(tombstone)?.names
-      if (names === undefined) return []
+      if (names === undefined || met.has(tombstone)) return []
+      met.add(tombstone)
       // The name after a name has a zero byte more.
       const kept = [...names].sort().map((from) => ({ from, to: `${from}\0` }))
       return without(tombstone.ranges, kept)
@@ -87,7 +88,7 @@ export class TombstoneTable {
 
   /** The parts of a range outside which all rows are hidden, in order. `among` are the tombstones of the state that is read. */
   partsToRead(range: RecordRange, among = this.#all): readonly RecordRange[] {
-    const hidden = this.knownHidden(overlapping(among, range))
+    const hidden = this.knownHidden(range, new Set(), among)
     return hidden.length === 0 ? [range] : without([namesOf(range)], hidden).map(boundsOf)
   }
 

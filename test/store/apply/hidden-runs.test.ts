@@ -1,0 +1,92 @@
+// A command that skips runs of hidden rows must find the same records as one in a state without tombstones (rule 22).
+
+import { expect, it } from 'vitest'
+import { commandVersion } from '../../../src/store/model/features.ts'
+import { defaultThresholds, formatLimits } from '../../../src/store/model/limits.ts'
+import type { Command, Operation } from '../../../src/store/model/types.ts'
+import { Random } from '../../../src/testing/simulator/random.ts'
+import { bytes, dump, founding, memory, set, TestStates, tokens } from '../fixtures.ts'
+import { transaction } from '../logs.ts'
+
+const token = tokens.admin.hash
+const store = 'default'
+const prefixes = ['', 'a', 'ab', 'b', 'a1', 'ab0']
+// No name lies between a key and the one with a zero byte more.
+const keysOf = (prefix: string) =>
+  Array.from({ length: 12 }, (_, n) => [prefix + n, `${prefix + n}\0`]).flat()
+const keys = [...prefixes.slice(1), ...['a', 'ab', 'b'].flatMap(keysOf)]
+const seeds = Array.from({ length: Number(process.env['TRIVET_SEEDS'] ?? 12) }, (_, n) => n + 1)
+
+function drawCommands(random: Random): readonly Command[] {
+  const some = <One>(make: () => One, most: number) => Array.from({ length: 1 + random.below(most) }, make)
+  const write = (key = random.pick(keys)) => set(key, 'v', random.below(12) === 0 ? { ttl: 2 } : {})
+  const range = () => ({ store, prefix: bytes(random.pick(prefixes)) })
+  const operation = (): Operation =>
+    random.below(4) === 0
+      ? { type: random.pick(['get', 'delete'] as const), store, key: bytes(random.pick(keys)) }
+      : { type: 'deletePrefix', ...range() }
+  const last = random.pick<() => Command>([
+    () => ({ token, ...transaction([], some(operation, 6)) }),
+    () => ({ token, ...transaction([], some(operation, 6)) }),
+    () => ({ type: 'deleteRange', token, ...range() }),
+    () => ({ type: 'collectRange' }),
+  ])()
+  return [...(random.below(4) === 0 ? keys.map((key) => write(key)) : some(write, 9)), last]
+}
+
+it.each(seeds)('gives the same outcomes and rows as without tombstones, seed %i', async (seed) => {
+  await using testStates = new TestStates()
+  const random = new Random(seed)
+  const open = async (tombstones: number, tombstoneSurvivors: number) => {
+    const level = await memory()
+    const machine = await testStates.open(level, {
+      founding: { ...founding, commandVersion },
+      limits: { ...formatLimits, smallRangeKeys: 3, collectedKeys: 5, tombstones },
+      thresholds: { ...defaultThresholds, tombstoneSurvivors },
+    })
+    machine.understood = commandVersion
+    return { level, machine, state: machine.state }
+  }
+  const [plain, lazy] = [await open(0, 0), await open(3, random.pick([0, 6, 1000]))]
+  for (let left = 25; left > 0; left--) {
+    const commands = drawCommands(random)
+    const { upkeep } = lazy.state
+    const [last] = commands.slice(-1)
+    if (last !== undefined && random.below(3) === 0) await upkeep.readAhead(upkeep.rangesOf(last))
+    expect(await lazy.machine.run(...commands)).toEqual(await plain.machine.run(...commands))
+    if (random.below(2) === 0) await lazy.state.flush()
+  }
+  while (lazy.state.upkeep.tombstones > 0)
+    for (const { machine } of [plain, lazy]) await machine.run({ type: 'collectRange' })
+  for (const { state } of [plain, lazy]) await state.flush()
+  expect(await dump(lazy.level)).toEqual(await dump(plain.level))
+  await lazy.state.recompute()
+})
+
+it('spends no time on the tombstones of other ranges', async () => {
+  await using testStates = new TestStates()
+  const machine = await testStates.open(await memory(), {
+    founding: { ...founding, commandVersion },
+    limits: { ...formatLimits, smallRangeKeys: 3 },
+  })
+  machine.understood = commandVersion
+  const deleteRange = (prefix: string): Command => ({
+    type: 'deleteRange',
+    token,
+    store,
+    prefix: bytes(prefix),
+  })
+  const fill = (prefix: string, length: number) => Array.from({ length }, (_, n) => set(prefix + n, 'v'))
+  const cpuOfEmptyRanges = async () => {
+    await machine.state.flush()
+    const before = process.threadCpuUsage()
+    for (let left = 200; left > 0; left--) await machine.run(deleteRange('z'))
+    const { user, system } = process.threadCpuUsage(before)
+    return user + system
+  }
+  const alone = await cpuOfEmptyRanges()
+  for (const prefix of 'abcdefghijklmnop')
+    await machine.run(...fill(prefix, 4), deleteRange(prefix), ...fill(prefix, 1000))
+  expect(machine.state.upkeep.tombstones).toBe(16)
+  expect(await cpuOfEmptyRanges()).toBeLessThan(5 * alone)
+})
