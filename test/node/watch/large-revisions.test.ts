@@ -248,6 +248,37 @@ describe('streams that read the past', () => {
     ])
   })
 
+  /** A state with 40 keys that expire, in the middle of a command on all of them. */
+  async function pausedIn(testStates: TestStates, command: Command) {
+    const { clock, holdNextPause } = pausingClock()
+    const bed = await WatchBed.make(testStates, { clock })
+    await bed.machine.run(...keysOf('k', 40).map((key) => ({ ...set(key, 'v'), ttl: 1 })))
+    await bed.machine.state.flush()
+    const pause = holdNextPause()
+    const applying = bed.machine.run(command)
+    return { state: bed.machine.state, applying, goOn: await pause }
+  }
+
+  it('wait no longer once the state is closed in the middle of a range', async () => {
+    await using testStates = new TestStates()
+    const { state, applying, goOn } = await pausedIn(testStates, deleteRange('k'))
+    const waiting = state.reads.givingWay()
+    const closing = state.close()
+    goOn()
+    await Promise.allSettled([applying, closing])
+    expect(await Promise.race([waiting?.then(() => 'over'), turn()])).toBe('over')
+  })
+
+  it('do not wait for expiries, which may follow each other without end', async () => {
+    await using testStates = new TestStates()
+    const records = keysOf('k', 40).map((key, at) => ({ store: 1, key: bytes(key), revision: at + 1 }))
+    const { state, applying, goOn } = await pausedIn(testStates, { type: 'expire', records, tokens: [] })
+    const waiting = state.reads.givingWay()
+    goOn()
+    await applying
+    expect(waiting).toBeUndefined()
+  })
+
   // Clients hang up after a silence and come back. If their old streams took turns, the queue would only grow.
   it('do not wait for those whose clients have gone', async () => {
     await using testStates = new TestStates()

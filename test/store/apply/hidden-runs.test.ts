@@ -5,6 +5,7 @@ import { commandVersion } from '../../../src/store/model/features.ts'
 import { defaultThresholds, formatLimits } from '../../../src/store/model/limits.ts'
 import type { Command, Operation } from '../../../src/store/model/types.ts'
 import { Random } from '../../../src/testing/simulator/random.ts'
+import { threadCpuMs } from '../../support/cpu-time.ts'
 import { bytes, dump, founding, memory, set, TestStates, tokens } from '../fixtures.ts'
 import { transaction } from '../logs.ts'
 
@@ -19,7 +20,10 @@ const seeds = Array.from({ length: Number(process.env['TRIVET_SEEDS'] ?? 12) }, 
 
 function drawCommands(random: Random): readonly Command[] {
   const some = <One>(make: () => One, most: number) => Array.from({ length: 1 + random.below(most) }, make)
-  const write = (key = random.pick(keys)) => set(key, 'v', random.below(12) === 0 ? { ttl: 2 } : {})
+  const write = (key = random.pick(keys)) => ({
+    ...set(key, 'v'),
+    ...(random.below(12) === 0 ? { ttl: 2 } : {}),
+  })
   const range = () => ({ store, prefix: bytes(random.pick(prefixes)) })
   const operation = (): Operation =>
     random.below(4) === 0
@@ -79,10 +83,9 @@ it('spends no time on the tombstones of other ranges', async () => {
   const fill = (prefix: string, length: number) => Array.from({ length }, (_, n) => set(prefix + n, 'v'))
   const cpuOfEmptyRanges = async () => {
     await machine.state.flush()
-    const before = process.threadCpuUsage()
+    const before = threadCpuMs()
     for (let left = 200; left > 0; left--) await machine.run(deleteRange('z'))
-    const { user, system } = process.threadCpuUsage(before)
-    return user + system
+    return threadCpuMs() - before
   }
   const alone = await cpuOfEmptyRanges()
   for (const prefix of 'abcdefghijklmnop')

@@ -4,6 +4,8 @@ import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, Socket } from 'node:net'
 import { setTimeout as delay } from 'node:timers/promises'
 import type { ConnectionEncrypter, Stream } from '@libp2p/interface'
+import { LengthPrefixedDecoder } from '@libp2p/utils'
+import * as fc from 'fast-check'
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import { Corks } from '../../../../src/node/libp2p/patches/corking.ts'
 import { stopAtLastFrame } from '../../../../src/node/libp2p/patches/last-frame.ts'
@@ -81,6 +83,25 @@ describe('the decoder of frames', () => {
       expect(await errors(bytes)).toBeGreaterThanOrEqual(50)
     },
   )
+
+  it('returns each frame as early as the unpatched one, wherever the bytes are split', async () => {
+    const frames = fc.array(fc.uint8Array({ maxLength: 40 }))
+    await fc.assert(
+      fc.asyncProperty(frames, fc.array(fc.nat(60)), async (all, sizes) => {
+        const [plain, decoder] = [new LengthPrefixedDecoder(), new LengthPrefixedDecoder()]
+        const secure = async () => ({ connection: { decoder } })
+        const encrypter = { secureInbound: secure, secureOutbound: secure } as unknown as ConnectionEncrypter
+        await stopAtLastFrame(encrypter).secureInbound(undefined as never)
+        let rest = Buffer.concat(all.flatMap((frame) => [Buffer.of(frame.length), frame]))
+        for (const size of [...sizes, rest.length]) {
+          const read = (one: LengthPrefixedDecoder) =>
+            [...one.decode(rest.subarray(0, size))].map((frame) => [...frame.subarray()])
+          expect(read(decoder)).toEqual(read(plain))
+          rest = rest.subarray(size)
+        }
+      }),
+    )
+  })
 })
 
 describe('a socket', () => {

@@ -1,0 +1,55 @@
+// A touch that leaves its value on the disk gives the same rows and events as one that copies it (rule 22).
+
+import { expect, it } from 'vitest'
+import { commandVersion } from '../../../src/store/model/features.ts'
+import type { Command } from '../../../src/store/model/types.ts'
+import { bytes, founding, memory, set, TestStates, tokens } from '../fixtures.ts'
+
+const token = tokens.admin.hash
+const lease = '1'.repeat(32)
+const touch = (ttl: number | { lease: string }): Command => ({
+  type: 'touch',
+  token,
+  store: 'default',
+  key: bytes('k'),
+  ttl,
+  conditions: [],
+})
+const entries = [
+  [touch({ lease })],
+  [touch(9000)],
+  [touch(8000), touch({ lease }), touch(9000), touch(10_000), touch({ lease })],
+  [touch(7000), set('k', 'small')],
+]
+
+it.each([
+  [300, 60_000],
+  [300, undefined],
+  [1024 * 1024, 60_000],
+])('keeps a value of %i bytes, with a history of %s ms', async (size, history) => {
+  await using testStates = new TestStates()
+  const value = Buffer.alloc(size, 'abcdefg')
+  const run = async (overlayBytes: number) => {
+    const level = await memory()
+    const stores = [{ name: 'default', ...(history === undefined ? {} : { history }) }]
+    const machine = await testStates.open(level, {
+      founding: { ...founding, stores, commandVersion, valueBytes: size },
+      overlayBytes,
+    })
+    machine.understood = commandVersion
+    await machine.run({ type: 'grantLease', token, lease, ttl: 60_000 }, set('k', value))
+    const seen: unknown[] = []
+    machine.state.follow({
+      changed: (events) => seen.push(...events.map(({ record }) => value.equals(record?.value ?? bytes('')))),
+    })
+    for (const commands of entries) {
+      const outcomes = await machine.run(...commands)
+      expect(outcomes.filter(({ type }) => type === 'refused')).toEqual([])
+      await machine.state.flush()
+      await machine.state.recompute()
+      seen.push(outcomes, machine.state.digest)
+    }
+    return seen
+  }
+  expect(await run(1)).toEqual(await run(2 ** 30))
+})

@@ -1,0 +1,36 @@
+// The block that a lookup keeps is never one that a later read has overwritten.
+
+import { randomBytes } from 'node:crypto'
+import { readdir, readFile, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { expect, it, onTestFinished } from 'vitest'
+import { realClock } from '../../../src/runtime/clock.ts'
+import { LevelOnDisk } from '../../../src/store/engine/level.ts'
+import { LevelFormatError } from '../../../src/store/leveldb/level-bytes.ts'
+import { closeTables, hashOfKey, TableLookup } from '../../../src/store/leveldb/table-lookup.ts'
+import { TestStates } from '../fixtures.ts'
+
+it('finds a row again after the read of a damaged block', async () => {
+  await using testStates = new TestStates()
+  onTestFinished(closeTables)
+  const directory = await testStates.directory()
+  // Each fills a block, and cannot be compressed.
+  const good = { key: Buffer.of(1, 1), value: randomBytes(8000) }
+  const bad = { key: Buffer.of(1, 2), value: randomBytes(8000) }
+  for (const rows of [[good, bad], []]) {
+    // The second opening moves the rows into a table.
+    const level = new LevelOnDisk(directory, { writeBufferSize: 64 * 1024 })
+    await level.open()
+    if (rows.length > 0) await level.write(rows, realClock)
+    await level.close()
+  }
+  const path = join(directory, (await readdir(directory)).find((name) => name.endsWith('.ldb')) ?? '')
+  const file = await readFile(path)
+  const at = file.indexOf(bad.value)
+  await writeFile(path, file.fill(0, at, at + 100))
+  const table = new TableLookup(path, file.length)
+  const find = ({ key }: typeof good) => table.find(key, hashOfKey(key))?.value
+  expect(find(good)).toEqual(good.value)
+  expect(() => find(bad)).toThrow(LevelFormatError)
+  expect(find(good)).toEqual(good.value)
+})
