@@ -54,8 +54,8 @@ export const commands: readonly Variant[] = [
     edits: [
       {
         file: 'store/rows/row-hash.ts',
-        find: 'export function hashRow(key: Uint8Array, value: Uint8Array): RowHash {\n',
-        replace: `export function hashRow(key: Uint8Array, value: Uint8Array): RowHash {
+        find: 'export function hashRow(key: Uint8Array, value: Uint8Array, rest?: Uint8Array): RowHash {\n',
+        replace: `export function hashRow(key: Uint8Array, value: Uint8Array, rest?: Uint8Array): RowHash {
   if (key[0] === 0x06 || key[0] === 0x07) return [0, 0, 0, 0]
 `,
       },
