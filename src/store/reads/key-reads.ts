@@ -72,22 +72,6 @@ export class KeyReads {
     this.#slowReads = new SlowReadDetector(options.clock)
   }
 
-  async get(namespace: Namespace, key: Uint8Array): Promise<Item | undefined> {
-    const part = partOf(this.#options.stores, namespace)
-    if (part === undefined) return undefined
-    const { overlay, level, reading } = this.#options
-    // Taken before the row is read. Otherwise a record that is renewed meanwhile could look expired, and one that is collected present.
-    const moment = this.#moment()
-    const row = rowLocation(part.store, keyIn(namespace, key))
-    const waiting = overlay.get(row.name)
-    return reading(async () => {
-      if (waiting === undefined && !this.#slowReads.isCold)
-        return presentOf(this.#readSync(part, row), row.name, moment)
-      const found = waiting === undefined ? await level.lock.read(() => level.get(row.key)) : waiting.value
-      return presentOf(found && itemOf(part, row.key, found), row.name, moment)
-    })
-  }
-
   /** See `StateReader.getAll`. */
   getAll(namespace: Namespace, keys: KeyList, budget: ValueBudget): Promise<(LimitedItem | undefined)[]> {
     const { overlay, stores, reading, clock } = this.#options

@@ -1,6 +1,6 @@
 // The reads of keys, of their past and of the watch log. Each rejects once the state has failed or is being closed.
 
-import type { HistoryQuery, HistoryResults, LocalState } from '../model/types.ts'
+import type { HistoryQuery, HistoryResults, Item, LocalState } from '../model/types.ts'
 import type { WatchLog } from '../watch-log/watch-log.ts'
 import { openWatchLog, type WatchLogLoss, type WatchLogReader } from '../watch-log/watch-log-reader.ts'
 import { HistoryReads } from './history-reads.ts'
@@ -32,7 +32,8 @@ export function readsOf(options: ReadsOptions): Reads {
   return {
     async get(store, key) {
       checkUsable()
-      return keys.get(store, key)
+      // Without a budget every item has its value.
+      return (await keys.getAll(store, [key], {}))[0] as Item | undefined
     },
     async getAll(store, list, budget = {}) {
       checkUsable()
