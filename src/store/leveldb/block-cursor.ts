@@ -3,6 +3,8 @@
 import { LevelFormatError } from './level-bytes.ts'
 import { changeBytes, compareKeys } from './level-records.ts'
 
+export type BlockHandle = { readonly offset: number; readonly size: number }
+
 /** The kind of the change of a row that was deleted. */
 const deletion = 0
 
@@ -28,6 +30,14 @@ export class BlockCursor {
   /** A view into the block. */
   get value(): Buffer {
     return this.bytes.subarray(this.valueFrom, this.valueTo)
+  }
+
+  /** The place that an entry of an index names. */
+  get handle(): BlockHandle {
+    this.#at = this.valueFrom
+    const handle = { offset: this.#varint(), size: this.#varint() }
+    if (this.#at !== this.valueTo) throw new LevelFormatError('a block handle is invalid')
+    return handle
   }
 
   /** Goes before the first entry of an uncompressed block. */
@@ -103,11 +113,12 @@ export class BlockCursor {
   }
 }
 
-/** The entries of an uncompressed block, in order. The keys are copies, with their changes. */
-export function* blockEntries(
+/** What `take` makes of each entry of an uncompressed block, in order. The key is a copy, with its change. */
+export function* blockEntries<T>(
   block: Buffer,
-): Generator<{ readonly key: Buffer; readonly value: Buffer }, void> {
+  take: (key: Buffer, entry: BlockCursor) => T,
+): Generator<T, void> {
   const cursor = new BlockCursor()
   for (cursor.enter(block); cursor.step(); )
-    yield { key: Buffer.from(cursor.key.subarray(0, cursor.keySize + changeBytes)), value: cursor.value }
+    yield take(Buffer.from(cursor.key.subarray(0, cursor.keySize + changeBytes)), cursor)
 }

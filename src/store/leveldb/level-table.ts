@@ -3,8 +3,7 @@
 // Data blocks, filter, metaindex, index and footer follow each other without a gap. So the positions in the footer, the index and the
 // metaindex confirm each other, and no byte of the file is left unchecked.
 
-import type { ByteReader } from '../../runtime/byte-reader.ts'
-import { blockEntries } from './block-cursor.ts'
+import { type BlockHandle, blockEntries } from './block-cursor.ts'
 import { maskedCrc32c } from './crc32c.ts'
 import { LevelFormatError, levelReader, unsnap } from './level-bytes.ts'
 import type { LiveTable } from './level-records.ts'
@@ -17,11 +16,10 @@ const magic = Buffer.from('57fb808b247547db', 'hex')
 export const trailerSize = 5
 const filterName = 'filter.leveldb.BuiltinBloomFilter2'
 
-export type BlockHandle = { readonly offset: number; readonly size: number }
+/** No key of a block is above its `limit`, which is one of LevelDB's own keys. */
+export type IndexedBlock = { readonly location: BlockHandle; readonly limit: Buffer }
 
-/**
- * Throws `LevelFormatError` unless `file` is exactly this table as LevelDB wrote it.
- */
+/** Throws `LevelFormatError` unless `file` is exactly this table as LevelDB wrote it. */
 export function checkTable(file: Buffer, { bytes, smallest, largest }: LiveTable): void {
   if (file.length !== bytes) throw new LevelFormatError(`it has ${file.length} bytes, not ${bytes}`)
   const data = checkLookup(file).map(({ location }) => location)
@@ -29,30 +27,20 @@ export function checkTable(file: Buffer, { bytes, smallest, largest }: LiveTable
   checkEnds(file, data, { smallest, largest })
 }
 
-/** Checks footer, index and filter, by which LevelDB finds a row. Returns the blocks of rows. No key of a block is above its `limit`. */
-export function checkLookup(
-  file: Buffer,
-): readonly { readonly location: BlockHandle; readonly limit: Buffer }[] {
+/** Checks footer, index and filter, by which LevelDB finds a row. Returns the blocks of rows. */
+export function checkLookup(file: Buffer): readonly IndexedBlock[] {
   const bytes = file.length
   if (bytes < footerSize) throw new LevelFormatError('it is too short')
   const { metaindex, index } = readFooter(file.subarray(bytes - footerSize))
   follows(index, metaindex)
   if (endOf(index) !== bytes - footerSize) throw new LevelFormatError('its index is not where it ends')
-  const filters = [...blockEntries(blockAt(file, metaindex))]
-  const data = [...blockEntries(blockAt(file, index))].map(({ key, value }) => ({
-    location: onlyHandle(value),
-    limit: key,
-  }))
-  let before: BlockHandle = { offset: 0, size: -trailerSize }
-  for (const { location } of data) {
-    follows(location, before)
-    before = location
-  }
+  const filters = [...blockEntries(blockAt(file, metaindex), (key, { handle }) => ({ key, filter: handle }))]
+  const data = blocksIn(blockAt(file, index))
+  let before = data.at(-1)?.location
   if (filters.length > 1 || (filters[0] !== undefined && filters[0].key.toString() !== filterName)) {
     throw new LevelFormatError('it has a filter that is not known')
   }
-  for (const { value } of filters) {
-    const filter = onlyHandle(value)
+  for (const { filter } of filters) {
     follows(filter, before)
     checkBlock(file, filter)
     before = filter
@@ -61,11 +49,18 @@ export function checkLookup(
   return data
 }
 
+/** The blocks that an index names. Throws `LevelFormatError` unless they follow each other from the start of the file. */
+export function blocksIn(index: Buffer): IndexedBlock[] {
+  const blocks = [...blockEntries(index, (limit, { handle }) => ({ location: handle, limit }))]
+  for (const [at, { location }] of blocks.entries()) follows(location, blocks[at - 1]?.location)
+  return blocks
+}
+
 /** Where the last two blocks of a table are. Throws `LevelFormatError` unless this is a footer. */
 export function readFooter(footer: Buffer): { readonly metaindex: BlockHandle; readonly index: BlockHandle } {
   const locations = levelReader(footer)
-  const metaindex = handleAt(locations)
-  const index = handleAt(locations)
+  const metaindex = { offset: locations.varint(), size: locations.varint() }
+  const index = { offset: locations.varint(), size: locations.varint() }
   const isPadded = !footer.subarray(footerSize - locations.left, handlesSize).some((byte) => byte !== 0)
   if (!isPadded || !footer.subarray(handlesSize).equals(magic)) {
     throw new LevelFormatError('its footer is invalid')
@@ -81,23 +76,11 @@ function checkEnds(
 ): void {
   const [first, last] = [data[0], data.at(-1)]
   if (first === undefined || last === undefined) throw new LevelFormatError('it has no rows')
-  const begins = blockEntries(blockAt(file, first)).next().value?.key
-  const ends = [...blockEntries(blockAt(file, last))].at(-1)?.key
+  const [begins] = blockEntries(blockAt(file, first), (key) => key)
+  const ends = [...blockEntries(blockAt(file, last), (key) => key)].at(-1)
   if (begins?.equals(smallest) !== true || ends?.equals(largest) !== true) {
     throw new LevelFormatError('it is another table')
   }
-}
-
-function handleAt(reader: ByteReader): BlockHandle {
-  return { offset: reader.varint(), size: reader.varint() }
-}
-
-/** The place that an entry of an index names. */
-export function onlyHandle(bytes: Buffer): BlockHandle {
-  const reader = levelReader(bytes)
-  const location = handleAt(reader)
-  if (reader.left > 0) throw new LevelFormatError('a block handle is invalid')
-  return location
 }
 
 /** The position after a block and its trailer. */
@@ -105,8 +88,8 @@ export function endOf({ offset, size }: BlockHandle): number {
   return offset + size + trailerSize
 }
 
-function follows(location: BlockHandle, before: BlockHandle): void {
-  if (location.offset !== endOf(before))
+function follows(location: BlockHandle, before: BlockHandle | undefined): void {
+  if (location.offset !== (before === undefined ? 0 : endOf(before)))
     throw new LevelFormatError('a block does not follow the one before it')
 }
 

@@ -22,7 +22,7 @@ import {
 } from './level-records.ts'
 import { bitOf, closeTables, hasBits, hashOfKey, TableLookup } from './table-lookup.ts'
 
-/** The indexes and filters in memory, in bytes. They take about 1 % of their tables. LevelDB reads the tables beyond that. */
+/** The indexes and filters in memory, in bytes. They take about 1.5 % of their tables. LevelDB reads the tables beyond that. */
 const maxLookupBytes = 64 * 1024 * 1024
 
 /** The filter of a log with 100,000 keys takes one in 20,000 other keys for one of them. */
@@ -122,7 +122,7 @@ export class PointReads {
 
   #load(table: LiveTable): TableLookup | undefined {
     if (this.#lookupBytes >= maxLookupBytes) return undefined
-    const lookup = new TableLookup(join(this.#directory, tableFile(table)), table.bytes)
+    const lookup = new TableLookup(join(this.#directory, tableFile(table)), table)
     this.#lookups.set(table, lookup)
     this.#lookupBytes += lookup.bytes
     return lookup

@@ -2,10 +2,10 @@
 
 import { join } from 'node:path'
 import type { Disk, DiskFile } from '../disk/disk.ts'
-import { BlockCursor, blockEntries } from './block-cursor.ts'
+import { BlockCursor, type BlockHandle } from './block-cursor.ts'
 import { LevelFormatError } from './level-bytes.ts'
 import { compareKeys, compareToKey, type LiveTable, tableFile } from './level-records.ts'
-import { type BlockHandle, contentOf, endOf, footerSize, onlyHandle, readFooter } from './level-table.ts'
+import { blocksIn, contentOf, endOf, footerSize, readFooter } from './level-table.ts'
 import { readAhead } from './read-ahead.ts'
 
 /** About so many bytes of a table are read at once. */
@@ -108,18 +108,10 @@ async function blocksOf(file: DiskFile, { bytes }: LiveTable, from: Uint8Array):
   const { index } = readFooter(await readPart(file, bytes - footerSize, Buffer.alloc(footerSize)))
   if (endOf(index) !== bytes - footerSize) throw new LevelFormatError('an index is not where its table ends')
   const content = await readPart(file, index.offset, Buffer.alloc(index.size + 1))
-  const blocks: BlockHandle[] = []
-  let end = 0
-  for (const { key, value } of blockEntries(contentOf(content, { offset: 0, size: index.size }))) {
-    const location = onlyHandle(value)
-    if (location.offset !== end || endOf(location) > index.offset) {
-      throw new LevelFormatError('a block does not follow the one before it')
-    }
-    end = endOf(location)
-    // No key in the block is larger than its key in the index.
-    if (compareToKey(key, from) >= 0) blocks.push(location)
-  }
-  return blocks
+  const blocks = blocksIn(contentOf(content, { offset: 0, size: index.size }))
+  if (blocks.some(({ location }) => endOf(location) > index.offset))
+    throw new LevelFormatError('a block reaches past its end')
+  return blocks.filter(({ limit }) => compareToKey(limit, from) >= 0).map(({ location }) => location)
 }
 
 async function readPart(file: DiskFile, position: number, into: Buffer): Promise<Buffer> {

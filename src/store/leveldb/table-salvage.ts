@@ -1,10 +1,10 @@
 // Reads what is left of a table of LevelDB, block by block.
 
-import { blockEntries } from './block-cursor.ts'
+import { type BlockCursor, type BlockHandle, blockEntries } from './block-cursor.ts'
 import { findChecksum } from './crc32c.ts'
 import { faultOf } from './level-bytes.ts'
-import { changeBytes, userKey } from './level-records.ts'
-import { type BlockHandle, checkBlock, checkLookup, contentOf, trailerSize } from './level-table.ts'
+import { userKey } from './level-records.ts'
+import { checkBlock, checkLookup, contentOf, trailerSize } from './level-table.ts'
 
 /** One version of a row. `name` is its key in latin1, which sorts by bytes. A deletion has no value. The higher `sequence` is newer. */
 export type RowVersion = {
@@ -61,17 +61,14 @@ export function byName(one: RowVersion, other: RowVersion): number {
 function versionsIn(file: Buffer, location: BlockHandle): readonly RowVersion[] {
   const versions: RowVersion[] = []
   faultOf(() => {
-    for (const { key, value } of blockEntries(contentOf(file, location))) {
-      const size = key.length - changeBytes
-      const sequence = key.readUIntLE(size + 1, 6)
-      versions.push({
-        name: key.toString('latin1', 0, size),
-        sequence,
-        value: key[size] === 0 ? undefined : value,
-      })
-    }
+    for (const version of blockEntries(contentOf(file, location), versionOf)) versions.push(version)
   })
   return versions
+}
+
+function versionOf(key: Buffer, { keySize, isDeletion, value }: BlockCursor): RowVersion {
+  const sequence = key.readUIntLE(keySize + 1, 6)
+  return { name: key.toString('latin1', 0, keySize), sequence, value: isDeletion ? undefined : value }
 }
 
 /** A block ends where its checksum follows. */

@@ -1,16 +1,19 @@
-// The block that a lookup keeps is never one that a later read has overwritten.
+// A lookup checks a block at every read, and never keeps one that a later read has overwritten.
 
 import { randomBytes } from 'node:crypto'
 import { readdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { realClock } from '../../../src/runtime/clock.ts'
+import { realDisk } from '../../../src/store/disk/real-disk.ts'
 import { LevelOnDisk } from '../../../src/store/engine/level.ts'
 import { LevelFormatError } from '../../../src/store/leveldb/level-bytes.ts'
+import { manifestOf } from '../../../src/store/leveldb/level-files.ts'
+import type { LiveTable } from '../../../src/store/leveldb/level-records.ts'
 import { closeTables, hashOfKey, TableLookup } from '../../../src/store/leveldb/table-lookup.ts'
 import { TestStates } from '../fixtures.ts'
 
-it('finds a row again after the read of a damaged block', async () => {
+it('notices damage to a block that it has read before, and then finds other rows', async () => {
   await using testStates = new TestStates()
   onTestFinished(closeTables)
   const directory = await testStates.directory()
@@ -25,12 +28,13 @@ it('finds a row again after the read of a damaged block', async () => {
     await level.close()
   }
   const path = join(directory, (await readdir(directory)).find((name) => name.endsWith('.ldb')) ?? '')
+  const table = new TableLookup(path, (await manifestOf(realDisk, directory)).tables[0] as LiveTable)
+  const find = ({ key }: typeof good) => table.find(key, hashOfKey(key))?.value
+  expect(find(bad)).toEqual(bad.value)
+  expect(find(good)).toEqual(good.value)
   const file = await readFile(path)
   const at = file.indexOf(bad.value)
   await writeFile(path, file.fill(0, at, at + 100))
-  const table = new TableLookup(path, file.length)
-  const find = ({ key }: typeof good) => table.find(key, hashOfKey(key))?.value
-  expect(find(good)).toEqual(good.value)
-  expect(() => find(bad)).toThrow(LevelFormatError)
+  for (let again = 0; again < 2; again++) expect(() => find(bad)).toThrow(LevelFormatError)
   expect(find(good)).toEqual(good.value)
 })

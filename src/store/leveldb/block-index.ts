@@ -1,0 +1,69 @@
+// The index of a table, for a binary search that reads little memory. The indexes of a large state do not fit into the processor's cache.
+//
+// All keys that reach a step of the search lie between the same two bounds, so they begin alike. Their next three bytes mostly decide the step.
+
+import { BlockCursor, type BlockHandle } from './block-cursor.ts'
+import { compareKeys, type LiveTable, userKey } from './level-records.ts'
+import { endOf, trailerSize } from './level-table.ts'
+
+export class BlockIndex {
+  readonly bytes: number
+  readonly #table: Pick<LiveTable, 'smallest' | 'largest'>
+  /** No key of a block is above its limit. */
+  readonly #limits: Uint8Array
+  /** For each block and after the last: where it begins in the file, where its limit begins, and the `headOf` that limit once it was needed. */
+  readonly #numbers: Uint32Array
+
+  /** Throws `LevelFormatError` if the bytes are no index. */
+  constructor(index: Buffer, table: Pick<LiveTable, 'smallest' | 'largest'>) {
+    const cursor = new BlockCursor()
+    const numbers = [0, 0, 0]
+    const limits = Buffer.allocUnsafe(index.length)
+    let end = 0
+    for (cursor.enter(index); cursor.step(); ) {
+      for (let at = 0; at < cursor.keySize; at++) limits[end++] = cursor.key[at] ?? 0
+      numbers.push(endOf(cursor.handle), end, 0)
+    }
+    this.#table = table
+    this.#limits = new Uint8Array(limits.subarray(0, end))
+    this.#numbers = new Uint32Array(numbers)
+    this.bytes = end + this.#numbers.byteLength
+  }
+
+  /** The first block whose limit is not below the key. The key must lie in the table's range. */
+  blockWith(key: Uint8Array): BlockHandle {
+    const numbers = this.#numbers
+    let low = 0
+    for (let high = numbers.length / 3 - 2; low < high; ) {
+      const middle = (low + high) >>> 1
+      const head = numbers[3 * middle + 2] || this.#makeHead(low, middle, high)
+      const order = headOf(key, head >>> 24) - head || compareKeys(key, key.length, this.#limitOf(middle))
+      if (order > 0) low = middle + 1
+      else high = middle
+    }
+    const offset = numbers[3 * low] ?? 0
+    return { offset, size: (numbers[3 * low + 3] ?? 0) - offset - trailerSize }
+  }
+
+  #limitOf(block: number): Uint8Array {
+    if (block < 0) return userKey(this.#table.smallest)
+    // LevelDB rounds the last limit up, so that it begins like no other.
+    if (3 * block + 6 === this.#numbers.length) return userKey(this.#table.largest)
+    return this.#limits.subarray(this.#numbers[3 * block + 1], this.#numbers[3 * block + 4])
+  }
+
+  #makeHead(low: number, middle: number, high: number): number {
+    const [from, to] = [this.#limitOf(low - 1), this.#limitOf(high)]
+    let shared = 0
+    while (shared < Math.min(from.length, 255) && from[shared] === to[shared]) shared++
+    this.#numbers[3 * middle + 2] = headOf(this.#limitOf(middle), shared)
+    return this.#numbers[3 * middle + 2] ?? 0
+  }
+}
+
+/** `shared` u8, and the three bytes of the key after so many. Missing bytes count as zeros, so equal heads decide nothing. */
+function headOf(key: Uint8Array, shared: number): number {
+  let head = shared
+  for (let at = shared; at < shared + 3; at++) head = head * 256 + (at < key.length ? (key[at] ?? 0) : 0)
+  return head
+}
