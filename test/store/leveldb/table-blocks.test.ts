@@ -1,0 +1,84 @@
+// The readers of one small table: what they make of its rows, and of damage to its blocks.
+
+import { readFile, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { expect, it, onTestFinished } from 'vitest'
+import { realClock } from '../../../src/runtime/clock.ts'
+import { realDisk } from '../../../src/store/disk/real-disk.ts'
+import { LevelOnDisk, writeRows } from '../../../src/store/engine/level.ts'
+import { faultOf } from '../../../src/store/leveldb/level-bytes.ts'
+import { manifestOf } from '../../../src/store/leveldb/level-files.ts'
+import { changeBytes, type LiveTable, tableFile } from '../../../src/store/leveldb/level-records.ts'
+import { blocksIn, checkLookup, endOf, trailerSize } from '../../../src/store/leveldb/level-table.ts'
+import { closeTables, hashOfKey, TableLookup } from '../../../src/store/leveldb/table-lookup.ts'
+import { salvageTable } from '../../../src/store/leveldb/table-salvage.ts'
+import { seeded } from '../../../src/testing/simulator/storage/memory-disk.ts'
+import { TestStates } from '../fixtures.ts'
+
+/** The value does not compress. */
+const large = {
+  key: Buffer.of(1),
+  value: Buffer.from(Array.from({ length: 5000 }, seeded(1)).map((share) => share * 256)),
+}
+const empty = { key: Buffer.of(2), value: Buffer.alloc(0) }
+const deleted = { key: Buffer.of(3), value: undefined }
+
+async function writeTable(testStates: TestStates) {
+  const directory = await testStates.directory()
+  // Opening it again moves the rows from the log to a table.
+  for (const rows of [[large, empty, deleted], []]) {
+    const level = new LevelOnDisk(directory, { writeBufferSize: 1 << 20, pointReadsFrom: 0 })
+    await level.open()
+    await writeRows(level, rows, realClock)
+    await level.close()
+  }
+  const table = (await manifestOf(realDisk, directory)).tables[0] as LiveTable
+  const path = join(directory, tableFile(table))
+  return { table, path, file: await readFile(path) }
+}
+
+it('notices a flipped bit anywhere in a block that was read before, also in its trailer', async () => {
+  await using testStates = new TestStates()
+  onTestFinished(closeTables)
+  const { table, path, file } = await writeTable(testStates)
+  const lookup = new TableLookup(path, table)
+  const find = () => lookup.find(large.key, hashOfKey(large.key))?.value
+  expect(find()).toEqual(large.value)
+  const end = endOf(checkLookup(file)[0]?.location ?? expect.fail('The table has a block'))
+  for (const at of [0, end >>> 1, end - 100, end - trailerSize, end - 1]) {
+    await writeFile(path, file.with(at, file.readUInt8(at) ^ 2))
+    closeTables()
+    expect(faultOf(find), `byte ${at}`).toMatch('fails its checksum')
+  }
+})
+
+it('salvages a deletion as one, not as an empty value', async () => {
+  await using testStates = new TestStates()
+  const { file } = await writeTable(testStates)
+  const versions = [...salvageTable(file, ({ why }) => expect.fail(why))]
+  expect(versions.map(({ value }) => value)).toEqual([large.value, empty.value, undefined])
+})
+
+// A scan looks at no checksum, so nothing else keeps it from skipping a block.
+it.each([
+  ['begins after the start of the file', [[1, 10]], 'does not follow'],
+  [
+    'leaves a gap',
+    [
+      [0, 10],
+      [11 + trailerSize, 10],
+    ],
+    'does not follow',
+  ],
+  ['has a handle that is too short', [[0]], 'handle is invalid'],
+  ['has a handle that is too long', [[0, 10, 0]], 'handle is invalid'],
+])('refuses an index that %s', (_, handles, fault) => {
+  const entries = handles.flatMap((handle) => [
+    0,
+    changeBytes,
+    handle.length,
+    ...Buffer.alloc(changeBytes),
+    ...handle,
+  ])
+  expect(() => blocksIn(Buffer.from([...entries, 0, 0, 0, 0]))).toThrow(fault)
+})
