@@ -44,9 +44,7 @@ export type StateMachineOptions = {
   readonly thresholds?: Thresholds | undefined
   /** Default: the real time. */
   readonly clock?: Clock | undefined
-  /**
-   * Called with messages for the operator if a state takes long to open, and when a history is cut to allow a delete.
-   */
+  /** Called with messages for the operator if a state takes long to open, and when a history is cut to allow a delete. */
   readonly onNotice?: ((error: Error) => void) | undefined
   /** Called once, with the first failure. Nothing is served or written after it. The caller must still close the state machine. */
   readonly onFailure: (failure: StateFailure) => void

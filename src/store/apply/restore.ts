@@ -78,9 +78,7 @@ export class Restore {
     }
   }
 
-  /**
-   * The time at which the restore is given up unless another step comes, in milliseconds since the epoch. Undefined if there is no restore.
-   */
+  /** The time at which the restore is given up unless another step comes, in milliseconds since the epoch. Undefined if there is no restore. */
   get expiresAt(): number | undefined {
     const { row } = this.#underway ?? {}
     return row === undefined ? undefined : row.heardAt + restoreTimeoutMs

@@ -110,9 +110,7 @@ export function* rowsOfEffects(
   }
 }
 
-/**
- * The work of a step, in bytes to look at. Infinite if it cannot be derived from the command's own bytes and the row of its key.
- */
+/** The work of a step, in bytes to look at. Infinite if it cannot be derived from the command's own bytes and the row of its key. */
 export function workOf(step: Step, rows: ReadonlyMap<string, Uint8Array | undefined>): number {
   if (step.type !== 'command') return 0
   if (step.needsOwnFetch) return Number.POSITIVE_INFINITY

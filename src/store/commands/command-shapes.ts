@@ -1,6 +1,7 @@
 // The shapes of the parts of commands. The rows of `command-table.ts` put them together.
 
 import assert from 'node:assert/strict'
+import { isCount } from '../../protocol/backup.ts'
 import { type AuditReport, reportedActions, versionOfAction } from '../model/audit.ts'
 import { maxKeyBytes } from '../model/bounds.ts'
 import { featureVersions, supports } from '../model/features.ts'
@@ -30,7 +31,6 @@ import {
   type Fields,
   fieldsOf,
   flattened,
-  isCount,
   listOf,
   numbered,
   optional,

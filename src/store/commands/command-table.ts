@@ -4,6 +4,7 @@
 // Every member must decode and refuse the same bytes for ever. So the number, versions and fields of a released row never change.
 
 import assert from 'node:assert/strict'
+import { isCount } from '../../protocol/backup.ts'
 import { versionOfAction } from '../model/audit.ts'
 import { commandVersion, featureVersions, supports } from '../model/features.ts'
 import { isBackupPrincipal } from '../model/grants.ts'
@@ -23,7 +24,6 @@ import {
   type Fields,
   fieldsOf,
   flattened,
-  isCount,
   type Layout,
   listOf,
   optional,

@@ -3,6 +3,7 @@
 // Every member must accept and refuse the same fields for ever. So a shape that released members read leniently stays lenient.
 
 import assert from 'node:assert/strict'
+import { isCount } from '../../protocol/backup.ts'
 import { commandVersion, featureVersions } from '../model/features.ts'
 
 export type Fields = readonly unknown[]
@@ -41,10 +42,6 @@ export const count = plain(isCount, 'A count must be a whole number')
 
 export function countUpTo(max: number, message: string): Shape<number> {
   return plain((field): field is number => isCount(field) && field <= max, message)
-}
-
-export function isCount(field: unknown): field is number {
-  return typeof field === 'number' && Number.isSafeInteger(field) && field >= 0
 }
 
 /** The same shape with a further rule. */

@@ -77,26 +77,11 @@ export class BlockCursor {
     return true
   }
 
-  /** Goes to the first entry of a block whose key is not below `key`. Returns false if there is none. */
+  /** Goes to the first entry of a block whose key is not below `key`. Returns false if there is none. A block of rows has few. */
   seek(block: Buffer, key: Uint8Array): boolean {
     this.enter(block)
-    let low = 0
-    for (let high = (block.length - this.#end) / 4 - 2; low < high; ) {
-      const middle = (low + high + 1) >>> 1
-      this.#restartAt(middle)
-      // The key of such an entry is whole, so it is compared where it lies.
-      const size = this.#varint() + this.#varint() - changeBytes
-      this.#varint()
-      if (compareKeys(block, size, key, key.length, this.#at) < 0) low = middle
-      else high = middle - 1
-    }
-    this.#restartAt(low)
     while (this.step()) if (compareKeys(this.key, this.keySize, key) >= 0) return true
     return false
-  }
-
-  #restartAt(restart: number): void {
-    this.#at = this.bytes.readUInt32LE(this.#end + 4 * restart)
   }
 
   #varint(): number {

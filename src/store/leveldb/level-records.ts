@@ -77,16 +77,15 @@ export function userKey(key: Buffer): Buffer {
   return key.subarray(0, key.length - changeBytes)
 }
 
-/** Orders `size` bytes of `one`, beginning at `from`, and the first bytes of `other`. For short keys that is faster than `Buffer.compare`. */
+/** Orders the first bytes of two keys. For short keys that is faster than `Buffer.compare`. */
 export function compareKeys(
   one: Uint8Array,
   size: number,
   other: Uint8Array,
   otherSize = other.length,
-  from = 0,
 ): number {
   for (let at = 0; at < size && at < otherSize; at++) {
-    const order = (one[from + at] ?? 0) - (other[at] ?? 0)
+    const order = (one[at] ?? 0) - (other[at] ?? 0)
     if (order !== 0) return order
   }
   return size - otherSize

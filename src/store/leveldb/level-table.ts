@@ -20,11 +20,12 @@ const filterName = 'filter.leveldb.BuiltinBloomFilter2'
 export type IndexedBlock = { readonly location: BlockHandle; readonly limit: Buffer }
 
 /** Throws `LevelFormatError` unless `file` is exactly this table as LevelDB wrote it. */
-export function checkTable(file: Buffer, { bytes, smallest, largest }: LiveTable): void {
-  if (file.length !== bytes) throw new LevelFormatError(`it has ${file.length} bytes, not ${bytes}`)
+export function checkTable(file: Buffer, table: LiveTable): void {
+  if (file.length !== table.bytes)
+    throw new LevelFormatError(`it has ${file.length} bytes, not ${table.bytes}`)
   const data = checkLookup(file).map(({ location }) => location)
   for (const location of data) checkBlock(file, location)
-  checkEnds(file, data, { smallest, largest })
+  checkEnds(file, data, table)
 }
 
 /** Checks footer, index and filter, by which LevelDB finds a row. Returns the blocks of rows. */
@@ -69,11 +70,7 @@ export function readFooter(footer: Buffer): { readonly metaindex: BlockHandle; r
 }
 
 /** Checks that the file is this table, not another sound one. */
-function checkEnds(
-  file: Buffer,
-  data: readonly BlockHandle[],
-  { smallest, largest }: Pick<LiveTable, 'smallest' | 'largest'>,
-): void {
+function checkEnds(file: Buffer, data: readonly BlockHandle[], { smallest, largest }: LiveTable): void {
   const [first, last] = [data[0], data.at(-1)]
   if (first === undefined || last === undefined) throw new LevelFormatError('it has no rows')
   const [begins] = blockEntries(blockAt(file, first), (key) => key)

@@ -36,7 +36,7 @@ export class TableLookup {
   readonly #fileBytes: number
   readonly #index: BlockIndex
   readonly #filters: Buffer
-  /** For each 2 KiB of the file, zlib's CRC of the last block there that passed LevelDB's. It is as strong, and takes a tenth of the time. */
+  /** For each 2 KiB of the file, zlib's CRC of the last block there that passed LevelDB's. It is as strong, and faster. */
   readonly #checked: Uint32Array
 
   /** Reads the end of the file. Like `find` it throws the error of the disk, or `LevelFormatError` if a block is damaged. */

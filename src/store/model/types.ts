@@ -554,9 +554,7 @@ export type HistoryResults = {
 export type StoreStatus = StoreDefinition & {
   /** Undefined if it keeps no history. */
   readonly reach?: HistoryReach | undefined
-  /**
-   * The internal number. It is never used again, so a later store of the same name can be distinguished from this one.
-   */
+  /** The internal number. It is never used again, so a later store of the same name can be distinguished from this one. */
   readonly number: number
   readonly keys: number
   /** The size of all keys and values. */

@@ -105,9 +105,7 @@ export class ValueFiles {
     this.#files = files
   }
 
-  /**
-   * Opens the files with these numbers. A file that is missing or shorter than it was is `flawed`.
-   */
+  /** Opens the files with these numbers. A file that is missing or shorter than it was is `flawed`. */
   static async open(
     disk: Disk,
     directory: string,

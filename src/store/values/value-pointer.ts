@@ -22,9 +22,7 @@ export type FileBytes = {
 const pointerFormat = 16
 const hashedFormat = 17
 
-/**
- * This many leading bytes distinguish a row from every other row of its key: they have its checksum and its revision.
- */
+/** This many leading bytes distinguish a row from every other row of its key: they have its checksum and its revision. */
 export const headSize: number = sealSize + 6
 
 // seal | file u32 | position u48 | size u32 | in format 17: the row's hash in the digest | the first bytes of the row

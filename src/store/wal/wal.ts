@@ -83,9 +83,7 @@ type OpenedLog = Pick<LogBeginning, 'start' | 'state' | 'salts'> & {
   readonly writer: SegmentWriter
 }
 
-/**
- * Milliseconds. The bounds reach from the time of a good disk to the time after which a leader hands over (`safety.md`, rule 14).
- */
+/** Milliseconds. The bounds reach from the time of a good disk to the time after which a leader hands over (`safety.md`, rule 14). */
 const appendBounds = [0.1, 0.25, 0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 10_000]
 
 export class Wal {
