@@ -1,7 +1,7 @@
 // The readers of one small table: what they make of its rows, and of damage to its blocks.
 
 import { readFile, writeFile } from 'node:fs/promises'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { realClock } from '../../../src/runtime/clock.ts'
 import { realDisk } from '../../../src/store/disk/real-disk.ts'
@@ -9,8 +9,16 @@ import { LevelOnDisk, writeRows } from '../../../src/store/engine/level.ts'
 import { faultOf } from '../../../src/store/leveldb/level-bytes.ts'
 import { manifestOf } from '../../../src/store/leveldb/level-files.ts'
 import { changeBytes, type LiveTable, tableFile } from '../../../src/store/leveldb/level-records.ts'
-import { blocksIn, checkLookup, endOf, trailerSize } from '../../../src/store/leveldb/level-table.ts'
+import {
+  blocksIn,
+  checkLookup,
+  endOf,
+  footerSize,
+  readFooter,
+  trailerSize,
+} from '../../../src/store/leveldb/level-table.ts'
 import { closeTables, hashOfKey, TableLookup } from '../../../src/store/leveldb/table-lookup.ts'
+import { TableRun } from '../../../src/store/leveldb/table-run.ts'
 import { salvageTable } from '../../../src/store/leveldb/table-salvage.ts'
 import { seeded } from '../../../src/testing/simulator/storage/memory-disk.ts'
 import { TestStates } from '../fixtures.ts'
@@ -23,10 +31,10 @@ const large = {
 const empty = { key: Buffer.of(2), value: Buffer.alloc(0) }
 const deleted = { key: Buffer.of(3), value: undefined }
 
-async function writeTable(testStates: TestStates) {
+async function writeTable(testStates: TestStates, written = [large, empty, deleted]) {
   const directory = await testStates.directory()
   // Opening it again moves the rows from the log to a table.
-  for (const rows of [[large, empty, deleted], []]) {
+  for (const rows of [written, []]) {
     const level = new LevelOnDisk(directory, { writeBufferSize: 1 << 20, pointReadsFrom: 0 })
     await level.open()
     await writeRows(level, rows, realClock)
@@ -57,6 +65,32 @@ it('salvages a deletion as one, not as an empty value', async () => {
   const { file } = await writeTable(testStates)
   const versions = [...salvageTable(file, ({ why }) => expect.fail(why))]
   expect(versions.map(({ value }) => value)).toEqual([large.value, empty.value, undefined])
+})
+
+it('finds the newest version of a row whose versions fill several blocks', async () => {
+  await using testStates = new TestStates()
+  onTestFinished(closeTables)
+  const key = Buffer.of(2)
+  const versions = Array.from({ length: 2000 }, (_, n) => ({ key, value: Buffer.from(`${n}`) }))
+  const { table, path, file } = await writeTable(testStates, [large, ...versions, deleted])
+  const blocks = checkLookup(file).filter(({ limit }) => limit[0] === key[0])
+  expect(blocks.length).toBeGreaterThan(2)
+  const lookup = new TableLookup(path, table)
+  expect(lookup.find(key, hashOfKey(key))).toEqual({ value: Buffer.from('1999') })
+  expect(lookup.find(deleted.key, hashOfKey(deleted.key))).toEqual({ value: undefined })
+})
+
+it('refuses to scan a block that reaches into the index', async () => {
+  await using testStates = new TestStates()
+  const { table, path, file } = await writeTable(testStates, [empty])
+  const { index } = readFooter(file.subarray(-footerSize))
+  // The index is not compressed. Its entry has three lengths, a key, and the offset and size of the block.
+  const sizeAt = index.offset + 3 + file.readUInt8(index.offset + 1) + 1
+  expect(file[sizeAt]).toBe(checkLookup(file)[0]?.location.size)
+  await writeFile(path, file.with(sizeAt, index.offset - trailerSize + 1))
+  const run = new TableRun(realDisk, dirname(path), [table], empty.key)
+  onTestFinished(() => run.close())
+  await expect(run.start()).rejects.toThrow('reaches past its end')
 })
 
 // A scan looks at no checksum, so nothing else keeps it from skipping a block.
