@@ -4,7 +4,7 @@
 import { cp, readdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setImmediate as turn } from 'node:timers/promises'
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { afterEach, assert, beforeEach, describe, expect, it } from 'vitest'
 import type { Entry } from '../../src/raft/types.ts'
 import { realClock } from '../../src/runtime/clock.ts'
 import { openLevel } from '../../src/store/apply/open.ts'
@@ -15,7 +15,7 @@ import { metaKey, recordKey, watchLogTables } from '../../src/store/rows/rows.ts
 import type { StateMachine } from '../../src/store/state-machine.ts'
 import { eventually } from '../../src/testing/eventually.ts'
 import type { MemoryState } from '../../src/testing/simulator/storage/memory-state.ts'
-import { batch, bytes, dump, entry, log, memory, set, TestStates } from './fixtures.ts'
+import { batch, bytes, dump, entry, log, memory, pausingClock, set, TestStates } from './fixtures.ts'
 
 let testStates: TestStates
 
@@ -153,6 +153,29 @@ describe('closing', () => {
     expect(found.lastApplied).toBe(1)
     expect(found.revision).toBe(3000)
     expect(found.verified).toBe(true)
+  })
+
+  // Otherwise the last batch would wait for the end of that entry, and the node would never stop.
+  it('reports a read that fails in the middle of an entry, and writes nothing of that entry', async () => {
+    const level = await memory()
+    const { clock, holdNextPause } = pausingClock()
+    const { state } = await testStates.open(level, { clock })
+    const commands = Array.from({ length: 3000 }, (_, n) => [n + 1, set(`key-${n}`, 'x')] as const)
+    const applying = state.apply([entry(1, [batch(commands)])])
+    let goOn = await holdNextPause()
+    while (state.overlay.bytes === 0) {
+      goOn()
+      goOn = await holdNextPause()
+    }
+    const closing = state.close()
+    const fail = () => assert.fail('IO error: 000005.ldb: Input/output error')
+    Object.assign(level, { getSync: fail, getMany: fail })
+    goOn()
+    await expect(applying).rejects.toThrow('Input/output error')
+    await closing.catch((error: unknown) => expect(error).toBe(state.failure?.error))
+    expect(testStates.failures).toMatchObject([{ type: 'disk' }])
+    const { state: found } = await testStates.open(await level.restart())
+    expect([found.lastApplied, found.revision, found.verified]).toEqual([0, 0, false])
   })
 })
 

@@ -62,14 +62,14 @@ export class StateGuard {
       return await read()
     } catch (error) {
       if (mayRefuse && isOutOfDescriptors(error)) throw outOfDescriptors()
-      throw this.readError(error)
+      throw this.readError(error, mayRefuse)
     }
   }
 
-  /** Returns the error to throw after a read has failed. */
-  readError(error: unknown): unknown {
+  /** Returns the error to throw after a read has failed. A read of apply may not be refused, because closing waits for the end of its entry. */
+  readError(error: unknown, mayRefuse = false): unknown {
     // Closing takes the files away from reads that are under way.
-    if (this.#level.status !== 'open' || this.isClosed) this.checkUsable()
+    if (this.#level.status !== 'open' || (mayRefuse && this.isClosed)) this.checkUsable()
     const failure = levelFailure(error, 'read')
     const ends = failure instanceof StateDamagedError || failure instanceof StateDiskError
     return ends ? this.fail(failure) : error
