@@ -28,8 +28,8 @@ const releases = [
 
 /** The repair of n1 ends among older members. That of n3 lasts until the switch. */
 const withHistory = [
-  { commit: 'fb09df3ecd9f5e0a94bdd0ca5f2e13e8ec3db0df', repaired: 'n1' },
-  { commit: '4f6db1e7263c32c3885d6bc224f111497abcaef3', repaired: 'n3' },
+  { commit: 'fb09df3ecd9f5e0a94bdd0ca5f2e13e8ec3db0df', repaired: 'n1', mayStopUncleanly: true },
+  { commit: '4f6db1e7263c32c3885d6bc224f111497abcaef3', repaired: 'n3', mayStopUncleanly: false },
 ]
 
 /** The sources and the bundle of each release, by its commit. */
@@ -393,10 +393,10 @@ it.each(releases)(
 
 it.each(withHistory)(
   'is upgraded with history, leases and quotas in use, and has equal digests after every step, from $commit',
-  async ({ commit, repaired }) => {
+  async ({ commit, ...options }) => {
     const { main } = programOf(commit)
     await using cluster = await createProcessCluster({ settings })
-    const rollout = new Rollout(cluster, { repaired })
+    const rollout = new Rollout(cluster, options)
     for (const id of cluster.ids) {
       cluster.install(id, { main, threads: defaultThreads })
       rollout.start(id)
