@@ -154,7 +154,7 @@ export class StateMachine {
       stores,
       tombstones,
       expiryCutoff: () => applied.expiryCutoff,
-      reading: <T>(read: () => Promise<T>) => this.#guard.usable(read),
+      reading: this.#guard.usable,
     }
     const freeze = () => this.#copies.freeze()
     const ranges = new RangeReads({ ...sources, applied, tokens, expiries: applied.changes.expiries, freeze })

@@ -455,6 +455,7 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
     const closed = { code: 'shutting-down' }
     await expect(machine.run(set('a', '1'))).rejects.toMatchObject(closed)
     await expect(machine.state.reads.get('default', bytes('a'))).rejects.toMatchObject(closed)
+    await expect(machine.state.reads.getAll('none', [bytes('a')])).rejects.toMatchObject(closed)
     await expect(machine.state.flush()).rejects.toMatchObject(closed)
     expect(testStates.failures).toEqual([])
   })

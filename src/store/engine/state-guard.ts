@@ -7,7 +7,7 @@ import { levelFailure, outOfDescriptors, StateDiskError, type StateFailure } fro
 import type { StateLevel } from './level.ts'
 import type { StateWriter } from './writer.ts'
 
-/** Runs a read of the state machine. If the read finds damage, the state machine ends. Throws if nothing may be read any more. */
+/** Runs a read of the state machine. If the read finds damage, the state machine ends. Rejects if nothing may be read any more. */
 export type GuardedRead = <T>(read: () => Promise<T>) => Promise<T>
 
 /** Runs each step of a long read by itself, so that an error of the caller does not count as one of the state. */
@@ -51,13 +51,11 @@ export class StateGuard {
   }
 
   /** Runs a read, unless the state machine has failed or been closed. */
-  usable<T>(read: () => Promise<T>): Promise<T> {
-    this.checkUsable()
-    return this.reading(read, true)
-  }
+  readonly usable: GuardedRead = (read) => this.reading(read, true)
 
   /** Runs a read of LevelDB. An error of LevelDB ends the state machine, and so does a row that is not what was written. */
   async reading<T>(read: () => Promise<T>, mayRefuse = false): Promise<T> {
+    if (mayRefuse) this.checkUsable()
     try {
       return await read()
     } catch (error) {

@@ -76,11 +76,11 @@ export class KeyReads {
   getAll(namespace: Namespace, keys: KeyList, budget: ValueBudget): Promise<(LimitedItem | undefined)[]> {
     const { overlay, stores, reading, clock } = this.#options
     const { maxBytes: freeBytes = Number.POSITIVE_INFINITY, valued = keys.length } = budget
-    const part = partOf(stores, namespace)
-    const items = new Array<LimitedItem | undefined>(keys.length).fill(undefined)
-    if (part === undefined) return Promise.resolve(items)
-    const read: Read = { part, namespace, keys, valued, items, names: [], tracked: undefined, freeBytes }
     return reading(async () => {
+      const part = partOf(stores, namespace)
+      const items = new Array<LimitedItem | undefined>(keys.length).fill(undefined)
+      if (part === undefined) return items
+      const read: Read = { part, namespace, keys, valued, items, names: [], tracked: undefined, freeBytes }
       const slice = new TimeSlice(clock)
       const all = items.map((_, at) => at)
       for (let unread = all, pass = 0; unread.length > 0; pass++) {

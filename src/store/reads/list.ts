@@ -163,7 +163,7 @@ export function withoutValue(item: LimitedItem): ItemHead {
 
 /** A record as readers see it. Key and value are views into the row. */
 export function itemOf({ prefix }: Pick<KeyPrefix, 'prefix'>, rowKey: Uint8Array, row: Uint8Array): Item {
-  return { key: keyOfRecord(rowKey).subarray(prefix.length), ...decodeRecord(rowKey, row) }
+  return { ...decodeRecord(rowKey, row), key: keyOfRecord(rowKey).subarray(prefix.length) }
 }
 
 /** The range that satisfies all bounds of the query. */

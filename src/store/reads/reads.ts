@@ -30,15 +30,9 @@ export function readsOf(options: ReadsOptions): Reads {
   const loss: WatchLogLoss = { through: 0, ofStores: new Map() }
   const historyValues = history.writtenValues.bind(history)
   return {
-    async get(store, key) {
-      checkUsable()
-      // Without a budget every item has its value.
-      return (await keys.getAll(store, [key], {}))[0] as Item | undefined
-    },
-    async getAll(store, list, budget = {}) {
-      checkUsable()
-      return keys.getAll(store, list, budget)
-    },
+    // Without a budget every item has its value.
+    get: async (store, key) => (await keys.getAll(store, [key], {}))[0] as Item | undefined,
+    getAll: (store, list, budget = {}) => keys.getAll(store, list, budget),
     async list(query, options) {
       checkUsable()
       return ranges.list(query, options)

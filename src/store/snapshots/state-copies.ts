@@ -74,8 +74,7 @@ export class StateCopies {
     const { rows, close } = await this.freeze()
     try {
       const meta = await this.#guard.usable(() => readMeta(rows))
-      const reading = async <T>(read: () => Promise<T>): Promise<T> => this.#guard.usable(read)
-      return new StateSnapshot({ rows, meta, clock: this.#clock, reading, close })
+      return new StateSnapshot({ rows, meta, clock: this.#clock, reading: this.#guard.usable, close })
     } catch (error) {
       await close()
       throw error
@@ -111,7 +110,7 @@ export class StateCopies {
     await this.#flush()
     const { rows, close } = await this.freeze()
     try {
-      yield* backupOf({ rows, clock: this.#clock, reading: (read) => this.#guard.usable(read) })
+      yield* backupOf({ rows, clock: this.#clock, reading: this.#guard.usable })
     } finally {
       await close()
     }
