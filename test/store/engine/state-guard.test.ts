@@ -1,0 +1,92 @@
+// What becomes of entries and reads that are under way when the state closes or fails.
+
+import { describe, expect, it } from 'vitest'
+import { commandVersion } from '../../../src/store/model/features.ts'
+import { defaultThresholds, formatLimits } from '../../../src/store/model/limits.ts'
+import { bytes, founding, memory, pausingClock, set, TestStates, tokens } from '../fixtures.ts'
+
+const byAdmin = { token: tokens.admin.hash, store: 'default' }
+const options = {
+  founding: { ...founding, commandVersion },
+  thresholds: { ...defaultThresholds, cachedRows: 0 },
+  limits: { ...formatLimits, smallRangeKeys: 1 },
+}
+
+/** A state with rows under a tombstone. From `failRead(n)` on, the n-th `getSync` begins to close the state, and then fails. */
+async function withHiddenRows(testStates: TestStates) {
+  const level = await memory()
+  const machine = await testStates.open(level, options)
+  machine.understood = commandVersion
+  await machine.run(set('r/1', 'v'), set('r/2', 'v'), set('r/3', 'v'))
+  await machine.run({ type: 'deleteRange', ...byAdmin, prefix: bytes('r/') })
+  await machine.state.flush()
+  let left = Number.POSITIVE_INFINITY
+  const read = level.getSync.bind(level)
+  const getSync = (key: Uint8Array) => {
+    if (--left !== 0) return read(key)
+    machine.state.close().catch(() => undefined)
+    throw new Error('IO error: 000005.ldb: Input/output error')
+  }
+  Object.assign(level, { getSync })
+  return { machine, failRead: (n: number) => (left = n), hasFailed: () => left <= 0 }
+}
+
+describe('while the state closes', () => {
+  it('an entry that has begun still deletes its range', async () => {
+    await using testStates = new TestStates()
+    const level = await memory()
+    const { clock, holdNextPause } = pausingClock()
+    const machine = await testStates.open(level, { clock })
+    const sets = Array.from({ length: 300 }, (_, n) => set(`key-${n}`, 'x'))
+    const running = machine.run(...sets, { type: 'deleteRange', ...byAdmin, prefix: bytes('key-') })
+    let goOn = await holdNextPause()
+    while (machine.state.overlay.bytes === 0) {
+      goOn()
+      goOn = await holdNextPause()
+    }
+    const closing = machine.state.close()
+    goOn()
+    expect((await running).at(-1)).toMatchObject({ type: 'rangeDeleted', deleted: 300 })
+    await closing
+    const { state: found } = await testStates.open(await level.restart())
+    expect([found.lastApplied, found.verified]).toEqual([1, true])
+  })
+
+  it('every failed read of a write over a hidden row is a failure', async () => {
+    for (let n = 1; ; n++) {
+      await using testStates = new TestStates()
+      const { machine, failRead, hasFailed } = await withHiddenRows(testStates)
+      failRead(n)
+      const error = await machine.run(set('r/1', 'w')).catch((error: unknown) => error)
+      if (!hasFailed()) return expect(n).toBeGreaterThan(2)
+      expect(error, `read ${n}`).toMatchObject({ name: 'StateDiskError' })
+      expect(testStates.failures).toMatchObject([{ type: 'disk' }])
+    }
+  })
+
+  it('a failed read of a client is only refused', async () => {
+    await using testStates = new TestStates()
+    const { machine, failRead } = await withHiddenRows(testStates)
+    failRead(1)
+    await expect(machine.text('a')).rejects.toMatchObject({ code: 'shutting-down' })
+    await machine.state.close()
+    expect(testStates.failures).toEqual([])
+  })
+})
+
+describe('after a failure', () => {
+  it('neither a snapshot nor a backup goes on, though their copy can still be read', async () => {
+    await using testStates = new TestStates()
+    const level = await memory()
+    const machine = await testStates.open(level)
+    await machine.run(set('a', '1'))
+    const snapshot = await machine.state.copies.snapshot()
+    const backup = machine.state.copies.backup()
+    await backup.next()
+    level.failWrite(1, 'EIO')
+    await machine.run(set('b', '2'))
+    await expect(machine.state.flush()).rejects.toThrow('Input/output error')
+    await expect(snapshot.chunk(undefined, 1000)).rejects.toThrow('Input/output error')
+    await expect(Array.fromAsync(backup)).rejects.toThrow('Input/output error')
+  })
+})

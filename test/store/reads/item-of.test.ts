@@ -1,0 +1,14 @@
+// A reader within a prefix sees its keys without that prefix.
+
+import { expect, it } from 'vitest'
+import { itemOf } from '../../../src/store/reads/list.ts'
+import { encodeRecord } from '../../../src/store/rows/record.ts'
+import { recordKey } from '../../../src/store/rows/rows.ts'
+import { bytes } from '../fixtures.ts'
+
+it('leaves the prefix out of the key of an item', () => {
+  const rowKey = recordKey(1, bytes('cart/a'))
+  const record = { revision: 2, createdRevision: 1, expires: 5, contentType: 'text/plain', value: bytes('v') }
+  const item = itemOf({ prefix: bytes('cart/') }, rowKey, encodeRecord(rowKey, record))
+  expect(item).toEqual({ ...record, key: bytes('a') })
+})
