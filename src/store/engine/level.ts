@@ -220,7 +220,10 @@ export class LevelOnDisk extends Level<Uint8Array, Uint8Array> implements StateL
     const directory = join(this.location, frozenDirectory, String(frozenCount))
     await linkLevel(this.location, directory)
     let rows: Level<Uint8Array, Uint8Array> | undefined
+    let isClosed = false
     const open = async () => {
+      // LevelDB would create files in the directory that is being removed.
+      if (isClosed) throw new Error('The frozen copy is closed.')
       // Made here and not before, because a `Level` opens by itself, and LevelDB then changes the files.
       rows = new Level<Uint8Array, Uint8Array>(directory, { ...encodings, createIfMissing: false })
       await rows.open()
@@ -235,6 +238,7 @@ export class LevelOnDisk extends Level<Uint8Array, Uint8Array> implements StateL
         yield* scanTables(realDisk, directory, { from, take })
       },
       close: async () => {
+        isClosed = true
         await rows?.close()
         await realDisk.removeDirectory(directory)
       },

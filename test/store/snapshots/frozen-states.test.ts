@@ -1,5 +1,6 @@
 // Readers may close a frozen state at any moment without damaging the state.
 
+import { existsSync } from 'node:fs'
 import { Readable } from 'node:stream'
 import { setImmediate as turn } from 'node:timers/promises'
 import { expect, it } from 'vitest'
@@ -20,4 +21,17 @@ it('reports a frozen state that is closed during a read as closed, not damaged',
     expect(testStates.failures).toEqual([])
   }
   await machine.state.recompute()
+})
+
+// The check of all rows opens its copy late, perhaps while the state closes. New files would make the removal, and so the close, fail.
+it('does not open a frozen copy once its removal has begun', async () => {
+  await using testStates = new TestStates()
+  const level = await openLevel(await testStates.directory())
+  await testStates.open(level)
+  const frozen = await level.freeze()
+  const closing = frozen.close()
+  await expect(frozen.open()).rejects.toThrow()
+  await closing
+  await expect(frozen.open()).rejects.toThrow()
+  expect(existsSync(frozen.directory ?? '.')).toBe(false)
 })
