@@ -1,10 +1,13 @@
 // Readers may close a frozen state at any moment without damaging the state.
 
-import { existsSync } from 'node:fs'
+import { existsSync, readdirSync } from 'node:fs'
+import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { setImmediate as turn } from 'node:timers/promises'
 import { expect, it } from 'vitest'
 import { openLevel } from '../../../src/store/apply/open.ts'
+import { metaKey } from '../../../src/store/rows/rows.ts'
+import { FrozenStates } from '../../../src/store/snapshots/frozen-states.ts'
 import { set, TestStates } from '../fixtures.ts'
 
 it('reports a frozen state that is closed during a read as closed, not damaged', async () => {
@@ -34,4 +37,43 @@ it('does not open a frozen copy once its removal has begun', async () => {
   await closing
   await expect(frozen.open()).rejects.toThrow()
   expect(existsSync(frozen.directory ?? '.')).toBe(false)
+})
+
+// Otherwise its file descriptors would stay open, and with them the disk space of the removed files.
+it('closes the LevelDB of a frozen copy', async () => {
+  await using testStates = new TestStates()
+  const level = await openLevel(await testStates.directory())
+  await testStates.open(level)
+  const frozen = await level.freeze()
+  const rows = await frozen.open()
+  expect(await rows.get(metaKey)).toBeDefined()
+  await frozen.close()
+  await expect(rows.get(metaKey)).rejects.toMatchObject({ code: 'LEVEL_DATABASE_NOT_OPEN' })
+})
+
+it('has removed the copies that are still in use when its close resolves', async () => {
+  await using testStates = new TestStates()
+  const directory = await testStates.directory()
+  const level = await openLevel(directory)
+  await testStates.open(level)
+  const copies = new FrozenStates(level)
+  await copies.hold()
+  await copies.take()
+  expect(readdirSync(join(directory, 'frozen'))).toHaveLength(2)
+  await copies.close()
+  expect(readdirSync(join(directory, 'frozen'))).toEqual([])
+})
+
+it('keeps a shared copy for one reader when another closes it twice', async () => {
+  await using testStates = new TestStates()
+  const level = await openLevel(await testStates.directory())
+  await testStates.open(level)
+  const copies = new FrozenStates(level)
+  const [first, second] = await Promise.all([copies.hold(), copies.hold()])
+  expect(copies.size).toBe(1)
+  await first.close()
+  await first.close()
+  expect(await second.rows.get(metaKey)).toBeDefined()
+  await second.close()
+  expect(copies.size).toBe(0)
 })
