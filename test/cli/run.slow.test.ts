@@ -2,7 +2,7 @@
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { readFile, writeFile } from 'node:fs/promises'
+import { readdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { eventually } from '../../src/testing/eventually.ts'
@@ -41,6 +41,14 @@ function begin(args: readonly string[], variables: object = env) {
     output,
     prints: (stdout: string) => eventually(() => expect(output.stdout).toBe(stdout), { seconds: 30 }),
     warns: (text: string) => eventually(() => expect(output.stderr).toContain(text), { seconds: 30 }),
+  }
+}
+
+/** Any thread may take a signal, so a later one can overtake it until that thread sleeps again. */
+async function untilSignalTaken(pid: number | undefined): Promise<void> {
+  for (const thread of await readdir(`/proc/${pid}/task`)) {
+    const stat = () => readFile(`/proc/${pid}/task/${thread}/stat`, 'utf8')
+    await eventually(async () => expect(await stat()).toMatch(/\) S /), { seconds: 30, pauseMs: 1 })
   }
 }
 
@@ -107,6 +115,7 @@ describe('trivet run', () => {
     await set({ A: '4' })
     await run.prints('start 1\nstopping\nstart 3\nstopping\n')
     run.child.kill('SIGTERM')
+    await untilSignalTaken(run.child.pid)
     await set({ A: '5' })
     run.child.stdin.write('\n')
     expect([await run.status, run.output.stdout]).toEqual([3, 'start 1\nstopping\nstart 3\nstopping\n'])
