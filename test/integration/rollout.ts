@@ -24,8 +24,8 @@ type RolloutOptions = {
   readonly flags?: (id: string) => readonly string[]
   /** The released version finds the log of this node corrupt. The node is killed during its repair, and upgraded. */
   readonly repaired?: string | undefined
-  /** Before 0.3.0 a node ends with status 13 if it stops within an entry while it removes a range. Its data is then as after a kill. */
-  readonly mayStopUncleanly?: boolean
+  /** Chooses the moment at which a node is stopped. Default: at once. */
+  readonly stopWhen?: ((id: string, stop: () => Promise<void>) => Promise<void>) | undefined
 }
 
 export class Rollout {
@@ -72,10 +72,9 @@ export class Rollout {
   }
 
   async #stop(id: string): Promise<void> {
-    await this.#cluster.stop(id)
-    const { exitCode } = this.#cluster.process(id)
-    if (this.#options.mayStopUncleanly && exitCode === 13) report(`${id} did not close its state`)
-    else expect(exitCode, this.#cluster.output(id)).toBe(0)
+    const stop = () => this.#cluster.stop(id)
+    await (this.#options.stopWhen?.(id, stop) ?? stop())
+    expect(this.#cluster.process(id).exitCode, this.#cluster.output(id)).toBe(0)
   }
 
   async #killDuringRepair(id: string): Promise<void> {

@@ -26,10 +26,13 @@ const releases = [
   { commit: 'ea19eacd0a3e39d8e06bfa16c112c6323088160b', hasThreads: true, hasRedis: true },
 ]
 
-/** The repair of n1 ends among older members. That of n3 lasts until the switch. */
+/**
+ * The repair of n1 ends among older members. That of n3 lasts until the switch. 0.2.0 can end with status 13 if it stops while it removes
+ * a range, so it is stopped between two range deletes.
+ */
 const withHistory = [
-  { commit: 'fb09df3ecd9f5e0a94bdd0ca5f2e13e8ec3db0df', repaired: 'n1', mayStopUncleanly: true },
-  { commit: '4f6db1e7263c32c3885d6bc224f111497abcaef3', repaired: 'n3', mayStopUncleanly: false },
+  { commit: 'fb09df3ecd9f5e0a94bdd0ca5f2e13e8ec3db0df', repaired: 'n1', stopsDuringRanges: false },
+  { commit: '4f6db1e7263c32c3885d6bc224f111497abcaef3', repaired: 'n3', stopsDuringRanges: true },
 ]
 
 /** The sources and the bundle of each release, by its commit. */
@@ -74,6 +77,7 @@ class Usage {
   readonly #running: Promise<void>[] = []
   readonly #unwatch = new AbortController()
   #watching: Promise<void> = Promise.resolve()
+  #lastTurn: Promise<unknown> = Promise.resolve()
   readonly #cluster: ProcessCluster
 
   constructor(cluster: ProcessCluster) {
@@ -117,11 +121,28 @@ class Usage {
       await store.setMany(['a', 'b', 'c'].map((key) => [`range/${key}`, String(round)] as const))
       await expect(store.set('one too many', '')).rejects.toMatchObject({ code: 'quota-exceeded' })
       await store.touch('range/a', { ttl: '1h' })
-      const { revision } = await store.deleteRange({ prefix: 'range/' })
+      const { revision } = await this.#inTurn(() => store.deleteRange({ prefix: 'range/' }))
       expect(await store.getText('range/b', { at: revision - 1 })).toBe(String(round))
       await this.#useToken(client)
       this.pastRounds++
     })
+  }
+
+  /** Runs `work` once this node has applied the last range delete of `usePast`, and holds back the next one meanwhile. */
+  readonly betweenRanges = (id: string, work: () => Promise<void>): Promise<void> =>
+    this.#inTurn(async () => {
+      await using client = clientOf(this.#cluster, {
+        endpoints: [this.#cluster.url(id)],
+        timeout: seconds * 1000,
+      })
+      await client.store('past').getText('range/a')
+      await work()
+    })
+
+  #inTurn<T>(work: () => Promise<T>): Promise<T> {
+    const done = this.#lastTurn.then(work)
+    this.#lastTurn = done.catch(() => 'the caller gets the error')
+    return done
   }
 
   /** The SDK does not repeat every change of a token, so a kill can leave its outcome unknown. Later rounds then use another name. */
@@ -393,10 +414,14 @@ it.each(releases)(
 
 it.each(withHistory)(
   'is upgraded with history, leases and quotas in use, and has equal digests after every step, from $commit',
-  async ({ commit, ...options }) => {
+  async ({ commit, repaired, stopsDuringRanges }) => {
     const { main } = programOf(commit)
     await using cluster = await createProcessCluster({ settings })
-    const rollout = new Rollout(cluster, options)
+    const usage = new Usage(cluster)
+    const rollout = new Rollout(cluster, {
+      repaired,
+      stopWhen: stopsDuringRanges ? undefined : usage.betweenRanges,
+    })
     for (const id of cluster.ids) {
       cluster.install(id, { main, threads: defaultThreads })
       rollout.start(id)
@@ -417,7 +442,6 @@ it.each(withHistory)(
     const asShop = (token = '') => connect({ endpoints: cluster.urls, token, timeout: 20_000 })
     await using shop = asShop(secrets[0])
     const shopLease = await shop.lease('1h')
-    const usage = new Usage(cluster)
     await usage.watch(admin)
     usage.start(clients)
     usage.usePast(clients)
