@@ -124,10 +124,14 @@ export class Election {
   }
 
   #failoverDelay(lost: MemberId | undefined, attempt: number): number {
+    const { failoverTicks, random } = this.#options
+    return Math.max(1, Math.round((1 + this.#turn(lost) * (failoverTicks - 2) + random()) * 2 ** attempt))
+  }
+
+  /** This replica's place among the voters other than `lost`, from 0 for the first to 1 for the last. */
+  #turn(lost: MemberId | undefined): number {
     const others = this.#log.voters.filter((peer) => peer !== lost).sort()
-    const position = Math.max(0, others.indexOf(this.#options.self)) / Math.max(1, others.length - 1)
-    const jitter = this.#options.random()
-    return Math.max(1, Math.round((1 + position * (this.#options.failoverTicks - 2) + jitter) * 2 ** attempt))
+    return Math.max(0, others.indexOf(this.#options.self)) / Math.max(1, others.length - 1)
   }
 
   // ── leaders ──────────────────────────────────────────────────────────────────────────────────────────────────
@@ -148,12 +152,16 @@ export class Election {
     this.#restartTimeout(now)
   }
 
-  /** The connections to the leader ended. Its followers ask for an election within milliseconds, one after the other (rule 12). */
-  lostLeader(leader: MemberId, now: number): void {
+  /**
+   * The connections to the leader ended. Its followers ask for an election within milliseconds, one after the other (rule 12). The first
+   * gets `ask`. The others refuse until they have noticed the loss too, so this early attempt uses up none of its later ones.
+   */
+  lostLeader(leader: MemberId, now: number): 'ask' | 'wait' {
     // The candidate that was given time has won, or lost to this leader. If the hold continued, it would end for all
     // followers at the same tick.
     this.#holdUntil = now
     this.#failOver(leader, now)
+    return this.#turn(leader) === 0 ? 'ask' : 'wait'
   }
 
   /** This replica led and lost its quorum. It has heard of no other leader, so it helps to elect one. */

@@ -341,7 +341,7 @@ export class Raft {
     if (why.byUs || this.role !== 'follower' || peer !== this.#leader || !this.#log.mayLead(this.#self))
       return
     this.#leader = undefined
-    this.#election.lostLeader(peer, this.#now)
+    if (this.#election.lostLeader(peer, this.#now) === 'ask') this.#ask()
   }
 
   /** Hands leadership to a voter. False if this replica does not lead, or `to` is not another voter. */

@@ -74,6 +74,13 @@ it('tries three times within milliseconds after losing the leader, despite any d
   expect(asks(election, 2, 25)).toEqual([3, 5, 9, 19])
 })
 
+it('asks before any tick only if it is the first voter apart from the lost leader (rule 12)', () => {
+  const voters = ['a', 'b', 'c', 'd', 'e']
+  const asking = (lost: MemberId) =>
+    voters.filter((self) => self !== lost && electionOf(voters, { self }).lostLeader(lost, 2) === 'ask')
+  expect(voters.map(asking)).toEqual([['b'], ['a'], ['a'], ['a'], ['a']])
+})
+
 it('cancels the fast failover when it hears from a leader', () => {
   const election = electionOf(['a', 'b', 'c'])
   election.lostLeader('b', 2)
