@@ -8,6 +8,7 @@ import { parse } from 'yaml'
 
 import { checkPorts, filesIn, findPlan, makeFiles } from '../../src/cli/dev/files.ts'
 import {
+  checkRedisPorts,
   clusterFile,
   type DevOptions,
   environmentOf,
@@ -170,6 +171,18 @@ describe('the ports', () => {
     } finally {
       server.close()
     }
+  })
+
+  it('are not given to Redis as well', async () => {
+    const refused = options({ redisPort: 7099 })
+    await expect(checkPorts(planCluster(refused), false, refused)).rejects.toThrow(
+      '--redis-port 7099 gives n3 the port 7101, but the libp2p of n1 needs it: choose another.',
+    )
+    const check = (given: DevOptions) => () => checkRedisPorts(planCluster(given), given)
+    expect(check(options({ redisPort: 7003 }))).toThrow('the HTTP of n3')
+    expect(check(options({ redisPort: 7103, host: '0.0.0.0' }))).toThrow('the libp2p of n3')
+    for (const free of [{ redisPort: 7098 }, { redisPort: 7104 }, { redisPort: 7101, host: '127.0.0.2' }])
+      expect(check(options(free))).not.toThrow()
   })
 
   it('report a host that is not an address of this machine', async () => {

@@ -35,10 +35,6 @@ type RunOptions = DevOptions & {
   readonly keyValue: readonly (readonly [key: string, value: string])[]
   /** Threads for clients in each node. By default it depends on the number of cores. */
   readonly threads?: number
-  /**
-   * The first node serves the Redis protocol on this port, the second on the next one, and so on. By default no node serves it.
-   */
-  readonly redisPort?: number
   /** Origins to add to `http.cors.origins` in the cluster's file. */
   readonly cors?: readonly string[]
 }

@@ -12,6 +12,7 @@ import { newSecret, writeDurably } from '../server/new-files.ts'
 import { checkListening } from '../server/ports.ts'
 import {
   adminVariable,
+  checkRedisPorts,
   clusterFile,
   type DevOptions,
   type DevPlan,
@@ -54,6 +55,7 @@ export async function findPlan(
 /** Rejects when one of the plan's ports is not available. Changes nothing. */
 export async function checkPorts(plan: DevPlan, exists: boolean, options: DevOptions): Promise<void> {
   const { configPath } = filesIn(options.data)
+  checkRedisPorts(plan, options)
   const there = `change it in ${configPath}`
   for (const { what, host, port, flag } of portsOf(plan, options.host)) {
     const remedies = exists

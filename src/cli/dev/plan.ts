@@ -14,6 +14,8 @@ export type DevOptions = {
   readonly data: string
   readonly httpPort: number
   readonly p2pPort: number
+  /** The first node serves the Redis protocol on this port, the second on the next one, and so on. By default no node serves it. */
+  readonly redisPort?: number
   readonly host: string
   /** The flags that the user has given, without those that have their default. */
   readonly given: ReadonlySet<string>
@@ -164,6 +166,18 @@ export function portsOf(
       ...(p2p === undefined ? [] : [{ what: `libp2p of ${node.id}`, ...p2p, flag: '--p2p-port' }]),
     ]
   })
+}
+
+/** Throws if Redis would take another port of the plan, because the node would then blame another process. */
+export function checkRedisPorts(plan: DevPlan, { redisPort, host }: DevOptions): void {
+  if (redisPort === undefined) return
+  for (const taken of portsOf(plan, host)) {
+    const node = plan.nodes[taken.port - redisPort]
+    if (node === undefined || (taken.host !== host && !isWildcard(host))) continue
+    throw new Error(
+      `--redis-port ${redisPort} gives ${node.id} the port ${taken.port}, but the ${taken.what} needs it: choose another.`,
+    )
+  }
 }
 
 /** The environment variables for a node, in addition to those of this process. */
