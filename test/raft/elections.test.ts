@@ -3,6 +3,7 @@
 import { describe, expect, it } from 'vitest'
 import type { Entry, MemberId, Message } from '../../src/raft/types.ts'
 import { Ensemble, type EnsembleOptions } from './ensemble.ts'
+import { configurationOf } from './seat.ts'
 
 const abc = ['a', 'b', 'c'] as const
 
@@ -311,6 +312,55 @@ describe('check-quorum and stickiness (6.2)', () => {
     ensemble.disconnect('b', 'a')
     ensemble.inject({ type: 'preVote', from: 'c', to: 'b', term: 3, lastIndex: 100, lastTerm: 100 })
     expect(answer(ensemble, 'b', 'c')).toBe(true)
+  })
+})
+
+describe('the request before any tick (rule 12)', () => {
+  /** The members that have begun to campaign when all have lost their connection to `a`. */
+  function asking(ensemble: Ensemble, why = { byUs: false }): MemberId[] {
+    const others = ensemble.members.filter((id) => id !== 'a')
+    for (const id of others) ensemble.disconnect(id, 'a', why)
+    return others.filter((id) => ensemble.raft(id).role !== 'follower')
+  }
+
+  it('goes by the ids, not by the order in the configuration', () => {
+    expect(asking(led({ members: ['a', 'c', 'b'] }))).toEqual(['b'])
+  })
+
+  it('passes over a learner, which keeps its leader until the timeout', () => {
+    const ensemble = ensembleOf(['a', 'b', 'c', 'd'], { learners: ['b'] })
+    ensemble.run(12)
+    expect(asking(ensemble)).toEqual(['c'])
+    expect(ensemble.raft('b').leader).toBe('a')
+  })
+
+  it('is not made by a replica that ended the connection itself', () => {
+    expect(asking(led(), { byUs: true })).toEqual([])
+  })
+
+  it('is not made by a replica that has lost its state (rule 8)', () => {
+    const ensemble = led()
+    ensemble.loseState('b')
+    expect(asking(ensemble)).toEqual([])
+  })
+
+  it('is not made by a replica whose save hangs (rule 14)', () => {
+    const ensemble = led()
+    ensemble.seat('b').savesHeld = true
+    ensemble.propose('a', new Uint8Array(1))
+    ensemble.settle()
+    ensemble.run(ensemble.tuning.saveStallTicks)
+    expect(asking(ensemble)).toEqual([])
+  })
+
+  it('elects the only voter that is left after the leader removed itself', () => {
+    const ensemble = led({ members: ['a', 'b'] })
+    ensemble.change('a', configurationOf(['b']))
+    ensemble.deliver('a', 'b')
+    ensemble.crash('a')
+    ensemble.disconnect('b', 'a')
+    ensemble.settle()
+    expect(ensemble.leader()).toBe('b')
   })
 })
 
