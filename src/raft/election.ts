@@ -14,7 +14,7 @@ export type ElectionOptions = {
   readonly electionTicks: number
   /** The longest a follower waits after its leader's connections ended (`safety.md`, rule 12). */
   readonly failoverTicks: number
-  /** How long a follower that granted a pre-vote holds back its own. */
+  /** How long a replica that knows of another's campaign holds back its own. */
   readonly holdTicks: number
   /** From 0 up to and without 1. With a seeded generator a run can be repeated. */
   readonly random: () => number
@@ -32,8 +32,8 @@ type Candidacy = {
   readonly answers: Map<MemberId, boolean>
 }
 
-/** An attempt to be elected without waiting for a timeout, because the connections to the leader `lost` ended, or there never was a leader. */
-type Failover = { readonly lost: MemberId | undefined; attempt: number; dueAt: number }
+/** An attempt to be elected without waiting for a timeout, because the connections to the leader ended, or there never was a leader. */
+type Failover = { attempt: number; dueAt: number }
 
 const failoverAttempts = 3
 
@@ -49,7 +49,7 @@ export class Election {
   #timeoutAt = 0
   /** The tick at which a leader was last heard. A start counts too (rule 11). Undefined after that leader was given up. */
   #leaderHeardAt: number | undefined = 0
-  /** This replica asks for no pre-votes before this tick, because it has granted a vote or pre-vote to another. */
+  /** This replica asks for no pre-votes before this tick, because another campaigns. */
   #holdUntil = 0
   #failover: Failover | undefined
   /** The leader whose connections ended. No answer is expected from it until the next timeout. */
@@ -77,7 +77,6 @@ export class Election {
 
   /** One tick of a replica that does not lead. `ask`: call `ask()` now. A caller that does not loses one timeout. */
   tick(now: number): 'ask' | 'wait' {
-    // A replica that has granted a vote or pre-vote gives that candidate time to win.
     if (now < this.#holdUntil) return 'wait'
     const failover = this.#failover
     if (now >= this.#timeoutAt) {
@@ -85,7 +84,8 @@ export class Election {
       this.#lost = undefined
     } else if (failover !== undefined && now >= failover.dueAt && this.role !== 'candidate') {
       // A candidate keeps its election open until it wins, loses, or reaches the election timeout.
-      this.#nextFailover(failover, now)
+      if (++failover.attempt === failoverAttempts) this.#failover = undefined
+      else failover.dueAt = now + this.#failoverDelay(failover.attempt)
     } else {
       return 'wait'
     }
@@ -114,24 +114,19 @@ export class Election {
   #failOver(lost: MemberId | undefined, now: number): void {
     this.#leaderHeardAt = undefined
     this.#lost = lost
-    this.#failover = { lost, attempt: 0, dueAt: now + this.#failoverDelay(lost, 0) }
+    this.#failover = { attempt: 0, dueAt: now + this.#failoverDelay(0) }
   }
 
-  #nextFailover(failover: Failover, now: number): void {
-    failover.attempt++
-    if (failover.attempt === failoverAttempts) this.#failover = undefined
-    else failover.dueAt = now + this.#failoverDelay(failover.lost, failover.attempt)
+  #failoverDelay(attempt: number): number {
+    const others = this.#inTurn
+    const position = Math.max(0, others.indexOf(this.#options.self)) / Math.max(1, others.length - 1)
+    const jitter = this.#options.random()
+    return Math.max(1, Math.round((1 + position * (this.#options.failoverTicks - 2) + jitter) * 2 ** attempt))
   }
 
-  #failoverDelay(lost: MemberId | undefined, attempt: number): number {
-    const { failoverTicks, random } = this.#options
-    return Math.max(1, Math.round((1 + this.#turn(lost) * (failoverTicks - 2) + random()) * 2 ** attempt))
-  }
-
-  /** This replica's place among the voters other than `lost`, from 0 for the first to 1 for the last. */
-  #turn(lost: MemberId | undefined): number {
-    const others = this.#log.voters.filter((peer) => peer !== lost).sort()
-    return Math.max(0, others.indexOf(this.#options.self)) / Math.max(1, others.length - 1)
+  /** The voters other than the lost leader, in the order in which they ask. */
+  get #inTurn(): readonly MemberId[] {
+    return this.#log.voters.filter((peer) => peer !== this.#lost).sort()
   }
 
   // ── leaders ──────────────────────────────────────────────────────────────────────────────────────────────────
@@ -152,16 +147,13 @@ export class Election {
     this.#restartTimeout(now)
   }
 
-  /**
-   * The connections to the leader ended. Its followers ask for an election within milliseconds, one after the other (rule 12). The first
-   * gets `ask`. The others refuse until they have noticed the loss too, so this early attempt uses up none of its later ones.
-   */
+  /** The connections to the leader ended (rule 12). `ask` uses up no attempt, because the others may not have noticed the loss yet. */
   lostLeader(leader: MemberId, now: number): 'ask' | 'wait' {
     // The candidate that was given time has won, or lost to this leader. If the hold continued, it would end for all
     // followers at the same tick.
     this.#holdUntil = now
     this.#failOver(leader, now)
-    return this.#turn(leader) === 0 ? 'ask' : 'wait'
+    return this.#inTurn[0] === this.#options.self ? 'ask' : 'wait'
   }
 
   /** This replica led and lost its quorum. It has heard of no other leader, so it helps to elect one. */
@@ -177,12 +169,22 @@ export class Election {
    */
   grantedPreVote(to: MemberId, now: number): void {
     if (this.role === 'preCandidate' && to < this.#options.self) this.#attempt = undefined
-    this.#holdUntil = now + this.#options.holdTicks
+    this.hold(now)
   }
 
   grantedVote(now: number): void {
-    this.#holdUntil = now + this.#options.holdTicks
+    this.hold(now)
     this.#restartTimeout(now)
+  }
+
+  /** Another replica campaigns, and gets time to win. A request for the next term would depose it just when it has won. */
+  hold(now: number): void {
+    this.#holdUntil = now + this.#options.holdTicks
+  }
+
+  /** A tick during a save renews the hold. The candidate may wait for that save, and its own disk is probably as slow. */
+  saving(now: number): void {
+    if (now < this.#holdUntil) this.hold(now)
   }
 
   // ── this replica's attempt ───────────────────────────────────────────────────────────────────────────────────

@@ -184,6 +184,7 @@ export class Raft {
     this.#now += count
     if (this.#leader !== undefined) this.#ledAt = this.#now
     this.#outbox.tick()
+    if (this.#outbox.isSaving && !this.#outbox.stalled) this.#election.saving(this.#now)
     if (this.#leadership !== undefined) this.#tickLeader(this.#leadership, count)
     else if (this.#election.tick(this.#now) === 'ask') this.#ask()
   }
@@ -451,6 +452,7 @@ export class Raft {
   /** Becomes a follower in `term`, which may be the present one. The vote is forgotten only if the term is new. */
   #follow(term: number, leader: MemberId | undefined): void {
     if (term > this.term) this.#election.termBegins()
+    if (term > this.term && leader === undefined) this.#election.hold(this.#now)
     this.#vote.follow(term, leader)
     const leadership = this.#leadership
     this.#leadership = undefined
@@ -527,7 +529,7 @@ export class Raft {
   /** Leads after a won election. It appends an entry of its own term, because only that makes the commit index current (thesis 6.4). */
   #lead(): void {
     assert(
-      this.role === 'candidate' && this.#vote.votedFor === this.#self,
+      this.role === 'candidate' && this.#vote.hardState.votedFor === this.#self,
       'only a candidate that voted for itself leads',
     )
     this.#leader = this.#self

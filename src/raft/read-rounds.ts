@@ -24,7 +24,7 @@ export class ReadRounds {
   /** In the order of their rounds. */
   #waiting: WaitingRead[] = []
   /** Reads that came before this leader had committed an entry of its own term. */
-  #held: PendingRead[] = []
+  readonly #held: PendingRead[] = []
 
   /** The last round that was sent. */
   get sent(): number {
@@ -52,9 +52,7 @@ export class ReadRounds {
 
   /** The leader has committed an entry of its own term: the reads held so far join the next round. */
   release(commitIndex: number): void {
-    const held = this.#held
-    this.#held = []
-    for (const read of held) this.join(read, commitIndex)
+    for (const read of this.#held.splice(0)) this.join(read, commitIndex)
   }
 
   join(read: PendingRead, commitIndex: number): void {
@@ -63,8 +61,7 @@ export class ReadRounds {
 
   /** Begins a round and returns its number. */
   begin(): number {
-    this.#sent++
-    return this.#sent
+    return ++this.#sent
   }
 
   /** A quorum has answered `round` or a later one. Returns the reads that this confirms. */
@@ -86,9 +83,6 @@ export class ReadRounds {
 
   /** Takes out all reads that wait, when leadership ends. */
   drain(): readonly PendingRead[] {
-    const reads = [...this.#held, ...this.#waiting]
-    this.#held = []
-    this.#waiting = []
-    return reads
+    return [...this.#held.splice(0), ...this.#waiting.splice(0)]
   }
 }

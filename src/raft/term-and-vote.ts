@@ -42,10 +42,6 @@ export class TermAndVote {
     return this.#term
   }
 
-  get votedFor(): MemberId | undefined {
-    return this.#votedFor
-  }
-
   /** What must be durable before the next promise leaves. */
   get hardState(): HardState {
     return { term: this.#term, votedFor: this.#votedFor }

@@ -81,6 +81,19 @@ it('asks before any tick only if it is the first voter apart from the lost leade
   expect(voters.map(asking)).toEqual([['b'], ['a'], ['a'], ['a'], ['a']])
 })
 
+it('does not ask before any tick while it is being demoted', () => {
+  expect(electionOf(['b', 'c', 'd'], { self: 'a' }).lostLeader('b', 2)).toBe('wait')
+})
+
+it('renews a hold during a save, and begins none (rule 12)', () => {
+  const [holding, free] = [electionOf(['a', 'b', 'c']), electionOf(['a', 'b', 'c'])]
+  for (const election of [holding, free]) election.hold(4)
+  holding.saving(8)
+  free.saving(9)
+  expect(asks(holding, 8, 20)).toEqual([13])
+  expect(asks(free, 9, 19)).toEqual([10])
+})
+
 it('cancels the fast failover when it hears from a leader', () => {
   const election = electionOf(['a', 'b', 'c'])
   election.lostLeader('b', 2)
