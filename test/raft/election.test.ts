@@ -85,6 +85,13 @@ it('does not ask before any tick while it is being demoted', () => {
   expect(electionOf(['b', 'c', 'd'], { self: 'a' }).lostLeader('b', 2)).toBe('wait')
 })
 
+it('holds back its fast failover after granting a vote (rule 12)', () => {
+  const election = electionOf(['a', 'b', 'c'])
+  election.lostLeader('b', 2)
+  election.grantedVote(2)
+  expect(asks(election, 2, 7)).toEqual([7])
+})
+
 it('renews a hold during a save, and begins none (rule 12)', () => {
   const [holding, free] = [electionOf(['a', 'b', 'c']), electionOf(['a', 'b', 'c'])]
   for (const election of [holding, free]) election.hold(4)

@@ -315,6 +315,23 @@ describe('check-quorum and stickiness (6.2)', () => {
   })
 })
 
+describe('a hold (rule 12)', () => {
+  it('ends although a save hangs, so that a silent leader is given up', () => {
+    const ensemble = led({ tuning: { saveStallTicks: 20 } })
+    ensemble.seat('b').savesHeld = true
+    ensemble.propose('a', new Uint8Array(1))
+    ensemble.settle()
+    ensemble.crash('a')
+    forgetLeader(ensemble, 'b')
+    ensemble.inject({ type: 'preVote', from: 'c', to: 'b', term: 3, lastIndex: 100, lastTerm: 100 })
+    expect(answer(ensemble, 'b', 'c')).toBe(true)
+    expect(ensemble.raft('b').leader).toBe('a')
+    // The save stalls after ten more ticks.
+    ensemble.run(10 + ensemble.tuning.holdTicks, ['b'])
+    expect(ensemble.raft('b').leader).toBeUndefined()
+  })
+})
+
 describe('the request before any tick (rule 12)', () => {
   /** The members that have begun to campaign when all have lost their connection to `a`. */
   function asking(ensemble: Ensemble, why = { byUs: false }): MemberId[] {
