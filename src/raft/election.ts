@@ -138,8 +138,9 @@ export class Election {
     return this.#leaderHeardAt !== undefined && now - this.#leaderHeardAt < this.#options.electionTicks
   }
 
-  /** The leader of this term was heard from. */
+  /** The leader of this term was heard from, so no candidate needs time any more. */
   heardLeader(now: number): void {
+    this.#holdUntil = now
     this.#leaderHeardAt = now
     this.#leaderlessTerms = 0
     this.#failover = undefined
@@ -149,8 +150,7 @@ export class Election {
 
   /** The connections to the leader ended (rule 12). `ask` uses up no attempt, because the others may not have noticed the loss yet. */
   lostLeader(leader: MemberId, now: number): 'ask' | 'wait' {
-    // The candidate that was given time has won, or lost to this leader. If the hold continued, it would end for all
-    // followers at the same tick.
+    // If a hold continued, it would end for all followers at the same tick.
     this.#holdUntil = now
     this.#failOver(leader, now)
     return this.#inTurn[0] === this.#options.self ? 'ask' : 'wait'

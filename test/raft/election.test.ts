@@ -101,6 +101,14 @@ it('renews a hold during a save, and begins none (rule 12)', () => {
   expect(asks(free, 9, 19)).toEqual([10])
 })
 
+it('ends a hold when it hears from a leader, so that steady saves do not renew it for the whole term (rule 12)', () => {
+  const election = electionOf(['a', 'b', 'c'])
+  election.grantedVote(1)
+  election.heardLeader(2)
+  for (let now = 3; now <= 11; now++) election.saving(now)
+  expect(asks(election, 11, 20)).toEqual([12])
+})
+
 it('cancels the fast failover when it hears from a leader', () => {
   const election = electionOf(['a', 'b', 'c'])
   election.lostLeader('b', 2)
