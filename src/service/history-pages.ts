@@ -69,15 +69,8 @@ export async function purgeStep({ history }: Service, request: PurgeRequest) {
   }
 }
 
-function selectionOf({
-  key,
-  prefix,
-  from,
-  by,
-  includeMinted,
-  values = false,
-  limit = historyLimits.default,
-}: HistoryParameters) {
+function selectionOf(parameters: HistoryParameters) {
+  const { key, prefix, from, by, includeMinted, values = false, limit = historyLimits.default } = parameters
   const bytes = (text: string | undefined) => (text === undefined ? undefined : Buffer.from(text))
   return {
     key: bytes(key),

@@ -39,14 +39,8 @@ export type ServiceOptions = {
 /** `auth` issues a permit. Everything that touches keys, stores, tokens or members takes one. */
 export type Service = Readonly<ReturnType<typeof createService>>
 
-export function createService({
-  node,
-  limits,
-  budget = new Budget(),
-  tokens = [],
-  logins = [],
-  clock = systemClock(),
-}: ServiceOptions) {
+export function createService(options: ServiceOptions) {
+  const { node, limits, budget = new Budget(), tokens = [], logins = [], clock = systemClock() } = options
   const auth = new Authorizer(node, { limits, seeds: tokens, clock })
   const context = { node, auth, limits, clock }
   const audit = new Audit(context)

@@ -86,12 +86,9 @@ export function settingsOf(
 export function composeFounding(
   settings: NodeSettings,
   ids: readonly string[],
-  {
-    now,
-    clusterId = randomBytes(16).toString('hex'),
-    version = foundedVersion,
-  }: { readonly now: number; readonly version?: number; readonly clusterId?: string | undefined },
+  options: { readonly now: number; readonly version?: number; readonly clusterId?: string | undefined },
 ): Founding {
+  const { now, clusterId = randomBytes(16).toString('hex'), version = foundedVersion } = options
   const { nodes, cluster, stores, tokens, valueBytes } = settings
   return {
     clusterId,

@@ -377,15 +377,7 @@ export class CatchUp {
     this.#enough = electionMs
   }
 
-  check({
-    now,
-    matchIndex,
-    lastIndex,
-  }: {
-    readonly now: number
-    readonly matchIndex: number
-    readonly lastIndex: number
-  }): void {
+  check({ now, matchIndex, lastIndex }: Readonly<Record<'now' | 'matchIndex' | 'lastIndex', number>>): void {
     if (this.#target !== undefined) {
       if (now - this.#beganAt >= this.#enough) this.#reached = undefined
       if (matchIndex < this.#target) return

@@ -127,17 +127,13 @@ function emptyState(meta: Meta, limits: Limits) {
  * Loads the state from LevelDB. If LevelDB is empty, it returns the state of the founding. Throws `StateDamagedError` if rows or batches
  * are missing or damaged, and a plain error if the state belongs to another cluster.
  */
-export async function loadState({
-  level,
-  founding,
-  limits,
-  onNotice,
-}: {
+export async function loadState(options: {
   readonly level: StateLevel
   readonly founding: Founding
   readonly limits: Limits
   readonly onNotice?: ((error: Error) => void) | undefined
 }): Promise<State> {
+  const { level, founding, limits, onNotice } = options
   const batch = await lastBatch(level)
   const isSingle = batch === undefined || (await markUnder(level, singleKey))?.number === batch.number
   // An earlier version may have written while a snapshot was open. Then the rows that LevelDB returns must be compared with the digest.

@@ -269,11 +269,8 @@ export class Restore {
  * How many stores, apps and tokens a backup may have. The margin lets every state come back, because tokens may exceed their limit by a
  * tenth, and a restored cluster has its own stores and tokens too.
  */
-function boundsOf({
-  tokens,
-  limits,
-  commandVersion,
-}: CommandState): Record<'stores' | 'apps' | 'tokens', number> {
+function boundsOf(state: CommandState): Record<'stores' | 'apps' | 'tokens', number> {
+  const { tokens, limits, commandVersion } = state
   const raise = (limit: number) =>
     limit + (supports(commandVersion, 'largeRestores') ? 2 * Math.ceil(limit / 10) : 0)
   const maxTokens = raise(supports(commandVersion, 'identities') ? limits.clusterTokens : limits.tokens)

@@ -17,12 +17,9 @@ import { narrowingTo } from './token-commands.ts'
 export function* mergeTokens(
   backedUp: readonly Token[],
   present: TokenTable,
-  {
-    commandVersion,
-    limits,
-    ...restore
-  }: { readonly commandVersion: number; readonly limits: Limits; readonly revision: number },
+  restore: { readonly commandVersion: number; readonly limits: Limits; readonly revision: number },
 ): Generator<void, TokenTable> {
+  const { commandVersion, limits } = restore
   const revision = supports(commandVersion, 'identities') ? restore.revision : undefined
   const all = present.list()
   const own = all.filter(({ login }) => login !== true)

@@ -345,12 +345,7 @@ class NamedRow {
   readonly hash: RowHash | undefined
   readonly #name: string
 
-  constructor(
-    name: string,
-    value: Uint8Array | undefined,
-    replacedBytes: number | undefined,
-    hash: RowHash | undefined,
-  ) {
+  constructor(name: string, value: Row['value'], replacedBytes: Row['replacedBytes'], hash: Row['hash']) {
     this.hash = hash
     this.#name = name
     this.replacedBytes = replacedBytes

@@ -4,14 +4,8 @@
 export type Point = { readonly revision: number } | { readonly time: number }
 
 /** The latest time among the points of a query. */
-export function latestTimeOf({
-  at,
-  from,
-  to,
-}: { readonly [Name in 'at' | 'from' | 'to']?: Point | undefined }): number | undefined {
-  const times = [at, from, to].flatMap((point) =>
-    point !== undefined && 'time' in point ? [point.time] : [],
-  )
+export function latestTimeOf(query: { readonly [Name in 'at' | 'from' | 'to']?: Point | undefined }) {
+  const times = [query.at, query.from, query.to].flatMap((one) => (one && 'time' in one ? [one.time] : []))
   return times.length === 0 ? undefined : Math.max(...times)
 }
 

@@ -135,13 +135,9 @@ export class HistoryReads {
 async function readItems(
   view: HistoryView,
   part: KeyPrefix,
-  {
-    at,
-    keys,
-    maxBytes = Number.POSITIVE_INFINITY,
-    valued = keys.length,
-  }: Extract<HistoryQuery, { type: 'get' }>,
+  query: Extract<HistoryQuery, { type: 'get' }>,
 ): Promise<HistoryResults['get']> {
+  const { at, keys, maxBytes = Number.POSITIVE_INFINITY, valued = keys.length } = query
   const revision = await view.resolve(at, 'at')
   const items: (LimitedItem | undefined)[] = []
   let time: number | undefined

@@ -25,17 +25,8 @@ export type RecordChange = StoredChange & {
   last: boolean
 }
 
-export function eventOf({
-  revision,
-  n,
-  last,
-  type,
-  store,
-  rowKey,
-  after,
-  time,
-  by,
-}: RecordChange): ChangeEvent {
+export function eventOf(change: RecordChange): ChangeEvent {
+  const { revision, n, last, type, store, rowKey, after, time, by } = change
   const record = after && {
     contentType: after.contentType,
     expires: after.expires,
