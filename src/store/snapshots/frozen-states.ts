@@ -9,7 +9,7 @@ import { corrupt, StateDamagedError } from '../rows/record.ts'
 /** Immutable rows. Call `close` after the last read. */
 export type HeldRows = { readonly rows: Rows; readonly close: () => Promise<void> }
 
-type Copy = { readonly frozen: Promise<FrozenRows> }
+type Copy = { readonly frozen: Promise<FrozenRows>; closed?: Promise<void> }
 
 /** A frozen copy and the number of its users. */
 type SharedCopy = Copy & { users: number; readonly rows: Promise<Rows> }
@@ -97,10 +97,9 @@ export class FrozenStates {
     return shared
   }
 
-  async #release(copy: Copy): Promise<void> {
-    if (!this.#open.delete(copy)) return
-    const frozen = await copy.frozen.catch(() => undefined)
-    await frozen?.close()
+  #release(copy: Copy): Promise<void> {
+    copy.closed ??= copy.frozen.catch(() => undefined).then((frozen) => frozen?.close())
+    return copy.closed.finally(() => this.#open.delete(copy))
   }
 }
 

@@ -64,6 +64,18 @@ it('has removed the copies that are still in use when its close resolves', async
   expect(readdirSync(join(directory, 'frozen'))).toEqual([])
 })
 
+it('waits in its close for a copy that its reader is closing', async () => {
+  await using testStates = new TestStates()
+  const directory = await testStates.directory()
+  const level = await openLevel(directory)
+  await testStates.open(level)
+  const copies = new FrozenStates(level)
+  const closing = (await copies.hold()).close()
+  await copies.close()
+  expect([copies.size, readdirSync(join(directory, 'frozen'))]).toEqual([0, []])
+  await closing
+})
+
 it('keeps a shared copy for one reader when another closes it twice', async () => {
   await using testStates = new TestStates()
   const level = await openLevel(await testStates.directory())
