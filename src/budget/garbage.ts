@@ -23,6 +23,9 @@ const retry = { bytes: 16 * MiB, firstMs: 200, rests: 4 }
 /** What a thread keeps for one or two such periods is its usual size, because tables stay and requests end. */
 const usualMs = 20_000
 
+/** Under critical pressure, once in `usualMs`: a heap of this size is collected, and one that has lost so much returns the pages that V8 would keep. */
+const largeBytes = 64 * MiB
+
 /** How often a thread looks at its size: while buffers come and go, for a minute after a collection, and otherwise. */
 const checkMs = { busy: 20, large: 100, idle: 250 }
 
@@ -41,6 +44,8 @@ export class CollectionSchedule {
   /** The last full collection. `ended` is infinite while it runs. */
   #last = { begun: 0, ended: 0 }
   #retryMs = retry.firstMs
+  /** The largest heap since the last `shrink`. */
+  #peak = { heap: 0, since: -usualMs }
 
   /** `processBytes` is called only if the thread may have enough garbage, because it is a system call. */
   constructor(processBytes: () => number) {
@@ -48,15 +53,21 @@ export class CollectionSchedule {
   }
 
   /** Call it at short intervals, and do what it returns. Call `collected` after a full collection. */
-  next(now: number, { heap, buffers }: ThreadSize): 'young' | 'full' | undefined {
+  next(now: number, { heap, buffers }: ThreadSize): 'young' | 'full' | 'shrink' | undefined {
     this.#note(now, heap + buffers)
     this.#buffersLeft = Math.min(this.#buffersLeft, buffers)
+    this.#peak.heap = Math.max(this.#peak.heap, heap)
+    const isDue = (since: number) => now - since >= usualMs && this.#processBytes() >= pressure.critical
+    if (this.#peak.heap - heap >= largeBytes && isDue(this.#peak.since)) {
+      this.#peak = { heap: 0, since: now }
+      return 'shrink'
+    }
     const { begun, ended } = this.#last
     // Bounded, because a collection in steps also counts the time of all other work.
     const tookMs = Math.min(ended - begun, retry.firstMs)
-    const mayHaveEnded =
-      this.#left - Math.min(this.#usual.now, this.#usual.before) >= retry.bytes &&
-      now - ended >= Math.max(this.#retryMs, retry.rests * tookMs)
+    const isUnusual = this.#left - Math.min(this.#usual.now, this.#usual.before) >= retry.bytes
+    const mayRetry = now - ended >= Math.max(this.#retryMs, retry.rests * tookMs)
+    const mayHaveEnded = (isUnusual && mayRetry) || (heap >= largeBytes && isDue(ended))
     const growth = heap + buffers - this.#left
     const hasNewBuffers = buffers - this.#buffersLeft >= youngBytes
     if (!mayHaveEnded && !hasNewBuffers && growth < paces.critical.growthBytes) return undefined
@@ -84,8 +95,9 @@ export class CollectionSchedule {
   }
 }
 
-/** Watches the calling thread from now on. `gc` is V8's. `collectFully` replaces it for full collections. */
-export function collectUnderPressure(gc: NodeJS.GCFunction, collectFully = async () => gc()): void {
+/** Watches the calling thread from now on. `gc` is V8's. A thread that must not stop passes `inSteps`, and keeps its free pages. */
+export function collectUnderPressure(gc: NodeJS.GCFunction, inSteps?: () => Promise<void>): void {
+  const collectFully = inSteps ?? (async () => gc())
   const schedule = new CollectionSchedule(ownBytesMeter())
   let [lastBuffers, busyUntil, largeUntil] = [0, 0, 0]
   const check = (): void => {
@@ -94,6 +106,7 @@ export function collectUnderPressure(gc: NodeJS.GCFunction, collectFully = async
     const due = schedule.next(now, { heap, buffers })
     if (due === 'young') gc({ type: 'minor' })
     else if (due === 'full') void collectFully().then(() => schedule.collected(performance.now()))
+    else if (due === 'shrink' && inSteps === undefined) gc({ type: 'major', flavor: 'last-resort' })
     if (Math.abs(buffers - lastBuffers) > MiB) busyUntil = now + 500
     if (due !== undefined) largeUntil = now + 60_000
     lastBuffers = buffers

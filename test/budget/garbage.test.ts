@@ -67,6 +67,29 @@ describe('the schedule', () => {
     expect(run(60_000).length).toBeLessThan(10)
     expect(run(600_000)).toEqual([])
   })
+
+  it.each([
+    ['high', 200],
+    ['critical', 0],
+  ] as const)('under %s pressure leaves %i of 200 MiB that were in use for minutes', (level, left) => {
+    const { live, garbage, run } = thread(pressure[level])
+    live.heap += 200
+    run(120_000)
+    expect(run(60_000)).toEqual(left === 0 ? ['full', 'full', 'full'] : [])
+    live.heap -= 200
+    garbage.heap += 200
+    expect(run(600_000)).toEqual(left === 0 ? ['full', 'shrink'] : [])
+    expect(garbage.heap).toBe(left)
+  })
+
+  it('returns free pages once in 20 s, however often the heap grows', () => {
+    const { garbage, run } = thread(pressure.critical)
+    const collections = Array.from({ length: 60 }, () => {
+      garbage.heap += 100
+      return run(1000)
+    })
+    expect(collections.flat().filter((one) => one === 'shrink')).toHaveLength(3)
+  })
 })
 
 async function outputOf(script: string, flags: readonly string[] = []): Promise<object> {
@@ -135,4 +158,19 @@ describe('a process', { timeout: 70_000 }, () => {
       expect(output).toEqual({ stdout: 'true true\n', stderr: '' })
     },
   )
+
+  it('returns the pages of objects that it no longer needs', async () => {
+    const output = await outputOf(`
+      pressure.high = pressure.critical = 0
+      const ownBytes = ownBytesMeter()
+      const before = ownBytes()
+      const held = { objects: Array.from({ length: 3_000_000 }, (_, n) => ({ n, next: [n] })) }
+      const grown = ownBytes() - before
+      collectUnderPressure(gc)
+      held.objects = []
+      gc()
+      while (ownBytes() - before > grown / 2) await sleep(20)
+      console.log(grown > 2 ** 27)`)
+    expect(output).toEqual({ stdout: 'true\n', stderr: '' })
+  })
 })
