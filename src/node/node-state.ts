@@ -122,6 +122,10 @@ export class NodeState implements LocalState {
     return this.#shown().catalog.apps()
   }
 
+  get listBytes(): LocalState['listBytes'] {
+    return this.#shown().catalog.listBytes
+  }
+
   get(store: Namespace, key: Uint8Array): Promise<Item | undefined> {
     this.#read(1)
     return this.#unexpired(

@@ -1,6 +1,7 @@
 // Administration: stores, tokens, apps, members and backups.
 
 import { hash, randomBytes } from 'node:crypto'
+import { jsonCost } from '../budget/costs.ts'
 import type { Reservation } from '../budget/reservation.ts'
 import type { LoggedIn, NodeApi, RestoreResult, WaitOptions } from '../node/node-api.ts'
 import type { NewMember } from '../protocol/rest.ts'
@@ -69,12 +70,11 @@ export class Admin extends ServicePart {
   }
 
   /** The stores that the token may open, under the names that it uses for them. */
-  async stores(permit: Permit): Promise<StoreDescription[]> {
-    const { token } = permit
+  async stores(permit: Permit, reservation?: Reservation): Promise<StoreDescription[]> {
     const { state } = this.node
-    requireRole(token, 'data')
+    requireRole(permit.token, 'data')
     await this.#clearExpired(permit)
-    const all = await this.node.report('stores')
+    const { all, token } = await this.#list('stores', permit, reservation)
     if (token.principal.type === 'app') {
       const own = state.store(namespaceOf(token.principal, ownStore))
       return own === undefined ? [] : [this.#describe({ ...own, name: ownStore }, token)]
@@ -134,9 +134,9 @@ export class Admin extends ServicePart {
   }
 
   /** All tokens for an admin. A component sees those that it has minted, directly or through others. */
-  async tokens({ token }: Permit): Promise<readonly Token[]> {
-    requireRole(token, 'minter')
-    const all = await this.node.report('tokens')
+  async tokens(permit: Permit, reservation?: Reservation): Promise<readonly Token[]> {
+    requireRole(permit.token, 'minter')
+    const { all, token } = await this.#list('tokens', permit, reservation)
     if (token.principal.type === 'admin') return all
     const minters = new Set([token.name])
     const byMinter = Map.groupBy(all, ({ mintedBy }) => mintedBy)
@@ -305,6 +305,14 @@ export class Admin extends ServicePart {
     // Random, so that no step of an earlier restore is taken for a step of this one.
     const id = randomBytes(16).toString('base64url')
     return this.node.restore(chunks, { id, token: token.hash, signal })
+  }
+
+  /** Reserves for the whole list, because that is read however little the token may see. `token` is the one after the wait. */
+  async #list<Name extends 'tokens' | 'stores'>(name: Name, permit: Permit, reservation?: Reservation) {
+    if (reservation === undefined) return { all: await this.node.report(name), token: permit.token }
+    await reservation.resize(jsonCost((await this.node.report('listBytes'))[name]), permit)
+    const { token } = await this.auth.refresh(permit)
+    return { all: await reservation.during(this.node.report(name)), token }
   }
 
   /** These actions carry no token into the log, so apply cannot authorize them (safety rule 20). */

@@ -156,6 +156,48 @@ describe.each([
   })
 })
 
+describe.each(['tokens', 'stores'] as const)('a long list of %s', (list) => {
+  async function waiting(isApart = true) {
+    const bed = await serve({ isApart })
+    const [token, cart] = [hashOf(secrets.admin), hashOf(secrets.cart)]
+    const principal = { type: 'component', grants: [{ store: 'carts', access: 'read' }], mint: true } as const
+    await bed.node.apply({ type: 'updateToken', token, name: 'cart', principal })
+    for (let n = 0; n < 30; n++) {
+      const minted = { name: `carts-${n}`, hash: hashOf(`${n}`), principal }
+      const store = { type: 'createStore', token, definition: { name: minted.name } } as const
+      await bed.node.apply(list === 'stores' ? store : { type: 'mintToken', token: cart, minted })
+    }
+    const { queued, release } = await bed.occupy('answers')
+    const client = await bed.raw('http', request(`GET /v1/${list}`))
+    await queued()
+    return { ...bed, client, release }
+  }
+
+  test.each([true, false])('waits for memory, while other tokens get it (threads: %s)', async (isApart) => {
+    const { as, client, release } = await waiting(isApart)
+    expect((await as('GET', `/v1/${list}`, { token: secrets.admin })).text).toContain('carts-29')
+    expect(client.heard).toBe('')
+    release()
+    await client.until(({ heard }) => heard.includes(`{"${list}":[{"name":"carts`))
+  })
+
+  test('is not sent to a token that was revoked during the wait', async () => {
+    const { revoke, client, release } = await waiting()
+    await revoke()
+    release()
+    await client.until(({ heard }) => heard.includes('unauthenticated'))
+  })
+
+  test('frees its place when its client hangs up', async () => {
+    const { budget, client, release } = await waiting()
+    client.close()
+    const next = budget.answers.reservation(hashOf(secrets.cart))
+    await eventually(() => expect(next.tryResize(budget.answers.limits.free + 1)).toBe(true), { pauseMs: 5 })
+    next.close()
+    release()
+  })
+})
+
 test('a large change waits for memory before it is copied for a watcher', async () => {
   const { raw, set, occupy } = await serve()
   const client = await raw('http', request(watch))

@@ -14,6 +14,7 @@ import { SlowReadDetector } from '../../src/store/engine/slow-read-detector.ts'
 import { defaultThresholds } from '../../src/store/model/limits.ts'
 import { StateMachine, type StateMachineOptions } from '../../src/store/state-machine.ts'
 import { SortedSet } from '../../src/store/tables/sorted-set.ts'
+import { TokenTable } from '../../src/store/tables/tokens.ts'
 import { ValueFiles } from '../../src/store/values/value-files.ts'
 import { ChangeFeed } from '../../src/store/watch-log/change-feed.ts'
 
@@ -155,6 +156,9 @@ function countApply(): void {
   )
   after(ChangeFeed.prototype, 'add', () => {
     counted.events += 1
+    counted.applied += 1
+  })
+  after(TokenTable.prototype, 'join', () => {
     counted.applied += 1
   })
   // Counted in the node, because more work would pass while a busy machine delays the client.

@@ -567,6 +567,7 @@ export const removingRows = {
     },
   },
   'narrow a minter': {
+    takesTurns: true,
     grows: ['visits'],
     prepare: async (state) => {
       // Shorter each time, so that every minted token changes.

@@ -34,7 +34,7 @@ export const storeRoutes = [
     summary: 'The stores this token may open',
     query: ReadQuery,
     result: StoreList,
-    handler: async ({ service, permit }) => ({ stores: await service.admin.stores(permit) }),
+    handler: async (call) => ({ stores: await call.service.admin.stores(call.permit, call.reserve()) }),
   }),
 
   route({

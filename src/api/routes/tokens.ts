@@ -43,8 +43,8 @@ export const tokenRoutes = [
     summary: 'List tokens; a service token sees those that it has minted',
     query: ReadQuery,
     result: TokenList,
-    handler: async ({ service, permit }) => ({
-      tokens: (await service.admin.tokens(permit)).map(describeToken),
+    handler: async ({ service, permit, reserve }) => ({
+      tokens: (await service.admin.tokens(permit, reserve())).map(describeToken),
     }),
   }),
 

@@ -17,7 +17,7 @@ import type { ReplicaOptions } from './replica-options.ts'
 import { EarliestDeadline, Waiter } from './waiters.ts'
 
 type State = Pick<StateMachine, 'commandVersion'> & {
-  readonly catalog: Pick<StateMachine['catalog'], 'token' | 'store'>
+  readonly catalog: Pick<StateMachine['catalog'], 'token' | 'store' | 'visitedBytes'>
   readonly upkeep: Pick<
     StateMachine['upkeep'],
     'tombstones' | 'isWritingLarge' | 'isSlowToScan' | 'rangesOf' | 'readAhead' | 'keysOfLease'
@@ -55,11 +55,12 @@ type ExpensiveCommandsOptions = {
   readonly clock: Pick<Clock, 'monotonic' | 'after'>
 }
 
-/** The work that a node may have in the log: so many keys, bytes of stored values, or bytes of programs. A larger command goes alone. */
+/** The work that a node may have in the log: so many keys, bytes of values, or bytes of programs or tokens. A larger command goes alone. */
 const inLog = {
   keys: formatLimits.smallRangeKeys,
   bytes: formatLimits.smallRangeBytes,
   programBytes: 2 ** 20,
+  tokenBytes: 512 * formatLimits.smallRangeKeys,
 }
 
 /** A command without a range does not wait with less work, because a write of one key can be as much. */
@@ -120,7 +121,8 @@ export class ExpensiveCommands {
     if (queue.size > 0 && (this.#waiting >= maxWaiting || this.#bytes + size > maxBytes))
       return Promise.resolve(refusals(commands, noTurn()))
     const waiter = new Waiter<Results>(wait, () => this.#remove(command))
-    const command = { ...cost, waiter, size, commands, propose }
+    const work = Math.max(cost.work, size / inLog.bytes)
+    const command = { ...cost, work, waiter, size, commands, propose }
     if (waiter.settled) return waiter.promise
     this.#queues.set(cost.team, queue.add(command))
     this.#waiting += 1
@@ -261,11 +263,14 @@ function costOf(commands: Commands, state: State | undefined): (Cost & { team: s
 function mayBeExpensive(bytes: Uint8Array): boolean {
   const type = typeOf(bytes)
   if (type === 'evaluate') return bytes.length >= minWork * inLog.programBytes
+  if (type === 'updateToken' || type === 'rotateToken' || type === 'revokeToken') return true
   return type === 'deleteRange' || type === 'transaction' || type === 'purgeHistory' || type === 'revokeLease'
 }
 
 /** A range counts as its whole store, and a named key as the average value of its store. */
 function costOfOne(command: Command, { principal }: Token, state: State): Cost {
+  if (command.type === 'updateToken' || command.type === 'rotateToken' || command.type === 'revokeToken')
+    return { work: state.catalog.visitedBytes(command) / inLog.tokenBytes }
   if (command.type === 'revokeLease') return { work: state.upkeep.keysOfLease(command.lease) / inLog.keys }
   // It lists only its first keys. The others are in its request.
   if (command.type === 'evaluate')

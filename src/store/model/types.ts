@@ -638,7 +638,11 @@ export interface LocalState extends StateReader {
   stores(): readonly StoreStatus[]
   /** Sorted by id. */
   apps(): readonly AppStatus[]
+  readonly listBytes: ListBytes
 }
+
+/** About the memory that these lists of `LocalState` take. */
+export type ListBytes = Readonly<Record<'tokens' | 'stores', number>>
 
 /** The keys of a read. `at` may make a new view for each call. */
 export type KeyList = { readonly length: number; at(position: number): Uint8Array | undefined }

@@ -4,9 +4,20 @@ import type { AuditPage, AuditQuery } from '../../protocol/audit.ts'
 import type { AppliedState } from '../apply/apply.ts'
 import { supports } from '../model/features.ts'
 import type { LeaseQuery, LeaseStatus } from '../model/leases.ts'
-import type { AppStatus, Namespace, StoreStatus, Token, TokenPage } from '../model/types.ts'
+import type {
+  AppStatus,
+  CommandOf,
+  ListBytes,
+  Namespace,
+  StoreStatus,
+  Token,
+  TokenPage,
+} from '../model/types.ts'
 import type { LeaseUsage } from '../tables/leases.ts'
 import { statusOf } from '../tables/stores.ts'
+
+/** About the memory that a store takes in a list. */
+const storeBytes = 512
 
 export class Catalog {
   readonly #applied: AppliedState
@@ -42,6 +53,23 @@ export class Catalog {
 
   tokens(page?: TokenPage): readonly Token[] {
     return this.#applied.tokens.list(this.#applied.expiryCutoff, page)
+  }
+
+  get listBytes(): ListBytes {
+    return { tokens: this.#applied.tokens.bytes, stores: this.#applied.stores.counts.named * storeBytes }
+  }
+
+  /**
+   * The size of all tokens if the command may visit many: those below the named one, or those between that one and its sender.
+   * A revocation removes those below, so it cannot visit them again.
+   */
+  visitedBytes(command: CommandOf<'updateToken' | 'rotateToken' | 'revokeToken'>): number {
+    const { tokens } = this.#applied
+    const sender = tokens.get(command.token)
+    const { mintedBy = sender?.name } = tokens.named(command.name) ?? {}
+    const climbs = sender?.principal.type !== 'admin' && mintedBy !== sender?.name
+    const mayNarrow = command.type === 'updateToken' || ('ttl' in command && command.ttl !== undefined)
+    return climbs || (mayNarrow && tokens.hasMinted(command.name)) ? tokens.bytes : 0
   }
 
   store(namespace: Namespace): StoreStatus | undefined {

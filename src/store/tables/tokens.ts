@@ -34,10 +34,7 @@ export function grantBytesOf(principal: Principal): number {
 }
 
 /** What a row counts against the limits: as much as it takes in a backup, which repeats the grants for each secret and has none of logins. */
-export function weightOf({ principal, secrets, login }: TokenRow): {
-  readonly secrets: number
-  readonly grantBytes: number
-} {
+export function weightOf({ principal, secrets, login }: TokenRow): Record<'secrets' | 'grantBytes', number> {
   const count = login === true ? 1 : 1 + (secrets?.length ?? 0)
   return { secrets: count, grantBytes: count * grantBytesOf(principal) }
 }
@@ -85,6 +82,11 @@ export class TokenTable {
   /** The number of secrets, by `weightOf`. */
   get size(): number {
     return this.secrets.total
+  }
+
+  /** About the memory that `list` takes. */
+  get bytes(): number {
+    return this.size * tokenBytes + this.grantBytes.total
   }
 
   get(hash: string): Token | undefined {
@@ -282,8 +284,16 @@ export class TokenTable {
     const isFiltered = staged.size * filteredShare > this.size
     if (isFiltered) yield* this.#byExpiry.deleteAll(staged)
     if (isFiltered && first === undefined) yield* this.#ordered.deleteAll(staged)
+    // By name, each successor belongs next to the last one in the sorted sets, whose rows are then in the processor's cache.
+    const sorted: TokenRow[] | undefined = isFiltered && first !== undefined ? [] : undefined
+    if (sorted)
+      yield* eachOf(
+        this.#ordered.from(() => true),
+        (row) => staged.has(row) && sorted.push(row),
+      )
     let added: TokenRow | undefined
-    for (const [row, successor] of staged) {
+    for (const row of sorted ?? staged.keys()) {
+      const successor = staged.get(row)
       // The only row of a name is overwritten where it is, because large maps pay for each removal.
       const heir = this.#sharedNames.has(row.name) ? undefined : successor
       if (heir !== undefined) this.#ordered.replace(row, heir)
@@ -389,13 +399,10 @@ export class TokenTable {
   }
 }
 
-/** A secret may be there twice while it passes from a row of its own into that of its token. The row then comes last. */
-function compareExpiries(left: ExpiringSecret, right: ExpiringSecret): number {
-  return (
-    left.expires - right.expires ||
-    compareText(left.hash, right.hash) ||
-    Number('name' in left) - Number('name' in right)
-  )
+/** A secret may be there twice while it passes from a row of its own into that of its token. Only the row has a name. */
+function compareExpiries(left: ExpiringSecret & { name?: string }, right: typeof left): number {
+  if (left.expires !== right.expires) return left.expires - right.expires
+  return compareText(left.name ?? '', right.name ?? '') || compareText(left.hash, right.hash)
 }
 
 function isWatchedForExpiry(row: TokenRow): row is Expiring {

@@ -27,7 +27,14 @@ const reads = (store: string, length: number): Command => {
   return { ...transaction([], operations), token: tokens.admin.hash }
 }
 
-const sets = (length: number) => Array.from({ length }, (_, n) => set(`k${n}`, 'v', { store: 'few' }))
+const sets = (length: number, value = 'v') =>
+  Array.from({ length }, (_, n) => set(`k${n}`, value, { store: 'few' }))
+const ofToken = (name: string) =>
+  [
+    { type: 'updateToken', token: tokens.admin.hash, name, ttl: 1 },
+    { type: 'rotateToken', token: tokens.admin.hash, name, hash: tokens.cart.hash, overlap: 0 },
+    { type: 'revokeToken', token: tokens.admin.hash, name },
+  ] as const
 const writes = (length: number): Command => {
   const operations = sets(length).map(() => ({ type: 'delete', store: 'few', key: bytes('k') }) as const)
   return { ...transaction([], operations), token: tokens.admin.hash }
@@ -57,6 +64,7 @@ function setUp({ maxWaiting = 100, maxBytes = MiB } = {}) {
     },
     catalog: {
       token: (hash: string) => Object.values(tokens).find((one) => one.hash === hash),
+      visitedBytes: ({ name }: { readonly name: string }) => (name === 'minter' ? MiB / 3 : 0),
       store: (name: Namespace) => ({
         name: String(name),
         number: 1,
@@ -192,12 +200,14 @@ it.each([1, 2, 3, 4, 5])(
   },
 )
 
-it.each([
+it.each<readonly [string, Command | Command[], number]>([
   ['ranges of a store with few keys', range('few'), 2],
   ['ranges of a store with large values', range('files'), 1],
   ['transactions on two large values', reads('files', 2), 4],
   ['transactions on many large values', reads('files', 100), 1],
   ['batches of many writes', sets(500), 4],
+  ['batches of many large writes', sets(500, 'v'.repeat(6000)), 2],
+  ...ofToken('minter').map((one) => [`${one.type} through many tokens`, one, 2] as const),
   ['transactions of many writes', writes(1000), 2],
   ['revocations of a full lease', revoke(fullLease), 1],
   ['programs on many keys', program(128, MiB / 2), 2],
@@ -211,7 +221,8 @@ it('takes no cheap command', () => {
   const { add } = setUp()
   const cheap = [set('k', 'v', { store: 'files' }), reads('many', 1000), range('many', 'unknown')]
   const small = [sets(499), writes(499), revoke('b'.repeat(32)), program(127, MiB), program(128, MiB / 9)]
-  for (const command of [...cheap, ...small]) expect(add('cheap', command)).toBeUndefined()
+  for (const command of [...cheap, ...small, ...ofToken('leaf')])
+    expect(add('cheap', command)).toBeUndefined()
 })
 
 it('answers each write of a batch that gets no turn', async () => {

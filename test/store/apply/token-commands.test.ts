@@ -240,6 +240,45 @@ describe('an update', () => {
   })
 })
 
+describe('the table', () => {
+  it('says which changes may visit many tokens (rule 22)', async () => {
+    await using testStates = new TestStates()
+    const { state, run } = await setUp(testStates)
+    await run(mint('child', secret('web')), mint('grandchild', secret('child')))
+    const visits = (by: string, name: string) => {
+      const target = { token: by === 'admin' ? admin : secret(by), name }
+      const rotation = { ...target, type: 'rotateToken', hash: secret('new'), overlap: 0 } as const
+      const commands = {
+        update: { ...target, type: 'updateToken', ttl: 1 },
+        'rotate with ttl': { ...rotation, ttl: 1 },
+        rotate: rotation,
+        revoke: { ...target, type: 'revokeToken' },
+      } as const
+      return Object.entries(commands).flatMap(([what, one]) =>
+        state.catalog.visitedBytes(one) > 0 ? what : [],
+      )
+    }
+    const narrowing = ['update', 'rotate with ttl']
+    expect([visits('admin', 'web'), visits('web', 'child')]).toEqual([narrowing, narrowing])
+    expect(visits('web', 'grandchild')).toEqual([...narrowing, 'rotate', 'revoke'])
+    for (const leaf of [visits('admin', 'grandchild'), visits('child', 'grandchild'), visits('web', 'none')])
+      expect(leaf).toEqual([])
+  })
+
+  it('counts secrets and grants in the size of its list', async () => {
+    await using testStates = new TestStates()
+    const { state, run } = await setUp(testStates)
+    const growth = async (command: Command) => {
+      const before = state.catalog.listBytes.tokens
+      await run(command)
+      return state.catalog.listBytes.tokens - before
+    }
+    const principal = minter('p'.repeat(4000))
+    expect(await growth({ type: 'updateToken', token: admin, name: 'web', principal })).toBe(4000)
+    expect(await growth(rotate('web', 'second', 1000))).toBeGreaterThan(4500)
+  })
+})
+
 describe('a login', () => {
   const lease = '1'.repeat(32)
   const uses = (key: string): Command[] => [
