@@ -92,15 +92,8 @@ export const dataBodyBytes = 1024 * 1024
 
 /** Returns the function that adds the route to a server. */
 export function route<Params, Query, Body, Result>(declared: Route<Params, Query, Body, Result>) {
-  const {
-    method,
-    url,
-    rule,
-    bodyLimit = 64 * 1024,
-    checksItself = false,
-    readsBody = checksItself,
-  } = declared
-  const { preValidation = [], preHandler = [], status = 200, handler } = declared
+  const { method, url, rule, bodyLimit = 64 * 1024, checksItself = false, status = 200 } = declared
+  const { readsBody = checksItself, preValidation = [], preHandler = [], handler } = declared
   return (app: FastifyInstance, context: RouteContext): void => {
     app.route({
       method,

@@ -1,7 +1,7 @@
 // The metrics and the page of the API's documentation: who may open them, and that they load nothing from other servers.
 
 import { AggregatorRegistry } from 'prom-client'
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import { Durations, histogram } from '../../src/api/metrics/durations.ts'
 import { Metrics } from '../../src/api/metrics/metrics.ts'
 import type { ServerFigures } from '../../src/api/metrics/node-metrics.ts'
@@ -130,6 +130,14 @@ test('metrics use the Prometheus text format: each name once with its help and t
     expect(line).toMatch(sample)
   }
   expect(text.endsWith('\n')).toBe(true)
+})
+
+test('scrapes that overlap share one text, and a later one does not', async () => {
+  const figures = vi.fn(() => Promise.reject(new Error('no figures')))
+  const metrics = new Metrics({ status: { figures } } as unknown as Service, () => ({}) as ServerFigures)
+  for (const scrapes of [20, 1])
+    await Promise.allSettled(Array.from({ length: scrapes }, () => metrics.text()))
+  expect(figures).toHaveBeenCalledTimes(2)
 })
 
 test('requests are counted by route, not by URL', async () => {

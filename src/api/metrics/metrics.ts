@@ -33,6 +33,7 @@ export class Metrics {
   /** In seconds since 1970. */
   #lastBackup = 0
   #process: Registry | undefined
+  #text: Promise<string> | undefined
   /** Counts the commands and error replies of the Redis server on this thread. */
   readonly redis = {
     took: (command: string, milliseconds: number): void =>
@@ -47,8 +48,13 @@ export class Metrics {
     this.#gather = gather ?? (() => this.#gatherHere())
   }
 
-  /** All metrics as text, as of now. */
-  async text(): Promise<string> {
+  /** All metrics as text. Scrapes that overlap share it, because with 10,000 stores it blocks the thread for 0.3 s. */
+  text(): Promise<string> {
+    this.#text ??= this.#render().finally(() => (this.#text = undefined))
+    return this.#text
+  }
+
+  async #render(): Promise<string> {
     const node = await this.#service.status.figures()
     const { servers, text } = await this.#gather()
     const connections = servers.reduce((sum, each) => sum + each.connections, 0)
