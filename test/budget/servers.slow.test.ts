@@ -2,6 +2,7 @@
 
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { once } from 'node:events'
+import type { Socket } from 'node:net'
 import { join } from 'node:path'
 import { connect as connectTls } from 'node:tls'
 import { Redis } from 'ioredis'
@@ -341,6 +342,23 @@ describe('Redis', () => {
     await expect(client.client('SETNAME', 'x'.repeat(5000))).rejects.toThrow('at most')
     await expect(client.keys('?'.repeat(20_000))).rejects.toThrow('at most')
     await expect(client.subscribe(...names)).rejects.toThrow('OOM')
+  })
+
+  test('ends a connection that stalls, but not one whose next command waits for the node', async () => {
+    const { set, occupy, raw } = await serve()
+    const accepted = Promise.withResolvers<Socket>()
+    const note = (message: unknown) => accepted.resolve((message as { socket: Socket }).socket)
+    subscribe('net.server.socket', note)
+    onTestFinished(() => void unsubscribe('net.server.socket', note))
+    await set('k', value)
+    const { queued, release } = await occupy('answers')
+    const client = await raw('redis', `${auth}MGET k k\r\n*1\r\n`)
+    const socket = await accepted.promise
+    await queued()
+    socket.emit('timeout')
+    release()
+    await client.until(hasValue)
+    await eventually(() => expect(socket.emit('timeout') && socket.destroyed).toBe(true), { pauseMs: 5 })
   })
 
   test('numbers clients across all threads', () => {

@@ -76,14 +76,14 @@ export class RedisConnection {
     }, authTimeoutMs)
     socket.setKeepAlive(true, keepAliveMs).setTimeout(stallMs)
     socket.on('timeout', () => {
-      // An idle connection may stay open.
-      if (socket.writableLength > 0 || this.#reader.waiting > 0) socket.destroy()
+      // An idle connection may stay open, and so may one that waits for this node.
+      if (socket.writableLength > 0 || (this.#reader.waiting > 0 && !this.#isWorking)) socket.destroy()
+      else if (this.#isWorking) socket.setTimeout(stallMs)
     })
     socket.on('data', (chunk: Buffer) => this.#received(chunk))
     // A client may close its sending side, and still wait for its replies.
     socket.allowHalfOpen = true
-    socket.on('end', () => this.end())
-    socket.on('error', () => socket.destroy())
+    socket.on('end', () => this.end()).on('error', () => socket.destroy())
     socket.once('close', () => {
       this.#stop()
       this.#memory.close()
