@@ -265,6 +265,26 @@ describe('the table', () => {
       expect(leaf).toEqual([])
   })
 
+  it('counts the size of all tokens for every kind of narrowing (rule 22)', async () => {
+    await using testStates = new TestStates()
+    const { state, run } = await setUp(testStates)
+    await run(mint('child', secret('web')))
+    const target = { token: admin, name: 'web' }
+    const commands = [
+      { ...target, type: 'updateToken', principal: minter('a') },
+      { ...target, type: 'updateToken', ttl: 'none' },
+      { ...target, type: 'rotateToken', hash: secret('new'), overlap: 0, ttl: 'none' },
+    ] as const
+    for (const one of commands) expect(state.catalog.visitedBytes(one)).toBe(state.catalog.listBytes.tokens)
+  })
+
+  // A large narrowing goes by name, and is fast only if this index has the same order.
+  it('orders tokens that expire together by name', () => {
+    const names = ['a', 'b', 'c']
+    const rows = names.map((name, n) => ({ name, hash: `${9 - n}`, principal: minter(''), expires: 1 }))
+    expect(new TokenTable(rows).due(1, 3)).toMatchObject(names.map((name) => ({ name })))
+  })
+
   it('counts secrets and grants in the size of its list', async () => {
     await using testStates = new TestStates()
     const { state, run } = await setUp(testStates)
