@@ -6,7 +6,7 @@ import type { Socket } from 'node:net'
 import { join } from 'node:path'
 import { connect as connectTls } from 'node:tls'
 import { Redis } from 'ioredis'
-import { describe, expect, onTestFinished, test } from 'vitest'
+import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { type ApiOptions, createApi } from '../../src/api/server.ts'
 import { maxConnections } from '../../src/budget/admission.ts'
 import { Budget, type BudgetOptions } from '../../src/budget/budget.ts'
@@ -197,6 +197,40 @@ describe.each(['tokens', 'stores'] as const)('a long list of %s', (list) => {
     next.close()
     release()
   })
+
+  test('shows only what a token may see after the wait (rule 20)', async () => {
+    const { node, client, release } = await waiting()
+    const principal = { type: 'component', grants: [{ store: 'carts-7', access: 'read' }] } as const
+    await node.apply({ type: 'updateToken', token: hashOf(secrets.admin), name: 'cart', principal })
+    release()
+    await client.until(({ answers }) => answers.length > 0)
+    expect(client.heard).toContain(list === 'stores' ? '{"stores":[{"name":"carts-7"' : 'access-denied')
+  })
+
+  test('is refused if it gets no memory before its timeout', async () => {
+    const { as, release } = await waiting()
+    const { text } = await as('GET', `/v1/${list}`, { headers: { 'trivet-timeout': '200ms' } })
+    expect(text).toContain('overloaded')
+    release()
+  })
+
+  test('keeps its memory while it is read, although its client has hung up (rule 25)', async () => {
+    const { node, level, client, release } = await waiting(false)
+    const [asked, read] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+    const report = node.report.bind(node)
+    node.report = async (name) => {
+      asked.resolve()
+      await read.promise
+      return report(name)
+    }
+    release()
+    await asked.promise
+    client.socket.resetAndDestroy()
+    await eventually(() => expect(level('connections')).toBe(0), { pauseMs: 5 })
+    const held = level('answers')
+    read.resolve()
+    expect(held).toBeGreaterThan(0)
+  })
 })
 
 test('a large change waits for memory before it is copied for a watcher', async () => {
@@ -355,10 +389,28 @@ describe('Redis', () => {
     const client = await raw('redis', `${auth}MGET k k\r\n*1\r\n`)
     const socket = await accepted.promise
     await queued()
+    // A timeout comes only once, unless it is set again.
+    const setAgain = vi.spyOn(socket, 'setTimeout')
     socket.emit('timeout')
+    expect(setAgain).toHaveBeenCalledOnce()
     release()
     await client.until(hasValue)
     await eventually(() => expect(socket.emit('timeout') && socket.destroyed).toBe(true), { pauseMs: 5 })
+  })
+
+  test('ends a connection that stalls in the middle of a reply', async () => {
+    const { set, raw } = await serve()
+    const accepted = Promise.withResolvers<Socket>()
+    const note = (message: unknown) => accepted.resolve((message as { socket: Socket }).socket)
+    subscribe('net.server.socket', note)
+    onTestFinished(() => void unsubscribe('net.server.socket', note))
+    await set('k', Buffer.alloc(4 * MiB))
+    const client = await raw('redis', auth + 'GET k\r\n'.repeat(16))
+    client.socket.pause()
+    const socket = await accepted.promise
+    await eventually(() => expect(socket.writableLength).toBeGreaterThan(0), { pauseMs: 5 })
+    socket.emit('timeout')
+    expect(socket.destroyed).toBe(true)
   })
 
   test('numbers clients across all threads', () => {
