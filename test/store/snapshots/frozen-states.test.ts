@@ -76,6 +76,27 @@ it('waits in its close for a copy that its reader is closing', async () => {
   await closing
 })
 
+it('removes a copy once, and forgets it even if that fails', async () => {
+  await using testStates = new TestStates()
+  const level = await openLevel(await testStates.directory())
+  await testStates.open(level)
+  const freeze = level.freeze.bind(level)
+  let removals = 0
+  const close = async () => {
+    removals += 1
+    throw new Error('EIO')
+  }
+  const copies = new FrozenStates({
+    ...level,
+    lock: level.lock,
+    freeze: async () => ({ ...(await freeze()), close }),
+  })
+  const copy = await copies.take()
+  const [first] = await Promise.allSettled([copy.close(), copy.close()])
+  expect([first.status, removals, copies.size]).toEqual(['rejected', 1, 0])
+  await copies.close()
+})
+
 it('keeps a shared copy for one reader when another closes it twice', async () => {
   await using testStates = new TestStates()
   const level = await openLevel(await testStates.directory())
