@@ -159,6 +159,20 @@ describe('a process', { timeout: 70_000 }, () => {
     },
   )
 
+  it('does not stop a thread that collects in steps to return its pages', async () => {
+    const output = await outputOf(`
+      pressure.high = pressure.critical = 0
+      const held = { numbers: Array.from({ length: 100 }, () => new Array(2 ** 17).fill(0.5)) }
+      let stops = 0
+      collectUnderPressure(({ type }) => (stops += Number(type === 'major')), async () => {})
+      held.numbers = []
+      gc()
+      // Timers run in the order of their times, so the next check comes first.
+      await sleep(300)
+      console.log(stops)`)
+    expect(output).toEqual({ stdout: '0\n', stderr: '' })
+  })
+
   it('returns the pages of objects that it no longer needs', async () => {
     const output = await outputOf(`
       pressure.high = pressure.critical = 0
