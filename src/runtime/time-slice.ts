@@ -7,6 +7,12 @@ export function runToCompletion<Result>(work: Generator<void, Result>): Result {
   for (let piece = work.next(); ; piece = work.next()) if (piece.done === true) return piece.value
 }
 
+/** Whether work that changes nothing has more than so many pieces. It runs no more of them. */
+export function hasMorePieces(work: Generator<void, unknown>, count: number): boolean {
+  for (let left = count; left >= 0; left--) if (work.next().done === true) return false
+  return true
+}
+
 /** Visits the items with a chance to pause after each. */
 export function* eachOf<Item>(items: Iterable<Item>, visit: (item: Item) => unknown): Generator<void, void> {
   for (const item of items) {

@@ -319,6 +319,6 @@ function refusals(commands: Commands, error: TrivetError): Results {
 function noTurn(): TrivetError {
   return new TrivetError(
     'overloaded',
-    'This node is busy with large ranges or writes, so the request has no effect: try again in a few seconds',
+    'This node is busy with other large requests, so this one has no effect: try again in a few seconds',
   )
 }

@@ -98,7 +98,8 @@ export class FrozenStates {
   }
 
   #release(copy: Copy): Promise<void> {
-    copy.closed ??= copy.frozen.catch(() => undefined).then((frozen) => frozen?.close())
+    if (copy.closed !== undefined) return copy.closed.catch(() => void 'the first caller gets the error')
+    copy.closed = copy.frozen.catch(() => undefined).then((frozen) => frozen?.close())
     return copy.closed.finally(() => this.#open.delete(copy))
   }
 }

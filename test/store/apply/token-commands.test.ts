@@ -244,7 +244,8 @@ describe('the table', () => {
   it('says which changes may visit many tokens (rule 22)', async () => {
     await using testStates = new TestStates()
     const { state, run } = await setUp(testStates)
-    await run(mint('child', secret('web')), mint('grandchild', secret('child')))
+    // The chain is web, 0, 1, ... 65.
+    for (let n = 0; n <= 65; n++) await run(mint(`${n}`, secret(n === 0 ? 'web' : `${n - 1}`)))
     const visits = (by: string, name: string) => {
       const target = { token: by === 'admin' ? admin : secret(by), name }
       const rotation = { ...target, type: 'rotateToken', hash: secret('new'), overlap: 0 } as const
@@ -259,10 +260,25 @@ describe('the table', () => {
       )
     }
     const narrowing = ['update', 'rotate with ttl']
-    expect([visits('admin', 'web'), visits('web', 'child')]).toEqual([narrowing, narrowing])
-    expect(visits('web', 'grandchild')).toEqual([...narrowing, 'rotate', 'revoke'])
-    for (const leaf of [visits('admin', 'grandchild'), visits('child', 'grandchild'), visits('web', 'none')])
+    expect([visits('admin', 'web'), visits('web', '64')]).toEqual([narrowing, narrowing])
+    expect(visits('web', '65')).toEqual([...narrowing, 'rotate', 'revoke'])
+    for (const leaf of [visits('admin', '65'), visits('0', '65'), visits('web', 'none')])
       expect(leaf).toEqual([])
+  })
+
+  it('counts the rows that rotations before version 9 have left of a token (rule 22)', async () => {
+    await using testStates = new TestStates()
+    const { state, run } = await setUp(testStates, {}, 8)
+    const target = { token: admin, name: 'web' }
+    const commands = [
+      { ...target, type: 'rotateToken', hash: secret('new'), overlap: 1 },
+      { ...target, type: 'revokeToken' },
+    ] as const
+    const visits = () => commands.map((one) => state.catalog.visitedBytes(one) > 0)
+    for (let n = 0; n < 64; n++) await run(rotate('web', `${n}`, 60_000))
+    expect(visits()).toEqual([false, false])
+    await run(rotate('web', 'last', 60_000))
+    expect(visits()).toEqual([true, false])
   })
 
   it('counts the size of all tokens for every kind of narrowing (rule 22)', async () => {

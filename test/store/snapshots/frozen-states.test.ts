@@ -92,9 +92,10 @@ it('removes a copy once, and forgets it even if that fails', async () => {
     freeze: async () => ({ ...(await freeze()), close }),
   })
   const copy = await copies.take()
-  const [first] = await Promise.allSettled([copy.close(), copy.close()])
-  expect([first.status, removals, copies.size]).toEqual(['rejected', 1, 0])
-  await copies.close()
+  // The close of the state must go on, to write its last batch.
+  const ends = await Promise.allSettled([copy.close(), copy.close(), copies.close()])
+  expect(ends.map(({ status }) => status)).toEqual(['rejected', 'fulfilled', 'fulfilled'])
+  expect([removals, copies.size]).toEqual([1, 0])
 })
 
 it('keeps a shared copy for one reader when another closes it twice', async () => {
