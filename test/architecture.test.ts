@@ -223,7 +223,7 @@ describe('the source', () => {
   it('keeps each folder of the server within its budget of lines', () => {
     const budgets = {
       raft: 2920,
-      store: 27_022,
+      store: 27_017,
       node: 20_297,
       service: 6572,
       budget: 1062,

@@ -284,16 +284,8 @@ export class TokenTable {
     const isFiltered = staged.size * filteredShare > this.size
     if (isFiltered) yield* this.#byExpiry.deleteAll(staged)
     if (isFiltered && first === undefined) yield* this.#ordered.deleteAll(staged)
-    // By name, each successor belongs next to the last one in the sorted sets, whose rows are then in the processor's cache.
-    const sorted: TokenRow[] | undefined = isFiltered && first !== undefined ? [] : undefined
-    if (sorted)
-      yield* eachOf(
-        this.#ordered.from(() => true),
-        (row) => staged.has(row) && sorted.push(row),
-      )
     let added: TokenRow | undefined
-    for (const row of sorted ?? staged.keys()) {
-      const successor = staged.get(row)
+    for (const [row, successor] of staged) {
       // The only row of a name is overwritten where it is, because large maps pay for each removal.
       const heir = this.#sharedNames.has(row.name) ? undefined : successor
       if (heir !== undefined) this.#ordered.replace(row, heir)
@@ -399,10 +391,13 @@ export class TokenTable {
   }
 }
 
-/** A secret may be there twice while it passes from a row of its own into that of its token. Only the row has a name. */
-function compareExpiries(left: ExpiringSecret & { name?: string }, right: typeof left): number {
-  if (left.expires !== right.expires) return left.expires - right.expires
-  return compareText(left.name ?? '', right.name ?? '') || compareText(left.hash, right.hash)
+/** A secret may be there twice while it passes from a row of its own into that of its token. The row then comes last. */
+function compareExpiries(left: ExpiringSecret, right: ExpiringSecret): number {
+  return (
+    left.expires - right.expires ||
+    compareText(left.hash, right.hash) ||
+    Number('name' in left) - Number('name' in right)
+  )
 }
 
 function isWatchedForExpiry(row: TokenRow): row is Expiring {

@@ -294,13 +294,6 @@ describe('the table', () => {
     for (const one of commands) expect(state.catalog.visitedBytes(one)).toBe(state.catalog.listBytes.tokens)
   })
 
-  // A large narrowing goes by name, and is fast only if this index has the same order.
-  it('orders tokens that expire together by name', () => {
-    const names = ['a', 'b', 'c']
-    const rows = names.map((name, n) => ({ name, hash: `${9 - n}`, principal: minter(''), expires: 1 }))
-    expect(new TokenTable(rows).due(1, 3)).toMatchObject(names.map((name) => ({ name })))
-  })
-
   it('counts secrets and grants in the size of its list', async () => {
     await using testStates = new TestStates()
     const { state, run } = await setUp(testStates)
