@@ -51,28 +51,29 @@ it('closes the LevelDB of a frozen copy', async () => {
   await expect(rows.get(metaKey)).rejects.toMatchObject({ code: 'LEVEL_DATABASE_NOT_OPEN' })
 })
 
-it('has removed the copies that are still in use when its close resolves', async () => {
-  await using testStates = new TestStates()
+async function openCopies(testStates: TestStates) {
   const directory = await testStates.directory()
   const level = await openLevel(directory)
   await testStates.open(level)
-  const copies = new FrozenStates(level)
+  return { copies: new FrozenStates(level), onDisk: () => readdirSync(join(directory, 'frozen')) }
+}
+
+it('has removed the copies that are still in use when its close resolves', async () => {
+  await using testStates = new TestStates()
+  const { copies, onDisk } = await openCopies(testStates)
   await copies.hold()
   await copies.take()
-  expect(readdirSync(join(directory, 'frozen'))).toHaveLength(2)
+  expect(onDisk()).toHaveLength(2)
   await copies.close()
-  expect(readdirSync(join(directory, 'frozen'))).toEqual([])
+  expect(onDisk()).toEqual([])
 })
 
 it('waits in its close for a copy that its reader is closing', async () => {
   await using testStates = new TestStates()
-  const directory = await testStates.directory()
-  const level = await openLevel(directory)
-  await testStates.open(level)
-  const copies = new FrozenStates(level)
+  const { copies, onDisk } = await openCopies(testStates)
   const closing = (await copies.hold()).close()
   await copies.close()
-  expect([copies.size, readdirSync(join(directory, 'frozen'))]).toEqual([0, []])
+  expect([copies.size, onDisk()]).toEqual([0, []])
   await closing
 })
 
