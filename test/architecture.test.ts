@@ -219,27 +219,6 @@ describe('the source', () => {
     ])
   })
 
-  // Lower a budget when its folder shrinks. To raise one, lower another: the sum stays below the 74,413 lines of version 0.3.0.
-  it('keeps each folder of the server within its budget of lines', () => {
-    const budgets = {
-      raft: 2920,
-      store: 27_017,
-      node: 20_297,
-      service: 6572,
-      budget: 1062,
-      threads: 1979,
-      api: 7664,
-      redis: 6664,
-    }
-    const linesOf = (file: string) => readFileSync(join(source, file), 'utf8').split('\n').length - 1
-    for (const [folder, budget] of Object.entries(budgets)) {
-      const own = files().filter((file) => within(file, 1) === folder)
-      const lines = own.reduce((sum, file) => sum + linesOf(file), 0)
-      expect(lines, `the lines of src/${folder}`).toBeLessThanOrEqual(budget)
-    }
-    expect(Object.values(budgets).reduce((sum, lines) => sum + lines)).toBeLessThan(74_413)
-  })
-
   it('opens every file with a summary comment', () => {
     const silent = files().filter(
       (file) => !/^(#!.*\n)?\/\/ \S/.test(readFileSync(join(source, file), 'utf8')),

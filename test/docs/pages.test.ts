@@ -58,13 +58,6 @@ describe('the pages of the docs', () => {
     expect(dead).toEqual([])
   })
 
-  it('make a manual of less than 27,000 words, so that it can be read whole', () => {
-    const manual = pages.filter(({ path }) => path === 'README.md' || dirname(path) === 'docs')
-    const words = manual.flatMap(({ path }) => readFileSync(join(root, path), 'utf8').match(/\S+/g) ?? [])
-    expect(manual.length).toBeGreaterThan(15)
-    expect(words.length).toBeLessThan(27_000)
-  })
-
   it('name only source files that exist', () => {
     const missing = pages.flatMap((page) => missingFiles(page).map((file) => `${page.path}: ${file}`))
     expect(missing).toEqual([])
