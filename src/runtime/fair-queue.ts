@@ -1,0 +1,53 @@
+// A queue that serves named groups round-robin, and the items of each group in the order of their arrival.
+//
+// A group with many items therefore delays another group by only one item in each round.
+
+/** The caller bounds the size. An item must not be in the queue twice. */
+export class FairQueue<T> {
+  /** The groups that have items, in the order in which they will be served. */
+  readonly #groups = new Map<string, Set<T>>()
+  readonly #groupOf = new Map<T, string>()
+
+  /** The number of items in all groups. */
+  get size(): number {
+    return this.#groupOf.size
+  }
+
+  /** Adds an item to the end of its group. A group that had no items is served after all others. */
+  push(group: string, item: T): void {
+    if (this.#groupOf.has(item)) throw new Error('The item is in the queue already')
+    this.#groupOf.set(item, group)
+    const items = this.#groups.get(group)
+    if (items === undefined) this.#groups.set(group, new Set([item]))
+    else items.add(item)
+  }
+
+  /** Returns the item that `shift` would remove, or undefined if the queue is empty. */
+  peek(): T | undefined {
+    return this.#groups.values().next().value?.values().next().value
+  }
+
+  /** Removes and returns the oldest item of the next group. That group is then served after all others. */
+  shift(): T | undefined {
+    const next = this.#groups.entries().next().value
+    if (next === undefined) return undefined
+    const [group, items] = next
+    const item = items.values().next().value as T
+    this.#groupOf.delete(item)
+    items.delete(item)
+    this.#groups.delete(group)
+    if (items.size > 0) this.#groups.set(group, items)
+    return item
+  }
+
+  /** Removes an item, and returns whether it was in the queue. Its group keeps its place if it has other items. */
+  delete(item: T): boolean {
+    const group = this.#groupOf.get(item)
+    if (group === undefined) return false
+    this.#groupOf.delete(item)
+    const items = this.#groups.get(group)
+    items?.delete(item)
+    if (items?.size === 0) this.#groups.delete(group)
+    return true
+  }
+}

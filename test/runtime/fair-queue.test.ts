@@ -1,0 +1,57 @@
+import { describe, expect, it } from 'vitest'
+import { FairQueue } from '../../src/runtime/fair-queue.ts'
+
+/** The first letter of an item names its group. */
+function queueOf(...items: string[]): FairQueue<string> {
+  const queue = new FairQueue<string>()
+  for (const item of items) queue.push(item.charAt(0), item)
+  return queue
+}
+
+function drain(queue: FairQueue<string>): (string | undefined)[] {
+  return Array.from({ length: queue.size }, () => queue.shift())
+}
+
+describe('a fair queue', () => {
+  it('serves groups round-robin, and each group in the order of arrival', () => {
+    const queue = queueOf('a1', 'a2', 'a3', 'b1', 'c1', 'b2')
+    expect(drain(queue)).toEqual(['a1', 'b1', 'c1', 'a2', 'b2', 'a3'])
+    expect([queue.size, queue.peek(), queue.shift()]).toEqual([0, undefined, undefined])
+  })
+
+  it('shows the next item without removing it', () => {
+    const queue = queueOf('a1', 'a2', 'b1')
+    expect([queue.peek(), queue.peek(), queue.size]).toEqual(['a1', 'a1', 3])
+    queue.shift()
+    expect(queue.peek()).toBe('b1')
+  })
+
+  it('serves a group that returns after the groups that have waited', () => {
+    const queue = queueOf('a1', 'b1', 'c1')
+    queue.shift()
+    queue.push('a', 'a2')
+    expect(drain(queue)).toEqual(['b1', 'c1', 'a2'])
+  })
+
+  it('keeps the place of a group when one of its items is deleted', () => {
+    const queue = queueOf('a1', 'a2', 'b1')
+    expect(queue.delete('a1')).toBe(true)
+    expect(drain(queue)).toEqual(['a2', 'b1'])
+  })
+
+  it('forgets a group whose last item is deleted', () => {
+    const queue = queueOf('a1', 'b1')
+    queue.delete('a1')
+    expect([queue.size, queue.peek()]).toEqual([1, 'b1'])
+  })
+
+  it('deletes nothing for an item that has left', () => {
+    const queue = queueOf('a1', 'a2')
+    queue.shift()
+    expect([queue.delete('a1'), queue.size]).toEqual([false, 1])
+  })
+
+  it('refuses an item that it has already', () => {
+    expect(() => queueOf('a1').push('b', 'a1')).toThrow('in the queue already')
+  })
+})
