@@ -1,0 +1,24 @@
+// Today's code sends and stores the same bytes as the last release, so that a rename in the source cannot change a format.
+
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { assert, expect, it } from 'vitest'
+import * as wire from '../../src/node/wire/wire.ts'
+import { jsonFilesOf } from './json-files.ts'
+import { decodeSample, encodeSample, samples } from './peer-messages.ts'
+
+function recorded<Content>(name: string): Readonly<Record<string, Content>> {
+  return JSON.parse(readFileSync(join(import.meta.dirname, `fixtures/c5e76142-${name}.json`), 'utf8'))
+}
+
+it.each(Object.entries(recorded<string>('wire')))('sends and reads the %s as c5e76142 does', (name, hex) => {
+  const sample = samples.get(name) ?? assert.fail(`Released nodes send the ${name}, so its sample must stay.`)
+  expect(decodeSample(wire, sample.kind, Buffer.from(hex, 'hex'))).toEqual(sample.value)
+  expect(encodeSample(wire, sample).toString('hex')).toBe(hex)
+})
+
+it('writes the JSON files of a data directory as c5e76142 does', async () => {
+  const today = await jsonFilesOf(join(import.meta.dirname, '../..'))
+  for (const [situation, files] of Object.entries(recorded('files')))
+    expect(today[situation], situation).toEqual(files)
+})

@@ -1,0 +1,112 @@
+// Has a checkout write each JSON file of a data directory, in each of its forms and with every optional field.
+//
+// `fixtures/*-files.json` has what a release wrote. After a rename in the source, rename the field here too: the file must stay.
+
+import { mkdir, mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import type { DataDirectory } from '../../src/node/storage/data-directory.ts'
+import { realClock } from '../../src/runtime/clock.ts'
+import { realDisk } from '../../src/store/disk/real-disk.ts'
+import { founding } from './peer-messages.ts'
+
+type Writers = typeof import('../../src/node/storage/lost-log.ts') &
+  typeof import('../../src/node/storage/mark.ts') &
+  typeof import('../../src/node/storage/recovery-plan.ts') &
+  typeof import('../../src/node/storage/repairs.ts') &
+  typeof import('../../src/node/storage/restored.ts') &
+  typeof import('../../src/node/storage/state-proof.ts') &
+  typeof import('../../src/node/storage/unclean-stops.ts') &
+  typeof import('../../src/node/storage/verdict.ts')
+
+const modules = [
+  'lost-log',
+  'mark',
+  'recovery-plan',
+  'repairs',
+  'restored',
+  'state-proof',
+  'unclean-stops',
+  'verdict',
+]
+
+type Write = (writers: Writers, data: DataDirectory) => Promise<void>
+
+/** The content of each file in a directory, by its name. */
+type Files = Readonly<Record<string, unknown>>
+
+const now = 1_790_000_000_000
+const self = '12D3KooWone'
+
+function condemn(evidence: Parameters<Writers['writeVerdict']>[1]['evidence']): Write {
+  return ({ writeVerdict }, data) => writeVerdict(data, { directory: 'state-1', why: 'why', evidence })
+}
+
+const situations: Readonly<Record<string, Write>> = {
+  'a verified state': ({ recordReading }, { disk, directory }) =>
+    recordReading(disk, directory, { directory: 'state-1', readAt: now }),
+  'a lost log': async ({ LostLog }, data) => {
+    await mkdir(join(data.directory, 'log'))
+    await writeFile(join(data.directory, 'log/segment-0000000001.wal'), '')
+    const lost = await LostLog.open({ ...data, self })
+    await lost.begin('why')
+  },
+  'a log with a new identity': async ({ LostLog }, data) => {
+    const lost = await LostLog.open({ ...data, self })
+    await lost.replace({ boot: 7, why: 'why', hasEntries: true })
+  },
+  'a restored copy': ({ onceRestored }, data) =>
+    onceRestored({ ...data, restored: '2026-12-29' }, () => Promise.resolve()),
+  'a marker file': ({ Mark }, data) => new Mark('copied', data).set(),
+  'a corrupt state': condemn('confirmed'),
+  'a diverged state': condemn('diverged'),
+  'a state that may be corrupt': condemn('unconfirmed'),
+  repairs: async ({ Repairs }, data) => {
+    const repairs = await Repairs.open(data)
+    for (const what of ['log', 'state', 'values'] as const) await repairs.add({ what, why: 'why' })
+  },
+  'a recovery': ({ writePlan }, { disk, directory }) =>
+    writePlan(disk, directory, {
+      founding,
+      base: { index: 302, term: 5, directory: 'state-2' },
+      term: 6,
+      boot: 7,
+      aside: 'log.before-recovery-1',
+      salvage: { damaged: 'state-1', copy: 'state.salvaged', usesLog: true },
+    }),
+  'a start after a kill': async ({ UncleanStops }, data) => {
+    await (await UncleanStops.open(data)).opened()
+    await (await UncleanStops.open(data)).opened()
+  },
+}
+
+/** The files that the checkout in the directory `root` writes in each situation. */
+export async function jsonFilesOf(root: string): Promise<Readonly<Record<string, Files>>> {
+  const loaded = modules.map((name) => import(join(root, `src/node/storage/${name}.ts`)))
+  const writers: Writers = Object.assign({}, ...(await Promise.all(loaded)))
+  const written: Record<string, Files> = {}
+  for (const [situation, write] of Object.entries(situations))
+    written[situation] = await filesAfter((data) => write(writers, data))
+  return written
+}
+
+async function filesAfter(write: (data: DataDirectory) => Promise<void>): Promise<Files> {
+  const directory = await mkdtemp(join(tmpdir(), 'trivet-files-'))
+  try {
+    await write({
+      disk: realDisk,
+      directory,
+      clock: { ...realClock, wall: () => now },
+      onNotice: (error) => {
+        throw error
+      },
+    })
+    const files: Record<string, unknown> = {}
+    for (const entry of await readdir(directory, { withFileTypes: true })) {
+      if (entry.isFile()) files[entry.name] = JSON.parse(await readFile(join(directory, entry.name), 'utf8'))
+    }
+    return files
+  } finally {
+    await rm(directory, { recursive: true })
+  }
+}
