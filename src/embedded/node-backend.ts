@@ -8,11 +8,11 @@ import type { KeyCount } from '../protocol/levels.ts'
 import { pageLimits } from '../protocol/rest.ts'
 import type { ClusterUsage } from '../protocol/usage.ts'
 import { type AuditOptions, sinceText, type UsageOptions } from '../sdk/audit.ts'
-import type { Backend, HistoryRequest, KeyBounds, PageQuery, RefreshWatch } from '../sdk/backend.ts'
+import type { Backend, HistoryRequest, PageQuery, RefreshWatch } from '../sdk/backend.ts'
 import { formatPoint } from '../sdk/history.ts'
 import type { LeaseBackend } from '../sdk/lease.ts'
 import type { Child, CountOptions, LevelOptions } from '../sdk/levels.ts'
-import { idempotencyKeyOf, type SingleOperation } from '../sdk/operations.ts'
+import { idempotencyKeyOf, type KeyBounds, type SingleOperation } from '../sdk/operations.ts'
 import {
   completeOutcome,
   type ListedEntry,
@@ -37,6 +37,7 @@ import type {
   WriteOptions,
 } from '../sdk/types.ts'
 import type { UndoBackend } from '../sdk/undo/types.ts'
+import { WriteOrder } from '../sdk/write-order.ts'
 import type { Change } from '../service/admin.ts'
 import { KeyCounter } from '../service/count.ts'
 import { openCursor, sealCursor } from '../service/cursor.ts'
@@ -92,6 +93,7 @@ export class NodeBackend implements Backend {
       givenEndpoints: [],
       timeoutMs: options.timeoutMs,
       hasTokenFunction: false,
+      order: new WriteOrder(),
     }
     clients.set(service, this.client)
     this.undo = nodeUndo(service, (store, call) => this.open(store, call))

@@ -6,7 +6,7 @@ import type { KeyCount } from '../protocol/levels.ts'
 import type { RenewalOptions } from './keep-alive.ts'
 import type { LeaseBackend } from './lease.ts'
 import type { Child, CountOptions, LevelOptions } from './levels.ts'
-import type { SingleOperation } from './operations.ts'
+import type { KeyBounds, SingleOperation } from './operations.ts'
 import type { ListedEntry, SingleResult, Transaction, TransactionOutcome } from './results.ts'
 import type { Fields } from './transport/responses.ts'
 import type {
@@ -21,9 +21,7 @@ import type {
   WriteOptions,
 } from './types.ts'
 import type { UndoBackend } from './undo/types.ts'
-
-/** The bounds of a range of keys, compared by bytes. An empty text is no bound. */
-export type KeyBounds = { readonly prefix: string; readonly start: string; readonly end: string }
+import type { Order } from './write-order.ts'
 
 /** `limit`: the caller reads at most this many keys, so the backend need not fetch more. It may yield more. */
 export type ListQuery = KeysOptions & { readonly values: boolean }
@@ -53,6 +51,8 @@ export type BackendClient = {
   readonly timeoutMs: number
   /** Whether the next request may have another secret. */
   readonly hasTokenFunction: boolean
+  /** `run`, `deleteRange` and `transact` take their places here, unless their options name another order. */
+  readonly order: Order
 }
 
 /** Every call rejects with a `TrivetError` or with the signal's reason. The caller has already checked the arguments. */

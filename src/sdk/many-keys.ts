@@ -3,12 +3,14 @@
 import { TrivetError } from '../protocol/errors.ts'
 import type { RangeDeleted } from '../protocol/keys.ts'
 import { operationLimits } from '../protocol/rest.ts'
-import type { Backend, KeyBounds } from './backend.ts'
+import type { Backend } from './backend.ts'
 import {
   type DeleteOperation,
   type ExistsOperation,
   type GetOperation,
   hasLifetime,
+  isWrite,
+  type KeyBounds,
   listed,
   op,
   type SetOperation,
@@ -27,6 +29,7 @@ import type {
   ReadOptions,
   Value,
 } from './types.ts'
+import { claimOf, inTurn, type OrderOptions, orderOption, type Place } from './write-order.ts'
 
 export type ManyOperation = GetOperation | ExistsOperation | SetOperation | DeleteOperation
 
@@ -82,20 +85,40 @@ function isPair(entry: NewEntry | Pair): entry is Pair {
 async function executeSeparately(
   backend: Backend,
   operations: readonly ManyOperation[],
-  options: CallOptions,
+  options: OrderOptions,
 ): Promise<Many> {
+  const groups = [...groupsOf(operations)]
+  const places = groups.length > 1 ? placesOf(backend, groups, options) : []
   let revision = 0
   const results: OperationResult<BareEntry>[] = []
-  for (const group of groupsOf(operations)) {
-    // Concurrent calls share requests (`batcher.ts`).
-    const settled = await Promise.allSettled(group.map((operation) => backend.run(operation, options)))
-    for (const one of settled) {
-      if (one.status === 'rejected') throw one.reason
-      revision = Math.max(revision, one.value.revision)
-      results.push(one.value)
+  try {
+    for (const [at, group] of groups.entries()) {
+      // Concurrent calls share requests (`batcher.ts`).
+      const run = (own: CallOptions) =>
+        Promise.allSettled(group.map((operation) => backend.run(operation, own)))
+      const place = places[at]
+      for (const one of await (place === undefined ? run(options) : inTurn(place, options, run))) {
+        if (one.status === 'rejected') throw one.reason
+        revision = Math.max(revision, one.value.revision)
+        results.push(one.value)
+      }
     }
+  } finally {
+    for (const place of places) place.leave()
   }
   return { revision, results }
+}
+
+/** Takes a place for each group now, because a later call must not pass a group that has not been sent yet. */
+function placesOf(
+  backend: Backend,
+  groups: readonly (readonly ManyOperation[])[],
+  options: OrderOptions,
+): Place[] {
+  const order = options[orderOption] ?? backend.client.order
+  return groups.map((group) =>
+    order.enter(group.filter(isWrite).map((operation) => claimOf(operation, { isAlone: true }))),
+  )
 }
 
 /** Executes all operations or none. Rejects with `invalid-request` when there are more than a transaction may have. */
@@ -132,7 +155,8 @@ export async function deleteRange(
   }
   if (isAtomic({ atomic, idempotencyKey }))
     return backend.deleteRange(store, bounds, { signal, idempotencyKey })
-  return deleteRangeNonAtomic(backend, { store, ...bounds }, { signal })
+  const place = backend.client.order.enter([{ type: 'range', store, bounds }])
+  return inTurn(place, { signal }, (own) => deleteRangeNonAtomic(backend, { store, ...bounds }, own))
 }
 
 /** Throws `invalid-request` for a range without a bound, unless it has `all`. */

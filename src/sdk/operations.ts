@@ -11,6 +11,9 @@ import type { Bytes, ContentOptions, NewLifetime, SetOptions, Ttl, Value, WriteO
 
 type KeyAddress = { readonly store: string; readonly key: string }
 
+/** The bounds of a range of keys, compared by bytes. An empty text is no bound. */
+export type KeyBounds = { readonly prefix: string; readonly start: string; readonly end: string }
+
 /** The condition of a single write. A transaction has `if` instead. */
 export type Conditions = { readonly ifRevision?: number; readonly ifAbsent?: true }
 

@@ -36,6 +36,7 @@ import type {
 } from './types.ts'
 import type { KeyUpdate, Updated, UpdateOptions, Updater } from './update.ts'
 import { type TypedWatchEvent, typedWatch } from './watch/typed-watch.ts'
+import { atPlace, inTurn, type Place } from './write-order.ts'
 
 export type TypedOptions = {
   /** Put before every key. The keys that methods return do not have it. */
@@ -72,6 +73,7 @@ type BaseStore = KeyValueStore &
     count(options: CountOptions): Promise<KeyCount>
     mirrorDecoded<Output>(view: MirrorView<Output>, options: MirrorOptions): Promise<Mirror<Output>>
     register(key: string, value: Value, options: RegisterOptions): Promise<Registration>
+    reserve(keys: readonly string[]): Place
     updateKey(request: Omit<KeyUpdate, 'store'>, options: UpdateOptions): Promise<Updated | undefined>
   }
 
@@ -111,8 +113,15 @@ export class TypedStore<Input, Output> {
   }
 
   async set(key: string, value: Input, options: SetOptions = {}): Promise<Written> {
-    const text = await this.#encode(key, value)
-    return this.#store.set(this.#prefix + key, text, typeof options === 'object' ? asJson(options) : options)
+    // The place is taken before the check, because a later write must not pass this one meanwhile.
+    const place = this.#store.reserve([this.#prefix + key])
+    try {
+      const text = await this.#encode(key, value)
+      const own = typeof options === 'object' ? atPlace(place, asJson(options)) : options
+      return await this.#store.set(this.#prefix + key, text, own)
+    } finally {
+      place.leave()
+    }
   }
 
   /**
@@ -197,13 +206,16 @@ export class TypedStore<Input, Output> {
     entries: Iterable<readonly [key: string, value: Input]>,
     options: SetManyOptions = {},
   ): Promise<{ readonly revision: number }> {
-    const rows = await Promise.all(
-      Array.from(
-        entries,
-        async ([key, value]) => [this.#prefix + key, await this.#encode(key, value)] as const,
-      ),
-    )
-    return this.#store.setMany(rows, asJson(options))
+    const given = Array.from(entries, ([key, value]) => [key, value] as const)
+    const place = this.#store.reserve(given.map(([key]) => this.#prefix + key))
+    try {
+      const rows = await Promise.all(
+        given.map(async ([key, value]) => [this.#prefix + key, await this.#encode(key, value)] as const),
+      )
+      return await inTurn(place, asJson(options), (own) => this.#store.setMany(rows, own))
+    } finally {
+      place.leave()
+    }
   }
 
   /** Like `Store.deleteMany`. */

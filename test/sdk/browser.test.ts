@@ -75,7 +75,7 @@ it('is small when bundled, and needs no Node API', async () => {
   const bytes = gzipSync(chunk.code).length
   // A budget, so that growth is a decision.
   expect(bytes).toBeGreaterThan(5000)
-  expect(bytes).toBeLessThan(62_000)
+  expect(bytes).toBeLessThan(65_000)
 })
 
 it('includes a Mattermost driver with no further imports', async () => {

@@ -16,6 +16,7 @@ import type { RenewalOptions } from '../keep-alive.ts'
 import { check, op, type TransactionCondition, wellFormed } from '../operations.ts'
 import { ForgottenReads } from '../results.ts'
 import type { CallOptions, EntryHead, KeysOptions } from '../types.ts'
+import { apart } from '../write-order.ts'
 
 /** A client's key in the queue. */
 export type Ticket = Pick<EntryHead, 'key' | 'revision'>
@@ -78,9 +79,10 @@ export class LockQueue {
     if (onSuccess.length === 1)
       return { revision: (await this.#backend.run(set, options)).revision, link: 'unknown' }
     try {
+      // Apart, because the cluster orders the queue. A release must not wait for every client that joins at the tail.
       const { revision, results } = await this.#backend.transact(
         { conditions: [], onSuccess, onFailure: [] },
-        options,
+        apart(options),
       )
       const tail = results[0]?.op === 'get' ? results[0].entry : undefined
       return { revision, link: tail === undefined ? 'unknown' : this.#parseLink(tail) }
@@ -109,7 +111,7 @@ export class LockQueue {
         ],
       }
       try {
-        const [, result] = (await this.#backend.transact(handover, {})).results
+        const [, result] = (await this.#backend.transact(handover, apart({}))).results
         return result?.op === 'delete' && result.deleted
       } catch (error) {
         // A full cluster or store still takes a plain delete.

@@ -1,8 +1,10 @@
 // Lets concurrent operations of a client share requests. Operations that are called together are sent together; those
-// that are called while a request is in flight wait for the next one.
+// that are called while a request is in flight wait for the next one. A write is sent only in its turn, or behind the previous
+// write of its key in the same request (`write-order.ts`).
 
 import { msgpackType, operationLimits } from '../../protocol/rest.ts'
-import type { Attempt, OperationRequest } from './call.ts'
+import type { Place } from '../write-order.ts'
+import { type Attempt, attemptAhead, type Call, isBehind, type OperationRequest } from './call.ts'
 import { packBatch } from './codec.ts'
 import type { Credential } from './credentials.ts'
 import { isRefusedInPaths } from './paths.ts'
@@ -22,15 +24,12 @@ const minParallelBatch = 256
 /** How many requests of a queue may be in flight at a time. With two, client, network and node work in parallel. Four are slower. */
 const maxInFlight = 2
 
-/** After this time a request that hangs no longer delays the operations behind it. */
+/** After this time a request that hangs no longer delays the operations behind it, except the writes of its own keys. */
 const maxWaitMs = 20
 
 export type Post = (endpoint: string, request: HttpRequest, options: SendOptions) => Promise<HttpResponse>
 
 type PendingOperation = Attempt & { readonly call: { readonly request: OperationRequest } }
-
-/** The operations of one request. `keys` is collected only when a later batch may overtake this one. */
-type Batch = { readonly members: readonly PendingOperation[]; keys: ReadonlySet<string> | undefined }
 
 /** Operations that can share requests: to the same endpoint, with the same secret, and either reads, or writes of the same session. */
 type BatchQueue = {
@@ -39,8 +38,9 @@ type BatchQueue = {
   readonly effect: Effect
   readonly session: string | undefined
   readonly query: string | undefined
-  readonly inFlight: Set<Batch>
-  waiting: PendingOperation[]
+  /** The number of its requests that have no response yet. */
+  inFlight: number
+  readonly waiting: PendingOperation[]
   bytes: number
   /** Whether the waiting operations are about to be sent. */
   starting: boolean
@@ -59,17 +59,14 @@ export class Batcher {
 
   /** Ends the attempt with its response or failure, whether its operation is sent alone or in a batch. */
   send(attempt: Attempt): void {
-    const { request, writeId } = attempt.call
+    const { request } = attempt.call
     if (request.operation === undefined) return void this.#sendAlone(attempt, request)
     const member = attempt as PendingOperation
-    const bytes = bytesOf(member)
-    // A write with an idempotency key of its own cannot share a request, because the key is a header of the request.
-    const isNamed = request.effect === 'once' && writeId?.numbered === undefined
-    const apart = isNamed || (request.query !== undefined && !request.query.startsWith('?maxStale='))
-    if (apart || bytes > largeBytes) return void this.#send([member])
+    if (!canShareRequest(attempt.call)) return void this.#send([member])
     const queue = this.#queueOf(member)
     queue.waiting.push(member)
-    queue.bytes += bytes
+    queue.bytes += bytesOf(request)
+    member.batch = 'queued'
     if (!queue.starting) this.#schedule(queue)
   }
 
@@ -105,19 +102,16 @@ export class Batcher {
     queue.timer = undefined
     for (let force = overdue; queue.waiting.length > 0; force = false) {
       if (!force && !maySend(queue)) break
-      const members = takeBatch(queue, force)
-      if (members.length === 0) break
-      this.#sendBatch(queue, members)
+      this.#sendBatch(queue, takeBatch(queue, force))
     }
     if (queue.waiting.length > 0) queue.timer = setTimeout(() => this.#sendNext(queue, true), maxWaitMs)
-    else if (queue.inFlight.size === 0) this.#forget(queue)
+    else if (queue.inFlight === 0) this.#forget(queue)
   }
 
   #sendBatch(queue: BatchQueue, members: readonly PendingOperation[]): void {
-    const batch: Batch = { members, keys: undefined }
-    queue.inFlight.add(batch)
+    queue.inFlight += 1
     void this.#send(members).then(() => {
-      queue.inFlight.delete(batch)
+      queue.inFlight -= 1
       if (!queue.starting) this.#sendNext(queue, false)
     })
   }
@@ -129,8 +123,7 @@ export class Batcher {
 
   /** Ends every attempt; never rejects. */
   async #send(members: readonly PendingOperation[]): Promise<void> {
-    // Operations that were given up while they waited are not sent.
-    const present = members.filter(({ hasEnded }) => !hasEnded)
+    const present = sendable(members)
     const [first] = present
     if (first === undefined) return
     try {
@@ -146,7 +139,9 @@ export class Batcher {
       // A cluster may allow larger values than batches.
       if (alone !== undefined && response.status === 413) return await this.#sendAlone(first, alone)
       if (present.length > 1 && isRefusedTogether(response.status)) return await this.#split(present)
-      unpackBatch(response, present.length, (own, at) => present[at]?.responded(own))
+      const responses: HttpResponse[] = []
+      unpackBatch(response, present.length, (own) => responses.push(own))
+      respond(present, responses)
     } catch (cause) {
       for (const member of present) member.failed(cause)
     }
@@ -176,6 +171,59 @@ export class Batcher {
   }
 }
 
+/** Whether the call may be a member of a batch with others. A write must have its name by now. */
+export function canShareRequest({ request, writeId }: Call): boolean {
+  if (request.operation === undefined || bytesOf(request) > largeBytes) return false
+  // A write with an idempotency key of its own cannot share a request, because the key is a header of the request.
+  if (request.effect === 'once' && writeId?.numbered === undefined) return false
+  return request.query === undefined || request.query.startsWith('?maxStale=')
+}
+
+/** The members that may be sent as one request. A write that could pass an earlier one goes back to wait for its turn. */
+function sendable(members: readonly PendingOperation[]): readonly PendingOperation[] {
+  const batch: PendingOperation[] = []
+  for (const member of members) {
+    if (member.hasEnded) continue
+    if (isBehind(member.call) && attemptAhead(member.call)?.batch !== batch) {
+      member.defer()
+      continue
+    }
+    member.batch = batch
+    batch.push(member)
+  }
+  return batch
+}
+
+/** Gives each member its part of the response. */
+function respond(members: readonly PendingOperation[], responses: readonly HttpResponse[]): void {
+  const overtaken = responses.some(isRefusedForNow) ? overtakenOf(members, responses) : undefined
+  for (const [at, response] of responses.entries()) {
+    const member = members[at]
+    member?.responded(response, overtaken?.has(member.call.place) === true && isRefusedForNow(response))
+  }
+}
+
+/**
+ * The places of the members behind which a write of the same key may have been executed. Nodes up to 0.4.0 go on after a refused member.
+ * A retry of that member would then take effect last.
+ */
+function overtakenOf(
+  members: readonly PendingOperation[],
+  responses: readonly HttpResponse[],
+): ReadonlySet<Place | undefined> {
+  const overtaken = new Set<Place | undefined>()
+  for (const [at, response] of [...responses.entries()].reverse()) {
+    const place = members[at]?.call.place
+    if (place?.ahead !== undefined && (overtaken.has(place) || !isRefusedForNow(response)))
+      overtaken.add(place.ahead)
+  }
+  return overtaken
+}
+
+function isRefusedForNow({ status }: HttpResponse): boolean {
+  return status === 429 || status === 503 || status === 507
+}
+
 function fits(
   queue: BatchQueue,
   { endpoint, credential, call: { request, writeId } }: PendingOperation,
@@ -196,7 +244,7 @@ function newQueue({ endpoint, credential, call: { request, writeId } }: PendingO
     effect: request.effect,
     session: writeId?.numbered?.session,
     query: request.query,
-    inFlight: new Set(),
+    inFlight: 0,
     waiting: [],
     bytes: 0,
     starting: false,
@@ -205,41 +253,24 @@ function newQueue({ endpoint, credential, call: { request, writeId } }: PendingO
 }
 
 function maySend(queue: BatchQueue): boolean {
-  const { size } = queue.inFlight
-  return size === 0 || (size < maxInFlight && isWorthwhile(queue))
+  return queue.inFlight === 0 || (queue.inFlight < maxInFlight && isWorthwhile(queue))
 }
 
-/**
- * Takes operations for one request from the queue, in order: all of them, or a share when a second request is
- * worthwhile. Operations on keys with a write in flight stay in the queue, unless that write hangs.
- */
+/** Takes operations for one request from the queue, in order: all of them, or a share when a second request is worthwhile. */
 function takeBatch(queue: BatchQueue, overdue: boolean): readonly PendingOperation[] {
-  const { waiting } = queue
-  const ahead = overdue ? [] : keysInFlight(queue)
-  const max = overdue ? operationLimits.operations : shareOf(queue)
-  const taken: PendingOperation[] = []
-  const left: PendingOperation[] = []
+  const share = overdue ? operationLimits.operations : shareOf(queue)
+  let count = 0
   let bytes = 0
-  for (const member of waiting) {
-    const size = bytesOf(member)
-    const blocked = ahead.length > 0 && hasKeyOf(ahead, member)
-    const full = taken.length === max || (taken.length > 0 && bytes + size > batchBytes)
-    if (blocked || full) {
-      left.push(member)
-      // The rest stays in the queue unseen, because it may contain operations on the same keys.
-      if (full) {
-        for (let at = taken.length + left.length; at < waiting.length; at += 1)
-          left.push(waiting[at] ?? member)
-        break
-      }
-      continue
-    }
-    taken.push(member)
+  for (const { call } of queue.waiting) {
+    const size = bytesOf(call.request)
+    // A write behind another stays with it, because in a second request it would have to wait.
+    const max = isBehind(call) ? operationLimits.operations : share
+    if (count >= max || (count > 0 && bytes + size > batchBytes)) break
+    count += 1
     bytes += size
   }
-  queue.waiting = left
   queue.bytes -= bytes
-  return taken
+  return queue.waiting.splice(0, count)
 }
 
 /**
@@ -247,7 +278,7 @@ function takeBatch(queue: BatchQueue, overdue: boolean): readonly PendingOperati
  * than a batch may have.
  */
 function shareOf({ waiting, inFlight }: BatchQueue): number {
-  const requests = Math.min(maxInFlight - inFlight.size, Math.floor(waiting.length / minParallelBatch))
+  const requests = Math.min(maxInFlight - inFlight, Math.floor(waiting.length / minParallelBatch))
   return Math.min(Math.ceil(waiting.length / Math.max(1, requests)), operationLimits.operations)
 }
 
@@ -259,26 +290,10 @@ function isFull({ waiting, bytes }: BatchQueue): boolean {
   return waiting.length >= operationLimits.operations || bytes >= batchBytes
 }
 
-/**
- * The keys of each batch of writes that is in flight. A later operation on such a key waits, so that the writes of a key keep their
- * order. Stores are not told apart, because building a name for each write costs more than a rare wait.
- */
-function keysInFlight({ effect, inFlight }: BatchQueue): readonly ReadonlySet<string>[] {
-  if (effect === 'none' || inFlight.size === 0) return []
-  return Array.from(inFlight, (batch) => {
-    batch.keys ??= new Set(batch.members.map(({ call }) => call.request.operation.key))
-    return batch.keys
-  })
-}
-
-function hasKeyOf(sets: readonly ReadonlySet<string>[], { call }: PendingOperation): boolean {
-  return sets.some((keys) => keys.has(call.request.operation.key))
-}
-
 function batchOf(members: readonly PendingOperation[]): HttpRequest {
   const operations = members.map(({ call }) => call.request.operation)
   const seqs = members.map(({ call }) => call.writeId?.numbered?.seq)
-  const size = members.reduce((sum, member) => sum + bytesOf(member), 0)
+  const size = members.reduce((sum, { call }) => sum + bytesOf(call.request), 0)
   const writeId = members[0]?.call.writeId
   const query = members[0]?.call.request.query ?? ''
   const header = writeId === undefined ? {} : pair(writeId.numbered?.sharedHeader() ?? writeId.header())
@@ -299,8 +314,7 @@ function isRefusedTogether(status: number): boolean {
   return [400, 403, 404, 413, 415, 422].includes(status)
 }
 
-function bytesOf({ call }: PendingOperation): number {
-  const { operation } = call.request
+function bytesOf({ operation }: OperationRequest): number {
   const value = operation.op === 'set' ? operation.value.length : 0
   return 100 + operation.key.length * 3 + value
 }

@@ -3,6 +3,7 @@
 
 import type { TrivetError } from '../../protocol/errors.ts'
 import type { SingleOperation } from '../operations.ts'
+import type { Claim, Order, Place, TurnWait } from '../write-order.ts'
 import type { CallSpan } from './call-span.ts'
 import type { Credential } from './credentials.ts'
 import type { RequestKind } from './endpoints.ts'
@@ -19,6 +20,10 @@ export type ApiRequest = ((HttpRequest & { readonly operation?: never }) | Opera
   readonly idempotencyKey?: string | undefined
   /** Each time that so many milliseconds pass without a response, the request is also sent on another connection. */
   readonly hedgeMs?: number | undefined
+  /** The keys and ranges that a write may change. It is not sent before the earlier writes of these. */
+  readonly claims?: readonly Claim[] | undefined
+  /** Where the write takes its place. By default in the order of its client. */
+  readonly order?: Order | undefined
 }
 
 /** An operation, which may share a request with others. */
@@ -40,13 +45,15 @@ export type Call = {
   /** Undefined when the program has no OpenTelemetry. */
   readonly span: CallSpan | undefined
   readonly deadline: number
+  /** Undefined for a request without claims. Its `carrier` is this call. */
+  readonly place: Place | undefined
   readonly resolve: (response: HttpResponse) => void
   readonly reject: (error: unknown) => void
   credential: Credential
   /** Asks the token function again. Undefined without a function, and after its one use. */
   renewCredential: (() => Promise<Credential>) | undefined
-  /** The newest attempt, or `waiting` before it begins. Undefined while the call only waits for its late attempts. */
-  current: Attempt | 'waiting' | undefined
+  /** The newest attempt, or the wait before it begins. Undefined while the call only waits for its late attempts. */
+  current: Attempt | TurnWait | 'waiting' | undefined
   /** The attempts that are overdue, and still in flight. */
   late: Set<Attempt> | undefined
   /** Whether time has passed since the call got its credential. */
@@ -64,9 +71,28 @@ export type Call = {
   ambiguity: TrivetError | undefined
 }
 
+/** Whether an earlier write of the same keys has not ended. */
+export function isBehind({ place }: Call): boolean {
+  return place !== undefined && !place.isFirst
+}
+
+/** The call at a place of a client's order. Undefined before that write was called, and after its end. */
+export function callAt(place: Place | undefined): Call | undefined {
+  return place?.carrier as Call | undefined
+}
+
+/** The newest attempt of the write that this one may follow in a request. */
+export function attemptAhead({ place }: Call): Attempt | undefined {
+  const current = callAt(place?.ahead)?.current
+  return current instanceof Attempt ? current : undefined
+}
+
 /** The outcome of one attempt. `sent`: whether any byte of the request may have been sent. */
 export type AttemptResult =
-  | { readonly type: 'response'; readonly response: HttpResponse }
+  /** `isOvertaken`: the node has refused this write for now, but not a later write of its key in the same batch. */
+  | { readonly type: 'response'; readonly response: HttpResponse; readonly isOvertaken: boolean }
+  /** Without effect, because an earlier write of the key is in another request. */
+  | { readonly type: 'deferred' }
   | { readonly type: 'failed'; readonly cause: unknown; readonly sent: boolean }
   /** Given up: `timeout` because its time was over, `aborted` by its caller. */
   | { readonly type: 'timeout' | 'aborted'; readonly sent: boolean }
@@ -96,6 +122,8 @@ export class Attempt implements TimeoutHandler {
   /** When the response should have begun. */
   readonly headersDeadline: number
   timeoutSlot = -1
+  /** `queued` while the attempt waits for a batch, and then the members of that batch. Only the batcher writes it. */
+  batch: 'queued' | readonly Attempt[] | undefined
   readonly #owner: AttemptOwner
   readonly #onAbort: (() => void) | undefined
   #request: SharedRequest | undefined
@@ -131,8 +159,12 @@ export class Attempt implements TimeoutHandler {
     this.#request = request
   }
 
-  responded(response: HttpResponse): void {
-    this.#end({ type: 'response', response })
+  responded(response: HttpResponse, isOvertaken = false): void {
+    this.#end({ type: 'response', response, isOvertaken })
+  }
+
+  defer(): void {
+    this.#end({ type: 'deferred' })
   }
 
   failed(cause: unknown): void {

@@ -2,7 +2,7 @@
 // call, in the async context of that call, and calls share requests and sessions only if their secrets are equal.
 
 import { TrivetError } from '../../protocol/errors.ts'
-import { hasIsolatedRequests, oncePerTick, withResolvers } from '../runtime.ts'
+import { withResolvers } from '../runtime.ts'
 import { Secrets, type TokenFunction } from './secrets.ts'
 import type { Wait, WriteIds } from './session.ts'
 import { abortable } from './sleep.ts'
@@ -28,15 +28,11 @@ export class Credentials {
   /** The least recently used first. */
   readonly #known = new Map<string | undefined, Credential>()
   #last: Credential | undefined
-  /** For each key, the end of the last write that waits for its secret. An isolated request must not wait for another. */
-  readonly #waitingWrites: () => Map<string, Promise<unknown>>
 
   constructor(source: string | Secrets | undefined, newWriteIds: (credential: () => Credential) => WriteIds) {
     this.#source = source instanceof Secrets ? source : undefined
     this.#newWriteIds = newWriteIds
     this.fixed = this.#of(source instanceof Secrets ? undefined : source)
-    const shared = new Map<string, Promise<unknown>>()
-    this.#waitingWrites = hasIsolatedRequests ? oncePerTick(() => new Map()) : () => shared
   }
 
   get mayChange(): boolean {
@@ -48,25 +44,13 @@ export class Credentials {
     return this.#source?.refused(secret) === true
   }
 
-  /**
-   * The credential of the caller. Writes of the same `key` get theirs in the order of their calls, whichever promise resolves first.
-   * Fails with the error of the token function, with the signal's reason, or with `deadline-exceeded`.
-   */
-  current(wait: Wait, key?: string): Credential | Promise<Credential> {
+  /** The credential of the caller. Fails with the error of the token function, with the signal's reason, or with `deadline-exceeded`. */
+  current(wait: Wait): Credential | Promise<Credential> {
     if (this.#source === undefined) return this.fixed
     const secret = this.#source.current()
-    const waiting = this.#waitingWrites()
-    const earlier = key === undefined ? undefined : waiting.get(key)
-    if (earlier === undefined && !(secret instanceof Promise)) return this.#of(secret)
-    const credential = inTime(Promise.all([secret, earlier]), wait).then(([found]) => this.#of(found))
-    if (key !== undefined) {
-      // The caller gets the error. Later writes only wait.
-      const ended = Promise.allSettled([earlier, credential]).then(() => {
-        if (waiting.get(key) === ended) waiting.delete(key)
-      })
-      waiting.set(key, ended)
-    }
-    return credential
+    return secret instanceof Promise
+      ? inTime(secret, wait).then((found) => this.#of(found))
+      : this.#of(secret)
   }
 
   /** Returns a function that asks once more for the credential of the present caller, from whichever context it is called. */

@@ -37,6 +37,8 @@ interface SessionSlot {
 export interface WriteIds {
   /** A name that is available now; undefined when the write must wait for one. `time` is that of `performance.now()`. */
   now(time: number): WriteId | undefined
+  /** Like `now`, for a write that joins the request of an earlier one. It does not queue behind the writes that wait for a name. */
+  follow?(time: number): WriteId | undefined
   take(wait: Wait): Promise<WriteId>
 }
 
@@ -87,6 +89,12 @@ export class WriteSession implements WriteIds {
   now(time: number): WriteId | undefined {
     const session = this.#usable(time)
     const seq = session.isWaitedFor ? undefined : session.next(time)
+    return seq === undefined ? undefined : this.#writeId(session, seq)
+  }
+
+  follow(time: number): WriteId | undefined {
+    const session = this.#usable(time)
+    const seq = session.next(time)
     return seq === undefined ? undefined : this.#writeId(session, seq)
   }
 

@@ -1,0 +1,336 @@
+// Keeps a client's writes of each key in the order of its calls (`safety.md`, rule 18).
+//
+// Each write takes a place when it is called, behind the open writes that it overlaps. It may be sent when those have ended. It may also
+// be sent in one request with the write ahead of it, because a node keeps the order within a batch. No timer ever lets a write pass.
+
+import { TrivetError } from '../protocol/errors.ts'
+import { isWrite, type KeyBounds, type Operation, type SingleOperation } from './operations.ts'
+import type { Transaction } from './results.ts'
+import type { TimeoutHandler, Timeouts } from './transport/timeouts.ts'
+import type { CallOptions } from './types.ts'
+
+/**
+ * A key that a write may change. `increment` and `lone-increment` have no condition, so their order does not change their sum. A
+ * `lone-increment` cannot share a request. It waits for no other increment, because a busy counter would take a round trip for each.
+ */
+type KeyClaim = {
+  readonly type: 'write' | 'increment' | 'lone-increment'
+  readonly store: string
+  readonly key: string
+}
+
+/** A range that a write deletes. Ranges do not wait for each other, because either order deletes the same keys. */
+type RangeClaim = { readonly type: 'range'; readonly store: string; readonly bounds: KeyBounds }
+
+export type Claim = KeyClaim | RangeClaim
+
+/** Gives a write its place. The caller must leave the place when the write has ended. */
+export type Order = { enter(claims: readonly Claim[]): Place }
+
+/** An option that only the SDK passes. The write takes its place in this order instead of its client's. */
+export const orderOption = Symbol('order')
+
+export type OrderOptions = CallOptions & { readonly [orderOption]?: Order }
+
+/** The open writes of one key. Earlier ones need no entry, because these wait for them. */
+type KeyWrites = {
+  readonly store: StoreWrites
+  readonly key: string
+  /** The last write that is no lone increment. */
+  last: Place | undefined
+  /** The last write that is no increment at all. */
+  lastOther: Place | undefined
+  /** The lone increments since `lastOther`. */
+  loneIncrements: Set<Place> | undefined
+}
+
+type StoreWrites = {
+  readonly name: string
+  readonly keys: Map<string, KeyWrites>
+  readonly ranges: Map<Place, KeyBounds[]>
+}
+
+/** The open writes of one client. Stores are told apart by their names. */
+export class WriteOrder implements Order {
+  readonly #stores = new Map<string, StoreWrites>()
+  #count = 0
+
+  enter(claims: readonly Claim[]): Place {
+    this.#count += 1
+    const keys: KeyWrites[] = []
+    const place: Place = new Place(this.#count, () => this.#remove(place, claims, keys))
+    for (const claim of claims) {
+      const store = this.#store(claim.store)
+      if (claim.type === 'range') claimRange(store, claim.bounds, place)
+      else keys.push(claimKey(store, claim, { place, isOnlyClaim: claims.length === 1 }))
+    }
+    return place
+  }
+
+  #store(name: string): StoreWrites {
+    let store = this.#stores.get(name)
+    if (store === undefined) {
+      store = { name, keys: new Map(), ranges: new Map() }
+      this.#stores.set(name, store)
+    }
+    return store
+  }
+
+  #remove(place: Place, claims: readonly Claim[], keys: readonly KeyWrites[]): void {
+    for (const writes of keys) {
+      if (writes.last === place) writes.last = undefined
+      if (writes.lastOther === place) writes.lastOther = undefined
+      writes.loneIncrements?.delete(place)
+      if (writes.last === undefined && !writes.loneIncrements?.size) writes.store.keys.delete(writes.key)
+      this.#dropIfEmpty(writes.store)
+    }
+    for (const claim of claims) {
+      const store = claim.type === 'range' ? this.#stores.get(claim.store) : undefined
+      if (store?.ranges.delete(place)) this.#dropIfEmpty(store)
+    }
+  }
+
+  #dropIfEmpty(store: StoreWrites): void {
+    if (store.keys.size === 0 && store.ranges.size === 0) this.#stores.delete(store.name)
+  }
+}
+
+function claimKey(
+  store: StoreWrites,
+  { type, key }: KeyClaim,
+  { place, isOnlyClaim }: { readonly place: Place; readonly isOnlyClaim: boolean },
+): KeyWrites {
+  let writes = store.keys.get(key)
+  if (writes === undefined) {
+    writes = { store, key, last: undefined, lastOther: undefined, loneIncrements: undefined }
+    store.keys.set(key, writes)
+  }
+  const earlier = type === 'lone-increment' ? writes.lastOther : writes.last
+  if (earlier !== undefined) place.waitFor(earlier, { isFollower: isOnlyClaim && type !== 'lone-increment' })
+  if (store.ranges.size > 0) waitForRanges(store, key, { place, after: earlier?.number ?? 0 })
+  if (type === 'lone-increment') {
+    writes.loneIncrements ??= new Set()
+    writes.loneIncrements.add(place)
+    return writes
+  }
+  writes.last = place
+  if (type === 'increment') return writes
+  if (writes.loneIncrements !== undefined)
+    for (const increment of writes.loneIncrements) place.waitFor(increment)
+  writes.loneIncrements = undefined
+  writes.lastOther = place
+  return writes
+}
+
+/** Skips the ranges up to the place `after`, because the earlier write of the key already waits for those. */
+function waitForRanges(
+  store: StoreWrites,
+  key: string,
+  { place, after }: { readonly place: Place; readonly after: number },
+): void {
+  for (const [range, all] of store.ranges)
+    if (range.number > after && all.some((bounds) => contains(bounds, key))) place.waitFor(range)
+}
+
+function claimRange(store: StoreWrites, bounds: KeyBounds, place: Place): void {
+  for (const { key, last, loneIncrements } of store.keys.values()) {
+    if (!contains(bounds, key)) continue
+    if (last !== undefined) place.waitFor(last)
+    for (const increment of loneIncrements ?? []) place.waitFor(increment)
+  }
+  const all = store.ranges.get(place) ?? []
+  all.push(bounds)
+  store.ranges.set(place, all)
+}
+
+function contains({ prefix, start, end }: KeyBounds, key: string): boolean {
+  return key.startsWith(prefix) && !isBefore(key, start) && (end === '' || isBefore(key, end))
+}
+
+/** Compares by code points, which have the order of UTF-8. The operator `<` compares UTF-16 units, which differ above U+FFFF. */
+function isBefore(one: string, other: string): boolean {
+  let at = 0
+  while (at < other.length && one.charCodeAt(at) === other.charCodeAt(at)) at += 1
+  return (one.codePointAt(at) ?? -1) < (other.codePointAt(at) ?? -1)
+}
+
+/** The place of one write. A write that ends before its turn keeps the place until then, because later writes wait through it. */
+export class Place {
+  /** Later places have higher numbers. */
+  readonly number: number
+  /** Whatever the backend needs to send this write together with a neighbour. */
+  carrier: unknown
+  /** Called once, in a microtask, when the place has become first. */
+  onTurn: (() => void) | undefined
+  readonly #remove: () => void
+  /** How many earlier places this one waits for directly. */
+  #earlier = 0
+  #later: Place[] | undefined
+  #previous: Place | undefined
+  #next: Place | undefined
+  #hasEnded = false
+
+  constructor(number: number, remove: () => void) {
+    this.number = number
+    this.#remove = remove
+  }
+
+  /** Whether all earlier writes that this one overlaps have ended. */
+  get isFirst(): boolean {
+    return this.#earlier === 0
+  }
+
+  /** The previous write of the key, if this write of one key waits for nothing else. The two may share a request. */
+  get ahead(): Place | undefined {
+    return this.#earlier === 1 ? this.#previous : undefined
+  }
+
+  /** The place that has this one `ahead`. */
+  get follower(): Place | undefined {
+    return this.#next?.ahead === this ? this.#next : undefined
+  }
+
+  waitFor(earlier: Place, { isFollower = false } = {}): void {
+    if (earlier === this || earlier.#later?.at(-1) === this) return
+    earlier.#later ??= []
+    earlier.#later.push(this)
+    this.#earlier += 1
+    if (!isFollower) return
+    this.#previous = earlier
+    earlier.#next = this
+  }
+
+  /** Must be called when the write has succeeded or failed. Calling it again is harmless. */
+  leave(): void {
+    if (this.#hasEnded) return
+    this.#hasEnded = true
+    this.carrier = undefined
+    this.onTurn = undefined
+    if (!this.isFirst) return
+    // A loop, because thousands of aborted writes in a row would overflow the stack.
+    const leaving: Place[] = [this]
+    for (const place of leaving) place.#release(leaving)
+  }
+
+  #release(leaving: Place[]): void {
+    this.#remove()
+    if (this.#later === undefined) return
+    for (const later of this.#later) {
+      later.#earlier -= 1
+      if (later.#previous === this) later.#previous = undefined
+      if (!later.isFirst) continue
+      if (later.#hasEnded) leaving.push(later)
+      // In a microtask, so that the rest of a batch's response is read first.
+      else if (later.onTurn !== undefined) queueMicrotask(() => later.onTurn?.())
+    }
+    this.#later = undefined
+    this.#next = undefined
+  }
+}
+
+type WaitOptions = {
+  /** A time of `performance.now()`. Without it only the signal ends the wait. */
+  readonly deadline?: { readonly at: number; readonly timeouts: Timeouts }
+  readonly signal: AbortSignal | undefined
+  readonly onTurn: () => void
+  /** Gets the signal's reason or `deadline-exceeded`. */
+  readonly onFailure: (error: unknown) => void
+}
+
+/** A write that waits for its turn. Calls one of its two callbacks once, unless it is cancelled. */
+export class TurnWait implements TimeoutHandler {
+  timeoutSlot = -1
+  readonly #place: Place
+  readonly #options: WaitOptions
+  readonly #onAbort: (() => void) | undefined
+
+  /** The place must not be first, and the signal must not be aborted. */
+  constructor(place: Place, options: WaitOptions) {
+    const { deadline, signal, onTurn } = options
+    this.#place = place
+    this.#options = options
+    place.onTurn = () => {
+      this.cancel()
+      onTurn()
+    }
+    deadline?.timeouts.set(this, deadline.at, performance.now())
+    if (signal === undefined) return
+    this.#onAbort = () => this.#fail(signal.reason)
+    signal.addEventListener('abort', this.#onAbort)
+  }
+
+  onTimeout(): void {
+    this.#fail(waitedTooLong())
+  }
+
+  cancel(): void {
+    const { deadline, signal } = this.#options
+    this.#place.onTurn = undefined
+    deadline?.timeouts.clear(this)
+    if (this.#onAbort !== undefined) signal?.removeEventListener('abort', this.#onAbort)
+  }
+
+  #fail(error: unknown): void {
+    this.cancel()
+    this.#options.onFailure(error)
+  }
+}
+
+/** The error of a write whose time ended before its turn. */
+export function waitedTooLong(): TrivetError {
+  return new TrivetError(
+    'deadline-exceeded',
+    'The write was not sent: it timed out behind an earlier write of the same key from this client',
+  )
+}
+
+/**
+ * Runs a call that takes several requests, when its place is first, and then leaves the place. `write` must use the options that it
+ * gets, because its requests would otherwise wait for this very place.
+ */
+export async function inTurn<Options extends OrderOptions, Result>(
+  place: Place,
+  options: Options,
+  write: (options: Options) => Promise<Result>,
+): Promise<Result> {
+  const { signal } = options
+  try {
+    signal?.throwIfAborted()
+    if (!place.isFirst)
+      await new Promise<void>((onTurn, onFailure) => new TurnWait(place, { signal, onTurn, onFailure }))
+    return await write(apart(options))
+  } finally {
+    place.leave()
+  }
+}
+
+/** Options for writes that wait for no other call of their client, and delay none. They keep their order among themselves. */
+export function apart<Options extends CallOptions>(options: Options): Options {
+  return { ...options, [orderOption]: new WriteOrder() }
+}
+
+/** Options for a write whose place was taken before. */
+export function atPlace<Options extends CallOptions>(place: Place, options: Options): Options {
+  return { ...options, [orderOption]: { enter: () => place } }
+}
+
+/** The claim of a write of one key. `isAlone`: the write cannot share a request. */
+export function claimOf(operation: SingleOperation, { isAlone }: { readonly isAlone: boolean }): Claim {
+  const { op, store, key, ifRevision, ifAbsent } = operation
+  if (op !== 'increment' || ifRevision !== undefined || ifAbsent !== undefined)
+    return { type: 'write', store, key }
+  return { type: isAlone ? 'lone-increment' : 'increment', store, key }
+}
+
+/** The claims of both branches, because either may run. */
+export function claimsOf({ conditions, onSuccess, onFailure }: Transaction): Claim[] {
+  const operations = [...onSuccess, ...onFailure].filter(isWrite)
+  const checked = new Set(conditions.map(({ key }) => key))
+  return operations.map((operation: Operation): Claim => {
+    const { store } = operation
+    if (operation.op === 'deletePrefix')
+      return { type: 'range', store, bounds: { prefix: operation.prefix, start: '', end: '' } }
+    const { op, key } = operation
+    return { type: op === 'increment' && !checked.has(key) ? 'lone-increment' : 'write', store, key }
+  })
+}
