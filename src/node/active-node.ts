@@ -9,6 +9,7 @@ import { HistoryBudget } from './maintenance/history-budget.ts'
 import { HistoryTrimmer } from './maintenance/history-trimmer.ts'
 import { PeriodicTasks } from './maintenance/periodic-tasks.ts'
 import { ReadExpiry } from './maintenance/read-expiry.ts'
+import { RowCollector } from './maintenance/row-collector.ts'
 import { StateSupervisor } from './maintenance/state-supervisor.ts'
 import { DiskMonitor } from './members/disk-monitor.ts'
 import { goesOnAsLearner, OwnLog } from './members/own-log.ts'
@@ -19,6 +20,7 @@ import type { NodeState } from './node-state.ts'
 import type { NodeParts } from './parts.ts'
 import { Replica } from './replica/replica.ts'
 import { wasEmpty } from './storage/storage.ts'
+import type { PeerRequest } from './transport.ts'
 
 type ActiveNodeOptions = NodeParts & {
   readonly router: MessageRouter
@@ -38,6 +40,8 @@ const watchMs = 1000
 const upkeepMs = 1000
 /** In milliseconds. The last append is proven durable after one to two of these intervals without another append. */
 const proveMs = 200
+/** In milliseconds. It is long, because giving up a request closes the connection to a member that was not heard since. */
+const announcementMs = 30_000
 
 export class ActiveNode {
   readonly replica: Replica
@@ -73,6 +77,7 @@ export class ActiveNode {
     this.#expiry = new ExpiryProposer(parts)
     this.#upkeep = [
       this.#expiry,
+      new RowCollector(parts),
       new HistoryTrimmer({ ...parts, isFull: () => space.refusal(true) !== undefined }),
       new HistoryBudget({ ...parts, freeBytes: () => space.quorumFreeBytes }),
     ]
@@ -172,12 +177,7 @@ export class ActiveNode {
       },
       heartbeatMs: settings.heartbeatMs,
       send: (to, message) => transport.send(to, message),
-      askOthers: (request, signal) => {
-        const others = members.newest.filter(
-          ({ peer }) => peer !== transport.self && transport.isConnected(peer),
-        )
-        return Promise.allSettled(others.map(({ peer }) => transport.request(peer, request, { signal })))
-      },
+      announce: (request) => this.#announce(request),
       clusterTime: (min) => view.time(members.present, min),
       onStatus: (status) => {
         this.#options.onStatus(status)
@@ -195,6 +195,16 @@ export class ActiveNode {
       install: (base) => this.supervisor.install(base),
       onRebuilt: () => void this.#rebuilt(),
     })
+  }
+
+  #announce(request: PeerRequest): void {
+    const { transport, members, clock } = this.#options
+    const late = new AbortController()
+    const answers = members.newest
+      .filter(({ peer }) => peer !== transport.self && transport.isConnected(peer))
+      .map(({ peer }) => transport.request(peer, request, { signal: late.signal }))
+    const cancel = clock.after(announcementMs, () => late.abort())
+    void Promise.allSettled(answers).then(cancel)
   }
 
   #logRepairs(): void {

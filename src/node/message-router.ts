@@ -239,7 +239,7 @@ export class MessageRouter {
         return { type: 'usage', ...this.#deps.usage() }
       case 'readAhead':
         if (!this.#isMember(from)) return { type: 'refused', reason: 'Only members may announce a delete' }
-        await this.#deps.participant()?.replica.machine?.upkeep.readAhead(request.ranges)
+        await this.#deps.participant()?.replica.machine?.costs.readAhead(request.ranges)
         return { type: 'done' }
       case 'holdSnapshot':
       case 'sendChunk':

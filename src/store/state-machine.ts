@@ -7,6 +7,7 @@ import { EntryApplier } from './apply/entry-applier.ts'
 import { finishInterimBatch } from './apply/legacy/interim-batch.ts'
 import { loadState, type State } from './apply/open.ts'
 import { StoredValues } from './apply/stored-values.ts'
+import { CommandCosts } from './command-costs.ts'
 import type { Ledger } from './engine/digest.ts'
 import { levelFailure, type StateFailure } from './engine/failure.ts'
 import type { StateLevel } from './engine/level.ts'
@@ -58,6 +59,7 @@ export class StateMachine {
   readonly reads: Reads
   readonly catalog: Catalog
   readonly upkeep: Upkeep
+  readonly costs: CommandCosts
   readonly #level: StateLevel
   readonly #ledger: Ledger
   readonly #writer: StateWriter
@@ -168,14 +170,9 @@ export class StateMachine {
     })
     this.catalog = new Catalog(applied)
     const overlayShare = () => ledger.overlay.bytes / this.#applier.overlayBound
-    this.upkeep = new Upkeep({
-      ...sources,
-      applied,
-      ranges,
-      overlayShare,
-      isWritingLarge: () => this.#applier.overlayBound > overlayBytes,
-      readAhead: this.#applier.readAhead,
-    })
+    this.upkeep = new Upkeep({ ...sources, applied, ranges, overlayShare })
+    const { readAhead, slowReads } = this.#applier
+    this.costs = new CommandCosts({ ...sources, applied, readAhead, slowReads })
   }
 
   /** Snapshots, backups and the files of the state. */

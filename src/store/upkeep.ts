@@ -2,26 +2,20 @@
 
 import type { Clock } from '../runtime/clock.ts'
 import type { AppliedState } from './apply/apply.ts'
-import { rangesOf } from './apply/fetch.ts'
-import type { ReadAhead } from './apply/read-ahead.ts'
 import type { RowSource } from './engine/pages.ts'
 import type { StateGuard } from './engine/state-guard.ts'
 import type { Histories } from './history/histories.ts'
-import type { Command, Due, DueRecord } from './model/types.ts'
+import type { Due, DueRecord } from './model/types.ts'
 import { type DueRecordsQuery, dueRecords } from './reads/due-records.ts'
 import type { RangeReads } from './reads/range-reads.ts'
-import { recordsWith } from './rows/rows.ts'
-import { type NameRange, namesOf } from './rows/tombstone.ts'
 
 type UpkeepOptions = RowSource & {
   readonly applied: AppliedState
   readonly ranges: RangeReads
-  readonly readAhead: ReadAhead
   readonly guard: StateGuard
   readonly clock: Clock
   /** The share of the overlay that is in use. */
   readonly overlayShare: () => number
-  readonly isWritingLarge: () => boolean
   readonly flush: () => Promise<void>
 }
 
@@ -68,31 +62,6 @@ export class Upkeep {
   /** How many range deletes still have rows for `collectRange` to remove. */
   get tombstones(): number {
     return this.#options.applied.tombstones.all.length
-  }
-
-  /** Whether the rows of one large command are being written to LevelDB. */
-  get isWritingLarge(): boolean {
-    return this.#options.isWritingLarge()
-  }
-
-  /** Whether a range in the store with this number may have to read many hidden rows. */
-  isSlowToScan(store: number): boolean {
-    return this.#options.applied.tombstones.isSlowToScan(recordsWith(store, new Uint8Array()))
-  }
-
-  /** The ranges that a command may delete, for `readAhead` on any member. */
-  rangesOf(command: Command): readonly NameRange[] {
-    return rangesOf(command, this.#options.applied).map(namesOf)
-  }
-
-  /** See `ReadAhead.read`. Never rejects. */
-  readAhead(ranges: readonly NameRange[], onLarge?: () => void): Promise<void> {
-    return this.#options.readAhead.read(ranges, onLarge)
-  }
-
-  /** How many keys end with this lease. */
-  keysOfLease(id: string): number {
-    return this.#options.applied.leases.get(id)?.keys.size ?? 0
   }
 
   /** The numbers of dropped stores whose records must still be removed. */

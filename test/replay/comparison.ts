@@ -67,14 +67,14 @@ class Comparison {
   /** Other commands change the ranges before their deletes come, and often while they are read. */
   async #readAhead(from: number): Promise<void> {
     const { member, written, random } = this.#compared
-    const { upkeep } = member.state
+    const { costs } = member.state
     const rangesIn = (entries: Written['entries']) =>
-      entries.flatMap(({ commands }) => commands.map(([, command]) => upkeep.rangesOf(command)))
+      entries.flatMap(({ commands }) => commands.map(([, command]) => costs.rangesOf(command)))
     for (const ranges of rangesIn(written.entries.slice(from, from + 6))) {
       if (ranges.length === 0 || random.happens(0.6)) continue
       // As for a branch that is not taken. They use up the limit, so the read often ends within a range that may be deleted.
       const others = random.happens(0.5) ? random.shuffled(rangesIn(written.entries).flat()).slice(0, 2) : []
-      const read = upkeep.readAhead([...others, ...ranges])
+      const read = costs.readAhead([...others, ...ranges])
       if (random.happens(0.5)) await read
     }
   }

@@ -87,6 +87,8 @@ const thresholdChoices: Choices<Thresholds> = {
   tombstoneSurvivors: [0, 1, 3, 1000],
   listedUnwritten: [0, ...few],
   changedAhead: [0, 2, 8, 1000, 1000],
+  admittedRows: [2, 8, 50, 200],
+  admittedBytes: bytes,
   pieceRecords: few,
   cachedRows: few,
 }

@@ -28,8 +28,8 @@ export type SimulatedClusterOptions = {
   readonly free?: Readonly<Record<string, number>>
   /** With `false`, syncs of log and state succeed without making anything durable. */
   readonly syncs?: boolean
-  /** How much of its log a node keeps, and in pieces of which size. */
-  readonly parts?: Pick<NodeDependencies, 'segmentBytes' | 'keepBytes' | 'checkFiles'>
+  /** How much of its log a node keeps, and in pieces of which size, and the sizes of apply. */
+  readonly parts?: Pick<NodeDependencies, 'segmentBytes' | 'keepBytes' | 'checkFiles' | 'sizes'>
   readonly onLog?: (id: string, message: string) => void
   /** Additions to the usual founding of a cluster, or replacements for parts of it. */
   readonly founding?: Partial<

@@ -4,6 +4,7 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import { setTimeout as delay } from 'node:timers/promises'
 import { Level } from 'level'
 import { ExpiryProposer } from '../../src/node/maintenance/expiry-proposer.ts'
+import { RowCollector } from '../../src/node/maintenance/row-collector.ts'
 import { Replica } from '../../src/node/replica/replica.ts'
 import { pageLimits } from '../../src/protocol/rest.ts'
 import { asBuffer } from '../../src/runtime/bytes.ts'
@@ -28,7 +29,7 @@ export const bystander = { waited: 0 }
 export const expiry = { isHeld: false }
 
 let state: StateMachine | undefined
-let proposer: ExpiryProposer | undefined
+let collector: RowCollector | undefined
 
 /** Other reads run between the steps of an apply, so the time of a read does not tell whose it is. */
 const inApply = new AsyncLocalStorage<true>()
@@ -179,21 +180,23 @@ function countApply(): void {
 }
 
 function steerUpkeep(): void {
-  wrap(
-    ExpiryProposer.prototype,
-    'tick',
-    (real: ExpiryProposer['tick']) =>
-      async function (this: ExpiryProposer) {
-        proposer = this
-        if (!expiry.isHeld) await real.call(this)
-      },
-  )
+  for (const { prototype } of [ExpiryProposer, RowCollector]) {
+    wrap(
+      prototype,
+      'tick',
+      (real: ExpiryProposer['tick']) =>
+        async function (this: ExpiryProposer | RowCollector) {
+          if (this instanceof RowCollector) collector = this
+          if (!expiry.isHeld) await real.call(this)
+        },
+    )
+  }
 }
 
 /** Resolves when the rows of all deleted ranges are removed. The leader would begin with that only at its next tick. */
 export async function collectRanges(): Promise<void> {
   while ((state?.upkeep.tombstones ?? 0) > 0 && !expiry.isHeld)
-    await Promise.all([proposer?.tick(), delay(5)])
+    await Promise.all([collector?.tick(), delay(5)])
 }
 
 /** Periodic work depends on how long a request takes by the clock, so it does not count. The benchmark measures it. */
@@ -231,6 +234,7 @@ export function startCounting(): void {
   steerUpkeep()
   // So that the small sizes cross these bounds too, and that of the overlay below.
   Object.assign(defaultThresholds, { readBytes: 128 * 1024, groupBytes: 256 * 1024 })
+  Object.assign(defaultThresholds, { admittedRows: 50, admittedBytes: 64 * 1024 })
   Object.assign(pageLimits, { bytes: 256 * 1024 })
   Object.assign(wideProgram, { keys: 100 })
   const now = () =>

@@ -69,7 +69,7 @@ export type Row = {
   /** It removes this part of the state. */
   readonly consumes?: Part
   /** Its commands enter the log one at a time. So a write waits for a few of them, however many are sent. */
-  readonly takesTurns?: true
+  readonly waitsForAdmission?: true
   /** No other client may write meanwhile. */
   readonly isAlone?: true
   /** Prepares the requests, and returns the function that sends them. Only that function is measured. */

@@ -218,7 +218,7 @@ const deletePrefix = (store: string, prefix: string) => ({ op: 'deletePrefix', s
 /** A refusal changes nothing, so a client can repeat it for ever. */
 const refusedRows = {
   'refused range': refused(413, {
-    takesTurns: true,
+    waitsForAdmission: true,
     grows: all,
     holds: ({ keys }) => keys * 1000,
     prepare: async ({ node }) => {
@@ -230,7 +230,7 @@ const refusedRows = {
     ...post('/v1/transactions', () =>
       transaction({ onSuccess: [deletePrefix('small', 'k/'), deletePrefix('large', 'v/')] }),
     ),
-    takesTurns: true,
+    waitsForAdmission: true,
     grows: all,
     holds: ({ keys }) => keys * 1000,
   }),
@@ -464,7 +464,7 @@ export const removingRows = {
   },
   // Each value is read once, because the digest has its hash.
   'delete a range of large values': {
-    takesTurns: true,
+    waitsForAdmission: true,
     grows: ['bytes'],
     doubles: ['rows'],
     consumes: 'large',
@@ -481,7 +481,7 @@ export const removingRows = {
     consumes: 'large',
   },
   'delete a range': {
-    takesTurns: true,
+    waitsForAdmission: true,
     grows: all,
     holds: ({ keys }) => keys * perDeletedKey,
     consumes: 'small',
@@ -499,7 +499,7 @@ export const removingRows = {
     consumes: 'small',
   },
   'delete a watched range': {
-    takesTurns: true,
+    waitsForAdmission: true,
     grows: all,
     holds: ({ keys }) => keys * perDeletedKey,
     consumes: 'small',
@@ -567,7 +567,7 @@ export const removingRows = {
     },
   },
   'narrow a minter': {
-    takesTurns: true,
+    waitsForAdmission: true,
     grows: ['visits'],
     prepare: async (state) => {
       // Shorter each time, so that every minted token changes.

@@ -98,7 +98,7 @@ function measureBeside(state: FullState, row: Row): Promise<Measured> {
 /** In the order of their hashes, so that a new row rarely changes the sample. */
 function sampleOfPairs(seed: string): (readonly [string, string])[] {
   const rank = (pair: readonly string[]) => hash('sha256', `${seed} ${pair}`)
-  const pairs = pairsOf(crowdedRows).filter((pair) => pair.some((name) => rowNamed(name).takesTurns))
+  const pairs = pairsOf(crowdedRows).filter((pair) => pair.some((name) => rowNamed(name).waitsForAdmission))
   return pairs.sort((left, right) => (rank(left) < rank(right) ? -1 : 1)).slice(0, 6)
 }
 
@@ -176,10 +176,10 @@ describe('the worst case (rule 22)', () => {
       for (const part of ['small', 'large'] as const) small().forget(part)
     })
 
-    test.for(crowdedRows.filter((name) => isAll || rowNamed(name).takesTurns))(
-      'waits for a few of 20 times, or for all if they take no turns: %s',
+    test.for(crowdedRows.filter((name) => isAll || rowNamed(name).waitsForAdmission))(
+      'waits for a few of 20 times, or for all if they need no admission: %s',
       async (name) => {
-        const [work, ahead] = [await alone(name), rowNamed(name).takesTurns ? maxAhead : 2 * 20]
+        const [work, ahead] = [await alone(name), rowNamed(name).waitsForAdmission ? maxAhead : 2 * 20]
         await checkWait(
           times(20, () => name),
           ahead * work,

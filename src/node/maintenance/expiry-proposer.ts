@@ -1,13 +1,12 @@
-// Runs on the leader. It expires what is due by the log's own time, and removes the rows of deleted ranges and dropped stores (rules 22 and 23).
+// Runs on the leader. It expires what is due by the log's own time (`safety.md`, rule 23).
 //
 // Its commands wait behind all writes under way. So it proposes as many at once as the writes since the last time have caused, and later
 // writes wait behind them.
 
 import { expireVersion } from '../../store/commands/command-table.ts'
 import { supports } from '../../store/model/features.ts'
-import type { InternalCommand } from '../../store/model/types.ts'
+import type { CommandOf } from '../../store/model/types.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
-import type { ClusterView } from '../members/cluster-view.ts'
 import { LeaderUpkeep, type UpkeepOptions } from './leader-upkeep.ts'
 
 /** The parts of a replica that are used here. */
@@ -26,38 +25,23 @@ const maxDue = 1000
 const maxFurtherBytes = 8 * 1024 * 1024
 const bytesPerRecord = 16
 
-/**
- * While a member lags by more `entries`, the leader rests after a step of a removal, `factor` times as long as it took and at most `maxMs`.
- * A busy member applies the steps more slowly than the leader, and its clients would wait behind all that it has not applied.
- */
-const rest = { entries: 2, factor: 2, maxMs: 500 } as const
-
-type ExpiryOptions = UpkeepOptions & {
-  readonly replica: ExpiringReplica
-  readonly view: Pick<ClusterView, 'maxLag'>
-}
+type ExpiryOptions = UpkeepOptions & { readonly replica: ExpiringReplica }
 
 /** Call `tick` also when this node becomes the leader or the members change. */
 export class ExpiryProposer extends LeaderUpkeep<ExpiryOptions> {
   /** Proposes commands until there is nothing to do. */
   protected async round(): Promise<void> {
-    const { clock, view } = this.options
     for (let hasMore = true; hasMore; ) {
       const proposed: Promise<unknown>[] = []
-      const begunAt = clock.monotonic()
-      let isRemoving = false
       hasMore = false
       for await (const command of this.#commands()) {
         const outcome = this.propose(command)
         outcome.catch(() => 'it is awaited below')
         proposed.push(outcome)
-        isRemoving = command.type !== 'expire'
         // After a command that is not full, whatever becomes due can wait for the next round.
-        hasMore = command.type !== 'expire' || command.records.length + command.tokens.length >= maxDue
+        hasMore = command.records.length + command.tokens.length >= maxDue
       }
       await Promise.all(proposed)
-      if (isRemoving && view.maxLag > rest.entries)
-        await clock.sleep(Math.min(rest.factor * (clock.monotonic() - begunAt), rest.maxMs))
     }
   }
 
@@ -66,7 +50,7 @@ export class ExpiryProposer extends LeaderUpkeep<ExpiryOptions> {
   }
 
   /** The commands to propose at once. */
-  async *#commands(): AsyncGenerator<InternalCommand, void> {
+  async *#commands(): AsyncGenerator<CommandOf<'expire'>, void> {
     const { replica } = this.options
     const { machine } = replica
     // Taken on every node, because a new leader must not count the writes of hours.
@@ -92,12 +76,5 @@ export class ExpiryProposer extends LeaderUpkeep<ExpiryOptions> {
         if (count >= writes || bytes >= maxFurtherBytes) break
       }
     }
-    const [store] = machine.upkeep.dropped()
-    if (store === undefined && machine.upkeep.tombstones === 0) return
-    await machine.upkeep.awaitBacklogRoom()
-    // Tombstones come first, because a `collect` would pass over all rows that they hide.
-    yield store === undefined || machine.upkeep.tombstones > 0
-      ? { type: 'collectRange' }
-      : { type: 'collect', store }
   }
 }

@@ -5,10 +5,10 @@ import type { Command } from '../../store/model/types.ts'
 import type { NodeContext } from '../context.ts'
 import type { WaitOptions } from '../node-api.ts'
 
-export type UpkeepOptions = Pick<NodeContext, 'clock' | 'logger'> & {
+export type UpkeepOptions<Result = unknown> = Pick<NodeContext, 'clock' | 'logger'> & {
   readonly replica: {
     readonly raft: { readonly role: string }
-    execute(command: Command, options: WaitOptions): Promise<unknown>
+    execute(command: Command, options: WaitOptions): Promise<Result>
   }
 }
 
@@ -51,7 +51,7 @@ export abstract class LeaderUpkeep<Options extends UpkeepOptions> {
     return !this.#isStopped && this.options.replica.raft.role === 'leader'
   }
 
-  protected propose(command: Command): Promise<unknown> {
+  protected propose<Result>(this: LeaderUpkeep<UpkeepOptions<Result>>, command: Command): Promise<Result> {
     return this.options.replica.execute(command, { deadline: this.options.clock.monotonic() + timeoutMs })
   }
 }

@@ -5,7 +5,7 @@ import { assert } from '../../raft/assert.ts'
 import type { Raft } from '../../raft/raft.ts'
 import type { MemberId } from '../../raft/types.ts'
 import type { Clock } from '../../runtime/clock.ts'
-import { deletesRange } from '../../store/commands/commands.ts'
+import { deletesRange, typeOf } from '../../store/commands/commands.ts'
 import { encodeEntryData } from '../../store/commands/entry-data.ts'
 import type { CommandBatch } from '../../store/model/types.ts'
 import type { Evaluator } from '../node-api.ts'
@@ -209,7 +209,7 @@ export class Proposer {
 }
 
 /**
- * Ends an entry after each command that deletes a range. The state holds all changes of an entry in memory, and each such command may
+ * Ends an entry after each command that deletes a range or removes its rows. The state holds all changes of an entry in memory, and each such command may
  * change 100,000 keys (`safety.md`, rule 22).
  */
 function* entriesOf(batches: readonly CommandBatch[]): Generator<readonly CommandBatch[], void> {
@@ -219,7 +219,7 @@ function* entriesOf(batches: readonly CommandBatch[]): Generator<readonly Comman
     let from = 0
     for (let at = 0; at < commands.length; at++) {
       const command = commands[at]
-      if (command === undefined || !deletesRange(command.bytes)) continue
+      if (command === undefined || !endsEntry(command.bytes)) continue
       yield [...entry, { ...batch, commands: commands.slice(from, at + 1) }]
       entry = []
       from = at + 1
@@ -227,4 +227,8 @@ function* entriesOf(batches: readonly CommandBatch[]): Generator<readonly Comman
     if (from < commands.length) entry.push(from === 0 ? batch : { ...batch, commands: commands.slice(from) })
   }
   if (entry.length > 0) yield entry
+}
+
+function endsEntry(command: Uint8Array): boolean {
+  return deletesRange(command) || typeOf(command) === 'collectRange'
 }

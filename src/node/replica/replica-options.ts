@@ -34,8 +34,8 @@ export type ReplicaOptions = {
   readonly electionMs: number
   /** Returns false if the message was dropped. */
   readonly send: (to: MemberId, message: PeerMessage) => boolean
-  /** Resolves when all other members have answered or failed. */
-  readonly askOthers: (request: PeerRequest, signal: AbortSignal) => Promise<unknown>
+  /** Sends a request to all other members that are connected, and ignores their answers. */
+  readonly announce: (request: PeerRequest) => void
   readonly evaluators: ReadonlySet<Evaluator>
   /** The cluster was founded just now. */
   readonly fresh: boolean

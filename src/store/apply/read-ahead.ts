@@ -71,16 +71,12 @@ export class ReadAhead {
     this.#options = options
   }
 
-  /**
-   * Reads as many records as one command may delete, unless it has them. Calls `onLarge` once they are enough for a tombstone, and drops
-   * them otherwise.
-   */
-  async read(ranges: readonly NameRange[], onLarge: () => void = () => undefined): Promise<void> {
+  /** Reads as many records as one command may delete, unless it has them. It drops them if they are too few for a tombstone. */
+  async read(ranges: readonly NameRange[]): Promise<void> {
     const { overlay, readContext, clock } = this.#options
     const same = [...this.#readings].find((one) => !one.isTaken && isDeepStrictEqual(one.ranges, ranges))
     if (same !== undefined) {
       same.askedAt = clock.monotonic()
-      onLarge()
       return void (await same.parts)
     }
     const all = joined(ranges)
@@ -95,7 +91,7 @@ export class ReadAhead {
     const unwritten = overlay.within(all[0]?.from ?? '', all.at(-1)?.to ?? '', (name) => contains(all, name))
     for (const { key } of unwritten) note(rowName(asBuffer(key)))
     // The guard has ended the state if it is damaged. After any other error apply reads the range itself.
-    reading.parts = this.#read(reading, onLarge).catch(() => [])
+    reading.parts = this.#read(reading).catch(() => [])
     const count = (await reading.parts).reduce((sum, { records }) => sum + records.length, 0)
     if (count <= readContext.limits.smallRangeKeys) this.#drop(reading)
   }
@@ -135,7 +131,7 @@ export class ReadAhead {
     return this.#readings.delete(reading)
   }
 
-  async #read(reading: Reading, onLarge: () => void): Promise<readonly Part[]> {
+  async #read(reading: Reading): Promise<readonly Part[]> {
     const { level, readContext, guard, clock, givingWay } = this.#options
     const { smallRangeKeys, rangeKeys, rangeKeyBytes } = readContext.limits
     const slice = new TimeSlice(clock)
@@ -159,7 +155,7 @@ export class ReadAhead {
             const copy = { revision, createdRevision, expires, leased, contentType, size }
             part.records.push(new ListedRecord(rowName(key), copy))
             keyBytes += keySizeOfRecord(key)
-            if (count++ === smallRangeKeys) this.#beginLarge(onLarge)
+            if (count++ === smallRangeKeys) this.#evictOldest()
             if (slice.isOverAfter(key.length + value.length)) await slice.pause()
           }
           await Promise.race([givingWay(), reading.taken.promise])
@@ -171,9 +167,8 @@ export class ReadAhead {
     return parts
   }
 
-  #beginLarge(onLarge: () => void): void {
+  #evictOldest(): void {
     for (const oldest of [...this.#readings].slice(0, -maxReadings.count)) this.#drop(oldest)
-    onLarge()
   }
 }
 

@@ -98,7 +98,7 @@ export async function readRows(
 type StoredRow = Uint8Array | undefined
 
 /** Reads the first rows on the event loop, as long as that is fast, they are small, and none must be read from a value file. */
-function readWarm(
+export function readWarm(
   keys: readonly Buffer[],
   { level, readContext, slowReads }: Pick<RecordSource, 'level' | 'readContext' | 'slowReads'>,
   follows: Follows,

@@ -108,6 +108,9 @@ export const defaultThresholds = {
   listedUnwritten: 1000,
   /** What was read ahead for a range delete is dropped when more of its records change before the command comes. */
   changedAhead: 10_000,
+  /** A node admits no further expensive command while those in the log read this many rows, or bytes. That is about 0.1 s of apply. */
+  admittedRows: 10_000,
+  admittedBytes: 16 * mebibyte,
   /** A command changes so many records between two chances to pause. */
   pieceRecords: 128,
   /** The overlay remembers at most so many rows that LevelDB has. */

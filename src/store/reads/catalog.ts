@@ -1,19 +1,10 @@
 // Reads what the state keeps in memory: tokens, stores, leases and the audit log. `LocalState` describes the members that it has too.
 
 import type { AuditPage, AuditQuery } from '../../protocol/audit.ts'
-import { hasMorePieces } from '../../runtime/time-slice.ts'
 import type { AppliedState } from '../apply/apply.ts'
 import { supports } from '../model/features.ts'
 import type { LeaseQuery, LeaseStatus } from '../model/leases.ts'
-import type {
-  AppStatus,
-  CommandOf,
-  ListBytes,
-  Namespace,
-  StoreStatus,
-  Token,
-  TokenPage,
-} from '../model/types.ts'
+import type { AppStatus, ListBytes, Namespace, StoreStatus, Token, TokenPage } from '../model/types.ts'
 import type { LeaseUsage } from '../tables/leases.ts'
 import { statusOf } from '../tables/stores.ts'
 
@@ -58,18 +49,6 @@ export class Catalog {
 
   get listBytes(): ListBytes {
     return { tokens: this.#applied.tokens.bytes, stores: this.#applied.stores.counts.named * storeBytes }
-  }
-
-  /** The size of all tokens if it may visit many: those up to its sender, those below, or the rows of its name. A revocation removes the last two. */
-  visitedBytes(command: CommandOf<'updateToken' | 'rotateToken' | 'revokeToken'>): number {
-    const { tokens } = this.#applied
-    const [sender, found] = [tokens.get(command.token), tokens.named(command.name)]
-    const isLong = (walk: Generator<void, unknown>) => hasMorePieces(walk, 64)
-    const climbs =
-      found && sender?.principal.type === 'component' && isLong(tokens.descends(found, sender.name))
-    const joins = command.type !== 'revokeToken' && isLong(tokens.join(command.name, 1))
-    const mayNarrow = command.type === 'updateToken' || ('ttl' in command && command.ttl !== undefined)
-    return climbs || joins || (mayNarrow && tokens.hasMinted(command.name)) ? tokens.bytes : 0
   }
 
   store(namespace: Namespace): StoreStatus | undefined {

@@ -68,11 +68,6 @@ export class TombstoneTable {
     }
   }
 
-  /** Whether a scan of this range may have to read hidden rows, because `partsToRead` cannot leave them out. */
-  isSlowToScan(range: RecordRange): boolean {
-    return overlapping(this.#all, range).some((tombstone) => !this.#survivors.has(tombstone))
-  }
-
   /** Ranges that have only hidden rows, in order, from the tombstones that overlap `range`. Skips those in `met`, and adds the others to it. */
   knownHidden(range: RecordRange, met: Set<object>, among = this.#all): readonly NameRange[] {
     const hidden = overlapping(among, range).flatMap((tombstone) => {

@@ -2,14 +2,12 @@
 // (rule 23).
 
 import { createHash } from 'node:crypto'
-import { setImmediate as turn } from 'node:timers/promises'
 import { pino } from 'pino'
 import { describe, expect, it } from 'vitest'
 import { ExpiryProposer } from '../../../src/node/maintenance/expiry-proposer.ts'
 import { TrivetError } from '../../../src/protocol/errors.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
 import { supports } from '../../../src/store/model/features.ts'
-import { formatLimits } from '../../../src/store/model/limits.ts'
 import type { Command, InternalCommand } from '../../../src/store/model/types.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { bytes, founding, type Machine, memory, set, TestStates, tokens } from '../../store/fixtures.ts'
@@ -47,8 +45,7 @@ class Alone {
 
   async execute(command: Command): Promise<void> {
     if (this.failure !== undefined) throw this.failure
-    if (command.type === 'expire' || command.type === 'collect' || command.type === 'collectRange')
-      this.proposed.push(command)
+    if (command.type === 'expire') this.proposed.push(command)
     this.mostAtOnce = Math.max(this.mostAtOnce, ++this.#underWay)
     this.#applied = this.#applied.then(() => this.queue).then(() => this.#machine.runAt(this.time, command))
     await this.#applied
@@ -59,24 +56,13 @@ class Alone {
 async function setUp(testStates: TestStates, options = {}) {
   const machine = await testStates.open(await memory(), { flushEveryMs: 0, ...options })
   const replica = new Alone(machine)
-  const [view, time, rests] = [{ maxLag: 0 }, { stepMs: 0 }, [] as number[]]
-  const sleep = async (ms: number) => {
-    const { length } = replica.proposed
-    for (let turns = 0; turns < 50; turns++) await turn()
-    if (replica.proposed.length === length) rests.push(ms)
-  }
-  const proposer = new ExpiryProposer({
-    replica,
-    view,
-    clock: { ...realClock, monotonic: () => replica.proposed.length * time.stepMs, sleep },
-    logger: pino({ level: 'silent' }),
-  })
+  const proposer = new ExpiryProposer({ replica, clock: realClock, logger: pino({ level: 'silent' }) })
   /** Runs one round, and returns the proposed commands. */
   const round = async (): Promise<readonly InternalCommand[]> => {
     await proposer.tick()
     return replica.proposed.splice(0)
   }
-  return { machine, replica, proposer, round, view, time, rests }
+  return { machine, replica, proposer, round }
 }
 
 function lasting(count: number, ttl: number, store = 'default'): readonly Command[] {
@@ -139,45 +125,17 @@ describe('the expiry proposer', () => {
     expect(machine.state.catalog.store('default')).toMatchObject({ keys: 0 })
   })
 
-  it('collects a dropped store while keys expire in every round', async () => {
-    await using testStates = new TestStates()
-    const { machine, replica, round } = await setUp(testStates)
-    await machine.runAt(foundedAt, ...lasting(1, 10), ...lasting(1, 1_000_000, 'sessions'))
-    await machine.run({ type: 'dropStore', token: tokens.admin.hash, name: 'sessions' })
-    replica.time = foundedAt + 10
-    expect((await round()).map(({ type }) => type)).toEqual(['expire', 'collect'])
-  })
-
-  it('collects a dropped store, and proposes no expiry for its keys afterwards', async () => {
+  it('proposes no expiry for the keys of a dropped store once they are collected', async () => {
     await using testStates = new TestStates()
     const { machine, replica, round } = await setUp(testStates)
     await machine.runAt(foundedAt, ...lasting(1500, 1_000_000, 'sessions'))
     await machine.run({ type: 'dropStore', token: tokens.admin.hash, name: 'sessions' })
-    expect((await round()).map(({ type }) => type)).toEqual(['collect', 'collect'])
+    const [store = 0] = machine.state.upkeep.dropped()
+    await machine.run({ type: 'collect', store }, { type: 'collect', store })
     expect(machine.state.upkeep.dropped()).toEqual([])
     replica.time = foundedAt + 2_000_000
     expect(await round()).toEqual([])
   })
-
-  it.each([
-    { maxLag: 2, stepMs: 100, expected: [] },
-    { maxLag: 3, stepMs: 100, expected: [200, 200] },
-    { maxLag: 3, stepMs: 400, expected: [500, 500] },
-  ])(
-    'rests $expected ms after removals of $stepMs ms if a member lags by $maxLag entries, and not after an expiry',
-    async ({ maxLag, stepMs, expected }) => {
-      await using testStates = new TestStates()
-      const { machine, replica, round, view, time, rests } = await setUp(testStates)
-      await machine.runAt(foundedAt, ...lasting(1, 10), ...lasting(1500, 1_000_000, 'sessions'))
-      await machine.run({ type: 'dropStore', token: tokens.admin.hash, name: 'sessions' })
-      view.maxLag = maxLag
-      time.stepMs = stepMs
-      await round()
-      replica.time = foundedAt + 10
-      expect((await round()).map(({ type }) => type)).toEqual(['expire'])
-      expect(rests).toEqual(expected)
-    },
-  )
 
   it('enables exact expiry once, as soon as every member supports it', async () => {
     await using testStates = new TestStates()
@@ -240,19 +198,4 @@ describe('a key with a time to live in a cluster', () => {
       }
     }),
   )
-})
-
-it('removes the rows of a deleted range in steps, before those of a dropped store (rule 22)', async () => {
-  await using testStates = new TestStates()
-  const limits = { ...formatLimits, smallRangeKeys: 1, collectedKeys: 2 }
-  const { machine, round } = await setUp(testStates, { founding: { ...founding, commandVersion: 9 }, limits })
-  const token = tokens.admin.hash
-  await machine.run(
-    ...lasting(5, 60_000),
-    ...lasting(1, 60_000, 'sessions'),
-    { type: 'dropStore', token, name: 'sessions' },
-    { type: 'deleteRange', token, store: 'default', prefix: bytes('') },
-  )
-  expect((await round()).map(({ type }) => type)).toEqual([...Array(3).fill('collectRange'), 'collect'])
-  expect(await round()).toEqual([])
 })

@@ -1,53 +1,71 @@
-// All members read a large range before its delete is in the log, and none of them can prevent the delete (rule 22).
+// Large ranges in a whole cluster: their prefetch, their admission and the removal of their rows (rule 22).
 
 import assert from 'node:assert/strict'
 import { expect, it } from 'vitest'
+import { defaultThresholds, formatLimits } from '../../../src/store/model/limits.ts'
+import type { Command } from '../../../src/store/model/types.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { SimulatedCluster, token } from '../../support/simulated-cluster.ts'
 import { inVirtualTime } from '../../support/virtual-time.ts'
 
-const keys = 2100
+const keys = 100
 
-async function fill(cluster: SimulatedCluster, id: string): Promise<void> {
-  for (let from = 0; from < keys; from += 100) {
-    const steps = Array.from(
-      { length: 100 },
-      (_, n) => ({ type: 'set', key: `k${from + n}`, value: 'v' }) as const,
-    )
-    await cluster.change(id, { type: 'transaction', steps })
-  }
+/** With these, 100 keys are a large range, and their removal takes 50 steps. */
+const sizes = {
+  limits: { ...formatLimits, smallRangeKeys: 10, collectedKeys: 2 },
+  thresholds: { ...defaultThresholds, admittedRows: keys },
+}
+
+const deleteAll: Command = { type: 'deleteRange', token, store: 'default', prefix: Buffer.from('k') }
+
+type Fixture = {
+  readonly cluster: SimulatedCluster
+  readonly leader: string
+  readonly followers: readonly [string, string]
+}
+
+async function setUp(cluster: SimulatedCluster): Promise<Fixture> {
+  const leader = await cluster.leader()
+  const [first, second] = cluster.ids.filter((id) => id !== leader)
+  assert(first !== undefined && second !== undefined)
+  await eventually('tombstones to be allowed', () => cluster.node(first).commandVersion >= 9)
+  const steps = Array.from({ length: keys }, (_, n) => ({ type: 'set', key: `k${n}`, value: 'v' }) as const)
+  await cluster.change(leader, { type: 'transaction', steps })
   // Only what LevelDB has is read ahead.
-  for (const one of cluster.ids) {
-    await cluster.get(one, 'k0')
-    await cluster.node(one).inside?.machine?.flush()
+  for (const id of cluster.ids) {
+    await cluster.get(id, 'k0')
+    await stateOf(cluster, id).flush()
   }
+  return { cluster, leader, followers: [first, second] }
+}
+
+function stateOf(cluster: SimulatedCluster, id: string) {
+  return cluster.node(id).inside?.machine ?? assert.fail(`${id} has no state`)
+}
+
+function setRoundTrip(cluster: SimulatedCluster, ms: number): void {
+  cluster.network.change({ delay: { min: ms / 2, max: ms / 2 } })
 }
 
 it(
   'has all members read a large range, and deletes it beside a paused member',
   inVirtualTime(async () => {
-    await using cluster = await SimulatedCluster.start({ seed: 1 })
-    const leader = await cluster.leader()
-    const [asked, paused] = cluster.ids.filter((id) => id !== leader)
-    assert(asked !== undefined && paused !== undefined)
-    await eventually('tombstones to be allowed', () => cluster.node(asked).commandVersion >= 9)
-    await fill(cluster, leader)
+    await using cluster = await SimulatedCluster.start({ seed: 1, parts: { sizes } })
+    const { leader, followers } = await setUp(cluster)
+    const [asked, paused] = followers
     const readers = new Set<string>()
     for (const id of [asked, leader]) {
-      const upkeep = cluster.node(id).inside?.machine?.upkeep
-      assert(upkeep !== undefined)
-      const read = upkeep.readAhead.bind(upkeep)
-      upkeep.readAhead = (ranges, onLarge) =>
-        read(ranges, () => {
-          readers.add(id)
-          onLarge?.()
-        })
+      const { costs } = stateOf(cluster, id)
+      const read = costs.readAhead.bind(costs)
+      costs.readAhead = (ranges) => {
+        readers.add(id)
+        return read(ranges)
+      }
     }
     cluster.machine(paused).process.freeze()
     cluster.partition([paused], [asked, leader])
-    const command = { type: 'deleteRange', token, store: 'default', prefix: Buffer.from('k') } as const
     try {
-      await cluster.node(asked).execute(command, { deadline: performance.now() + 3000 })
+      await cluster.node(asked).execute(deleteAll, { deadline: performance.now() + 3000 })
     } finally {
       cluster.network.heal()
       cluster.machine(paused).process.thaw()
@@ -57,5 +75,66 @@ it(
       await cluster.get(id, 'k0')
       expect((await cluster.holds(id)).items).toEqual([])
     }
+  }),
+)
+
+it(
+  'asks no member of an earlier version to read a range',
+  inVirtualTime(async () => {
+    await using cluster = await SimulatedCluster.start({ seed: 1, parts: { sizes }, commandVersion: 8 })
+    const leader = await cluster.leader()
+    const steps = Array.from({ length: keys }, (_, n) => ({ type: 'set', key: `k${n}`, value: 'v' }) as const)
+    await cluster.change(leader, { type: 'transaction', steps })
+    const readers: string[] = []
+    for (const id of cluster.ids) stateOf(cluster, id).costs.readAhead = async () => void readers.push(id)
+    const { outcome } = await cluster.node(leader).execute(deleteAll, { deadline: performance.now() + 3000 })
+    expect([outcome, readers]).toMatchObject([{ deleted: keys }, []])
+  }),
+)
+
+it(
+  'deletes a large range in one round trip, and removes its rows in a few more',
+  inVirtualTime(async () => {
+    const roundTripMs = 400
+    await using cluster = await SimulatedCluster.start({ seed: 1, parts: { sizes }, electionMs: 5000 })
+    const { leader } = await setUp(cluster)
+    setRoundTrip(cluster, roundTripMs)
+    const begunAt = performance.now()
+    await cluster.node(leader).execute(deleteAll, { deadline: begunAt + 5000 })
+    expect(performance.now() - begunAt).toBeLessThan(1.5 * roundTripMs)
+    const { upkeep } = stateOf(cluster, leader)
+    expect(upkeep.tombstones).toBe(1)
+    await eventually('the rows to be removed', () => upkeep.tombstones === 0)
+    // The leader looks for tombstones once a second.
+    expect(performance.now() - begunAt).toBeLessThan(1000 + 5 * roundTripMs)
+  }),
+)
+
+it.each(['leader', 'follower'])(
+  'has one large range in the log at a time, although the clients of a %s hang up',
+  inVirtualTime(async (role: string) => {
+    const tooMany = { ...sizes, limits: { ...sizes.limits, rangeKeys: keys - 1 } }
+    await using cluster = await SimulatedCluster.start({
+      seed: 1,
+      parts: { sizes: tooMany },
+      electionMs: 5000,
+    })
+    const { leader, followers } = await setUp(cluster)
+    const node = cluster.node(role === 'leader' ? leader : followers[0])
+    setRoundTrip(cluster, 200)
+    let mostInLog = 0
+    const lastIndex = () => cluster.node(leader).status?.lastIndex ?? 0
+    const before = lastIndex()
+    for (let n = 0; n < 40; n++) {
+      const client = new AbortController()
+      const wait = { deadline: performance.now() + 5000, signal: client.signal }
+      const left = node.execute(deleteAll, wait).catch(() => 'the client has left')
+      await new Promise((resolve) => setTimeout(resolve, 50))
+      client.abort()
+      await left
+      mostInLog = Math.max(mostInLog, lastIndex() - stateOf(cluster, leader).lastApplied)
+    }
+    expect(lastIndex() - before).toBeGreaterThan(2)
+    expect(mostInLog).toBe(1)
   }),
 )

@@ -54,9 +54,9 @@ it.each(seeds)('gives the same outcomes and rows as without tombstones, seed %i'
   const [plain, lazy] = [await open(0, 0), await open(3, random.pick([0, 6, 1000]))]
   for (let left = 25; left > 0; left--) {
     const commands = drawCommands(random)
-    const { upkeep } = lazy.state
+    const { costs } = lazy.state
     const [last] = commands.slice(-1)
-    if (last !== undefined && random.below(3) === 0) await upkeep.readAhead(upkeep.rangesOf(last))
+    if (last !== undefined && random.below(3) === 0) await costs.readAhead(costs.rangesOf(last))
     expect(await lazy.machine.run(...commands)).toEqual(await plain.machine.run(...commands))
     if (random.below(2) === 0) await lazy.state.flush()
   }

@@ -5,9 +5,10 @@ import { describe, expect, it } from 'vitest'
 import { runToCompletion } from '../../../src/runtime/time-slice.ts'
 import { mergeTokens } from '../../../src/store/apply/restored-tokens.ts'
 import { updateToken } from '../../../src/store/apply/token-commands.ts'
+import { fullWork } from '../../../src/store/command-costs.ts'
 import { decodeCommand } from '../../../src/store/commands/commands.ts'
 import { outcomeLayout } from '../../../src/store/commands/outcome-bytes.ts'
-import { formatLimits, type Limits } from '../../../src/store/model/limits.ts'
+import { defaultThresholds, formatLimits, type Limits } from '../../../src/store/model/limits.ts'
 import type { Command, Grant, Outcome, Principal, TokenRow } from '../../../src/store/model/types.ts'
 import { readerOf } from '../../../src/store/rows/layout.ts'
 import { decodeBackup, decodeHeader } from '../../../src/store/snapshots/backup-format.ts'
@@ -57,6 +58,8 @@ async function setUp(testStates: TestStates, limits: Partial<Limits> = {}, comma
   const machine = await testStates.open(await memory(), {
     founding: { ...founding, tokens: [tokens.admin], commandVersion },
     limits: { ...formatLimits, ...limits },
+    // So that no sweep of tokens is cheap.
+    thresholds: { ...defaultThresholds, admittedRows: 1 },
   })
   await machine.run(mint('web'))
   return {
@@ -255,9 +258,7 @@ describe('the table', () => {
         rotate: rotation,
         revoke: { ...target, type: 'revokeToken' },
       } as const
-      return Object.entries(commands).flatMap(([what, one]) =>
-        state.catalog.visitedBytes(one) > 0 ? what : [],
-      )
+      return Object.entries(commands).flatMap(([what, one]) => (state.costs.isCheap(one) ? [] : what))
     }
     const narrowing = ['update', 'rotate with ttl']
     expect([visits('admin', 'web'), visits('web', '64')]).toEqual([narrowing, narrowing])
@@ -274,7 +275,7 @@ describe('the table', () => {
       { ...target, type: 'rotateToken', hash: secret('new'), overlap: 1 },
       { ...target, type: 'revokeToken' },
     ] as const
-    const visits = () => commands.map((one) => state.catalog.visitedBytes(one) > 0)
+    const visits = () => commands.map((one) => !state.costs.isCheap(one))
     for (let n = 0; n < 64; n++) await run(rotate('web', `${n}`, 60_000))
     expect(visits()).toEqual([false, false])
     await run(rotate('web', 'last', 60_000))
@@ -291,7 +292,8 @@ describe('the table', () => {
       { ...target, type: 'updateToken', ttl: 'none' },
       { ...target, type: 'rotateToken', hash: secret('new'), overlap: 0, ttl: 'none' },
     ] as const
-    for (const one of commands) expect(state.catalog.visitedBytes(one)).toBe(state.catalog.listBytes.tokens)
+    const work = Math.ceil((fullWork * state.catalog.listBytes.tokens) / 512)
+    for (const one of commands) expect((await state.costs.measure(one)).work).toBe(work)
   })
 
   it('counts secrets and grants in the size of its list', async () => {

@@ -172,7 +172,6 @@ describe('a tombstone', () => {
     for (const one of levels) {
       const next = machine.on((await testStates.open(one, options)).state)
       expect([await next.text('r/8', store), await next.text('r/9', store)]).toEqual([undefined, 'new'])
-      expect([1, 2].map((number) => next.state.upkeep.isSlowToScan(number))).toEqual([false, true])
       expect(await collectAll(next)).toBe(2)
     }
     expect(await dump(received)).toEqual(await dump(levels[0] ?? level))
@@ -234,7 +233,7 @@ describe('a tombstone', () => {
     const prefixes = Array(5).fill({ type: 'deletePrefix', store, prefix: bytes('r/') })
     const results = [1, 0, 0, 0, 0].map((deleted) => ({ deleted }))
     expect(await machine.run({ ...transaction([], prefixes), token })).toMatchObject([{ results }])
-    expect([read(), machine.state.upkeep.isSlowToScan(2)]).toEqual([hidden + 5, hidden > 0])
+    expect(read()).toBe(hidden + 5)
   })
 
   it('keeps the bytes of the command that collects it (rule 21)', () => {
@@ -296,21 +295,19 @@ describe('a range that is read ahead', () => {
     machine.understood = commandVersion
     await machine.run(...fill(count))
     await machine.state.flush()
-    const { upkeep } = machine.state
-    let announced = 0
-    const readAhead = (command: Command = range) =>
-      upkeep.readAhead(upkeep.rangesOf(command), () => announced++)
+    const { costs } = machine.state
+    const readAhead = (command: Command = range) => costs.readAhead(costs.rangesOf(command))
     await readAhead()
-    return { machine, readAhead, announced, rowsRead: countRows(level) }
+    return { machine, readAhead, rowsRead: countRows(level) }
   }
 
   it('is not read again by its delete, which sees what has changed since', async () => {
     await using testStates = new TestStates()
-    const { machine, announced, rowsRead } = await setUpAhead(testStates)
+    const { machine, rowsRead } = await setUpAhead(testStates)
     await machine.run(del('r/0', { store }), set('r/1', 'longer', { store }), set('r/new', 'v', { store }))
     await machine.state.flush()
     expect(await machine.run(range)).toMatchObject([{ deleted: 50 }])
-    expect([announced, rowsRead()]).toEqual([1, 0])
+    expect(rowsRead()).toBe(0)
     expect(machine.state.catalog.store(store)).toMatchObject({ keys: 0, bytes: 0 })
   })
 
@@ -340,16 +337,12 @@ describe('a range that is read ahead', () => {
     expect(await machine.run(both)).toMatchObject([{ results: [{ deleted: 1 }, { deleted: 51 }] }])
   })
 
-  it('is not read again for a retry, which tells the other members again', async () => {
+  it('is not read again for a retry', async () => {
     await using testStates = new TestStates()
-    const { machine, rowsRead } = await setUpAhead(testStates)
-    const { upkeep } = machine.state
-    let isAnnounced = false
-    await upkeep.readAhead(upkeep.rangesOf(range), () => {
-      isAnnounced = true
-    })
+    const { machine, readAhead, rowsRead } = await setUpAhead(testStates)
+    await readAhead()
     expect(await machine.run(range)).toMatchObject([{ deleted: 50 }])
-    expect([isAnnounced, rowsRead()]).toEqual([true, 0])
+    expect(rowsRead()).toBe(0)
   })
 
   it('is dropped when too many of its keys change', async () => {
@@ -360,11 +353,11 @@ describe('a range that is read ahead', () => {
     expect(rowsRead()).toBe(50)
   })
 
-  it('is neither kept nor announced if it is small', async () => {
+  it('is not kept if it is small', async () => {
     await using testStates = new TestStates()
-    const { machine, announced, rowsRead } = await setUpAhead(testStates, { count: 10 })
+    const { machine, rowsRead } = await setUpAhead(testStates, { count: 10 })
     expect(await machine.run(range)).toMatchObject([{ deleted: 10 }])
-    expect([announced, rowsRead()]).toEqual([0, 10])
+    expect(rowsRead()).toBe(10)
   })
 
   it('is enough to refuse a range with too many keys', async () => {
@@ -469,17 +462,20 @@ describe('the batch of a large command', () => {
     expect(machine.state.overlay).toEqual({ bytes: 0, bound: overlayBytes })
   })
 
-  it.each(['written', 'refused by the disk'])('is known to the node until it is %s', async (end) => {
-    await using testStates = new TestStates()
-    const { machine, goOn, fail } = await holdBatchOf(testStates, prefix)
-    const { upkeep } = machine.state
-    const meanwhile = upkeep.isWritingLarge
-    if (end === 'written') goOn()
-    else fail(new Error('No space left on device'))
-    await Promise.allSettled([machine.state.flush()])
-    expect([meanwhile, upkeep.isWritingLarge]).toEqual([true, false])
-    expect(testStates.failures).toHaveLength(end === 'written' ? 0 : 1)
-  })
+  it.each(['written', 'refused by the disk'])(
+    'raises the bound of the overlay until it is %s',
+    async (end) => {
+      await using testStates = new TestStates()
+      const { machine, goOn, fail } = await holdBatchOf(testStates, prefix)
+      const isRaised = () => machine.state.overlay.bound > overlayBytes
+      const meanwhile = isRaised()
+      if (end === 'written') goOn()
+      else fail(new Error('No space left on device'))
+      await Promise.allSettled([machine.state.flush()])
+      expect([meanwhile, isRaised()]).toEqual([true, false])
+      expect(testStates.failures).toHaveLength(end === 'written' ? 0 : 1)
+    },
+  )
 
   it('is written before a large entry begins', async () => {
     await using testStates = new TestStates()

@@ -1,0 +1,254 @@
+// Admission control for commands whose work can far exceed their size. In the log all later writes would wait behind them, so a node
+// keeps only a bounded amount of such work there, and the rest waits here (`safety.md`, rule 22).
+
+import { TrivetError } from '../../protocol/errors.ts'
+import type { Clock } from '../../runtime/clock.ts'
+import {
+  type CommandCosts,
+  type Cost,
+  fullWork,
+  mayBeExpensive,
+  unknownCost,
+} from '../../store/command-costs.ts'
+import { decodeCommand, typeOf } from '../../store/commands/commands.ts'
+import { teamOf } from '../../store/model/identity.ts'
+import type { StateMachine } from '../../store/state-machine.ts'
+import type { CommandResult, SettledResult, WaitOptions } from '../node-api.ts'
+import { EarliestDeadline, Waiter } from './waiters.ts'
+
+type State = {
+  readonly catalog: Pick<StateMachine['catalog'], 'token'>
+  readonly costs: Pick<CommandCosts, 'isCheap' | 'measure' | 'isShortOfTombstones'>
+}
+
+type Results = readonly SettledResult<CommandResult>[]
+
+type AdmissionQueueOptions = {
+  /** At most this many commands wait, with at most `maxBytes` together. A team may always have one command here. */
+  readonly maxWaiting: number
+  readonly maxBytes: number
+  /** Undefined while the state is lost. */
+  readonly machine: () => State | undefined
+  /** Has the members read large ranges before their delete enters the log. Never rejects. */
+  readonly prefetch: (ranges: Cost['largeRanges']) => Promise<void>
+  /** Resolves when this node has applied the commands that it has proposed so far, or has given up on that. Never rejects. */
+  readonly caughtUp: () => Promise<void>
+  readonly clock: Pick<Clock, 'monotonic'>
+}
+
+/** It exists while it has commands that wait or are admitted. */
+type Team = {
+  readonly name: string
+  /** Oldest first. Only the first one is measured, so the commands that are refused cost nothing. */
+  readonly waiting: Set<Request>
+  /** The work of its admitted commands. */
+  work: number
+  isMeasuring: boolean
+}
+
+type Request = {
+  readonly team: Team
+  readonly bytes: Uint8Array
+  readonly propose: () => Promise<Results>
+  readonly waiter: Waiter<Results>
+  readonly arrivedAt: number
+  /** It is refused if it is not proposed by this time. */
+  refuseAt: number
+  cost: Cost | undefined
+}
+
+/** A team may always have this much work in the log, so that its small commands do not wait for the large ones of other teams. */
+const teamWork = fullWork / 10
+
+/** The share of its timeout that a command may wait here. It needs the rest to commit, or its outcome would be unknown. */
+const waitShare = { min: 0.1, max: 0.5 } as const
+
+/**
+ * Admits a command while the admitted commands together have less than `fullWork`, and serves teams round-robin. A command has no number
+ * while it waits here, so waiting changes neither outcomes nor deduplication.
+ */
+export class AdmissionQueue {
+  readonly #options: AdmissionQueueOptions
+  /** In the order in which they are served. */
+  readonly #teams = new Map<string, Team>()
+  /** The commands that are not proposed yet: those that wait, and those whose ranges are being prefetched. */
+  readonly #unproposed = new Set<Request>()
+  readonly #deadlines = new EarliestDeadline()
+  #bytes = 0
+  /** The work of all admitted commands. */
+  #work = 0
+  /** How long the last large command took from its admission to its outcome, in milliseconds. */
+  #lastLargeMs = 0
+
+  constructor(options: AdmissionQueueOptions) {
+    this.#options = options
+  }
+
+  get waiting(): number {
+    return this.#unproposed.size
+  }
+
+  /**
+   * Returns undefined if the command is cheap. Otherwise it calls `propose` when the command is admitted, and settles like it. The result
+   * is `overloaded` if the command cannot be admitted in time.
+   */
+  add(bytes: Uint8Array, propose: Request['propose'], wait: WaitOptions): Promise<Results> | undefined {
+    const name = this.#teamIfExpensive(bytes)
+    if (name === undefined) return undefined
+    const arrivedAt = this.#options.clock.monotonic()
+    const maxWaitMs = this.#maxWaitMs(wait.deadline - arrivedAt)
+    const team = this.#teams.get(name) ?? { name, waiting: new Set(), work: 0, isMeasuring: false }
+    const [oldest] = team.waiting
+    // If the queue moves this slowly, the command would only be refused later.
+    if (oldest !== undefined && (arrivedAt - oldest.arrivedAt > maxWaitMs / 2 || this.#isFull(bytes)))
+      return Promise.resolve([{ error: overloaded() }])
+    const waiter = new Waiter<Results>(wait, () => this.#remove(request))
+    if (waiter.settled) return waiter.promise
+    const refuseAt = arrivedAt + maxWaitMs
+    const request: Request = { team, bytes, propose, waiter, arrivedAt, refuseAt, cost: undefined }
+    this.#teams.set(name, team)
+    team.waiting.add(request)
+    this.#unproposed.add(request)
+    this.#bytes += bytes.length
+    this.#deadlines.note(refuseAt)
+    this.#advance(team)
+    return waiter.promise
+  }
+
+  /** Call this at every tick of the replica. */
+  tick(now: number): void {
+    if (this.#deadlines.due(now)) {
+      for (const request of this.#unproposed) {
+        if (request.refuseAt > now) this.#deadlines.note(request.refuseAt)
+        else this.#refuse(request, overloaded())
+      }
+    }
+    if (this.#unproposed.size > 0) this.#advanceAll()
+  }
+
+  /** Refuses all commands that are not proposed yet. */
+  close(error: TrivetError): void {
+    for (const request of this.#unproposed) this.#refuse(request, error)
+  }
+
+  #teamIfExpensive(bytes: Uint8Array): string | undefined {
+    const state = this.#options.machine()
+    if (state === undefined || !mayBeExpensive(typeOf(bytes))) return undefined
+    const command = decodeCommand(bytes)
+    const token = 'token' in command ? state.catalog.token(command.token) : undefined
+    // Apply refuses a command with an unknown token, and reads nothing for it.
+    return token === undefined || state.costs.isCheap(command) ? undefined : teamOf(token)
+  }
+
+  #maxWaitMs(timeoutMs: number): number {
+    const spareMs = timeoutMs - 1.5 * this.#lastLargeMs
+    return Math.max(waitShare.min * timeoutMs, Math.min(waitShare.max * timeoutMs, spareMs))
+  }
+
+  #isFull(bytes: Uint8Array): boolean {
+    const { maxWaiting, maxBytes } = this.#options
+    return this.#unproposed.size >= maxWaiting || this.#bytes + bytes.length > maxBytes
+  }
+
+  #refuse(request: Request, error: TrivetError): void {
+    this.#remove(request)
+    request.waiter.resolve([{ error }])
+  }
+
+  #remove(request: Request): void {
+    if (!this.#unproposed.delete(request)) return
+    this.#bytes -= request.bytes.length
+    request.team.waiting.delete(request)
+    this.#forgetIfIdle(request.team)
+  }
+
+  #forgetIfIdle({ name, waiting, work, isMeasuring }: Team): void {
+    if (waiting.size === 0 && work === 0 && !isMeasuring) this.#teams.delete(name)
+  }
+
+  #advanceAll(): void {
+    for (const team of [...this.#teams.values()]) this.#advance(team)
+  }
+
+  /** Admits the team's oldest command if there is room for it, and then measures the next one. */
+  #advance(team: Team): void {
+    for (const request of team.waiting) {
+      if (request.cost === undefined) {
+        if (!team.isMeasuring) void this.#measure(request)
+        return
+      }
+      if (!this.#hasRoom(team, request.cost)) return
+      void this.#admit(request, request.cost)
+    }
+  }
+
+  #hasRoom(team: Team, { work, largeRanges }: Cost): boolean {
+    if (largeRanges.length > 0 && this.#options.machine()?.costs.isShortOfTombstones === true) return false
+    return this.#work < fullWork || team.work + work <= teamWork
+  }
+
+  /** Never rejects. */
+  async #measure(request: Request): Promise<void> {
+    const { team } = request
+    team.isMeasuring = true
+    try {
+      request.cost =
+        (await this.#options.machine()?.costs.measure(decodeCommand(request.bytes))) ?? unknownCost
+    } catch (error) {
+      this.#remove(request)
+      request.waiter.reject(error)
+    }
+    team.isMeasuring = false
+    this.#advance(team)
+    this.#forgetIfIdle(team)
+  }
+
+  /** Never rejects. The work counts until the command is applied, even if its client has left by then. */
+  async #admit(request: Request, cost: Cost): Promise<void> {
+    const { clock, prefetch } = this.#options
+    const { team, waiter } = request
+    const admittedAt = clock.monotonic()
+    // At least 1, so that the team exists for as long as it has an admitted command.
+    const work = Math.max(1, cost.work)
+    team.waiting.delete(request)
+    team.work += work
+    this.#work += work
+    if (cost.largeRanges.length > 0) {
+      request.refuseAt = waiter.deadline
+      await prefetch(cost.largeRanges)
+    }
+    if (!waiter.settled) await this.#propose(request)
+    if (work >= fullWork) this.#lastLargeMs = clock.monotonic() - admittedAt
+    team.work -= work
+    this.#work -= work
+    // The team goes behind all others, also those that have come meanwhile.
+    this.#teams.delete(team.name)
+    this.#teams.set(team.name, team)
+    this.#forgetIfIdle(team)
+    this.#advanceAll()
+  }
+
+  async #propose(request: Request): Promise<void> {
+    this.#remove(request)
+    try {
+      const results = await request.propose()
+      request.waiter.resolve(results)
+      if (!results.some(isOutcomeUnknown)) return
+    } catch (error) {
+      request.waiter.reject(error)
+    }
+    // Otherwise clients that hang up, or have short timeouts, could fill the log.
+    await this.#options.caughtUp()
+  }
+}
+
+function isOutcomeUnknown(result: Results[number]): boolean {
+  return 'error' in result && result.error instanceof TrivetError && result.error.code === 'outcome-unknown'
+}
+
+function overloaded(): TrivetError {
+  return new TrivetError(
+    'overloaded',
+    'This node is busy with other large requests, so this one has no effect: try again in a few seconds',
+  )
+}

@@ -1,0 +1,269 @@
+// Measures how much work a command would cause in apply, before the command enters the log (`safety.md`, rule 22).
+//
+// The state may change between the measurement and apply. So a cost is an estimate, and no outcome may depend on it.
+
+import { hasMorePieces } from '../runtime/time-slice.ts'
+import type { AppliedState } from './apply/apply.ts'
+import { purgedKeyOf, rangesOf } from './apply/fetch.ts'
+import type { ReadAhead } from './apply/read-ahead.ts'
+import { readRows, readWarm } from './apply/record-fetch.ts'
+import { locate } from './apply/steps.ts'
+import type { StateLevel } from './engine/level.ts'
+import type { Overlay, RowLocation } from './engine/overlay.ts'
+import { pagesInTurns } from './engine/pages.ts'
+import type { SlowReadDetector } from './engine/slow-read-detector.ts'
+import type { StateGuard } from './engine/state-guard.ts'
+import type { Command, CommandOf } from './model/types.ts'
+import { changeKey, successorOf } from './rows/history-keys.ts'
+import type { RecordRange } from './rows/record-range.ts'
+import { recordKey } from './rows/rows.ts'
+import { contains, joined, type NameRange, namesOf } from './rows/tombstone.ts'
+import { isPointer, sizeBehind } from './values/value-pointer.ts'
+
+/** The work of a command that reaches the threshold `admittedRows` or `admittedBytes`. */
+export const fullWork = 1000
+
+export type Cost = {
+  /** The work of apply, as a whole number. Counting stops soon after `fullWork`. */
+  readonly work: number
+  /** The ranges of the command if they have at least `admittedRows` rows, for `readAhead`. Otherwise it is empty. */
+  readonly largeRanges: readonly NameRange[]
+}
+
+/** For a command that cannot be measured. */
+export const unknownCost: Cost = { work: fullWork, largeRanges: [] }
+
+type CommandCostsOptions = {
+  readonly level: StateLevel
+  readonly overlay: Pick<Overlay, 'unwritten' | 'within'>
+  readonly applied: AppliedState
+  readonly guard: StateGuard
+  readonly slowReads: SlowReadDetector
+  readonly readAhead: ReadAhead
+}
+
+type TokenChange = CommandOf<'updateToken' | 'rotateToken' | 'revokeToken'>
+
+const typesToMeasure: ReadonlySet<Command['type'] | undefined> = new Set<Command['type']>([
+  'deleteRange',
+  'transaction',
+  'purgeHistory',
+  'revokeLease',
+  'updateToken',
+  'rotateToken',
+  'revokeToken',
+])
+
+/** Whether the work of a command of this type can far exceed its size. */
+export function mayBeExpensive(type: Command['type'] | undefined): boolean {
+  return typesToMeasure.has(type)
+}
+
+/** A command with less work is cheap, because a touch of one large key can cause as much. */
+const cheapWork = fullWork / 15
+
+/** Opening a range costs about as much as this many rows. */
+const rowsPerSeek = 20
+
+/** A row in the index of a history stands for about eight changes, and a purge seeks each of them. */
+const rowsPerIndexedChange = 80
+
+/** A token in memory counts as one row for this many bytes. */
+const tokenBytesPerRow = 512
+
+/** A change of a token is cheap if it walks through at most this many minters or old secrets. */
+const maxCheapWalk = 64
+
+export class CommandCosts {
+  readonly #options: CommandCostsOptions
+
+  constructor(options: CommandCostsOptions) {
+    this.#options = options
+  }
+
+  /** Whether few more tombstones may be added. At their limit a range delete removes all its rows itself, which takes long. */
+  get isShortOfTombstones(): boolean {
+    const { tombstones, limits } = this.#options.applied
+    // The last quarter is left for deletes that other nodes have admitted at the same time.
+    return tombstones.all.length > Math.floor((limits.tombstones * 3) / 4)
+  }
+
+  /** Whether the command is known to be cheap without a wait for the disk. If not, `measure` tells its cost. */
+  isCheap(command: Command): boolean {
+    const { applied, guard } = this.#options
+    if (command.type === 'purgeHistory' || rangesOf(command, applied).length > 0) return false
+    const values = this.#valuesOf(command)
+    if (values.length > applied.thresholds.warmReadKeys || guard.isStopped) return false
+    return this.#workInMemory(command) + this.#workOfWarmValues(values) <= cheapWork
+  }
+
+  /** Reads a bounded number of rows. Rejects like a read, unless the state is closed or has failed. */
+  async measure(command: Command): Promise<Cost> {
+    const { guard } = this.#options
+    try {
+      return await guard.usable(() => this.#measure(command))
+    } catch (error) {
+      // The owner of the state knows of its end. Other members can still apply the command.
+      if (guard.isStopped) return unknownCost
+      throw error
+    }
+  }
+
+  /** The ranges that a command may delete, as `readAhead` takes them on any member. */
+  rangesOf(command: Command): readonly NameRange[] {
+    return rangesOf(command, this.#options.applied).map(namesOf)
+  }
+
+  /** See `ReadAhead.read`. Never rejects. */
+  readAhead(ranges: readonly NameRange[]): Promise<void> {
+    return this.#options.readAhead.read(ranges)
+  }
+
+  async #measure(command: Command): Promise<Cost> {
+    if (command.type === 'purgeHistory') return { work: await this.#workOfPurge(command), largeRanges: [] }
+    const { applied } = this.#options
+    const { admittedRows } = applied.thresholds
+    const ranges = rangesOf(command, applied)
+    // Hidden rows count too, unless a scan can jump over them.
+    const parts = ranges.flatMap((range) => applied.tombstones.partsToRead(range))
+    const { rows, bytes } = await this.#scan(parts, admittedRows)
+    const rangeWork = this.#workOf({ rows: rows + parts.length * rowsPerSeek, bytes })
+    const valueWork = await this.#workOfValues(this.#valuesOf(command))
+    return {
+      work: rangeWork + valueWork + this.#workInMemory(command),
+      largeRanges: rows >= admittedRows ? this.rangesOf(command) : [],
+    }
+  }
+
+  #workOf({ rows = 0, bytes = 0 }: { readonly rows?: number; readonly bytes?: number }): number {
+    const { admittedRows, admittedBytes } = this.#options.applied.thresholds
+    return Math.ceil(fullWork * Math.max(rows / admittedRows, bytes / admittedBytes))
+  }
+
+  #workInMemory(command: Command): number {
+    const { leases, tokens } = this.#options.applied
+    switch (command.type) {
+      case 'revokeLease':
+        return this.#workOf({ rows: leases.get(command.lease)?.keys.size ?? 0 })
+      case 'updateToken':
+      case 'rotateToken':
+      case 'revokeToken':
+        return this.#maySweepTokens(command) ? this.#workOf({ rows: tokens.bytes / tokenBytesPerRow }) : 0
+      default:
+        return 0
+    }
+  }
+
+  /**
+   * Whether the command may visit many tokens: the minters up to its sender, the tokens below it, or the old secrets of its name. A
+   * revocation removes the last two, so it can do that work only once.
+   */
+  #maySweepTokens(command: TokenChange): boolean {
+    const { tokens } = this.#options.applied
+    const sender = tokens.get(command.token)
+    const target = tokens.named(command.name)
+    if (target !== undefined && sender?.principal.type === 'component') {
+      if (hasMorePieces(tokens.descends(target, sender.name), maxCheapWalk)) return true
+    }
+    if (command.type === 'revokeToken') return false
+    if (hasMorePieces(tokens.join(command.name, 1), maxCheapWalk)) return true
+    const mayNarrow = command.type === 'updateToken' || command.ttl !== undefined
+    return mayNarrow && tokens.hasMinted(command.name)
+  }
+
+  /** The records whose values a transaction may return or write again. Its other operations cost no more than plain writes. */
+  #valuesOf(command: Command): readonly RowLocation[] {
+    if (command.type !== 'transaction') return []
+    const byName = new Map<string, RowLocation>()
+    for (const operation of [...command.then, ...command.else]) {
+      if (operation.type !== 'get' && operation.type !== 'touch') continue
+      const location = locate(operation, command.token, this.#options.applied)
+      if (location !== undefined) byName.set(location.name, location)
+    }
+    return [...byName.values()]
+  }
+
+  /** Infinite if a size cannot be read on the event loop. */
+  #workOfWarmValues(values: readonly RowLocation[]): number {
+    const { level, applied: readContext, slowReads, guard } = this.#options
+    const { bytes, stored } = this.#splitUnwritten(values)
+    try {
+      const rows = readWarm(stored, { level, readContext, slowReads }, () => false)
+      if (rows.length < stored.length) return Number.POSITIVE_INFINITY
+      return this.#workOf({ bytes: bytes + sizeOfRows(rows) })
+    } catch (error) {
+      // This ends a damaged state. `measure` reads again, and reports any other error.
+      guard.readError(error)
+      return Number.POSITIVE_INFINITY
+    }
+  }
+
+  async #workOfValues(values: readonly RowLocation[]): Promise<number> {
+    const { level, applied: readContext, slowReads } = this.#options
+    const { readKeys, admittedBytes } = readContext.thresholds
+    const { bytes: unwritten, stored } = this.#splitUnwritten(values)
+    let bytes = unwritten
+    for (let at = 0; at < stored.length && bytes < admittedBytes; at += readKeys) {
+      const keys = stored.slice(at, at + readKeys)
+      bytes += sizeOfRows(await readRows(keys, { level, readContext, slowReads }, () => false))
+    }
+    return this.#workOf({ bytes })
+  }
+
+  /** Returns the size of the records that wait for a batch, and the keys of the others. */
+  #splitUnwritten(values: readonly RowLocation[]): { bytes: number; stored: Buffer[] } {
+    const stored: Buffer[] = []
+    let bytes = 0
+    for (const { key, name } of values) {
+      const row = this.#options.overlay.unwritten(name)
+      if (row === undefined) stored.push(key)
+      else bytes += row.length
+    }
+    return { bytes, stored }
+  }
+
+  async #workOfPurge(command: CommandOf<'purgeHistory'>): Promise<number> {
+    const { applied } = this.#options
+    const purged = purgedKeyOf(command, applied)
+    if (purged === undefined) return 0
+    const rowKey = recordKey(purged.store, purged.key)
+    const index = { gte: changeKey(rowKey, command.after), lt: changeKey(successorOf(rowKey), 0) }
+    const { rows } = await this.#scan([index], applied.thresholds.admittedRows / rowsPerIndexedChange)
+    return this.#workOf({ rows: (rows + 1) * rowsPerIndexedChange })
+  }
+
+  /** Counts the rows in the ranges and their stored bytes, until there are `maxRows`. A row that waits for a batch may count twice. */
+  async #scan(ranges: readonly RecordRange[], maxRows: number): Promise<{ rows: number; bytes: number }> {
+    const { level } = this.#options
+    let rows = this.#countUnwritten(joined(ranges.map(namesOf)))
+    let bytes = 0
+    for (const [seeks, range] of ranges.entries()) {
+      if (rows + seeks * rowsPerSeek >= maxRows) break
+      for await (const page of pagesInTurns(level, range, level.stored)) {
+        rows += page.length
+        for (const [key, value] of page) bytes += key.length + value.length
+        if (rows >= maxRows) break
+      }
+    }
+    return { rows, bytes }
+  }
+
+  #countUnwritten(ranges: readonly NameRange[]): number {
+    const first = ranges[0]
+    const last = ranges.at(-1)
+    if (first === undefined || last === undefined) return 0
+    let count = 0
+    // No row is wanted, because the overlay would sort those.
+    this.#options.overlay.within(first.from, last.to, (name) => {
+      if (contains(ranges, name)) count += 1
+      return false
+    })
+    return count
+  }
+}
+
+function sizeOfRows(rows: readonly (Uint8Array | undefined)[]): number {
+  let bytes = 0
+  for (const row of rows) if (row !== undefined) bytes += isPointer(row) ? sizeBehind(row) : row.length
+  return bytes
+}

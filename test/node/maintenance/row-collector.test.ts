@@ -1,0 +1,127 @@
+// The leader removes the rows of deleted ranges and dropped stores in steps, at the pace of apply and not of the network (rule 22).
+
+import { pino } from 'pino'
+import { expect, it } from 'vitest'
+import { RowCollector } from '../../../src/node/maintenance/row-collector.ts'
+import type { CommandResult } from '../../../src/node/node-api.ts'
+import { TrivetError } from '../../../src/protocol/errors.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
+import type { Command } from '../../../src/store/model/types.ts'
+import { inVirtualTime } from '../../support/virtual-time.ts'
+
+const applyMs = 10
+
+function sleep(ms: number): Promise<void> {
+  return new Promise((resolve) => setTimeout(resolve, ms))
+}
+
+/** A leader that commits each command after `commitMs`, and applies one at a time. */
+class Leader {
+  readonly raft = { role: 'leader' }
+  readonly view = { maxLag: 0 }
+  readonly proposed: Command['type'][] = []
+  dropped: number[] = []
+  mostInLog = 0
+  /** Called when a command is applied. */
+  onApplied = (): void => {}
+  #stepsLeft: number
+  #inLog = 0
+  #busyUntil = 0
+  readonly #commitMs: number
+
+  constructor({ steps, commitMs }: { readonly steps: number; readonly commitMs: number }) {
+    this.#stepsLeft = steps
+    this.#commitMs = commitMs
+  }
+
+  get machine() {
+    const tombstones = this.#stepsLeft > 0 ? 1 : 0
+    return { upkeep: { tombstones, dropped: () => this.dropped, awaitBacklogRoom: async () => {} } }
+  }
+
+  async execute({ type }: Command): Promise<CommandResult> {
+    const proposedAt = performance.now()
+    const begunAt = Math.max(proposedAt + this.#commitMs, this.#busyUntil)
+    const apply = type === 'collect' || this.#stepsLeft > this.#inLog ? applyMs : 0
+    this.proposed.push(type)
+    this.mostInLog = Math.max(this.mostInLog, ++this.#inLog)
+    this.#busyUntil = begunAt + apply
+    await sleep(this.#busyUntil - proposedAt)
+    this.#inLog -= 1
+    if (type === 'collect') this.dropped.shift()
+    else this.#stepsLeft -= 1
+    this.onApplied()
+    const timing = { forward: 0, queue: 0, fsync: 0, quorum: begunAt - proposedAt, apply }
+    return { outcome: { type: 'done' }, revision: 0, timing }
+  }
+
+  /** Runs one round, and returns its duration in milliseconds. */
+  async collect(): Promise<number> {
+    const begunAt = performance.now()
+    const clock = { ...realClock, monotonic: () => performance.now(), sleep }
+    await new RowCollector({
+      replica: this,
+      view: this.view,
+      clock,
+      logger: pino({ level: 'silent' }),
+    }).tick()
+    return performance.now() - begunAt
+  }
+}
+
+it(
+  'removes the rows of a range before those of a dropped store, one step at a time among near nodes',
+  inVirtualTime(async () => {
+    const leader = new Leader({ steps: 3, commitMs: 2 })
+    leader.dropped = [7]
+    await leader.collect()
+    await leader.collect()
+    expect([leader.proposed, leader.mostInLog]).toEqual([[...Array(3).fill('collectRange'), 'collect'], 1])
+  }),
+)
+
+it.each([
+  [20, 3],
+  [100, 11],
+  [300, 31],
+])('adds only three commits of %i ms to a removal, with %i steps in the log', (commitMs, window) =>
+  inVirtualTime(async () => {
+    const leader = new Leader({ steps: 100, commitMs })
+    expect(await leader.collect()).toBeLessThanOrEqual(100 * applyMs + 3 * commitMs + 20)
+    expect(leader.mostInLog).toBe(window)
+  })(),
+)
+
+it(
+  'has at most 32 steps in the log',
+  inVirtualTime(async () => {
+    const leader = new Leader({ steps: 100, commitMs: 2000 })
+    await leader.collect()
+    expect(leader.mostInLog).toBe(32)
+  }),
+)
+
+it.each([
+  [2, 110],
+  [3, 310],
+])('gives a member that lags by %i entries time to catch up, if that is more than two', (maxLag, tookMs) =>
+  inVirtualTime(async () => {
+    const leader = new Leader({ steps: 10, commitMs: 1 })
+    leader.view.maxLag = maxLag
+    expect(await leader.collect()).toBeCloseTo(tookMs, -1)
+  })(),
+)
+
+it.each(['steps down', 'is refused'])('proposes no further step once the leader %s', (end) =>
+  inVirtualTime(async () => {
+    const leader = new Leader({ steps: 100, commitMs: 50 })
+    leader.onApplied = () => {
+      if (leader.proposed.length === 1) return
+      if (end === 'is refused') throw new TrivetError('outcome-unknown', 'Too late')
+      leader.raft.role = 'follower'
+    }
+    await leader.collect()
+    await sleep(1000)
+    expect(leader.proposed).toHaveLength(1 + 6)
+  })(),
+)

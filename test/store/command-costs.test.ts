@@ -1,0 +1,159 @@
+// A command is charged for what it really reads, whatever else its store holds (rule 22).
+
+import { describe, expect, it } from 'vitest'
+import { fullWork, unknownCost } from '../../src/store/command-costs.ts'
+import { commandVersion } from '../../src/store/model/features.ts'
+import { defaultThresholds, formatLimits } from '../../src/store/model/limits.ts'
+import type { Command, Operation } from '../../src/store/model/types.ts'
+import { bytes, founding, type Machine, memory, set, TestStates, tokens } from './fixtures.ts'
+import { transaction } from './logs.ts'
+
+const token = tokens.admin.hash
+const store = 'default'
+
+/** With these thresholds a row has the work 1, and so have 128 bytes. */
+async function setUp(testStates: TestStates, thresholds = {}): Promise<Machine> {
+  const machine = await testStates.open(await memory(), {
+    founding: { ...founding, stores: [{ name: store, history: 60_000 }], commandVersion },
+    limits: { ...formatLimits, smallRangeKeys: 10, tombstones: 4 },
+    thresholds: {
+      ...defaultThresholds,
+      admittedRows: fullWork,
+      admittedBytes: 128 * fullWork,
+      ...thresholds,
+    },
+    flushEveryMs: 60_000,
+  })
+  machine.understood = commandVersion
+  return machine
+}
+
+function fill(prefix: string, count: number, value = 'v'): Command[] {
+  return Array.from({ length: count }, (_, n) => set(`${prefix}${n}`, value))
+}
+
+function range(prefix: string): Command {
+  return { type: 'deleteRange', token, store, prefix: bytes(prefix) }
+}
+
+function transactionOf(operations: readonly Operation[]): Command {
+  return { ...transaction([], operations), token }
+}
+
+function each(type: 'get' | 'head' | 'delete', prefix: string, count: number): Operation[] {
+  return Array.from({ length: count }, (_, n) => ({ type, store, key: bytes(`${prefix}${n}`) }))
+}
+
+async function workOf({ state }: Machine, command: Command): Promise<number> {
+  return (await state.costs.measure(command)).work
+}
+
+describe.each(['in LevelDB', 'waiting for a batch'])('with the rows %s', (place) => {
+  async function write(machine: Machine, commands: readonly Command[]): Promise<void> {
+    await machine.run(...commands)
+    if (place === 'in LevelDB') await machine.state.flush()
+  }
+
+  it('charges a range for its own rows and one seek, and names it for a prefetch if it is large', async () => {
+    await using testStates = new TestStates()
+    const machine = await setUp(testStates)
+    await write(machine, [...fill('few/', 3), ...fill('most/', 999), ...fill('many/', 1000)])
+    const { costs } = machine.state
+    expect(costs.isCheap(range('few/'))).toBe(false)
+    expect(await costs.measure(range('few/'))).toEqual({ work: 23, largeRanges: [] })
+    expect((await costs.measure(range('most/'))).largeRanges).toEqual([])
+    const prefixes = ['few/', 'many/'].map(
+      (one) => ({ type: 'deletePrefix', store, prefix: bytes(one) }) as const,
+    )
+    const large = await costs.measure(transactionOf(prefixes))
+    expect(large.work).toBeGreaterThanOrEqual(fullWork)
+    expect(large.largeRanges).toHaveLength(2)
+  })
+
+  it('charges a transaction for the values that it reads or renews', async () => {
+    await using testStates = new TestStates()
+    const machine = await setUp(testStates)
+    await write(machine, [...fill('large/', 200, 'v'.repeat(1000)), ...fill('small/', 20)])
+    const { costs } = machine.state
+    const touches = each('get', 'large/', 16).map(
+      (one) => ({ ...one, type: 'touch', ttl: 1000 }) as Operation,
+    )
+    for (const cheap of [
+      each('get', 'small/', 16),
+      each('head', 'large/', 200),
+      each('delete', 'large/', 200),
+    ])
+      expect(costs.isCheap(transactionOf(cheap))).toBe(true)
+    for (const expensive of [each('get', 'large/', 16), touches]) {
+      expect(costs.isCheap(transactionOf(expensive))).toBe(false)
+      expect(await workOf(machine, transactionOf(expensive))).toBeCloseTo(130, -1)
+    }
+    expect(await workOf(machine, transactionOf(each('get', 'small/', 20)))).toBeLessThan(10)
+    expect(await workOf(machine, transactionOf(each('get', 'large/', 200)))).toBeGreaterThan(fullWork)
+  })
+
+  it('charges a purge for the changes of its key', async () => {
+    await using testStates = new TestStates()
+    const machine = await setUp(testStates)
+    await write(machine, [set('once', 'v'), ...Array.from({ length: 200 }, () => set('often', 'v'))])
+    const purge = (key: string): Command => ({
+      type: 'purgeHistory',
+      token,
+      store,
+      purgedKey: bytes(key),
+      after: 0,
+    })
+    expect(await workOf(machine, purge('once'))).toBeLessThan(fullWork / 5)
+    expect(await workOf(machine, purge('often'))).toBeGreaterThanOrEqual(fullWork)
+  })
+})
+
+it('stops counting a range soon after the full work', async () => {
+  await using testStates = new TestStates()
+  const machine = await setUp(testStates)
+  await machine.run(...fill('k', 3000))
+  await machine.state.flush()
+  expect(await workOf(machine, range('k'))).toBeLessThan(2.1 * fullWork)
+})
+
+it('charges hidden rows only to a range that must read them', async () => {
+  await using testStates = new TestStates()
+  const machine = await setUp(testStates, { tombstoneSurvivors: 1 })
+  await machine.run(...fill('r/', 500), ...fill('other/', 3), range('r/'))
+  await machine.state.flush()
+  expect(await workOf(machine, range('r/'))).toBe(0)
+  await machine.run(...fill('r/', 2))
+  await machine.state.flush()
+  expect([await workOf(machine, range('r/')), await workOf(machine, range('other/'))]).toEqual([520, 23])
+})
+
+it('charges the revocation of a lease for its keys', async () => {
+  await using testStates = new TestStates()
+  const machine = await setUp(testStates)
+  const lease = 'a'.repeat(32)
+  const revoke: Command = { type: 'revokeLease', token, lease }
+  const leased = (count: number) => fill('k', count).map((one) => ({ ...one, ttl: { lease } }) as Command)
+  await machine.run({ type: 'grantLease', token, lease, ttl: 60_000 }, ...leased(10))
+  expect(machine.state.costs.isCheap(revoke)).toBe(true)
+  await machine.run(...leased(300))
+  expect([machine.state.costs.isCheap(revoke), await workOf(machine, revoke)]).toEqual([false, 300])
+})
+
+it('is short of tombstones above three quarters of their limit', async () => {
+  await using testStates = new TestStates()
+  const machine = await setUp(testStates)
+  const isShort: boolean[] = []
+  for (const prefix of ['a', 'b', 'c', 'd']) {
+    await machine.run(...fill(prefix, 11), range(prefix))
+    isShort.push(machine.state.costs.isShortOfTombstones)
+  }
+  expect(isShort).toEqual([false, false, false, true])
+})
+
+it('charges the full work once the state is closed', async () => {
+  await using testStates = new TestStates()
+  const { state } = await setUp(testStates)
+  await state.close()
+  expect(state.costs.isCheap(transactionOf(each('get', 'k', 1)))).toBe(false)
+  expect(await state.costs.measure(range('k'))).toBe(unknownCost)
+})
