@@ -25,7 +25,7 @@ type WatchTask = {
   readonly onBegin: ((refresh: RefreshWatch) => void) | undefined
 }
 
-type SentEvent = Exclude<NodeEvent, WatchEnd | { type: 'reserve' }>
+type SentEvent = Exclude<NodeEvent, WatchEnd | { type: 'reserve' | 'keep-alive' }>
 
 /** See `Store.watch`. */
 export function watchNode(service: Service, task: WatchTask): AsyncGenerator<WatchEvent, void, undefined> {
@@ -107,7 +107,7 @@ class NodeWatch {
     try {
       for await (const events of stream) {
         for (const event of events) {
-          if (event.type === 'reserve') continue
+          if (event.type === 'reserve' || event.type === 'keep-alive') continue
           if (isEnd(event)) return event
           if (event.type === 'progress') this.#caughtUp = stream
           this.#take(event)

@@ -1,6 +1,7 @@
 // Streams of events: how they end when the server stops, and that a client which does not read has no effect on others.
 
 import { expect, test } from 'vitest'
+import type { WatchEvent } from '../../src/node/node-api.ts'
 import { eventually } from '../../src/testing/eventually.ts'
 import { makeBed, often, revoke } from './bed.ts'
 import { secrets } from './contract.ts'
@@ -48,6 +49,18 @@ test('a client that does not read is ended with lagged, and the others get every
   await dead.until(({ heard }) => heard.includes('event: lagged'))
   expect(dead.heard.split('event: set').length).toBeLessThan(100)
   await eventually(() => expect(node.hub.size).toBe(1), often)
+})
+
+test('a keep-alive reaches the client as a comment, and not as an event', async () => {
+  const { api, node } = await makeBed()
+  async function* events(): AsyncGenerator<readonly WatchEvent[]> {
+    yield [{ type: 'keep-alive' }]
+    yield [{ type: 'closing' }]
+  }
+  node.watch = () => Object.assign(events(), { close: () => undefined })
+  await using stream = await EventStream.open(api.address.url, watch)
+  await stream.until(({ ended }) => ended)
+  expect(stream.text).toBe('retry: 1000\n\n:\n\nevent: closing\ndata: {}\n\n')
 })
 
 test('a client that disconnects leaves no stream behind', async () => {

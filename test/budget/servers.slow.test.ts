@@ -249,7 +249,8 @@ test('a snapshot that waits for memory shows its client that the node lives', as
   await set('k', value)
   const { release } = await occupy('answers')
   const client = await raw('http', request(`${watch}&snapshot=true`))
-  await client.until(({ heard }) => heard.endsWith('\r\n3\r\n:\n\n\r\n'))
+  // One comment comes at once, and the next after 4 s.
+  await client.until(({ heard }) => heard.endsWith(`\r\n${'3\r\n:\n\n\r\n'.repeat(2)}`))
   release()
   await client.until(hasValue)
 })

@@ -42,12 +42,19 @@ export class Streams {
       try {
         for (let group = await groups.next(); group.done !== true; group = await groups.next()) {
           const [first] = group.value
+          if (first?.type === 'keep-alive') {
+            fill(signOfLife)
+            continue
+          }
           if (first?.type !== 'reserve') return write(group.value)
           const cost = jsonCost(first.bytes) + (first.plusValue ? valueBytes : 0)
           if (reservation.tryResize(cost)) continue
           // Clients would take the wait for a dead node, and begin their snapshots again. With many of them none would ever finish.
-          timer ??= setInterval(fill, signOfLifeMs, signOfLife)
+          // The first comment goes at once, because the stream may have waited for its page already.
+          fill(signOfLife)
+          timer = setInterval(fill, signOfLifeMs, signOfLife)
           await reservation.resize(cost, { deadline: Number.POSITIVE_INFINITY, signal })
+          clearInterval(timer)
         }
         return undefined
       } finally {

@@ -121,7 +121,8 @@ function dataOf(event: WatchEvent): object {
     case 'closing':
       return {}
     case 'reserve':
-      throw new Error('An announcement is not for the client')
+    case 'keep-alive':
+      throw new Error(`A ${event.type} is not an event for the client`)
     default:
       return event satisfies never
   }

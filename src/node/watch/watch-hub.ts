@@ -5,7 +5,7 @@
 // change is missed, and none is delivered twice.
 //
 // A large revision is not handed to every watcher while it is applied, because all writes would wait for that. Its watchers fall behind, and
-// read it from the watch log like streams that come back. Those readers wait while a command on many records is applied.
+// read it from the watch log like streams that come back. `catch-up-scheduler.ts` decides which of those readers is next.
 
 import { TrivetError } from '../../protocol/errors.ts'
 import type { Clock } from '../../runtime/clock.ts'
@@ -17,6 +17,7 @@ import type { KeyRange, LimitedItem, Principal } from '../../store/model/types.t
 import type { StateMachine } from '../../store/state-machine.ts'
 import { WatchLogGoneError, type WatchLogPage } from '../../store/watch-log/watch-log-reader.ts'
 import type { QueueLevel, WatchEnd, WatchEvent, WatchQuery, WatchStream } from '../node-api.ts'
+import { CatchUpScheduler } from './catch-up-scheduler.ts'
 import { WaitingEvents } from './waiting-events.ts'
 import { type WatchedRange, WatchFilter } from './watch-filter.ts'
 import { Groups, WatchIndex } from './watch-index.ts'
@@ -46,18 +47,15 @@ export type WatchHubOptions = Partial<typeof defaults> & { readonly clock: Clock
 /** This share of `maxDeliveries` is handed out of any revision. Beyond it, the first tenth of a revision may take a tenth, and so on. */
 const sampledShare = 1 / 20
 
-/** After a page of the past, other work gets so many turns of the event loop, or so many milliseconds. Idle turns take no time. */
-const afterPage = { turns: 8, ms: 20 } as const
-
 const streamsPerTurn = 64
 
-/** A last page with fewer events gets only one turn, because after a failover all streams come back for such a page. */
+/** A last page with fewer events counts as small, because after a failover all streams come back for such a page. */
 const fewEvents = 32
 
 /** A stream that is at most so many revisions behind is registered for new changes while it reads the rest of the watch log. */
 const nearRevisions = 10_000
 
-/** How often a stream gets a progress event, in milliseconds. This is one tick less than the promised 5 s. */
+/** How often a stream gets a progress event or a keep-alive, in milliseconds. This is one tick less than the promised 5 s. */
 const progressMs = 4000
 
 /** In milliseconds. A node without a leader keeps its streams for so long, because it cannot check their tokens (`safety.md`, rule 20). */
@@ -72,7 +70,8 @@ const page = { limit: 1000, maxBytes: 1024 * 1024 } as const
 /** A paced stream sends so many bytes without announcing them. All watchers may do that at once. */
 const unannouncedBytes = 4096
 
-type Pages = AsyncIterable<WatchLogPage>
+/** The changes that one round of a catch-up reads: those after a position, up to the revision `last`. */
+type Span = { readonly after: ChangePosition; readonly last: number }
 
 /** Thrown within a stream to end it. */
 class StreamEnded extends Error {
@@ -97,8 +96,7 @@ export class WatchHub {
   readonly #unfinished = new Set<Watcher>()
   /** The events of the present revision that were put into outboxes. */
   #deliveries = 0
-  /** Resolves when the next stream may read a page of the past. Never rejects. */
-  #nextPage = Promise.resolve()
+  readonly #scheduler: CatchUpScheduler
   #woken = 0
   #crowd = Promise.resolve()
   #state: WatchedState | undefined
@@ -111,6 +109,8 @@ export class WatchHub {
   constructor(options: WatchHubOptions) {
     this.#options = { ...defaults, ...options }
     this.#leaderSeen = options.clock.monotonic()
+    const waitForApply = (): Promise<void> | undefined => this.#state?.reads.givingWay()
+    this.#scheduler = new CatchUpScheduler({ clock: options.clock, waitForApply })
   }
 
   /** The number of streams. */
@@ -181,13 +181,17 @@ export class WatchHub {
     const now = this.#options.clock.monotonic()
     if (hasLeader) this.#leaderSeen = now
     if (isClosed || now - this.#leaderSeen >= leaderlessMs) this.#endAll({ type: 'closing' })
+    this.#scheduler.tick()
     // While a command is being published, a client that continued from its revision would miss the rest of it.
-    if (this.#state?.isPublished !== true) return
-    const { revision } = this.#state
+    const revision = this.#state?.isPublished === true ? this.#state.revision : undefined
+    const { isStalled } = this.#scheduler
     for (const watcher of this.#watchers) {
-      if (watcher.progressAt === undefined || watcher.progressAt > now) continue
+      if (watcher.progressAt > now) continue
+      if (watcher.isLive && revision !== undefined) watcher.progress(revision)
+      // A node whose disk hangs stays silent, so that its clients go to another node.
+      else if (!watcher.isLive && !isStalled) watcher.keepAlive()
+      else continue
       watcher.progressAt = now + progressMs
-      watcher.progress(revision)
     }
   }
 
@@ -332,6 +336,7 @@ export class WatchHub {
     const abort = () => watcher.end('gone')
     signal?.addEventListener('abort', abort, { once: true })
     if (signal?.aborted === true) abort()
+    watcher.progressAt = this.#options.clock.monotonic() + progressMs
     this.#group(watcher, 'add')
     // Everything may have changed between the request and the first read of the stream.
     if (this.#state !== state) watcher.end({ type: 'closing' })
@@ -342,7 +347,7 @@ export class WatchHub {
       yield* this.#toNow(watcher, state, watcher.query.start.type === 'snapshot' ? undefined : from)
       while (watcher.ended === undefined || watcher.waitingBytes > 0) {
         await watcher.ready()
-        if (watcher.behind !== undefined) await state.reads.givingWay()
+        if (watcher.behind !== undefined) yield* watcher.waitFor(state.reads.givingWay())
         await this.#inCrowd()
         if (watcher.waitingBytes === 0 && watcher.behind !== undefined)
           yield* this.#toNow(watcher, state, watcher.behind)
@@ -386,6 +391,7 @@ export class WatchHub {
       const position = yield* this.#catchUp(watcher, state, from ?? (yield* this.#snapshot(watcher, state)))
       if (watcher.ended === undefined && watcher.behind === undefined) {
         watcher.skipThrough(position.revision)
+        watcher.isLive = true
         watcher.progressAt = this.#options.clock.monotonic() + progressMs
         yield [progressOf(position.revision)]
         return
@@ -444,7 +450,10 @@ export class WatchHub {
       isLive = state.isPublished && state.revision - position.revision <= nearRevisions
       if (isLive) this.#index.add(watcher)
       if (position.n === undefined && position.revision >= state.revision && state.isPublished) break
-      const watchLog = await state.reads.openWatchLog(watcher.store)
+      // This waits for a flush, which takes seconds after a large revision.
+      const opening = state.reads.openWatchLog(watcher.store)
+      yield* watcher.waitFor(opening)
+      const watchLog = await opening
       await this.#inCrowd()
       const { revision, n } = position
       const isKept = n === undefined ? revision >= watchLog.since : revision > watchLog.since
@@ -457,7 +466,7 @@ export class WatchHub {
       }
       try {
         const pages = isKept ? watchLog.pages(query) : state.reads.historyEvents(query, watchLog.through)
-        yield* this.#watchEvents(watcher, position, this.#inTurns(watcher, pages, watchLog.through))
+        yield* this.#watchEvents(watcher, pages, { after: position, last: watchLog.through })
       } catch (error) {
         if (!(error instanceof TrivetError) || error.code !== 'compacted') throw error
         const { revision: lost = watchLog.since } = error
@@ -472,56 +481,64 @@ export class WatchHub {
     return position
   }
 
+  /** Sends the pages with the changes after a position, up to the revision `last`. */
   async *#watchEvents(
     watcher: Watcher,
-    after: ChangePosition,
-    pages: Pages,
+    pages: AsyncIterable<WatchLogPage>,
+    span: Span,
   ): AsyncGenerator<readonly WatchEvent[], void> {
     const until = this.#options.clock.monotonic() + readingMs
     let progressAt = this.#options.clock.monotonic() + progressMs
-    let sent = after.revision
-    yield* announcePage(watcher)
-    for await (const { events, through } of pages) {
-      if (watcher.ended !== undefined) return
-      const now = this.#options.clock.monotonic()
-      if (now >= until) throw new StreamEnded({ type: 'lagged' })
-      sent = events.at(-1)?.revision ?? sent
-      // Within a revision, a progress event would take the client's position back.
-      const isDue = now >= progressAt && through >= sent
-      if (isDue) progressAt = now + progressMs
-      const watchEvents: WatchEvent[] = drain(events, (event) => watcher.eventOf(event))
-      if (isDue) watchEvents.push(progressOf(through))
-      if (watchEvents.length === 0) continue
-      yield watchEvents.splice(0)
-      yield* announcePage(watcher)
-    }
-  }
-
-  /** All streams together read one page at a time, because after a large revision they would fill every turn of the event loop. */
-  #inTurns(watcher: Watcher, pages: Pages, last: number): Pages {
+    let sent = span.after.revision
     const iterator = pages[Symbol.asyncIterator]()
-    const end = async () => (await iterator.return?.()) ?? { done: true as const, value: undefined }
-    const next = () => {
-      const page = this.#nextPage
-        .then(() => this.#state?.reads.givingWay())
-        .then(() => (watcher.ended === undefined ? iterator.next() : end()))
-      // An end takes no turn. Otherwise the streams of clients that hang up after a silence and come back would make the queue endless.
-      this.#nextPage = page.then(
-        (step) => (step.done === true ? undefined : this.#letOthersRun(step.value, last)),
-        () => undefined,
-      )
-      return page
+    try {
+      for (;;) {
+        const next = yield* this.#readPage(watcher, iterator, span)
+        if (next === undefined || watcher.ended !== undefined) return
+        const { events, through } = next
+        const now = this.#options.clock.monotonic()
+        if (now >= until) throw new StreamEnded({ type: 'lagged' })
+        sent = events.at(-1)?.revision ?? sent
+        // Within a revision, a progress event would take the client's position back.
+        const isDue = now >= progressAt && through >= sent
+        if (isDue) progressAt = now + progressMs
+        const watchEvents: WatchEvent[] = drain(events, (event) => watcher.eventOf(event))
+        if (isDue) watchEvents.push(progressOf(through))
+        // An empty page frees its memory too, because the stream may wait long for the next page.
+        if (watchEvents.length > 0) yield watchEvents.splice(0)
+        else if (watcher.query.isPaced === true) yield [{ type: 'reserve', bytes: 0, plusValue: false }]
+        // Asking for the end of the pages would take another round through the queues.
+        if (through >= span.last) return
+      }
+    } finally {
+      await iterator.return?.()
     }
-    return { [Symbol.asyncIterator]: () => ({ next, return: end }) }
   }
 
-  async #letOthersRun({ events, through }: WatchLogPage, last: number): Promise<void> {
-    const { clock } = this.#options
-    const max = through >= last && events.length < fewEvents ? 0 : afterPage.turns
-    // The page is sent in the first turn.
-    await clock.turn()
-    const until = clock.monotonic() + afterPage.ms
-    for (let turns = 0; turns < max && clock.monotonic() < until; turns++) await clock.turn()
+  /** Waits for the scheduler, and returns the next page. Returns undefined if the pages or the stream have ended. */
+  async *#readPage(
+    watcher: Watcher,
+    pages: AsyncIterator<WatchLogPage>,
+    { after, last }: Span,
+  ): AsyncGenerator<readonly WatchEvent[], WatchLogPage | undefined> {
+    const firstRevision = after.n === undefined ? after.revision + 1 : after.revision
+    const ticket = this.#scheduler.enter(this.#teamOf(watcher.query.token), firstRevision)
+    try {
+      yield* watcher.waitFor(ticket.admitted.promise)
+      if (watcher.ended !== undefined) return undefined
+      yield* announcePage(watcher)
+      const reading = this.#scheduler.read(
+        ticket,
+        () => pages.next(),
+        ({ done, value }) => done === true || (value.through >= last && value.events.length < fewEvents),
+      )
+      yield* watcher.waitFor(reading)
+      if (watcher.ended !== undefined) return undefined
+      const step = await reading
+      return step.done === true ? undefined : step.value
+    } finally {
+      this.#scheduler.leave(ticket)
+    }
   }
 }
 

@@ -25,8 +25,11 @@ export class Watcher {
   #largest = 0
   #wake: (() => void) | undefined
   #end: WatchEnd | 'gone' | undefined
-  /** The time of the next `progress` event; undefined while the watcher does not get new changes. */
-  progressAt: number | undefined
+  #isKeepAliveDue = false
+  /** Whether the stream has reached the present, and gets new changes from its outbox. */
+  isLive = false
+  /** The time of the next `progress` event, or of the next keep-alive while the stream is not live. */
+  progressAt = Number.POSITIVE_INFINITY
   /** The watcher has got no new change after this position, and must read the rest from the watch log. */
   behind: ChangePosition | undefined
 
@@ -69,12 +72,36 @@ export class Watcher {
   /** Called instead of `publish` for a change that is not the first of its revision. */
   fallBehind({ revision, n }: ChangeEvent): void {
     this.behind = { revision, n: n - 1 }
-    this.progressAt = undefined
+    this.isLive = false
     this.#wake?.()
   }
 
   progress(revision: number): void {
     if (this.#end === undefined) this.#put({ type: 'progress', id: { revision }, revision })
+  }
+
+  /** Makes `waitFor` yield a keep-alive. Only paced streams get one, because only their clients are behind a network. */
+  keepAlive(): void {
+    this.#isKeepAliveDue = this.query.isPaced === true
+    this.#wake?.()
+  }
+
+  /** Waits until `work` has settled or the stream has ended, and yields keep-alives meanwhile. The caller awaits the result of `work`. */
+  async *waitFor(work: Promise<unknown> | undefined): AsyncGenerator<readonly WatchEvent[], void> {
+    let isSettled = work === undefined
+    const settle = (): void => {
+      isSettled = true
+      this.#wake?.()
+    }
+    work?.then(settle, settle)
+    while (!isSettled && this.#end === undefined) {
+      if (this.#isKeepAliveDue) {
+        this.#isKeepAliveDue = false
+        yield [{ type: 'keep-alive' }]
+      } else {
+        await this.#woken()
+      }
+    }
   }
 
   /** Drops waiting events up to this revision, because they were sent in another way. */
@@ -100,10 +127,7 @@ export class Watcher {
   /** Resolves when events wait, the watcher is behind, or the stream has ended. */
   async ready(): Promise<void> {
     while (this.#outbox.length === 0 && this.#end === undefined && this.behind === undefined) {
-      const { promise, resolve } = Promise.withResolvers<void>()
-      this.#wake = resolve
-      await promise
-      this.#wake = undefined
+      await this.#woken()
     }
   }
 
@@ -144,6 +168,12 @@ export class Watcher {
     assert(record !== undefined, 'A set has written something')
     const { contentType, expires, value } = record
     return { type, ...common, record: { contentType, expires, value: this.query.values ? value : undefined } }
+  }
+
+  #woken(): Promise<void> {
+    const { promise, resolve } = Promise.withResolvers<void>()
+    this.#wake = resolve
+    return promise
   }
 
   #shared(change: ChangeEvent): KeyEvent {

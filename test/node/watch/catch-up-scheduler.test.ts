@@ -1,0 +1,195 @@
+// Streams that read past changes share the node fairly, and are kept alive while they wait (rule 24).
+
+import { setImmediate as turn } from 'node:timers/promises'
+import { describe, expect, it, vi } from 'vitest'
+import type { WatchQuery } from '../../../src/node/node-api.ts'
+import { CatchUpScheduler } from '../../../src/node/watch/catch-up-scheduler.ts'
+import { realClock } from '../../../src/runtime/clock.ts'
+import type { Command } from '../../../src/store/model/types.ts'
+import { bytes, pausingClock, set, TestStates, tokens } from '../../store/fixtures.ts'
+import { type Reader, WatchBed } from './watch-bed.ts'
+
+const admin = tokens.admin.hash
+const keyCount = 50
+const crowdSize = 20
+const deleteKeys: Command = { type: 'deleteRange', token: admin, store: 'default', prefix: bytes('cart/') }
+
+function resumeAt(revision: number): Partial<WatchQuery> {
+  return { prefixes: [bytes('cart')], start: { type: 'after', position: { revision } } }
+}
+
+async function setKeys(bed: WatchBed): Promise<void> {
+  await bed.machine.run(...Array.from({ length: keyCount }, (_, n) => set(`cart/${n}`, 'v')))
+}
+
+async function passTurns(count: number): Promise<void> {
+  for (let turns = 0; turns < count; turns++) await turn()
+}
+
+/** Mints a token for each stream of a crowd. They all belong to the team of their minter. */
+async function mintCrowd(bed: WatchBed): Promise<string[]> {
+  const principal = {
+    type: 'component',
+    grants: [{ store: 'default', access: 'read', prefix: 'cart' }],
+  } as const
+  const hashes = Array.from({ length: crowdSize }, (_, n) => `${n}`.padStart(43, 'w'))
+  for (const [n, hash] of hashes.entries()) {
+    await bed.machine.run({
+      type: 'mintToken',
+      token: tokens.minter.hash,
+      minted: { name: `w${n}`, hash, principal },
+    })
+  }
+  return hashes
+}
+
+/** Resumes a watch that has missed one change, and returns how many streams of the crowd reach the present before it does. */
+async function servedBefore(bed: WatchBed, crowd: readonly Reader[], token: string): Promise<number> {
+  await bed.machine.run(set('cart-other', 'v'))
+  await bed.machine.state.flush()
+  const { revision } = bed.machine.state
+  let served = 0
+  const reading = crowd.map((reader) => reader.upTo(revision).then(() => served++))
+  await turn()
+  const before = served
+  const reader = await bed.watch({ ...resumeAt(revision - 1), token }).upTo(revision)
+  const count = served - before
+  expect(reader.types).toEqual(['set', 'progress'])
+  expect(before).toBeLessThan(3)
+  await Promise.all(reading)
+  return count
+}
+
+describe('a watch that has missed one change', () => {
+  it('waits for at most two pages of another team, however many tokens that team has', async () => {
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates)
+    const hashes = await mintCrowd(bed)
+    const { revision } = bed.machine.state
+    await setKeys(bed)
+    const crowd = hashes.map((token, n) => bed.watch({ ...resumeAt(revision + n), token }))
+    expect(await servedBefore(bed, crowd, tokens.cart.hash)).toBeLessThanOrEqual(2)
+  })
+
+  it('waits for at most four pages of the watchers of a large revision in its own team', async () => {
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates, { maxDeliveries: 1 })
+    await setKeys(bed)
+    const crowd = Array.from({ length: crowdSize }, () => bed.watch())
+    for (const reader of crowd) await reader.read()
+    await bed.machine.run(deleteKeys)
+    expect(await servedBefore(bed, crowd, admin)).toBeLessThanOrEqual(4)
+  })
+})
+
+describe('the memory for pages', () => {
+  it('is reserved by two streams of a team at a time, and by two more if those wait for a second', async () => {
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates)
+    const hashes = await mintCrowd(bed)
+    const { revision } = bed.machine.state
+    await setKeys(bed)
+    await bed.machine.state.flush()
+    const crowd = hashes.map((token) => bed.watch({ ...resumeAt(revision), token, isPaced: true }))
+    // A reader that does not ask again after `reserve` is one that waits for memory.
+    for (const reader of crowd) void reader.read()
+    const reserving = (): number => crowd.filter(({ types }) => types.includes('reserve')).length
+    await passTurns(10)
+    expect(reserving()).toBe(2)
+    await bed.watch({ ...resumeAt(revision), token: tokens.cart.hash }).upTo(revision + keyCount)
+    bed.now += 1000
+    bed.hub.tick({ hasLeader: true })
+    await passTurns(10)
+    expect(reserving()).toBe(4)
+  })
+
+  it('is freed after a page without events', async () => {
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates)
+    await setKeys(bed)
+    const reader = await bed
+      .watch({ ...resumeAt(0), prefixes: [bytes('none')], isPaced: true })
+      .upTo(keyCount)
+    const reserved = reader.events.flatMap((event) => (event.type === 'reserve' ? [event.bytes] : []))
+    expect(reserved).toEqual([1024 * 1024, 0])
+  })
+})
+
+describe('a stream that waits for its page', () => {
+  it('gets a keep-alive every 4 s if it is paced, and no progress', async () => {
+    await using testStates = new TestStates()
+    const { clock, holdNextPause } = pausingClock()
+    const bed = await WatchBed.make(testStates, { clock })
+    await setKeys(bed)
+    await bed.machine.state.flush()
+    const pause = holdNextPause()
+    const paced = Array.from({ length: 3 }, () => bed.watch({ ...resumeAt(0), isPaced: true }))
+    const embedded = bed.watch({ ...resumeAt(0), token: tokens.cart.hash })
+    // Two streams have the slots of their team, and the others begin during the delete.
+    for (const reader of paced.slice(0, 2)) await reader.read()
+    const applying = bed.machine.run(deleteKeys)
+    const goOn = await pause
+    const hasAll = ({ events }: Reader): boolean =>
+      events.filter((event) => 'key' in event).length === 2 * keyCount
+    const reading = [...paced, embedded].map((reader) => reader.until(hasAll))
+    for (let seconds = 0; seconds < 12; seconds++) {
+      await passTurns(2)
+      bed.now += 1000
+      bed.hub.tick({ hasLeader: true })
+    }
+    await passTurns(2)
+    const meanwhile = [...paced, embedded].map(({ types }) => types.filter((type) => type !== 'reserve'))
+    goOn()
+    await Promise.all([applying, ...reading])
+    const keepAlives = ['keep-alive', 'keep-alive', 'keep-alive']
+    expect(meanwhile).toEqual([keepAlives, keepAlives, keepAlives, []])
+    expect(paced.every(hasAll)).toBe(true)
+  })
+
+  it('stays silent once a read has hung for 5 s, and ends when its client leaves', async () => {
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates)
+    await setKeys(bed)
+    await bed.machine.state.flush()
+    const disk = Promise.withResolvers<never[]>()
+    vi.spyOn(bed.level.lock, 'read').mockReturnValueOnce(disk.promise)
+    const first = bed.watch(resumeAt(0)).until(({ events }) => events.length > 0)
+    const gone = new AbortController()
+    const waiting = bed.watch({ ...resumeAt(0), isPaced: true }, gone.signal)
+    const reading = waiting.until(() => false)
+    for (let ticks = 0; ticks < 3; ticks++) {
+      await passTurns(10)
+      bed.now += 4000
+      bed.hub.tick({ hasLeader: true })
+    }
+    await passTurns(2)
+    gone.abort()
+    await reading
+    disk.resolve([])
+    await first
+    expect(waiting.types).toEqual(['reserve', 'keep-alive'])
+  })
+})
+
+describe('the scheduler', () => {
+  /** Lets each team read three pages, and returns the number of turns of the event loop that the scheduler has asked for. */
+  async function pausesFor(teams: readonly string[]): Promise<number> {
+    const clock = { ...realClock, monotonic: () => 0, turn: vi.fn(realClock.turn) }
+    const scheduler = new CatchUpScheduler({ clock, waitForApply: () => undefined })
+    const readPages = async (team: string): Promise<void> => {
+      for (let pages = 0; pages < 3; pages++) {
+        const ticket = scheduler.enter(team, 1)
+        await ticket.admitted.promise
+        await scheduler.read(ticket, turn, () => false)
+        await turn()
+      }
+    }
+    await Promise.all(teams.map(readPages))
+    return clock.turn.mock.calls.length
+  }
+
+  it('pauses after a page only if another stream waits', async () => {
+    expect(await pausesFor(['a'])).toBe(0)
+    expect(await pausesFor(['a', 'b'])).toBe(5 * 9)
+  })
+})
