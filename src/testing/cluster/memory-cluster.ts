@@ -31,6 +31,8 @@ type Environment = {
   readonly protocols: readonly Protocol[]
   /** Whether healthy disks and links take time. */
   readonly hasLatency: boolean
+  /** The exact time of a round trip between two nodes, instead of the latency of their link. */
+  readonly roundTripMs?: number | undefined
   /** Called when a node begins or ceases to accept connections. */
   readonly onListening?: (node: string, isListening: boolean) => void
   /** Called when a node fails without a fault. */
@@ -68,7 +70,7 @@ export class MemoryCluster implements Controls {
   #hadFullDisk = false
 
   constructor(options: SimulateOptions, environment: Environment) {
-    const { world, token, endpoints, redisHosts, hasLatency } = environment
+    const { world, token, endpoints, redisHosts, hasLatency, roundTripMs } = environment
     this.nodes = nodeNames(options)
     this.#voters = nodeNames({ nodes: options.nodes })
     this.#options = options
@@ -80,6 +82,7 @@ export class MemoryCluster implements Controls {
       seed: world.seed,
       scheduler: { now: () => world.now, after: (ms, run) => world.after(ms, run) },
       ...(hasLatency && { delay: { min: 0.1, max: 1 } }),
+      ...(roundTripMs !== undefined && { delay: { min: roundTripMs / 2, max: roundTripMs / 2 } }),
     })
     const settings = {
       cluster: 'test',

@@ -31,7 +31,11 @@ export type Run<Value = unknown> = Outcome<Value> & {
 
 export type FailedRun = Extract<Run, { type: 'failed' }>
 
-type RunOptions = SimulateOptions & { readonly seed: number }
+type RunOptions = SimulateOptions & {
+  readonly seed: number
+  /** For counting round trips: one between two nodes takes exactly this long, and disks and the links of clients take no time. */
+  readonly roundTripMs?: number
+}
 
 const token = `trv_${'simulated'.padEnd(43, '0')}`
 
@@ -74,7 +78,8 @@ class Simulation<Value> {
       token,
       endpoints: this.#endpoints,
       protocols: [rest],
-      hasLatency: true,
+      hasLatency: options.roundTripMs === undefined,
+      roundTripMs: options.roundTripMs,
       onError: this.#fail,
     })
   }
