@@ -3,8 +3,15 @@
 import { join } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
 import { eventually } from '../../src/testing/eventually.ts'
-import type { ClusterLayout, Engine, Layout, NodePlan } from './engine.ts'
-import { cpuSeconds, type MemoryField, mainThreadSeconds, residentMegabytes, writtenBytes } from './proc.ts'
+import type { ClusterLayout, Engine, Layout, LayoutOptions, NodePlan } from './engine.ts'
+import {
+  cpuSeconds,
+  type MemoryField,
+  mainThreadSeconds,
+  residentMegabytes,
+  threadSeconds,
+  writtenBytes,
+} from './proc.ts'
 import { removeDirectory, Server, temporaryDirectory } from './processes.ts'
 
 export class Cluster<L extends ClusterLayout = Layout> implements AsyncDisposable {
@@ -21,9 +28,13 @@ export class Cluster<L extends ClusterLayout = Layout> implements AsyncDisposabl
   }
 
   /** Starts a new cluster of so many nodes; resolves once all serve. */
-  static async start<L extends ClusterLayout>(engine: Engine<L>, nodes = 3): Promise<Cluster<L>> {
+  static async start<L extends ClusterLayout>(
+    engine: Engine<L>,
+    nodes = 3,
+    options: LayoutOptions = {},
+  ): Promise<Cluster<L>> {
     const directory = temporaryDirectory()
-    const cluster = new Cluster(engine, await engine.layOut(directory, nodes), directory)
+    const cluster = new Cluster(engine, await engine.layOut(directory, nodes, options), directory)
     try {
       for (const { id } of cluster.layout.nodes) cluster.spawn(id)
       await cluster.ready()
@@ -133,6 +144,12 @@ export class Cluster<L extends ClusterLayout = Layout> implements AsyncDisposabl
   /** Processor time of all nodes since they began. */
   async cpuSeconds(): Promise<number> {
     const each = await Promise.all([...this.#servers.values()].map(({ pid }) => cpuSeconds(pid)))
+    return each.reduce((sum, seconds) => sum + seconds, 0)
+  }
+
+  /** Like `cpuSeconds`, but exact over a few milliseconds, and without the threads that have ended. */
+  async threadSeconds(): Promise<number> {
+    const each = await Promise.all([...this.#servers.values()].map(({ pid }) => threadSeconds(pid)))
     return each.reduce((sum, seconds) => sum + seconds, 0)
   }
 

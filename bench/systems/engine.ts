@@ -66,5 +66,15 @@ export type Engine<L extends ClusterLayout = Layout> = {
   readonly isTrivet?: true
   readonly version: string
   /** Lays out a cluster of so many nodes below the directory, on ports that are free now. */
-  layOut(directory: string, nodes: number): Promise<L>
+  layOut(directory: string, nodes: number, options?: LayoutOptions): Promise<L>
+}
+
+/** The other nodes dial `port`, and the node listens on `target`. */
+export type RelayPorts = { readonly port: number; readonly target: number }
+
+export type LayoutOptions = {
+  /** Starts a relay in front of a node, for all traffic between nodes. Trivet and etcd support it. */
+  readonly startRelay?: ((ports: RelayPorts) => Promise<void>) | undefined
+  /** The number of Trivet's threads for clients, instead of its default. */
+  readonly threads?: number | undefined
 }

@@ -1,17 +1,21 @@
 // etcd with what it does by default, spoken to through its HTTP gateway.
 //
-// Two of its limits are raised, because they would end a measurement rather than slow it: the size of its database, which keeps
-// every revision until somebody compacts it, and the size of a request, for values of a mebibyte.
+// Three of its limits are raised, because they would end a measurement rather than slow it: the size of its database, which keeps
+// every revision until somebody compacts it, the size of a request, for values of a mebibyte, and the operations of a transaction.
 
 import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { freePorts } from '../../test/support/ports.ts'
-import type { Engine, Exchange, Layout } from './engine.ts'
+import type { Engine, Exchange, Layout, LayoutOptions } from './engine.ts'
 import { buildGo } from './go.ts'
 import { exchange } from './http.ts'
 import { ifInstalled } from './processes.ts'
 
-const raised = [`--quota-backend-bytes=${8 * 2 ** 30}`, `--max-request-bytes=${4 * 2 ** 20}`]
+const raised = [
+  `--quota-backend-bytes=${8 * 2 ** 30}`,
+  `--max-request-bytes=${4 * 2 ** 20}`,
+  '--max-txn-ops=1000',
+]
 
 /** The newest etcd, where there is Go to build it; else the one on the PATH; undefined where there is neither. */
 export async function installedEtcd(): Promise<Engine | undefined> {
@@ -24,17 +28,25 @@ export async function installedEtcd(): Promise<Engine | undefined> {
     name: 'etcd',
     goClient: programs?.client,
     version: `${version}, with ${raised.join(' ')}`,
-    layOut: (directory, count) => layOut(command, directory, count),
+    layOut: (directory, count, options) => layOut(command, directory, { ...options, count }),
   }
 }
 
-async function layOut(command: string, directory: string, count: number): Promise<Layout> {
-  const base = await freePorts(count * 2)
+async function layOut(
+  command: string,
+  directory: string,
+  { count, startRelay }: LayoutOptions & { readonly count: number },
+): Promise<Layout> {
+  const base = await freePorts(count * 3)
+  const firstListening = base + (startRelay === undefined ? count : 2 * count)
   const members = Array.from({ length: count }, (_, at) => ({
     id: `n${at + 1}`,
     url: `http://127.0.0.1:${base + at}`,
     peer: `http://127.0.0.1:${base + count + at}`,
+    listening: `http://127.0.0.1:${firstListening + at}`,
   }))
+  for (let at = 0; at < count; at++)
+    await startRelay?.({ port: base + count + at, target: firstListening + at })
   const initial = members.map(({ id, peer }) => `${id}=${peer}`).join(',')
   await mkdir(directory, { recursive: true })
   const leader = async (url: string): Promise<string | undefined> => {
@@ -47,7 +59,7 @@ async function layOut(command: string, directory: string, count: number): Promis
     return listed.members?.find(({ ID }) => ID === leads)?.name
   }
   return {
-    nodes: members.map(({ id, url, peer }) => ({
+    nodes: members.map(({ id, url, peer, listening }) => ({
       id,
       url,
       start: {
@@ -57,7 +69,7 @@ async function layOut(command: string, directory: string, count: number): Promis
           `--data-dir=${join(directory, id)}`,
           `--listen-client-urls=${url}`,
           `--advertise-client-urls=${url}`,
-          `--listen-peer-urls=${peer}`,
+          `--listen-peer-urls=${listening}`,
           `--initial-advertise-peer-urls=${peer}`,
           `--initial-cluster=${initial}`,
           '--initial-cluster-state=new',
@@ -97,7 +109,8 @@ async function layOut(command: string, directory: string, count: number): Promis
   }
 }
 
-function post(path: string, body: object): Exchange {
+/** A request to etcd's HTTP gateway. */
+export function post(path: string, body: object): Exchange {
   return {
     method: 'POST',
     path,
@@ -106,6 +119,6 @@ function post(path: string, body: object): Exchange {
   }
 }
 
-function base64(text: string): string {
+export function base64(text: string): string {
   return Buffer.from(text).toString('base64')
 }

@@ -1,14 +1,13 @@
 // A cluster of Trivet that more nodes can join, with an optional delay between all of them.
 
-import { appendFile, readFile, rm } from 'node:fs/promises'
+import { readFile, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { adminVariable } from '../../src/cli/dev/plan.ts'
 import { loadConfig } from '../../src/node/config/config.ts'
 import { type Client, connect, type NewMember } from '../../src/sdk/index.ts'
 import { type LinkShape, shapedPort } from '../../test/node/libp2p/shaped-port.ts'
-import { freePorts } from '../../test/support/ports.ts'
 import { Cluster } from './cluster.ts'
-import type { Engine, Layout, NodePlan } from './engine.ts'
+import type { Engine, Layout, NodePlan, RelayPorts } from './engine.ts'
 
 type LogLine = { readonly time: string | number; readonly msg: string; readonly bytes?: number }
 
@@ -37,20 +36,16 @@ export async function startGrowing(
   let root = ''
   const layOut = async (directory: string): Promise<Layout> => {
     root = directory
-    const layout = await trivet.layOut(directory, founders + spares)
+    const startRelay = link && (async (ports: RelayPorts) => void stack.use(await shapedPort(ports, link)))
+    const layout = await trivet.layOut(directory, founders + spares, { startRelay })
     const path = join(directory, 'cluster.yml')
     const config = loadConfig(path, layout.nodes[0]?.start.environment ?? {})
     const without = layout.nodes.slice(founders).flatMap(({ id }) => ['--found-without', id])
-    const firstPort = await freePorts(layout.nodes.length)
-    if (link !== undefined) await appendFile(path, `listen: { p2p: "\${BENCH_P2P}" }\n`)
     for (const [at, { id, http, p2p, peer }] of config.nodes.entries()) {
       const start = layout.nodes[at]?.start
       if (start === undefined) throw new Error(`${id} has no command.`)
-      const ports = { port: Number(p2p.split('/').at(-1)), target: firstPort + at }
-      if (link !== undefined) stack.use(await shapedPort(ports, link))
-      const environment = { ...start.environment, BENCH_P2P: `/ip4/127.0.0.1/tcp/${ports.target}` }
       const args = at < founders ? [...start.args, ...without] : start.args
-      const plan = { id, url: http, start: { ...start, args, environment } }
+      const plan = { id, url: http, start: { ...start, args } }
       if (at < founders) nodes.push(plan)
       else waiting.push({ plan, member: { id, http, p2p, peer } })
     }

@@ -1,6 +1,6 @@
 // What Linux tells about a process: the processor time it took, the memory it holds and the bytes it wrote.
 
-import { readFile } from 'node:fs/promises'
+import { readdir, readFile } from 'node:fs/promises'
 
 /** Linux counts in hundredths of a second on every machine we know (`getconf CLK_TCK`). */
 const ticksPerSecond = 100
@@ -26,9 +26,25 @@ export async function cpuSeconds(pid: number): Promise<number> {
 }
 
 /** Seconds of processor time that the first thread of a process took. In Node it runs the program. */
-export async function mainThreadSeconds(pid: number): Promise<number> {
-  const [nanoseconds] = (await readFile(`/proc/${pid}/task/${pid}/schedstat`, 'utf8')).split(' ')
+export function mainThreadSeconds(pid: number): Promise<number> {
+  return secondsOfThread(pid, String(pid))
+}
+
+/** Seconds of processor time of the living threads of a process. Unlike `cpuSeconds`, it is exact over a few milliseconds. */
+export async function threadSeconds(pid: number): Promise<number> {
+  const threads = await readdir(`/proc/${pid}/task`)
+  const each = await Promise.all(threads.map((thread) => secondsOfThread(pid, thread).catch(zeroIfEnded)))
+  return each.reduce((sum, seconds) => sum + seconds, 0)
+}
+
+async function secondsOfThread(pid: number, thread: string): Promise<number> {
+  const [nanoseconds] = (await readFile(`/proc/${pid}/task/${thread}/schedstat`, 'utf8')).split(' ')
   return Number(nanoseconds) / 1e9
+}
+
+function zeroIfEnded(error: NodeJS.ErrnoException): number {
+  if (error.code === 'ENOENT' || error.code === 'ESRCH') return 0
+  throw error
 }
 
 /** What a process has caused to be written to disks, in whole pages. */

@@ -1,12 +1,12 @@
 // Trivet as an operator runs it: one process of the built command per node, from the cluster.yml of a new cluster.
 
-import { readdir, stat } from 'node:fs/promises'
+import { appendFile, readdir, stat } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
 import { makeFiles } from '../../src/cli/dev/files.ts'
 import { type DevOptions, defaultHistory, environmentOf, planCluster } from '../../src/cli/dev/plan.ts'
 import { version } from '../../src/runtime/version.ts'
 import { freePorts } from '../../test/support/ports.ts'
-import type { Engine, Exchange, Layout } from './engine.ts'
+import type { Engine, Exchange, Layout, LayoutOptions } from './engine.ts'
 import { exchange } from './http.ts'
 import { output } from './processes.ts'
 
@@ -52,16 +52,18 @@ function trivetIn(checkout: string, { name, says, speaksRedis }: Told): Engine {
     name,
     isTrivet: true,
     version: says,
-    layOut: (directory, nodes) => layOut(checkout, directory, { nodes, speaksRedis }),
+    layOut: (directory, nodes, options) => layOut(checkout, directory, { ...options, nodes, speaksRedis }),
   }
 }
+
+type Shape = LayoutOptions & { readonly nodes: number; readonly speaksRedis: boolean }
 
 async function layOut(
   checkout: string,
   directory: string,
-  { nodes, speaksRedis }: { readonly nodes: number; readonly speaksRedis: boolean },
+  { nodes, speaksRedis, startRelay, threads }: Shape,
 ): Promise<Layout> {
-  const base = await freePorts(nodes * 3)
+  const base = await freePorts(nodes * 4)
   const options: DevOptions = {
     history: defaultHistory,
     nodes,
@@ -81,8 +83,14 @@ async function layOut(
   const redis = new Map(
     plan.nodes.map(({ id }, at) => [id, { port: base + 2 * nodes + at, password: token }]),
   )
+  const behindRelay = (at: number): number => base + 3 * nodes + at
+  if (startRelay !== undefined) {
+    await appendFile(config, `listen: { p2p: "\${BENCH_P2P}" }\n`)
+    for (let at = 0; at < nodes; at++)
+      await startRelay({ port: options.p2pPort + at, target: behindRelay(at) })
+  }
   return {
-    nodes: plan.nodes.map((node) => ({
+    nodes: plan.nodes.map((node, at) => ({
       id: node.id,
       url: node.http,
       start: {
@@ -90,8 +98,12 @@ async function layOut(
         args: [
           ...[main, 'start', '--config', config, '--node', node.id, '--data', node.data],
           ...(speaksRedis ? ['--redis', `${host}:${redis.get(node.id)?.port}`] : []),
+          ...(threads === undefined ? [] : ['--threads', String(threads)]),
         ],
-        environment: environmentOf(plan, node, host, token),
+        environment: {
+          ...environmentOf(plan, node, host, token),
+          BENCH_P2P: `/ip4/${host}/tcp/${behindRelay(at)}`,
+        },
       },
     })),
     isReady: async (url) => (await exchange(url, get('/readyz'), { timeoutMs: 1000 })).status === 200,

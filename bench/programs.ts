@@ -1,0 +1,212 @@
+// `npm run bench:programs`: ordinary programs with a delay between the nodes, beside a release and etcd. docs/internals/benchmarks.md has
+// the method.
+
+import { mkdir, readFile, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { parseArgs } from 'node:util'
+import { commitOf, load, machineFacts } from './machine.ts'
+import { programs } from './programs/all.ts'
+import { type Program, runProgram } from './programs/program.ts'
+import { Relays, type System, settle, startSystem } from './programs/systems.ts'
+import { countTable, type Sample, timeTable } from './programs/table.ts'
+import type { Engine } from './systems/engine.ts'
+import { installedEtcd } from './systems/etcd.ts'
+import { thisTrivet, trivetAt } from './systems/trivet.ts'
+
+const root = join(import.meta.dirname, '..')
+const programNames = programs.map(({ name }) => name)
+
+/** With `--count`. Both get the same sizes, so the difference in time is spent on the links. */
+const countedLinks = { shortMs: 20, longMs: 220 }
+
+const usage = `npm run bench:programs -- [options]
+
+  --release DIR       a built checkout of a release, which runs with its own SDK
+  --systems A,B       of trivet, release and etcd (all; release needs --release)
+  --programs A,B      of ${programNames.join(', ')} (all)
+  --round-trips A,B   between nodes, in milliseconds (0,2,20)
+  --count             count round trips instead, which also works on a busy machine
+  --rounds N          how often each program runs (7; with --count: 1)
+  --warm-up N         rounds before those, without a delay, that do not count (2)
+  --threads N         Trivet's threads for clients (the node's default)
+  --out DIR           where the table and the samples go (bench/results)`
+
+type Options = {
+  readonly release: string | undefined
+  readonly systems: readonly string[]
+  readonly programs: readonly Program[]
+  readonly roundTrips: readonly number[]
+  readonly counts: boolean
+  readonly rounds: number
+  readonly warmUp: number
+  readonly threads: number | undefined
+  readonly out: string
+}
+
+function readOptions(args: string[]): Options {
+  const text = { type: 'string' } as const
+  const { values } = parseArgs({
+    args,
+    options: {
+      release: text,
+      systems: text,
+      programs: text,
+      'round-trips': text,
+      count: { type: 'boolean', default: false },
+      rounds: text,
+      'warm-up': text,
+      threads: text,
+      out: text,
+    },
+  })
+  const { release, count, threads } = values
+  if (count && values['round-trips'] !== undefined) throw new Error('--count chooses its own round trips.')
+  const chosen = someOf(programNames, { flag: 'programs', given: values.programs })
+  const available = ['trivet', ...(release === undefined ? [] : ['release']), 'etcd']
+  const roundTrips = (values['round-trips'] ?? '0,2,20').split(',')
+  return {
+    release,
+    systems: someOf(available, { flag: 'systems', given: values.systems }),
+    programs: programs.filter(({ name }) => chosen.includes(name)),
+    roundTrips: count
+      ? Object.values(countedLinks)
+      : roundTrips.map((given) => wholeNumber({ flag: 'round-trips', given })),
+    counts: count,
+    rounds: wholeNumber({ flag: 'rounds', given: values.rounds ?? (count ? '1' : '7') }, 1),
+    warmUp: wholeNumber({ flag: 'warm-up', given: values['warm-up'] ?? '2' }),
+    threads: threads === undefined ? undefined : wholeNumber({ flag: 'threads', given: threads }),
+    out: values.out ?? join(root, 'bench/results'),
+  }
+}
+
+type Flag<Given> = { readonly flag: string; readonly given: Given }
+
+function someOf(names: readonly string[], { flag, given }: Flag<string | undefined>): readonly string[] {
+  const chosen = given?.split(',') ?? names
+  const unknown = chosen.find((name) => !names.includes(name))
+  if (unknown !== undefined) throw new Error(`--${flag} takes ${names.join(', ')}, not "${unknown}".`)
+  return names.filter((name) => chosen.includes(name))
+}
+
+function wholeNumber({ flag, given }: Flag<string>, least = 0): number {
+  if (/^\d{1,6}$/.test(given) && Number(given) >= least) return Number(given)
+  throw new Error(`--${flag} takes a whole number from ${least} on, not "${given}".`)
+}
+
+async function findEngines({ systems, release }: Options): Promise<Engine[]> {
+  const engines: Engine[] = []
+  if (systems.includes('trivet')) {
+    await thisTrivet()
+    // Started like the release, which is without the Redis protocol.
+    engines.push({ ...(await trivetAt(root)), name: 'Trivet', version: `commit ${await commitOf(root)}` })
+  }
+  if (systems.includes('release') && release !== undefined) {
+    const engine = await trivetAt(release)
+    const { version } = JSON.parse(await readFile(join(release, 'package.json'), 'utf8'))
+    engines.push({ ...engine, name: version, version: `commit ${await commitOf(release)}` })
+  }
+  if (systems.includes('etcd')) {
+    const etcd = await installedEtcd()
+    if (etcd === undefined)
+      throw new Error('There is neither Go nor etcd on the PATH: leave etcd out of --systems.')
+    engines.push(etcd)
+  }
+  return engines
+}
+
+function sizeOf({ sizes: [local, near, far] }: Program, roundTripMs: number): number {
+  if (roundTripMs === 0) return local
+  return roundTripMs < 20 ? near : far
+}
+
+type Round = { readonly round: number; readonly roundTripMs: number }
+
+/** Runs each program on all systems. The system that begins changes with each program and each round. */
+async function runRound(
+  systems: readonly System[],
+  chosen: readonly Program[],
+  { round, roundTripMs }: Round,
+): Promise<Sample[]> {
+  const samples: Sample[] = []
+  const settleAll = async (): Promise<void> => {
+    if (!(await settle(systems)))
+      console.error('The nodes are still busy, and the next program begins anyway.')
+  }
+  for (const [at, program] of chosen.entries()) {
+    const size = sizeOf(program, roundTripMs)
+    const first = (round + at) % systems.length
+    for (const { cluster, subject } of [...systems.slice(first), ...systems.slice(0, first)]) {
+      const run = { program: program.name, size, system: cluster.engine.name, roundTripMs, round }
+      try {
+        const milliseconds = await runProgram(program, await subject(), { size, settle: settleAll })
+        samples.push({ ...run, milliseconds })
+      } catch (error) {
+        console.error(`${program.name} failed on ${run.system}:`, error)
+        samples.push({ ...run, error: String(error) })
+      }
+    }
+  }
+  return samples
+}
+
+async function measure(engines: readonly Engine[], options: Options): Promise<Sample[]> {
+  await using stack = new AsyncDisposableStack()
+  const relays = stack.use(new Relays())
+  const systems: System[] = []
+  for (const engine of engines)
+    systems.push(await startSystem(engine, { startRelay: relays.start, threads: options.threads }, stack))
+  const announce = (step: string): void => console.error(`${process.uptime().toFixed(0)} s: ${step}`)
+  for (let round = 0; round < options.warmUp; round++) {
+    announce(`warm-up ${round + 1} of ${options.warmUp}`)
+    await runRound(systems, options.programs, { round, roundTripMs: 0 })
+  }
+  const samples: Sample[] = []
+  for (const roundTripMs of options.roundTrips) {
+    await relays.setRoundTrip(roundTripMs)
+    for (let round = 0; round < options.rounds; round++) {
+      announce(`${roundTripMs} ms, round ${round + 1} of ${options.rounds}`)
+      samples.push(...(await runRound(systems, options.programs, { round, roundTripMs })))
+    }
+  }
+  return samples
+}
+
+async function main(args: string[]): Promise<number> {
+  if (args.includes('--help')) {
+    console.log(usage)
+    return 0
+  }
+  const options = readOptions(args)
+  const stamp = new Date().toISOString().slice(0, 16).replace('T', '-').replace(':', '')
+  const loadBefore = load().words
+  const engines = await findEngines(options)
+  const samples = await measure(engines, options)
+  const names = engines.map(({ name }) => name)
+  const table = options.counts ? countTable(samples, names, countedLinks) : timeTable(samples, names)
+  const facts = {
+    ...Object.fromEntries([...machineFacts(), ...engines.map(({ name, version }) => [name, version])]),
+    rounds: `${options.rounds}, after ${options.warmUp} that do not count`,
+    'client threads': options.threads ?? 'the default',
+    'load of the machine before the run': loadBefore,
+  }
+  const factLines = Object.entries(facts).map(([name, value]) => `- ${name}: ${value}`)
+  const report = [
+    `# Ordinary programs: ${options.counts ? 'round trips' : 'times'}`,
+    table,
+    factLines.join('\n'),
+  ].join('\n\n')
+  console.log(report)
+  const path = join(options.out, `${stamp}-${options.counts ? 'round-trips' : 'programs'}`)
+  await mkdir(options.out, { recursive: true })
+  await writeFile(`${path}.md`, `${report}\n`)
+  await writeFile(`${path}.json`, `${JSON.stringify({ facts, samples }, undefined, 2)}\n`)
+  console.error(`${process.uptime().toFixed(0)} s: wrote ${path}.md and .json`)
+  return samples.some((sample) => 'error' in sample) ? 1 : 0
+}
+
+try {
+  process.exitCode = await main(process.argv.slice(2))
+} catch (error) {
+  console.error(error instanceof Error ? error.message : String(error))
+  process.exitCode = 2
+}

@@ -1,0 +1,303 @@
+// The ordinary programs, each for Trivet's SDK and for etcd. docs/performance.md describes them.
+
+import assert from 'node:assert/strict'
+import { on } from 'node:events'
+import type { Etcd3 } from 'etcd3'
+import type { Store } from '../../src/sdk/index.ts'
+import { catalog, type Pair, type Program, pairs, thousands, times } from './program.ts'
+
+/** Calls `step` for each item, with so many calls under way at a time. */
+async function each<T>(
+  items: readonly T[],
+  callers: number,
+  step: (item: T) => Promise<unknown>,
+): Promise<void> {
+  const remaining = items.values()
+  await Promise.all(
+    times(callers, async () => {
+      for (const item of remaining) await step(item)
+    }),
+  )
+}
+
+async function repeat(count: number, step: () => Promise<unknown>): Promise<void> {
+  for (let done = 0; done < count; done++) await step()
+}
+
+function numberPair(key: string, number: number): Pair {
+  return [key, Buffer.from(String(number))]
+}
+
+/** etcd's `setMany`: one transaction without conditions. */
+export function putMany(etcd: Etcd3, group: readonly Pair[]): Promise<unknown> {
+  return etcd.kv.txn({
+    success: group.map(([key, value]) => ({ request_put: { key: Buffer.from(key), value } })),
+  })
+}
+
+async function setAndGet(store: Store, [key, value]: Pair): Promise<void> {
+  await store.set(key, value)
+  assert(value.equals((await store.get(key)) ?? Buffer.of()))
+}
+
+async function putAndGet(etcd: Etcd3, [key, value]: Pair): Promise<void> {
+  await etcd.put(key).value(value)
+  assert(value.equals((await etcd.get(key).buffer()) ?? Buffer.of()))
+}
+
+const items = (count: number): Pair[] => pairs('work/', count)
+
+const bulkLoad: Program = {
+  name: 'bulk-load',
+  sizes: [12_000, 12_000, 12_000],
+  after: items,
+  trivet: ({ leader }, size) =>
+    Promise.all(thousands(items(size)).map((group) => leader.store.setMany(group))),
+  etcd: ({ leader }, size) => Promise.all(thousands(items(size)).map((group) => putMany(leader.etcd, group))),
+}
+
+const folders = (count: number): string[] => times(count, (index) => `work/${index}/`)
+
+const smallDeletes: Program = {
+  name: 'small-deletes',
+  sizes: [256, 256, 64],
+  before: (size) => folders(size).flatMap((prefix) => pairs(prefix, 3)),
+  after: () => [],
+  trivet: ({ leader }, size) =>
+    each(folders(size), 16, async (prefix) => {
+      assert.equal((await leader.store.deleteRange({ prefix })).deleted, 3)
+    }),
+  etcd: ({ leader }, size) =>
+    each(folders(size), 16, async (prefix) => {
+      assert.equal((await leader.etcd.delete().prefix(prefix)).deleted, '3')
+    }),
+}
+
+const replacement = (size: number): Pair[] => pairs('work/new/', (size * 3) / 8)
+
+/** The size is the number of keys at first. */
+const replacePrefix: Program = {
+  name: 'replace-prefix',
+  sizes: [8000, 8000, 8000],
+  before: items,
+  after: replacement,
+  trivet: ({ leader }, size) =>
+    repeat(2, async () => {
+      await leader.store.deleteRange({ prefix: 'work/' })
+      await Promise.all(thousands(replacement(size)).map((group) => leader.store.setMany(group)))
+    }),
+  etcd: ({ leader }, size) =>
+    repeat(2, async () => {
+      await leader.etcd.delete().prefix('work/')
+      await Promise.all(thousands(replacement(size)).map((group) => putMany(leader.etcd, group)))
+    }),
+}
+
+const accounts = times(8, (index) => ({ from: `work/${index}/from`, to: `work/${index}/to` }))
+
+const transactions: Program = {
+  name: 'transactions',
+  sizes: [20, 15, 5],
+  after: (size) => accounts.flatMap(({ from, to }) => [numberPair(from, -size), numberPair(to, size)]),
+  trivet: ({ leader: { client, store } }, size) =>
+    each(accounts, accounts.length, ({ from, to }) =>
+      repeat(size, () =>
+        client.transact(async (tx) => {
+          const [source, target] = await Promise.all([tx.getText(store, from), tx.getText(store, to)])
+          tx.set(store, from, String(Number(source ?? 0) - 1))
+          tx.set(store, to, String(Number(target ?? 0) + 1))
+        }),
+      ),
+    ),
+  etcd: ({ leader }, size) =>
+    each(accounts, accounts.length, ({ from, to }) =>
+      repeat(size, () =>
+        leader.etcd.stm().transact(async (tx) => {
+          const [source, target] = await Promise.all([tx.get(from).number(), tx.get(to).number()])
+          await tx.put(from).value((source ?? 0) - 1)
+          await tx.put(to).value((target ?? 0) + 1)
+        }),
+      ),
+    ),
+}
+
+const contendedUpdate: Program = {
+  name: 'contended-update',
+  sizes: [25, 12, 3],
+  after: (size) => [numberPair('work/counter', 3 * size)],
+  trivet: ({ all }, size) =>
+    each(all, all.length, ({ store }) =>
+      repeat(size, () => store.update('work/counter', (entry) => String(Number(entry?.text() ?? 0) + 1))),
+    ),
+  etcd: ({ all }, size) =>
+    each(all, all.length, ({ etcd }) =>
+      repeat(size, () =>
+        etcd.stm({ retries: Number.POSITIVE_INFINITY }).transact(async (tx) => {
+          const count = await tx.get('work/counter').number()
+          await tx.put('work/counter').value((count ?? 0) + 1)
+        }),
+      ),
+    ),
+}
+
+/** Each holder writes the number of holders so far. Two holders at once would write the same number. */
+const lockHandover: Program = {
+  name: 'lock-handover',
+  sizes: [12, 6, 2],
+  after: (size) => [numberPair('work/holders', 3 * size)],
+  trivet: ({ all }, size) => {
+    let holders = 0
+    return each(all, all.length, ({ store }) =>
+      repeat(size, async () => {
+        const lock = await store.lock('work/lock')
+        const number = holders + 1
+        await store.set('work/holders', String(number))
+        holders = number
+        assert(await lock.release())
+      }),
+    )
+  },
+  etcd: ({ all }, size) => {
+    let holders = 0
+    return each(all, all.length, async ({ etcd, call }) => {
+      const { ID: lease } = await etcd.leaseClient.leaseGrant({ TTL: 3600 })
+      await repeat(size, async () => {
+        const { key } = await call('/v3/lock/lock', { name: btoa('work/lock'), lease })
+        const number = holders + 1
+        await etcd.put('work/holders').value(number)
+        holders = number
+        await call('/v3/lock/unlock', { key })
+      })
+    })
+  },
+}
+
+const listing: Program = {
+  name: 'listing',
+  sizes: [4, 4, 4],
+  after: () => [],
+  trivet: ({ leader }, size) =>
+    repeat(size, async () => {
+      const entries = await Array.fromAsync(leader.store.entries({ prefix: 'catalog/' }))
+      assert.equal(entries.length, catalog.length)
+    }),
+  etcd: ({ leader }, size) =>
+    repeat(size, async () => {
+      const { kvs } = await leader.etcd.getAll().prefix('catalog/').exec()
+      assert.equal(kvs.length, catalog.length)
+    }),
+}
+
+const mirror: Program = {
+  name: 'mirror',
+  sizes: [3, 3, 3],
+  after: () => [],
+  trivet: ({ follower }, size) =>
+    repeat(size, async () => {
+      await using copy = await follower.store.mirror({ prefix: 'catalog/' })
+      assert.equal(copy.size, catalog.length)
+    }),
+  etcd: ({ follower: { etcd } }, size) =>
+    repeat(size, async () => {
+      const { kvs, header } = await etcd.getAll().prefix('catalog/').exec()
+      const copy = new Map(kvs.map(({ key, value }) => [key.toString(), value]))
+      const next = String(Number(header.revision) + 1)
+      const watcher = await etcd.watch().prefix('catalog/').startRevision(next).create()
+      assert.equal(copy.size, catalog.length)
+      await watcher.cancel()
+    }),
+}
+
+const watch: Program = {
+  name: 'watch',
+  sizes: [60, 40, 10],
+  after: items,
+  trivet: async ({ leader, follower }, size) => {
+    const events = follower.store.watch({ prefix: 'work/', snapshot: true })[Symbol.asyncIterator]()
+    const next = async (type: string): Promise<void> => {
+      while ((await events.next()).value.type !== type);
+    }
+    // The first progress ends the snapshot.
+    await next('progress')
+    await each(items(size), 1, ([key, value]) => Promise.all([leader.store.set(key, value), next('set')]))
+    await events.return?.()
+  },
+  etcd: async ({ leader, follower }, size) => {
+    const { header } = await follower.etcd.getAll().prefix('work/').exec()
+    const next = String(Number(header.revision) + 1)
+    const watcher = await follower.etcd.watch().prefix('work/').startRevision(next).create()
+    const events = on(watcher, 'put')
+    await each(items(size), 1, ([key, value]) =>
+      Promise.all([leader.etcd.put(key).value(value), events.next()]),
+    )
+    await watcher.cancel()
+  },
+}
+
+const callerAtLeader: Program = {
+  name: 'caller-at-leader',
+  sizes: [100, 40, 6],
+  after: items,
+  trivet: ({ leader }, size) => each(items(size), 1, (pair) => setAndGet(leader.store, pair)),
+  etcd: ({ leader }, size) => each(items(size), 1, (pair) => putAndGet(leader.etcd, pair)),
+}
+
+const callerAtFollower: Program = {
+  name: 'caller-at-follower',
+  sizes: [80, 25, 4],
+  after: items,
+  trivet: ({ follower }, size) => each(items(size), 1, (pair) => setAndGet(follower.store, pair)),
+  etcd: ({ follower }, size) => each(items(size), 1, (pair) => putAndGet(follower.etcd, pair)),
+}
+
+const manyCallers: Program = {
+  name: 'many-callers',
+  sizes: [12, 10, 5],
+  after: (size) => items(64 * size),
+  trivet: ({ leader }, size) => each(items(64 * size), 64, (pair) => setAndGet(leader.store, pair)),
+  etcd: ({ leader }, size) => each(items(64 * size), 64, (pair) => putAndGet(leader.etcd, pair)),
+}
+
+const newClient: Program = {
+  name: 'new-client',
+  sizes: [30, 16, 5],
+  after: items,
+  trivet: ({ connect }, size) =>
+    each(items(size), 1, async (pair) => {
+      const { client, store } = connect()
+      await setAndGet(store, pair).finally(() => client.close())
+    }),
+  etcd: ({ connect }, size) =>
+    each(items(size), 1, async (pair) => {
+      const { etcd } = connect()
+      await putAndGet(etcd, pair).finally(() => etcd.close())
+    }),
+}
+
+const files = (count: number): Pair[] => pairs('work/', count, 2 ** 20)
+
+const largeValues: Program = {
+  name: 'large-values',
+  sizes: [8, 8, 8],
+  after: files,
+  trivet: ({ leader }, size) => each(files(size), 4, ([key, value]) => leader.store.set(key, value)),
+  etcd: ({ leader }, size) =>
+    each(files(size), 4, ([key, value]) => leader.etcd.put(key).value(value).exec()),
+}
+
+export const programs: readonly Program[] = [
+  bulkLoad,
+  smallDeletes,
+  replacePrefix,
+  transactions,
+  contendedUpdate,
+  lockHandover,
+  listing,
+  mirror,
+  watch,
+  callerAtLeader,
+  callerAtFollower,
+  manyCallers,
+  newClient,
+  largeValues,
+]

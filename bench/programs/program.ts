@@ -1,0 +1,119 @@
+// What an ordinary program is, and the steps of one run. The benchmark and the test of round trips share them.
+
+import assert from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
+import { crc32 } from 'node:zlib'
+import type { Etcd3 } from 'etcd3'
+import type { Client, Store } from '../../src/sdk/index.ts'
+
+export type Pair = readonly [key: string, value: Buffer]
+
+/** A client that talks to one node only. */
+export type TrivetClient = { readonly client: Client; readonly store: Store }
+
+export type EtcdClient = {
+  readonly etcd: Etcd3
+  /** Calls the node's HTTP gateway, for the lock service, which `etcd3` lacks. */
+  readonly call: (path: string, body: object) => Promise<Record<string, string>>
+}
+
+/** Clients that have written and read before. */
+export type Clients<C> = {
+  readonly leader: C
+  readonly follower: C
+  /** One at each of the three nodes. */
+  readonly all: readonly C[]
+  /** Creates a new client of the leader, which the program must close. */
+  readonly connect: () => C
+}
+
+/** A program writes only keys below `work/`. It may read those of `catalog`. */
+export type Program = {
+  readonly name: string
+  /** The `size` for a round trip of 0, 2 and 20 ms. A program that mostly waits repeats its step less often on a long link. */
+  readonly sizes: readonly [number, number, number]
+  /** The keys below `work/` before and after a run. */
+  readonly before?: (size: number) => readonly Pair[]
+  readonly after: (size: number) => readonly Pair[]
+  readonly trivet: (clients: Clients<TrivetClient>, size: number) => Promise<unknown>
+  readonly etcd: (clients: Clients<EtcdClient>, size: number) => Promise<unknown>
+}
+
+/** What a run needs of a store, whether it is Trivet's or etcd's. */
+export type Subject = {
+  write(pairs: readonly Pair[]): Promise<unknown>
+  read(prefix: string): Promise<readonly Pair[]>
+  remove(prefix: string): Promise<unknown>
+  execute(program: Program, size: number): Promise<unknown>
+}
+
+const noise = randomBytes(2 * 2 ** 20)
+
+/** Bytes that do not compress. The same `name` gives the same bytes, so that a program can check what it reads. */
+function bytesOf(name: string, length = 200): Buffer {
+  const start = crc32(name) % (noise.length - length)
+  return noise.subarray(start, start + length)
+}
+
+export function times<T>(count: number, make: (index: number) => T): T[] {
+  return Array.from({ length: count }, (_, index) => make(index))
+}
+
+/** So many keys in byte order, each with a value of its own. */
+export function pairs(prefix: string, count: number, valueBytes?: number): Pair[] {
+  return times(count, (index) => {
+    const key = prefix + String(index).padStart(5, '0')
+    return [key, bytesOf(key, valueBytes)]
+  })
+}
+
+/** Splits the pairs into the largest groups that one transaction takes. */
+export function thousands(all: readonly Pair[]): (readonly Pair[])[] {
+  return times(Math.ceil(all.length / 1000), (index) => all.slice(index * 1000, (index + 1) * 1000))
+}
+
+/** The keys that every store has. */
+export const catalog = pairs('catalog/', 5000)
+
+export function trivetSubject(clients: Clients<TrivetClient>): Subject {
+  const { store } = clients.leader
+  return {
+    write: (all) => Promise.all(thousands(all).map((group) => store.setMany(group))),
+    read: (prefix) =>
+      Array.fromAsync(store.entries({ prefix }), ({ key, value }): Pair => [key, Buffer.from(value)]),
+    remove: (prefix) => store.deleteRange({ prefix }),
+    execute: (program, size) => program.trivet(clients, size),
+  }
+}
+
+export type RunOptions = {
+  readonly size: number
+  /** Resolves when background work has ended. */
+  readonly settle: () => Promise<void>
+}
+
+/** Returns the milliseconds of the program alone. Rejects if the program fails, or leaves other keys or values than it should. */
+export async function runProgram(
+  program: Program,
+  subject: Subject,
+  { size, settle }: RunOptions,
+): Promise<number> {
+  await subject.write(program.before?.(size) ?? [])
+  await settle()
+  try {
+    const start = performance.now()
+    await subject.execute(program, size)
+    const milliseconds = performance.now() - start
+    assertSamePairs(await subject.read('work/'), program.after(size))
+    return milliseconds
+  } finally {
+    await subject.remove('work/')
+  }
+}
+
+function assertSamePairs(found: readonly Pair[], expected: readonly Pair[]): void {
+  const values = new Map(found)
+  for (const [key, value] of expected)
+    assert(values.get(key)?.equals(value), `${key} is missing or has a wrong value`)
+  assert.equal(found.length, expected.length, 'The program has left other keys')
+}

@@ -1,0 +1,136 @@
+// The systems of the benchmark: three nodes behind relays, with a client at each node.
+
+import { once } from 'node:events'
+import { setTimeout as delay } from 'node:timers/promises'
+import { Worker } from 'node:worker_threads'
+import { Etcd3 } from 'etcd3'
+import { Cluster } from '../systems/cluster.ts'
+import type { Engine, LayoutOptions, RelayPorts } from '../systems/engine.ts'
+import { post } from '../systems/etcd.ts'
+import { exchange, isDone } from '../systems/http.ts'
+import { putMany } from './all.ts'
+import {
+  type Clients,
+  catalog,
+  type EtcdClient,
+  type Pair,
+  type Subject,
+  type TrivetClient,
+  thousands,
+  trivetSubject,
+} from './program.ts'
+
+/** Delays the traffic between the nodes of all systems. */
+export class Relays implements AsyncDisposable {
+  readonly #roundTrip = new Int32Array(new SharedArrayBuffer(4))
+  readonly #worker = new Worker(new URL('./relay-worker.ts', import.meta.url), {
+    workerData: this.#roundTrip,
+  })
+
+  /** Call it for one relay at a time. */
+  readonly start = async (ports: RelayPorts): Promise<void> => {
+    this.#worker.postMessage(ports)
+    await once(this.#worker, 'message')
+  }
+
+  async setRoundTrip(milliseconds: number): Promise<void> {
+    Atomics.store(this.#roundTrip, 0, milliseconds)
+    // Trivet's nodes measure an idle link again after a second.
+    await delay(1100)
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.#worker.terminate()
+  }
+}
+
+export type System = {
+  readonly cluster: Cluster
+  /** Asks for the leader each time, because a program must find it in the same place in every system. */
+  subject(): Promise<Subject>
+}
+
+/** Starts the nodes and their clients, and writes the catalog. `stack` ends them. */
+export async function startSystem(
+  engine: Engine,
+  options: LayoutOptions,
+  stack: AsyncDisposableStack,
+): Promise<System> {
+  const cluster = stack.use(await Cluster.start(engine, 3, options))
+  const subject = await (engine.isTrivet ? trivetSubjects : etcdSubjects)(cluster, stack)
+  await (await subject()).write(catalog)
+  return { cluster, subject }
+}
+
+async function trivetSubjects(cluster: Cluster, stack: AsyncDisposableStack): Promise<System['subject']> {
+  const target = cluster.layout.client(cluster.urls)
+  if (target.type !== 'trivet') throw new Error(`${cluster.engine.name} has no SDK.`)
+  const sdk: typeof import('../../src/sdk/index.ts') = await import(target.sdk)
+  const connect = (url: string): TrivetClient => {
+    const client = sdk.connect({ endpoints: [url], token: target.token, discover: false })
+    return { client, store: client.store('default') }
+  }
+  const clients = cluster.urls.map(connect)
+  for (const { client } of clients) stack.use(client)
+  return async () => trivetSubject(await byRole(cluster, clients, connect))
+}
+
+async function etcdSubjects(cluster: Cluster, stack: AsyncDisposableStack): Promise<System['subject']> {
+  const connect = (url: string): EtcdClient => ({
+    etcd: new Etcd3({ hosts: url, grpcOptions: { 'grpc.max_receive_message_length': -1 } }),
+    call: async (path, body) => {
+      const reply = await exchange(url, post(path, body))
+      if (!isDone(reply)) throw new Error(`etcd answered ${reply.status} to ${path}: ${reply.body}`)
+      return JSON.parse(reply.body)
+    },
+  })
+  const clients = cluster.urls.map(connect)
+  for (const { etcd } of clients) stack.defer(() => etcd.close())
+  return async () => etcdSubject(await byRole(cluster, clients, connect))
+}
+
+function etcdSubject(clients: Clients<EtcdClient>): Subject {
+  const { etcd } = clients.leader
+  return {
+    write: (all) => Promise.all(thousands(all).map((group) => putMany(etcd, group))),
+    read: async (prefix) => {
+      const { kvs } = await etcd.getAll().prefix(prefix).exec()
+      return kvs.map(({ key, value }): Pair => [key.toString(), value])
+    },
+    remove: (prefix) => etcd.delete().prefix(prefix).exec(),
+    execute: (program, size) => program.etcd(clients, size),
+  }
+}
+
+/** `clients` are in the order of the cluster's nodes. */
+async function byRole<C>(
+  cluster: Cluster,
+  clients: readonly C[],
+  connect: (url: string) => C,
+): Promise<Clients<C>> {
+  const id = await cluster.leader()
+  const at = cluster.ids.indexOf(id)
+  const all = [...clients.slice(at), ...clients.slice(0, at)]
+  const [leader, follower] = all
+  if (leader === undefined || follower === undefined)
+    throw new Error('A cluster needs a leader and a follower.')
+  return { leader, follower, all, connect: () => connect(cluster.url(id)) }
+}
+
+const settling = { windowMs: 50, idleCores: 0.15, limitMs: 5000 }
+
+/** Waits until the nodes of all systems together are nearly idle. Returns false if they are still busy after 5 s. */
+export async function settle(systems: readonly System[]): Promise<boolean> {
+  const used = async (): Promise<number> => {
+    const each = await Promise.all(systems.map(({ cluster }) => cluster.threadSeconds()))
+    return each.reduce((sum, seconds) => sum + seconds, 0)
+  }
+  let before = await used()
+  for (let waited = 0; waited < settling.limitMs; waited += settling.windowMs) {
+    await delay(settling.windowMs)
+    const now = await used()
+    if ((now - before) * 1000 < settling.idleCores * settling.windowMs) return true
+    before = now
+  }
+  return false
+}

@@ -1,0 +1,101 @@
+// The Markdown tables of a run of the ordinary programs.
+
+import { spreadOf } from '../statistics.ts'
+
+export type Sample = {
+  readonly program: string
+  readonly size: number
+  readonly system: string
+  readonly roundTripMs: number
+  readonly round: number
+} & ({ readonly milliseconds: number } | { readonly error: string })
+
+/**
+ * One row for each program and round trip: the median of each system, and the time of the first system divided by that of each other.
+ * A ratio is taken within each round, because the speed of a machine changes between rounds.
+ */
+export function timeTable(samples: readonly Sample[], systems: readonly string[]): string {
+  const [first = '', ...others] = systems
+  const rows = rowsOf(samples, ({ program, roundTripMs }) => `${program} ${roundTripMs}`).map((row) => {
+    const [{ program, roundTripMs, size }] = row
+    const medians = systems.map((system) =>
+      cell(timesOf(row, system), (all) => spreadOf(all).median.toFixed(0)),
+    )
+    const ratios = others.map((other) => {
+      const theirs = timesOf(row, other)
+      return cell(
+        combine(timesOf(row, first), theirs, (ours, its) => ours / its),
+        (all) => withSpread(all, 2),
+      )
+    })
+    return [`\`${program}\``, `${roundTripMs} ms`, String(size), ...medians, ...ratios]
+  })
+  const header = ['program', 'round trip', 'size', ...systems.map((name) => `${name}, ms`)]
+  return markdown([...header, ...others.map((name) => `÷ ${name}`)], rows)
+}
+
+/** The round trips of each program: how much longer it takes on the long link than on the short one, in units of their difference. */
+export function countTable(
+  samples: readonly Sample[],
+  systems: readonly string[],
+  { shortMs, longMs }: { readonly shortMs: number; readonly longMs: number },
+): string {
+  const rows = rowsOf(samples, ({ program }) => program).map((row) => {
+    const [{ program, size }] = row
+    const short = row.filter(({ roundTripMs }) => roundTripMs === shortMs)
+    const long = row.filter(({ roundTripMs }) => roundTripMs === longMs)
+    const counts = systems.map((system) =>
+      combine(
+        timesOf(long, system),
+        timesOf(short, system),
+        (slow, fast) => (slow - fast) / (longMs - shortMs),
+      ),
+    )
+    return [
+      `\`${program}\``,
+      String(size),
+      ...counts.map((count) => cell(count, (all) => withSpread(all, 1))),
+    ]
+  })
+  return markdown(['program', 'size', ...systems], rows)
+}
+
+type Row = readonly [Sample, ...Sample[]]
+
+/** The rows of one program follow each other. */
+function rowsOf(samples: readonly Sample[], nameOf: (sample: Sample) => string): Row[] {
+  const byProgram = [...Map.groupBy(samples, ({ program }) => program).values()].flat()
+  return [...Map.groupBy(byProgram, nameOf).values()].filter((row): row is [Sample] => row.length > 0)
+}
+
+/** By round. A failed run is NaN. */
+function timesOf(row: readonly Sample[], system: string): number[] {
+  const own = row.filter((sample) => sample.system === system)
+  return own.map((sample) => ('error' in sample ? Number.NaN : sample.milliseconds))
+}
+
+function combine(
+  left: readonly number[],
+  right: readonly number[],
+  join: (a: number, b: number) => number,
+): number[] {
+  return left.map((value, round) => join(value, right[round] ?? Number.NaN))
+}
+
+function cell(values: readonly number[], format: (values: readonly number[]) => string): string {
+  return values.some(Number.isNaN) ? '**failed**' : format(values)
+}
+
+function withSpread(values: readonly number[], digits: number): string {
+  const { median, least, most } = spreadOf(values)
+  if (values.length === 1) return median.toFixed(digits)
+  return `${median.toFixed(digits)} (${least.toFixed(digits)}–${most.toFixed(digits)})`
+}
+
+function markdown(header: readonly string[], rows: readonly (readonly string[])[]): string {
+  const widths = header.map((title, at) => Math.max(title.length, ...rows.map((row) => row[at]?.length ?? 0)))
+  const rule = widths.map((width, at) => (at === 0 ? '-'.repeat(width) : `${'-'.repeat(width - 1)}:`))
+  const align = (text: string, at: number): string =>
+    at === 0 ? text.padEnd(widths[at] ?? 0) : text.padStart(widths[at] ?? 0)
+  return [header, rule, ...rows].map((row) => `| ${row.map(align).join(' | ')} |`).join('\n')
+}
