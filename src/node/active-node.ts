@@ -14,6 +14,7 @@ import { StateSupervisor } from './maintenance/state-supervisor.ts'
 import { DiskMonitor } from './members/disk-monitor.ts'
 import { goesOnAsLearner, OwnLog } from './members/own-log.ts'
 import type { MessageRouter } from './message-router.ts'
+import { logEvents } from './model/log-events.ts'
 import type { AuditLog } from './monitoring/audit-log.ts'
 import type { Evaluator } from './node-api.ts'
 import type { NodeState } from './node-state.ts'
@@ -107,7 +108,13 @@ export class ActiveNode {
     this.#every(proveMs, () => void replica.prove())
     const { term, identity } = replica.status
     logger.info(
-      { log: identity.id, start: identity.starts, term, lastApplied: replica.machine?.lastApplied },
+      {
+        event: logEvents.takingPart,
+        log: identity.id,
+        start: identity.starts,
+        term,
+        lastApplied: replica.machine?.lastApplied,
+      },
       'taking part',
     )
     this.#warnOfDifferences()
@@ -220,14 +227,14 @@ export class ActiveNode {
       if (!isNewMember) logger.warn(`${rebuilding.why} ${goesOnAsLearner}`)
     } else if (rebuilding !== undefined) {
       logger.warn(
-        rebuilding,
+        { event: logEvents.logLost, ...rebuilding },
         'the log was lost: this node goes on as a learner, and votes again once it has caught up',
       )
     }
     for (const { what, why } of storage.recentRepairs) {
       if (what === 'state') {
         logger.error(
-          { why },
+          { event: logEvents.stateCorrupt, why },
           'the state is corrupt and being replaced: this node votes and acknowledges meanwhile, and does not serve',
         )
       }
@@ -247,7 +254,10 @@ export class ActiveNode {
     try {
       await storage.rebuilt()
       router.sendStatus()
-      logger.info('the cluster has admitted the new log of this node as a learner')
+      logger.info(
+        { event: logEvents.logAdmitted },
+        'the cluster has admitted the new log of this node as a learner',
+      )
     } catch (error) {
       onFatal(error)
     }

@@ -3,6 +3,7 @@
 import type { MemberId } from '../raft/types.ts'
 import { composeFounding } from './config/settings.ts'
 import { type FoundingOptions, type FoundingRequest, found, handleFounding } from './members/founding.ts'
+import { logEvents } from './model/log-events.ts'
 import type { NodeParts } from './parts.ts'
 import type { PeerResponse } from './transport.ts'
 
@@ -87,7 +88,10 @@ export class Bootstrap {
     const { storage, introduce, logger } = this.#deps
     this.#joined = true
     await this.#durably(storage.join(membership))
-    logger.info({ cluster: membership.founding.clusterId }, 'joined the cluster as a learner')
+    logger.info(
+      { event: logEvents.joined, cluster: membership.founding.clusterId },
+      'joined the cluster as a learner',
+    )
     introduce()
   }
 

@@ -3,6 +3,7 @@
 import { TrivetError } from '../protocol/errors.ts'
 import type { ActiveNode } from './active-node.ts'
 import type { Bootstrap } from './bootstrap.ts'
+import { logEvents } from './model/log-events.ts'
 import type { NodeParts } from './parts.ts'
 import type { Replica } from './replica/replica.ts'
 
@@ -73,7 +74,7 @@ export class Readiness {
           continue
         }
         this.#caughtUp = true
-        logger.info('ready')
+        logger.info({ event: logEvents.ready }, 'ready')
         this.#endingCatchUp = this.#endCatchUp()
       } catch (error) {
         // There is no leader yet, or none that answers. `reasons` says so meanwhile.

@@ -2,6 +2,7 @@
 
 import { createHash } from 'node:crypto'
 import type { NodeAddress, NodeSettings } from '../../src/node/config/settings.ts'
+import { type LogEvent, logEvents } from '../../src/node/model/log-events.ts'
 import type { Node } from '../../src/node/node.ts'
 import type { CommandResult } from '../../src/node/node-api.ts'
 import type { Message } from '../../src/raft/types.ts'
@@ -45,14 +46,26 @@ const defects: ReadonlySet<string> = new Set([
 type Listener = (from: string, message: Message) => void
 
 /** Called with each message that a node writes to its log. */
-type Hearer = (machine: Machine, sentence: string) => void
+type Hearer = (machine: Machine, sentence: string, event: LogEvent | undefined) => void
 
-/** Log messages whose number is counted. */
-const happenings: ReadonlyMap<string, string> = new Map([
-  ['installed a snapshot', 'installs'],
-  ['the cluster has admitted the new log of this node as a learner', 'logs admitted'],
-  ['the state was opened again', 'states opened again'],
-  ['handing leadership over to a voter with a faster disk', 'handovers from a sick disk'],
+/** The events that are counted, and the names of their counts. */
+const happenings: ReadonlyMap<LogEvent | undefined, string> = new Map([
+  [logEvents.snapshotInstalled, 'installs'],
+  [logEvents.logAdmitted, 'logs admitted'],
+  [logEvents.stateReopened, 'states opened again'],
+  [logEvents.slowDiskHandover, 'handovers from a sick disk'],
+  [logEvents.logOlderCopy, 'older copies noticed'],
+  [logEvents.logOutOfDate, 'outdated logs noticed'],
+  [logEvents.logLost, 'lost logs noticed'],
+  [logEvents.stateCorrupt, 'corrupt states noticed'],
+  [logEvents.stateOutvoted, 'outvoted states noticed'],
+])
+
+/** The events by which a node reports corruption. */
+const corruptionEvents: ReadonlySet<LogEvent | undefined> = new Set([
+  logEvents.stateCorrupt,
+  logEvents.stateOutvoted,
+  logEvents.logLost,
 ])
 
 /** A copy of a machine's directory, with its time, the starts until then, and the index of the committed configuration. */
@@ -138,31 +151,26 @@ export class Cluster implements Served {
     const { network } = this
     // A marked log draws a new id at its start. An admission by boot number then ends the mark, while the cluster names the earlier id.
     const mayRenew = new Map<Machine, boolean>()
-    const onSentence = (machine: Machine, sentence: string) => {
-      if (
-        / is not that of a majority\.$/.test(sentence) &&
-        !hasWrongState(machine) &&
-        !this.harms.has(machine, 'state')
-      ) {
+    const onLog: Hearer = (machine, sentence, event) => {
+      if (event === logEvents.stateOutvoted && !hasWrongState(machine) && !this.harms.has(machine, 'state')) {
         this.observer.accuse('a wrong state outvotes no right one (rule 9)', `${machine.id}: ${sentence}`)
       }
-      if (sentence === 'joined the cluster as a learner') this.#lastConcerned = machine
-      if (sentence === 'installed a snapshot') world.after(0, () => this.harms.noteRepairs())
-      if (/ is corrupt( and |[:.])|^the log was lost/.test(sentence) && !machine.wasHarmed) {
+      if (event === logEvents.joined) this.#lastConcerned = machine
+      if (event === logEvents.snapshotInstalled) world.after(0, () => this.harms.noteRepairs())
+      if (corruptionEvents.has(event) && !machine.wasHarmed) {
         this.observer.accuse('damage is found only where there is some', `${machine.id}: ${sentence}`)
       }
-      if (sentence === 'taking part')
+      if (event === logEvents.takingPart)
         mayRenew.set(machine, plan.upgradeAfter !== undefined && machine.disk.hasFile('/data/rebuilding'))
       const isSound = () => !this.harms.has(machine) && mayRenew.get(machine) !== true
-      if (/^The data directory is (an older copy|out of date)/.test(sentence) && isSound()) {
+      if ((event === logEvents.logOlderCopy || event === logEvents.logOutOfDate) && isSound()) {
         this.observer.accuse('a sound log keeps its identity (rule 7)', `${machine.id}: ${sentence}`)
       }
       if (machine.hasRepaired && !machine.wasHarmed) {
         this.observer.accuse('a node repairs only what a fault has damaged', `${machine.id}: ${sentence}`)
       }
-      for (const hearer of this.#hearers) hearer(machine, sentence)
-      if (sentence.startsWith('The data directory is an older copy')) this.count('older copies noticed')
-      const happening = happenings.get(sentence)
+      for (const hearer of this.#hearers) hearer(machine, sentence, event)
+      const happening = happenings.get(event)
       if (happening !== undefined) this.count(happening)
     }
     this.#build = (id, more) =>
@@ -179,7 +187,7 @@ export class Cluster implements Served {
         sizes: plan.sizes,
         count: (what) => this.count(what),
         onViolation: (promise, facts) => this.observer.accuse(promise, facts),
-        onLog: onSentence,
+        onLog,
         onEnd,
       })
     this.machines = names.map((id) => this.#build(id))
@@ -238,11 +246,11 @@ export class Cluster implements Served {
     return () => this.#hearers.delete(hearer)
   }
 
-  /** Resolves after this many milliseconds, or soon after a node has said one of these things. */
-  async sleepUntil(ms: number, happening: RegExp): Promise<void> {
+  /** Resolves after this many milliseconds, or soon after a node has logged one of these events. */
+  async sleepUntil(ms: number, events: readonly LogEvent[]): Promise<void> {
     const { promise, resolve } = Promise.withResolvers<void>()
-    const forget = this.hear((_, sentence) => {
-      if (happening.test(sentence)) this.world.after(this.#chance.next() * 20, resolve)
+    const forget = this.hear((_machine, _sentence, event) => {
+      if (event !== undefined && events.includes(event)) this.world.after(this.#chance.next() * 20, resolve)
     })
     this.world.after(ms, resolve)
     await promise

@@ -1,5 +1,6 @@
 // Runs one seed: founds a cluster, lets clients use it while faults occur, heals it, and checks all invariants.
 
+import { logEvents } from '../../src/node/model/log-events.ts'
 import type { StateMachine } from '../../src/store/state-machine.ts'
 import { check } from '../../src/testing/linearizability/checker.ts'
 import { callsOf, History } from '../../src/testing/linearizability/history.ts'
@@ -58,9 +59,15 @@ const maxSteps = 5_000_000
 /** The name of the counter for histories whose search was given up. */
 export const unjudged = 'histories too hard to judge'
 
-/** What nodes say at the moments in which a fault does the most harm. */
-const turningPoints =
-  /^(changing the members|joined the cluster|installed a snapshot|ready$|registered the start|the cluster has admitted)/
+/** What nodes log at the moments in which a fault does the most harm. */
+const turningPoints = [
+  logEvents.membersChanging,
+  logEvents.joined,
+  logEvents.snapshotInstalled,
+  logEvents.ready,
+  logEvents.startRegistered,
+  logEvents.logAdmitted,
+]
 
 /** No run lasts longer, in milliseconds of its world. */
 const longestMs = 120_000

@@ -1,5 +1,6 @@
 // Scripted bursts of faults, in the order and at the moments in which they do the most harm.
 
+import { logEvents } from '../../src/node/model/log-events.ts'
 import { type Machine, peersOf } from '../../src/testing/simulator/machine.ts'
 import type { Random } from '../../src/testing/simulator/random.ts'
 import type { Cluster } from './cluster.ts'
@@ -195,8 +196,8 @@ export async function endInInstall(cluster: Cluster, chance: Random): Promise<st
   const absent = chance.pick(members)
   if (!cluster.stoppable.includes(absent)) return undefined
   const how = chance.pick<'process' | 'power'>(['process', 'power'])
-  const forget = cluster.hear((machine, sentence) => {
-    if (machine !== absent || sentence !== 'the snapshot is complete and synced') return
+  const forget = cluster.hear((machine, _sentence, event) => {
+    if (machine !== absent || event !== logEvents.snapshotReceived) return
     forget()
     machine.ambush(chance.below(24), () => {
       if (!cluster.isHealed && cluster.stoppable.includes(machine)) void cluster.crash(machine, how)

@@ -91,7 +91,7 @@ export async function createLog(directory: string, options: LogOptions): Promise
   return { logger, file }
 }
 
-const hidden: ReadonlySet<string> = new Set(['level', 'time', 'pid', 'node', 'msg', 'err'])
+const hidden: ReadonlySet<string> = new Set(['level', 'time', 'pid', 'node', 'event', 'msg', 'err'])
 
 /** A line of the log for people: time, level, message, and the other fields. */
 export function plainLine(line: string): string {

@@ -9,6 +9,7 @@ import type { StateLevel } from '../../store/engine/level.ts'
 import { type Cursor, peekNext } from '../../store/snapshots/chunk.ts'
 import { adoptFiles, filesFormat } from '../../store/snapshots/files.ts'
 import { StateLoader } from '../../store/snapshots/loader.ts'
+import { logEvents } from '../model/log-events.ts'
 import type { PeerRequest, PeerResponse } from '../transport.ts'
 import { chunkOf, reasonOf, transferFiles } from './file-transfer.ts'
 
@@ -163,7 +164,10 @@ export class SnapshotReceiver {
       level = await openLevel(directory)
       if (files !== undefined) await adoptFiles({ level, expected: header, clock })
       else if (!(await this.#getRows(transfer, level))) return false
-      log.info({ bytes: this.bytes }, 'the snapshot is complete and synced')
+      log.info(
+        { event: logEvents.snapshotReceived, bytes: this.bytes },
+        'the snapshot is complete and synced',
+      )
       isTaken = await offer({ index, term, configuration, directory, level })
       return isTaken
     } catch (error) {

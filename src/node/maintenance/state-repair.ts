@@ -7,6 +7,7 @@
 import { assert } from '../../raft/assert.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
 import type { NodeContext } from '../context.ts'
+import { logEvents } from '../model/log-events.ts'
 import type { Replica } from '../replica/replica.ts'
 import type { FoundState, SoundState } from '../storage/state-directories.ts'
 import type { Storage } from '../storage/storage.ts'
@@ -131,7 +132,7 @@ export class StateRepair {
       this.#cleared = { why, at: clock.monotonic() }
       logger.warn({ why }, 'suspected corruption was not confirmed')
     }
-    logger.info({ lastApplied }, 'the state was opened again')
+    logger.info({ event: logEvents.stateReopened, lastApplied }, 'the state was opened again')
     // Only every second time, because a compaction that finds no space makes the next batch fail, however small it is.
     this.#hasMadeRoom = type === 'disk' && !this.#hasMadeRoom
     if (this.#hasMadeRoom) await machine.makeRoom(this.#abort.signal)
@@ -167,7 +168,7 @@ export class StateRepair {
     const { storage, offer, onClosed, logger } = this.#options
     onClosed(`its state is being repaired: ${why}`)
     await storage.loseState(why, evidence)
-    logger.error({ why }, 'the state is corrupt and being replaced')
+    logger.error({ event: logEvents.stateCorrupt, why }, 'the state is corrupt and being replaced')
     const base = storage.stateless?.wal.base
     assert(base !== undefined, 'a state is lost from under a log')
     if (base.index > 0) return

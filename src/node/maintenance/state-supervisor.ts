@@ -13,6 +13,7 @@ import type { StateMachine } from '../../store/state-machine.ts'
 import type { NodeContext } from '../context.ts'
 import type { ClusterView } from '../members/cluster-view.ts'
 import type { Members } from '../members/members.ts'
+import { logEvents } from '../model/log-events.ts'
 import type { NodeMetrics } from '../node-api.ts'
 import type { Replica } from '../replica/replica.ts'
 import type { ReplicaEnvironment } from '../replica/replica-environment.ts'
@@ -218,7 +219,10 @@ export class StateSupervisor {
     this.#installed += 1
     this.#forget(this.#options.self)
     this.#dispute = undefined
-    this.#options.logger.info({ index: base.index, term: base.term }, 'installed a snapshot')
+    this.#options.logger.info(
+      { event: logEvents.snapshotInstalled, index: base.index, term: base.term },
+      'installed a snapshot',
+    )
     this.#open(machine)
     return machine
   }
@@ -321,7 +325,7 @@ export class StateSupervisor {
     const finding = decisive(checkpoints.compare(voters, this.#copies), batches.compare(voters, this.#copies))
     if (finding.type === 'outvoted') {
       const sentence = `The state on this disk is corrupt: its digest at entry ${finding.index} is not that of a majority.`
-      logger.error(sentence)
+      logger.error({ event: logEvents.stateOutvoted }, sentence)
       this.#repair.begin({ type: 'diverged', why: sentence })
     } else if (finding.type === 'torn') {
       const sentence =
@@ -385,7 +389,8 @@ export class StateSupervisor {
       this.#options.onFatal(error)
       return
     }
-    this.#options.logger.error({ err: error }, error.message)
+    const event = type === 'damaged' ? logEvents.stateCorrupt : undefined
+    this.#options.logger.error({ event, err: error }, error.message)
     this.#repair.begin({ type, why: error.message })
   }
 

@@ -6,6 +6,7 @@
 import { majority } from '../../raft/quorum.ts'
 import type { MemberId, PeerDisks } from '../../raft/types.ts'
 import type { NodeContext } from '../context.ts'
+import { logEvents } from '../model/log-events.ts'
 import { spaceThresholds } from '../monitoring/free-space.ts'
 import type { DiskPart, DiskWait } from '../replica/disk-meter.ts'
 import type { Replica } from '../replica/replica.ts'
@@ -177,7 +178,10 @@ export class DiskMonitor implements PeerDisks {
       .sort((a, b) => Number(this.isSick(a)) - Number(this.isSick(b)) || writeMs(a) - writeMs(b))
     if (successor === undefined || !replica.transferLeadership(successor)) return
     this.#retryAt = clock.monotonic() + retryMs
-    logger.warn({ to: name(successor) }, 'handing leadership over to a voter with a faster disk')
+    logger.warn(
+      { event: logEvents.slowDiskHandover, to: name(successor) },
+      'handing leadership over to a voter with a faster disk',
+    )
   }
 
   #maySucceed(peer: MemberId, { isStalled }: Symptom): boolean {

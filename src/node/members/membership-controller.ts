@@ -11,6 +11,7 @@ import type { ChangeResult, Configuration, Member, MemberId } from '../../raft/t
 import { supports } from '../../store/model/features.ts'
 import type { NodeContext } from '../context.ts'
 import { isReachedFrom } from '../model/addresses.ts'
+import { logEvents } from '../model/log-events.ts'
 import {
   type ChangeAttempt,
   type ChangeResponse,
@@ -125,7 +126,10 @@ export class MembershipController {
     if (!this.#isRegistering) return
     const changed = replica.changeConfiguration({ members })
     if (changed.type === 'appended')
-      note(`registered the start of ${started.join(', ')}`, { index: changed.index })
+      note(`registered the start of ${started.join(', ')}`, {
+        event: logEvents.startRegistered,
+        index: changed.index,
+      })
   }
 
   /** Answers all waiting requests. */
@@ -167,7 +171,10 @@ export class MembershipController {
       if (composed.type !== 'changed') return this.#settled(requested, composed, options)
       const changed = this.#deps.replica.changeConfiguration(composed.configuration)
       if (changed.type === 'appended') {
-        this.#deps.note(`changing the members: ${describe(requested)}`, { index: changed.index })
+        this.#deps.note(`changing the members: ${describe(requested)}`, {
+          event: logEvents.membersChanging,
+          index: changed.index,
+        })
         return this.#committed(changed, options.deadline)
       }
       if (changed.reason === 'not-leader') return notLeading
@@ -279,7 +286,10 @@ export class MembershipController {
       }
       const changed = this.#deps.replica.changeConfiguration(composed.configuration)
       if (changed.type === 'refused') return
-      this.#deps.note(`changing the members: ${verb} ${id}`, { index: changed.index })
+      this.#deps.note(`changing the members: ${verb} ${id}`, {
+        event: logEvents.membersChanging,
+        index: changed.index,
+      })
       return
     }
   }

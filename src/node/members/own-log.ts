@@ -4,6 +4,7 @@ import type { Log } from '../../raft/log.ts'
 import { isNamed, wentBack } from '../../raft/log-identity.ts'
 import type { LogIdentity, Member, RaftStatus } from '../../raft/types.ts'
 import type { NodeContext } from '../context.ts'
+import { type LogEvent, logEvents } from '../model/log-events.ts'
 import type { KnownMembers } from './peer-configurations.ts'
 
 export type OwnLogOptions = Pick<NodeContext, 'self' | 'logger' | 'onFatal'> & {
@@ -20,6 +21,19 @@ const maxRenewals = 3
 
 export const goesOnAsLearner = 'This node goes on as a learner, and votes again once it has caught up.'
 
+/** Why the log needs a new identity. */
+type Evidence = { readonly event: LogEvent; readonly why: string }
+
+const olderCopy: Evidence = {
+  event: logEvents.logOlderCopy,
+  why: 'The data directory is an older copy: the cluster knows a later start of this node.',
+}
+
+const outOfDate: Evidence = {
+  event: logEvents.logOutOfDate,
+  why: 'The data directory is out of date: the cluster knows another log of this node.',
+}
+
 export class OwnLog {
   readonly #options: OwnLogOptions
   #renewals = 0
@@ -31,8 +45,9 @@ export class OwnLog {
 
   /** Call this with the newest committed configuration that is known here, from the log or from a peer. */
   check(committed: KnownMembers): void {
-    const why = this.#isRenewing ? undefined : this.#evidence(committed)
-    if (why === undefined) return
+    const evidence = this.#isRenewing ? undefined : this.#evidence(committed)
+    if (evidence === undefined) return
+    const { event, why } = evidence
     const { renew, onFatal, logger } = this.#options
     if (++this.#renewals > maxRenewals) {
       onFatal(
@@ -40,22 +55,21 @@ export class OwnLog {
       )
       return
     }
-    logger.warn(`${why} ${goesOnAsLearner}`)
+    logger.warn({ event }, `${why} ${goesOnAsLearner}`)
     this.#isRenewing = true
     renew(why).then(() => {
       this.#isRenewing = false
     }, onFatal)
   }
 
-  #evidence({ index, members }: KnownMembers): string | undefined {
+  #evidence({ index, members }: KnownMembers): Evidence | undefined {
     const { identity, rebuilding } = this.#options.replica.status
     const own = this.#own(members)
     if (own?.log === undefined) return undefined
-    if (wentBack(own, identity))
-      return 'The data directory is an older copy: the cluster knows a later start of this node.'
+    if (wentBack(own, identity)) return olderCopy
     if (rebuilding !== undefined || isNamed(own, identity) || this.#isNamedAfter(index, identity))
       return undefined
-    return 'The data directory is out of date: the cluster knows another log of this node.'
+    return outOfDate
   }
 
   /** After a start, the configuration that has admitted this log may not be known to be committed. */

@@ -2,6 +2,7 @@
 
 import type { Clock } from '../../runtime/clock.ts'
 import type { Disk } from '../../store/disk/disk.ts'
+import type { LogEvent } from '../model/log-events.ts'
 
 export type DataPath = {
   readonly disk: Disk
@@ -12,5 +13,5 @@ export type DataPath = {
 export type DataDirectory = DataPath & {
   readonly clock: Clock
   /** Called with an error that the node survives. */
-  readonly onNotice: (error: Error) => void
+  readonly onNotice: (error: Error, event?: LogEvent) => void
 }

@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import type { StateLevel } from '../../store/engine/level.ts'
 import { copyState, surveyState } from '../../store/snapshots/salvage.ts'
 import type { LogBase } from '../../store/wal/wal.ts'
+import { logEvents } from '../model/log-events.ts'
 import type { DataDirectory } from './data-directory.ts'
 import type { FoundState, SoundState, StateDirectories } from './state-directories.ts'
 
@@ -41,6 +42,7 @@ export async function recheckState(target: RecheckTarget, options: RecheckOption
     if (copy === undefined) return found
     onNotice(
       new Error(`${found.why} No key is affected, so the rows were copied to ${copy.name}. Check the disk.`),
+      logEvents.stateCorrupt,
     )
     return copy
   } catch (cause) {

@@ -3,6 +3,7 @@
 import { pino } from 'pino'
 import type { NodeSettings } from '../../node/config/settings.ts'
 import type { NodeDependencies } from '../../node/dependencies.ts'
+import type { LogEvent } from '../../node/model/log-events.ts'
 import { Node } from '../../node/node.ts'
 import type { QueueBounds } from '../../node/replica/replica-environment.ts'
 import type { PeerMessage } from '../../node/transport.ts'
@@ -43,8 +44,8 @@ export type MachineOptions = {
   /** With `false`, syncs of the log and the state succeed without making anything durable. */
   readonly syncs?: boolean
   readonly settings: Omit<NodeSettings, 'id'>
-  /** Called with each log message of the node. */
-  readonly onLog: (machine: Machine, message: string) => void
+  /** Called with each log message of the node, and its `event` if it has one. */
+  readonly onLog: (machine: Machine, message: string, event: LogEvent | undefined) => void
   readonly onViolation: (promise: string, facts: string) => void
   readonly count: (what: string) => void
   /** See `NodeDependencies`. */
@@ -96,10 +97,7 @@ export const narrowBounds = {
 
 const checked = 'every row of the state is what was written'
 
-function messageOf(line: string): string {
-  const { msg } = JSON.parse(line) as { readonly msg?: string }
-  return msg ?? ''
-}
+type LogLine = { readonly msg?: string; readonly event?: LogEvent }
 
 function withoutDisk(message: PeerMessage): PeerMessage {
   if (message.type !== 'status') return message
@@ -299,10 +297,11 @@ export class Machine {
         { level: 'info', base: null, timestamp: false },
         {
           write: (line) => {
-            world.transcript.write(`${id} says ${line.trimEnd()}`)
-            const message = messageOf(line)
+            // Without the event, which only repeats the message. So naming an event changes no transcript.
+            world.transcript.write(`${id} says ${line.replace(/"event":"[^"]*",/, '').trimEnd()}`)
+            const { msg: message = '', event }: LogLine = JSON.parse(line)
             if (message === checked) this.isChecked = true
-            this.#options.onLog(this, message)
+            this.#options.onLog(this, message, event)
           },
         },
       ),

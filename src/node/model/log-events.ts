@@ -1,0 +1,33 @@
+// The values of the field `event` in a node's log. Programs recognize a line by this field, because its text may be reworded.
+
+export const logEvents = {
+  /** The node has opened its log, and begins to take part in Raft. */
+  takingPart: 'taking-part',
+  ready: 'ready',
+  /** An empty node has joined an existing cluster as a learner. */
+  joined: 'joined',
+  /** The leader has proposed a change of the members. */
+  membersChanging: 'members-changing',
+  /** The leader has proposed a configuration with the latest start of a member. */
+  startRegistered: 'start-registered',
+  slowDiskHandover: 'slow-disk-handover',
+
+  /** The log was corrupt or missing, and the node has begun a new log. */
+  logLost: 'log-lost',
+  /** The cluster knows a later start of this log. */
+  logOlderCopy: 'log-older-copy',
+  /** The cluster knows another log of this node. */
+  logOutOfDate: 'log-out-of-date',
+  /** The cluster has admitted the new log of this node. */
+  logAdmitted: 'log-admitted',
+
+  stateCorrupt: 'state-corrupt',
+  /** The digest of the state differs from the majority's. */
+  stateOutvoted: 'state-outvoted',
+  stateReopened: 'state-reopened',
+  /** A received snapshot is complete and synced, but not yet installed. */
+  snapshotReceived: 'snapshot-received',
+  snapshotInstalled: 'snapshot-installed',
+} as const
+
+export type LogEvent = (typeof logEvents)[keyof typeof logEvents]
