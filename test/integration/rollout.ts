@@ -24,6 +24,8 @@ type RolloutOptions = {
   readonly flags?: (id: string) => readonly string[]
   /** The released version finds the log of this node corrupt. The node is killed during its repair, and upgraded. */
   readonly repaired?: string | undefined
+  /** The released version has command version 9 already, so the cluster does not switch. */
+  readonly hasVersion9?: boolean
   /** Chooses the moment at which a node is stopped. Default: at once. */
   readonly stopWhen?: ((id: string, stop: () => Promise<void>) => Promise<void>) | undefined
 }
@@ -50,13 +52,13 @@ export class Rollout {
       await cluster.kill(leader)
       this.start(leader)
       await cluster.ready([leader], seconds)
-      report(`${leader} was killed as the leader before the switch`)
+      report(`${leader} was killed as the leader before the last upgrade`)
     }
     await (id === this.#options.repaired ? this.#killDuringRepair(id) : this.#stop(id))
     await whileDown()
     cluster.install(id)
     this.start(id)
-    if (isLast) await this.#killAtSwitch()
+    if (isLast && this.#options.hasVersion9 !== true) await this.#killAtSwitch()
     await cluster.ready(cluster.ids, seconds)
     const allVote = async () => (await cluster.cluster(id)).members.every(({ voter }) => voter)
     await eventually('all members to vote', allVote, seconds, 100)

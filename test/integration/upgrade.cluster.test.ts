@@ -28,11 +28,27 @@ const releases = [
 
 /**
  * The repair of n1 ends among older members. That of n3 lasts until the switch. 0.2.0 can end with status 13 if it stops while it removes
- * a range, so it is stopped between two range deletes.
+ * a range, so it is stopped between two range deletes. A cluster of 0.4.0 has command version 9 from its start.
  */
 const withHistory = [
-  { commit: 'fb09df3ecd9f5e0a94bdd0ca5f2e13e8ec3db0df', repaired: 'n1', stopsDuringRanges: false },
-  { commit: '4f6db1e7263c32c3885d6bc224f111497abcaef3', repaired: 'n3', stopsDuringRanges: true },
+  {
+    commit: 'fb09df3ecd9f5e0a94bdd0ca5f2e13e8ec3db0df',
+    repaired: 'n1',
+    stopsDuringRanges: false,
+    hasVersion9: false,
+  },
+  {
+    commit: '4f6db1e7263c32c3885d6bc224f111497abcaef3',
+    repaired: 'n3',
+    stopsDuringRanges: true,
+    hasVersion9: false,
+  },
+  {
+    commit: 'c5e7614211fe64df4c6e33d1c641917bcc5b5803',
+    repaired: 'n1',
+    stopsDuringRanges: true,
+    hasVersion9: true,
+  },
 ]
 
 /** The sources and the bundle of each release, by its commit. */
@@ -328,6 +344,19 @@ async function expectTokenUpdatesRefused(cluster: ProcessCluster, id: string): P
   }
 }
 
+/** Updates a token, and leaves a tombstone with a newer key in its range. */
+async function useVersion9(writer: Client, readers: readonly Client[]): Promise<void> {
+  await writer.updateToken('shop', { ttl: '30d' })
+  const store = writer.store('default')
+  const prefix = 'wide/'
+  const rows = Array.from({ length: 2001 }, (_, at) => [`${prefix}${at}`, ''] as const)
+  await store.setMany(rows, { atomic: false })
+  expect(await store.deleteRange({ prefix })).toMatchObject({ deleted: rows.length })
+  await store.set(`${prefix}999`, 'newer')
+  for (const reader of readers)
+    expect(await reader.store('default').count({ prefix })).toMatchObject({ count: 1 })
+}
+
 it.each(releases)(
   'is upgraded node by node, loses no acknowledged write, counts exactly and ends with equal replicas, from $commit',
   async ({ commit, hasThreads, hasRedis }) => {
@@ -414,12 +443,13 @@ it.each(releases)(
 
 it.each(withHistory)(
   'is upgraded with history, leases and quotas in use, and has equal digests after every step, from $commit',
-  async ({ commit, repaired, stopsDuringRanges }) => {
+  async ({ commit, repaired, stopsDuringRanges, hasVersion9 }) => {
     const { main } = programOf(commit)
     await using cluster = await createProcessCluster({ settings })
     const usage = new Usage(cluster)
     const rollout = new Rollout(cluster, {
       repaired,
+      hasVersion9,
       stopWhen: stopsDuringRanges ? undefined : usage.betweenRanges,
     })
     for (const id of cluster.ids) {
@@ -452,7 +482,9 @@ it.each(withHistory)(
       // First an upgraded node leads two old ones. Then the last old node leads, and keeps leading after its upgrade.
       await admin.transferLeadership(at === 0 ? 'n1' : 'n3')
       await rotate()
-      if (at < 2) await expectTokenUpdatesRefused(cluster, id)
+      // Through a follower, which has the other version than the leader until the last step.
+      if (hasVersion9) await useVersion9(clients[at === 0 ? 2 : 0] as Client, clients)
+      else if (at < 2) await expectTokenUpdatesRefused(cluster, id)
       const before = usage.pastRounds
       await eventually(
         'the past to be used',

@@ -20,7 +20,7 @@ import { startCluster } from '../../src/testing/index.ts'
 import { ask } from '../api/client.ts'
 import { all } from '../store/history/agreement.ts'
 import { changesOf, type Kept, keep, lastValueOf, type Reads, type Told } from './answers.ts'
-import { endsWithInterimBatch, unpackDirectory } from './packed-directory.ts'
+import { metaOf, unpackDirectory } from './packed-directory.ts'
 
 const fixtures = join(import.meta.dirname, 'fixtures')
 const often = { pauseMs: 10 }
@@ -173,7 +173,7 @@ it.each(released)('opens the data of %s with everything in it (rule 21)', async 
   await expectSecretsJoined(opened, client)
 })
 
-/** The token `overlapping` has a replaced secret in a row of its own. */
+/** The token `overlapping` has two valid secrets. Before 0.4.0 the replaced secret has a row of its own. */
 async function expectSecretsJoined({ url, told }: Opened<Told>, admin: Client): Promise<void> {
   const secrets = told.reads.flatMap(({ question: { path, token }, answer }) =>
     path === '/v1/me' && JSON.stringify(answer).includes('overlapping') ? [token] : [],
@@ -195,13 +195,33 @@ it.each(released)('rebuilds the same state from the log of %s alone (rule 21)', 
 
 it('finishes the range delete during which 4f6db1e7 was killed (rule 22)', async () => {
   const opened = await open<Reads>('4f6db1e7-removing', async (data) => {
-    expect(await endsWithInterimBatch(join(data, 'state-0'))).toBe(true)
+    expect((await metaOf(join(data, 'state-0')))?.unfinished).toBeDefined()
   })
   await expectAnswers(opened.url, opened.told.reads)
   expectNoTrouble(opened)
 })
 
-it.each(['7472c3c', 'ea19eac', 'fb09df3-history', '4f6db1e7-history'])(
+it.each([
+  { from: 'its state', keepsState: true },
+  { from: 'its log alone', keepsState: false },
+])(
+  'collects the tombstone that c5e76142 had half collected at its kill, from $from (rule 22)',
+  async ({ keepsState }) => {
+    const opened = await open<Reads>('c5e76142-removing', async (data) => {
+      const state = join(data, 'state-0')
+      expect((await metaOf(state))?.collectedTo).toBeDefined()
+      if (!keepsState) await rm(state, { recursive: true })
+    })
+    // Without the status of the store, because the size of its history grows while the rows are collected.
+    const ofKeys = opened.told.reads.filter(({ question }) => question.path !== '/v1/stores/wide')
+    await expectAnswers(opened.url, ofKeys)
+    await eventually(() => expect(opened.node.inside?.machine?.upkeep.tombstones).toBe(0), often)
+    await expectAnswers(opened.url, opened.told.reads)
+    expectNoTrouble(opened)
+  },
+)
+
+it.each(['7472c3c', 'ea19eac', 'fb09df3-history', '4f6db1e7-history', 'c5e76142-history'])(
   'restores the tokens of the backup %s, and names them',
   async (name) => {
     await using cluster = await startCluster({ nodes: 1 })
@@ -216,7 +236,7 @@ it.each(['7472c3c', 'ea19eac', 'fb09df3-history', '4f6db1e7-history'])(
   },
 )
 
-it.each(['fb09df3', '4f6db1e7'])(
+it.each(['fb09df3', '4f6db1e7', 'c5e76142'])(
   'restores a backup of %s with the history and the quotas of its stores',
   async (release) => {
     await using cluster = await startCluster({ nodes: 1 })

@@ -6,7 +6,7 @@ import { dirname, join } from 'node:path'
 import { brotliCompressSync, brotliDecompressSync } from 'node:zlib'
 import { pack, unpack } from 'msgpackr'
 import { openLevel } from '../../src/store/apply/open.ts'
-import { decodeMeta, metaKey } from '../../src/store/rows/rows.ts'
+import { decodeMeta, type Meta, metaKey } from '../../src/store/rows/rows.ts'
 
 type Files = Readonly<Record<string, Uint8Array>>
 
@@ -32,15 +32,15 @@ export async function unpackDirectory(packed: Uint8Array, directory: string): Pr
   }
 }
 
-/** Whether the last batch of the state is an interim batch. It opens a copy, because LevelDB changes the files that it opens. */
-export async function endsWithInterimBatch(state: string): Promise<boolean> {
-  const copy = await mkdtemp(join(tmpdir(), 'trivet-interim-'))
+/** The metadata row of the state in this directory. It opens a copy, because LevelDB changes the files that it opens. */
+export async function metaOf(state: string): Promise<Meta | undefined> {
+  const copy = await mkdtemp(join(tmpdir(), 'trivet-meta-'))
   try {
     await cp(state, copy, { recursive: true })
     const level = await openLevel(copy)
     const meta = level.getSync(metaKey)
     await level.close()
-    return meta !== undefined && decodeMeta(meta).unfinished !== undefined
+    return meta && decodeMeta(meta)
   } finally {
     await rm(copy, { recursive: true })
   }

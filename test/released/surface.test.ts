@@ -5,8 +5,8 @@ import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { surfaceOf } from './surface.ts'
 
-it('keeps the routes, fields, commands, flags, metrics and exports of 4f6db1e7', async () => {
-  const released = await readFile(join(import.meta.dirname, 'fixtures/4f6db1e7-surface.txt'), 'utf8')
+it('keeps the routes, fields, commands, flags, metrics and exports of c5e76142', async () => {
+  const released = await readFile(join(import.meta.dirname, 'fixtures/c5e76142-surface.txt'), 'utf8')
   const today = new Set(await surfaceOf(join(import.meta.dirname, '../..')))
   expect(
     released

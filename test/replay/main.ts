@@ -1,5 +1,6 @@
 // `npm run replay`: the replay test over many seeds. With `--release COMMIT` the other member is that released version.
 
+import { existsSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { parseArgs } from 'node:util'
@@ -14,7 +15,10 @@ const enoughSeeds = 1000
 async function load(main: string): Promise<Release> {
   const fromStore = (path: string) => import(pathToFileURL(resolve(main, '../../store', path)).href)
   const { StateMachine: Machine } = await fromStore('state-machine.ts')
-  // A released state machine has the members of these parts itself.
+  // From c5e76142 on a state machine has today's parts.
+  if (existsSync(resolve(main, '../../store/upkeep.ts')))
+    return { Machine, version: (await fromStore('model/features.ts')).commandVersion }
+  // An earlier state machine has the members of these parts itself.
   const itself = {
     get(this: unknown) {
       return this
