@@ -22,11 +22,20 @@ const rareCases = [
   'harms after a repair',
 ]
 
+/** Checks of `cluster.ts` rest on the events behind these counts. Each must happen, or a log line may have lost its event. */
+const noticed = [
+  'corrupt states noticed',
+  'lost logs noticed',
+  'older copies noticed',
+  'outdated logs noticed',
+]
+
 function uncovered({ counts }: Totals): readonly string[] {
   const times = (what: string) => counts.get(what) ?? 0
   const limits = [...counts.keys()].filter((what) => what.startsWith('at a limit'))
   return [
     ...rareCases.filter((what) => times(what) <= 10),
+    ...noticed.filter((what) => times(what) === 0),
     ...(times('value files removed') > 500 ? [] : ['value files removed']),
     ...(limits.length > 15 ? [] : ['limits']),
   ]
