@@ -7,11 +7,13 @@ import type { FullState, Row } from '../../test/worst-case/full-state.ts'
 import { residentMegabytesIn } from '../systems/proc.ts'
 import type { Waits } from './bystander-worker.ts'
 
-/** `wait` is that of a write. `megabytes` is 1 GiB. */
-const targets = { block: 50, wait: 1000, read: 1000, listing: 1000, megabytes: 2 ** 30 / 1e6 }
-const names = Object.keys(targets) as (keyof typeof targets)[]
+const names = ['block', 'wait', 'read', 'listing', 'megabytes'] as const
 
-export type Figures = typeof targets & { readonly seconds: number }
+/** `wait` is that of a write. Times are in milliseconds. */
+export type Figures = Record<(typeof names)[number], number> & { readonly seconds: number }
+
+/** The waits have no target, because a bystander waits for the whole of one command. `megabytes` is 1 GiB. */
+const targets: Partial<Figures> = { block: 50, megabytes: 2 ** 30 / 1e6 }
 
 export const heading = lineOf('', [
   'block, ms CPU',
@@ -28,7 +30,8 @@ export function lineOf(name: string, cells: readonly string[]): string {
 
 export function marked(figures: Figures): string[] {
   const cells = names.map(
-    (name) => `${figures[name] > targets[name] ? 'MISS ' : ''}${figures[name].toFixed(0)}`,
+    (name) =>
+      `${figures[name] > (targets[name] ?? Number.POSITIVE_INFINITY) ? 'MISS ' : ''}${figures[name].toFixed(0)}`,
   )
   return [...cells, figures.seconds.toFixed(1)]
 }
