@@ -53,3 +53,18 @@ it('refuses the sets of a batch while disks are full, and applies its deletes in
     ])
   })
 })
+
+it("refuses a session's delete behind its refused set, because the client will send the set again", async () => {
+  await simulate({ nodes: 1 }, async (cluster) => {
+    const store = cluster.client().store('default')
+    await store.setMany([
+      ['k', 'v'],
+      ['other', 'v'],
+    ])
+    await cluster.fillDisk('n1')
+    const writes = Promise.allSettled([store.set('k', 'again'), store.delete('k')])
+    expect(await store.delete('other')).toMatchObject({ deleted: true })
+    expect(await store.exists('k')).toBe(true)
+    await writes
+  })
+})

@@ -1,15 +1,22 @@
 // Keeps commands that were taken together in order on each key (`safety.md`, rule 16).
 //
-// A leader that appends them to its own log at once need not wait between them, because a log only ever loses its end. In every other case
-// a command could overtake one that is lost or refused. So it is sent only when the earlier commands on its key are answered.
+// A leader that appends them to its own log at once need not wait between them, because a log only ever loses its end. The same holds for
+// one forwarded message, if the leader must take or refuse all commands of the key alike. In every other case a command could overtake one
+// that is lost or refused. So it is sent only when the earlier commands on its key are answered.
+//
+// The client of a session sends a refused write again. So the later writes of that key are refused too, or the retry would overwrite them.
 
+import type { TrivetError } from '../../protocol/errors.ts'
 import { asBuffer } from '../../runtime/bytes.ts'
-import { decodeCommand, isKeyCommand } from '../../store/commands/commands.ts'
-import type { NumberedCommand } from '../../store/model/types.ts'
+import { commandVersionOf, decodeCommand, isGrowing, isKeyCommand } from '../../store/commands/commands.ts'
+import type { KeyCommand, NumberedCommand } from '../../store/model/types.ts'
 
-/** Consecutive commands on one key whose order cannot be observed: one command, or increments without conditions. */
+/** Consecutive commands on one key whose order does not change its value: one command, or increments without conditions. */
 type Run = {
   readonly commutes: boolean
+  readonly isInSession: boolean
+  /** What decides whether a leader refuses a command. Undefined if that differs among the commands of the key up to here. */
+  kind: string | undefined
   /** The numbers of those that are not answered. */
   readonly open: Set<number>
   previous: Run | undefined
@@ -30,9 +37,15 @@ export class KeyOrder {
   /** Whether the command may be part of this attempt. `isLocal`: the attempt goes into this node's own log. */
   maySend(number: number, attempt: number, isLocal: boolean): boolean {
     this.#firstAttempt ??= attempt
-    if (isLocal && attempt === this.#firstAttempt) return true
-    this.#runs ??= runsOf(this.#unanswered())
-    return this.#runs.get(number)?.previous === undefined
+    const isFirst = attempt === this.#firstAttempt
+    if (isLocal && isFirst) return true
+    const run = this.#runOf(number)
+    return run?.previous === undefined || (isFirst && run.kind !== undefined)
+  }
+
+  /** The later commands on the key of this unanswered command, if they belong to a session. */
+  *laterInSession(number: number): Generator<number> {
+    for (let run = this.#runOf(number)?.next; run?.isInSession === true; run = run.next) yield* run.open
   }
 
   /** Returns the numbers of the commands that waited for this one and may be sent now. */
@@ -46,24 +59,57 @@ export class KeyOrder {
     previous.next = next
     return undefined
   }
+
+  #runOf(number: number): Run | undefined {
+    this.#runs ??= runsOf(this.#unanswered())
+    return this.#runs.get(number)
+  }
+}
+
+/** The keys on which a write of a session was refused for now, among commands that are checked one after the other. */
+export class RefusedKeys {
+  readonly #errors = new Map<string, TrivetError>()
+
+  /** Returns the error of an earlier write of the command's key, and otherwise `own`: the command's own error, if it has one. */
+  errorOf(bytes: Uint8Array, own: TrivetError | undefined): TrivetError | undefined {
+    if (own === undefined && this.#errors.size === 0) return undefined
+    const command = keyCommandOf(bytes)
+    if (command?.requestId?.type !== 'session') return own
+    const name = nameOf(command)
+    const error = this.#errors.get(name) ?? own
+    if (error !== undefined) this.#errors.set(name, error)
+    return error
+  }
 }
 
 function runsOf(commands: Iterable<NumberedCommand>): Map<number, Run> {
   const runs = new Map<number, Run>()
   const latest = new Map<string, Run>()
   for (const { number, bytes } of commands) {
-    const command = isKeyCommand(bytes) ? decodeCommand(bytes) : undefined
-    if (command === undefined || !('key' in command)) continue
-    const name = `${command.store}/${asBuffer(command.key).toString('latin1')}`
+    const command = keyCommandOf(bytes)
+    if (command === undefined) continue
+    const name = nameOf(command)
     const commutes = command.type === 'increment' && command.conditions.length === 0
+    const kind = `${command.type} ${commandVersionOf(bytes)} ${isGrowing(command)}`
     let run = latest.get(name)
+    const isAlike = run === undefined || run.kind === kind
     if (run === undefined || !run.commutes || !commutes) {
-      run = { commutes, open: new Set(), previous: run, next: undefined }
+      const isInSession = command.requestId?.type === 'session'
+      run = { commutes, isInSession, kind, open: new Set(), previous: run, next: undefined }
       if (run.previous !== undefined) run.previous.next = run
       latest.set(name, run)
     }
+    if (!isAlike) run.kind = undefined
     run.open.add(number)
     runs.set(number, run)
   }
   return runs
+}
+
+function keyCommandOf(bytes: Uint8Array): KeyCommand | undefined {
+  return isKeyCommand(bytes) ? (decodeCommand(bytes) as KeyCommand) : undefined
+}
+
+function nameOf({ store, key }: KeyCommand): string {
+  return `${store}/${asBuffer(key).toString('latin1')}`
 }

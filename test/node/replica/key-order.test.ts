@@ -22,6 +22,18 @@ function increment(key: string): Command {
   return { type: 'increment', token, store: 'default', key: bytes(key), conditions: [], delta: 1n }
 }
 
+function remove(key: string): Command {
+  return { type: 'delete', token: tokens.admin.hash, store: 'default', key: bytes(key), conditions: [] }
+}
+
+function inSession(commands: readonly Command[]): Command[] {
+  const session = 'a'.repeat(22)
+  return commands.map((command, at) => ({
+    ...command,
+    requestId: { type: 'session', session, seq: at + 1, acked: 0 },
+  }))
+}
+
 function setUp(commands: readonly Command[], signal?: AbortSignal) {
   const clock = { now: 0 }
   const pending = new PendingProposals({
@@ -44,7 +56,7 @@ function setUp(commands: readonly Command[], signal?: AbortSignal) {
 }
 
 describe('commands on one key', () => {
-  it('are forwarded one at a time, except for plain increments', () => {
+  it('of different kinds are forwarded one at a time, except for plain increments', () => {
     const { pending, take } = setUp([
       set('a', '1'),
       increment('a'),
@@ -61,15 +73,51 @@ describe('commands on one key', () => {
     expect(take()).toEqual([4])
   })
 
+  it('of one kind are forwarded together, but only the first time', () => {
+    const { pending, take } = setUp([set('a', '1'), set('a', '2'), increment('a'), set('a', '3')])
+    expect(take()).toEqual([1, 2])
+    pending.refused({ from: 'b', attempt: 1, numbers: [1, 2], code: 'no-leader' })
+    pending.tick()
+    expect(take()).toEqual([1])
+  })
+
+  it.each(['the leader', 'apply', 'a new boot'])(
+    'of a session fail behind one that %s has failed for now',
+    async (by) => {
+      const { pending, results, take } = setUp(inSession([set('a', '1'), increment('a'), set('a', '2')]))
+      expect(take()).toEqual([1])
+      if (by === 'the leader') pending.refused({ from: 'b', attempt: 1, numbers: [1], code: 'overloaded' })
+      else if (by === 'apply')
+        pending.decided(1, { ...result, outcome: { type: 'refused', code: 'overloaded' } })
+      else pending.rename(2)
+      expect([take(), pending.size, pending.waitingBytes]).toEqual([[], 0, 0])
+      const error = { retryable: true, outcome: 'none' }
+      expect((await results).slice(1)).toMatchObject([{ error }, { error }])
+    },
+  )
+
+  it('of a session are not taken behind one that did not fit into the queue', () => {
+    const large = 'x'.repeat(600_000)
+    const { take } = setUp(inSession([set('b', large), set('a', large), set('a', 'small'), set('c', '')]))
+    expect(take(true)).toHaveLength(2)
+  })
+
   it('are applied in order, whichever ends of logs and forwarded commands are lost', async () => {
     const keyLists = fc.array(fc.constantFrom('a', 'b'), { minLength: 2, maxLength: 8 })
+    const kindLists = fc.array(fc.boolean(), { minLength: 8, maxLength: 8 })
     const attempts = fc.array(fc.record({ isLocal: fc.boolean(), maxBytes: fc.nat(1000), lost: fc.nat(8) }))
-    const property = fc.property(keyLists, attempts, (keys, faulty) => {
-      const { pending, take } = setUp(keys.map((key) => set(key, 'v')))
+    const property = fc.property(keyLists, kindLists, attempts, (keys, isSet, faulty) => {
+      const { pending, take } = setUp(keys.map((key, at) => (isSet[at] ? set(key, 'v') : remove(key))))
       const applied: number[] = []
       const sound = keys.map(() => ({ isLocal: false, maxBytes: 1e6, lost: 8 }))
       for (const { isLocal, maxBytes, lost } of [...faulty, ...sound]) {
-        for (const number of take(isLocal, maxBytes).filter((_, at) => (isLocal ? at < lost : at !== lost))) {
+        const taken = take(isLocal, maxBytes)
+        // A log loses its end. A leader may also refuse all commands of one kind.
+        const kindOf = (number = 0) => isSet[number - 1]
+        const kept = isLocal
+          ? taken.slice(0, lost)
+          : taken.filter((number) => kindOf(number) !== kindOf(taken[lost]))
+        for (const number of kept) {
           applied.push(number)
           pending.decided(number, result)
         }
@@ -85,7 +133,7 @@ describe('commands on one key', () => {
   })
 
   it('do not delay the inquiry about a later command that was lost', () => {
-    const { clock, pending, take } = setUp([set('a', '1'), set('a', '2'), set('b', '1')])
+    const { clock, pending, take } = setUp([set('a', '1'), remove('a'), set('b', '1')])
     take()
     clock.now = 1000
     pending.decided(1, result)
@@ -96,7 +144,7 @@ describe('commands on one key', () => {
 
   it.each(['deadline', 'abort'])('are never sent after the %s that ended their wait', async (end) => {
     const caller = new AbortController()
-    const { clock, pending, results, take } = setUp([set('a', '1'), set('a', '2')], caller.signal)
+    const { clock, pending, results, take } = setUp([set('a', '1'), remove('a')], caller.signal)
     take()
     if (end === 'abort') caller.abort(new Error('gone'))
     else clock.now = 5000
