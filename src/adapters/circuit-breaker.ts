@@ -1,11 +1,11 @@
 // Lets caches and limiters fail fast while the cluster is unavailable, so that not every request waits for a timeout.
 //
-// Callers share no timer or promise, because the requests of a Cloudflare Worker cannot (`sdk/runtime.ts`).
+// Each caller has its own timer and promise, because the requests of a Cloudflare Worker cannot share them (`sdk/runtime.ts`).
 
 import { isTransient, isTrivetError } from '../sdk/failures.ts'
 import { type StalenessOptions, type Store, TrivetError } from '../sdk/index.ts'
+import { hasIsolatedRequests } from '../sdk/runtime.ts'
 import { maxStaleOf } from '../sdk/staleness.ts'
-import { sleep } from '../sdk/transport/sleep.ts'
 
 const probeIntervalMs = 1000
 /** How long calls wait for a new probe. Without this wait, the first call after an outage would always fail. */
@@ -26,6 +26,8 @@ export class CircuitBreaker {
   /** The error that opened the circuit; undefined while calls pass. */
   #failure: TrivetError | undefined
   #probedAt = Number.NEGATIVE_INFINITY
+  /** Starts the calls that wait for a probe, oldest first. */
+  readonly #waiting = new Set<() => void>()
 
   /** `probe` is a read that shows whether the cluster is back. */
   constructor(probe: () => Promise<unknown>) {
@@ -33,17 +35,16 @@ export class CircuitBreaker {
   }
 
   async run<Result>(call: () => Promise<Result>): Promise<Result> {
-    if (this.#failure !== undefined) await this.#recover()
     try {
-      return await call()
+      return await (this.#failure === undefined ? call() : this.#afterProbe(call))
     } catch (error) {
-      if (isOutage(error)) this.#failure = error
+      if (isOutage(error) && !(error instanceof CircuitOpenError)) this.#failure = error
       throw error
     }
   }
 
   async *iterate<Item>(items: AsyncIterable<Item>): AsyncGenerator<Item, void, undefined> {
-    if (this.#failure !== undefined) await this.#recover()
+    if (this.#failure !== undefined) await this.#afterProbe(async () => {})
     try {
       yield* items
     } catch (error) {
@@ -52,14 +53,26 @@ export class CircuitBreaker {
     }
   }
 
-  /** Rejects unless a probe closes the circuit. */
-  async #recover(): Promise<void> {
+  /** Makes the call when a probe closes the circuit, and rejects if none does. */
+  #afterProbe<Result>(call: () => Promise<Result>): Promise<Result> {
     if (performance.now() - this.#probedAt >= probeIntervalMs) void this.#sendProbe()
     const deadline = this.#probedAt + probeWaitMs
-    while (this.#failure !== undefined) {
-      if (performance.now() >= deadline) throw new CircuitOpenError(this.#failure)
-      await sleep(pollMs, undefined)
-    }
+    return new Promise((resolve, reject) => {
+      let timer: ReturnType<typeof setTimeout> | undefined
+      const poll = (): void => {
+        clearTimeout(timer)
+        const failure = this.#failure
+        if (failure !== undefined && performance.now() < deadline) {
+          timer = setTimeout(poll, pollMs)
+          return
+        }
+        this.#waiting.delete(poll)
+        if (failure === undefined) resolve((async () => call())())
+        else reject(new CircuitOpenError(failure))
+      }
+      if (!hasIsolatedRequests) this.#waiting.add(poll)
+      poll()
+    })
   }
 
   async #sendProbe(): Promise<void> {
@@ -71,6 +84,8 @@ export class CircuitBreaker {
       if (isOutage(error)) return
     }
     this.#failure = undefined
+    // At once and in order, because a later write must not pass one that waits here.
+    for (const start of this.#waiting) start()
   }
 }
 

@@ -12,7 +12,7 @@ import type { Backend, HistoryRequest, PageQuery, RefreshWatch } from '../sdk/ba
 import { formatPoint } from '../sdk/history.ts'
 import type { LeaseBackend } from '../sdk/lease.ts'
 import type { Child, CountOptions, LevelOptions } from '../sdk/levels.ts'
-import { idempotencyKeyOf, type KeyBounds, type SingleOperation } from '../sdk/operations.ts'
+import { idempotencyKeyOf, isWrite, type KeyBounds, type SingleOperation } from '../sdk/operations.ts'
 import {
   completeOutcome,
   type ListedEntry,
@@ -37,7 +37,7 @@ import type {
   WriteOptions,
 } from '../sdk/types.ts'
 import type { UndoBackend } from '../sdk/undo/types.ts'
-import { WriteOrder } from '../sdk/write-order.ts'
+import { claimsOf, type OrderOptions } from '../sdk/write-order.ts'
 import type { Change } from '../service/admin.ts'
 import { KeyCounter } from '../service/count.ts'
 import { openCursor, sealCursor } from '../service/cursor.ts'
@@ -54,6 +54,7 @@ import { executeSingle } from '../service/single.ts'
 import { entryHeadOf, keyText } from './entries.ts'
 import { nodeUndo } from './node-undo.ts'
 import { watchNode } from './node-watch.ts'
+import { dialect, NodeWrites } from './node-writes.ts'
 
 type BackendOptions = {
   /** The name of the token that the program acts as. */
@@ -63,8 +64,6 @@ type BackendOptions = {
 }
 
 type NodeLeases = Omit<LeaseBackend, 'revoke'> & Pick<RestLeases, 'revoke' | 'inspect' | 'list'>
-
-const dialect = { base64: false, anyContentType: true } as const
 
 /** The program needs no position, because it sees only this node's state, which never goes back. */
 function stalenessOf(options: StalenessOptions): Call['staleness'] {
@@ -78,24 +77,27 @@ function idempotencyOf(options: WriteOptions): Idempotency | undefined {
 }
 
 /** By node, because each call of a node makes a backend of its own. */
-const clients = new WeakMap<Service, Backend['client']>()
+const clients = new WeakMap<Service, { readonly client: Backend['client']; readonly writes: NodeWrites }>()
 
 export class NodeBackend implements Backend {
   readonly client: Backend['client']
   readonly undo: UndoBackend
   readonly #service: Service
   readonly #options: BackendOptions
+  readonly #writes: NodeWrites
 
   constructor(service: Service, options: BackendOptions) {
     this.#service = service
     this.#options = options
-    this.client = clients.get(service) ?? {
+    const known = clients.get(service)
+    this.#writes = known?.writes ?? new NodeWrites(service)
+    this.client = known?.client ?? {
       givenEndpoints: [],
       timeoutMs: options.timeoutMs,
       hasTokenFunction: false,
-      order: new WriteOrder(),
+      order: this.#writes.order,
     }
-    clients.set(service, this.client)
+    clients.set(service, { client: this.client, writes: this.#writes })
     this.undo = nodeUndo(service, (store, call) => this.open(store, call))
   }
 
@@ -108,32 +110,53 @@ export class NodeBackend implements Backend {
 
   async run<O extends SingleOperation>(
     operation: O,
-    options: ReadOptions & WriteOptions,
+    options: ReadOptions & WriteOptions & OrderOptions,
   ): Promise<SingleResult<O>> {
     const call = {
       ...this.#call(options),
       minRevision: options.minRevision,
       idempotency: idempotencyOf(options),
     }
-    return readSingle(operation, await executeSingle(this.#service, call, operation, dialect))
+    const response = isWrite(operation)
+      ? this.#writes.write(operation, call, options)
+      : executeSingle(this.#service, call, operation, dialect)
+    return readSingle(operation, await response)
   }
 
-  async deleteRange(store: string, bounds: KeyBounds, options: WriteOptions): Promise<RangeDeleted> {
+  async deleteRange(
+    store: string,
+    bounds: KeyBounds,
+    options: WriteOptions & OrderOptions,
+  ): Promise<RangeDeleted> {
     const { auth, writes } = this.#service
-    const target = { store, access: 'read-write', within: Buffer.from(bounds.prefix) } as const
-    const permit = await auth.authorize({ ...this.#call(options), mode: 'write', target })
-    const { revision, deleted } = (
-      await writes.deleteRange(permit, boundsOf(bounds), idempotencyOf(options))
-    ).unwrap()
-    return { revision, deleted }
+    const call = this.#call(options)
+    return this.#writes.inTurn({ claims: [{ type: 'range', store, bounds }], call, options }, async () => {
+      const target = { store, access: 'read-write', within: Buffer.from(bounds.prefix) } as const
+      const permit = await auth.authorize({ ...call, mode: 'write', target })
+      const { revision, deleted } = (
+        await writes.deleteRange(permit, boundsOf(bounds), idempotencyOf(options))
+      ).unwrap()
+      return { revision, deleted }
+    })
   }
 
   async transact(
     transaction: Transaction,
+    options: WriteOptions & StalenessOptions & OrderOptions,
+  ): Promise<TransactionOutcome> {
+    const call = this.#call(options)
+    return this.#writes.inTurn({ claims: claimsOf(transaction), call, options }, () =>
+      this.#transact(transaction, call, options),
+    )
+  }
+
+  async #transact(
+    transaction: Transaction,
+    call: Call,
     options: WriteOptions & StalenessOptions,
   ): Promise<TransactionOutcome> {
     const { auth, transactions } = this.#service
-    const permit = await auth.authorize({ ...this.#call(options), mode: 'write', role: 'data' })
+    const permit = await auth.authorize({ ...call, mode: 'write', role: 'data' })
     const parsed = await transactions.parse(permit, transaction, dialect)
     const read = await tryReadTransaction(this.#service, permit, parsed, { staleness: stalenessOf(options) })
     if (read !== undefined) return readTransaction(transaction, read).outcome

@@ -7,7 +7,9 @@ import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { Node } from '../../src/embedded/index.ts'
 import { loadPeerKey } from '../../src/node/libp2p/peer-key.ts'
 import type { Store } from '../../src/sdk/index.ts'
+import { checkOrder } from '../../src/testing/chaos/clients/ordered-writes.ts'
 import { eventually } from '../../src/testing/eventually.ts'
+import { Random } from '../../src/testing/simulator/random.ts'
 import { scenarios } from '../sdk/scenarios.ts'
 import { freePorts } from '../support/ports.ts'
 
@@ -66,6 +68,41 @@ describe('a store of an embedded node', () => {
       })
     })
   }
+
+  it('keeps the order of the writes of a key, from any handle (rule 18)', async () => {
+    const [store, other] = [
+      await node.open('default', { as: 'admin' }),
+      await node.open('default', { as: 'admin' }),
+    ]
+    const writer = { transaction: () => node.transaction({ as: 'admin' }) }
+    const burst = { random: new Random(1), prefix: 'burst/', calls: 60, maxPauseMs: 1 }
+    expect(await checkOrder(writer, store, burst)).toBeGreaterThan(40)
+    const aborter = new AbortController()
+    const settled = Promise.allSettled([
+      other.setMany([['k', '10']]),
+      store.set('k', 'never', { signal: aborter.signal }),
+      store.increment('k'),
+      other.set('k', '0', { ifAbsent: true }),
+      store.increment('k'),
+    ])
+    aborter.abort('enough')
+    expect(await settled).toMatchObject([
+      { status: 'fulfilled' },
+      { reason: 'enough' },
+      { value: 11n },
+      { reason: { code: 'condition-failed' } },
+      { value: 12n },
+    ])
+  })
+
+  it('proposes the waiting writes of a key together (rule 18)', async () => {
+    const store = await node.open('default', { as: 'admin' })
+    const sums = Array.from({ length: 1100 }, () => store.increment('n'))
+    // The first write goes alone, and the next 1,000 share a commit.
+    await sums[1]
+    expect(Number(await store.getText('n', { consistency: 'stale' }))).toBeGreaterThan(100)
+    expect(await Promise.all(sums)).toEqual(sums.map((_, n) => BigInt(n + 1)))
+  })
 
   it('is in the audit log and the usage, which only an admin reads', async () => {
     await (await node.open('default', { as: 'reader' })).get('a/1')

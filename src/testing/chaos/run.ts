@@ -12,6 +12,7 @@ import { AbortingClients } from './clients/aborting-clients.ts'
 import { Auditor } from './clients/auditor.ts'
 import { ClientLoops } from './clients/client-loops.ts'
 import { startLeaseClients } from './clients/leases.ts'
+import { startOrderClients } from './clients/ordered-writes.ts'
 import { Readers } from './clients/readers.ts'
 import { type UnexpectedResponse, Workload } from './clients/workload.ts'
 import { buildDiskHook } from './cluster/disk-control.ts'
@@ -227,7 +228,10 @@ class Run {
     const end = this.#now() + this.#options.seconds * 1000
     this.observer.start()
     this.#workload.start()
-    if (command === undefined) startLeaseClients(cluster, this.#loops)
+    if (command === undefined) {
+      startLeaseClients(cluster, this.#loops)
+      startOrderClients(cluster, this.#loops)
+    }
     // These clients exhaust the budgets of a node on purpose, which the user's command would suffer from.
     if (command === undefined) {
       this.#readers.start(this.#loops)

@@ -10,6 +10,9 @@ export const storePath = `/v1/stores/${storeName}`
 /** The store of the clients with leases. Its quota is too small for all of them. */
 export const leasedStore = { name: 'chaos-leases', maxKeys: 8 } as const
 
+/** The store of the clients that check the order of their writes. It is another one, because they delete ranges. */
+export const orderedStore = 'chaos-order'
+
 /** Keys that are only counted up and read. They stay: what an increment of unknown outcome may have done is as good as another. */
 export const counters = ['hits', 'visits']
 

@@ -3,7 +3,7 @@
 
 import { extname } from 'node:path'
 import { pathToFileURL } from 'node:url'
-import { leasedStore, storeName } from '../clients/keys.ts'
+import { leasedStore, orderedStore, storeName } from '../clients/keys.ts'
 import { host, type LocalNode } from './local-nodes.ts'
 
 export type FaultOptions = {
@@ -28,6 +28,7 @@ export const faultSettings = {
   stores: {
     default: {},
     [leasedStore.name]: { maxKeys: leasedStore.maxKeys },
+    [orderedStore]: {},
     [storeName]: { history: '20s', historyBytes: 32 * 2 ** 20 },
   },
   tokens: [adminToken, { name: 'aborting', stores: [storeName], secret: variable('CHAOS_ABORTING_TOKEN') }],

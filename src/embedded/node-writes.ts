@@ -1,0 +1,156 @@
+// Executes the program's writes on its own node, each key's in the order of their calls (`sdk/write-order.ts`). Writes that wait behind
+// each other on one key are proposed together, so that a busy key does not take a commit for each.
+
+import { TrivetError } from '../protocol/errors.ts'
+import { operationLimits } from '../protocol/rest.ts'
+import type { SingleOperation } from '../sdk/operations.ts'
+import { abortable } from '../sdk/transport/sleep.ts'
+import { Timeouts } from '../sdk/transport/timeouts.ts'
+import {
+  type Claim,
+  claimOf,
+  type OrderOptions,
+  orderOption,
+  type Place,
+  TurnWait,
+  WriteOrder,
+} from '../sdk/write-order.ts'
+import type { Idempotency } from '../service/idempotency.ts'
+import type { Dialect } from '../service/input/input.ts'
+import { present, type Response } from '../service/operations.ts'
+import { isWrite, parseEntry, rawTargetOf } from '../service/parse.ts'
+import type { Call } from '../service/permit.ts'
+import { expected } from '../service/refusals.ts'
+import type { Service } from '../service/service.ts'
+import { executeSingle } from '../service/single.ts'
+import type { PermittedWrite } from '../service/writes.ts'
+
+export const dialect = { base64: false, anyContentType: true } as const satisfies Dialect
+
+/** The values of the writes that are proposed together have this many bytes at most, like a batch of the SDK. */
+const maxGroupBytes = 1024 * 1024
+
+/** A group has the deadline of its first write. So it takes only writes that were called at most this many milliseconds later. */
+const maxGroupSpreadMs = 250
+
+type KeyCall = Call & { readonly idempotency: Idempotency | undefined }
+
+/** A write of one key that waits for its turn. It is the `carrier` of its place. */
+type WaitingWrite = {
+  readonly operation: SingleOperation
+  readonly call: KeyCall
+  readonly place: Place
+  readonly wait: TurnWait
+  readonly settle: (response: Promise<Response>) => void
+}
+
+export class NodeWrites {
+  readonly order = new WriteOrder()
+  readonly #service: Service
+  readonly #timeouts = new Timeouts()
+
+  constructor(service: Service) {
+    this.#service = service
+  }
+
+  /** Executes a write of one key. */
+  async write(operation: SingleOperation, call: KeyCall, options: OrderOptions): Promise<Response> {
+    call.signal?.throwIfAborted()
+    const place = (options[orderOption] ?? this.order).enter([claimOf(operation, { isAlone: false })])
+    try {
+      if (place.isFirst) return await executeSingle(this.#service, call, operation, dialect)
+      return await new Promise<Response>((settle, onFailure) => {
+        const wait = this.#wait(place, call, { onTurn: () => this.#executeGroup(write), onFailure })
+        const write: WaitingWrite = { operation, call, place, wait, settle }
+        place.carrier = write
+      })
+    } finally {
+      place.leave()
+    }
+  }
+
+  /** Runs a transaction or the delete of a range when the earlier writes of its keys have ended. */
+  async inTurn<Result>(
+    { claims, call, options }: { claims: readonly Claim[]; call: Call; options: OrderOptions },
+    execute: () => Promise<Result>,
+  ): Promise<Result> {
+    call.signal?.throwIfAborted()
+    const place = (options[orderOption] ?? this.order).enter(claims)
+    try {
+      if (!place.isFirst)
+        await new Promise<void>((onTurn, onFailure) => this.#wait(place, call, { onTurn, onFailure }))
+      return await execute()
+    } finally {
+      place.leave()
+    }
+  }
+
+  #wait(
+    place: Place,
+    { deadline, signal }: Call,
+    callbacks: { readonly onTurn: () => void; readonly onFailure: (error: unknown) => void },
+  ): TurnWait {
+    return new TurnWait(place, { deadline: { at: deadline, timeouts: this.#timeouts }, signal, ...callbacks })
+  }
+
+  #executeGroup(first: WaitingWrite): void {
+    const group = groupOf(first)
+    const replies = this.#propose(group, first.call.deadline)
+    for (const [at, { call, wait, settle }] of group.entries()) {
+      wait.cancel()
+      const response = replies.then((all) => {
+        const reply = all[at]
+        if (reply === undefined || reply instanceof TrivetError) throw reply
+        return present(reply.unwrap())
+      })
+      settle(abortable(response, call.signal))
+    }
+  }
+
+  async #propose(
+    group: readonly WaitingWrite[],
+    deadline: number,
+  ): ReturnType<Service['writes']['writeEach']> {
+    const writes = await Promise.all(group.map((write) => this.#authorize(write).catch(expected)))
+    return this.#service.writes.writeEach(writes, { deadline })
+  }
+
+  async #authorize({ operation: raw, call }: WaitingWrite): Promise<PermittedWrite> {
+    const { auth } = this.#service
+    // Without the signal, because one abort must not fail the whole group.
+    const given = await auth.authorize({
+      ...call,
+      signal: undefined,
+      target: rawTargetOf(raw),
+      mode: 'write',
+    })
+    const { operation, conditions } = parseEntry(raw, dialect)
+    if (!isWrite(operation)) throw new Error('Only writes wait for their turn')
+    // This node may not know yet that the token has got more grants (`safety.md`, rule 20).
+    const permit = given.allows('read-write', operation.key) ? given : await auth.confirm(given)
+    return { permit, operation, conditions, idempotency: call.idempotency }
+  }
+}
+
+/** The write and those that wait directly behind it. */
+function groupOf(first: WaitingWrite): WaitingWrite[] {
+  const group = [first]
+  let bytes = bytesOf(first)
+  for (let next = followerOf(first); next !== undefined; next = followerOf(next)) {
+    bytes += bytesOf(next)
+    const isFull = group.length === operationLimits.operations || bytes > maxGroupBytes
+    if (isFull || next.call.deadline > first.call.deadline + maxGroupSpreadMs) break
+    group.push(next)
+  }
+  return group
+}
+
+/** Undefined also for a write whose wait has ended, because it has failed or is in an earlier group. */
+function followerOf({ place }: WaitingWrite): WaitingWrite | undefined {
+  const { follower } = place
+  return follower?.onTurn === undefined ? undefined : (follower.carrier as WaitingWrite | undefined)
+}
+
+function bytesOf({ operation }: WaitingWrite): number {
+  return operation.op === 'set' ? operation.value.length : 0
+}

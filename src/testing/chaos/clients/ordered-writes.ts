@@ -1,0 +1,122 @@
+// Clients that write a few keys without waiting for the responses. The revisions must follow the order of the calls (`safety.md`, rule 18).
+
+import { TrivetError } from '../../../protocol/errors.ts'
+import { type Client, op, type Store } from '../../../sdk/index.ts'
+import type { Random } from '../../simulator/random.ts'
+import type { ProcessCluster } from '../cluster/process-cluster.ts'
+import type { ClientLoops } from './client-loops.ts'
+import { orderedStore } from './keys.ts'
+import { withoutEffect } from './rest-client.ts'
+
+/** Above this size the SDK sends a value in a request of its own. */
+const largeBytes = 65 * 1024
+
+type Writer = Pick<Client, 'transaction'>
+
+export type BurstOptions = {
+  readonly random: Random
+  /** The keys of the burst begin with it. No other client may write them. */
+  readonly prefix: string
+  readonly calls: number
+  /** Between some of the calls the client pauses for up to this many milliseconds. */
+  readonly maxPauseMs: number
+}
+
+/** One call. Two increments, or two ranges, may take effect in either order. */
+type Write = {
+  readonly type: 'write' | 'increment' | 'range'
+  readonly name: string
+  readonly keys: readonly string[]
+  readonly send: () => Promise<{ readonly revision: number }>
+}
+
+export function startOrderClients(cluster: ProcessCluster, loops: ClientLoops): void {
+  for (const n of [1, 2]) {
+    loops.add(`order-${n}`, 500, async ({ client: name, random }) => {
+      await using client = cluster.connect(random)
+      const burst = { random, prefix: `${name}/`, calls: 40, maxPauseMs: 30 }
+      await checkOrder(client, client.store(orderedStore), burst)
+    })
+  }
+}
+
+/**
+ * Makes calls of all kinds on three keys. Rejects if a write that succeeded took effect after a later one of its key. Resolves with the
+ * number of writes that succeeded.
+ */
+export async function checkOrder(client: Writer, store: Store, options: BurstOptions): Promise<number> {
+  const { random, calls, maxPauseMs } = options
+  const writes: Write[] = []
+  const responses: Promise<PromiseSettledResult<{ readonly revision: number }>[]>[] = []
+  for (let n = 0; n < calls; n++) {
+    const write = chooseWrite({ client, store }, options, n)
+    writes.push(write)
+    responses.push(Promise.allSettled([write.send()]))
+    if (random.happens(0.2)) await new Promise((resolve) => setTimeout(resolve, random.below(maxPauseMs)))
+  }
+  const revisions = (await Promise.all(responses)).flat().map(revisionOf)
+  const done = writes.flatMap((write, n) => {
+    const revision = revisions[n]
+    return revision === undefined ? [] : [{ ...write, n, revision }]
+  })
+  for (const later of done) {
+    const earlier = done.find(
+      (one) => one.n < later.n && one.revision > later.revision && isOrdered(one, later),
+    )
+    if (earlier === undefined) continue
+    const [first, second] = [earlier, later].map(
+      ({ n, name, keys, revision }) => `call ${n} (${name} of ${keys.join(', ')}) got revision ${revision}`,
+    )
+    throw new Error(`writes took effect out of order: ${first}, and ${second}`)
+  }
+  return done.length
+}
+
+function isOrdered(one: Write, other: Write): boolean {
+  if (one.type !== 'write' && one.type === other.type) return false
+  return one.keys.some((key) => other.keys.includes(key))
+}
+
+/** Undefined for a write that failed in a way that faults or the other writes explain. */
+function revisionOf(result: PromiseSettledResult<{ readonly revision: number }>): number | undefined {
+  if (result.status === 'fulfilled') return result.value.revision
+  const error: unknown = result.reason
+  const explained = ['outcome-unknown', 'not-a-number', 'condition-failed', ...withoutEffect]
+  if (error instanceof TrivetError && explained.includes(error.code)) return undefined
+  throw error
+}
+
+function chooseWrite(
+  { client, store }: { readonly client: Writer; readonly store: Store },
+  { random, prefix }: BurstOptions,
+  n: number,
+): Write {
+  const all = ['a', 'b', 'c'].map((name) => prefix + name)
+  const key = random.pick(all)
+  const value = String(n)
+  const write = (name: string, send: Write['send'], keys = [key]): Write => ({
+    type: 'write',
+    name,
+    keys,
+    send,
+  })
+  // Mostly plain sets, because those share batches.
+  if (random.happens(0.6)) return write('set', () => store.set(key, value))
+  const idempotencyKey = `${prefix}${random.below(2 ** 31)}-${n}`
+  const pairs = all.slice(1).map((name) => [name, value] as const)
+  return random.pick<Write>([
+    write('delete', () => store.delete(key)),
+    write('large set', () => store.set(key, new Uint8Array(largeBytes).fill(n))),
+    write('set with an idempotency key', () => store.set(key, value, { idempotencyKey })),
+    write('set if absent', () => store.set(key, value, { ifAbsent: true })),
+    write('setMany', () => store.setMany(pairs), all.slice(1)),
+    write('transaction', () =>
+      client
+        .transaction()
+        .onSuccess(op.set(store, key, value))
+        .commit(),
+    ),
+    { type: 'increment', name: 'increment', keys: [key], send: () => store.incrementDetailed(key) },
+    { type: 'range', name: 'deleteRange', keys: all, send: () => store.deleteRange({ prefix }) },
+  ])
+}
