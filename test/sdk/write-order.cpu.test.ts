@@ -1,0 +1,293 @@
+// A client's writes of one key take effect in the order of its calls, in virtual time (rule 18).
+
+import { once } from 'node:events'
+import { readFileSync } from 'node:fs'
+import { setTimeout as delay } from 'node:timers/promises'
+import { Worker } from 'node:worker_threads'
+import { describe, expect, it } from 'vitest'
+import { z } from 'zod'
+import { CircuitBreaker } from '../../src/adapters/circuit-breaker.ts'
+import { TrivetError } from '../../src/protocol/errors.ts'
+import { type Client, type ConnectOptions, connect, op, type Store } from '../../src/sdk/index.ts'
+import { pack } from '../../src/sdk/transport/codec.ts'
+import { type Cluster, simulate } from '../../src/testing/index.ts'
+import { edited } from '../sim/variant-run.ts'
+import { one } from '../sim/variants/variant.ts'
+import { type OrderHunt, writeUnderFaults } from './order-under-faults.ts'
+
+type Fault = (pass: () => Promise<Response>) => Promise<Response>
+
+type Fixture = {
+  readonly cluster: Cluster
+  readonly client: Client
+  readonly store: Store
+  /** Each handles one of the next requests. */
+  readonly faults: Fault[]
+  /** The URLs of the requests since the session was opened. */
+  readonly requests: string[]
+}
+
+async function withClient(test: (fixture: Fixture) => Promise<void>, options: Partial<ConnectOptions> = {}) {
+  await simulate({ nodes: 1 }, async (cluster) => {
+    const faults: Fault[] = []
+    const requests: string[] = []
+    const client = connect({
+      endpoints: cluster.endpoints,
+      token: cluster.token,
+      discover: false,
+      fetch: (url, init) => {
+        requests.push(url)
+        const pass = () => fetch(url, init)
+        return faults.shift()?.(pass) ?? pass()
+      },
+      ...options,
+    })
+    const store = client.store('default')
+    await store.set('first', '')
+    requests.length = 0
+    await test({ cluster, client, store, faults, requests })
+  })
+}
+
+function slow(milliseconds: number): Fault {
+  return (pass) => delay(milliseconds).then(pass)
+}
+
+function refused(status: number, code: string): Fault {
+  return async () => Response.json({ status, code }, { status })
+}
+
+function times<Item>(count: number, make: (n: number) => Item): Item[] {
+  return Array.from({ length: count }, (_, n) => make(n))
+}
+
+const large = 'x'.repeat(70_000)
+
+const writesOfKey: Record<string, (fixture: Fixture, value: string) => Promise<{ revision: number }>> = {
+  set: ({ store }, value) => store.set('p/k', value),
+  'set by another handle': ({ client }, value) => client.store('default').set('p/k', value),
+  'large set': ({ store }, value) => store.set('p/k', value + large),
+  'set with an idempotency key': ({ store }, value) => store.set('p/k', value, { idempotencyKey: value }),
+  'typed set': ({ store }, value) => store.typed(z.string(), { prefix: 'p/' }).set('k', value),
+  'typed setMany': ({ store }, value) => store.typed(z.string()).setMany([['p/k', value]]),
+  transaction: ({ client }, value) =>
+    client
+      .transaction()
+      .onSuccess(op.set('default', 'p/k', value))
+      .commit(),
+}
+
+const deletesOfKey: Record<string, (fixture: Fixture) => Promise<unknown>> = {
+  delete: ({ store }) => store.delete('p/k'),
+  deleteMany: ({ store }) => store.deleteMany(['p/k']),
+  'deleteRange by prefix': ({ store }) => store.deleteRange({ prefix: 'p/' }),
+  'deleteRange by bounds': ({ store }) => store.deleteRange({ start: 'p/k', end: 'p/l' }),
+  'deleteRange in parts': ({ store }) => store.deleteRange({ all: true }, { atomic: false }),
+  deletePrefix: ({ client }) => client.transaction().onSuccess(op.deletePrefix('default', 'p')).commit(),
+}
+
+describe.each([
+  ['slow', slow(300)],
+  ['refused', refused(429, 'overloaded')],
+])('behind a write whose request is %s (rule 18)', (_, fault) => {
+  it('every kind of write waits for every other', () =>
+    withClient(async (fixture) => {
+      let count = 0
+      for (const [first, earlier] of Object.entries(writesOfKey)) {
+        for (const [second, later] of Object.entries(writesOfKey)) {
+          fixture.faults.push(fault)
+          const [one, other] = await Promise.all([
+            earlier(fixture, `${count++}`),
+            later(fixture, `${count++}`),
+          ])
+          expect(one.revision, `${first}, then ${second}`).toBeLessThan(other.revision)
+        }
+      }
+    }))
+
+  it('a delete waits for a set, and a set for a delete', () =>
+    withClient(async (fixture) => {
+      const { store, faults } = fixture
+      for (const [name, remove] of Object.entries(deletesOfKey)) {
+        faults.push(fault)
+        await Promise.all([store.set('p/k', large), remove(fixture)])
+        expect(await store.exists('p/k'), name).toBe(false)
+        faults.push(fault)
+        await Promise.all([remove(fixture), store.set('p/k', large)])
+        expect(await store.exists('p/k'), name).toBe(true)
+      }
+    }))
+
+  it('increments, a touch and a conditional write see the earlier writes', () =>
+    withClient(async ({ store, faults }) => {
+      faults.push(fault)
+      const [, detailed, plain, touched] = await Promise.all([
+        store.set('k', '10', { idempotencyKey: 'alone' }),
+        store.incrementDetailed('k', 0),
+        store.increment('k'),
+        store.touch('k', { ttl: '1h' }),
+        expect(store.set('k', '0', { ifAbsent: true })).rejects.toMatchObject({ code: 'condition-failed' }),
+      ])
+      expect([detailed.value >= 10n, plain, touched]).toEqual([true, 11n, { expires: expect.any(Date) }])
+      faults.push(fault)
+      await Promise.all([store.incrementDetailed('k'), store.set('k', '0')])
+      expect(await store.getText('k')).toBe('0')
+    }))
+})
+
+describe('the writes of one key (rule 18)', () => {
+  it.each([
+    ['split', refused(413, 'request-too-large')],
+    ['refused', refused(503, 'no-leader')],
+    ['of an expired session', refused(410, 'session-expired')],
+    ['without a response', (pass) => pass().then(() => Promise.reject(new TypeError('fetch failed')))],
+  ] satisfies [string, Fault][])(
+    'keep their order, and still share requests, after a batch is %s',
+    (_, fault) =>
+      withClient(async ({ store, faults, requests }) => {
+        faults.push(fault, slow(300))
+        // More than a session has numbers for.
+        const written = await Promise.all(times(1100, (n) => store.set('k', `${n}`)))
+        const revisions = written.map(({ revision }) => revision)
+        expect(revisions).toEqual(revisions.toSorted((a, b) => a - b))
+        expect(requests.length).toBeLessThan(8)
+      }),
+  )
+
+  it('share one request, from typed stores too', () =>
+    withClient(async ({ store, requests }) => {
+      const sums = await Promise.all(times(1000, () => store.increment('n')))
+      expect(sums).toEqual(times(1000, (n) => BigInt(n + 1)))
+      const typed = store.typed(z.number())
+      await Promise.all(times(100, (n) => typed.set('k', n)))
+      expect(requests).toHaveLength(2)
+    }))
+
+  it('are not passed by a call after a setMany in several groups', () =>
+    withClient(async ({ store }) => {
+      const rows = times(1001, (n) => [`${n}`, 'earlier'] as const)
+      await Promise.all([store.setMany(rows, { atomic: false }), store.set('1000', 'later')])
+      expect(await store.getText('1000')).toBe('later')
+    }))
+
+  it('are free again after a setMany has failed before their group', () =>
+    withClient(async ({ store, faults }) => {
+      const rows = times(3, (n) => [`${n}`, new Uint8Array(5 * 2 ** 20)] as const)
+      faults.push(refused(413, 'value-too-large'))
+      const failing = expect(store.setMany(rows, { atomic: false })).rejects.toThrow()
+      await Promise.all([failing, store.set('2', 'later')])
+    }))
+
+  it('are not sent again once a node of an earlier release has executed a later one', () =>
+    withClient(async ({ store, faults, requests }) => {
+      const refusal = { status: 429, code: 'overloaded' }
+      const results = [refusal, refusal, { status: 200, revision: 9, created: true, changed: true }]
+      faults.push(
+        async () => new Response(pack({ results }), { headers: { 'Content-Type': 'application/msgpack' } }),
+      )
+      const settled = await Promise.allSettled([
+        store.set('k', '1'),
+        store.set('other', ''),
+        store.set('k', '2'),
+      ])
+      expect(settled).toMatchObject([
+        { reason: { code: 'overloaded', outcome: 'none' } },
+        { status: 'fulfilled' },
+        { value: { revision: 9 } },
+      ])
+      expect(requests).toHaveLength(2)
+    }))
+
+  it('keep their order in an adapter whose calls wait for a probe', () =>
+    simulate({ nodes: 1 }, async () => {
+      const breaker = new CircuitBreaker(() => delay(12))
+      await breaker.run(() => Promise.reject(new TrivetError('no-leader', ''))).catch(() => 'open')
+      const started: number[] = []
+      const calls = times(20, (n) => delay(n).then(() => breaker.run(async () => started.push(n))))
+      await Promise.all(calls)
+      expect(started).toEqual(times(20, (n) => n))
+    }))
+})
+
+describe('a write that waits for its turn (rule 18)', () => {
+  it('fails as not executed at its abort, and the next one still waits', () =>
+    withClient(async ({ store, faults, requests }) => {
+      faults.push(slow(1000))
+      const first = store.set('k', large)
+      const aborted = store.set('k', 'never', { signal: AbortSignal.timeout(100) })
+      const last = store.set('k', 'last')
+      await expect(aborted).rejects.toMatchObject({ name: 'TimeoutError' })
+      await delay(500)
+      expect(requests).toHaveLength(1)
+      await Promise.all([first, last])
+      expect([await store.getText('k'), requests.length]).toEqual(['last', 3])
+    }))
+
+  it('fails as not executed at its deadline', () =>
+    withClient(async ({ store, requests }) => {
+      const never = z.string().refine(() => new Promise(() => {}))
+      void store.typed(never).set('k', '')
+      await expect(store.set('k', 'v')).rejects.toMatchObject({ code: 'deadline-exceeded', outcome: 'none' })
+      expect(requests).toEqual([])
+    }))
+
+  it('is not sent in its last moment, after the write ahead has timed out', () =>
+    withClient(async ({ cluster, store }) => {
+      cluster.pause('n1')
+      const first = store.set('k', large).catch((error: unknown) => error)
+      await delay(18)
+      await expect(store.set('k', 'v')).rejects.toMatchObject({ code: 'deadline-exceeded', outcome: 'none' })
+      expect(await first).toMatchObject({ code: 'outcome-unknown' })
+    }))
+
+  it('delays no write of another key, store or range, and no increment that goes alone', () =>
+    withClient(async ({ client, store, faults }) => {
+      await client.createStore({ name: 'other' })
+      faults.push(slow(2000), slow(2000), slow(2000))
+      let isAnswered = false
+      const ahead = [
+        store.set('k', large),
+        // In UTF-16 the key below would be inside this range.
+        store.deleteRange({ start: 'r', end: 'r\uffff' }),
+        store.incrementDetailed('n'),
+        ...times(2000, () => store.set('k', 'waits')),
+      ]
+      void Promise.race(ahead).then(() => {
+        isAnswered = true
+      })
+      await Promise.all([
+        store.set('k2', ''),
+        store.set('r\u{10000}', ''),
+        client.store('other').set('k', ''),
+        store.deleteRange({ start: 'a', end: 'k' }),
+        store.increment('n', 1, { idempotencyKey: 'alone' }),
+        store.increment('n'),
+      ])
+      expect(isAnswered).toBe(false)
+      await Promise.all(ahead)
+    }))
+})
+
+describe('under random faults (rule 18)', () => {
+  const seeds = Number(process.env['TRIVET_SEEDS'] ?? 3)
+
+  it.each(times(seeds, (n) => n + 1))('writes keep their order with seed %i', async (seed) => {
+    expect(await writeUnderFaults(seed)).toBeGreaterThan(50)
+  })
+
+  it('the simulator catches a client that retries a write after a later one', async () => {
+    const bug = one(
+      'gives up its place at a retry',
+      'sdk/transport/requester.ts',
+      "    call.current = 'waiting'\n",
+      "    call.current = 'waiting'\n    if (call.tried !== undefined) call.place?.leave()\n",
+    )
+    const read = (file: string) => readFileSync(new URL(`../../src/${file}`, import.meta.url), 'utf8')
+    const orderHunt: OrderHunt = { seeds: 20, edited: edited(bug, read) }
+    await using worker = new Worker(new URL('./order-under-faults.ts', import.meta.url), {
+      workerData: { orderHunt },
+    })
+    const [failure] = await once(worker, 'message')
+    expect(failure).toContain('writes took effect out of order')
+  })
+})
