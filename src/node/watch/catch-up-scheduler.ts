@@ -50,9 +50,11 @@ export class CatchUpScheduler {
   /** The teams that have a slot or wait for one. */
   readonly #teams = new Map<string, Team>()
   readonly #queue = new FairQueue<Ticket>()
-  /** The reads of the tickets in `#queue`. */
+  /** The reads that wait or run. */
   readonly #reads = new Map<Ticket, Read>()
   #isRunning = false
+  /** The ticket that is being served. It stays first in `#queue` until its pause ends, so teams that arrive meanwhile come before its team. */
+  #current: Ticket | undefined
   /** When the current read began; undefined between reads. */
   #readingSince: number | undefined
 
@@ -95,7 +97,7 @@ export class CatchUpScheduler {
 
   /** Removes a ticket from the queues, and frees its slot. It may be called more than once. */
   leave(ticket: Ticket): void {
-    this.#queue.delete(ticket)
+    if (ticket !== this.#current) this.#queue.delete(ticket)
     this.#reads.delete(ticket)
     const state = this.#teams.get(ticket.team)
     if (state === undefined) return
@@ -127,15 +129,18 @@ export class CatchUpScheduler {
     this.#isRunning = true
     while (this.#queue.size > 0) {
       await this.#options.waitForApply()
-      const ticket = this.#queue.shift()
+      const ticket = this.#queue.peek()
       const read = ticket && this.#reads.get(ticket)
       if (ticket === undefined || read === undefined) break
+      this.#current = ticket
       this.#readingSince = this.#options.clock.monotonic()
       const wasSmall = await read()
       this.#readingSince = undefined
       this.leave(ticket)
       // A single stream needs no pause, because other work runs while it waits for the disk and for its client.
-      if (this.#teams.size > 0 || this.#queue.size > 0) await this.#pause(wasSmall ? 0 : afterPage.turns)
+      if (this.#teams.size > 0 || this.#reads.size > 0) await this.#pause(wasSmall ? 0 : afterPage.turns)
+      this.#queue.shift()
+      this.#current = undefined
     }
     this.#isRunning = false
   }

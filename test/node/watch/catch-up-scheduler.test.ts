@@ -61,14 +61,14 @@ async function servedBefore(bed: WatchBed, crowd: readonly Reader[], token: stri
 }
 
 describe('a watch that has missed one change', () => {
-  it('waits for at most two pages of another team, however many tokens that team has', async () => {
+  it('waits for at most one page of another team, however many tokens that team has', async () => {
     await using testStates = new TestStates()
     const bed = await WatchBed.make(testStates)
     const hashes = await mintCrowd(bed)
     const { revision } = bed.machine.state
     await setKeys(bed)
     const crowd = hashes.map((token, n) => bed.watch({ ...resumeAt(revision + n), token }))
-    expect(await servedBefore(bed, crowd, tokens.cart.hash)).toBeLessThanOrEqual(2)
+    expect(await servedBefore(bed, crowd, tokens.cart.hash)).toBeLessThanOrEqual(1)
   })
 
   it('waits for at most four pages of the watchers of a large revision in its own team', async () => {
