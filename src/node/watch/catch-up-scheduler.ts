@@ -55,6 +55,8 @@ export class CatchUpScheduler {
   #isRunning = false
   /** The ticket that is being served. It stays first in `#queue` until its pause ends, so teams that arrive meanwhile come before its team. */
   #current: Ticket | undefined
+  /** Resolves when the last flush that a stream has waited for has ended. */
+  #flush: Promise<unknown> = Promise.resolve()
   /** When the current read began; undefined between reads. */
   #readingSince: number | undefined
 
@@ -66,6 +68,12 @@ export class CatchUpScheduler {
   get isStalled(): boolean {
     const since = this.#readingSince
     return since !== undefined && this.#options.clock.monotonic() - since >= stalledMs
+  }
+
+  /** Notes that a stream waits for a flush before it can queue. Each step of the flush would otherwise wait for a page of another stream. */
+  yieldTo(flush: Promise<unknown>): void {
+    // The stream gets the error.
+    this.#flush = Promise.allSettled([flush])
   }
 
   /** Queues a stream for a slot. `revision` is the first revision that its catch-up needs. The caller must `leave` in the end. */
@@ -138,18 +146,22 @@ export class CatchUpScheduler {
       this.#readingSince = undefined
       this.leave(ticket)
       // A single stream needs no pause, because other work runs while it waits for the disk and for its client.
-      if (this.#teams.size > 0 || this.#reads.size > 0) await this.#pause(wasSmall ? 0 : afterPage.turns)
+      if (this.#teams.size > 0 || this.#reads.size > 0) await this.#pause(wasSmall)
       this.#queue.shift()
       this.#current = undefined
     }
     this.#isRunning = false
   }
 
-  async #pause(maxTurns: number): Promise<void> {
+  async #pause(wasSmall: boolean): Promise<void> {
     const { clock } = this.#options
     // The page is sent in the first turn.
     await clock.turn()
+    if (wasSmall) return
     const until = clock.monotonic() + afterPage.ms
-    for (let turns = 0; turns < maxTurns && clock.monotonic() < until; turns++) await clock.turn()
+    for (let turns = 0; turns < afterPage.turns && clock.monotonic() < until; turns++) await clock.turn()
+    await this.#flush
+    // The streams that have waited for the flush queue in this turn.
+    await clock.turn()
   }
 }

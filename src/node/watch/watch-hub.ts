@@ -452,6 +452,7 @@ export class WatchHub {
       if (position.n === undefined && position.revision >= state.revision && state.isPublished) break
       // This waits for a flush, which takes seconds after a large revision.
       const opening = state.reads.openWatchLog(watcher.store)
+      this.#scheduler.yieldTo(opening)
       yield* watcher.waitFor(opening)
       const watchLog = await opening
       await this.#inCrowd()

@@ -190,6 +190,24 @@ describe('the scheduler', () => {
 
   it('pauses after a page only if another stream waits', async () => {
     expect(await pausesFor(['a'])).toBe(0)
-    expect(await pausesFor(['a', 'b'])).toBe(5 * 9)
+    expect(await pausesFor(['a', 'b'])).toBe(5 * 10)
+  })
+
+  it('lets a flush end after a long page, and then serves the team that has waited for it', async () => {
+    const scheduler = new CatchUpScheduler({ clock: realClock, waitForApply: () => undefined })
+    const served: string[] = []
+    const readPage = async (team: string): Promise<void> => {
+      const ticket = scheduler.enter(team, 1)
+      await ticket.admitted.promise
+      await scheduler.read(
+        ticket,
+        async () => served.push(team),
+        () => false,
+      )
+    }
+    const flush = passTurns(50)
+    scheduler.yieldTo(flush)
+    await Promise.all([readPage('crowd'), readPage('crowd'), flush.then(() => readPage('new'))])
+    expect(served).toEqual(['crowd', 'new', 'crowd'])
   })
 })
