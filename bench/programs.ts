@@ -26,7 +26,7 @@ const usage = `npm run bench:programs -- [options]
   --programs A,B      of ${programNames.join(', ')} (all)
   --round-trips A,B   between nodes, in milliseconds (0,2,20)
   --count             count round trips instead, which also works on a busy machine
-  --rounds N          how often each program runs (7; with --count: 1)
+  --rounds N          how often each program runs (7; with --count: 3)
   --warm-up N         rounds before those, without a delay, that do not count (2)
   --threads N         Trivet's threads for clients (the node's default)
   --out DIR           where the table and the samples go (bench/results)`
@@ -70,9 +70,9 @@ function readOptions(args: string[]): Options {
     programs: programs.filter(({ name }) => chosen.includes(name)),
     roundTrips: count
       ? Object.values(countedLinks)
-      : roundTrips.map((given) => wholeNumber({ flag: 'round-trips', given })),
+      : [...new Set(roundTrips.map((given) => wholeNumber({ flag: 'round-trips', given })))],
     counts: count,
-    rounds: wholeNumber({ flag: 'rounds', given: values.rounds ?? (count ? '1' : '7') }, 1),
+    rounds: wholeNumber({ flag: 'rounds', given: values.rounds ?? (count ? '3' : '7') }, 1),
     warmUp: wholeNumber({ flag: 'warm-up', given: values['warm-up'] ?? '2' }),
     threads: threads === undefined ? undefined : wholeNumber({ flag: 'threads', given: threads }),
     out: values.out ?? join(root, 'bench/results'),
@@ -114,9 +114,10 @@ async function findEngines({ systems, release }: Options): Promise<Engine[]> {
   return engines
 }
 
-function sizeOf({ sizes: [local, near, far] }: Program, roundTripMs: number): number {
-  if (roundTripMs === 0) return local
-  return roundTripMs < 20 ? near : far
+function sizeOf({ sizes }: Program, { counts }: Options, roundTripMs: number): number {
+  if (counts) return sizes.counted
+  if (roundTripMs === 0) return sizes.local
+  return roundTripMs < 20 ? sizes.near : sizes.far
 }
 
 type Round = { readonly round: number; readonly roundTripMs: number }
@@ -124,7 +125,7 @@ type Round = { readonly round: number; readonly roundTripMs: number }
 /** Runs each program on all systems. The system that begins changes with each program and each round. */
 async function runRound(
   systems: readonly System[],
-  chosen: readonly Program[],
+  options: Options,
   { round, roundTripMs }: Round,
 ): Promise<Sample[]> {
   const samples: Sample[] = []
@@ -132,8 +133,8 @@ async function runRound(
     if (!(await settle(systems)))
       console.error('The nodes are still busy, and the next program begins anyway.')
   }
-  for (const [at, program] of chosen.entries()) {
-    const size = sizeOf(program, roundTripMs)
+  for (const [at, program] of options.programs.entries()) {
+    const size = sizeOf(program, options, roundTripMs)
     const first = (round + at) % systems.length
     for (const { cluster, subject } of [...systems.slice(first), ...systems.slice(0, first)]) {
       const run = { program: program.name, size, system: cluster.engine.name, roundTripMs, round }
@@ -158,14 +159,14 @@ async function measure(engines: readonly Engine[], options: Options): Promise<Sa
   const announce = (step: string): void => console.error(`${process.uptime().toFixed(0)} s: ${step}`)
   for (let round = 0; round < options.warmUp; round++) {
     announce(`warm-up ${round + 1} of ${options.warmUp}`)
-    await runRound(systems, options.programs, { round, roundTripMs: 0 })
+    await runRound(systems, options, { round, roundTripMs: 0 })
   }
   const samples: Sample[] = []
   for (const roundTripMs of options.roundTrips) {
     await relays.setRoundTrip(roundTripMs)
     for (let round = 0; round < options.rounds; round++) {
       announce(`${roundTripMs} ms, round ${round + 1} of ${options.rounds}`)
-      samples.push(...(await runRound(systems, options.programs, { round, roundTripMs })))
+      samples.push(...(await runRound(systems, options, { round, roundTripMs })))
     }
   }
   return samples

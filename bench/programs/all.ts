@@ -49,7 +49,7 @@ const items = (count: number): Pair[] => pairs('work/', count)
 
 const bulkLoad: Program = {
   name: 'bulk-load',
-  sizes: [12_000, 12_000, 12_000],
+  sizes: { local: 12_000, near: 12_000, far: 12_000, counted: 3000 },
   after: items,
   trivet: ({ leader }, size) =>
     Promise.all(thousands(items(size)).map((group) => leader.store.setMany(group))),
@@ -60,7 +60,7 @@ const folders = (count: number): string[] => times(count, (index) => `work/${ind
 
 const smallDeletes: Program = {
   name: 'small-deletes',
-  sizes: [256, 256, 64],
+  sizes: { local: 256, near: 256, far: 64, counted: 64 },
   before: (size) => folders(size).flatMap((prefix) => pairs(prefix, 3)),
   after: () => [],
   trivet: ({ leader }, size) =>
@@ -78,7 +78,7 @@ const replacement = (size: number): Pair[] => pairs('work/new/', (size * 3) / 8)
 /** The size is the number of keys at first. */
 const replacePrefix: Program = {
   name: 'replace-prefix',
-  sizes: [8000, 8000, 8000],
+  sizes: { local: 8000, near: 8000, far: 8000, counted: 1600 },
   before: items,
   after: replacement,
   trivet: ({ leader }, size) =>
@@ -97,7 +97,7 @@ const accounts = times(8, (index) => ({ from: `work/${index}/from`, to: `work/${
 
 const transactions: Program = {
   name: 'transactions',
-  sizes: [20, 15, 5],
+  sizes: { local: 20, near: 15, far: 5, counted: 5 },
   after: (size) => accounts.flatMap(({ from, to }) => [numberPair(from, -size), numberPair(to, size)]),
   trivet: ({ leader: { client, store } }, size) =>
     each(accounts, accounts.length, ({ from, to }) =>
@@ -123,7 +123,7 @@ const transactions: Program = {
 
 const contendedUpdate: Program = {
   name: 'contended-update',
-  sizes: [25, 12, 3],
+  sizes: { local: 25, near: 12, far: 3, counted: 3 },
   after: (size) => [numberPair('work/counter', 3 * size)],
   trivet: ({ all }, size) =>
     each(all, all.length, ({ store }) =>
@@ -143,7 +143,7 @@ const contendedUpdate: Program = {
 /** Each holder writes the number of holders so far. Two holders at once would write the same number. */
 const lockHandover: Program = {
   name: 'lock-handover',
-  sizes: [12, 6, 2],
+  sizes: { local: 12, near: 6, far: 2, counted: 2 },
   after: (size) => [numberPair('work/holders', 3 * size)],
   trivet: ({ all }, size) => {
     let holders = 0
@@ -174,7 +174,7 @@ const lockHandover: Program = {
 
 const listing: Program = {
   name: 'listing',
-  sizes: [4, 4, 4],
+  sizes: { local: 4, near: 4, far: 4, counted: 1 },
   after: () => [],
   trivet: ({ leader }, size) =>
     repeat(size, async () => {
@@ -190,7 +190,7 @@ const listing: Program = {
 
 const mirror: Program = {
   name: 'mirror',
-  sizes: [3, 3, 3],
+  sizes: { local: 3, near: 3, far: 3, counted: 1 },
   after: () => [],
   trivet: ({ follower }, size) =>
     repeat(size, async () => {
@@ -210,7 +210,7 @@ const mirror: Program = {
 
 const watch: Program = {
   name: 'watch',
-  sizes: [60, 40, 10],
+  sizes: { local: 60, near: 40, far: 10, counted: 4 },
   after: items,
   trivet: async ({ leader, follower }, size) => {
     const events = follower.store.watch({ prefix: 'work/', snapshot: true })[Symbol.asyncIterator]()
@@ -236,7 +236,7 @@ const watch: Program = {
 
 const callerAtLeader: Program = {
   name: 'caller-at-leader',
-  sizes: [100, 40, 6],
+  sizes: { local: 100, near: 40, far: 6, counted: 4 },
   after: items,
   trivet: ({ leader }, size) => each(items(size), 1, (pair) => setAndGet(leader.store, pair)),
   etcd: ({ leader }, size) => each(items(size), 1, (pair) => putAndGet(leader.etcd, pair)),
@@ -244,7 +244,7 @@ const callerAtLeader: Program = {
 
 const callerAtFollower: Program = {
   name: 'caller-at-follower',
-  sizes: [80, 25, 4],
+  sizes: { local: 80, near: 25, far: 4, counted: 4 },
   after: items,
   trivet: ({ follower }, size) => each(items(size), 1, (pair) => setAndGet(follower.store, pair)),
   etcd: ({ follower }, size) => each(items(size), 1, (pair) => putAndGet(follower.etcd, pair)),
@@ -252,7 +252,7 @@ const callerAtFollower: Program = {
 
 const manyCallers: Program = {
   name: 'many-callers',
-  sizes: [12, 10, 5],
+  sizes: { local: 12, near: 10, far: 5, counted: 3 },
   after: (size) => items(64 * size),
   trivet: ({ leader }, size) => each(items(64 * size), 64, (pair) => setAndGet(leader.store, pair)),
   etcd: ({ leader }, size) => each(items(64 * size), 64, (pair) => putAndGet(leader.etcd, pair)),
@@ -260,7 +260,7 @@ const manyCallers: Program = {
 
 const newClient: Program = {
   name: 'new-client',
-  sizes: [30, 16, 5],
+  sizes: { local: 30, near: 16, far: 5, counted: 4 },
   after: items,
   trivet: ({ connect }, size) =>
     each(items(size), 1, async (pair) => {
@@ -278,7 +278,7 @@ const files = (count: number): Pair[] => pairs('work/', count, 2 ** 20)
 
 const largeValues: Program = {
   name: 'large-values',
-  sizes: [8, 8, 8],
+  sizes: { local: 8, near: 8, far: 8, counted: 4 },
   after: files,
   trivet: ({ leader }, size) => each(files(size), 4, ([key, value]) => leader.store.set(key, value)),
   etcd: ({ leader }, size) =>

@@ -27,11 +27,21 @@ export type Clients<C> = {
   readonly connect: () => C
 }
 
+/** How much a program does. One that mostly waits repeats its step less often on a long link, so that all runs take about as long. */
+type Sizes = {
+  /** Without a delay between the nodes. */
+  readonly local: number
+  /** With a round trip below 20 ms. */
+  readonly near: number
+  readonly far: number
+  /** For counting round trips. It is small, so that little time goes into anything else. */
+  readonly counted: number
+}
+
 /** A program writes only keys below `work/`. It may read those of `catalog`. */
 export type Program = {
   readonly name: string
-  /** The `size` for a round trip of 0, 2 and 20 ms. A program that mostly waits repeats its step less often on a long link. */
-  readonly sizes: readonly [number, number, number]
+  readonly sizes: Sizes
   /** The keys below `work/` before and after a run. */
   readonly before?: (size: number) => readonly Pair[]
   readonly after: (size: number) => readonly Pair[]

@@ -10,6 +10,8 @@ export type Sample = {
   readonly round: number
 } & ({ readonly milliseconds: number } | { readonly error: string })
 
+const failed = '**failed**'
+
 /**
  * One row for each program and round trip: the median of each system, and the time of the first system divided by that of each other.
  * A ratio is taken within each round, because the speed of a machine changes between rounds.
@@ -23,10 +25,8 @@ export function timeTable(samples: readonly Sample[], systems: readonly string[]
     )
     const ratios = others.map((other) => {
       const theirs = timesOf(row, other)
-      return cell(
-        combine(timesOf(row, first), theirs, (ours, its) => ours / its),
-        (all) => withSpread(all, 2),
-      )
+      const byRound = timesOf(row, first).map((ours, round) => ours / (theirs[round] ?? Number.NaN))
+      return cell(byRound, withSpread)
     })
     return [`\`${program}\``, `${roundTripMs} ms`, String(size), ...medians, ...ratios]
   })
@@ -34,7 +34,10 @@ export function timeTable(samples: readonly Sample[], systems: readonly string[]
   return markdown([...header, ...others.map((name) => `÷ ${name}`)], rows)
 }
 
-/** The round trips of each program: how much longer it takes on the long link than on the short one, in units of their difference. */
+/**
+ * The round trips of each program: how much longer it takes on the long link than on the short one, in units of their difference.
+ * The fastest round counts, because a busy machine only adds time.
+ */
 export function countTable(
   samples: readonly Sample[],
   systems: readonly string[],
@@ -44,18 +47,11 @@ export function countTable(
     const [{ program, size }] = row
     const short = row.filter(({ roundTripMs }) => roundTripMs === shortMs)
     const long = row.filter(({ roundTripMs }) => roundTripMs === longMs)
-    const counts = systems.map((system) =>
-      combine(
-        timesOf(long, system),
-        timesOf(short, system),
-        (slow, fast) => (slow - fast) / (longMs - shortMs),
-      ),
-    )
-    return [
-      `\`${program}\``,
-      String(size),
-      ...counts.map((count) => cell(count, (all) => withSpread(all, 1))),
-    ]
+    const counts = systems.map((system) => {
+      const difference = Math.min(...timesOf(long, system)) - Math.min(...timesOf(short, system))
+      return Number.isNaN(difference) ? failed : (difference / (longMs - shortMs)).toFixed(1)
+    })
+    return [`\`${program}\``, String(size), ...counts]
   })
   return markdown(['program', 'size', ...systems], rows)
 }
@@ -74,22 +70,14 @@ function timesOf(row: readonly Sample[], system: string): number[] {
   return own.map((sample) => ('error' in sample ? Number.NaN : sample.milliseconds))
 }
 
-function combine(
-  left: readonly number[],
-  right: readonly number[],
-  join: (a: number, b: number) => number,
-): number[] {
-  return left.map((value, round) => join(value, right[round] ?? Number.NaN))
-}
-
 function cell(values: readonly number[], format: (values: readonly number[]) => string): string {
-  return values.some(Number.isNaN) ? '**failed**' : format(values)
+  return values.some(Number.isNaN) ? failed : format(values)
 }
 
-function withSpread(values: readonly number[], digits: number): string {
+function withSpread(values: readonly number[]): string {
   const { median, least, most } = spreadOf(values)
-  if (values.length === 1) return median.toFixed(digits)
-  return `${median.toFixed(digits)} (${least.toFixed(digits)}–${most.toFixed(digits)})`
+  if (values.length === 1) return median.toFixed(2)
+  return `${median.toFixed(2)} (${least.toFixed(2)}–${most.toFixed(2)})`
 }
 
 function markdown(header: readonly string[], rows: readonly (readonly string[])[]): string {

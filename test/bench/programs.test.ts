@@ -1,0 +1,56 @@
+// The benchmark of ordinary programs: its check of a program's result, and its tables.
+
+import { describe, expect, it } from 'vitest'
+import { type Pair, type Program, pairs, runProgram } from '../../bench/programs/program.ts'
+import { countTable, type Sample, timeTable } from '../../bench/programs/table.ts'
+
+describe('a run', () => {
+  const expected = pairs('work/', 2)
+  const nothing = async (): Promise<void> => {}
+  const program: Program = {
+    name: 'two keys',
+    sizes: { local: 1, near: 1, far: 1, counted: 1 },
+    after: () => expected,
+    trivet: nothing,
+    etcd: nothing,
+  }
+
+  function runLeaving(left: readonly Pair[]): Promise<number> {
+    const subject = { write: nothing, execute: nothing, read: async () => left, remove: nothing }
+    return runProgram(program, subject, { size: 1, settle: nothing })
+  }
+
+  it('passes only if the program leaves exactly the expected keys and values', async () => {
+    await expect(runLeaving(expected)).resolves.toBeTypeOf('number')
+    await expect(runLeaving(pairs('work/', 1))).rejects.toThrow('work/00001 is missing')
+    await expect(runLeaving(pairs('work/', 2, 100))).rejects.toThrow('wrong value')
+    await expect(runLeaving(pairs('work/', 3))).rejects.toThrow('other keys')
+  })
+})
+
+describe('the tables', () => {
+  function samples(system: string, roundTripMs: number, results: readonly (number | string)[]): Sample[] {
+    return results.map((result, round) => ({
+      ...{ program: 'p', size: 5, system, roundTripMs, round },
+      ...(typeof result === 'number' ? { milliseconds: result } : { error: result }),
+    }))
+  }
+
+  const rowsOf = (table: string): string[] => table.replaceAll(/ +/g, ' ').split('\n').slice(2)
+
+  it('divide times within each round, and show a failure instead of a figure', () => {
+    const all = [
+      ...samples('ours', 2, [100, 400, 300]),
+      ...samples('theirs', 2, [100, 200, 600]),
+      ...samples('broken', 2, [100, 'refused', 100]),
+    ]
+    expect(rowsOf(timeTable(all, ['ours', 'theirs', 'broken']))).toEqual([
+      '| `p` | 2 ms | 5 | 300 | 200 | **failed** | 1.00 (0.50–2.00) | **failed** |',
+    ])
+  })
+
+  it('count round trips from the fastest round on each link', () => {
+    const all = [...samples('ours', 20, [900, 110]), ...samples('ours', 220, [710, 1500])]
+    expect(rowsOf(countTable(all, ['ours'], { shortMs: 20, longMs: 220 }))).toEqual(['| `p` | 5 | 3.0 |'])
+  })
+})

@@ -1,0 +1,73 @@
+// Counts the round trips between nodes that each ordinary program waits for. In virtual time nothing else takes any time.
+//
+// A count that rises makes the program slower on every real network, although no test on loopback shows it. After a change that is
+// meant to move a count, update it here and in docs/performance.md.
+
+import { expect, it, vi } from 'vitest'
+import { programs } from '../../bench/programs/all.ts'
+import {
+  type Clients,
+  catalog,
+  runProgram,
+  type TrivetClient,
+  trivetSubject,
+} from '../../bench/programs/program.ts'
+import { connect } from '../../src/sdk/index.ts'
+import type { Cluster } from '../../src/testing/index.ts'
+import { runOnce } from '../../src/testing/virtual-time/run.ts'
+
+const roundTripMs = 100
+
+const pinned = {
+  'bulk-load': 1,
+  'small-deletes': 4,
+  'replace-prefix': 4,
+  transactions: 14,
+  'contended-update': 29,
+  'lock-handover': 28,
+  listing: 1,
+  mirror: 1,
+  watch: 7,
+  'caller-at-leader': 8,
+  'caller-at-follower': 12,
+  'many-callers': 6,
+  'new-client': 12,
+  'large-values': 1,
+}
+
+async function clientsOf(cluster: Cluster): Promise<Clients<TrivetClient>> {
+  const connectTo = (node: string): TrivetClient => {
+    const endpoints = cluster.endpoints.filter((_, at) => cluster.nodes[at] === node)
+    const client = connect({ endpoints, token: cluster.token, discover: false })
+    return { client, store: client.store('default') }
+  }
+  const id = await cluster.leader()
+  const leader = connectTo(id)
+  const followers = cluster.nodes.filter((node) => node !== id).map(connectTo)
+  const all = [leader, ...followers]
+  // The first write of a client opens its session.
+  for (const { store } of all) await store.delete('missing')
+  return { leader, follower: followers[0] ?? leader, all, connect: () => connectTo(id) }
+}
+
+async function countRoundTrips(cluster: Cluster): Promise<Record<string, number>> {
+  // The SDK pauses for a random time after a conflict. With the mean pause, the counts do not depend on the seed.
+  using _random = vi.spyOn(Math, 'random').mockReturnValue(0.5)
+  const subject = trivetSubject(await clientsOf(cluster))
+  await subject.write(catalog)
+  const settle = (): Promise<void> => cluster.advance('2s')
+  const counts: Record<string, number> = {}
+  for (const program of programs) {
+    const milliseconds = await runProgram(program, subject, { size: program.sizes.counted, settle })
+    // To a half, which is one message. A wait for the next tick is much shorter.
+    counts[program.name] = Math.round((2 * milliseconds) / roundTripMs) / 2
+  }
+  return counts
+}
+
+it('ordinary programs wait for their pinned numbers of round trips', async () => {
+  const stores = [{ name: 'default', history: '24h' } as const]
+  const run = await runOnce({ seed: 1, roundTripMs, stores }, countRoundTrips)
+  if (run.type === 'failed') throw run.error
+  expect(run.value).toEqual(pinned)
+})
