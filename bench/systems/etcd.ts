@@ -119,6 +119,6 @@ export function post(path: string, body: object): Exchange {
   }
 }
 
-export function base64(text: string): string {
+function base64(text: string): string {
   return Buffer.from(text).toString('base64')
 }
