@@ -1,7 +1,7 @@
 // The parts of the SDK in pairs on the same keys, through each route and event. docs/internals/testing.md says what is checked.
 
 import { afterAll, expect, it } from 'vitest'
-import { drawOf, partNames, rounds, runSeed, seedsPerRound } from './combined/run.ts'
+import { delayOf, drawOf, partNames, rounds, runSeed, seedsPerRound } from './combined/run.ts'
 
 const firstSeed = Number(process.env['TRIVET_SEED'] ?? 1)
 const count = Number(
@@ -11,10 +11,12 @@ const count = Number(
 /** For each pair, the routes and events with which it has passed. */
 const reached = new Map<string, Set<string>>()
 
-it.each(Array.from({ length: count }, (_, n) => firstSeed + n))(
-  'keeps its promises with seed %i',
-  async (seed) => {
-    expect((await runSeed(seed)).join('\n')).toBe('')
+const seeds = Array.from({ length: count }, (_, n) => firstSeed + n)
+
+it.each(seeds.map((seed) => [seed, Number(process.env['TRIVET_DELAY_MS'] ?? delayOf(seed))] as const))(
+  'keeps its promises with seed %i and a delay of %i ms',
+  async (seed, delayMs) => {
+    expect((await runSeed(seed, delayMs)).join('\n')).toBe('')
     const { event, draws } = drawOf(seed)
     for (const { first, second, route } of draws) {
       const pair = `${first} ${second}`

@@ -1,5 +1,6 @@
 // When the SDK gives up, waits and renews, measured in virtual time.
 
+import { readFileSync } from 'node:fs'
 import { setTimeout as delay } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { type ErrorCode, TrivetError } from '../../src/protocol/errors.ts'
@@ -88,9 +89,9 @@ describe('a call', () => {
       await store.set('k', 'v')
       expect(performance.now() - start).toBeGreaterThanOrEqual(1000)
       const [before = 0, after = 0] = timeouts
-      expect(before).toBeGreaterThan(2500)
+      expect(before).toBeGreaterThan(2300)
       expect(before).toBeLessThan(3000)
-      expect(after).toBeLessThan(before - 900)
+      expect(after).toBeLessThan(2000)
     }))
 
   it('rejects with the reason of its signal when it is aborted between two attempts', () =>
@@ -166,6 +167,22 @@ describe('a lock', () => {
         message: expect.stringMatching(/^The lock "job" is lost: it could not be renewed within 2400 ms \(/),
       })
       expect(await lock.release()).toBe(false)
+    }))
+
+  it('is freed by a delete of its prefix, as the manual says, and then its fence stops the holder', () =>
+    withClient('1s', async ({ store, direct }) => {
+      await using inside = await store.lock('cart/7')
+      await using _outside = await store.lock('locks/cart/7')
+      await direct.deleteRange({ prefix: 'cart/' })
+      await using _second = await direct.lock('cart/7', { wait: 0 })
+      await expect(store.update('cart/7', () => 'late', { fence: inside })).rejects.toMatchObject({
+        field: 'fence',
+      })
+      await expect(direct.lock('locks/cart/7', { wait: 0 })).rejects.toMatchObject({
+        code: 'condition-failed',
+      })
+      const manual = readFileSync(new URL('../../docs/sdk.md', import.meta.url), 'utf8')
+      expect(/^## Locks\n(.*?)^#/ms.exec(manual)?.[1]).toMatch(/delete of a prefix/)
     }))
 
   it('survives a renewal with an unknown outcome', () =>

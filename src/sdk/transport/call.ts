@@ -107,10 +107,14 @@ export type AttemptOwner = {
 export type AttemptPlan = {
   readonly endpoint: string
   readonly start: number
-  /** How long the server may take to begin its response. Without `lateMs` the attempt is given up then. */
+  /** How long the server may take to begin its response. */
   readonly timeoutMs: number
-  /** After this time without a response the attempt is late: another may begin, and this one goes on until the call ends. */
+  /** After this time without a response the attempt is late: another may begin, and this one goes on. */
   readonly lateMs: number | undefined
+  /** When the attempt is given up if its response has not begun. At most the deadline of the call. */
+  readonly giveUpAt: number
+  /** The time by which the node must send a refusal, so that it arrives before `giveUpAt`. Infinite if a late refusal does no harm. */
+  readonly refuseBy: number
 }
 
 /** A call that waits for the response of one endpoint. It ends once; later events have no effect. */
@@ -121,29 +125,37 @@ export class Attempt implements TimeoutHandler {
   readonly start: number
   /** When the response should have begun. */
   readonly headersDeadline: number
+  readonly refuseBy: number
   timeoutSlot = -1
   /** `queued` while the attempt waits for a batch, and then the members of that batch. Only the batcher writes it. */
   batch: 'queued' | readonly Attempt[] | undefined
   readonly #owner: AttemptOwner
   readonly #onAbort: (() => void) | undefined
+  readonly #giveUpAt: number
   #request: SharedRequest | undefined
   #mayBecomeLate: boolean
   #hasEnded = false
 
-  constructor(call: Call, { endpoint, start, timeoutMs, lateMs }: AttemptPlan, owner: AttemptOwner) {
+  constructor(
+    call: Call,
+    { endpoint, start, timeoutMs, lateMs, giveUpAt, refuseBy }: AttemptPlan,
+    owner: AttemptOwner,
+  ) {
     this.call = call
     this.endpoint = endpoint
     this.credential = call.credential
     this.#mayBecomeLate = lateMs !== undefined
     this.start = start
     this.headersDeadline = start + timeoutMs
+    this.refuseBy = refuseBy
+    this.#giveUpAt = giveUpAt
     this.#owner = owner
     const { signal } = call.request
     if (signal !== undefined) {
       this.#onAbort = this.#giveUp.bind(this, 'aborted')
       signal.addEventListener('abort', this.#onAbort, { once: true })
     }
-    owner.timeouts.set(this, start + (lateMs ?? timeoutMs), start)
+    owner.timeouts.set(this, lateMs === undefined ? giveUpAt : start + lateMs, start)
   }
 
   get hasEnded(): boolean {
@@ -176,15 +188,15 @@ export class Attempt implements TimeoutHandler {
 
   onTimeout(): void {
     const now = performance.now()
-    const { deadline } = this.call
     const isBegun = this.#request?.begun === true
     // A response that began in time may continue until the deadline.
-    if (now >= deadline || !(isBegun || this.#mayBecomeLate)) {
+    const end = isBegun ? this.call.deadline : this.#giveUpAt
+    if (now >= end || !(isBegun || this.#mayBecomeLate)) {
       this.#giveUp('timeout')
       return
     }
     this.#mayBecomeLate = false
-    this.#owner.timeouts.set(this, deadline, now)
+    this.#owner.timeouts.set(this, end, now)
     if (!isBegun) this.#owner.onLate(this)
   }
 

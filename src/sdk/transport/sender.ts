@@ -17,6 +17,7 @@ import {
 import { dropIdleConnections, trackConnections } from './idle-connections.ts'
 import type { ReadSession } from './read-session.ts'
 import type { HttpResponse } from './retry-rules.ts'
+import type { RoundTrips } from './round-trips.ts'
 import type { HttpRequest, SendOptions } from './shared-request.ts'
 
 /** How long to wait for a node to say who it is. */
@@ -34,6 +35,7 @@ export type Transport = {
 export class Sender {
   readonly #endpoints: Endpoints
   readonly #reads: ReadSession
+  readonly #roundTrips: RoundTrips
   readonly #fetch: Fetch
   readonly #exchange: Exchange
   readonly dropIdle: (endpoint: string) => void
@@ -42,9 +44,15 @@ export class Sender {
   readonly #probed = new Set<string>()
   readonly #closing = new AbortController()
 
-  constructor({ fetch, exchange, dropIdle }: Transport, endpoints: Endpoints, reads: ReadSession) {
+  constructor(
+    { fetch, exchange, dropIdle }: Transport,
+    endpoints: Endpoints,
+    reads: ReadSession,
+    roundTrips: RoundTrips,
+  ) {
     this.#endpoints = endpoints
     this.#reads = reads
+    this.#roundTrips = roundTrips
     this.#fetch = fetch
     this.#exchange = exchange ?? exchangeBy(fetch)
     this.dropIdle = dropIdle ?? dropIdleConnections
@@ -62,7 +70,9 @@ export class Sender {
     const { span, onHeaders } = options
     const { secret } = options.credential
     const headers: Record<string, string> = Object.assign({}, clientHeaders, request.headers)
-    headers[fieldNames.timeout] = `${serverTimeout(options.timeoutMs)}ms`
+    const sentAt = performance.now()
+    const allowedMs = serverTimeout(options, sentAt)
+    headers[fieldNames.timeout] = `${allowedMs}ms`
     // Checked here, because an error about a bad header would contain the secret.
     if (secret !== undefined) headers['Authorization'] = `Bearer ${checkedSecret(secret, 'token')}`
     if (span !== undefined) headers['traceparent'] = span.traceparent
@@ -75,6 +85,7 @@ export class Sender {
     const exchange = () =>
       request.streams === true ? this.#open(url, sent, options.credential) : this.#exchange(url, sent)
     const response = await (span === undefined ? exchange() : span.exchange(exchange))
+    this.#roundTrips.record(endpoint, { sentAt, allowedMs })
     this.#afterExchange(endpoint)
     if (this.#reads.record(prepared, response) === 'resend') return this.post(endpoint, request, options)
     const leader = response.headers.get(fieldNames.leader)
@@ -147,7 +158,8 @@ export class Sender {
  * The timeout to tell the server: a little less than the client waits, so that the server's own error arrives in time.
  * Within the bounds of `timeouts`.
  */
-function serverTimeout(timeoutMs: number): number {
+function serverTimeout({ timeoutMs, refuseBy }: SendOptions, now: number): number {
   const verdictMs = Math.min(250, timeoutMs / 10)
-  return Math.min(timeouts.max, Math.max(timeouts.min, Math.floor(timeoutMs - verdictMs)))
+  const allowedMs = Math.floor(Math.min(timeoutMs - verdictMs, refuseBy - now))
+  return Math.min(timeouts.max, Math.max(timeouts.min, allowedMs))
 }

@@ -19,6 +19,8 @@ export type SendOptions = Cancellation & {
   readonly credential: Credential
   /** How long to wait for the response, in milliseconds. */
   readonly timeoutMs: number
+  /** The time by which the node must send a refusal, so that each write of the request still gets it. May be infinite. */
+  readonly refuseBy: number
   /** The span of the call that the node's spans belong to; undefined without OpenTelemetry. */
   readonly span: CallSpan | undefined
   /** Must be called before the first byte is sent. */
@@ -31,6 +33,7 @@ export type SendOptions = Cancellation & {
 type Member = {
   readonly call: { readonly span: CallSpan | undefined }
   readonly headersDeadline: number
+  readonly refuseBy: number
   join(request: SharedRequest): void
 }
 
@@ -40,6 +43,7 @@ export class SharedRequest implements SendOptions {
   #abortListener: (() => void) | undefined
   readonly credential: Credential
   readonly timeoutMs: number
+  readonly refuseBy: number
   readonly span: CallSpan | undefined
   #present: number
   #sent = false
@@ -49,10 +53,13 @@ export class SharedRequest implements SendOptions {
   constructor(members: readonly Member[], credential: Credential) {
     this.credential = credential
     let latest = 0
+    let refuseBy = Number.POSITIVE_INFINITY
     for (const member of members) {
       member.join(this)
       latest = Math.max(latest, member.headersDeadline)
+      refuseBy = Math.min(refuseBy, member.refuseBy)
     }
+    this.refuseBy = refuseBy
     this.#present = members.length
     this.timeoutMs = latest - performance.now()
     this.span = leadingSpan(members)

@@ -24,6 +24,8 @@ type Context = {
   readonly network: Network
   readonly random: Random
   readonly secret: string
+  /** Between the clients and the cluster, in each direction. */
+  readonly delayMs: number
 }
 
 export const serviceToken = { name: 'service', stores: ['default'] }
@@ -54,11 +56,12 @@ export const events = {
     }
   },
 
-  'silent connection'({ network, random }) {
+  'silent connection'({ network, random, delayMs }) {
     const ms = random.pick([forGood, forGood, 1400, 2600, 6000])
     return {
       story: `all open connections fall silent ${ms === forGood ? 'for good' : `for ${ms} ms`}`,
-      errors: [],
+      // Three silent endpoints leave a call an eighth of its timeout, which is too little to connect from far away.
+      errors: delayMs < 100 ? [] : outage,
       keepsLeases: true,
       async happen() {
         network.silence()

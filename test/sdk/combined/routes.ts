@@ -37,6 +37,7 @@ export class Network {
   healthy: readonly string[] = nodes
   readonly #site: Site
   readonly #random: Random
+  readonly #delayMs: number
   readonly #proxy = http.createServer((request, response) => this.#forward(request, response))
   readonly #open = new Set<Duplex>()
   readonly #toProxies: Connection[] = []
@@ -45,7 +46,9 @@ export class Network {
   #isSilent = false
   #isDown = false
 
-  constructor(site: Site, random: Random) {
+  /** `delayMs` is the time that a packet takes between a client and a node or proxy, in each direction. */
+  constructor(site: Site, random: Random, delayMs: number) {
+    this.#delayMs = delayMs
     this.#site = site
     this.#random = random
   }
@@ -68,6 +71,7 @@ export class Network {
   endSilence(): void {
     this.#isSilent = false
     this.#site.cluster.heal()
+    this.#keepDistance()
     for (const connection of this.#toProxies) connection.wake()
   }
 
@@ -89,9 +93,19 @@ export class Network {
     return `clients-${this.#generation}`
   }
 
+  /** Must be repeated, because `heal` and a new cluster know no delay. */
+  #keepDistance(): void {
+    if (this.#delayMs === 0) return
+    for (let generation = 0; generation <= this.#generation; generation++) {
+      this.#site.cluster.addClient(`clients-${generation}`)
+      this.#site.cluster.delay(`clients-${generation}`, this.#delayMs)
+    }
+  }
+
   #connect(hostname: string, done: Parameters<Connect>[1]): void {
     const [host = ''] = hostname.split('.')
-    this.#site.world.after(1, () => {
+    this.#site.world.after(1 + 2 * this.#delayMs, () => {
+      if (!this.#isDown) this.#keepDistance()
       const socket =
         host === 'proxy'
           ? this.#toProxy()
@@ -118,7 +132,7 @@ export class Network {
     const connection = new Connection(
       {
         world: this.#site.world,
-        delayMs: () => 0.5,
+        delayMs: () => 0.5 + this.#delayMs,
         isCut: () => this.#isSilent && generation !== this.#generation,
         isPaused: () => false,
         losesResponse: () => false,

@@ -26,6 +26,13 @@ export const seedsPerRound = eventNames.length
 /** So many rounds have each pair with each route and each event. Then the pairs are shuffled anew. */
 export const rounds = routes.length * eventNames.length
 
+/** The distances between the clients and the cluster, in milliseconds for each direction. */
+const delays = [0, 20, 200]
+
+export function delayOf(seed: number): number {
+  return delays[seed % delays.length] ?? 0
+}
+
 /** Draws without putting back, so that few seeds reach much. */
 export function drawOf(seed: number): { readonly event: EventName; readonly draws: readonly Draw[] } {
   const [round, hand] = [Math.floor((seed - 1) / seedsPerRound), (seed - 1) % seedsPerRound]
@@ -41,12 +48,12 @@ const recoveryMs = 25_000
 const limitMs = 240_000
 
 /** Resolves with the problems. */
-export async function runSeed(seed: number): Promise<readonly string[]> {
+export async function runSeed(seed: number, delayMs: number): Promise<readonly string[]> {
   // A world must run in a callback of the event loop, because promises do not continue within another promise.
-  return new Promise((resolve) => setImmediate(() => resolve(runWorld(seed))))
+  return new Promise((resolve) => setImmediate(() => resolve(runWorld(seed, delayMs))))
 }
 
-function runWorld(seed: number): readonly string[] {
+function runWorld(seed: number, delayMs: number): readonly string[] {
   const world = new World(seed)
   const clock = new VirtualClock(world)
   const problems: string[] = []
@@ -61,7 +68,7 @@ function runWorld(seed: number): readonly string[] {
   }
   Overrides.during(install, () => {
     let isDone = false
-    void play(seed, new Site(world, fail), problems)
+    void play({ seed, delayMs }, new Site(world, fail), problems)
       .catch(fail)
       .then(() => {
         isDone = true
@@ -73,14 +80,18 @@ function runWorld(seed: number): readonly string[] {
   return problems
 }
 
-async function play(seed: number, site: Site, problems: string[]): Promise<void> {
+async function play(
+  { seed, delayMs }: { readonly seed: number; readonly delayMs: number },
+  site: Site,
+  problems: string[],
+): Promise<void> {
   const random = site.world.random()
-  const network = new Network(site, site.world.random())
+  const network = new Network(site, site.world.random(), delayMs)
   Reflect.set(globalThis, globalDispatcher, network.pool)
   await site.start()
   const { secret } = await site.admin.mintToken(serviceToken)
   const drawn = drawOf(seed)
-  const event: Event = events[drawn.event]({ site, network, random, secret })
+  const event: Event = events[drawn.event]({ site, network, random, secret, delayMs })
   const ending = new AbortController()
   const never = Number.POSITIVE_INFINITY
   const run: Run = {

@@ -1,0 +1,58 @@
+// Decides how much of a write's time is reserved for the way to the node and back.
+//
+// A node without a leader holds a write for as long as the request allows, and then refuses it. If that refusal arrives after the
+// client has given up, the client must report `outcome-unknown` for a write that had no effect.
+
+/** The most that is reserved without a measurement, in milliseconds. */
+const maxDefaultMs = 2000
+/** The most that is added to a measurement for jitter and late timers, in milliseconds. */
+const maxSlackMs = 250
+/** A node closes its connection after a 503. So the next request may take three round trips: TCP, TLS and HTTP. */
+const tripsPerRequest = 3
+
+type Measurement = { readonly lastMs: number; readonly lowestMs: number; readonly at: number }
+
+/** The round trips of one client to its endpoints. Times are those of `performance.now()`. */
+export class RoundTrips {
+  /** What is reserved for an endpoint that has not responded during the call, in milliseconds. */
+  readonly defaultMs: number
+  readonly #timeoutMs: number
+  readonly #measurements = new Map<string, Measurement>()
+
+  /** `timeoutMs` is the timeout of a call. */
+  constructor(timeoutMs: number) {
+    this.#timeoutMs = timeoutMs
+    this.defaultMs = Math.min(maxDefaultMs, timeoutMs / 5)
+  }
+
+  /** Records a response. `allowedMs` is how long the node was allowed to hold the request. */
+  record(
+    endpoint: string,
+    { sentAt, allowedMs }: { readonly sentAt: number; readonly allowedMs: number },
+  ): void {
+    const at = performance.now()
+    const elapsedMs = at - sentAt
+    const lastMs = elapsedMs >= allowedMs ? elapsedMs - allowedMs : elapsedMs
+    const lowestMs = Math.min(lastMs, this.#measurements.get(endpoint)?.lowestMs ?? lastMs)
+    this.#measurements.set(endpoint, { lastMs, lowestMs, at })
+  }
+
+  /** The milliseconds to reserve for the call with this deadline. */
+  reserveMs(endpoint: string, deadline: number): number {
+    const measured = this.#measurements.get(endpoint)
+    if (measured === undefined) return this.defaultMs
+    const slackMs = Math.min(maxSlackMs, this.#timeoutMs / 10)
+    // An older measurement cannot lower the reserve, because the route may have changed since.
+    const isOfThisCall = measured.at > deadline - this.#timeoutMs
+    const expectedMs = isOfThisCall ? tripsPerRequest * measured.lastMs + slackMs : this.defaultMs
+    // The last measurement may include a wait for an election, so only the lowest can raise the reserve above the default.
+    const distanceMs = Math.min(measured.lowestMs + slackMs, this.#timeoutMs / 2)
+    return Math.max(distanceMs, Math.min(expectedMs, this.defaultMs))
+  }
+
+  /** Forgets all other endpoints. */
+  keepOnly(endpoints: readonly string[]): void {
+    for (const endpoint of this.#measurements.keys())
+      if (!endpoints.includes(endpoint)) this.#measurements.delete(endpoint)
+  }
+}
