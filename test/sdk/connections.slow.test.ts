@@ -1,5 +1,6 @@
 // The SDK's connections to one address, on real sockets: silence, `close`, headers and content codings, for each way of sending.
 
+import { once } from 'node:events'
 import { PassThrough } from 'node:stream'
 import { constants, createBrotliCompress, createGzip } from 'node:zlib'
 import { afterAll, describe, it } from 'vitest'
@@ -122,4 +123,23 @@ it('keeps its connection after a HEAD', async ({ expect }) => {
   await using client = clientAt(door, {})
   for (let times = 0; times < 10; times++) await client.store('default').exists('none')
   expect(new Set(door.passed.map(({ socket }) => socket)).size).toBeLessThan(5)
+})
+
+it("ends neither the program's WebSocket nor its idle connection to the same origin", async ({ expect }) => {
+  using door = await FrontDoor.before(api.url, {})
+  const client = clientAt(door, {})
+  const finish = await occupy(door, client, 1)
+  const chat = new WebSocket(door.url.replace('http', 'ws'))
+  await once(chat, 'open')
+  const page = fetch(`${door.url}/livez`).then((response) => response.text())
+  await eventually('the request of the program', () => door.passed.length === 2)
+  await Promise.all([finish(), page])
+  const [own, programs] = door.passed.map(({ socket }) => socket)
+
+  await client.close()
+  await eventually(() => expect(own?.destroyed).toBe(true))
+  chat.send('still there?')
+  const [event] = await Promise.race([once(chat, 'message'), once(chat, 'close')])
+  expect([event.type, programs?.destroyed]).toEqual(['message', false])
+  chat.close()
 })

@@ -1,5 +1,6 @@
 // One address before a node, as a balancer or a proxy gives it. It knows its connections, and they can fall silent.
 
+import { createHash } from 'node:crypto'
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { createServer, type IncomingMessage, request, type Server, type ServerResponse } from 'node:http'
@@ -16,6 +17,20 @@ export const ways: Readonly<Record<string, Partial<ConnectOptions>>> = {
   'the dispatcher': {},
   'a wrapped fetch': { fetch: (url, init) => fetch(url, init) },
   'a private CA': { ca: cert },
+}
+
+/** Accepts a WebSocket, and answers each message with an empty text. A close frame ends the connection. */
+function echoWebSocket({ headers }: IncomingMessage, socket: Socket): void {
+  const accept = createHash('sha1')
+    .update(`${headers['sec-websocket-key']}258EAFA5-E914-47DA-95CA-C5AB0DC85B11`)
+    .digest('base64')
+  socket.write(
+    `HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Accept: ${accept}\r\n\r\n`,
+  )
+  socket.on('error', () => socket.destroy())
+  socket.on('data', (frame: Buffer) =>
+    frame[0] === 0x88 ? socket.end() : socket.write(Uint8Array.of(0x81, 0)),
+  )
 }
 
 export class FrontDoor implements Disposable {
@@ -38,6 +53,7 @@ export class FrontDoor implements Disposable {
     this.#target = target
     this.#scheme = isSecure ? 'https' : 'http'
     this.#server = isSecure ? createSecureServer({ cert, key }, handle) : createServer(handle)
+    this.#server.on('upgrade', echoWebSocket)
     // Longer than any test, so that only the client ends a connection.
     this.#server.keepAliveTimeout = 600_000
     this.#server.on(isSecure ? 'secureConnection' : 'connection', (socket: Socket) => {

@@ -46,13 +46,15 @@ export type ExchangeResponse = {
 /** Trivet never responds with a redirect, and a browser's cookies and cache must not affect a read. */
 export const fetchDefaults = { redirect: 'manual', credentials: 'omit', cache: 'no-store' } as const
 
+export const userAgent = 'trivet-sdk'
+
 /**
  * The headers of every request. Without them a firewall may refuse it, and a proxy may use any coding. A browser sends its own, and a
  * node's preflight allows no others.
  */
 export const clientHeaders: Readonly<Record<string, string>> = isBrowser
   ? {}
-  : { 'User-Agent': 'trivet-sdk', 'Accept-Encoding': 'identity' }
+  : { 'User-Agent': userAgent, 'Accept-Encoding': 'identity' }
 
 export function exchangeBy(fetch: Fetch): Exchange {
   return async (url, { method, headers, body, cancellation: { signal }, onHeaders }) => {
