@@ -68,8 +68,26 @@ export type TransactionCondition = KeyAddress &
 /** The name of a store, or an open handle on it. */
 export type StoreName = string | { readonly name: string }
 
+/** A store by its name or handle, or a typed store, which adds its prefix to the key. */
+export type StoreOrTyped =
+  StoreName | { readonly binding: { readonly store: { readonly name: string }; readonly prefix: string } }
+
+/** The store as the cluster knows it. */
+export function baseStore(store: StoreOrTyped): StoreName {
+  return isTyped(store) ? store.binding.store : store
+}
+
+/** The key as the cluster knows it. */
+export function fullKey(store: StoreOrTyped, key: string): string {
+  return isTyped(store) ? store.binding.prefix + checkKey(key) : key
+}
+
+export function isTyped<Target extends StoreOrTyped>(store: Target): store is Exclude<Target, StoreName> {
+  return typeof store === 'object' && store !== null && 'binding' in store
+}
+
 /**
- * The operations of a transaction.
+ * The operations of a transaction. `exists`, `delete` and `touch` also take a typed store.
  *
  * ```ts
  * await client.transaction().onSuccess(op.set('carts', 'c1', 'full'), op.increment('carts', 'count')).commit()
@@ -81,19 +99,19 @@ export const op = {
   /** Reads the revision, type and expiry of a key, without its value. */
   head: (store: StoreName, key: string): HeadOperation =>
     madeFor(store, { op: 'head', ...addressOf(store, key) }),
-  exists: (store: StoreName, key: string): ExistsOperation =>
-    madeFor(store, { op: 'exists', store: nameOf(store), key: checkKey(key) }),
+  exists: (store: StoreOrTyped, key: string): ExistsOperation =>
+    madeFor(store, { op: 'exists', store: nameOf(baseStore(store)), key: checkKey(fullKey(store, key)) }),
   set: (store: StoreName, key: string, value: Value, options: ContentOptions = {}): SetOperation => {
     checkOptions('a set in a transaction', options)
     return madeFor(store, setOperation(store, key, value, options))
   },
-  /** Stores `JSON.stringify(value)`, by default as `application/json`. */
+  /** Stores the value as JSON, like `Store.setJson`. */
   setJson: (store: StoreName, key: string, value: unknown, options: ContentOptions = {}): SetOperation => {
     checkOptions('a set in a transaction', options)
     return madeFor(store, setOperation(store, key, jsonText(key, value), options, jsonType))
   },
-  delete: (store: StoreName, key: string): DeleteOperation =>
-    madeFor(store, { op: 'delete', store: nameOf(store), key: checkKey(key) }),
+  delete: (store: StoreOrTyped, key: string): DeleteOperation =>
+    madeFor(store, { op: 'delete', store: nameOf(baseStore(store)), key: checkKey(fullKey(store, key)) }),
   /** `ttl` and `expires` count only when the increment creates the key. */
   increment: (
     store: StoreName,
@@ -104,7 +122,7 @@ export const op = {
     checkOptions('an increment or touch in a transaction', options)
     return madeFor(store, incrementOperation(store, key, delta, options))
   },
-  touch: (store: StoreName, key: string, lifetime: NewLifetime): TouchOperation => {
+  touch: (store: StoreOrTyped, key: string, lifetime: NewLifetime): TouchOperation => {
     checkOptions('an increment or touch in a transaction', lifetime)
     return madeFor(store, touchOperation(store, key, lifetime))
   },
@@ -122,17 +140,17 @@ export const op = {
   },
 } as const
 
-/** The conditions of a transaction. All that are given must hold. */
+/** The conditions of a transaction. All that are given must hold. `revision`, `exists` and `absent` also take a typed store. */
 export const check = {
   /** The key has this revision; 0: the key is missing. */
-  revision: (store: StoreName, key: string, revision: number): TransactionCondition =>
+  revision: (store: StoreOrTyped, key: string, revision: number): TransactionCondition =>
     madeFor(store, {
       ...addressOf(store, key),
       revision: revision === 0 ? 0 : checkRevision(revision, 'revision'),
     }),
-  exists: (store: StoreName, key: string): TransactionCondition =>
+  exists: (store: StoreOrTyped, key: string): TransactionCondition =>
     madeFor(store, { ...addressOf(store, key), exists: true }),
-  absent: (store: StoreName, key: string): TransactionCondition =>
+  absent: (store: StoreOrTyped, key: string): TransactionCondition =>
     madeFor(store, { ...addressOf(store, key), exists: false }),
   /** The key has exactly these bytes, of any type. */
   value: (store: StoreName, key: string, value: Value): TransactionCondition =>
@@ -142,8 +160,9 @@ export const check = {
 /** The handle of each operation and condition that was made with one. */
 export const handleOf = new WeakMap<object, object>()
 
-function madeFor<const Made extends object>(store: StoreName, made: Made): Made {
-  if (typeof store !== 'string') handleOf.set(made, store)
+function madeFor<const Made extends object>(store: StoreOrTyped, made: Made): Made {
+  const handle = baseStore(store)
+  if (typeof handle !== 'string') handleOf.set(made, handle)
   return made
 }
 
@@ -200,7 +219,7 @@ export function withConditions<O extends Operation>(
   return Object.assign(operation, { ifRevision: checkRevision(ifRevision, 'ifRevision') })
 }
 
-export function touchOperation(store: StoreName, key: string, lifetime: NewLifetime): TouchOperation {
+export function touchOperation(store: StoreOrTyped, key: string, lifetime: NewLifetime): TouchOperation {
   if (hasLifetime(lifetime)) return { op: 'touch', ...addressOf(store, key), ...lifetimeOf(lifetime) }
   throw new TrivetError('invalid-request', 'touch must be given ttl or expires, or a lease', { field: 'ttl' })
 }
@@ -240,11 +259,27 @@ export function checkRevision(revision: number, field: string): number {
   })
 }
 
+/** Like `JSON.stringify`, but a `bigint` becomes a number, because `increment` returns one. Throws a `TypeError`. */
 export function jsonText(key: string, value: unknown): string {
-  const text: string | undefined = JSON.stringify(value)
+  let text: string | undefined
+  try {
+    text = JSON.stringify(value)
+  } catch {
+    // A replacer is slow, so only a value that has failed gets one. Any other failure is thrown again here.
+    text = JSON.stringify(value, (_, part: unknown) =>
+      typeof part === 'bigint' ? exactNumber(key, part) : part,
+    )
+  }
   if (text === undefined)
     throw new TypeError(`The value of ${JSON.stringify(key)} must be serializable as JSON`)
   return text
+}
+
+function exactNumber(key: string, whole: bigint): number {
+  if (Number.isSafeInteger(Number(whole))) return Number(whole)
+  throw new TypeError(
+    `The value of ${JSON.stringify(key)} has a bigint that a reader of JSON would round; store it as a string`,
+  )
 }
 
 /** Returns the text. Throws when it is not a string, or cannot be encoded as UTF-8. */
@@ -320,8 +355,8 @@ function lifetimeOf({ ttl, expires, lease }: LifetimeOptions): Lifetime {
   )
 }
 
-function addressOf(store: StoreName, key: string): KeyAddress {
-  return { store: nameOf(store), key: checkKey(key) }
+function addressOf(store: StoreOrTyped, key: string): KeyAddress {
+  return { store: nameOf(baseStore(store)), key: checkKey(fullKey(store, key)) }
 }
 
 function nameOf(store: StoreName): string {

@@ -5,7 +5,7 @@ import { TrivetError } from '../protocol/errors.ts'
 import type { Backend } from './backend.ts'
 import { type AttemptOutcome, keyId, type RetryOptions, retryConflicts } from './conflicts.ts'
 import { type FenceOptions, fenceOf, requireFence } from './locks/fence.ts'
-import { type GetOperation, listed, op, type StoreName, wellFormed } from './operations.ts'
+import { baseStore, fullKey, type GetOperation, isTyped, listed, op, type StoreName } from './operations.ts'
 import type { Part } from './rewrite/parts.ts'
 import { Rewriter } from './rewrite/rewriter.ts'
 import type { Scope } from './scope.ts'
@@ -67,6 +67,13 @@ export interface Transaction {
   /** Like `Store.increment`, at the commit. It reads nothing, so a busy counter causes no conflict. */
   increment(
     store: StoreName,
+    key: string,
+    delta?: number | bigint,
+    options?: Omit<ContentOptions, 'contentType'>,
+  ): void
+  // The compiler quotes this overload, so its error says what to do.
+  increment(
+    store: 'A typed store cannot check the sum: use get and set, or the store without its schema',
     key: string,
     delta?: number | bigint,
     options?: Omit<ContentOptions, 'contentType'>,
@@ -138,14 +145,12 @@ function execute<Result>(
 }
 
 function bindingOf(store: AnyStore): TypedBinding<unknown> | undefined {
-  return typeof store === 'object' && store !== null && 'binding' in store ? store.binding : undefined
+  return isTyped(store) ? store.binding : undefined
 }
 
 /** The store and key as the cluster knows them. */
 function locate(store: AnyStore, key: string): [store: StoreName, key: string] {
-  const binding = bindingOf(store)
-  if (binding === undefined) return [store as StoreName, key]
-  return [binding.store, binding.prefix + wellFormed(key, 'key', 'invalid-key')]
+  return [baseStore(store), fullKey(store, key)]
 }
 
 /** What an attempt has read through one schema. `last` is by `keyId`. */

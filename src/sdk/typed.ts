@@ -89,7 +89,7 @@ type TypedRangeOptions = Omit<DeleteRangeOptions, 'idempotencyKey'>
  * await carts.set('c1', { items: ['pear'] })
  * ```
  */
-export class TypedStore<Input, Output> {
+export class TypedStore<Input, Output = Input> {
   /** For transactions. Programs do not need it. */
   readonly binding: TypedBinding<Output>
   readonly #store: BaseStore
@@ -147,10 +147,14 @@ export class TypedStore<Input, Output> {
     let last: { readonly value: Output } | undefined
     const changeText = async (entry: Entry | undefined) => {
       const rewriter = new Rewriter(this.#schema)
-      last = entry && { value: await this.#parse(key, entry.value) }
-      const earlier = entry && last && rewriter.remember(entry.value, last.value)
-      const next = await change(last?.value)
-      if (next === undefined) return undefined
+      const current = entry && { value: await this.#parse(key, entry.value) }
+      const earlier = entry && current && rewriter.remember(entry.value, current.value)
+      const next = await change(current?.value)
+      if (next === undefined) {
+        // Parsed again, because the function may have changed its argument.
+        last = entry && { value: await this.#parse(key, entry.value) }
+        return undefined
+      }
       const encoded = await rewriter.encode(key, next, earlier)
       last = encoded
       return encoded.text

@@ -233,7 +233,10 @@ export interface KeyValueStore {
   getJson<T = unknown>(key: string, options?: ReadOptions): Promise<T | undefined>
   getEntry(key: string, options?: ReadOptions): Promise<Entry | undefined>
   set(key: string, value: Value, options?: SetOptions): Promise<Written>
-  /** Stores `JSON.stringify(value)`, by default as `application/json`. Rejects with a `TypeError` when JSON cannot represent the value. */
+  /**
+   * Stores `JSON.stringify(value)`, by default as `application/json`. A `bigint` below 2^53 is stored as a number. Rejects with a
+   * `TypeError` when JSON cannot represent the value.
+   */
   setJson(key: string, value: unknown, options?: SetOptions): Promise<Written>
   /** Deletes a key. A missing key is not an error. */
   delete(key: string, options?: DeleteOptions): Promise<Deleted>

@@ -76,7 +76,9 @@ export function update(
   }
   const attempt = async (signal: AbortSignal) => {
     const { entry } = await backend.run(get, { signal })
-    const next = await abortable(Promise.resolve(change(entry && withReaders(entry))), signal)
+    // A copy, because the function may change its argument, and the entry decides the write and the result.
+    const argument = entry && withReaders({ ...entry, value: entry.value.slice() })
+    const next = await abortable(Promise.resolve(change(argument)), signal)
     if (next === undefined) {
       await requireFence(backend, fence, signal)
       return { type: 'done', result: entry && unchanged(entry) } as const

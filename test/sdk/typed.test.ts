@@ -4,7 +4,7 @@ import { type } from 'arktype'
 import * as v from 'valibot'
 import { describe, expect, expectTypeOf, it } from 'vitest'
 import { z } from 'zod'
-import { SchemaError, type StandardSchema } from '../../src/sdk/index.ts'
+import { check, op, SchemaError, type StandardSchema, type TypedStore } from '../../src/sdk/index.ts'
 import { memoryStore } from './memory-cluster.ts'
 
 const { client, server, store } = await memoryStore()
@@ -153,4 +153,48 @@ it('registers a checked value under its prefix', async () => {
   ])
   await registration.close()
   expect(await services.exists('a')).toBe(false)
+})
+
+describe('an update whose function changes its argument and writes nothing', () => {
+  it.each(Object.entries(schemas))('resolves with the stored value, typed with %s', async (_, schema) => {
+    const carts: TypedStore<Cart> = store.typed(schema)
+    await carts.set('c1', { owner: 'ann', items: 10 })
+    const updated = await carts.update('c1', (cart) => {
+      if (cart !== undefined) cart.items -= 30
+      return undefined
+    })
+    expect(updated?.value).toEqual({ owner: 'ann', items: 10 })
+  })
+
+  it('resolves with the stored entry without a schema', async () => {
+    const { revision } = await store.set('k', 'stored')
+    const updated = await store.update('k', (entry) => {
+      entry?.value.fill(0)
+      Object.assign(entry ?? {}, { revision: 999, contentType: 'image/png' })
+      return undefined
+    })
+    expect(updated).toMatchObject({ revision, contentType: 'text/plain; charset=utf-8' })
+    expect(updated?.text()).toBe('stored')
+  })
+})
+
+it('adds its prefix in the conditions and operations of a transaction that have no value', async () => {
+  const counters = store.typed(z.number(), { prefix: 'counter/' })
+  const { revision } = await counters.set('a', 1)
+  const done = await client
+    .transaction()
+    .if(check.exists(counters, 'a'), check.revision(counters, 'a', revision), check.absent(counters, 'b'))
+    .onSuccess(op.touch(counters, 'a', { ttl: '1h' }), op.exists(counters, 'a'), op.delete(counters, 'a'))
+    .commit()
+  expect(done).toMatchObject({ succeeded: true, results: [{}, { exists: true }, { deleted: true }] })
+  // @ts-expect-error the schema cannot check the sum
+  await expect(client.transact((tx) => tx.increment(counters, 'a'))).rejects.toThrow('use get and set')
+})
+
+it('reads counters as numbers, and stores the result of an increment as JSON', async () => {
+  const visits = await store.increment('visits', 3)
+  expect(await store.typed(z.number()).getMany(['visits', 'none'])).toEqual([3, undefined])
+  await store.setJson('report', { visits, most: 2n ** 53n - 1n })
+  expect(await store.getText('report')).toBe('{"visits":3,"most":9007199254740991}')
+  await expect(store.setJson('report', [2n ** 53n])).rejects.toThrow('store it as a string')
 })
