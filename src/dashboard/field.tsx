@@ -1,5 +1,7 @@
 // A line of text in a form, with its label.
 
+import { durationPattern } from '../protocol/duration.ts'
+
 type FieldProps = {
   readonly label: string
   readonly value: string
@@ -42,8 +44,8 @@ export function LifetimeField({
       {...field}
       set={(text) => set(text.trim())}
       placeholder={`${empty}; or 15m, 24h, 7d${mayBeNone ? ', none' : ''}`}
-      pattern={`\\d{1,12}(ms|s|m|h|d)${mayBeNone ? '|none' : ''}`}
-      title="A whole number and a unit: s, m, h or d"
+      pattern={`${durationPattern}${mayBeNone ? '|none' : ''}`}
+      title="A whole number and a unit, such as 90s, 24h or 1h30m"
     />
   )
 }

@@ -1,4 +1,4 @@
-// Durations as the contract writes them: a whole number and one unit.
+// Durations as the SDK, REST, the command line and cluster.yml write them: a whole number and a unit, or a sum of those.
 
 /** From the largest unit to the smallest, in milliseconds. */
 const units = [
@@ -9,11 +9,27 @@ const units = [
   ['ms', 1],
 ] as const
 
-/** The milliseconds of `500ms`, `30s`, `15m`, `24h` or `7d`; undefined for anything else. */
+/** The source of a regular expression, without anchors. The number of terms is bounded, because requests are parsed with it. */
+export const durationPattern = '(?:[0-9]{1,12}(?:ms|s|m|h|d)){1,16}'
+
+const wholeDuration = new RegExp(`^${durationPattern}$`)
+const millisecondsOf = new Map<string, number>(units)
+
+/** The milliseconds of `500ms`, `30s`, `15m`, `24h`, `7d` or `1h30m`; undefined for anything else. */
 export function parseDuration(text: string): number | undefined {
-  const parts = /^(\d{1,12})(ms|s|m|h|d)$/.exec(text)
-  const unit = units.find(([name]) => name === parts?.[2])
-  return unit === undefined ? undefined : Number(parts?.[1]) * unit[1]
+  if (!wholeDuration.test(text)) return undefined
+  let sum = 0
+  for (const term of String(text).match(/\d+\D+/g) ?? []) {
+    const unit = term.slice(term.endsWith('ms') ? -2 : -1)
+    sum += Number.parseInt(term, 10) * (millisecondsOf.get(unit) ?? 0)
+  }
+  return sum
+}
+
+/** Writes a sum with one unit, because nodes up to 0.4.0 refuse sums. Returns any other text unchanged. */
+export function withOneUnit(text: string): string {
+  const sum = /\D\d/.test(text) ? parseDuration(text) : undefined
+  return sum === undefined ? text : formatDuration(sum)
 }
 
 /** The shortest duration that expresses it exactly. `milliseconds` is a whole number. */

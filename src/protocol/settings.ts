@@ -1,10 +1,11 @@
 // The JSON shapes of the settings that stores and apps share.
 
+import { durationPattern } from './duration.ts'
 import * as Type from './json-schema.ts'
 
 export const Duration = Type.String({
-  pattern: '^[0-9]{1,12}(?:ms|s|m|h|d)$',
-  description: 'A whole number and one unit: `500ms`, `30s`, `15m`, `24h`, `7d`',
+  pattern: `^${durationPattern}$`,
+  description: 'A whole number and a unit, or a sum of those: `500ms`, `30s`, `15m`, `24h`, `7d`, `1h30m`',
 })
 
 export const HistoryBytes = Type.Integer({ minimum: 1, description: 'The max size of the history' })

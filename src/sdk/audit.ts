@@ -2,6 +2,7 @@
 
 import type { AuditDetails, AuditQuery } from '../protocol/audit.ts'
 import { AuditPage } from '../protocol/audit.ts'
+import { withOneUnit } from '../protocol/duration.ts'
 import type { ApiRequest } from './transport/call.ts'
 import { queryString } from './transport/paths.ts'
 import { date, type Fields, fields, read, shaped } from './transport/responses.ts'
@@ -20,7 +21,7 @@ export type UsageOptions = CallOptions & { readonly limit?: number | undefined }
 
 /** An invalid date becomes a text that the node refuses. */
 export function sinceText(since: AuditOptions['since']): string | undefined {
-  return since instanceof Date ? String(since.toJSON()) : since
+  return since instanceof Date ? String(since.toJSON()) : since && withOneUnit(since)
 }
 
 export function auditRequest({

@@ -1,5 +1,6 @@
 // Reads a store's history page by page, and purges keys from it.
 
+import { parseDuration } from '../protocol/duration.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import {
   ChangedKeysPage,
@@ -9,7 +10,6 @@ import {
   Purged,
 } from '../protocol/history.ts'
 import type { Backend } from './backend.ts'
-import { parseSum } from './duration.ts'
 import type { ChangedKey, ChangedKeysOptions, HistoryChange, HistoryOptions } from './history-types.ts'
 import { checkLimit } from './levels.ts'
 import { wellFormed } from './operations.ts'
@@ -30,7 +30,7 @@ export function formatPoint(point: PointInTime | undefined, field: string): stri
 
 /** How long ago the point is, in milliseconds, if it is a duration. */
 export function agoOf(point: PointInTime | undefined): number | undefined {
-  return typeof point === 'string' ? parseSum(point) : undefined
+  return typeof point === 'string' ? parseDuration(point) : undefined
 }
 
 /** Turns a duration into a time, by the cluster's clock, because that clock stamps the changes. */

@@ -1,7 +1,7 @@
 // The option `maxStale`: its check, and which of call, store and client decides.
 
+import { parseDuration } from '../protocol/duration.ts'
 import { TrivetError } from '../protocol/errors.ts'
-import { parseSum } from './duration.ts'
 import type { ReadOptions, StalenessOptions } from './types.ts'
 
 /** The most milliseconds that a duration can express. */
@@ -10,7 +10,7 @@ const maxDurationMs = 999_999_999_999
 /** The bound in whole milliseconds; 0 means linearizable. Throws `invalid-request`. */
 export function maxStaleOf({ maxStale }: StalenessOptions, defaultMs = 0): number {
   if (maxStale === undefined) return defaultMs
-  const ms = typeof maxStale === 'number' ? maxStale : (parseSum(maxStale) ?? Number.NaN)
+  const ms = typeof maxStale === 'number' ? maxStale : (parseDuration(maxStale) ?? Number.NaN)
   if (Number.isFinite(ms) && ms >= 0) return Math.min(Math.floor(ms), maxDurationMs)
   throw invalid(`maxStale must be a duration such as 100ms or 5s, or milliseconds; it is ${String(maxStale)}`)
 }

@@ -240,7 +240,7 @@ export function describeAdministration({ as, expectProblem }: AdminTools): void 
       expectProblem(await post('/v1/tokens/nobody-there/rotate', {}), 404, 'not-found')
       const misspelt = await post(`/v1/tokens/${name}/rotate`, { overlap: 'x' })
       expectProblem(misspelt, 400, 'invalid-request', 'overlap')
-      expect(misspelt.json['detail']).toContain('A whole number and one unit')
+      expect(misspelt.json['detail']).toContain('A whole number and a unit')
     })
 
     test('are managed by admins, and by components that may mint within their own grants', async () => {

@@ -1,13 +1,33 @@
-// Durations as the SDK takes them.
+// Durations as the SDK takes them, and as REST and the command line do.
 
 import { expect, it } from 'vitest'
+import { duration } from '../../src/cli/client/command.ts'
+import { parseDuration } from '../../src/protocol/duration.ts'
+import { Duration } from '../../src/protocol/settings.ts'
+import { sinceText } from '../../src/sdk/audit.ts'
 import { toMilliseconds } from '../../src/sdk/duration.ts'
 import type { DurationText } from '../../src/sdk/index.ts'
 import { ttlText } from '../../src/sdk/operations.ts'
 
 it('adds up several units, and sends the server one', () => {
   expect(toMilliseconds('1m1s1ms', 'ttl')).toBe(61_001)
-  expect(ttlText('1h30m' satisfies DurationText)).toBe('90m')
+  expect([ttlText('1h30m' satisfies DurationText), duration('1h30m'), sinceText('1h30m')]).toEqual([
+    '90m',
+    '90m',
+    '90m',
+  ])
+})
+
+it.each([
+  ['90m', 5_400_000],
+  ['30m1h', 5_400_000],
+  ['1d1ms', 86_400_001],
+  ['1s'.repeat(16), 16_000],
+  ['1s'.repeat(17), undefined],
+  ['1h30', undefined],
+])('reads %s alike in the parser and in the schemas of REST', (text, milliseconds) => {
+  expect(parseDuration(text)).toBe(milliseconds)
+  expect(new RegExp(Object(Duration).pattern).test(text)).toBe(milliseconds !== undefined)
 })
 
 it('refuses other texts', () => {

@@ -2,7 +2,7 @@
 
 import { type Command, InvalidArgumentError, Option } from 'commander'
 
-import { parseDuration } from '../../protocol/duration.ts'
+import { parseDuration, withOneUnit } from '../../protocol/duration.ts'
 import { connectRemote, type RemoteClient } from '../../sdk/client.ts'
 import { collect, exitOnClosedPipe } from '../flags.ts'
 import { connectionHeading } from '../help.ts'
@@ -56,9 +56,9 @@ export function print(options: { readonly json?: true }, body: unknown, words: s
   process.stdout.write(`${options.json === true ? jsonLine(body) : escapeControls(words)}\n`)
 }
 
-/** Checks the duration in a flag, and returns the text unchanged. */
+/** Checks the duration in a flag, and returns it as every node takes it. */
 export function duration(text: string): string {
-  if ((parseDuration(text) ?? 0) > 0) return text
+  if ((parseDuration(text) ?? 0) > 0) return withOneUnit(text)
   const examples = /^[1-9]\d*$/.test(text) ? `${text}ms or ${text}s` : '500ms or 5s'
   throw new InvalidArgumentError(`Must be a whole number and a unit, such as ${examples}.`)
 }

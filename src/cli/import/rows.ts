@@ -2,7 +2,7 @@
 
 import { isUtf8 } from 'node:buffer'
 
-import { parseDuration } from '../../protocol/duration.ts'
+import { parseDuration, withOneUnit } from '../../protocol/duration.ts'
 import { lastExpiry } from '../../store/model/bounds.ts'
 
 export const formats = [
@@ -113,7 +113,8 @@ export function parseLifetime(
   location: string,
 ): Lifetime {
   if (expires === undefined) {
-    if (ttl === undefined || ttl === 'none' || (parseDuration(ttl) ?? 0) > 0) return { ttl: ttl ?? 'none' }
+    if (ttl === undefined || ttl === 'none' || (parseDuration(ttl) ?? 0) > 0)
+      return { ttl: withOneUnit(ttl ?? 'none') }
     throw rowError(
       location,
       `has the ttl ${JSON.stringify(ttl)}, which must be a duration such as 30s or 7d, or none`,

@@ -1,8 +1,9 @@
 // A lock among all clients of a cluster. Clients get it in the order in which they asked; each waits for the one before
 // it (docs/internals/sdk.md).
 
+import { parseDuration } from '../../protocol/duration.ts'
 import { TrivetError } from '../../protocol/errors.ts'
-import { type Duration, parseSum, toMilliseconds } from '../duration.ts'
+import { type Duration, toMilliseconds } from '../duration.ts'
 import type { TransactionCondition } from '../operations.ts'
 import { checkOptions } from '../options.ts'
 import { hasIsolatedRequests, withResolvers } from '../runtime.ts'
@@ -110,7 +111,7 @@ function ttlOf({ ttl = '15s' }: LockOptions): number {
 
 function waitOf({ wait }: LockOptions): number {
   if (wait === undefined) return Number.POSITIVE_INFINITY
-  if (wait === 0 || parseSum(String(wait)) === 0) return 0
+  if (wait === 0 || parseDuration(String(wait)) === 0) return 0
   const milliseconds = toMilliseconds(wait, 'wait')
   if (milliseconds <= maxWaitMs) return milliseconds
   throw new TrivetError('invalid-request', 'wait must be at most 24d; omit it to wait without a limit', {

@@ -210,6 +210,7 @@ raft: { heartbeat: 50ms, election: 1m }
   test('sends heartbeats often enough for a short election timeout', () => {
     const raft = (text: string) => load(minimal(`raft: ${text}\n`)).raft
     expect(raft('{ election: 500ms }')).toEqual({ heartbeat: 100, election: 500 })
+    expect(raft('{ election: 1s500ms }')).toMatchObject({ election: 1500 })
     expect(raft('{ election: 5s }')).toEqual({ heartbeat: 200, election: 5_000 })
     expect(raft('{ heartbeat: 100ms }')).toEqual({ heartbeat: 100, election: 1_000 })
   })
