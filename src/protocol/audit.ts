@@ -46,6 +46,11 @@ export type AuditQuery<Time> = {
   readonly limit?: number | undefined
 }
 
+/** The details with the manual's words. The stored type of a service token is `component`. */
+export function readableDetails(details: AuditDetails): AuditDetails {
+  return details['type'] === 'component' ? { ...details, type: 'service' } : details
+}
+
 /** One line such as `prefix=cart/ deleted=12`. */
 export function formatDetails(details: AuditDetails): string {
   return Object.entries(details)

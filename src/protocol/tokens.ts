@@ -15,11 +15,11 @@ export type GrantDescription = Type.Static<typeof Grant>
 
 const principalFields = {
   type: Type.Enum(['admin', 'monitor', 'component', 'app'], { title: 'PrincipalType' }),
-  /** For a component: whether it may mint tokens within its own grants. */
+  /** For a service token, whose `type` is `component`: whether it may mint tokens within its own grants. */
   mint: Type.Optional(
     Type.Boolean({ description: 'Whether a service token may mint tokens within its own grants' }),
   ),
-  /** For a component without grants: whether it may download backups. */
+  /** For a service token without grants: whether it may download backups. */
   backup: Type.Optional(Type.Boolean({ description: 'Set for a token that may only download backups' })),
   /** For an app: its id, and the user or bot whose keys it opens as `self`. */
   app: Type.Optional(Type.String({ description: 'For an app token, the id of the app' })),
@@ -76,7 +76,7 @@ const TokenDescription = Type.Object(
     grants: Type.Array(Grant),
     /** ISO 8601; absent when the token does not expire. */
     expires: Type.Optional(Expires),
-    /** The component's token that minted this token. */
+    /** The service token that minted this token. */
     mintedBy: Type.Optional(Type.String({ description: 'The service token that minted it' })),
     /** Whether a rotation has replaced this secret. It stays valid until it expires. */
     replaced: Type.Optional(

@@ -37,7 +37,7 @@ export type NewPrincipal =
   | { readonly monitor: true }
   /** May only download backups. */
   | { readonly backup: true }
-  /** `mint`: whether the component may mint tokens, within its own grants and lifetime. */
+  /** `mint`: whether the service token may mint tokens, within its own grants and lifetime. */
   | { readonly stores: readonly NewGrant[]; readonly mint?: boolean | undefined }
   | { readonly app: string; readonly user: string }
   | { readonly app: string; readonly bot: string }

@@ -166,7 +166,7 @@ describe('trivet token and app', () => {
     expect(await as(stdout.trim(), 'set', 'c/1', 'x')).toMatchObject({ status: 0 })
     expect(await as(stdout.trim(), 'set', 'd', 'x')).toMatchObject({ status: 1 })
     const listed = await run('token', 'list')
-    expect(listed.stdout).toMatch(/^cart +component +default "c\/" short:read "c\/" +-$/m)
+    expect(listed.stdout).toMatch(/^cart +service +default "c\/" short:read "c\/" +-$/m)
     const rotated = await run('token', 'rotate', 'cart', '--overlap', '1h')
     expect(rotated.stdout).toMatch(/^trv_[\w-]{43}\n$/)
     for (const one of [stdout, rotated.stdout])
@@ -230,7 +230,7 @@ describe('trivet token and app', () => {
       stdout: expect.stringMatching(/^trv_[\w-]{43}\n$/),
       stderr: 'The store to-come does not exist yet: run "trivet store create to-come".\n',
     })
-    expect((await run('token', 'list')).stdout).toMatch(/^shop +component +default to-come +-$/m)
+    expect((await run('token', 'list')).stdout).toMatch(/^shop +service +default to-come +-$/m)
     await run('token', 'revoke', 'shop')
   })
 

@@ -23,3 +23,9 @@ it('does not say that a member was removed if that was refused', () => {
     'Asked to remove the member n2 (outcome: refused)',
   )
 })
+
+it('calls a service token by that name', () => {
+  expect(auditSentence({ action: 'token-create', details: { name: 'web', type: 'component' } })).toBe(
+    'Created the service token web',
+  )
+})

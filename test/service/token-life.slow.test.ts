@@ -221,7 +221,7 @@ describe('the command line', () => {
       'cart does not expire',
     )
     expect((await trivet('token', 'list')).stdout).toMatch(
-      /^cart +component +other:read "c\/" +-\ncart +earlier secret +other:read/m,
+      /^cart +service +other:read "c\/" +-\ncart +earlier secret +other:read/m,
     )
     expect(await statusOf(first)).toBe(200)
     for (const flags of [[], ['--mint'], ['--admin', '--monitor']])

@@ -8,6 +8,7 @@ import {
   auditActions,
   auditPageLimits,
   formatDetails,
+  readableDetails,
 } from '../../protocol/audit.ts'
 import type { Client } from '../../sdk/client.ts'
 import { print, table, withClientOf, withConnection } from '../client/command.ts'
@@ -63,7 +64,7 @@ async function audit(client: Client, options: Options): Promise<void> {
     token,
     action,
     store,
-    formatDetails(details),
+    formatDetails(readableDetails(details)),
   ])
   const lines = [table(['ID', 'TIME', 'REVISION', 'TOKEN', 'ACTION', 'STORE', 'DETAILS'], rows)]
   if (next !== undefined) lines.push(`For older entries add --before ${next}.`)

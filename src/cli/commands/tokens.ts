@@ -296,7 +296,7 @@ function rowOf({
 function principalText({ type, app, holder, mint, backup }: TokenDescription['principal']): string {
   if (backup === true) return 'backup'
   if (app !== undefined) return `app ${app}, ${holder?.type} ${holder?.id}`
-  return `${type}${mint === true ? ', mints' : ''}`
+  return `${type === 'component' ? 'service' : type}${mint === true ? ', mints' : ''}`
 }
 
 function grantText({ store, access, prefix = '' }: TokenDescription['grants'][number]): string {

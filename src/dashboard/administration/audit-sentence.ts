@@ -1,6 +1,6 @@
 // Says in one sentence what an entry of the audit log records. No detail is left out, also none that a later version adds.
 
-import type { AuditDetails, AuditEntry } from '../../protocol/audit.ts'
+import { type AuditDetails, type AuditEntry, readableDetails } from '../../protocol/audit.ts'
 import { keyLabel } from '../key-label.ts'
 
 /** `{name}` stands for a detail or the store. A part in brackets is left out if the entry lacks its detail. */
@@ -43,7 +43,10 @@ export function auditSentence({
   details,
 }: Pick<AuditEntry, 'action' | 'store' | 'details'>): string {
   const facts = new Map(
-    Object.entries<AuditDetails[string]>(store === undefined ? details : { store, ...details }),
+    Object.entries<AuditDetails[string]>({
+      ...(store !== undefined && { store }),
+      ...readableDetails(details),
+    }),
   )
   const hasAll = (text: string) => [...text.matchAll(placeholder)].every(([, name = '']) => facts.has(name))
   const template = (Object.hasOwn(templates, action) ? templates[action] : undefined)
