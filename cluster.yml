@@ -39,7 +39,7 @@ http:
   insecureBeyondLoopback: false
   trustProxy: false
   shutdownDelay: 1s # how long a stopping node goes on serving, so that clients can go elsewhere
-  openToLoopback: false # /metrics and /docs without a token, on this machine
+  openToLoopback: false # /metrics without a token, on this machine
   cors: { origins: [] } # of pages in browsers that may call: ["https://app.example.com"]
 
 stores: # `default` is always there

@@ -69,7 +69,7 @@ export type ApiOptions = {
   readonly closeTimeout?: number | undefined
   /** The origins whose pages may call this server from a browser; none by default. */
   readonly origins?: Origins | undefined
-  /** Serve `/metrics` and `/docs` without a token to clients on this machine; false by default. */
+  /** Serve `/metrics` without a token to clients on this machine; false by default. */
   readonly openToLoopback?: boolean | undefined
   /** The limits of streams of keys. Only tests need others than the defaults. */
   readonly keyStreams?: KeyStreamBounds | undefined

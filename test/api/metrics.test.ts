@@ -14,31 +14,33 @@ import { ask, listeningLogger } from './client.ts'
 import { secrets } from './contract.ts'
 import { hashOf } from './memory-node.ts'
 
-const paths = ['/metrics', '/docs', '/docs/static/index.css', '/docs/json', '/docs/yaml']
-
-test('metrics and the API page are open only to admins and monitors', async () => {
+test('metrics are open only to admins and monitors', async () => {
   const { as } = await makeBed()
-  for (const path of paths) {
-    expect(await as('GET', path, { token: undefined }), path).toMatchObject({ status: 401 })
-    expect(await as('GET', path, { token: secrets.nobody }), path).toMatchObject({ status: 401 })
-    expect(await as('GET', path, { token: secrets.cart }), path).toMatchObject({ status: 403 })
-    expect(await as('GET', path, { token: secrets.monitor }), path).toMatchObject({ status: 200 })
-    expect(await as('GET', path), path).toMatchObject({ status: 200 })
-  }
+  expect(await as('GET', '/metrics', { token: undefined })).toMatchObject({ status: 401 })
+  expect(await as('GET', '/metrics', { token: secrets.nobody })).toMatchObject({ status: 401 })
+  expect(await as('GET', '/metrics', { token: secrets.cart })).toMatchObject({ status: 403 })
+  expect(await as('GET', '/metrics', { token: secrets.monitor })).toMatchObject({ status: 200 })
+  expect(await as('GET', '/metrics')).toMatchObject({ status: 200 })
+})
+
+test('the API page opens without a token, because a browser cannot send one', async () => {
+  const { as } = await makeBed()
+  for (const file of ['/docs', '/docs/static/index.css', '/docs/json', '/docs/yaml'])
+    for (const token of [undefined, secrets.monitor])
+      expect(await as('GET', file, { token }), file).toMatchObject({ status: 200 })
+  expect((await as('GET', '/docs', { token: undefined })).headers['content-type']).toMatch(/^text\/html/)
 })
 
 test('loopback access without a token excludes proxied requests and foreign Host headers', async () => {
   const { api } = await makeBed({ openToLoopback: true })
   const get = (path: string, headers: Record<string, string>, token?: string) =>
     ask(api.address.url, 'GET', path, { headers, token })
-  for (const path of paths) {
-    expect(await get(path, {}), path).toMatchObject({ status: 200 })
-    expect(await get(path, { 'x-forwarded-for': '10.0.0.1' }), path).toMatchObject({ status: 401 })
-    expect(await get(path, { forwarded: 'for=10.0.0.1' }), path).toMatchObject({ status: 401 })
-    // A page of another site whose name was made to lead to this machine.
-    expect(await get(path, { host: 'rebound.example:7001' }), path).toMatchObject({ status: 401 })
-    expect(await get(path, {}, secrets.nobody), path).toMatchObject({ status: 401 })
-  }
+  expect(await get('/metrics', {})).toMatchObject({ status: 200 })
+  expect(await get('/metrics', { 'x-forwarded-for': '10.0.0.1' })).toMatchObject({ status: 401 })
+  expect(await get('/metrics', { forwarded: 'for=10.0.0.1' })).toMatchObject({ status: 401 })
+  // A page of another site whose name was made to lead to this machine.
+  expect(await get('/metrics', { host: 'rebound.example:7001' })).toMatchObject({ status: 401 })
+  expect(await get('/metrics', {}, secrets.nobody)).toMatchObject({ status: 401 })
   expect(await get('/v1/me', {})).toMatchObject({ status: 401 })
 })
 

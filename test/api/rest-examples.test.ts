@@ -44,12 +44,9 @@ function read(text: string, known: ReadonlyMap<string, string>): Sent {
     ]),
   )
   if (body.length === 0) return { method, path, headers }
-  return {
-    method,
-    path,
-    headers: { 'content-type': 'application/json', ...headers },
-    body: body.join('\n\n').trimEnd(),
-  }
+  // Without the header, `curl -d` would send the body as a form.
+  expect(headers, first).toHaveProperty('content-type')
+  return { method, path, headers, body: body.join('\n\n').trimEnd() }
 }
 
 /** What an answer must contain. `...` stands for any text, `$NAME` for a text to remember. */

@@ -30,6 +30,9 @@ export const metricsRoute = route({
 
 const pagePath = '/docs'
 
+/** A browser cannot send a token when it loads a page. The page shows only `/openapi.json`, which is open too. */
+const everybody: Rule = { need: 'nothing', mode: 'local' }
+
 /** The page may load everything from this server, and nothing from elsewhere. */
 const pagePolicy = [
   "default-src 'none'",
@@ -50,8 +53,8 @@ const pagePolicy = [
 export function guardPage(app: FastifyInstance, gate: Gate): void {
   app.addHook('onRoute', (page) => {
     if (page.url !== pagePath && !page.url.startsWith(`${pagePath}/`)) return
-    page.config = { rule: monitors }
-    page.onRequest = gate.hook(monitors)
+    page.config = { rule: everybody }
+    page.onRequest = gate.hook(everybody)
     // The plugin's own option for this header uses an `onSend` hook, and none runs after that of `addResponses`.
     page.preHandler = async (_request, reply) => void reply.header('content-security-policy', pagePolicy)
     page.errorHandler = failPage
