@@ -17,6 +17,7 @@ import type { BareEntry } from './results.ts'
 import { requireSameCluster } from './same-cluster.ts'
 import { abortable } from './transport/sleep.ts'
 import type { CallOptions, Entry } from './types.ts'
+import { asContender } from './write-order.ts'
 
 /** Entries of one revision, by `keyId`. */
 type Snapshot = ReadonlyMap<string, BareEntry | undefined>
@@ -164,7 +165,7 @@ export class Attempt {
     if (!onlyReads && this.#misuse !== undefined) throw this.#misuse
     const { succeeded, revision } = await this.#backend.transact(
       { conditions: [...this.#fence, ...(isConsistent ? [] : read)], onSuccess, onFailure: [] },
-      { signal: onlyReads ? this.#signal : options.signal },
+      asContender(this.#backend.client.order, { signal: onlyReads ? this.#signal : options.signal }),
     )
     return succeeded ? revision : undefined
   }

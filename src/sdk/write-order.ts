@@ -4,17 +4,22 @@
 // be sent in one request with the write ahead of it, because a node keeps the order within a batch. No timer ever lets a write pass.
 
 import { TrivetError } from '../protocol/errors.ts'
+import { keyId } from './conflicts.ts'
 import { isWrite, type KeyBounds, type Operation, type SingleOperation } from './operations.ts'
 import type { Transaction } from './results.ts'
 import type { TimeoutHandler, Timeouts } from './transport/timeouts.ts'
 import type { CallOptions } from './types.ts'
 
 /**
- * A key that a write may change. `increment` and `lone-increment` have no condition, so their order does not change their sum. A
- * `lone-increment` cannot share a request. It waits for no other increment, because a busy counter would take a round trip for each.
+ * Writes that each need a request of their own, and do not wait for others of their type. A busy key would take a round trip for each.
+ * - `lone-increment`: an increment without conditions. Every order gives the same sum.
+ * - `contender`: the commit of a read-modify-write. Its conditions decide between it and other such commits.
  */
+type ParallelType = 'lone-increment' | 'contender'
+
+/** A key that a write may change. An `increment` has no condition, and can share a request. It does not wait for lone increments. */
 type KeyClaim = {
-  readonly type: 'write' | 'increment' | 'lone-increment'
+  readonly type: 'write' | 'increment' | ParallelType
   readonly store: string
   readonly key: string
 }
@@ -36,12 +41,10 @@ export type OrderOptions = CallOptions & { readonly [orderOption]?: Order }
 type KeyWrites = {
   readonly store: StoreWrites
   readonly key: string
-  /** The last write that is no lone increment. */
+  /** The last write that is not parallel. */
   last: Place | undefined
-  /** The last write that is no increment at all. */
-  lastOther: Place | undefined
-  /** The lone increments since `lastOther`. */
-  loneIncrements: Set<Place> | undefined
+  /** The parallel writes that `last` does not wait for. Undefined if there is none. */
+  parallel: { readonly type: ParallelType; readonly places: Set<Place> } | undefined
 }
 
 type StoreWrites = {
@@ -79,9 +82,9 @@ export class WriteOrder implements Order {
   #remove(place: Place, claims: readonly Claim[], keys: readonly KeyWrites[]): void {
     for (const writes of keys) {
       if (writes.last === place) writes.last = undefined
-      if (writes.lastOther === place) writes.lastOther = undefined
-      writes.loneIncrements?.delete(place)
-      if (writes.last === undefined && !writes.loneIncrements?.size) writes.store.keys.delete(writes.key)
+      writes.parallel?.places.delete(place)
+      if (writes.parallel?.places.size === 0) writes.parallel = undefined
+      if (writes.last === undefined && writes.parallel === undefined) writes.store.keys.delete(writes.key)
       this.#dropIfEmpty(writes.store)
     }
     for (const claim of claims) {
@@ -102,23 +105,23 @@ function claimKey(
 ): KeyWrites {
   let writes = store.keys.get(key)
   if (writes === undefined) {
-    writes = { store, key, last: undefined, lastOther: undefined, loneIncrements: undefined }
+    writes = { store, key, last: undefined, parallel: undefined }
     store.keys.set(key, writes)
   }
-  const earlier = type === 'lone-increment' ? writes.lastOther : writes.last
-  if (earlier !== undefined) place.waitFor(earlier, { isFollower: isOnlyClaim && type !== 'lone-increment' })
-  if (store.ranges.size > 0) waitForRanges(store, key, { place, after: earlier?.number ?? 0 })
-  if (type === 'lone-increment') {
-    writes.loneIncrements ??= new Set()
-    writes.loneIncrements.add(place)
-    return writes
+  const { last, parallel } = writes
+  const isBeside =
+    parallel === undefined || parallel.type === (type === 'increment' ? 'lone-increment' : type)
+  const isParallel = isBeside && (type === 'lone-increment' || type === 'contender')
+  if (last !== undefined) place.waitFor(last, { isFollower: isOnlyClaim && !isParallel })
+  if (store.ranges.size > 0) waitForRanges(store, key, { place, after: last?.number ?? 0 })
+  if (!isBeside) {
+    for (const earlier of parallel.places) place.waitFor(earlier)
+    writes.parallel = undefined
   }
-  writes.last = place
-  if (type === 'increment') return writes
-  if (writes.loneIncrements !== undefined)
-    for (const increment of writes.loneIncrements) place.waitFor(increment)
-  writes.loneIncrements = undefined
-  writes.lastOther = place
+  if (isParallel) {
+    writes.parallel ??= { type, places: new Set() }
+    writes.parallel.places.add(place)
+  } else writes.last = place
   return writes
 }
 
@@ -133,10 +136,10 @@ function waitForRanges(
 }
 
 function claimRange(store: StoreWrites, bounds: KeyBounds, place: Place): void {
-  for (const { key, last, loneIncrements } of store.keys.values()) {
+  for (const { key, last, parallel } of store.keys.values()) {
     if (!contains(bounds, key)) continue
     if (last !== undefined) place.waitFor(last)
-    for (const increment of loneIncrements ?? []) place.waitFor(increment)
+    for (const earlier of parallel?.places ?? []) place.waitFor(earlier)
   }
   const all = store.ranges.get(place) ?? []
   all.push(bounds)
@@ -314,6 +317,15 @@ export function atPlace<Options extends CallOptions>(place: Place, options: Opti
   return { ...options, [orderOption]: { enter: () => place } }
 }
 
+/** Options for the commit of a function's transaction. It waits for earlier writes, but not for the commits of other functions. */
+export function asContender<Options extends CallOptions>(order: Order, options: Options): Options {
+  const contend = (claim: Claim): Claim => (claim.type === 'write' ? { ...claim, type: 'contender' } : claim)
+  return {
+    ...options,
+    [orderOption]: { enter: (claims: readonly Claim[]) => order.enter(claims.map(contend)) },
+  }
+}
+
 /** The claim of a write of one key. `isAlone`: the write cannot share a request. */
 export function claimOf(operation: SingleOperation, { isAlone }: { readonly isAlone: boolean }): Claim {
   const { op, store, key, ifRevision, ifAbsent } = operation
@@ -324,13 +336,20 @@ export function claimOf(operation: SingleOperation, { isAlone }: { readonly isAl
 
 /** The claims of both branches, because either may run. */
 export function claimsOf({ conditions, onSuccess, onFailure }: Transaction): Claim[] {
-  const operations = [...onSuccess, ...onFailure].filter(isWrite)
   const checked = new Set(conditions.map(({ key }) => key))
-  return operations.map((operation: Operation): Claim => {
+  const pinned = new Set(conditions.filter((one) => 'revision' in one && one.revision > 0).map(keyId))
+  const claim = (operation: Operation, isSuccess: boolean): Claim => {
     const { store } = operation
     if (operation.op === 'deletePrefix')
       return { type: 'range', store, bounds: { prefix: operation.prefix, start: '', end: '' } }
     const { op, key } = operation
-    return { type: op === 'increment' && !checked.has(key) ? 'lone-increment' : 'write', store, key }
-  })
+    if (op === 'increment' && !checked.has(key)) return { type: 'lone-increment', store, key }
+    // A touch may keep the revision, so it would not make the other contenders fail.
+    const isContender = isSuccess && op !== 'touch' && pinned.size > 0 && pinned.has(keyId(operation))
+    return { type: isContender ? 'contender' : 'write', store, key }
+  }
+  return [
+    ...onSuccess.filter(isWrite).map((operation) => claim(operation, true)),
+    ...onFailure.filter(isWrite).map((operation) => claim(operation, false)),
+  ]
 }

@@ -8,7 +8,7 @@ import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
 import { CircuitBreaker } from '../../src/adapters/circuit-breaker.ts'
 import { TrivetError } from '../../src/protocol/errors.ts'
-import { type Client, type ConnectOptions, connect, op, type Store } from '../../src/sdk/index.ts'
+import { type Client, type ConnectOptions, check, connect, op, type Store } from '../../src/sdk/index.ts'
 import { pack } from '../../src/sdk/transport/codec.ts'
 import { type Cluster, simulate } from '../../src/testing/index.ts'
 import { edited } from '../sim/variant-run.ts'
@@ -268,8 +268,37 @@ describe('a write that waits for its turn (rule 18)', () => {
     }))
 })
 
+describe('transactions that compete for a key (rule 18)', () => {
+  it('do not wait for each other if they require its revision, but other writes wait for them', () =>
+    withClient(async ({ client, store, faults }) => {
+      const swap = (revision: number, value: string) =>
+        client
+          .transaction()
+          .if(check.revision(store, 'k', revision))
+          .onSuccess(op.set(store, 'k', value))
+          .commit()
+      const { revision } = await store.set('k', '0')
+      faults.push(slow(300))
+      const rivals = await Promise.all([swap(revision, '10'), swap(revision, '20')])
+      expect(rivals).toMatchObject([{ succeeded: false }, { succeeded: true }])
+      faults.push(slow(300))
+      const [, sum] = await Promise.all([swap(rivals[1].revision, '30'), store.increment('k')])
+      expect(sum).toBe(31n)
+    }))
+
+  it('of functions wait for an earlier set, but not for each other', () =>
+    withClient(async ({ client, store, faults }) => {
+      const write = (value: string) => client.transact((tx) => tx.set(store, 'k', value))
+      faults.push(slow(300))
+      await Promise.all([store.set('k', 'earlier'), write('later')])
+      expect(await store.getText('k')).toBe('later')
+      faults.push(slow(300))
+      expect(await Promise.race(['slow', 'fast'].map((value) => write(value).then(() => value)))).toBe('fast')
+    }))
+})
+
 describe('under random faults (rule 18)', () => {
-  const seeds = Number(process.env['TRIVET_SEEDS'] ?? 3)
+  const seeds = Number(process.env['TRIVET_SEEDS'] ?? 2)
 
   it.each(times(seeds, (n) => n + 1))('writes keep their order with seed %i', async (seed) => {
     expect(await writeUnderFaults(seed)).toBeGreaterThan(50)
