@@ -1,7 +1,9 @@
 // A command is charged for what it really reads, whatever else its store holds (rule 22).
 
 import { describe, expect, it } from 'vitest'
+import { openLevel } from '../../src/store/apply/open.ts'
 import { fullWork, unknownCost } from '../../src/store/command-costs.ts'
+import type { StateLevel } from '../../src/store/engine/level.ts'
 import { commandVersion } from '../../src/store/model/features.ts'
 import { defaultThresholds, formatLimits } from '../../src/store/model/limits.ts'
 import type { Command, Operation } from '../../src/store/model/types.ts'
@@ -12,8 +14,8 @@ const token = tokens.admin.hash
 const store = 'default'
 
 /** With these thresholds a row has the work 1, and so have 128 bytes. */
-async function setUp(testStates: TestStates, thresholds = {}): Promise<Machine> {
-  const machine = await testStates.open(await memory(), {
+async function setUp(testStates: TestStates, thresholds = {}, level?: StateLevel): Promise<Machine> {
+  const machine = await testStates.open(level ?? (await memory()), {
     founding: { ...founding, stores: [{ name: store, history: 60_000 }], commandVersion },
     limits: { ...formatLimits, smallRangeKeys: 10, tombstones: 4 },
     thresholds: {
@@ -68,6 +70,10 @@ describe.each(['in LevelDB', 'waiting for a batch'])('with the rows %s', (place)
     const large = await costs.measure(transactionOf(prefixes))
     expect(large.work).toBeGreaterThanOrEqual(fullWork)
     expect(large.largeRanges).toHaveLength(2)
+    const around = ['few/', 'none/'].map(
+      (one) => ({ type: 'deletePrefix', store, prefix: bytes(one) }) as const,
+    )
+    expect(await workOf(machine, transactionOf(around))).toBe(43)
   })
 
   it('charges a transaction for the values that it reads or renews', async () => {
@@ -88,6 +94,8 @@ describe.each(['in LevelDB', 'waiting for a batch'])('with the rows %s', (place)
       expect(costs.isCheap(transactionOf(expensive))).toBe(false)
       expect(await workOf(machine, transactionOf(expensive))).toBeCloseTo(130, -1)
     }
+    const otherwise = { ...transaction([], [], touches), token }
+    expect(await workOf(machine, otherwise)).toBeCloseTo(130, -1)
     expect(await workOf(machine, transactionOf(each('get', 'small/', 20)))).toBeLessThan(10)
     expect(await workOf(machine, transactionOf(each('get', 'large/', 200)))).toBeGreaterThan(fullWork)
   })
@@ -96,16 +104,42 @@ describe.each(['in LevelDB', 'waiting for a batch'])('with the rows %s', (place)
     await using testStates = new TestStates()
     const machine = await setUp(testStates)
     await write(machine, [set('once', 'v'), ...Array.from({ length: 200 }, () => set('often', 'v'))])
-    const purge = (key: string): Command => ({
+    const purge = (key: string, after = 0): Command => ({
       type: 'purgeHistory',
       token,
       store,
       purgedKey: bytes(key),
-      after: 0,
+      after,
     })
     expect(await workOf(machine, purge('once'))).toBeLessThan(fullWork / 5)
     expect(await workOf(machine, purge('often'))).toBeGreaterThanOrEqual(fullWork)
+    expect(await workOf(machine, purge('often', machine.state.revision))).toBeLessThan(fullWork / 5)
   })
+})
+
+it('charges a range for its bytes, if they are more work than its rows', async () => {
+  await using testStates = new TestStates()
+  const machine = await setUp(testStates)
+  await machine.run(...fill('k', 50, 'v'.repeat(1000)))
+  await machine.state.flush()
+  expect(await workOf(machine, range('k'))).toBeGreaterThan((50 * 1000) / 128)
+})
+
+it('charges a value in a value file for its own size', async () => {
+  await using testStates = new TestStates()
+  const level = await openLevel(await testStates.directory(), { largeBytes: 100, fullBytes: 2 ** 20 })
+  const machine = await setUp(testStates, {}, level)
+  await machine.run(...fill('k', 16, 'v'.repeat(1000)))
+  await machine.state.flush()
+  expect(await workOf(machine, transactionOf(each('get', 'k', 16)))).toBeCloseTo(130, -1)
+})
+
+it('does not call a transaction cheap if it could read only some of its values at once', async () => {
+  await using testStates = new TestStates()
+  const machine = await setUp(testStates, { eagerValueBytes: 100 })
+  await machine.run(...fill('k', 16, 'v'.repeat(1000)))
+  await machine.state.flush()
+  expect(machine.state.costs.isCheap(transactionOf(each('get', 'k', 16)))).toBe(false)
 })
 
 it('stops counting a range soon after the full work', async () => {

@@ -22,6 +22,8 @@ class Leader {
   readonly proposed: Command['type'][] = []
   dropped: number[] = []
   mostInLog = 0
+  /** How long the state needs to make room for the next steps, in milliseconds. */
+  flushMs = 0
   /** Called when a command is applied. */
   onApplied = (): void => {}
   #stepsLeft: number
@@ -36,7 +38,10 @@ class Leader {
 
   get machine() {
     const tombstones = this.#stepsLeft > 0 ? 1 : 0
-    return { upkeep: { tombstones, dropped: () => this.dropped, awaitBacklogRoom: async () => {} } }
+    const awaitBacklogRoom = async (): Promise<void> => {
+      if (this.flushMs > 0) await sleep(this.flushMs)
+    }
+    return { upkeep: { tombstones, dropped: () => this.dropped, awaitBacklogRoom } }
   }
 
   async execute({ type }: Command): Promise<CommandResult> {
@@ -110,6 +115,25 @@ it.each([
     leader.view.maxLag = maxLag
     expect(await leader.collect()).toBeCloseTo(tookMs, -1)
   })(),
+)
+
+it(
+  'does not pause for a member that lags only by the steps in the log',
+  inVirtualTime(async () => {
+    const leader = new Leader({ steps: 100, commitMs: 100 })
+    leader.view.maxLag = 12
+    expect(await leader.collect()).toBeLessThan(100 * applyMs + 400)
+  }),
+)
+
+it(
+  'waits for room in the state before each step',
+  inVirtualTime(async () => {
+    const leader = new Leader({ steps: 3, commitMs: 0 })
+    leader.dropped = [7]
+    leader.flushMs = 100
+    expect(await leader.collect()).toBeCloseTo(4 * (100 + applyMs), -1)
+  }),
 )
 
 it.each(['steps down', 'is refused'])('proposes no further step once the leader %s', (end) =>

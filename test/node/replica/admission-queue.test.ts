@@ -11,6 +11,7 @@ import { Random } from '../../../src/testing/simulator/random.ts'
 import { bytes, set, tokens } from '../../store/fixtures.ts'
 
 const costs: Readonly<Record<string, Cost>> = {
+  nothing: { work: 0, largeRanges: [] },
   tiny: { work: fullWork / 50, largeRanges: [] },
   medium: { work: 0.3 * fullWork, largeRanges: [] },
   full: { work: fullWork, largeRanges: [] },
@@ -114,6 +115,13 @@ describe('while apply keeps up', () => {
     expect(fixture.proposed).toHaveLength(atOnce + 1)
   })
 
+  it('admits a bounded number of commands without any work', async () => {
+    const fixture = new Fixture({ maxWaiting: 2 * fullWork })
+    for (let n = 0; n <= fullWork; n++) void fixture.add('nothing', costing('nothing'))
+    await fixture.pass()
+    expect(fixture.proposed).toHaveLength(fullWork)
+  })
+
   it('does not pause after a command whose commit took long', async () => {
     const fixture = new Fixture()
     for (const name of ['slow', 'next']) void fixture.add(name)
@@ -164,6 +172,33 @@ describe('under overload', () => {
     expect(await late).toMatchObject(overloaded)
     await fixture.apply()
     expect(fixture.proposed).toEqual(['in the log'])
+  })
+
+  it.each([
+    ['full', 500],
+    ['medium', 2500],
+  ])('lets commands wait, after a slow %s one, for %i ms', async (cost, waitMs) => {
+    const fixture = new Fixture()
+    void fixture.add('slow', costing(cost))
+    await fixture.pass(4000)
+    await fixture.apply()
+    for (const name of ['in the log', 'late']) void fixture.add(name)
+    await fixture.pass(waitMs - 1)
+    expect(fixture.queue.waiting).toBe(1)
+    await fixture.pass(1)
+    expect(fixture.queue.waiting).toBe(0)
+  })
+
+  it('keeps no command whose client has hung up', async () => {
+    const fixture = new Fixture()
+    const client = new AbortController()
+    const { signal } = client
+    void fixture.add('in the log')
+    const early = fixture.add('early', costing('full'), { signal })
+    await fixture.pass()
+    client.abort()
+    await Promise.allSettled([early, fixture.add('late', costing('full'), { signal })])
+    expect(fixture.queue.waiting).toBe(0)
   })
 
   it('refuses a command at once if the oldest of its team has waited for a quarter of that timeout', async () => {

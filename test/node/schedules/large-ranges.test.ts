@@ -138,3 +138,37 @@ it.each(['leader', 'follower'])(
     expect(mostInLog).toBe(1)
   }),
 )
+
+it.each([
+  ['has waited too long', 'overloaded'],
+  ['waits when its node stops', 'shutting-down'],
+])('answers a range delete that %s with %s', (_, code) =>
+  inVirtualTime(async () => {
+    await using cluster = await SimulatedCluster.start({ seed: 1, parts: { sizes }, electionMs: 5000 })
+    const { leader, followers } = await setUp(cluster)
+    const [cutOff, other] = followers
+    const node = cluster.node(cutOff)
+    cluster.partition([cutOff], [leader, other])
+    const inLog = node.execute(deleteAll, { deadline: performance.now() + 3000 })
+    const waiting = node.execute(deleteAll, { deadline: performance.now() + 1000 })
+    const results = Promise.allSettled([inLog, waiting])
+    await new Promise((resolve) => setTimeout(resolve, 100))
+    if (code === 'shutting-down') await node.stop()
+    expect(await results).toMatchObject([{ reason: { code: 'outcome-unknown' } }, { reason: { code } }])
+  })(),
+)
+
+it(
+  'gives each step of a removal an entry of its own',
+  inVirtualTime(async () => {
+    await using cluster = await SimulatedCluster.start({ seed: 1, parts: { sizes }, electionMs: 5000 })
+    const { leader } = await setUp(cluster)
+    const node = cluster.node(leader)
+    setRoundTrip(cluster, 100)
+    await node.execute(deleteAll, { deadline: performance.now() + 3000 })
+    const state = stateOf(cluster, leader)
+    const before = state.lastApplied
+    await eventually('the rows to be removed', () => state.upkeep.tombstones === 0)
+    expect(state.lastApplied - before).toBeGreaterThanOrEqual(keys / sizes.limits.collectedKeys)
+  }),
+)
