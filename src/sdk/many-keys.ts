@@ -180,8 +180,8 @@ export function boundsOf(range: Range): KeyBounds {
   )
 }
 
-/** A range that is too large for one deletion is deleted in parts of so many keys. */
-const keysPerPart = 50_000
+/** The most keys of one range delete, unless the refusal names another limit. */
+const defaultRangeKeys = 100_000
 
 /** Deletes a range at once if possible, else in parts. Both leave entries in the audit log. Keys that are written meanwhile may stay. */
 export async function deleteRangeNonAtomic(
@@ -189,6 +189,7 @@ export async function deleteRangeNonAtomic(
   { store, ...bounds }: { readonly store: string } & KeyBounds,
   options: CallOptions,
 ): Promise<RangeDeleted> {
+  let keysPerPart: number
   try {
     return await backend.deleteRange(store, bounds, options)
   } catch (error) {
@@ -197,6 +198,8 @@ export async function deleteRangeNonAtomic(
     if ((bounds.start !== '' || bounds.end !== '') && ['invalid-request', 'not-ready'].includes(error.code))
       return deleteListed(backend, store, { ...bounds, ...options })
     if (error.code !== 'range-too-large') throw error
+    // Half of the limit, so that a part still fits if keys are written meanwhile.
+    keysPerPart = Math.ceil((error.limit ?? defaultRangeKeys) / 2)
   }
   const starts: string[] = []
   let count = 0
