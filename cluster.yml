@@ -59,6 +59,7 @@ tokens: # secrets of 32 visible ASCII characters or more, without blanks; kept a
 limits:
   keyBytes: 4096
   valueBytes: 4194304
+  # atomicKeys: 10000 # refuses larger atomic requests, so that other clients wait less
 
 raft:
   heartbeat: 200ms

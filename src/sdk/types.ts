@@ -277,8 +277,9 @@ export interface KeyValueStore {
     options?: DeleteManyOptions,
   ): Promise<{ readonly revision: number; readonly deleted: number; readonly existed: readonly boolean[] }>
   /**
-   * Deletes all keys of a range at once, at most 100,000, of 32 MiB together: rejects with `range-too-large` for more. With `atomic: false`
-   * there is no limit. Keys may then be deleted in parts, and those that are written meanwhile may stay.
+   * Deletes all keys of a range at once, at most 100,000, of 32 MiB together: rejects with `range-too-large` for more. The node's
+   * `limits.atomicKeys` may allow fewer. With `atomic: false` there is no limit.
+   * Keys may then be deleted in parts, and those that are written meanwhile may stay.
    */
   deleteRange(
     range: Range & DeleteRangeOptions,

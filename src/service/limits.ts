@@ -1,4 +1,4 @@
-// The limits of keys, ranges and values.
+// The limits of keys, ranges, values and atomic requests.
 
 import { isUtf8 } from 'node:buffer'
 import { TrivetError } from '../protocol/errors.ts'
@@ -7,13 +7,15 @@ import { commonPrefix, type Grouping } from '../store/model/delimiters.ts'
 import type { KeyRange } from '../store/model/types.ts'
 import { invalid, valueTooLarge } from './refusals.ts'
 
-/** In bytes. */
+/** Sizes are in bytes. */
 export type Limits = {
   readonly keyBytes: number
   /** For a store that sets no limit of its own. */
   readonly valueBytes: number
   /** The largest body of a batch or transaction on a network; 8 MiB by default. */
   readonly bodyBytes?: number
+  /** The most keys of one atomic request. By default only the limits of the log's format apply. */
+  readonly atomicKeys?: number
 }
 
 export type Bounds = Pick<KeyRange, 'prefix' | 'start' | 'end'>
@@ -43,6 +45,13 @@ export function checkBounds(bounds: Bounds, { keyBytes: limit }: Limits): void {
 /** Throws `value-too-large`. Apply knows only the limit that the cluster was founded with, and refuses only after the log has grown. */
 export function checkValueSize(bytes: number, limit: number): void {
   if (bytes > limit) throw valueTooLarge({ limit, actual: bytes })
+}
+
+/** Throws `request-too-large` if a program may not use this many keys. `range-limit.ts` checks range deletes. */
+export function checkAtomicKeys(count: number, { atomicKeys: limit }: Limits): void {
+  if (limit === undefined || count <= limit) return
+  const message = `One atomic request must use at most ${limit} keys, because of limits.atomicKeys: split it, or raise that setting`
+  throw new TrivetError('request-too-large', message, { limit })
 }
 
 /** The bounds of a range as bytes. An empty text is no bound. */

@@ -17,6 +17,7 @@ import type { Limits } from './limits.ts'
 import { JwtLogins } from './login/logins.ts'
 import { Programs } from './programs/programs.ts'
 import type { Interpreter } from './programs/types.ts'
+import { RangeLimit } from './range-limit.ts'
 import { Reads } from './reads.ts'
 import { Status } from './status.ts'
 import { Transactions } from './transactions.ts'
@@ -45,7 +46,12 @@ export function createService(options: ServiceOptions) {
   const context = { node, auth, limits, clock }
   const audit = new Audit(context)
   const admin = new Admin(context, audit)
-  const keys = { reads: new Reads(context), writes: new Writes(context), history: new History(context) }
+  const rangeLimit = new RangeLimit(context, budget)
+  const keys = {
+    reads: new Reads(context),
+    writes: new Writes(context, rangeLimit),
+    history: new History(context),
+  }
   const undo = { ...context, ...keys, audit }
   return {
     ...keys,
@@ -53,7 +59,7 @@ export function createService(options: ServiceOptions) {
     budget,
     auth,
     logins: new JwtLogins(context, admin, logins),
-    transactions: new Transactions(context),
+    transactions: new Transactions(context, rangeLimit),
     leases: new Leases(context),
     admin,
     audit,

@@ -7,12 +7,13 @@ import type { CommandResult } from '../node/node-api.ts'
 import type { Target } from '../store/model/grants.ts'
 import { namespaceOf } from '../store/model/namespaces.ts'
 import { type Command, type Operation, type TransactionCondition, valueSize } from '../store/model/types.ts'
-import { ServicePart } from './context.ts'
+import { type ServiceContext, ServicePart } from './context.ts'
 import { type Idempotency, withRequestId } from './idempotency.ts'
 import type { Dialect } from './input/input.ts'
 import { checkBounds, checkKey, checkValueSize } from './limits.ts'
 import { parseCondition, parseList, parseOperation, rawTargetOf, targetOf } from './parse.ts'
 import type { Permit } from './permit.ts'
+import type { RangeLimit } from './range-limit.ts'
 import { atOperation, expected } from './refusals.ts'
 import { Reply } from './reply.ts'
 
@@ -39,6 +40,13 @@ const minGetBytes = 64 * 1024
 
 /** Errors name the operation or condition in `field` and `index`. */
 export class Transactions extends ServicePart {
+  readonly #rangeLimit: RangeLimit
+
+  constructor(context: ServiceContext, rangeLimit: RangeLimit) {
+    super(context)
+    this.#rangeLimit = rangeLimit
+  }
+
   /** Parses the three lists as a client wrote them. A missing grant is reported before a malformed field. */
   async parse(
     permit: Permit,
@@ -85,6 +93,11 @@ export class Transactions extends ServicePart {
     const checkValue = (one: Operation) =>
       checkValueSize('value' in one ? one.value.length : 0, valueLimits.get(one.store) ?? limits.valueBytes)
     mapParts(transaction, () => undefined, checkValue)
+    if (this.#rangeLimit.isLowered) {
+      // Both branches, because only apply knows which is taken.
+      await this.#rangeLimit.checkBranch(permit, transaction.onSuccess)
+      await this.#rangeLimit.checkBranch(permit, transaction.onFailure)
+    }
     const command: TransactionCommand = {
       type: 'transaction',
       token: permit.tokenHash,

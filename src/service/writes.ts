@@ -5,11 +5,12 @@ import { randomBytes } from 'node:crypto'
 import type { WaitOptions } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import type { Condition, KeyCommand } from '../store/model/types.ts'
-import { ServicePart } from './context.ts'
+import { type ServiceContext, ServicePart } from './context.ts'
 import { type Idempotency, keyCommandOf, withRequestId } from './idempotency.ts'
 import { type Bounds, checkBounds, checkKey, checkValueSize } from './limits.ts'
 import { type KeyWrite, operations } from './operations.ts'
 import { type Permit, requireRole } from './permit.ts'
+import type { RangeLimit } from './range-limit.ts'
 import { expected, type Sender } from './refusals.ts'
 import { Reply } from './reply.ts'
 
@@ -28,6 +29,13 @@ export type PermittedWrite = Write & { readonly permit: Permit }
 
 /** Its methods reject like `NodeApi.execute`, and with the error of a broken rule. A refusal by apply is in the reply. */
 export class Writes extends ServicePart {
+  readonly #rangeLimit: RangeLimit
+
+  constructor(context: ServiceContext, rangeLimit: RangeLimit) {
+    super(context)
+    this.#rangeLimit = rangeLimit
+  }
+
   /** The permit must be for the store of the operation. */
   async write<Type extends KeyWrite['type']>(given: Permit, write: Write<Type>): Promise<WriteReply<Type>> {
     // This node may not know yet that the token has got more grants (`safety.md`, rule 20).
@@ -72,6 +80,7 @@ export class Writes extends ServicePart {
     const permit = given.allows('read-write', prefix) ? given : await this.auth.confirm(given)
     permit.require('read-write', prefix)
     checkBounds(bounds, this.limits)
+    if (this.#rangeLimit.isLowered) await this.#rangeLimit.checkRange(permit, bounds)
     this.auth.load.wrote(permit, 1, 0)
     const { tokenHash: token, store } = permit
     const command = {

@@ -86,7 +86,10 @@ async function call(server: Server, store: Store, input: Input, isAtomic: boolea
   }
 }
 
-export function embeddedStore({ service }: Server, { as, store }: Pick<Input, 'as' | 'store'>): Store {
+export function embeddedStore(
+  { service }: Pick<Server, 'service'>,
+  { as, store }: Pick<Input, 'as' | 'store'>,
+): Store {
   return new StoreHandle(store, new NodeBackend(service, { as, timeoutMs: 30_000 }), new Scope())
 }
 

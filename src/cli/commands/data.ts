@@ -77,7 +77,7 @@ export function addDataCommands(program: Command): void {
     .summary('delete a key, or all keys with a prefix')
     .description(
       'Deletes a key. A missing key is not an error. With --prefix it counts the keys and asks first. It deletes up to 100,000 keys ' +
-        'at once, and more in parts.',
+        'at once, or fewer by limits.atomicKeys, and more in parts.',
     )
     .addHelpText('after', example('delete greeting'))
     .action((key: string | undefined, options: DeletingOptions & PrefixOptions, command: Command) => {

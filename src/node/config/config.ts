@@ -2,8 +2,10 @@
 
 import { accessSync, closeSync, constants, openSync, readSync, statSync } from 'node:fs'
 import { dirname, resolve } from 'node:path'
+import { operationLimits } from '../../protocol/rest.ts'
 import { hasCode } from '../../store/disk/disk.ts'
 import { besideValue, maxBodyBytes, maxKeyBytes, maxValueBytes } from '../../store/model/bounds.ts'
+import { formatLimits } from '../../store/model/limits.ts'
 import { isTitle } from '../../store/model/names.ts'
 import type { StoreDefinition, Token } from '../../store/model/types.ts'
 import { type LoginRule, readLogins } from './config-logins.ts'
@@ -42,6 +44,8 @@ export type ClusterConfig = {
     readonly valueBytes: number
     /** For a batch or a transaction. */
     readonly bodyBytes: number
+    /** The most keys of one atomic request. */
+    readonly atomicKeys: number
   }
   readonly raft: { readonly heartbeat: number; readonly election: number }
   readonly mattermost: MattermostConfig
@@ -233,8 +237,11 @@ const originRule = {
   test: (text: string) => /^https?:/.test(text) && URL.parse(text)?.origin === text,
 }
 
+/** A full transaction always fits, because imports, adapters and combined Redis pipelines send such. */
+const atomicKeyBounds = { min: operationLimits.operations, max: formatLimits.rangeKeys } as const
+
 function readLimits(reader: ConfigReader, field: ConfigValue): ClusterConfig['limits'] {
-  const fields = reader.section(field, ['keyBytes', 'valueBytes', 'bodyBytes'])
+  const fields = reader.section(field, ['keyBytes', 'valueBytes', 'bodyBytes', 'atomicKeys'])
   const valueBytes = reader.whole(fields.valueBytes, { min: 1, max: maxValueBytes }) ?? defaults.valueBytes
   // If the key of a value does not fit into a URL, the value comes in a body. So bodies must be large enough.
   const bodyBytes = Math.max(defaults.bodyBytes, Math.min(valueBytes + besideValue, maxBodyBytes))
@@ -242,6 +249,7 @@ function readLimits(reader: ConfigReader, field: ConfigValue): ClusterConfig['li
     keyBytes: reader.whole(fields.keyBytes, { min: 1, max: maxKeyBytes }) ?? maxKeyBytes,
     valueBytes,
     bodyBytes: reader.whole(fields.bodyBytes, { min: 65_536, max: maxBodyBytes }) ?? bodyBytes,
+    atomicKeys: reader.whole(fields.atomicKeys, atomicKeyBounds) ?? atomicKeyBounds.max,
   }
 }
 

@@ -2,7 +2,9 @@
 
 import { maxResponseBytes } from '../../budget/budget.ts'
 import { itemBytes } from '../../budget/reserved-page.ts'
+import { TrivetError } from '../../protocol/errors.ts'
 import { keyOf, nameOf } from '../../service/programs/key-view.ts'
+import { formatLimits } from '../../store/model/limits.ts'
 import { memoryTimeoutMs } from '../client-memory.ts'
 import {
   boundaryBetween,
@@ -22,8 +24,8 @@ import type { Client } from './client.ts'
 const pageSize = { limit: 1000 + lookahead, maxBytes: 4 * 1024 * 1024 } as const
 /** The memory for the keys of one reply. */
 const maxFoundBytes = maxResponseBytes / 2
-/** One step of `FLUSHDB` in a large store. The log holds the keys of a deleted range in memory. */
-const flushStep = { keys: 50_000, bytes: 16 * 1024 * 1024 } as const
+/** The keys of one step of `FLUSHDB` in a large store. The log holds the keys of a deleted range in memory. */
+const flushStepBytes = 16 * 1024 * 1024
 
 type Walk = {
   readonly prefix?: Buffer
@@ -163,10 +165,12 @@ export async function flush(client: Client, args: Args): Promise<RedisReply> {
   checkFlushOptions(args)
   const deleteRange = async (start?: Buffer, end?: Buffer) =>
     client.server.service.writes.deleteRange(await client.authorize('read'), { start, end })
-  const whole = await deleteRange()
-  if (whole.outcome.type !== 'refused' || whole.outcome.code !== 'range-too-large') {
+  try {
+    const whole = await deleteRange()
     whole.unwrap()
     return ok
+  } catch (error) {
+    if (!(error instanceof TrivetError) || error.code !== 'range-too-large') throw error
   }
   let start: Buffer | undefined
   try {
@@ -188,11 +192,15 @@ export async function flush(client: Client, args: Args): Promise<RedisReply> {
 
 /** Undefined if the rest of the store fits into one step. */
 async function stepEnd(client: Client, start: Buffer | undefined): Promise<Buffer | undefined> {
-  let [count, bytes] = [0, 0]
+  const { atomicKeys = formatLimits.rangeKeys } = client.server.service.limits
+  // Half of the limit, so that a step still fits if keys are written meanwhile.
+  let keysLeft = Math.floor(atomicKeys / 2)
+  let bytes = 0
   for await (const { keys } of pages(client, { start })) {
-    count += keys.length
+    if (keys.length > keysLeft) return keys[keysLeft]
+    keysLeft -= keys.length
     bytes += sizeOf(keys)
-    if (count >= flushStep.keys || bytes >= flushStep.bytes) return keys.at(-1)
+    if (bytes >= flushStepBytes) return keys.at(-1)
   }
   return undefined
 }

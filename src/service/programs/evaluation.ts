@@ -7,6 +7,7 @@ import { besideValue, maxBodyBytes, maxCommandBytes, maxProgramKeys } from '../.
 import { teamOf } from '../../store/model/identity.ts'
 import { type Effect, type EffectsCommand, programBytesOf } from '../../store/model/programs.ts'
 import type { Command, Outcome } from '../../store/model/types.ts'
+import { checkAtomicKeys } from '../limits.ts'
 import type { Permit } from '../permit.ts'
 import type { ProgramDependencies } from './dependencies.ts'
 import { keyOf, nameOf, tooManyKeys } from './key-view.ts'
@@ -213,6 +214,9 @@ export class Evaluation {
     const watched = request.watched.map(([name]) => [name, 'content'] as const)
     const reads = watched.length === 0 ? result.reads : new Map([...result.reads, ...watched])
     if (reads.size > maxProgramKeys) throw tooManyKeys()
+    const writtenKeys = steps.reduce((sum, step) => sum + step.size, 0)
+    const listedKeys = listed.reduce((sum, prefix) => sum + (keys.listings.get(prefix)?.length ?? 0), 0)
+    checkAtomicKeys(Math.max(reads.size, writtenKeys, listedKeys), this.#options.limits)
     const expected = listed.map((prefix) => keys.expectListing(prefix))
     for (const [name, seen] of reads) expected.push(keys.expect(name, seen))
     const { tokenHash: token, store } = permit

@@ -7,7 +7,7 @@ import { maxProgramKeys } from '../../store/model/bounds.ts'
 import { supports } from '../../store/model/features.ts'
 import { maxHeldKeys } from '../../store/model/holds.ts'
 import { usageNameOf } from '../../store/model/identity.ts'
-import { checkKey } from '../limits.ts'
+import { checkAtomicKeys, checkKey } from '../limits.ts'
 import type { Call, Mode, Permit } from '../permit.ts'
 import { eachInPieces, pieceItems } from '../pieces.ts'
 import { expected, refusalOf } from '../refusals.ts'
@@ -135,8 +135,9 @@ export class Programs {
   }
 
   async #prepare(caller: Caller, program: Program): Promise<Task> {
-    const { auth } = this.#dependencies
+    const { auth, limits } = this.#dependencies
     const { code, written = [], isReadOnly = false, maxBytes = maxResponseBytes, beforeRead } = program
+    checkAtomicKeys(program.watched?.size ?? 0, limits)
     if ((program.watched?.size ?? 0) > maxProgramKeys) throw tooManyKeys()
     const watched = [...(program.watched ?? [])]
     const { keys, valued } = await distinctKeys(
@@ -145,6 +146,7 @@ export class Programs {
       new Map(),
       caller,
     )
+    checkAtomicKeys(keys.length, limits)
     if (keys.length > maxProgramKeys) throw tooManyKeys()
     let permit = await auth.authorize(callOf(caller, 'write', undefined))
     const { requests = 1 } = program

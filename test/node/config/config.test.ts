@@ -75,7 +75,7 @@ describe('a valid configuration', () => {
       stores: [{ name: 'default' }],
       tokens: [],
       foundingErrors: [],
-      limits: { keyBytes: 4_096, valueBytes: 4_194_304, bodyBytes: 8_388_608 },
+      limits: { keyBytes: 4_096, valueBytes: 4_194_304, bodyBytes: 8_388_608, atomicKeys: 100_000 },
       raft: { heartbeat: 200, election: 1_000 },
       mattermost: { strict: false, valueBytes: 8_192 },
       log: { level: 'info' },
@@ -106,6 +106,12 @@ describe('a valid configuration', () => {
     expect(bodyBytes(`valueBytes: ${16 * mebibyte}, bodyBytes: 65536`)).toBe(65_536)
   })
 
+  test('takes a limit for atomic requests from a full transaction up to the default', () => {
+    const atomicKeys = (keys: number) => load(minimal(`limits: { atomicKeys: ${keys} }`)).limits.atomicKeys
+    for (const keys of [1000, 100_000]) expect(atomicKeys(keys)).toBe(keys)
+    for (const keys of [999, 100_001]) expect(() => atomicKeys(keys)).toThrow('limits.atomicKeys')
+  })
+
   test('accepts every option, also from environment variables', () => {
     writeFileSync(join(directory, 'tls.crt'), 'cert')
     writeFileSync(join(directory, 'tls.key'), 'key')
@@ -133,7 +139,7 @@ tokens:
   - { name: minter, stores: [default], mint: true, secret: "\${MINTER}" }
   - { name: todo-bot, app: com.example.todo, bot: todo, secret: "\${BOT}" }
   - { name: todo-ann, app: com.example.todo, user: ann, secret: "\${ANN}" }
-limits: { keyBytes: 256, valueBytes: "\${BYTES}", bodyBytes: 1000000 }
+limits: { keyBytes: 256, valueBytes: "\${BYTES}", bodyBytes: 1000000, atomicKeys: 5000 }
 raft: { heartbeat: 50ms, election: 1m }
 `,
       {
@@ -203,7 +209,12 @@ raft: { heartbeat: 50ms, election: 1m }
     ])
     expect(config.tokens[2]?.hash).toBe(createHash('sha256').update(`c${secret}`).digest('base64url'))
     expect(JSON.stringify(config)).not.toContain(secret)
-    expect(config.limits).toEqual({ keyBytes: 256, valueBytes: 100_000, bodyBytes: 1_000_000 })
+    expect(config.limits).toEqual({
+      keyBytes: 256,
+      valueBytes: 100_000,
+      bodyBytes: 1_000_000,
+      atomicKeys: 5000,
+    })
     expect(config.raft).toEqual({ heartbeat: 50, election: 60_000 })
   })
 

@@ -1,0 +1,111 @@
+// Refuses a range delete of more keys than `limits.atomicKeys`, by counting them before the command enters the log.
+//
+// Apply knows only the fixed limit of the format, because nodes with different settings must decide alike. So the count is approximate: it
+// misses keys that are written meanwhile, and keys that this node has not applied yet.
+
+import type { Budget } from '../budget/budget.ts'
+import { writeWait } from '../budget/costs.ts'
+import { itemBytes } from '../budget/reserved-page.ts'
+import { TrivetError } from '../protocol/errors.ts'
+import { formatLimits } from '../store/model/limits.ts'
+import { namespaceOf } from '../store/model/namespaces.ts'
+import type { Operation } from '../store/model/types.ts'
+import { type ServiceContext, ServicePart } from './context.ts'
+import type { Bounds } from './limits.ts'
+import type { Permit } from './permit.ts'
+import { scanPage } from './reads.ts'
+
+type Range = Bounds & { readonly store: string }
+
+/** The memory for one page of keys. */
+const pageCost = scanPage.maxBytes + scanPage.limit * itemBytes
+
+/** The permit must allow the deletes. Both checks reject with `range-too-large`, with `overloaded`, or like `NodeApi.barrier`. */
+export class RangeLimit extends ServicePart {
+  readonly #budget: Budget
+  readonly #limit: number
+
+  constructor(context: ServiceContext, budget: Budget) {
+    super(context)
+    this.#budget = budget
+    this.#limit = context.limits.atomicKeys ?? formatLimits.rangeKeys
+  }
+
+  /** Unless the setting is lowered, apply enforces the limit, and callers skip the checks. */
+  get isLowered(): boolean {
+    return this.#limit < formatLimits.rangeKeys
+  }
+
+  /** Checks a range of the permit's store. */
+  checkRange(permit: Permit, bounds: Bounds): Promise<void> {
+    return this.#check(permit, [{ ...bounds, store: permit.store }])
+  }
+
+  /** Checks all prefixes together that one branch of a transaction deletes. */
+  checkBranch(permit: Permit, branch: readonly Operation[]): Promise<void> {
+    return this.#check(permit, deletedPrefixes(branch))
+  }
+
+  async #check(permit: Permit, ranges: readonly Range[]): Promise<void> {
+    if (ranges.length === 0 || !(await this.#isTooLarge(permit, ranges))) return
+    // This node may not have applied an earlier delete yet. Only a refusal pays for the barrier, so other deletes need no extra round trip.
+    await this.node.barrier({ deadline: permit.deadline, signal: permit.signal })
+    if (!(await this.#isTooLarge(permit, ranges))) return
+    const limit = this.#limit
+    throw new TrivetError(
+      'range-too-large',
+      `One request can delete at most ${limit} keys, because of limits.atomicKeys: delete smaller ranges, or raise that setting`,
+      { limit },
+    )
+  }
+
+  /** Reads at most one key more than the limit. */
+  async #isTooLarge(permit: Permit, ranges: readonly Range[]): Promise<boolean> {
+    const reservation = this.#budget.answers.reservation(permit.tokenHash)
+    try {
+      await reservation.resize(pageCost, writeWait(permit))
+      let count = 0
+      for (const range of ranges) {
+        count += await this.#count(permit, range, this.#limit + 1 - count)
+        if (count > this.#limit) return true
+      }
+      return false
+    } finally {
+      reservation.close()
+    }
+  }
+
+  /** Stops counting at `max`. */
+  async #count({ token, signal }: Permit, range: Range, max: number): Promise<number> {
+    const { state } = this.node
+    const { prefix, start, end } = range
+    const store = namespaceOf(token.principal, range.store)
+    // An embedded node leaves unknown stores to apply.
+    if (state.store(store) === undefined) return 0
+    const query = { store, prefix, start, end, maxBytes: scanPage.maxBytes, valueBytes: 0 }
+    let count = 0
+    let after: Uint8Array | undefined
+    do {
+      const limit = Math.min(scanPage.limit, max - count)
+      const { items, more } = await state.list({ ...query, after, limit }, { signal })
+      count += items.length
+      after = more ? items.at(-1)?.key : undefined
+    } while (after !== undefined && count < max)
+    return count
+  }
+}
+
+/** The prefixes that a branch deletes. A prefix within another is left out, so that no key counts twice. */
+function deletedPrefixes(branch: readonly Operation[]): readonly Range[] {
+  const deletes = branch.filter((operation) => operation.type === 'deletePrefix')
+  const ranges: Range[] = []
+  for (const [store, ofStore] of Map.groupBy(deletes, (operation) => operation.store)) {
+    let outer: Uint8Array | undefined
+    for (const prefix of ofStore.map((operation) => operation.prefix).sort(Buffer.compare)) {
+      if (outer !== undefined && Buffer.compare(outer, prefix.subarray(0, outer.length)) === 0) continue
+      outer = prefix
+      ranges.push({ store, prefix })
+    }
+  }
+  return ranges
+}
