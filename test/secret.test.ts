@@ -83,7 +83,8 @@ describe('the command line', () => {
       Buffer.from(`\ufeff${secret}\r\n`, 'utf16le').swap16(),
     ]) {
       writeFileSync(path, bytes)
-      expect(await find({}, path)).toMatchObject({ token: secret })
+      const { token } = await find({}, path)
+      expect(typeof token === 'function' && token()).toBe(secret)
     }
   })
 

@@ -33,6 +33,8 @@ export type Ending = {
   readonly status: number
   /** `until` has ended the command, and nobody has asked this process to stop. */
   readonly isInterrupted: boolean
+  /** The signal of `notify`, if the command has died of it, and nobody has asked this process to stop. */
+  readonly fatalNotice: NodeJS.Signals | undefined
 }
 
 /** One start of the command. */
@@ -42,6 +44,8 @@ type Run = {
   readonly mayResume: () => boolean
   /** Who has sent SIGTERM first. */
   terminatedBy: 'supervisor' | 'user' | undefined
+  /** The last signal of `notify`, unless the user has sent the same one since. */
+  notice: NodeJS.Signals | undefined
 }
 
 export class Supervisor {
@@ -75,7 +79,7 @@ export class Supervisor {
   async run({ env, until, graceMs, mayResume = () => true }: RunOptions): Promise<Ending> {
     const [program = '', ...args] = this.#options.command
     const group = await ProcessGroup.start(program, { args, env, ownGroup: this.#ownGroup })
-    const run: Run = { group, until, mayResume, terminatedBy: undefined }
+    const run: Run = { group, until, mayResume, terminatedBy: undefined, notice: undefined }
     this.#run = run
     const timers: NodeJS.Timeout[] = []
     const terminate = (ms: number): void => {
@@ -94,12 +98,21 @@ export class Supervisor {
     await group.ended()
     until.removeEventListener('abort', interrupt)
     for (const timer of timers) clearTimeout(timer)
-    return { status, isInterrupted: wasAsked && !this.stopped.aborted }
+    // By the status, because a shell or npm in front of the program reports its death that way.
+    const isFatal = run.notice !== undefined && status === statusOf(run.notice) && !this.stopped.aborted
+    return {
+      status,
+      isInterrupted: wasAsked && !this.stopped.aborted,
+      fatalNotice: isFatal ? run.notice : undefined,
+    }
   }
 
   /** Sends a signal to the command alone, unless it is being ended. */
   notify(signal: NodeJS.Signals): void {
-    if (this.#run?.terminatedBy === undefined) this.#run?.group.signalCommand(signal)
+    const run = this.#run
+    if (run === undefined || run.terminatedBy !== undefined) return
+    run.notice = signal
+    run.group.signalCommand(signal)
   }
 
   #onSignal(signal: NodeJS.Signals): void {
@@ -110,6 +123,7 @@ export class Supervisor {
     const stops = signal === 'SIGINT' || signal === 'SIGTERM' || endsTerminal || quits
     if (run === undefined || stops) this.#stop.abort(signal)
     if (run === undefined) return
+    if (run.notice === signal) run.notice = undefined
     if (signal === 'SIGTERM') {
       const isSent = run.terminatedBy === 'supervisor'
       run.terminatedBy = 'user'

@@ -1,8 +1,10 @@
 // The sources of `trivet apply`: which values each format gives, and what it refuses.
 
+import { createHash } from 'node:crypto'
 import { mkdir, symlink, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { describe, expect, it, vi } from 'vitest'
+import { parse } from 'yaml'
 import { checkSchema } from '../../src/cli/apply/schema.ts'
 import { readSource } from '../../src/cli/apply/source.ts'
 import { temporaryDirectory } from './run.ts'
@@ -22,10 +24,15 @@ async function directoryWith(files: Files): Promise<string> {
 }
 
 /** The texts by their names, or the error without the directory. */
-async function read(files: Files, path: string): Promise<Record<string, string> | string> {
+async function read(
+  files: Files,
+  path: string,
+  flags: { hideValues?: true } = {},
+): Promise<Record<string, string> | string> {
   const directory = await directoryWith(files)
-  return readSource(join(directory, path)).then(
-    (source) => Object.fromEntries(Array.from(source, ([name, { value }]) => [name, value.toString()])),
+  return readSource(join(directory, path), flags).then(
+    (source) =>
+      Object.fromEntries(Array.from(source.values, ([name, { value }]) => [name, value.toString()])),
     (error: Error) => error.message.replace(`${directory}/`, ''),
   )
 }
@@ -63,7 +70,7 @@ describe('a file', () => {
   )
 
   it('keeps the names and merges of YAML', async () => {
-    expect(await readFile('a.YML', '1.0: &a { x: .5, y: 1.10 }\nnull:\n007: { <<: *a, y: -0 }\n')).toEqual({
+    expect(await readFile('a.YML', '1.0: &a { x: .5, y: 1.10 }\nnull: ~\n007: { <<: *a, y: -0 }\n')).toEqual({
       '1.0': '{"x":0.5,"y":1.10}',
       null: 'null',
       '007': '{"x":0.5,"y":-0}',
@@ -115,7 +122,10 @@ describe('a file', () => {
     ['a.yaml', 'a: |hunter2', 'line 1: block scalar header'],
     ['a.yaml', 'a: &a [*a]', 'line 1: an alias must not be inside'],
     ['a.yaml', 'a: { <<: hunter2 }', 'line 1: the value of << must'],
-    ['a.yaml', `a: &a [1]\nb: &b [${'*a,'.repeat(40)}]\nc: [${'*b,'.repeat(40)}]`, 'more than 1000 times'],
+    ['a.yaml', 'a: &a [{ b: 1 }]\nc: { <<: [*a] }', 'line 2: the value of << must'],
+    ['a.yaml', 'a: @hunter2', 'line 1: a value begins with a character that YAML reserves'],
+    ['a.yaml', '%hunter2\n---\na: 1', 'line 1: a line that begins with %'],
+    ['a.json', 'version https://git-lfs.github.com/spec/v1\n', 'a pointer of Git LFS'],
     ['a.yaml', '- hunter2', 'line 1: the top level must'],
     ['a.json', '["hunter2"]', 'line 1: the top level must'],
     ['a.json', '{\n"a": hunter2}', 'line 2: this is not valid JSON at column 6'],
@@ -140,6 +150,100 @@ describe('a file', () => {
   })
 })
 
+/** The values or the error of a file, and its warnings. */
+async function readWithWarnings(name: string, text: string) {
+  using stderr = vi.spyOn(process.stderr, 'write').mockReturnValue(true)
+  const result = await readFile(name, text)
+  return { result, warnings: stderr.mock.calls.join('') }
+}
+
+describe('a doubtful value', () => {
+  const address = `0x${'00c0ffee'.repeat(5)}`
+
+  it.each([
+    ['a.yaml', `a: 0xffffffffffffffff\nb: [${address}]`, 'line 2: a number of more than 64 bits'],
+    ['a.toml', `a = 0xffff_ffff_ffff_ffff\nb = ${address}`, 'line 2: a number of more than 64 bits'],
+    ['a.yaml', 'a: null\nb:\nc: #c0ffee\nd: &c0ffee\ne: { f: }', 'lines 2, 3, 4: a name without a value'],
+  ])('is stored, with a warning that names its line: %s (%#)', async (name, text, warning) => {
+    const { result, warnings } = await readWithWarnings(name, text)
+    expect(result).toHaveProperty('b')
+    expect(warnings).toContain(`${name}, ${warning}`)
+    expect(warnings).not.toContain('c0ffee')
+  })
+
+  const base64Of = (bytes: number) => createHash('shake256', { outputLength: bytes }).digest('base64')
+
+  it.each([60, 64, 76])(
+    'never passes silently as base64 that is wrapped after %i characters',
+    async (width) => {
+      for (const bytes of [1, 2, 3, 4, 8, 16, 17, 32].map((rest) => (width / 4) * 3 + rest)) {
+        const secret = base64Of(bytes).replaceAll('+', 'p')
+        const { result, warnings } = await readWithWarnings(
+          '.env',
+          `A=${secret.slice(0, width)}\n${secret.slice(width)}\n`,
+        )
+        expect(typeof result === 'string' ? result : warnings).toContain('.env, line 2: ')
+        if (secret.length > width + 4) expect(result).not.toContain(secret.slice(width, width + 6))
+      }
+    },
+  )
+
+  it('may be an empty variable after a long value', async () => {
+    for (const name of ['EMPTY', 'API_KEY', 'smtpAddress', 'key'])
+      expect((await readWithWarnings('.env', `A=${base64Of(48)}\n${name}=\n`)).result).toHaveProperty(
+        name,
+        '',
+      )
+    expect((await readWithWarnings('.env', `A=${'c0ffee00'.repeat(8)}\nAPI_KEY=\n`)).warnings).toBe('')
+  })
+
+  it.each([
+    ['a.json', '{"a": {"hunter2": 1, "hunter2": 2}}'],
+    ['a.yaml', 'a: { hunter2: 1, hunter2: 2 }'],
+    ['.env', 'hunter2=a#b'],
+  ])('is refused without any name under --hide-values: %s', async (name, text) => {
+    const message = await read({ [name]: text }, name, { hideValues: true })
+    expect(message).toContain('line 1: ')
+    expect(message).not.toContain('hunter2')
+  })
+})
+
+describe('the aliases of YAML', () => {
+  const lines = (count: number, lineAt: (at: number) => string) =>
+    Array.from({ length: count }, (_, at) => `${lineAt(at)}\n`).join('')
+
+  it('may be used often, also inside other anchors', async () => {
+    const head = 'check: &check { every: 10s }\nweb: &web { check: *check }\n'
+    const values = await readFile('a.yaml', head + lines(1100, (at) => `web${at}: { <<: *web, port: ${at} }`))
+    expect(values).toHaveProperty('web1099', '{"check":{"every":"10s"},"port":1099}')
+  })
+
+  it('give what the library gives', async () => {
+    const text = `a: &a { x: 1, 2: a, y: 1 }
+b: &b { z: 2, <<: *a, y: 2 }
+list: &list [*b, { w: 3, x: 3 }]
+c: { y: 4, <<: *list, z: 4, "<<x": *a }
+d: &a [&a inner, *a, { &name toJSON: 5 }]
+e: [*a, *name, { "<<": *b }, k: v]
+<<: [{ a: 6, f: 6 }, *b]`
+    const expected = Object.entries(parse(text, { merge: true }))
+    expect(await readFile('a.yaml', text)).toEqual(
+      Object.fromEntries(expected.map(([name, value]) => [name, JSON.stringify(value)])),
+    )
+  })
+
+  it.each([
+    ['empty lists', `a0: &a0 []\n${lines(12, (at) => `a${at + 1}: &a${at + 1} [${`*a${at},`.repeat(9)}]`)}`],
+    [
+      'merges',
+      `a0: &a0 {}\n${lines(12, (at) => `a${at + 1}: &a${at + 1} { <<: [${`*a${at},`.repeat(9)}] }`)}`,
+    ],
+    ['a long text', `a: &a ${'x'.repeat(1024 * 1024)}\n${lines(127, (at) => `a${at}: *a`)}`],
+  ])('must not expand to more than 128 MiB: %s', async (_, text) => {
+    expect(await readFile('a.yaml', text)).toMatch(/^a\.yaml, line \d+: .* exceeds 128\.0 MiB\.$/)
+  })
+})
+
 describe('a directory', () => {
   it('gives the bytes of each file, and skips names with a dot', async () => {
     const bytes = Buffer.from([0xff, 0, 13, 10])
@@ -152,7 +256,7 @@ describe('a directory', () => {
       c: { link: 'a' },
     }
     const source = await readSource(await directoryWith(files))
-    expect(Object.fromEntries(source)).toEqual({
+    expect(Object.fromEntries(source.values)).toEqual({
       'a/b.json': { value: Buffer.from('{ }\r\n'), contentType: 'application/json' },
       'c/b.json': { value: Buffer.from('{ }\r\n'), contentType: 'application/json' },
       empty: { value: Buffer.alloc(0), contentType: 'text/plain; charset=utf-8' },
@@ -194,9 +298,14 @@ describe('a directory', () => {
 })
 
 describe('a schema', () => {
-  async function check(schema: object, files: Files, path = '.'): Promise<string | undefined> {
+  async function check(
+    schema: object,
+    files: Files,
+    path = '.',
+    flags: { hideValues?: true } = {},
+  ): Promise<string | undefined> {
     const directory = await directoryWith({ ...files, '.schema': JSON.stringify(schema) })
-    return checkSchema(await readSource(join(directory, path)), join(directory, '.schema')).then(
+    return checkSchema(await readSource(join(directory, path)), join(directory, '.schema'), flags).then(
       () => undefined,
       (error: Error) => error.message.replace(`${directory}/`, ''),
     )
@@ -205,7 +314,10 @@ describe('a schema', () => {
   it.each([
     undefined,
     'http://json-schema.org/draft-07/schema#',
+    'https://json-schema.org/draft-07/schema',
     'https://json-schema.org/draft/2019-09/schema',
+    'http://json-schema.org/draft/2020-12/schema#',
+    'https://json-schema.org/schema#',
   ])('names every violation without its value: %s', async ($schema) => {
     const properties = { db: { properties: { port: { type: 'integer' } } }, url: { format: 'uri' } }
     const schema = { $schema, properties, required: ['url', 'constructor'], additionalProperties: false }
@@ -218,6 +330,17 @@ describe('a schema', () => {
     )
   })
 
+  it('hides the names inside a value under --hide-values, except its own', async () => {
+    const user = { properties: { age: { type: 'integer' } }, additionalProperties: false }
+    const schema = { additionalProperties: { additionalProperties: user } }
+    const files = { 'a.yml': 'users: { hunter2: { age: old, hunter3: 1 } }' }
+    expect(await check(schema, files, 'a.yml', { hideValues: true })).toBe(
+      `The source does not match the schema .schema:
+  users/* must NOT have additional properties: "*"
+  users/*/age must be integer`,
+    )
+  })
+
   it('sees the JSON files of a directory as JSON, and the others as text', async () => {
     const schema = { properties: { 'a.json': { type: 'integer' }, b: { const: '7' } } }
     expect(await check(schema, { 'a.json': '7', b: '7' })).toBeUndefined()
@@ -225,7 +348,12 @@ describe('a schema', () => {
   })
 
   it('does not pass everything when it is wrong itself', async () => {
-    for (const schema of [{ type: 'objekt' }, { $ref: 'other.json' }, { $async: true, required: ['a'] }])
+    for (const schema of [
+      { type: 'objekt' },
+      { $schema: 'https://json-schema.org/draft-04/schema#' },
+      { $ref: 'other.json' },
+      { $async: true, required: ['a'] },
+    ])
       expect(await check(schema, {})).toMatch(/\.schema must/)
     expect(await check({ type: 'string' }, {})).toContain('under additionalProperties')
     using stderr = vi.spyOn(process.stderr, 'write').mockReturnValue(true)

@@ -2,7 +2,7 @@
 
 import { randomBytes } from 'node:crypto'
 import { mkdir, writeFile } from 'node:fs/promises'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { type Api, createApi } from '../../src/api/server.ts'
 import { type Client, connect, type Store } from '../../src/sdk/index.ts'
@@ -11,6 +11,7 @@ import { eventually } from '../../src/testing/eventually.ts'
 import { listeningLogger } from '../api/client.ts'
 import { founding, secrets } from '../api/contract.ts'
 import { foundOne } from '../api/real-node.ts'
+import { examplesOf } from '../integration/documented.ts'
 import { FaultProxy, type SeenRequest } from '../sdk/fault-proxy.ts'
 import { trivetHere } from './in-process.ts'
 import { onTerminal, shell, temporaryDirectory, trivet } from './run.ts'
@@ -184,6 +185,112 @@ To undo it:
     expect(JSON.stringify([hidden, await apply('C=hunter2', '--prune --yes --hide-values')])).not.toContain(
       'hunter2',
     )
+  })
+})
+
+/** Writes files into a new directory, and returns its path. A name that ends with `/` is an empty directory. */
+async function checkout(files: Readonly<Record<string, string>>): Promise<string> {
+  const root = await temporaryDirectory()
+  for (const [name, text] of Object.entries(files)) {
+    await mkdir(dirname(join(root, `${name}x`)), { recursive: true })
+    if (!name.endsWith('/')) await writeFile(join(root, name), text)
+  }
+  return root
+}
+
+describe('the command of docs/gitops.md for a CI job', () => {
+  const planted = {
+    'config/shop/PASSWORD': 'hunter2',
+    'config/shop/lib/tariffs/north': 'hunter2',
+    'config/shop-admin/PORT': 'hunter2',
+  }
+  const yaml = { 'shop.yaml': 'PASSWORD: hunter3\nlib/tariffs/north: 1\n' }
+  const flat = { 'shop.yaml': 'PORT: 8080\n' }
+
+  beforeEach(async () => {
+    await store.setMany(Object.entries(planted))
+  })
+
+  /** With an admin's token, so that no grant stops a mistake. */
+  async function runJob(files: Record<string, string>, { prefix = 'config/shop/', guarded = true } = {}) {
+    const examples = (await examplesOf('gitops.md')).map(({ text }) => text).join('')
+    const [, line = ''] = /^trivet (apply .*--yes.*)$/m.exec(examples) ?? []
+    const root = await checkout(files)
+    const path = 'shop.yaml' in files ? join(root, 'shop.yaml') : root
+    const words = (guarded ? line : line.replace(/ --max-deletes \d+/, '')).split(' ')
+    const args = words.map((word) => ({ 'shop.yaml': path, 'config/shop/': prefix })[word] ?? word)
+    const result = await trivetHere(args, { env: { ...env, TRIVET_TOKEN: secrets.admin } })
+    expect(result.stdout + result.stderr).not.toContain('hunter')
+    return result
+  }
+
+  it('shows no value that it overwrites or deletes', async () => {
+    await store.set('config/shop/OLD', 'hunter2')
+    expect(await runJob(yaml)).toMatchObject({
+      status: 0,
+      stderr: '',
+      stdout: expect.stringContaining('overwrote 2 keys, deleted 1 key'),
+    })
+  })
+
+  it.each([
+    ['a missing submodule', { PASSWORD: '', 'lib/tariffs/': '' }, 'config/shop/', 'no file in lib/tariffs'],
+    ['a failed submodule', { PASSWORD: '', 'lib/.git': '' }, 'config/shop/', 'no file in lib:'],
+    ['a prefix without its slash', yaml, 'config/shop', 'delete config/shop-admin/PORT, which may belong'],
+    ['a prefix without its slash or a neighbour', flat, 'config/shop-admin', 'with their separator'],
+    ['a prefix that is too short', flat, 'config/', 'may be too short'],
+  ])('loses no key by %s, of which --prune alone only warns', async (_, files, prefix, warning) => {
+    const stderr = expect.stringContaining(warning)
+    expect(await runJob(files, { prefix })).toMatchObject({ status: 1, stderr })
+    expect(await stored()).toEqual({ ...before, ...planted })
+    expect(await runJob(files, { prefix, guarded: false })).toMatchObject({ status: 0, stderr })
+  })
+
+  it('deletes five keys, but not six', async () => {
+    const files = { PASSWORD: '', 'lib/tariffs/.gitkeep': '', 'unused/': '' }
+    await store.setMany([1, 2, 3, 4, 5].map((number) => [`config/shop/sparse/${number}`, ''] as const))
+    expect(await runJob(files)).toMatchObject({ status: 1, stderr: expect.stringContaining('delete 6 keys') })
+    expect(await store.delete('config/shop/sparse/1')).toBeTruthy()
+    expect(await runJob(files)).toMatchObject({ status: 0, stderr: '' })
+  })
+})
+
+describe('a value that its readers cannot use', () => {
+  it('is stored, with a warning that names it', async () => {
+    const root = await checkout({
+      'good.json': '{}',
+      'pointer.json': 'version https://git-lfs.github.com/spec/v1\noid sha256:5a\n',
+      'marked.json': '\ufeff{}',
+      'notes.json': '// hunter2\n{}',
+      'merged.txt': 'a\n<<<<<<< HEAD\nhunter2\n=======\n>>>>>>> other\n',
+      ENV: 'hunter2',
+      BINARY: 'hunter2\0',
+    })
+    const { status, stderr } = await trivetHere(['apply', root, '--prefix', 'app/', '--yes'], { env })
+    expect(status).toBe(0)
+    expect(stderr).toMatch(/Git LFS.*: pointer\.json\.$/m)
+    expect(stderr).toMatch(/merge conflict: merged\.txt\.$/m)
+    expect(stderr).toMatch(/json\(\) cannot read .*: marked\.json, notes\.json\.$/m)
+    expect(stderr).toMatch(/"trivet run" refuses .*: ENV\.$/m)
+    expect(stderr).toMatch(/"trivet run" would refuse .*: app\/BINARY must be UTF-8/m)
+    expect(stderr).not.toContain('hunter2')
+  })
+})
+
+describe('a source that does not fit into the memory', () => {
+  const repeated = (text: string) => text.repeat(Math.ceil(mebibyte / text.length))
+
+  it.each([
+    ['a.json', `{"a":[${repeated('1,')}1]}`],
+    ['a.yaml', `a:\n${repeated('- 1\n')}`],
+    ['a.toml', `a = [${repeated('{},')}]`],
+    ['aliases.yaml', `a: &a ${repeated('x')}\nb: [${'*a,'.repeat(100)}]`],
+  ])('is refused in one sentence: %s', async (name, text) => {
+    const { status, stderr } = await trivet(['apply', name, '--prefix', 'app/', '--check'], {
+      cwd: await checkout({ [name]: text }),
+      env: { ...env, NODE_OPTIONS: '--max-old-space-size=64' },
+    })
+    expect([status, stderr]).toEqual([1, expect.stringMatching(/^\S+ is too large for the 32\.0 MiB .*\n$/)])
   })
 })
 

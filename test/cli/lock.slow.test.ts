@@ -2,12 +2,14 @@
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
+import { writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, onTestFinished } from 'vitest'
 import { eventually } from '../../src/testing/eventually.ts'
 import { memoryStore } from '../sdk/memory-cluster.ts'
 import { mainFile } from '../support/program.ts'
-import { type Finished, trivet } from './run.ts'
+import { type Finished, temporaryDirectory, trivet } from './run.ts'
 
 const { api, server, store } = await memoryStore()
 
@@ -27,6 +29,50 @@ function begin(...args: readonly string[]) {
   )
   return { child, ended, begun: once(child.stdout, 'data') }
 }
+
+describe('a command with --token-file', () => {
+  async function beginWithFile(name: string, ...args: readonly string[]) {
+    const file = join(await temporaryDirectory(), 'token')
+    const { secret = '' } = await api.client.mintToken({ name, stores: ['default'] })
+    await writeFile(file, secret)
+    const child = spawn(process.execPath, [mainFile, name, '--token-file', file, ...args], {
+      env: { PATH: process.env['PATH'], TRIVET_ENDPOINTS: server.url },
+    })
+    onTestFinished(() => void child.kill('SIGKILL'))
+    let stdout = ''
+    child.stdout.on('data', (chunk) => (stdout += chunk))
+    return {
+      child,
+      status: once(child, 'exit').then(([status]) => status),
+      prints: (part: string) => eventually(() => expect(stdout).toContain(part), { seconds: 30 }),
+      /** The command is paused meanwhile, so the test needs no overlap. */
+      rotate: async () => {
+        child.kill('SIGSTOP')
+        await writeFile(file, `${(await api.client.rotateToken(name)).secret}\n`)
+        child.kill('SIGCONT')
+      },
+    }
+  }
+
+  it('releases its lock with the new secret', async () => {
+    const job = await beginWithFile('lock', 'job', '--ttl', '1h', '--', 'sh', '-c', 'echo working; read line')
+    await job.prints('working')
+    await job.rotate()
+    job.child.stdin.write('\n')
+    expect([await job.status, await api.keys()]).toEqual([0, []])
+  })
+
+  it('goes on watching with the new secret, and ends when the token is revoked', async () => {
+    await store.set('earlier', '')
+    const watch = await beginWithFile('watch', '--snapshot')
+    await watch.prints('earlier')
+    await watch.rotate()
+    await store.set('later', '')
+    await watch.prints('later')
+    await api.client.revokeToken('watch')
+    expect(await watch.status).toBe(1)
+  })
+})
 
 describe('trivet lock', () => {
   it('runs a command with the fencing token, forwards its exit status, and releases the lock', async () => {

@@ -37,8 +37,14 @@ it('skips names that no variable can have, and locks silently', () => {
   expect(variables(keys)).toEqual({
     values: new Map(),
     skipped: names.map((name) => `p/${name}`),
+    nulls: [],
     refusals: [],
   })
+})
+
+it('tells the null of JSON from a text with these letters', () => {
+  expect(variables({ A: 'null', B: '"null"' }, 'application/json').nulls).toEqual(['p/A'])
+  expect(variables({ A: 'null' }).nulls).toEqual([])
 })
 
 it.each([

@@ -144,6 +144,38 @@ describe('trivet run', () => {
     expect([await run.status, run.output.stdout]).toEqual([0, 'start\nreload\nreload\nworker\n'])
   })
 
+  it('starts a command again that dies of the reload signal of a change, but not of the same signal from a user', async () => {
+    await set({ A: '1' })
+    const run = begin(['--signal', 'HUP', ...service()])
+    await run.prints('start 1\n')
+    await set({ A: '2' })
+    await run.prints('start 1\nstart 2\n')
+    await run.warns('died of the SIGHUP')
+    run.child.kill('SIGHUP')
+    expect(await run.status).toBe(129)
+  })
+
+  it('ends with a command that --signal TERM has ended', async () => {
+    await set({ A: '1' })
+    const run = begin(['--signal', 'TERM', ...service()])
+    await run.prints('start 1\n')
+    await set({ A: '2' })
+    expect([await run.status, run.output.stdout]).toEqual([143, 'start 1\n'])
+    expect(run.output.stderr).toContain('has ended at the SIGTERM')
+  })
+
+  it('warns of null and when no key is left, and keeps the command without a required key', async () => {
+    await store.setJson('app/A', null)
+    const run = begin(['--restart', '--require', 'A', '--debounce', '10ms', '--jitter', '10ms', ...service()])
+    await run.prints('start null\n')
+    await run.warns('the text "null" for app/A')
+    await store.delete('app/A')
+    await run.warns('No key of default')
+    await run.warns('keeps its variables: app/A is required')
+    await set({ A: '2' })
+    await run.prints('start null\nstart 2\n')
+  })
+
   it('keeps the command when its secret ends, and follows the token file', async () => {
     await set({ A: '1' })
     const file = join(await temporaryDirectory(), 'token')

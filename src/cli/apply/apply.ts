@@ -8,20 +8,22 @@ import { actionLine, confirm, summaryOf, writeLines } from '../history/report.ts
 import { warn } from '../ignored-flags.ts'
 import { keysText } from '../progress-bar.ts'
 import { keyList, visible } from '../terminal-text.ts'
+import { warnOfValues } from './doubts.ts'
 import type { ApplyFlags } from './flags.ts'
 import { changedSince, commit, makePlan, type Plan } from './plan.ts'
+import { checkDeletes, lacksSeparator } from './prune.ts'
 import { readSource, type Source } from './source.ts'
 
 /** Rejects with `condition-failed` on drift under `--check`, and when somebody else has changed a key meanwhile. */
 export async function apply(path: string, flags: ApplyFlags): Promise<void> {
   const { prefix, prune, schema } = flags
-  const source = await readSource(path, flags.format)
-  if (prune && source.size === 0 && !flags.allowEmptySource)
+  const source = await readSource(path, flags)
+  if (prune && source.values.size === 0 && !flags.allowEmptySource)
     throw new Error(
       `${path} is empty, so --prune would delete every key: pass --allow-empty-source to do that.`,
     )
-  if (schema !== undefined) await (await import('./schema.ts')).checkSchema(source, schema)
-  if (/[\p{L}\p{N}]$/u.test(prefix))
+  if (schema !== undefined) await (await import('./schema.ts')).checkSchema(source, schema, flags)
+  if (lacksSeparator(prefix))
     warn(
       `The prefix ${visible(prefix)} does not end with a separator such as /, so names follow it directly.`,
     )
@@ -38,6 +40,8 @@ async function applyTo(client: RemoteClient, source: Source, flags: ApplyFlags):
   const count = plan.changes.length
   const lines = plan.changes.flatMap((change) => [actionLine(change), ...change.lines])
   if (!flags.json) await writeLines(lines)
+  warnOfValues(plan, source)
+  checkDeletes(plan, source, flags.maxDeletes)
   if (flags.check || count === 0) {
     print(flags, resultOf(plan), summaryOfPlan(plan, { dryRun: true }))
     if (count > 0)

@@ -1,8 +1,9 @@
 // `trivet apply`: makes the keys under a prefix equal to a directory or a file.
 
 import { type Command, Option } from 'commander'
+import { operationLimits } from '../../protocol/rest.ts'
 import { withConnection } from '../client/command.ts'
-import { example, failOnClosedPipe } from '../flags.ts'
+import { example, failOnClosedPipe, wholeNumber } from '../flags.ts'
 import { warnOfIgnored } from '../ignored-flags.ts'
 import { onePrefix, onePrefixOption } from '../prefixes.ts'
 import { type ApplyFlags, formats } from './flags.ts'
@@ -19,10 +20,15 @@ export function addApplyCommand(program: Command): void {
       'JSON Schema that the source must match, as one object with a field for each name',
     )
     .option('--prune', 'delete the other keys under the prefix, except locks and leased keys')
+    .option(
+      '--max-deletes <count>',
+      'write nothing if --prune would delete more keys, or keys that it warns of',
+      wholeNumber(0, operationLimits.operations),
+    )
     .option('--allow-empty-source', 'let --prune delete all keys under the prefix')
     .option('--allow-empty-prefix', 'let --prune work on the whole store')
     .option('--check', 'write nothing, and exit with 4 if there is a difference')
-    .option('--hide-values', 'print only the keys of the difference, for CI logs')
+    .option('--hide-values', 'print no value of the source or the store; use it in CI')
     .option('--yes', 'do not ask; needed without a terminal')
     .summary('make the keys under a prefix equal to a directory or file')
     .description(
@@ -39,7 +45,8 @@ export function addApplyCommand(program: Command): void {
         refuse('the empty prefix is the whole store, so --prune needs --allow-empty-prefix')
       if (['-', '/dev/stdin'].includes(source) && !flags.yes && !flags.check)
         refuse('a source on standard input needs --yes or --check, because the question cannot be answered')
-      if (!flags.prune) warnOfIgnored(command, ['allowEmptySource', 'allowEmptyPrefix'], '--prune is missing')
+      if (!flags.prune)
+        warnOfIgnored(command, ['maxDeletes', 'allowEmptySource', 'allowEmptyPrefix'], '--prune is missing')
       // Also for a check, whose drift must not end as a success.
       failOnClosedPipe()
       // Loaded here, because no other command needs the parsers.

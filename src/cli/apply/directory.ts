@@ -9,8 +9,15 @@ import { bytesText } from '../progress-bar.ts'
 /** Far above one transaction. It stops the walk of a wrong directory, and of links that multiply. */
 export const sourceLimits = { names: 100_000, bytes: 128 * 1024 * 1024 } as const
 
-/** The bytes of each file, by its path with `/`. Rejects with one sentence that names the file. */
-export async function readDirectory(path: string): Promise<ReadonlyMap<string, Buffer>> {
+/** Paths are relative to the directory, and have `/`. */
+export type Directory = {
+  readonly files: ReadonlyMap<string, Buffer>
+  /** A directory with a file such as `.gitkeep` is not among these, because somebody has meant it to be empty. */
+  readonly emptyDirectories: readonly string[]
+}
+
+/** Rejects with one sentence that names the file. */
+export async function readDirectory(path: string): Promise<Directory> {
   for (;;) {
     const root = await rootOf(path)
     const reading = filesIn(root, path)
@@ -27,11 +34,15 @@ async function rootOf(path: string): Promise<string> {
   return data !== undefined && /^\.\.[^./\\][^/\\]*$/.test(relative(root, data)) ? data : root
 }
 
-async function filesIn(root: string, shownRoot: string): Promise<ReadonlyMap<string, Buffer>> {
+async function filesIn(root: string, shownRoot: string): Promise<Directory> {
+  const emptyDirectories: string[] = []
   const files = new Map<string, Buffer>()
   const used = { names: 0, bytes: 0 }
   const walk = async (directory: string, prefix: string, ancestors: readonly string[]): Promise<void> => {
-    for (const bytes of await readdir(directory, { encoding: 'buffer' })) {
+    const entries = await readdir(directory, { encoding: 'buffer' })
+    // A submodule whose checkout has failed has only `.git`.
+    if (entries.every((bytes) => bytes.toString() === '.git')) emptyDirectories.push(prefix.slice(0, -1))
+    for (const bytes of entries) {
       if (bytes.toString().startsWith('.')) continue
       const name = prefix + bytes.toString()
       const refusal = (why: string) => new Error(`${join(shownRoot, name)} ${why}.`)
@@ -58,7 +69,7 @@ async function filesIn(root: string, shownRoot: string): Promise<ReadonlyMap<str
     }
   }
   await walk(root, '', [root])
-  return files
+  return { files, emptyDirectories }
 }
 
 function targetOf(path: string): Promise<string | undefined> {

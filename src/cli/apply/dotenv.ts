@@ -2,28 +2,62 @@
 // assignment and refuses the doubtful ones, and Node's parser then gives the value.
 
 import { parseEnv } from 'node:util'
-import { LineError, uniqueNames } from './fields.ts'
+import { LineError, type Note, uniqueNames } from './fields.ts'
+import { requireMemory } from './memory.ts'
 
-/** Throws a `LineError`. The lines of the text must end with LF. */
-export function dotenvFields(text: string): ReadonlyMap<string, string> {
+/** The measured bytes of heap that a variable takes besides its text. */
+const variableBytes = 250
+
+/** Throws a `LineError` or a `SizeError`. The lines of the text must end with LF. */
+export function dotenvFields(text: string, note: Note): ReadonlyMap<string, string> {
   const statement =
     /[^\S\n]*(?:#[^\n]*|(?:export[ \t]+)?([\p{L}\p{N}_./-]+)[ \t]*=([ \t]*)(?:("[^"]*"|'[^']*'|`[^`]*`)[ \t]*(?:#[^\n]*)?|([^\n]*)))?(?:\n|$)/uy
   const fields = new Map<string, string>()
   const checkName = uniqueNames()
+  let previousBare = ''
   for (let line = 1; statement.lastIndex < text.length; ) {
     const [whole, name, blanks, quoted, bare] = statement.exec(text) ?? []
     if (whole === undefined)
       throw new LineError(line, 'a line must be NAME=value, or a comment that begins with #')
+    checkWrapping({ previousBare, statement: whole.trim() }, line, note)
+    previousBare = bare?.trim() ?? ''
     if (name !== undefined) {
+      requireMemory(4 * text.length + variableBytes * fields.size)
       checkName(name, line)
       const value = quoted ?? `${blanks}${bare}`.replace(/[ \t]#.*/s, '').trim()
       const doubt = quoted === undefined ? doubtOfBare(value) : doubtOfQuoted(value)
-      if (doubt !== undefined) throw new LineError(line, `the value of ${name} ${doubt}`)
+      if (doubt !== undefined)
+        throw new LineError(line, `the value of ${name} ${doubt}`, `the value ${doubt}`)
       fields.set(name, parseEnv(`A=${value}\n`)['A'] ?? '')
     }
     line += whole.split('\n').length - 1
   }
   return fields
+}
+
+/**
+ * `openssl` and `base64` wrap their output after 60 to 76 characters. The padding makes the last line look like an assignment, so
+ * the secret would be stored cut short, and its end would become the name of a key.
+ */
+function checkWrapping(
+  { previousBare, statement }: { readonly previousBare: string; readonly statement: string },
+  line: number,
+  note: Note,
+): void {
+  const [, name, padding] = /^([\w/-]+)(=+)$/.exec(statement) ?? []
+  if (name === undefined || !/^[\w+/-]{60}$/.test(previousBare.slice(-60))) return
+  const advice = 'the base64 of the line before: join the lines, or write NAME="" for an empty variable'
+  if (padding === '=') {
+    // Before one padding character, base64 has three characters of a group, and the last has two zero bits.
+    const endsBase64 = name.length % 4 === 3 && /[AEIMQUYcgkosw048]$/.test(name)
+    if (!endsBase64 || /^[\da-f]+$/i.test(previousBare)) return
+    const isUsualName = /^([A-Z_][A-Z\d_]*|[a-z_][a-z\d_]*|[A-Za-z][a-z]+([A-Z][a-z]{2,})*)$/.test(name)
+    if (isUsualName) {
+      note(line, `an empty variable may be the end of ${advice}`)
+      return
+    }
+  }
+  throw new LineError(line, `this continues ${advice}`)
 }
 
 function doubtOfBare(value: string): string | undefined {

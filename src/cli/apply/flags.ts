@@ -12,6 +12,7 @@ export type ApplyFlags = ConnectionOptions & {
   readonly format?: Format
   readonly schema?: string
   readonly prune?: true
+  readonly maxDeletes?: number
   readonly allowEmptySource?: true
   readonly allowEmptyPrefix?: true
   readonly check?: true

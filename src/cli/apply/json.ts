@@ -2,8 +2,13 @@
 
 import { type ObjectNode, parse, type ValueNode } from '@humanwhocodes/momoa'
 import { exactNumber, type Fields, LineError, uniqueNames } from './fields.ts'
+import { requireMemory } from './memory.ts'
 
-/** Throws a `LineError`. */
+/** The measured bytes of heap that the tree and the values take for each of these characters outside a string. */
+const signBytes: Readonly<Record<string, number>> = { ',': 330, ':': 430, '[': 400, '{': 450 }
+const escapeBytes = 100
+
+/** Throws a `LineError` or a `SizeError`. */
 export function jsonFields(text: string): Fields {
   const body = treeOf(text)
   if (body.type !== 'Object')
@@ -16,7 +21,23 @@ export function parseJson(text: string): unknown {
   return JSON.parse(JSON.stringify(valueIn(treeOf(text), text)))
 }
 
+/** Estimates the memory that `jsonFields` and `parseJson` take for a text. */
+export function jsonTreeBytes(text: string): number {
+  let bytes = 4 * text.length
+  let isInString = false
+  for (let at = 0; at < text.length; at++) {
+    const character = text.charAt(at)
+    if (character === '"') isInString = !isInString
+    else if (character === '\\') {
+      bytes += escapeBytes
+      at += 1
+    } else if (!isInString) bytes += signBytes[character] ?? 0
+  }
+  return bytes
+}
+
 function treeOf(text: string): ValueNode {
+  requireMemory(jsonTreeBytes(text))
   try {
     return parse(text).body
   } catch (error) {

@@ -48,7 +48,7 @@ export type Plan = {
 /** Reads the prefix at one revision. Rejects if the difference has too many keys, or a key that must not be written. */
 export async function makePlan(store: RemoteStore, source: Source, options: PlanOptions): Promise<Plan> {
   const { prefix, prune, hideValues } = options
-  const missing = new Map(Array.from(source, ([name, content]) => [prefix + name, content]))
+  const missing = new Map(Array.from(source.values, ([name, content]) => [prefix + name, content]))
   for (const [key, content] of missing) checkWritable(key, content, options)
   const [changes, unchanged, revisions] = [[] as Change[], [] as string[], new Map<string, number>()]
   let [others, count] = [0, 0]

@@ -6,36 +6,56 @@ import { basename } from 'node:path'
 import { textOf } from '../../node/config/text-bytes.ts'
 import { defaultContentType } from '../../protocol/rest.ts'
 import { jsonType } from '../../sdk/operations.ts'
+import { warn } from '../ignored-flags.ts'
 import { openInput } from '../input.ts'
 import { bytesText } from '../progress-bar.ts'
+import { keyList } from '../terminal-text.ts'
 import { readDirectory, sourceLimits } from './directory.ts'
 import { dotenvFields } from './dotenv.ts'
-import { type Fields, LineError } from './fields.ts'
-import type { Format } from './flags.ts'
+import { type Fields, LineError, type Note } from './fields.ts'
+import type { ApplyFlags, Format } from './flags.ts'
 import { jsonFields } from './json.ts'
+import { requireMemory, SizeError } from './memory.ts'
 import { tomlFields } from './toml.ts'
 import { yamlFields } from './yaml.ts'
 
 export type Content = { readonly value: Buffer; readonly contentType: string }
 
-/** The values by their names, which are the keys without the prefix. */
-export type Source = ReadonlyMap<string, Content>
+export type Source = {
+  readonly type: 'directory' | 'file'
+  /** The values by their names, which are the keys without the prefix. */
+  readonly values: ReadonlyMap<string, Content>
+  readonly emptyDirectories: readonly string[]
+}
+
+/** How a file begins that Git LFS has not replaced with its content. */
+export const lfsHeader = 'version https://git-lfs.github.com/spec/'
+
+/** The measured bytes of heap that a key takes in the source and in the plan. */
+const keyBytes = 500
 
 const textType = 'text/plain; charset=utf-8'
 
-const readers: Readonly<Record<Format, { readonly names: RegExp; readonly read: (text: string) => Fields }>> =
-  {
-    yaml: { names: /\.ya?ml$/i, read: yamlFields },
-    json: { names: /\.json$/i, read: jsonFields },
-    toml: { names: /\.toml$/i, read: tomlFields },
-    env: { names: /\.env$|^\.env\./i, read: dotenvFields },
-  }
+const readers: Readonly<
+  Record<Format, { readonly names: RegExp; readonly read: (text: string, note: Note) => Fields }>
+> = {
+  yaml: { names: /\.ya?ml$/i, read: yamlFields },
+  json: { names: /\.json$/i, read: jsonFields },
+  toml: { names: /\.toml$/i, read: tomlFields },
+  env: { names: /\.env$|^\.env\./i, read: dotenvFields },
+}
 
 /** `path` may be `-` for standard input. Rejects with one sentence that names the file, and the line if there is one. */
-export async function readSource(path: string, format?: Format): Promise<Source> {
+export async function readSource(
+  path: string,
+  { format, hideValues }: Pick<ApplyFlags, 'format' | 'hideValues'> = {},
+): Promise<Source> {
   if (format === undefined && path !== '-' && (await stat(path)).isDirectory()) {
-    const files = await readDirectory(path)
-    return new Map(Array.from(files, ([name, value]) => [name, { value, contentType: typeOf(name, value) }]))
+    const { files, emptyDirectories } = await readDirectory(path)
+    const values = new Map(
+      Array.from(files, ([name, value]) => [name, { value, contentType: typeOf(name, value) }]),
+    )
+    return { type: 'directory', values, emptyDirectories }
   }
   const reader = format
     ? readers[format]
@@ -47,15 +67,28 @@ export async function readSource(path: string, format?: Format): Promise<Source>
     reader === readers.env
       ? { value: Buffer.from(String(field)), contentType: textType }
       : { value: Buffer.from(JSON.stringify(field)), contentType: jsonType }
-  return parseFile(
-    path,
-    bytes,
-    (text) => new Map(Array.from(reader.read(text), ([name, field]) => [name, contentOf(field)])),
-  )
+  const noted = new Map<string, string[]>()
+  const note: Note = (line, clause) => {
+    if (!noted.has(clause)) noted.set(clause, [])
+    noted.get(clause)?.push(String(line))
+  }
+  const values = parseFile({ path, bytes, hideValues }, (text) => {
+    const fields = reader.read(text, note)
+    requireMemory(keyBytes * fields.size)
+    return new Map(Array.from(fields, ([name, field]) => [name, contentOf(field)]))
+  })
+  for (const [clause, lines] of noted)
+    warn(`${path}, ${lines.length === 1 ? 'line' : 'lines'} ${keyList(lines)}: ${clause}.`)
+  return { type: 'file', values, emptyDirectories: [] }
 }
 
+type TextFile = { readonly path: string; readonly bytes: Buffer; readonly hideValues?: true | undefined }
+
 /** Calls `parse` with the text of a file, and puts the path into its errors. */
-export function parseFile<Result>(path: string, bytes: Buffer, parse: (text: string) => Result): Result {
+export function parseFile<Result>(
+  { path, bytes, hideValues }: TextFile,
+  parse: (text: string) => Result,
+): Result {
   const text = textOf(bytes)
   if (text === undefined || text.includes('\0'))
     throw new Error(`${path} is not valid UTF-8 text: save it as UTF-8.`)
@@ -66,30 +99,49 @@ export function parseFile<Result>(path: string, bytes: Buffer, parse: (text: str
   } catch (error) {
     if (error instanceof LineError) {
       const hint = hintFor(unified.split('\n', error.line).at(-1) ?? '')
-      throw new Error(`${path}, line ${error.line}: ${error.message}${hint}.`)
+      throw new Error(
+        `${path}, line ${error.line}: ${hideValues ? error.withoutNames : error.message}${hint}.`,
+      )
     }
     if (error instanceof RangeError) throw new Error(`${path} is nested too deeply, or expands to too much.`)
-    throw error
+    throw withPath(path, error)
   }
+}
+
+/** Completes the sentence of a `SizeError`. Returns any other error as it is. */
+export function withPath(path: string, error: unknown): unknown {
+  return error instanceof SizeError ? new Error(`${path} ${error.message}.`) : error
 }
 
 /** Names what pasting and merging leave behind, because no parser does. */
 function hintFor(line: string): string {
   if (line.startsWith('```')) return '; remove the fences of Markdown'
+  if (line.startsWith(lfsHeader)) return '; the file is a pointer of Git LFS, so run "git lfs pull"'
   if (/^([<=>])\1{6}/.test(line)) return '; resolve the merge conflict'
   return /[\u00a0\u202f]/.test(line) ? '; the line has a no-break space, so replace it with a plain one' : ''
 }
 
 async function readBounded(path: string): Promise<Buffer> {
+  const input = await openInput(path)
   const chunks: Buffer[] = []
   let bytes = 0
-  for await (const chunk of (await openInput(path)).read()) {
-    bytes += chunk.length
-    if (bytes > sourceLimits.bytes)
-      throw new Error(`${path} must have at most ${bytesText(sourceLimits.bytes)}.`)
-    chunks.push(chunk)
+  try {
+    requireSize(input.stats?.size ?? 0)
+    for await (const chunk of input.read()) {
+      bytes += chunk.length
+      requireSize(bytes)
+      chunks.push(chunk)
+    }
+  } catch (error) {
+    throw withPath(path, error)
   }
   return Buffer.concat(chunks)
+}
+
+function requireSize(bytes: number): void {
+  if (bytes > sourceLimits.bytes) throw new SizeError(`must have at most ${bytesText(sourceLimits.bytes)}`)
+  // The chunks, their copy, and a text with up to two bytes for each character.
+  requireMemory(4 * bytes)
 }
 
 function typeOf(name: string, value: Buffer): string {

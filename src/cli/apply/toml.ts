@@ -1,13 +1,14 @@
 // Reads TOML. The parser rounds floats and times, so it reads the text a second time, with an index in the place of each such value.
 
 import { parse, TomlError } from 'smol-toml'
-import { clauseOf, exactNumber, type Fields, LineError } from './fields.ts'
+import { clauseOf, decimalOf, exactNumber, type Fields, LineError, type Note } from './fields.ts'
+import { requireMemory } from './memory.ts'
 
-/** The tokens of valid TOML, without blanks and commas. */
+/** The tokens of valid TOML, without blanks and commas. A string may lack its end, because each of its quotes would else begin a new search. */
 const tokens = new RegExp(
   [
     /"""[^"\\]*(?:(?:\\.|"(?!""))[^"\\]*)*"{3,5}|'''.*?'{3,5}/,
-    /"[^"\\]*(?:\\.[^"\\]*)*"|'[^']*'|#[^\n]*|[\n=[\]{}]/,
+    /"[^"\\]*(?:\\.[^"\\]*)*"?|'[^']*'|#[^\n]*|[\n=[\]{}]/,
     // A blank may separate a date from its time.
     /(?:\d{4}-\d\d-\d\d (?=\d\d:))?[\w:.+-]+/,
   ]
@@ -16,8 +17,9 @@ const tokens = new RegExp(
   'gs',
 )
 
-/** Throws a `LineError`. */
-export function tomlFields(text: string): Fields {
+/** Throws a `LineError` or a `SizeError`. */
+export function tomlFields(text: string, note: Note): Fields {
+  requireMemoryForTables(text)
   try {
     parse(text, { integersAsBigInt: true })
   } catch (error) {
@@ -29,7 +31,7 @@ export function tomlFields(text: string): Fields {
       cause.includes('redefine') ? 'a name is repeated, so remove one' : invalid,
     )
   }
-  const { indexed, values } = withIndexes(text)
+  const { indexed, values } = withIndexes(text, note)
   const exact = (node: unknown): unknown => {
     if (typeof node === 'number') return values[node]
     if (typeof node !== 'object' || node === null) return node
@@ -39,8 +41,24 @@ export function tomlFields(text: string): Fields {
   return new Map(Object.entries(parse(indexed)).map(([name, field]) => [name, exact(field)]))
 }
 
+/** The numbers are measured bytes of heap. A bracket and each dot of a name make a table or an array. */
+function requireMemoryForTables(text: string): void {
+  let bytes = 6 * text.length
+  for (const [token] of text.matchAll(tokens)) {
+    const isText = /^["'#]/.test(token)
+    const part = isText ? '\\' : '.'
+    bytes += token === '[' || token === '{' ? 600 : 130
+    for (let at = token.indexOf(part); at !== -1; at = token.indexOf(part, at + 1))
+      bytes += isText ? 100 : 600
+    requireMemory(bytes)
+  }
+}
+
 /** Replaces each number, date and time by its index in `values`. Names may look the same, so it tracks where a value can be. */
-function withIndexes(text: string): { readonly indexed: string; readonly values: readonly unknown[] } {
+function withIndexes(
+  text: string,
+  note: Note,
+): { readonly indexed: string; readonly values: readonly unknown[] } {
   const values: unknown[] = []
   /** The brackets of the open arrays and inline tables. */
   const open: string[] = []
@@ -52,14 +70,13 @@ function withIndexes(text: string): { readonly indexed: string; readonly values:
     if (token === ']' || token === '}') open.pop()
     else if (isValue && (token === '[' || token === '{')) open.push(token)
     else if (isValue && /^([\d+-]|inf|nan)/.test(token))
-      return String(values.push(literalOf(token, line)) - 1)
+      return String(values.push(literalOf(token, line, note)) - 1)
     return token
   })
   return { indexed, values }
 }
 
-function literalOf(token: string, line: number): unknown {
+function literalOf(token: string, line: number, note: Note): unknown {
   if (/^\d+[-:]/.test(token)) return token
-  const digits = token.replaceAll('_', '')
-  return exactNumber(/^0[xob]/.test(digits) ? String(BigInt(digits)) : digits, line)
+  return exactNumber(decimalOf(token.replaceAll('_', ''), line, note), line)
 }

@@ -1,106 +1,230 @@
 // Reads YAML by the rules of version 1.2, whatever the file declares, so that `NO`, `on` and `12:30` stay strings.
+//
+// The library only builds the syntax tree. This file makes the values, because the library's bound on aliases does not measure their
+// size, and its search for an anchor is quadratic. An alias shares the value of its anchor, so nothing is expanded before the size is known.
 
 import {
+  type Alias,
+  CST,
   type Document,
   isAlias,
   isMap,
   isScalar,
   isSeq,
+  Lexer,
   LineCounter,
-  type Node,
+  type Pair,
+  type ParsedNode,
   parseDocument,
   type Scalar,
-  visit,
-  YAMLMap,
 } from 'yaml'
-import { clauseOf, exactNumber, type Fields, LineError, uniqueNames } from './fields.ts'
+import { bytesText } from '../progress-bar.ts'
+import { sourceLimits } from './directory.ts'
+import { clauseOf, decimalOf, exactNumber, type Fields, LineError, type Note, uniqueNames } from './fields.ts'
+import { requireMemory } from './memory.ts'
 
-/** Bounds what aliases of aliases can expand to. */
-const maxAliasCount = 1000
-
+/** These replace the library's messages, some of which quote the file. */
 const explanations: Readonly<Record<string, string>> = {
   MULTIPLE_DOCS: 'a second document begins here, but the file must have one',
   TAG_RESOLVE_FAILED: 'a tag is unknown or does not fit its value, so remove it, or put the value in quotes',
   NON_STRING_KEY: 'a name must be plain text, so put it in quotes, and also a value that begins with {{',
   BAD_DQ_ESCAPE: 'a backslash in double quotes must begin an escape, so use single quotes',
+  BAD_SCALAR_START: 'a value begins with a character that YAML reserves, so put the value in quotes',
+  BAD_DIRECTIVE: 'a line that begins with % must be a valid %YAML or %TAG directive',
+  RESOURCE_EXHAUSTION: 'the values are nested too deeply',
 }
 
-/** Throws a `LineError`. */
-export function yamlFields(text: string): Fields {
+/** The measured bytes of heap that the library takes for a token. All others take `other`. */
+const tokenBytes: Readonly<Partial<Record<CST.TokenType, number>>> & { readonly other: number } = {
+  scalar: 250,
+  'single-quoted-scalar': 350,
+  'double-quoted-scalar': 350,
+  alias: 600,
+  anchor: 300,
+  tag: 800,
+  comma: 600,
+  comment: 150,
+  'seq-item-ind': 500,
+  'map-value-ind': 500,
+  'explicit-key-ind': 800,
+  'flow-seq-start': 700,
+  'flow-map-start': 700,
+  'flow-seq-end': 350,
+  'flow-map-end': 350,
+  other: 75,
+}
+
+type Value = {
+  /** For `JSON.stringify`. */
+  readonly json: unknown
+  /** The size of its JSON. Merged fields count even where they are overridden, because merging them is work too. */
+  readonly bytes: number
+  /** Defined for what `<<` can merge: a mapping, and a list of mappings. */
+  readonly members?: readonly Member[]
+}
+
+type Member =
+  | { readonly type: 'field'; readonly name: string; readonly json: unknown }
+  | { readonly type: 'merge'; readonly members: readonly Member[] }
+
+type Reading = {
+  /** An anchor is `open` while its own value is read. */
+  readonly anchors: Map<string, { value: Value | 'open' }>
+  readonly lineOf: (node: ParsedNode) => number
+  readonly note: Note
+}
+
+/** Throws a `LineError` or a `SizeError`. */
+export function yamlFields(text: string, note: Note): Fields {
+  requireMemoryForTree(text)
   const lineCounter = new LineCounter()
-  const lineAt = (offset = 0) => lineCounter.linePos(offset).line
-  const document = parseDocument(text, {
-    schema: 'core',
-    resolveKnownTags: false,
-    merge: true,
-    stringKeys: true,
-    uniqueKeys: false,
-    intAsBigInt: true,
-    prettyErrors: false,
-    lineCounter,
-  })
-  const [problem] = [...document.errors, ...document.warnings]
+  const lineAt = (offset: number): number => lineCounter.linePos(offset).line
+  const { contents, errors, warnings } = documentOf(text, lineCounter)
+  const problem = errors[0] ?? warnings[0]
   if (problem !== undefined) {
     // After a colon the parser quotes the file.
     const [message = ''] = problem.message.split(': ')
     throw new LineError(lineAt(problem.pos[0]), explanations[problem.code] ?? clauseOf(message))
   }
-  const { contents } = document
   if (contents === null || (isScalar(contents) && contents.value === null)) return new Map()
   if (!isMap(contents))
     throw new LineError(lineAt(contents.range[0]), 'the top level must have lines such as "name: value"')
-  prepare(document, (node) => lineAt(node.range?.[0]))
+  const lineOf = (node: ParsedNode): number => lineAt(node.range[0])
+  const { members = [], bytes } = valueIn(contents, { anchors: new Map(), lineOf, note })
+  // The text of a value may have two bytes for each character, and is copied once before it becomes bytes.
+  requireMemory(4 * bytes)
+  for (const { key, value } of contents.items)
+    if (value === null || (isScalar(value) && value.value === null && value.source === ''))
+      note(
+        lineOf(key),
+        'a name without a value is stored as null: write "" for an empty text, and quote a value that begins with # or &',
+      )
+  return new Map(Object.entries(objectOf(members)))
+}
+
+function documentOf(text: string, lineCounter: LineCounter): Document.Parsed {
+  // The library collects an error for each wrong token, and their stack traces would take more memory than the tree.
+  const { stackTraceLimit } = Error
+  Error.stackTraceLimit = 0
   try {
-    return new Map(Object.entries(document.toJS({ maxAliasCount })))
-  } catch (error) {
-    if (!(error instanceof ReferenceError)) throw error
-    throw new LineError(1, `an anchor is used more than ${maxAliasCount} times, counting aliases of aliases`)
+    return parseDocument(text, {
+      schema: 'core',
+      resolveKnownTags: false,
+      stringKeys: true,
+      uniqueKeys: false,
+      intAsBigInt: true,
+      prettyErrors: false,
+      lineCounter,
+    })
+  } finally {
+    Error.stackTraceLimit = stackTraceLimit
   }
 }
 
-/** Checks the names and aliases, and makes the numbers exact. */
-function prepare(document: Document, lineOf: (node: Node) => number): void {
-  const anchors = new Map<string, Node>()
-  visit(document, {
-    Value(_, node) {
-      if (node.anchor !== undefined) anchors.set(node.anchor, node)
-      if (isScalar(node) && ['number', 'bigint'].includes(typeof node.value))
-        node.value = numberOf(node, lineOf(node))
-      if (!isMap(node)) return
-      const checkName = uniqueNames()
-      for (const { key } of node.items) if (isScalar(key)) checkName(String(key.source), lineOf(key))
-    },
-    Pair(_, { key, value }) {
-      if (!isScalar(key) || key.type !== 'PLAIN') return
-      // A no-break space looks like indentation, but is part of the name.
-      if (key.source !== key.source?.trim())
-        throw new LineError(lineOf(key), 'a name must not begin or end with a blank')
-      if (key.source !== '<<') return
-      // An alias without an anchor gets its own error.
-      const resolved = (node: unknown) => (isAlias(node) ? (anchors.get(node.source) ?? new YAMLMap()) : node)
-      const merged = resolved(value)
-      if (!(isSeq(merged) ? merged.items.map(resolved) : [merged]).every(isMap))
-        throw new LineError(lineOf(key), 'the value of << must be a mapping, or a list of mappings')
-    },
-    Alias(_, alias, path) {
-      const target = anchors.get(alias.source)
-      if (target === undefined)
-        throw new LineError(
-          lineOf(alias),
-          'an alias has no anchor, so put a value that begins with * in quotes',
-        )
-      if (path.includes(target))
-        throw new LineError(lineOf(alias), 'an alias must not be inside its own anchor')
-    },
-  })
+/** The lexer keeps nothing, so it can measure a file of any size. It stops at the first token that does not fit. */
+function requireMemoryForTree(text: string): void {
+  let bytes = 2 * text.length
+  let previous: CST.TokenType | null = null
+  for (const token of new Lexer().lex(text)) {
+    // The text of a plain or block scalar follows a marker, and may look like any other token.
+    const type: CST.TokenType | null = previous === 'scalar' ? null : CST.tokenType(token)
+    bytes += (type && tokenBytes[type]) ?? tokenBytes.other
+    // The library appends the characters between double quotes one by one, and the lines of other scalars.
+    if (type === 'double-quoted-scalar') bytes += 32 * token.length
+    else if (type !== 'newline')
+      for (let at = token.indexOf('\n'); at !== -1; at = token.indexOf('\n', at + 1)) bytes += 200
+    requireMemory(bytes)
+    previous = type
+  }
 }
 
-function numberOf({ source = '', value }: Scalar, line: number): unknown {
+function valueIn(node: ParsedNode | null, reading: Reading): Value {
+  if (node === null) return { json: null, bytes: 4 }
+  if (isAlias(node)) return anchored(node, reading)
+  const anchor: { value: Value | 'open' } = { value: 'open' }
+  if (node.anchor !== undefined) reading.anchors.set(node.anchor, anchor)
+  if (isMap(node)) anchor.value = mappingOf(node.items, reading)
+  else if (isSeq(node)) anchor.value = listOf(node.items, reading)
+  else anchor.value = scalarOf(node, reading)
+  if (anchor.value.bytes > sourceLimits.bytes)
+    throw new LineError(
+      reading.lineOf(node),
+      `with its aliases expanded, the source exceeds ${bytesText(sourceLimits.bytes)}`,
+    )
+  return anchor.value
+}
+
+function anchored(alias: Alias.Parsed, { anchors, lineOf }: Reading): Value {
+  const value = anchors.get(alias.source)?.value
+  if (value === undefined)
+    throw new LineError(lineOf(alias), 'an alias has no anchor, so put a value that begins with * in quotes')
+  if (value === 'open') throw new LineError(lineOf(alias), 'an alias must not be inside its own anchor')
+  return value
+}
+
+function listOf(nodes: readonly ParsedNode[], reading: Reading): Value {
+  const items = nodes.map((node) => valueIn(node, reading))
+  const bytes = items.reduce((sum, item) => sum + item.bytes + 1, 2)
+  const json = items.map((item) => item.json)
+  if (items.some((item) => item.members === undefined || Array.isArray(item.json))) return { json, bytes }
+  return { json, bytes, members: items.map(({ members = [] }) => ({ type: 'merge', members })) }
+}
+
+function mappingOf(pairs: readonly Pair<ParsedNode, ParsedNode | null>[], reading: Reading): Value {
+  const checkName = uniqueNames()
+  const members: Member[] = []
+  let bytes = 2
+  for (const pair of pairs) {
+    const line = reading.lineOf(pair.key)
+    const key = valueIn(pair.key, reading)
+    const name = String(key.json ?? '')
+    const isPlain = isScalar(pair.key) && pair.key.type === 'PLAIN'
+    checkName(name, line)
+    // A no-break space looks like indentation, but is part of the name.
+    if (isPlain && name !== name.trim())
+      throw new LineError(line, 'a name must not begin or end with a blank')
+    const value = valueIn(pair.value, reading)
+    bytes += key.bytes + value.bytes + 2
+    if (!isPlain || name !== '<<') members.push({ type: 'field', name, json: value.json })
+    else if (value.members !== undefined) members.push({ type: 'merge', members: value.members })
+    else throw new LineError(line, 'the value of << must be a mapping, or a list of mappings')
+  }
+  // A merge copies fields, so it waits until the value is written.
+  const hasMerge = members.some(({ type }) => type === 'merge')
+  return { json: hasMerge ? { toJSON: () => objectOf(members) } : objectOf(members), bytes, members }
+}
+
+/** A mapping's own field overrides the fields that it merges. Among those, the first one counts. */
+function objectOf(members: readonly Member[]): Readonly<Record<string, unknown>> {
+  const fields = new Map<string, { readonly position: number; json: unknown }>()
+  const add = (mapping: readonly Member[]): void => {
+    const firstPosition = fields.size
+    for (const member of mapping) {
+      if (member.type === 'merge') {
+        add(member.members)
+        continue
+      }
+      const known = fields.get(member.name)
+      if (known === undefined) fields.set(member.name, { position: fields.size, json: member.json })
+      else if (known.position >= firstPosition) known.json = member.json
+    }
+  }
+  add(members)
+  return Object.fromEntries(Array.from(fields, ([name, { json }]) => [name, json]))
+}
+
+function scalarOf(scalar: Scalar.Parsed, { lineOf, note }: Reading): Value {
+  const isNumber = typeof scalar.value === 'number' || typeof scalar.value === 'bigint'
+  const json = isNumber ? numberOf(scalar.source, lineOf(scalar), note) : scalar.value
+  return { json, bytes: Buffer.byteLength(JSON.stringify(json)) }
+}
+
+function numberOf(source: string, line: number, note: Note): unknown {
   // Postal codes, phone numbers and file modes look like this.
   if (/^(\+|-?0\d)/.test(source))
     throw new LineError(
       line,
       'a number would lose its leading 0 or +, so remove that, or put the value in quotes',
     )
-  return exactNumber(/^0[xo]/.test(source) ? String(value) : source, line)
+  return exactNumber(decimalOf(source, line, note), line)
 }

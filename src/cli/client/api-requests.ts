@@ -126,11 +126,12 @@ async function attempt(
   endpoint: string,
 ): Promise<({ readonly type: 'opened' } & StreamedResponse) | RefusalVerdict> {
   const upload = body?.()
+  const secret = typeof token === 'string' ? token : token()
   let response: Response
   try {
     const init = {
       method,
-      headers: { ...headers, Authorization: `Bearer ${token}`, [fieldNames.timeout]: waitOf(timeout) },
+      headers: { ...headers, Authorization: `Bearer ${secret}`, [fieldNames.timeout]: waitOf(timeout) },
       // With any other mode `fetch` keeps a copy of the whole request body in memory.
       redirect: body === undefined ? 'manual' : 'error',
       window: null,

@@ -16,7 +16,8 @@ export function withConnection(command: Command, timeout = '5s'): Command {
 
 /** Adds the flags that say which cluster to ask, and with which token. */
 export function withCluster(command: Command, timeout = '5s'): Command {
-  const help = 'file with the token, unless TRIVET_TOKEN is set (default: ./data/admin.token)'
+  const help =
+    'file with the token, read for each request, unless TRIVET_TOKEN is set (default: ./data/admin.token)'
   return withEndpoints(command, timeout, new Option('--token-file <path>', help))
 }
 

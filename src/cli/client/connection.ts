@@ -2,10 +2,12 @@
 // this directory.
 
 import { X509Certificate } from 'node:crypto'
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import tls from 'node:tls'
 import { parse } from 'yaml'
 
+import { textOf } from '../../node/config/text-bytes.ts'
 import { secretOf, secretWords } from '../../protocol/secret.ts'
 import { defaultData } from '../flags.ts'
 import { warn } from '../ignored-flags.ts'
@@ -22,10 +24,13 @@ export type ConnectionOptions = {
   readonly timeout: string
 }
 
+type Token = string | (() => string)
+
 /** The cluster that a command asks, and the token that it uses. */
 export type ClusterAccess = {
   readonly endpoints: readonly string[]
-  readonly token: string
+  /** A function if the token is in a regular file. */
+  readonly token: Token
   /** A duration. */
   readonly timeout: string
 }
@@ -37,7 +42,7 @@ export type ClusterAccess = {
 export async function findConnection(
   options: ConnectionOptions,
   environment: Readonly<Record<string, string | undefined>>,
-  tokenOf: () => Promise<string> = () => findToken(options, environment),
+  tokenOf: () => Promise<Token> = () => findToken(options, environment),
 ): Promise<ClusterAccess> {
   const named = options.endpoint ?? splitList(environment['TRIVET_ENDPOINTS'])
   const endpoints = named.length > 0 ? named : await runningEndpoints(defaultData)
@@ -80,16 +85,16 @@ function splitList(text: string | undefined): readonly string[] {
 async function findToken(
   options: ConnectionOptions,
   environment: Readonly<Record<string, string | undefined>>,
-): Promise<string> {
+): Promise<Token> {
   const given = environment['TRIVET_TOKEN']?.trim()
   if (given !== undefined && given !== '') {
     if (options.tokenFile !== undefined)
       warn('--token-file is ignored, because TRIVET_TOKEN is set: unset the variable to use the file.')
     return tokenIn(given, 'TRIVET_TOKEN')
   }
-  if (options.tokenFile !== undefined) return readTokenFile(options.tokenFile)
+  if (options.tokenFile !== undefined) return followTokenFile(options.tokenFile)
   const path = join(defaultData, 'admin.token')
-  return readTokenFile(
+  return followTokenFile(
     path,
     `No token: set TRIVET_TOKEN, use --token-file, or run this in the directory that has ${path}.`,
   )
@@ -107,20 +112,18 @@ export async function readTokenFile(
 }
 
 /**
- * The token for a command that runs for longer than a secret may be valid. A regular token file is read again for each call.
- * While it is missing or half written, the last secret is used.
+ * Reads a regular file again for each call, because a command may run for longer than its secret is valid. The read is synchronous, so
+ * that calls which begin together still share a request.
  */
-export async function followToken(
-  { token }: ClusterAccess,
-  options: ConnectionOptions,
-  environment: Readonly<Record<string, string | undefined>>,
-): Promise<string | (() => Promise<string>)> {
-  const { tokenFile } = options
-  if (tokenFile === undefined || environment['TRIVET_TOKEN']?.trim() || (await isStream(tokenFile)))
-    return token
-  let last = token
-  return async () => {
-    last = await findToken(options, environment).catch(() => last)
+async function followTokenFile(path: string, missing?: string): Promise<Token> {
+  let last = await readTokenFile(path, missing)
+  if (await isStream(path)) return last
+  return () => {
+    try {
+      last = secretOf(textOf(readFileSync(path))?.trim() ?? '') ?? last
+    } catch {
+      // The file is missing for a moment while some tools replace it. If the last secret has ended, the cluster says so.
+    }
     return last
   }
 }

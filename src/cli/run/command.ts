@@ -9,23 +9,30 @@ import { isLockKey } from '../../sdk/locks/lock-keys.ts'
 import type { Mirror, MirrorChange } from '../../sdk/mirror/types.ts'
 import type { Entry } from '../../sdk/types.ts'
 import { duration, withCluster } from '../client/command.ts'
-import { type ConnectionOptions, findConnection, followToken } from '../client/connection.ts'
+import { type ConnectionOptions, findConnection } from '../client/connection.ts'
 import { collect, example } from '../flags.ts'
-import { warn } from '../ignored-flags.ts'
+import { warn, warnOfIgnored } from '../ignored-flags.ts'
 import { onePrefix, onePrefixOption } from '../prefixes.ts'
 import { Supervisor, withSeparatorHint } from '../supervisor.ts'
-import { keyList } from '../terminal-text.ts'
-import { isVariableName, variablesOf } from './variables.ts'
+import { keyList, visible } from '../terminal-text.ts'
+import { paced } from './pacing.ts'
+import { isVariableName, refusalsText, type Variables, variablesOf } from './variables.ts'
 
 type Flags = ConnectionOptions & {
   readonly store: string
   readonly prefix: string
   readonly allow?: readonly string[]
+  readonly require?: readonly string[]
   readonly restart?: true
   readonly signal?: NodeJS.Signals
+  readonly debounce?: string
+  readonly jitter?: string
   readonly grace: string
   readonly foreground?: true
 }
+
+/** These ask a server to reload, so a command that dies of one was not meant to end. */
+const reloadSignals: readonly NodeJS.Signals[] = ['SIGHUP', 'SIGUSR1', 'SIGUSR2']
 
 /** Adds `run`. Calls `end` with the exit status of the command that was run. */
 export function addRunCommand(program: Command, end: (status: number) => void): void {
@@ -36,13 +43,24 @@ export function addRunCommand(program: Command, end: (status: number) => void): 
     .option(
       '--allow <name>',
       'accept a key with this risky name, such as NODE_OPTIONS; may be repeated',
-      allowed,
+      variableNames,
+    )
+    .option(
+      '--require <name>',
+      'neither start nor restart the command without this key; may be repeated',
+      variableNames,
     )
     .option('--restart', 'restart the command when a variable changes')
     .addOption(
       new Option('--signal <name>', 'send this signal, such as HUP, to the command when a key changes')
         .argParser(signalNamed)
         .conflicts('restart'),
+    )
+    .option('--debounce <duration>', 'restart or signal only when no key has changed for this long', duration)
+    .option(
+      '--jitter <duration>',
+      'also wait a random time up to this, so that instances do not restart together',
+      duration,
     )
     .option('--grace <duration>', 'time between SIGTERM and SIGKILL, as in a restart', duration, '10s')
     .option(
@@ -57,6 +75,8 @@ export function addRunCommand(program: Command, end: (status: number) => void): 
     )
     .addHelpText('after', example('run --prefix config/shop/ --restart -- node server.js'))
     .action(async (words: readonly string[], flags: Flags, command: Command) => {
+      if (!flags.restart && flags.signal === undefined)
+        warnOfIgnored(command, ['debounce', 'jitter'], '--restart or --signal is missing')
       end(await run(words, { ...flags, prefix: onePrefix(command) }))
     })
 }
@@ -65,11 +85,7 @@ async function run(command: readonly string[], flags: Flags): Promise<number> {
   const graceMs = toMilliseconds(flags.grace, 'grace')
   const foreground = flags.foreground === true
   const supervisor = new Supervisor({ command, foreground, remainingGraceMs: graceMs, isServer: true })
-  const access = await findConnection(flags, process.env)
-  await using client = connectRemote(
-    { ...access, token: await followToken(access, flags, process.env) },
-    { fewWrites: true },
-  )
+  await using client = connectRemote(await findConnection(flags, process.env), { fewWrites: true })
   const mirror = await client
     .store(flags.store)
     .mirror({ prefix: flags.prefix, signal: supervisor.stopped, onError: reportObstacle })
@@ -83,48 +99,76 @@ async function run(command: readonly string[], flags: Flags): Promise<number> {
 
   const read = variableReader(mirror, flags)
   let { values, refusals } = read()
-  if (refusals.length > 0) throw new Error(`The command was not started: ${summary(refusals)}.`)
-  if (mirror.size === 0) warn(`No key of ${flags.store} has the prefix ${JSON.stringify(flags.prefix)}.`)
+  if (refusals.length > 0) throw new Error(`The command was not started: ${refusalsText(refusals)}.`)
   let outdated = new AbortController()
-  const onChange = (changes: readonly MirrorChange<Entry>[]): void => {
-    if (supervisor.stopped.aborted || !changes.some(isNewContent)) return
+  const react = (): void => {
+    if (supervisor.stopped.aborted) return
     const next = read()
+    const isNew = next.refusals.length === 0 && !isDeepStrictEqual(next.values, values)
+    if (isNew) values = next.values
     if (next.refusals.length > 0)
       warn(
-        `The command cannot start with the keys of revision ${mirror.revision}, and keeps its variables: ${summary(next.refusals)}.`,
+        `The command cannot start with the keys of revision ${mirror.revision}, and keeps its variables: ${refusalsText(next.refusals)}.`,
       )
     if (flags.signal !== undefined) supervisor.notify(flags.signal)
-    else if (next.refusals.length === 0 && !isDeepStrictEqual(next.values, values)) {
-      values = next.values
-      if (!outdated.signal.aborted)
-        warn(`Restarting the command, because its keys changed at revision ${mirror.revision}.`)
+    else if (isNew && !outdated.signal.aborted) {
+      warn(`Restarting the command, because its keys changed at revision ${mirror.revision}.`)
       outdated.abort()
     }
   }
-  if (follows) mirror.subscribe(onChange)
+  const onChange = paced(react, {
+    debounceMs: flags.debounce === undefined ? 0 : toMilliseconds(flags.debounce, 'debounce'),
+    jitterMs: flags.jitter === undefined ? 0 : toMilliseconds(flags.jitter, 'jitter'),
+  })
+  if (follows)
+    mirror.subscribe((changes) => {
+      if (changes.some(isNewContent)) onChange()
+    })
 
   const { TRIVET_TOKEN: _, ...inherited } = process.env
   for (;;) {
     const env = { ...inherited, ...Object.fromEntries(values) }
-    const { status, isInterrupted } = await supervisor.run({ env, until: outdated.signal, graceMs })
-    if (!isInterrupted) return status
-    // Nothing is awaited until the next start, so it has every change that came during the stop.
+    const { status, isInterrupted, fatalNotice } = await supervisor.run({
+      env,
+      until: outdated.signal,
+      graceMs,
+    })
+    if (fatalNotice !== undefined && reloadSignals.includes(fatalNotice))
+      warn(
+        `Restarting the command, because it died of the ${fatalNotice} that announced a change: it must handle that signal, and a script must start it with exec.`,
+      )
+    else if (!isInterrupted) {
+      if (fatalNotice !== undefined)
+        warn(`The command has ended at the ${fatalNotice} that announced a change.`)
+      return status
+    }
+    // Nothing is awaited until the next start, so it has the reaction to every change that came during the stop.
     outdated = new AbortController()
   }
 }
 
-/** Returns a function that gives the present variables, and warns once of each key that it skips. */
-function variableReader(mirror: Mirror<Entry>, { allow = [] }: Flags) {
+/** Returns a function that gives the present variables. It warns once of each skipped key and null, and when no key is left. */
+function variableReader(mirror: Mirror<Entry>, flags: Flags): () => Pick<Variables, 'values' | 'refusals'> {
+  const { store, prefix, allow = [], require: required = [] } = flags
   let known = new Set<string>()
   return () => {
-    const variables = variablesOf(mirror, allow)
-    const fresh = variables.skipped.filter((key) => !known.has(key))
-    known = new Set(variables.skipped)
-    if (fresh.length > 0)
+    const { values, skipped, nulls, refusals } = variablesOf(mirror, allow)
+    const freshSkipped = skipped.filter((key) => !known.has(key))
+    const freshNulls = nulls.filter((key) => !known.has(key))
+    known = new Set([...skipped, ...nulls])
+    if (freshSkipped.length > 0)
       warn(
-        `Skipping ${keyList(fresh)}, because the name of a variable must be letters, digits and _, with no digit first.`,
+        `Skipping ${keyList(freshSkipped)}, because the name of a variable must be letters, digits and _, with no digit first.`,
       )
-    return variables
+    if (freshNulls.length > 0)
+      warn(`The command gets the text "null" for ${keyList(freshNulls)}: for an empty variable, store "".`)
+    if (values.size + skipped.length + refusals.length === 0)
+      warn(`No key of ${store} has the prefix ${JSON.stringify(prefix)}.`)
+    const missing = required.filter((name) => mirror.get(name) === undefined)
+    return {
+      values,
+      refusals: [...missing.map((name) => `${visible(prefix + name)} is required, but missing`), ...refusals],
+    }
   }
 }
 
@@ -134,19 +178,13 @@ function isNewContent({ value, previous }: MirrorChange<Entry>): boolean {
   return value.contentType !== previous.contentType || Buffer.compare(value.value, previous.value) !== 0
 }
 
-function summary(refusals: readonly string[]): string {
-  return [...refusals.slice(0, 5), ...(refusals.length > 5 ? [`and ${refusals.length - 5} more`] : [])].join(
-    '; ',
-  )
-}
-
 function reportObstacle(error: unknown): void {
   warn(
     `Changes do not reach the command at present: ${error instanceof Error ? error.message : String(error)}`,
   )
 }
 
-function allowed(name: string, before: readonly string[] | undefined): readonly string[] {
+function variableNames(name: string, before: readonly string[] | undefined): readonly string[] {
   if (!isVariableName(name)) throw new InvalidArgumentError('Must be the whole name of one variable.')
   return collect(name, before)
 }

@@ -1,6 +1,7 @@
 // Turns keys into environment variables, and refuses those by which a writer of keys could run code.
 
 import { isUtf8 } from 'node:buffer'
+import { textOf } from '../../sdk/entry.ts'
 import { isLockKey } from '../../sdk/locks/lock-keys.ts'
 import type { Entry } from '../../sdk/types.ts'
 import { bytesText } from '../progress-bar.ts'
@@ -32,10 +33,14 @@ const riskyNames = [
 /** Without regard to case, because Windows and some programs have none. */
 const risky = new RegExp(`^(${riskyNames.join(' ').replaceAll(' ', '|').replaceAll('*', '.*')})$`, 'i')
 
+type Stored = Pick<Entry, 'key' | 'contentType'> & { readonly value: Uint8Array }
+
 export type Variables = {
   readonly values: ReadonlyMap<string, string>
   /** The keys whose names no variable can have. */
   readonly skipped: readonly string[]
+  /** The keys whose JSON is null. Their variables are the text `null`. */
+  readonly nulls: readonly string[]
   /** Why the command must not start with these keys, as one clause for each cause. */
   readonly refusals: readonly string[]
 }
@@ -44,38 +49,55 @@ export function isVariableName(name: string): boolean {
   return /^[A-Za-z_]\w*$/.test(name)
 }
 
+/** Whether `trivet run` refuses a key with this name, unless the user allows it. */
+export function isRiskyName(name: string): boolean {
+  return isVariableName(name) && risky.test(name)
+}
+
+/** The first few refusals, for a message. */
+export function refusalsText(refusals: readonly string[]): string {
+  const first = refusals.slice(0, 5).join('; ')
+  return refusals.length > 5 ? `${first}; and ${refusals.length - 5} more` : first
+}
+
 /** `entries` are by their keys without the prefix. `allowed` has the risky names that the user permits. */
 export function variablesOf(
-  entries: Iterable<readonly [string, Entry]>,
+  entries: Iterable<readonly [string, Stored]>,
   allowed: readonly string[],
 ): Variables {
   const [values, skipped, refusals] = [new Map<string, string>(), [] as string[], [] as string[]]
+  const nulls: string[] = []
   let total = 0
   for (const [name, entry] of entries) {
     if (!isVariableName(name)) {
       if (!isLockKey(entry.key)) skipped.push(entry.key)
       continue
     }
-    const text = textOf(entry)
+    const text = variableText(entry)
     const bytes = name.length + Buffer.byteLength(text ?? '') + 2
     const refuse = (why: string) => refusals.push(`${visible(entry.key)} ${why}`)
-    if (risky.test(name) && !allowed.includes(name))
+    if (isRiskyName(name) && !allowed.includes(name))
       refuse(`could run code or divert connections, so delete it or pass --allow ${name}`)
     else if (text === undefined) refuse('must be UTF-8 without a null byte')
     else if (bytes > maxVariableBytes) refuse(`exceeds the ${bytesText(maxVariableBytes)} of one variable`)
     else {
       values.set(name, text)
+      if (isJson(entry) && textOf(entry).trim() === 'null') nulls.push(entry.key)
       total += bytes + pointerBytes
     }
   }
   if (total > maxTotalBytes) refusals.push(`the variables together exceed ${bytesText(maxTotalBytes)}`)
-  return { values, skipped, refusals }
+  return { values, skipped, nulls, refusals }
+}
+
+function isJson({ contentType }: Stored): boolean {
+  return /^application\/json\s*(;|$)/i.test(contentType)
 }
 
 /** Undefined if no variable can hold the value. */
-function textOf(entry: Entry): string | undefined {
+function variableText(entry: Stored): string | undefined {
   if (!isUtf8(entry.value)) return undefined
-  const text = /^application\/json\s*(;|$)/i.test(entry.contentType) ? unquoted(entry.text()) : entry.text()
+  const text = isJson(entry) ? unquoted(textOf(entry)) : textOf(entry)
   return text.isWellFormed() && !text.includes('\0') ? text : undefined
 }
 

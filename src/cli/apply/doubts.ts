@@ -1,0 +1,70 @@
+// Warns of values that the store takes, but that their readers cannot use. A warning names the file or key, and never the value.
+
+import { jsonOf } from '../../sdk/entry.ts'
+import { warn } from '../ignored-flags.ts'
+import { isRiskyName, refusalsText, variablesOf } from '../run/variables.ts'
+import { keyList } from '../terminal-text.ts'
+import type { Plan } from './plan.ts'
+import { lfsHeader, type Source } from './source.ts'
+
+type FileCheck = { readonly fails: (name: string, value: Buffer) => boolean; readonly message: string }
+
+/** A file gets the warning of the first check that it fails. */
+const fileChecks: readonly FileCheck[] = [
+  {
+    fails: (_, value) => value.toString('latin1', 0, lfsHeader.length) === lfsHeader,
+    message: 'These files are pointers of Git LFS, so run "git lfs pull"',
+  },
+  {
+    fails: (_, value) => hasLineWith(value, '<<<<<<< ') && hasLineWith(value, '>>>>>>> '),
+    message: 'These files have the markers of a merge conflict',
+  },
+  {
+    fails: (name, value) => /\.json$/i.test(name) && !isJson(name, value),
+    message:
+      "The SDK's json() cannot read these files, because they are not plain JSON in UTF-8 without a byte order mark",
+  },
+]
+
+/** Call it with a plan, because the plan has checked that each value is small enough to be parsed. */
+export function warnOfValues(plan: Plan, source: Source): void {
+  if (source.type === 'directory') warnOfFiles(source)
+  warnOfVariables(plan, source)
+}
+
+function warnOfFiles({ values }: Source): void {
+  const failed = Map.groupBy(values, ([name, { value }]) =>
+    fileChecks.find(({ fails }) => fails(name, value)),
+  )
+  for (const [check, files] of failed)
+    if (check !== undefined) warn(`${check.message}: ${keyList(files.map(([name]) => name))}.`)
+}
+
+function hasLineWith(value: Buffer, start: string): boolean {
+  return value.toString('latin1', 0, start.length) === start || value.includes(`\n${start}`)
+}
+
+function isJson(key: string, value: Buffer): boolean {
+  try {
+    jsonOf({ key, value })
+    return true
+  } catch {
+    // The error is not shown, because it may quote the value.
+    return false
+  }
+}
+
+/** A running program gets no further change once its prefix has such a key, and its next start fails. */
+function warnOfVariables({ changes, options: { prefix } }: Plan, { values }: Source): void {
+  const risky = Array.from(values.keys()).filter(isRiskyName)
+  if (risky.length > 0)
+    warn(
+      `"trivet run" refuses these names unless it has --allow for each, because they could run code or divert connections: ${keyList(risky)}.`,
+    )
+  // Only changed values, because many sources are not meant for "trivet run".
+  const written = changes.flatMap(({ key, content }) =>
+    content === undefined ? [] : [[key.slice(prefix.length), { key, ...content }] as const],
+  )
+  const { refusals } = variablesOf(written, risky)
+  if (refusals.length > 0) warn(`"trivet run" would refuse these keys: ${refusalsText(refusals)}.`)
+}

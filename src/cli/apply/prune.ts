@@ -1,0 +1,60 @@
+// Finds the deletes of `--prune` that the user has probably not meant. They are warnings, and errors under `--max-deletes`.
+
+import { warn } from '../ignored-flags.ts'
+import { keysText } from '../progress-bar.ts'
+import { keyList, visible } from '../terminal-text.ts'
+import type { Plan } from './plan.ts'
+import type { Source } from './source.ts'
+
+/** Whether names would follow the prefix without a separator. */
+export function lacksSeparator(prefix: string): boolean {
+  return /[\p{L}\p{N}]$/u.test(prefix)
+}
+
+/** Warns of doubtful deletes. With `maxDeletes`, it throws if there is one, or if the plan deletes more keys than that. */
+export function checkDeletes(plan: Plan, source: Source, maxDeletes: number | undefined): void {
+  const { prefix } = plan.options
+  const names = plan.changes
+    .filter(({ action }) => action === 'delete')
+    .map(({ key }) => key.slice(prefix.length))
+  const doubts = [doubtOfDirectories(names, prefix, source), doubtOfPrefix(names, prefix, source)].filter(
+    (doubt) => doubt !== undefined,
+  )
+  for (const doubt of doubts) warn(doubt)
+  if (maxDeletes === undefined) return
+  if (doubts.length > 0)
+    throw new Error(
+      'Nothing was written, because --max-deletes permits no such delete: if you mean it, run the command once without that flag.',
+    )
+  if (names.length > maxDeletes)
+    throw new Error(
+      `Nothing was written, because --prune would delete ${keysText(names.length)}, and --max-deletes permits ${maxDeletes}: check the source and the prefix, or raise the number.`,
+    )
+}
+
+/** Git makes an empty directory only for a submodule that is not checked out. */
+function doubtOfDirectories(names: readonly string[], prefix: string, source: Source): string | undefined {
+  const empty = new Set(source.emptyDirectories)
+  const directoryOf = (name: string): string | undefined =>
+    Array.from(name.matchAll(/\//g), ({ index }) => name.slice(0, index)).find((path) => empty.has(path))
+  const directories = new Set(names.flatMap((name) => directoryOf(name) ?? []))
+  if (directories.size === 0) return undefined
+  const keys = names.filter((name) => directoryOf(name) !== undefined).map((name) => prefix + name)
+  return `--prune would delete ${keyList(keys)}, because the source has no file in ${keyList([...directories])}: a submodule may not be checked out.`
+}
+
+function doubtOfPrefix(names: readonly string[], prefix: string, source: Source): string | undefined {
+  const listOf = (some: readonly string[]): string => keyList(some.map((name) => prefix + name))
+  if (lacksSeparator(prefix) && names.length > 0) {
+    const neighbours = names.filter((name) => !/^[/:]/.test(name))
+    return neighbours.length > 0
+      ? `--prune would delete ${listOf(neighbours)}, which may belong to a neighbour of ${visible(prefix)}: end the prefix with a separator.`
+      : `--prune would delete ${listOf(names)}: end the prefix with their separator.`
+  }
+  // A directory may have lost a subdirectory by a commit. A file without such names has hardly written these keys.
+  if (source.type === 'directory' || Array.from(source.values.keys()).some((name) => name.includes('/')))
+    return undefined
+  const deeper = names.filter((name) => name.includes('/'))
+  if (deeper.length === 0) return undefined
+  return `--prune would delete ${listOf(deeper)}, although no name of the source has a /: the prefix may be too short.`
+}
