@@ -111,6 +111,8 @@ describe('while apply keeps up', () => {
     for (let n = 0; n < 60; n++) void fixture.add(cost, costing(cost))
     await fixture.pass()
     expect(fixture.proposed).toHaveLength(atOnce)
+    // Only the first one that waits is measured, and only once.
+    expect(fixture.measured).toBe(atOnce + 1)
     await fixture.apply()
     expect(fixture.proposed).toHaveLength(atOnce + 1)
   })
