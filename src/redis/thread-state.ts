@@ -16,6 +16,8 @@ export type Login = {
   readonly user: string
   readonly database: number
   readonly store: string
+  /** Whether the user name ended in `+spin`. Spin means something else than Redis by some commands. */
+  readonly isSpin: boolean
 }
 
 export type ListedClient = {

@@ -219,7 +219,7 @@ describe('trivet token and app', () => {
     expect(await runAt(place, ['backup', '-'], { env })).toMatchObject({ status: 0 })
   })
 
-  it('grant the stores of a Spin component, and name those that do not exist yet', async () => {
+  it('grant the stores of a Spin component, name those that do not exist yet, and print their URLs', async () => {
     const cwd = await temporaryDirectory()
     const manifest =
       'spin_manifest_version = 2\n[component.shop]\nkey_value_stores = ["default", "to-come"]\n'
@@ -228,7 +228,16 @@ describe('trivet token and app', () => {
     expect(await runAt(place, args, { cwd })).toEqual({
       status: 0,
       stdout: expect.stringMatching(/^trv_[\w-]{43}\n$/),
-      stderr: 'The store to-come does not exist yet: run "trivet store create to-come".\n',
+      stderr: [
+        'The store to-come does not exist yet: run "trivet store create to-come".',
+        "# For Spin's runtime-config.toml. TOKEN is the secret, and HOST:PORT is the Redis address.",
+        '[key_value_store.default]',
+        'type = "redis"',
+        'url = "redis://default+spin:TOKEN@HOST:PORT"',
+        '[key_value_store.to-come]',
+        'type = "redis"',
+        'url = "redis://to-come+spin:TOKEN@HOST:PORT"\n',
+      ].join('\n'),
     })
     expect((await run('token', 'list')).stdout).toMatch(/^shop +service +default to-come +-$/m)
     await run('token', 'revoke', 'shop')

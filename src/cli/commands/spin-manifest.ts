@@ -1,4 +1,4 @@
-// Reads the manifest of a Spin application (`spin.toml`), to find the stores that a component may open.
+// Reads the manifest of a Spin application (`spin.toml`), to find the stores that a component may open, and gives their URLs.
 
 import { parse, TomlError } from 'smol-toml'
 
@@ -28,6 +28,20 @@ export async function storesOfComponent(path: string, component: string): Promis
     )
   }
   return [...new Set(stores)]
+}
+
+/**
+ * The tables of Spin's runtime configuration for these stores. They lack the secret, because standard error often goes to a log.
+ * They lack the address, because Trivet does not know the load balancer.
+ */
+export function spinUrlsText(stores: readonly string[]): string {
+  const lines = stores.flatMap((store) => [
+    `[key_value_store.${store}]`,
+    'type = "redis"',
+    `url = "redis://${store}+spin:TOKEN@HOST:PORT"`,
+  ])
+  const heading = "# For Spin's runtime-config.toml. TOKEN is the secret, and HOST:PORT is the Redis address."
+  return `${[heading, ...lines].join('\n')}\n`
 }
 
 function parsed(text: string, path: string): Table {

@@ -15,7 +15,7 @@ import { readBytes } from '../input.ts'
 import { isStdout, isStream } from '../output.ts'
 import { distinct, prefixOption } from '../prefixes.ts'
 import { writeDurably } from '../server/new-files.ts'
-import { storesOfComponent } from './spin-manifest.ts'
+import { spinUrlsText, storesOfComponent } from './spin-manifest.ts'
 
 type TokenOptions = ConnectionOptions & { readonly json?: true }
 
@@ -190,6 +190,8 @@ function addCreate(token: Command): void {
       // The response to a retry has no secret, but the SDK knows it.
       if (secret === undefined) await showSecret(options, { ...body, ...result }, result)
       else print(options, body, `${name} is created`)
+      // On standard error, because scripts read the secret from standard output.
+      if (manifest !== undefined && options.json !== true) process.stderr.write(spinUrlsText(store ?? []))
     })
 }
 

@@ -37,6 +37,8 @@ type Automaton = {
  */
 export function compileGlob(pattern: Buffer): (text: string) => boolean {
   const { length, stars, steps } = automatonOf(textOf(pattern))
+  // `*` is the pattern of every whole listing, and need not read the text.
+  if (length === 0 && stars[0] === 1) return () => true
   const states = new Int32Array(stars.length)
   return (text) => {
     const spare = text.length - length

@@ -21,6 +21,9 @@ import type { Combiner } from './combiner.ts'
 /** How long a command may take, in milliseconds. */
 const commandTimeoutMs = 10_000
 
+/** Ends the user name of Spin's URL. No store has this name, because the name of a store cannot contain `+`. */
+const spinSuffix = '+spin'
+
 /** What the connections of one server share. */
 export type ServerContext = {
   readonly service: Service
@@ -169,7 +172,8 @@ export class Client implements ListedClient {
   }
 
   async authenticate(name: string, secret: Buffer): Promise<void> {
-    const user = name === '' ? 'default' : name
+    const isSpin = name.endsWith(spinSuffix)
+    const user = (isSpin ? name.slice(0, -spinSuffix.length) : name) || 'default'
     const tokenHash = this.server.service.auth.hashOf(String(secret))
     this.#authError = undefined
     let permit: Permit
@@ -184,7 +188,8 @@ export class Client implements ListedClient {
       throw error
     }
     this.memory.authenticated(tokenHash)
-    await this.#switchTo({ tokenHash, user, database: this.#database, store: storeOf(user, this.#database) })
+    const database = this.#database
+    await this.#switchTo({ tokenHash, user, database, store: storeOf(user, database), isSpin })
     this.#tokenName = permit.token.name
   }
 

@@ -15,6 +15,12 @@ import { errorText, type RedisReply } from '../resp/reply.ts'
 import type { Login } from '../thread-state.ts'
 import type { Client } from './client.ts'
 
+/**
+ * How long a swap of Spin waits for its outcome, in milliseconds. Long, because Spin reports an unknown outcome as `cas-failed`.
+ * Each swap has a connection of its own, so it delays no other command.
+ */
+const spinSwapTimeoutMs = 60_000
+
 /** A watched key has changed. Nothing was written. */
 export class WatchFailedError extends Error {}
 
@@ -142,8 +148,8 @@ export async function executeOne(client: Client, command: Command): Promise<Redi
   return reply
 }
 
-function callerOf(client: Client, { tokenHash, store }: Login): Caller {
-  const { deadline, signal, trace } = client.wait()
+function callerOf(client: Client, { tokenHash, store }: Login, timeoutMs?: number): Caller {
+  const { deadline, signal, trace } = client.wait(timeoutMs)
   return {
     deadline,
     signal,
@@ -203,7 +209,8 @@ async function submit(
   { login, watched, maxBytes, scripts }: ExecuteOptions & Pick<ProgramOptions, 'scripts'>,
 ): Promise<readonly RedisReply[]> {
   const { programs, combiner } = client.server
-  const caller = callerOf(client, login)
+  const isSpinSwap = login.isSpin && watched !== undefined
+  const caller = callerOf(client, login, isSpinSwap ? spinSwapTimeoutMs : undefined)
   const access = keyRequestOf(client, commands, login)
   const options = { version: client.version, database: login.database, scripts }
   const isReadOnly = commands.every(({ spec }) => spec.access !== 'write')

@@ -57,7 +57,7 @@ const handlers: Readonly<Record<HandledCommand, Handler>> = {
 
   SCAN: scan,
   KEYS: (client, args) =>
-    args.length === 2 ? listKeys(client, args[1] ?? required()) : getManyForSpin(client, args.slice(1)),
+    isGetMany(client, args) ? getManyForSpin(client, args.slice(1)) : listKeys(client, args[1] ?? required()),
   DBSIZE: countKeys,
   RANDOMKEY: pickKey,
   FLUSHDB: flush,
@@ -244,7 +244,12 @@ async function topology(client: Client) {
   return client.server.service.status.cluster()
 }
 
-/** Spin sends `KEYS` with several keys to read them, and expects pairs of key and value. */
+/** Whether the arguments of `KEYS` are keys. Redis takes only one pattern, and Spin's only pattern is `*`. */
+function isGetMany(client: Client, args: Args): boolean {
+  return args.length > 2 || (client.requireLogin().isSpin && quote(args[1]) !== '*')
+}
+
+/** Spin sends `KEYS` with keys to read them, and expects pairs of key and value. */
 async function getManyForSpin(client: Client, keys: Args): Promise<RedisReply> {
   const get = commandOf('MGET', keys[0] ?? required())
   const [values = null] = await execute(client, [{ ...get, args: get.args.slice(0, 1).concat(keys) }])

@@ -99,7 +99,9 @@ async function findKeys(
 
 export async function scan(client: Client, args: Args): Promise<RedisReply> {
   const { cursor, pattern, count, wantsStrings } = parseScan(args)
-  const { tokenHash, store } = client.requireDatabase()
+  const { tokenHash, store, isSpin } = client.requireDatabase()
+  // Spin takes the failure of a later page for the end of the listing, so its first page has all keys.
+  if (isSpin && cursor === 0 && wantsStrings) return ['0', await listKeys(client, pattern)]
   const { thread } = client.server
   const prefix = literalPrefix(pattern)
   const nameFor = (number: number) => `${tokenHash} ${store} ${number}`
@@ -144,6 +146,10 @@ async function searchCursor(
 export async function listKeys(client: Client, pattern: Buffer): Promise<RedisReply> {
   const { found, end } = await findKeys(client, { pattern, count: Number.POSITIVE_INFINITY })
   if (end === undefined) return found
+  if (client.requireLogin().isSpin)
+    throw new RedisError(
+      `ERR A listing for Spin must take at most ${maxFoundBytes} bytes of memory: without +spin in the URL, SCAN lists in pages`,
+    )
   throw new RedisError(`ERR The reply of KEYS must take at most ${maxFoundBytes} bytes of memory: use SCAN`)
 }
 

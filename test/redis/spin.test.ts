@@ -1,0 +1,86 @@
+// The commands of Spin's Redis store, on a connection whose user name ends in `+spin`.
+
+import { afterAll, beforeAll, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
+import { secrets } from '../api/contract.ts'
+import type { MemoryNode } from '../api/memory-node.ts'
+import { type RespClient, startNode, startTrivet, type TestServer } from './resp-client.ts'
+
+let node: MemoryNode
+let server: TestServer
+let spin: RespClient
+let other: RespClient
+
+beforeAll(async () => {
+  node = await startNode()
+  server = await startTrivet(node, 0)
+})
+
+afterAll(async () => {
+  await server.close()
+  await node.close()
+})
+
+beforeEach(async () => {
+  spin = await server.open('default+spin')
+  other = await server.open('default')
+  await other.pipeline(['FLUSHDB', 'MSET m1 one m2 two'])
+})
+
+it('takes the one argument of KEYS for a key, except for *', async () => {
+  expect(await spin.pipeline(['KEYS m1', 'KEYS none', 'KEYS m?', 'KEYS * m2', 'KEYS *'])).toEqual([
+    ['*', '$m1', '$one'],
+    ['*', '$none', 'null$'],
+    ['*', '$m?', 'null$'],
+    ['*', '$*', 'null$', '$m2', '$two'],
+    ['*', '$m1', '$m2'],
+  ])
+  expect(await other.send('KEYS m?')).toEqual(['*', '$m1', '$m2'])
+})
+
+it('gives Spin all keys in the first page of SCAN, and other clients a cursor', async () => {
+  const keys = Array.from({ length: 1300 }, (_, n) => `k${n}`).sort()
+  await other.send(['MSET', ...keys.flatMap((key) => [key, 'v'])])
+  const all = [...keys, 'm1', 'm2'].map((key) => `$${key}`)
+  expect(await spin.send('SCAN 0')).toEqual(['*', '$0', ['*', ...all]])
+  expect((await other.send('SCAN 0'))[1]).not.toBe('$0')
+})
+
+it('refuses a listing of Spin beyond 64 MiB, instead of ending it early', async () => {
+  const keys = Array.from({ length: 250 }, (_, n) => String(n).padEnd(4096, '.'))
+  await other.send(['MSET', ...keys.flatMap((key) => [key, 'v'])])
+  // The store repeats its first page for ever, because 64 MiB of real keys take seconds to write.
+  const list = node.state.list.bind(node.state)
+  const endless = vi.spyOn(node.state, 'list').mockImplementation(async (query, options) => {
+    const page = await list({ ...query, after: undefined }, options)
+    return { ...page, more: true }
+  })
+  onTestFinished(() => endless.mockRestore())
+  expect(await spin.send('SCAN 0')).toMatch(/^-ERR A listing for Spin must take at most 67108864 bytes/)
+})
+
+it('keeps the mark after SELECT, and drops it at an AUTH without it', async () => {
+  await spin.send('SELECT 1')
+  expect(await spin.send('KEYS m1')).toEqual(['*', '$m1', 'null$'])
+  await spin.pipeline(['SELECT 0', `AUTH default ${secrets.admin}`])
+  expect(await spin.send('KEYS m1')).toEqual(['*', '$m1'])
+})
+
+it.each(['none+spin', 'default+spin+spin', 'default+other'])('refuses the user name %s', async (user) => {
+  await expect(server.open(user)).rejects.toThrow('WRONGPASS')
+})
+
+it('gives only a swap of Spin more than ten seconds for its outcome', async () => {
+  const execute = vi.spyOn(node, 'execute')
+  onTestFinished(() => execute.mockRestore())
+  async function waitsLong(client: RespClient, requests: readonly string[]): Promise<boolean> {
+    execute.mockClear()
+    await client.pipeline(requests)
+    const deadline = execute.mock.lastCall?.[1].deadline
+    expect(deadline).toBeDefined()
+    return Number(deadline) > performance.now() + 10_000
+  }
+  const swap = ['WATCH m1', 'MULTI', 'SET m1 new', 'EXEC']
+  expect(await waitsLong(spin, swap)).toBe(true)
+  expect(await waitsLong(spin, ['MSET m1 a m2 b'])).toBe(false)
+  expect(await waitsLong(other, swap)).toBe(false)
+})
