@@ -60,7 +60,7 @@ const folders = (count: number): string[] => times(count, (index) => `work/${ind
 
 const smallDeletes: Program = {
   name: 'small-deletes',
-  sizes: { local: 256, near: 256, far: 64, counted: 64 },
+  sizes: { local: 64, near: 64, far: 64, counted: 64 },
   before: (size) => folders(size).flatMap((prefix) => pairs(prefix, 3)),
   after: () => [],
   trivet: ({ leader }, size) =>
@@ -97,7 +97,7 @@ const accounts = times(8, (index) => ({ from: `work/${index}/from`, to: `work/${
 
 const transactions: Program = {
   name: 'transactions',
-  sizes: { local: 20, near: 15, far: 5, counted: 5 },
+  sizes: { local: 15, near: 10, far: 5, counted: 5 },
   after: (size) => accounts.flatMap(({ from, to }) => [numberPair(from, -size), numberPair(to, size)]),
   trivet: ({ leader: { client, store } }, size) =>
     each(accounts, accounts.length, ({ from, to }) =>
@@ -123,7 +123,7 @@ const transactions: Program = {
 
 const contendedUpdate: Program = {
   name: 'contended-update',
-  sizes: { local: 25, near: 12, far: 3, counted: 3 },
+  sizes: { local: 18, near: 9, far: 3, counted: 3 },
   after: (size) => [numberPair('work/counter', 3 * size)],
   trivet: ({ all }, size) =>
     each(all, all.length, ({ store }) =>
@@ -143,7 +143,7 @@ const contendedUpdate: Program = {
 /** Each holder writes the number of holders so far. Two holders at once would write the same number. */
 const lockHandover: Program = {
   name: 'lock-handover',
-  sizes: { local: 12, near: 6, far: 2, counted: 2 },
+  sizes: { local: 9, near: 5, far: 2, counted: 2 },
   after: (size) => [numberPair('work/holders', 3 * size)],
   trivet: ({ all }, size) => {
     let holders = 0
@@ -236,7 +236,7 @@ const watch: Program = {
 
 const callerAtLeader: Program = {
   name: 'caller-at-leader',
-  sizes: { local: 100, near: 40, far: 6, counted: 4 },
+  sizes: { local: 80, near: 30, far: 6, counted: 4 },
   after: items,
   trivet: ({ leader }, size) => each(items(size), 1, (pair) => setAndGet(leader.store, pair)),
   etcd: ({ leader }, size) => each(items(size), 1, (pair) => putAndGet(leader.etcd, pair)),
@@ -244,7 +244,7 @@ const callerAtLeader: Program = {
 
 const callerAtFollower: Program = {
   name: 'caller-at-follower',
-  sizes: { local: 80, near: 25, far: 4, counted: 4 },
+  sizes: { local: 60, near: 20, far: 4, counted: 4 },
   after: items,
   trivet: ({ follower }, size) => each(items(size), 1, (pair) => setAndGet(follower.store, pair)),
   etcd: ({ follower }, size) => each(items(size), 1, (pair) => putAndGet(follower.etcd, pair)),
@@ -260,7 +260,7 @@ const manyCallers: Program = {
 
 const newClient: Program = {
   name: 'new-client',
-  sizes: { local: 30, near: 16, far: 5, counted: 4 },
+  sizes: { local: 24, near: 12, far: 5, counted: 4 },
   after: items,
   trivet: ({ connect }, size) =>
     each(items(size), 1, async (pair) => {

@@ -67,7 +67,8 @@ async function trivetSubjects(cluster: Cluster, stack: AsyncDisposableStack): Pr
   if (target.type !== 'trivet') throw new Error(`${cluster.engine.name} has no SDK.`)
   const sdk: typeof import('../../src/sdk/index.ts') = await import(target.sdk)
   const connect = (url: string): TrivetClient => {
-    const client = sdk.connect({ endpoints: [url], token: target.token, discover: false })
+    // The timeout is long, so that a busy machine shows as a time and not as a failure.
+    const client = sdk.connect({ endpoints: [url], token: target.token, discover: false, timeout: '30s' })
     return { client, store: client.store('default') }
   }
   const clients = cluster.urls.map(connect)
