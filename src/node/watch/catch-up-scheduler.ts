@@ -20,7 +20,7 @@ const reservingMs = 1000
 /** If other streams wait, other work gets this many turns of the event loop after a page, or this much time. Idle turns take no time. */
 const afterPage = { turns: 8, ms: 20 } as const
 
-/** A read that takes this long means that the disk hangs. */
+/** A read or a flush that takes this long means that the disk hangs. */
 const stalledMs = 5000
 
 /** The place of one stream in the queues, for one page. */
@@ -57,6 +57,8 @@ export class CatchUpScheduler {
   #current: Ticket | undefined
   /** Resolves when the last flush that a stream has waited for has ended. */
   #flush: Promise<unknown> = Promise.resolve()
+  /** The flushes that streams wait for, with the time at which each wait began. The oldest is first. */
+  readonly #flushes = new Map<Promise<unknown>, number>()
   /** When the current read began; undefined between reads. */
   #readingSince: number | undefined
 
@@ -64,16 +66,19 @@ export class CatchUpScheduler {
     this.#options = options
   }
 
-  /** Whether the current read has taken so long that the waiting streams had better continue on another node. */
+  /** Whether the current read or a flush has taken so long that the waiting streams had better continue on another node. */
   get isStalled(): boolean {
-    const since = this.#readingSince
-    return since !== undefined && this.#options.clock.monotonic() - since >= stalledMs
+    const now = this.#options.clock.monotonic()
+    // A flush also waits for a long command, and that says nothing about the disk.
+    const [flushingSince = now] = this.#options.waitForApply() === undefined ? this.#flushes.values() : []
+    return now - Math.min(this.#readingSince ?? now, flushingSince) >= stalledMs
   }
 
   /** Notes that a stream waits for a flush before it can queue. Each step of the flush would otherwise wait for a page of another stream. */
   yieldTo(flush: Promise<unknown>): void {
+    this.#flushes.set(flush, this.#options.clock.monotonic())
     // The stream gets the error.
-    this.#flush = Promise.allSettled([flush])
+    this.#flush = Promise.allSettled([flush]).then(() => this.#flushes.delete(flush))
   }
 
   /** Queues a stream for a slot. `revision` is the first revision that its catch-up needs. The caller must `leave` in the end. */

@@ -169,6 +169,31 @@ describe('a stream that waits for its page', () => {
     await first
     expect(waiting.types).toEqual(['reserve', 'keep-alive'])
   })
+
+  it('stays silent once a flush has hung for 5 s, and gets keep-alives again after that flush', async () => {
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates)
+    const passTicks = async (count: number): Promise<void> => {
+      for (let ticks = 0; ticks < count; ticks++) {
+        await passTurns(10)
+        bed.now += 4000
+        bed.hub.tick({ hasLeader: true })
+      }
+      await passTurns(2)
+    }
+    for (let round = 0; round < 2; round++) {
+      const { revision } = bed.machine.state
+      const goOn = bed.level.hang()
+      await bed.machine.run(set('cart/1', `${round}`))
+      const waiting = bed.watch({ ...resumeAt(revision), isPaced: true })
+      const reading = waiting.upTo(revision + 1)
+      await passTicks(3)
+      const meanwhile = waiting.types
+      goOn()
+      await reading
+      expect(meanwhile).toEqual(['keep-alive'])
+    }
+  })
 })
 
 describe('the scheduler', () => {
