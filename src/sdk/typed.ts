@@ -216,7 +216,10 @@ export class TypedStore<Input, Output = Input> {
       const rows = await Promise.all(
         given.map(async ([key, value]) => [this.#prefix + key, await this.#encode(key, value)] as const),
       )
-      return await inTurn(place, asJson(options), (own) => this.#store.setMany(rows, own))
+      const json = asJson(options)
+      // An atomic call is one request, so its wait can count toward its timeout.
+      if (json.atomic ?? true) return await this.#store.setMany(rows, atPlace(place, json))
+      return await inTurn(place, json, (own) => this.#store.setMany(rows, own))
     } finally {
       place.leave()
     }

@@ -231,6 +231,15 @@ describe('a write that waits for its turn (rule 18)', () => {
       expect(requests).toEqual([])
     }))
 
+  it('counts the wait toward its timeout in a typed setMany too', () =>
+    withClient(async ({ cluster, store }) => {
+      await cluster.kill('n1')
+      const start = cluster.now()
+      await Promise.allSettled(times(3, (n) => store.typed(z.number()).setMany([['k', n]])))
+      // In virtual time. The timeout is 5 s.
+      expect(cluster.now() - start).toBeLessThan(6000)
+    }))
+
   it('is not sent in its last moment, after the write ahead has timed out', () =>
     withClient(async ({ cluster, store }) => {
       cluster.pause('n1')
