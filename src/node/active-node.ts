@@ -52,6 +52,8 @@ export class ActiveNode {
   readonly #options: ActiveNodeOptions
   /** The end of the log when this process began. */
   readonly #recoveredIndex: number
+  /** Each cancels the timer of an announcement that is not answered yet. */
+  readonly #announcements = new Set<() => void>()
   readonly #expiry: ExpiryProposer
   /** What this node proposes while it leads. */
   readonly #upkeep: readonly Pick<ExpiryProposer, 'tick' | 'stop'>[]
@@ -135,6 +137,7 @@ export class ActiveNode {
 
   async stop(): Promise<void> {
     this.replica.stop()
+    for (const end of this.#announcements) end()
     for (const task of this.#upkeep) await task.stop()
     await this.supervisor.stop()
   }
@@ -211,7 +214,12 @@ export class ActiveNode {
       .filter(({ peer }) => peer !== transport.self && transport.isConnected(peer))
       .map(({ peer }) => transport.request(peer, request, { signal: late.signal }))
     const cancel = clock.after(announcementMs, () => late.abort())
-    void Promise.allSettled(answers).then(cancel)
+    const end = (): void => {
+      cancel()
+      this.#announcements.delete(end)
+    }
+    this.#announcements.add(end)
+    void Promise.allSettled(answers).then(end)
   }
 
   #logRepairs(): void {

@@ -2,6 +2,7 @@
 //
 // The state may change between the measurement and apply. So a cost is an estimate, and no outcome may depend on it.
 
+import { asBuffer } from '../runtime/bytes.ts'
 import { hasMorePieces } from '../runtime/time-slice.ts'
 import type { AppliedState } from './apply/apply.ts'
 import { purgedKeyOf, rangesOf } from './apply/fetch.ts'
@@ -13,11 +14,10 @@ import type { Overlay, RowLocation } from './engine/overlay.ts'
 import { pagesInTurns } from './engine/pages.ts'
 import type { SlowReadDetector } from './engine/slow-read-detector.ts'
 import type { StateGuard } from './engine/state-guard.ts'
-import type { Command, CommandOf } from './model/types.ts'
+import type { Command, CommandOf, Operation } from './model/types.ts'
 import { changeKey, successorOf } from './rows/history-keys.ts'
-import type { RecordRange } from './rows/record-range.ts'
 import { recordKey } from './rows/rows.ts'
-import { contains, joined, type NameRange, namesOf } from './rows/tombstone.ts'
+import { boundsOf, contains, joined, type NameRange, namesOf, without } from './rows/tombstone.ts'
 import { isPointer, sizeBehind } from './values/value-pointer.ts'
 
 /** The work of a command that reaches the threshold `admittedRows` or `admittedBytes`. */
@@ -124,10 +124,18 @@ export class CommandCosts {
     const { applied } = this.#options
     const { admittedRows } = applied.thresholds
     const ranges = rangesOf(command, applied)
-    // Hidden rows count too, unless a scan can jump over them.
-    const parts = ranges.flatMap((range) => applied.tombstones.partsToRead(range))
+    const distinct = joined(ranges.map(namesOf))
+    // Hidden rows count too, unless a scan can jump over them. Each tombstone is looked at once, however many ranges meet it.
+    const met = new Set<object>()
+    const parts = without(
+      distinct,
+      joined(ranges.flatMap((range) => applied.tombstones.knownHidden(range, met))),
+    )
     const { rows, bytes } = await this.#scan(parts, admittedRows)
-    const rangeWork = this.#workOf({ rows: rows + parts.length * rowsPerSeek, bytes })
+    // Apply reads a row once for each range that has it.
+    const repeats = ranges.length - distinct.length + 1
+    const seeks = Math.max(ranges.length, repeats * parts.length)
+    const rangeWork = this.#workOf({ rows: repeats * rows + seeks * rowsPerSeek, bytes: repeats * bytes })
     const valueWork = await this.#workOfValues(this.#valuesOf(command))
     return {
       work: rangeWork + valueWork + this.#workInMemory(command),
@@ -143,6 +151,8 @@ export class CommandCosts {
   #workInMemory(command: Command): number {
     const { leases, tokens } = this.#options.applied
     switch (command.type) {
+      case 'transaction':
+        return this.#workOf({ bytes: Math.max(rereadBytes(command.then), rereadBytes(command.else)) })
       case 'revokeLease':
         return this.#workOf({ rows: leases.get(command.lease)?.keys.size ?? 0 })
       case 'updateToken':
@@ -228,18 +238,21 @@ export class CommandCosts {
     if (purged === undefined) return 0
     const rowKey = recordKey(purged.store, purged.key)
     const index = { gte: changeKey(rowKey, command.after), lt: changeKey(successorOf(rowKey), 0) }
-    const { rows } = await this.#scan([index], applied.thresholds.admittedRows / rowsPerIndexedChange)
-    return this.#workOf({ rows: (rows + 1) * rowsPerIndexedChange })
+    const { rows } = await this.#scan(
+      [namesOf(index)],
+      applied.thresholds.admittedRows / rowsPerIndexedChange,
+    )
+    return this.#workOf({ rows: 2 * rowsPerSeek + rows * rowsPerIndexedChange })
   }
 
-  /** Counts the rows in the ranges and their stored bytes, until there are `maxRows`. A row that waits for a batch may count twice. */
-  async #scan(ranges: readonly RecordRange[], maxRows: number): Promise<{ rows: number; bytes: number }> {
+  /** Counts the rows in ranges that are in order, and their stored bytes, until there are `maxRows`. A row that waits for a batch may count twice. */
+  async #scan(ranges: readonly NameRange[], maxRows: number): Promise<{ rows: number; bytes: number }> {
     const { level } = this.#options
-    let rows = this.#countUnwritten(joined(ranges.map(namesOf)))
+    let rows = this.#countUnwritten(ranges)
     let bytes = 0
     for (const [seeks, range] of ranges.entries()) {
       if (rows + seeks * rowsPerSeek >= maxRows) break
-      for await (const page of pagesInTurns(level, range, level.stored)) {
+      for await (const page of pagesInTurns(level, boundsOf(range), level.stored)) {
         rows += page.length
         for (const [key, value] of page) bytes += key.length + value.length
         if (rows >= maxRows) break
@@ -265,5 +278,19 @@ export class CommandCosts {
 function sizeOfRows(rows: readonly (Uint8Array | undefined)[]): number {
   let bytes = 0
   for (const row of rows) if (row !== undefined) bytes += isPointer(row) ? sizeBehind(row) : row.length
+  return bytes
+}
+
+/** The bytes that a branch copies, because it gets or renews values that it has set itself. */
+function rereadBytes(branch: readonly Operation[]): number {
+  if (!branch.some(({ type }) => type === 'get' || type === 'touch')) return 0
+  const written = new Map<string, number>()
+  let bytes = 0
+  for (const operation of branch) {
+    if (!('key' in operation)) continue
+    const name = `${operation.store}\n${asBuffer(operation.key).toString('latin1')}`
+    if (operation.type === 'set') written.set(name, operation.value.length)
+    else if (operation.type === 'get' || operation.type === 'touch') bytes += written.get(name) ?? 0
+  }
   return bytes
 }

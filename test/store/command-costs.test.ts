@@ -155,10 +155,28 @@ it('charges hidden rows only to a range that must read them', async () => {
   const machine = await setUp(testStates, { tombstoneSurvivors: 1 })
   await machine.run(...fill('r/', 500), ...fill('other/', 3), range('r/'))
   await machine.state.flush()
-  expect(await workOf(machine, range('r/'))).toBe(0)
+  expect(await workOf(machine, range('r/'))).toBe(20)
   await machine.run(...fill('r/', 2))
   await machine.state.flush()
   expect([await workOf(machine, range('r/')), await workOf(machine, range('other/'))]).toEqual([520, 23])
+})
+
+it('charges a prefix for each time that a transaction names it, but reads it once', async () => {
+  await using testStates = new TestStates()
+  const machine = await setUp(testStates)
+  await machine.run(...fill('r/', 30))
+  await machine.state.flush()
+  const prefixes = Array(10).fill({ type: 'deletePrefix', store, prefix: bytes('r/') })
+  expect(await machine.state.costs.measure(transactionOf(prefixes))).toEqual({ work: 500, largeRanges: [] })
+})
+
+it('charges a transaction for each get of a value that it has set', async () => {
+  await using testStates = new TestStates()
+  const machine = await setUp(testStates)
+  const key = bytes('k')
+  const write = { type: 'set', store, key, value: Buffer.alloc(128), contentType: 'text/plain' } as const
+  const command = transactionOf([write, ...Array(100).fill({ type: 'get', store, key })])
+  expect([machine.state.costs.isCheap(command), await workOf(machine, command)]).toEqual([false, 100])
 })
 
 it('charges the revocation of a lease for its keys', async () => {

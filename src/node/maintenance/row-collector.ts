@@ -1,8 +1,9 @@
 // Runs on the leader. It removes the rows of deleted ranges and of dropped stores, in small steps (`safety.md`, rule 22).
 //
-// Writes pass between the steps. The leader keeps as many steps of a range in the log as it can apply during one commit, so the
+// Writes pass between the steps. The leader keeps as many steps in the log as it can apply during one commit, so the
 // distance between the nodes does not slow a removal down.
 
+import type { Command } from '../../store/model/types.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
 import type { ClusterView } from '../members/cluster-view.ts'
 import type { CommandResult } from '../node-api.ts'
@@ -17,7 +18,7 @@ type RowCollectorOptions = UpkeepOptions<CommandResult> & {
   readonly view: Pick<ClusterView, 'maxLag'>
 }
 
-/** About how long one step of a range takes to apply, in milliseconds. */
+/** About how long one step takes to apply, in milliseconds. */
 const stepMs = 10
 
 /** At most this many steps are in the log, because a write may have to wait for all of them. */
@@ -31,33 +32,19 @@ export class RowCollector extends LeaderUpkeep<RowCollectorOptions> {
     return 'could not remove deleted rows yet'
   }
 
+  /** A step that finds no rows changes nothing, so a few too many do no harm. */
   protected async round(): Promise<void> {
-    // Tombstones come first, because a `collect` would pass over all rows that they hide.
-    while (this.leads) {
-      await this.#collectRanges()
-      const upkeep = this.options.replica.machine?.upkeep
-      const store = upkeep?.dropped()[0]
-      if (upkeep === undefined || store === undefined) return
-      await upkeep.awaitBacklogRoom()
-      if (this.leads) await this.#throttle(await this.propose({ type: 'collect', store }), 1)
-    }
-  }
-
-  /** A step that finds no tombstone changes nothing, so a few too many do no harm. */
-  async #collectRanges(): Promise<void> {
     const inLog: Promise<CommandResult>[] = []
     // The fastest commit counts, because a slower one has also waited for other writes.
     let commitMs = Number.POSITIVE_INFINITY
     let window = 1
     for (;;) {
-      const upkeep = this.options.replica.machine?.upkeep
-      if (upkeep !== undefined && upkeep.tombstones > 0) {
-        await upkeep.awaitBacklogRoom()
-        while (this.leads && inLog.length < window) {
-          const step = this.propose({ type: 'collectRange' })
-          step.catch(() => 'it is awaited below, unless an earlier step has ended the round')
-          inLog.push(step)
-        }
+      if (this.#nextStep() !== undefined) await this.options.replica.machine?.upkeep.awaitBacklogRoom()
+      const step = this.#nextStep()
+      while (step !== undefined && inLog.length < window) {
+        const applied = this.propose(step)
+        applied.catch(() => 'it is awaited below, unless an earlier step has ended the round')
+        inLog.push(applied)
       }
       const result = await inLog.shift()
       if (result === undefined) return
@@ -65,6 +52,15 @@ export class RowCollector extends LeaderUpkeep<RowCollectorOptions> {
       window = Math.min(1 + Math.floor(commitMs / stepMs), maxStepsInLog)
       await this.#throttle(result, window)
     }
+  }
+
+  /** Tombstones come first, because a `collect` would pass over all rows that they hide. */
+  #nextStep(): Command | undefined {
+    const upkeep = this.options.replica.machine?.upkeep
+    if (upkeep === undefined || !this.leads) return undefined
+    if (upkeep.tombstones > 0) return { type: 'collectRange' }
+    const [store] = upkeep.dropped()
+    return store === undefined ? undefined : { type: 'collect', store }
   }
 
   /** A busy member applies the steps more slowly than the leader, and its clients would wait behind all steps that it has not applied. */

@@ -24,7 +24,7 @@ type State = {
 type Results = readonly SettledResult<CommandResult>[]
 
 type AdmissionQueueOptions = {
-  /** At most this many commands wait, with at most `maxBytes` together. A team may always have one command here. */
+  /** At most this many commands wait, with at most `maxBytes` together. A lane may always have one command here. */
   readonly maxWaiting: number
   readonly maxBytes: number
   /** Undefined while the state is lost. */
@@ -36,8 +36,14 @@ type AdmissionQueueOptions = {
   readonly clock: Pick<Clock, 'monotonic'>
 }
 
-/** It exists while it has commands that wait or are admitted. */
-type Team = {
+/** An encoded command that needs admission, with the name of its lane. */
+export type ExpensiveCommand = { readonly bytes: Uint8Array; readonly lane: string }
+
+/**
+ * The commands of one type from one team. So a flood of range deletes cannot delay the revocation of the token that sends them. A lane
+ * exists while it has commands that wait or are admitted.
+ */
+type Lane = {
   readonly name: string
   /** Oldest first. Only the first one is measured, so the commands that are refused cost nothing. */
   readonly waiting: Set<Request>
@@ -47,7 +53,7 @@ type Team = {
 }
 
 type Request = {
-  readonly team: Team
+  lane: Lane
   readonly bytes: Uint8Array
   readonly propose: () => Promise<Results>
   readonly waiter: Waiter<Results>
@@ -57,28 +63,34 @@ type Request = {
   cost: Cost | undefined
 }
 
-/** A team may always have this much work in the log, so that its small commands do not wait for the large ones of other teams. */
-const teamWork = fullWork / 10
+/** A lane may always have this much work in the log, so that its small commands do not wait for the large ones of others. */
+const laneWork = fullWork / 10
 
 /** The share of its timeout that a command may wait here. It needs the rest to commit, or its outcome would be unknown. */
 const waitShare = { min: 0.1, max: 0.5 } as const
 
+/** Begins the name of a lane whose commands wait for the removal of tombstones. */
+const parked = 'parked '
+
+/** For how many milliseconds the duration of a large command predicts that of the next ones. */
+const predictsMs = 10_000
+
 /**
- * Admits a command while the admitted commands together have less than `fullWork`, and serves teams round-robin. A command has no number
+ * Admits a command while the admitted commands together have less than `fullWork`, and serves lanes round-robin. A command has no number
  * while it waits here, so waiting changes neither outcomes nor deduplication.
  */
 export class AdmissionQueue {
   readonly #options: AdmissionQueueOptions
   /** In the order in which they are served. */
-  readonly #teams = new Map<string, Team>()
+  readonly #lanes = new Map<string, Lane>()
   /** The commands that are not proposed yet: those that wait, and those whose ranges are being prefetched. */
   readonly #unproposed = new Set<Request>()
   readonly #deadlines = new EarliestDeadline()
   #bytes = 0
-  /** The work of all admitted commands. */
+  /** The work of the admitted commands, without those that fit into `laneWork`. */
   #work = 0
-  /** How long the last large command took from its admission to its outcome, in milliseconds. */
-  #lastLargeMs = 0
+  /** How long the last large command took from its admission to its outcome, in milliseconds, and when it ended. */
+  #lastLarge = { tookMs: 0, endedAt: 0 }
 
   constructor(options: AdmissionQueueOptions) {
     this.#options = options
@@ -88,30 +100,40 @@ export class AdmissionQueue {
     return this.#unproposed.size
   }
 
-  /**
-   * Returns undefined if the command is cheap. Otherwise it calls `propose` when the command is admitted, and settles like it. The result
-   * is `overloaded` if the command cannot be admitted in time.
-   */
-  add(bytes: Uint8Array, propose: Request['propose'], wait: WaitOptions): Promise<Results> | undefined {
-    const name = this.#teamIfExpensive(bytes)
-    if (name === undefined) return undefined
+  /** Returns undefined if the command needs no admission. */
+  classify(bytes: Uint8Array): ExpensiveCommand | undefined {
+    const state = this.#options.machine()
+    if (state === undefined || !mayBeExpensive(typeOf(bytes))) return undefined
+    const command = decodeCommand(bytes)
+    const token = 'token' in command ? state.catalog.token(command.token) : undefined
+    // Apply refuses a command with an unknown token, and reads nothing for it.
+    if (token === undefined || state.costs.isCheap(command)) return undefined
+    return { bytes, lane: `${command.type} of ${teamOf(token)}` }
+  }
+
+  /** Calls `propose` when the command is admitted, and settles like it. The result is `overloaded` if it cannot be admitted in time. */
+  add(
+    { bytes, lane: name }: ExpensiveCommand,
+    propose: Request['propose'],
+    wait: WaitOptions,
+  ): Promise<Results> {
     const arrivedAt = this.#options.clock.monotonic()
-    const maxWaitMs = this.#maxWaitMs(wait.deadline - arrivedAt)
-    const team = this.#teams.get(name) ?? { name, waiting: new Set(), work: 0, isMeasuring: false }
-    const [oldest] = team.waiting
+    const maxWaitMs = this.#maxWaitMs(arrivedAt, wait.deadline)
+    const lane = this.#laneNamed(name)
+    const [oldest] = lane.waiting
     // If the queue moves this slowly, the command would only be refused later.
     if (oldest !== undefined && (arrivedAt - oldest.arrivedAt > maxWaitMs / 2 || this.#isFull(bytes)))
       return Promise.resolve([{ error: overloaded() }])
     const waiter = new Waiter<Results>(wait, () => this.#remove(request))
     if (waiter.settled) return waiter.promise
     const refuseAt = arrivedAt + maxWaitMs
-    const request: Request = { team, bytes, propose, waiter, arrivedAt, refuseAt, cost: undefined }
-    this.#teams.set(name, team)
-    team.waiting.add(request)
+    const request: Request = { lane, bytes, propose, waiter, arrivedAt, refuseAt, cost: undefined }
+    this.#lanes.set(name, lane)
+    lane.waiting.add(request)
     this.#unproposed.add(request)
     this.#bytes += bytes.length
     this.#deadlines.note(refuseAt)
-    this.#advance(team)
+    this.#advance(lane)
     return waiter.promise
   }
 
@@ -131,17 +153,14 @@ export class AdmissionQueue {
     for (const request of this.#unproposed) this.#refuse(request, error)
   }
 
-  #teamIfExpensive(bytes: Uint8Array): string | undefined {
-    const state = this.#options.machine()
-    if (state === undefined || !mayBeExpensive(typeOf(bytes))) return undefined
-    const command = decodeCommand(bytes)
-    const token = 'token' in command ? state.catalog.token(command.token) : undefined
-    // Apply refuses a command with an unknown token, and reads nothing for it.
-    return token === undefined || state.costs.isCheap(command) ? undefined : teamOf(token)
+  #laneNamed(name: string): Lane {
+    return this.#lanes.get(name) ?? { name, waiting: new Set(), work: 0, isMeasuring: false }
   }
 
-  #maxWaitMs(timeoutMs: number): number {
-    const spareMs = timeoutMs - 1.5 * this.#lastLargeMs
+  #maxWaitMs(now: number, deadline: number): number {
+    const { tookMs, endedAt } = this.#lastLarge
+    const timeoutMs = deadline - now
+    const spareMs = timeoutMs - (now - endedAt < predictsMs ? 1.5 * tookMs : 0)
     return Math.max(waitShare.min * timeoutMs, Math.min(waitShare.max * timeoutMs, spareMs))
   }
 
@@ -158,39 +177,48 @@ export class AdmissionQueue {
   #remove(request: Request): void {
     if (!this.#unproposed.delete(request)) return
     this.#bytes -= request.bytes.length
-    request.team.waiting.delete(request)
-    this.#forgetIfIdle(request.team)
+    request.lane.waiting.delete(request)
+    this.#forgetIfIdle(request.lane)
   }
 
-  #forgetIfIdle({ name, waiting, work, isMeasuring }: Team): void {
-    if (waiting.size === 0 && work === 0 && !isMeasuring) this.#teams.delete(name)
+  #forgetIfIdle({ name, waiting, work, isMeasuring }: Lane): void {
+    if (waiting.size === 0 && work === 0 && !isMeasuring) this.#lanes.delete(name)
   }
 
   #advanceAll(): void {
-    for (const team of [...this.#teams.values()]) this.#advance(team)
+    for (const lane of [...this.#lanes.values()]) this.#advance(lane)
   }
 
-  /** Admits the team's oldest command if there is room for it, and then measures the next one. */
-  #advance(team: Team): void {
-    for (const request of team.waiting) {
-      if (request.cost === undefined) {
-        if (!team.isMeasuring) void this.#measure(request)
+  /** Admits the lane's oldest commands while there is room for them, and then measures the next one. */
+  #advance(lane: Lane): void {
+    for (const request of lane.waiting) {
+      const { cost } = request
+      if (cost === undefined) {
+        if (!lane.isMeasuring) void this.#measure(request)
         return
       }
-      if (!this.#hasRoom(team, request.cost)) return
-      void this.#admit(request, request.cost)
+      if (cost.largeRanges.length > 0 && this.#options.machine()?.costs.isShortOfTombstones === true) {
+        if (lane.name.startsWith(parked)) return
+        this.#park(request)
+      } else if (this.#work < fullWork || lane.work + cost.work <= laneWork) void this.#admit(request, cost)
+      else return
     }
   }
 
-  #hasRoom(team: Team, { work, largeRanges }: Cost): boolean {
-    if (largeRanges.length > 0 && this.#options.machine()?.costs.isShortOfTombstones === true) return false
-    return this.#work < fullWork || team.work + work <= teamWork
+  /** Moves a large range to a lane of its own, so that the smaller ranges of its team do not wait for tombstones too. */
+  #park(request: Request): void {
+    const { lane } = request
+    request.lane = this.#laneNamed(`${parked}${lane.name}`)
+    request.lane.waiting.add(request)
+    this.#lanes.set(request.lane.name, request.lane)
+    lane.waiting.delete(request)
+    this.#forgetIfIdle(lane)
   }
 
   /** Never rejects. */
   async #measure(request: Request): Promise<void> {
-    const { team } = request
-    team.isMeasuring = true
+    const { lane } = request
+    lane.isMeasuring = true
     try {
       request.cost =
         (await this.#options.machine()?.costs.measure(decodeCommand(request.bytes))) ?? unknownCost
@@ -198,33 +226,36 @@ export class AdmissionQueue {
       this.#remove(request)
       request.waiter.reject(error)
     }
-    team.isMeasuring = false
-    this.#advance(team)
-    this.#forgetIfIdle(team)
+    lane.isMeasuring = false
+    this.#advance(lane)
+    this.#forgetIfIdle(lane)
   }
 
   /** Never rejects. The work counts until the command is applied, even if its client has left by then. */
   async #admit(request: Request, cost: Cost): Promise<void> {
     const { clock, prefetch } = this.#options
-    const { team, waiter } = request
+    const { lane, waiter } = request
     const admittedAt = clock.monotonic()
-    // At least 1, so that the team exists for as long as it has an admitted command.
+    // At least 1, so that the lane exists for as long as it has an admitted command.
     const work = Math.max(1, cost.work)
-    team.waiting.delete(request)
-    team.work += work
-    this.#work += work
+    // Otherwise many teams with small commands could keep a larger command out for ever.
+    const sharedWork = lane.work + work <= laneWork ? 0 : work
+    lane.waiting.delete(request)
+    lane.work += work
+    this.#work += sharedWork
     if (cost.largeRanges.length > 0) {
       request.refuseAt = waiter.deadline
       await prefetch(cost.largeRanges)
     }
     if (!waiter.settled) await this.#propose(request)
-    if (work >= fullWork) this.#lastLargeMs = clock.monotonic() - admittedAt
-    team.work -= work
-    this.#work -= work
-    // The team goes behind all others, also those that have come meanwhile.
-    this.#teams.delete(team.name)
-    this.#teams.set(team.name, team)
-    this.#forgetIfIdle(team)
+    const endedAt = clock.monotonic()
+    if (work >= fullWork) this.#lastLarge = { tookMs: endedAt - admittedAt, endedAt }
+    lane.work -= work
+    this.#work -= sharedWork
+    // The lane goes behind all others, also those that have come meanwhile.
+    this.#lanes.delete(lane.name)
+    this.#lanes.set(lane.name, lane)
+    this.#forgetIfIdle(lane)
     this.#advanceAll()
   }
 

@@ -209,7 +209,7 @@ export class Proposer {
 }
 
 /**
- * Ends an entry after each command that deletes a range or removes its rows. The state holds all changes of an entry in memory, and each such command may
+ * Ends an entry after each command that deletes a range or removes deleted rows. The state holds all changes of an entry in memory, and each such command may
  * change 100,000 keys (`safety.md`, rule 22).
  */
 function* entriesOf(batches: readonly CommandBatch[]): Generator<readonly CommandBatch[], void> {
@@ -230,5 +230,6 @@ function* entriesOf(batches: readonly CommandBatch[]): Generator<readonly Comman
 }
 
 function endsEntry(command: Uint8Array): boolean {
-  return deletesRange(command) || typeOf(command) === 'collectRange'
+  const type = typeOf(command)
+  return type === 'collect' || type === 'collectRange' || deletesRange(command)
 }

@@ -149,3 +149,12 @@ it.each(['steps down', 'is refused'])('proposes no further step once the leader 
     expect(leader.proposed).toHaveLength(1 + 6)
   })(),
 )
+
+it(
+  'keeps several steps of a dropped store in the log too',
+  inVirtualTime(async () => {
+    const leader = new Leader({ steps: 0, commitMs: 100 })
+    leader.dropped = Array(100).fill(7)
+    expect(await leader.collect()).toBeLessThan(2 * 100 * applyMs)
+  }),
+)
