@@ -131,6 +131,7 @@ it("ends neither the program's WebSocket nor its idle connection to the same ori
   const finish = await occupy(door, client, 1)
   const chat = new WebSocket(door.url.replace('http', 'ws'))
   await once(chat, 'open')
+  const nextEvent = Promise.race([once(chat, 'message'), once(chat, 'close')])
   const page = fetch(`${door.url}/livez`).then((response) => response.text())
   await eventually('the request of the program', () => door.passed.length === 2)
   await Promise.all([finish(), page])
@@ -139,7 +140,7 @@ it("ends neither the program's WebSocket nor its idle connection to the same ori
   await client.close()
   await eventually(() => expect(own?.destroyed).toBe(true))
   chat.send('still there?')
-  const [event] = await Promise.race([once(chat, 'message'), once(chat, 'close')])
+  const [event] = await nextEvent
   expect([event.type, programs?.destroyed]).toEqual(['message', false])
   chat.close()
 })
