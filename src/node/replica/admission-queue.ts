@@ -208,7 +208,15 @@ export class AdmissionQueue {
   /** Moves a large range to a lane of its own, so that the smaller ranges of its team do not wait for tombstones too. */
   #park(request: Request): void {
     const { lane } = request
-    request.lane = this.#laneNamed(`${parked}${lane.name}`)
+    const { maxWaiting, maxBytes } = this.#options
+    const name = `${parked}${lane.name}`
+    // `add` has checked no bound if all earlier commands of the lane were parked.
+    const isOverBound = this.#unproposed.size > maxWaiting || this.#bytes > maxBytes
+    if (isOverBound && this.#laneNamed(name).waiting.size > 0) {
+      this.#refuse(request, overloaded())
+      return
+    }
+    request.lane = this.#laneNamed(name)
     request.lane.waiting.add(request)
     this.#lanes.set(request.lane.name, request.lane)
     lane.waiting.delete(request)

@@ -319,6 +319,20 @@ describe('a large range', () => {
     expect(fixture.proposed).toEqual(['next'])
   })
 
+  it.each([{ maxWaiting: 3 }, { maxBytes: 3 * encodeCommand(costing('range')).length }])(
+    'is refused beyond %o while it waits for tombstones (rule 25)',
+    async (bounds) => {
+      const fixture = new Fixture(bounds)
+      fixture.isShortOfTombstones = true
+      for (let n = 0; n < 3; n++) void fixture.add('parked', costing('range'))
+      await fixture.pass()
+      const last = fixture.add('one too many', costing('range'))
+      await fixture.pass()
+      expect(fixture.queue.waiting).toBe(3)
+      expect(await last).toMatchObject(overloaded)
+    },
+  )
+
   it('waits while tombstones are short, which delays no smaller range of its team', async () => {
     const fixture = new Fixture()
     fixture.isShortOfTombstones = true
