@@ -7,7 +7,7 @@ import { TrivetError } from '../../protocol/errors.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import { decodeCommand } from '../../store/commands/commands.ts'
 import { formatLimits } from '../../store/model/limits.ts'
-import type { Command } from '../../store/model/types.ts'
+import type { Command, CommandOf } from '../../store/model/types.ts'
 import { countWhile } from '../../store/rows/record-range.ts'
 import { joined, type NameRange } from '../../store/rows/tombstone.ts'
 import type { WaitOptions } from '../node-api.ts'
@@ -24,6 +24,8 @@ type Call = {
   readonly onlyDeletesRanges: boolean
   readonly left: Promise<void>
 }
+
+type Range = Pick<CommandOf<'deleteRange'>, 'store' | 'prefix' | 'start' | 'end'>
 
 type Session = { readonly calls: Set<Call>; ranges: number }
 
@@ -75,7 +77,9 @@ export class SessionOrder {
     }
     if (earlier.length === 0) return { ready: undefined, leave }
     const allLeft = Promise.all(earlier.map((other) => other.left)).then(() => undefined)
-    return { ready: within(allLeft, wait, this.#clock, overloaded), leave }
+    // The call needs the rest of its timeout to commit, or its outcome would be unknown.
+    const deadline = (this.#clock.monotonic() + wait.deadline) / 2
+    return { ready: within(allLeft, { ...wait, deadline }, this.#clock, overloaded), leave }
   }
 }
 
@@ -93,9 +97,8 @@ function writesOf(commands: Commands): Omit<Call, 'left'> {
   for (const bytes of commands) {
     for (const part of bytes instanceof Uint8Array ? partsOf(decodeCommand(bytes)) : []) {
       if ('prefix' in part) {
-        // The bounds within a prefix are ignored. No name has a character above 0xff.
-        const from = nameOf(part.store, part.prefix)
-        writes.push({ from, to: `${from}\u0100` })
+        const range = rangeOf(part)
+        if (range.from < range.to) writes.push(range)
       } else if ('key' in part && part.type !== 'get' && part.type !== 'head' && part.type !== 'exists') {
         const from = nameOf(part.store, part.key)
         writes.push({ from, to: `${from}\0` })
@@ -108,6 +111,15 @@ function writesOf(commands: Commands): Omit<Call, 'left'> {
 
 function partsOf(command: Command) {
   return command.type === 'transaction' ? [...command.then, ...command.else] : [command]
+}
+
+function rangeOf({ store, prefix, start, end }: Range): NameRange {
+  let from = nameOf(store, prefix)
+  // No name has a character above 0xff.
+  let to = `${from}\u0100`
+  if (start !== undefined && nameOf(store, start) > from) from = nameOf(store, start)
+  if (end !== undefined && nameOf(store, end) < to) to = nameOf(store, end)
+  return { from, to }
 }
 
 function nameOf(store: string, key: Uint8Array): string {

@@ -1,7 +1,9 @@
 // A write does not pass an earlier write of its session on the same key that waits for admission (rule 16).
 
+import { setImmediate as nextTurn } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { SessionOrder } from '../../../src/node/replica/session-order.ts'
+import { TrivetError } from '../../../src/protocol/errors.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
 import { encodeCommand } from '../../../src/store/commands/commands.ts'
 import { formatLimits } from '../../../src/store/model/limits.ts'
@@ -13,8 +15,14 @@ import { inVirtualTime } from '../../support/virtual-time.ts'
 
 const store = 'default'
 
+const everything: Operation = { type: 'deletePrefix', store, prefix: bytes('') }
+
 function range(prefix: string, session = inSession(1, 1)): Command {
   return { type: 'deleteRange', token, store, prefix: bytes(prefix), ...session }
+}
+
+function between(start: string, end: string, prefix = ''): Command {
+  return { ...range(prefix), start: bytes(start), end: bytes(end) } as Command
 }
 
 function write(key: string, session = inSession(1, 2)): Command {
@@ -42,11 +50,29 @@ describe('a call', () => {
     ['the prefix itself', range('a/'), write('a/'), true],
     ['a range around the key', transactionOf([operation('delete', 'a/1')]), range(''), true],
     ['a key beside the range', range('a/'), write('a0'), false],
+    ['the start of the range', between('b', 'd'), write('b'), true],
+    ['a key before the start', between('b', 'd'), write('a'), false],
+    ['the end of the range', between('b', 'd'), write('d'), false],
+    ['a key within the bounds, before the prefix', between('a', 'd', 'b'), write('a'), false],
+    ['a key within the bounds, after the prefix', between('a', 'd', 'b'), write('c'), false],
+    [
+      'a range around an empty one',
+      between('d', 'b'),
+      transactionOf([operation('delete', 'x'), everything]),
+      false,
+    ],
+    [
+      'a key of the other branch',
+      { ...transactionOf([]), else: [operation('delete', 'a')] } as Command,
+      write('a'),
+      true,
+    ],
     ['a longer key', transactionOf([operation('delete', 'a')]), write('a1'), false],
     ['a key that was only read', transactionOf([operation('get', 'a')]), write('a'), false],
     ['the same range', range('a/'), range('a/'), false],
     ['another store', range(''), set('a', 'v', { token, store: 'default2', ...inSession(1, 2) }), false],
     ['another session', range(''), write('a', inSession(2, 1)), false],
+    ['another token', range(''), set('a', 'v', { token: 'other', ...inSession(1, 2) }), false],
     ['no session', range(''), set('a', 'v', { token }), false],
   ])('waits only if it must keep its order: %s', async (_, earlier, later, waits) => {
     const order = new SessionOrder(realClock)
@@ -72,6 +98,33 @@ describe('a call', () => {
     await last?.ready
   })
 
+  it('waits for each earlier call on its keys, in whatever order it names them', async () => {
+    const order = new SessionOrder(realClock)
+    const earlier = [enter(order, range('a/')), enter(order, range('b/'))]
+    const batch = enter(order, write('z'), write('b/1'), write('a/1'))
+    earlier[0]?.leave()
+    expect(await Promise.race([batch?.ready, nextTurn('waits')])).toBe('waits')
+    earlier[1]?.leave()
+    await batch?.ready
+  })
+
+  it('finds the session of a batch whose first write is already refused', () => {
+    const order = new SessionOrder(realClock)
+    enter(order, range('a/'))
+    expect(order.hasEarlier([new TrivetError('overloaded', 'refused'), encodeCommand(write('a/1'))])).toBe(
+      true,
+    )
+  })
+
+  it('keeps its place when an earlier call leaves twice', () => {
+    const order = new SessionOrder(realClock)
+    const first = enter(order, range('a/'))
+    first?.leave()
+    enter(order, range('b/'))
+    first?.leave()
+    expect(order.hasEarlier([encodeCommand(write('b/1'))])).toBe(true)
+  })
+
   it('waits for all earlier calls if they have too many keys to compare', async () => {
     const order = new SessionOrder(realClock)
     const places = Array.from({ length: 17 }, (_, call) =>
@@ -84,7 +137,19 @@ describe('a call', () => {
     expect([places.at(-1)?.ready, last?.ready]).toEqual([undefined, expect.any(Promise)])
     for (const place of places) place?.leave()
     await last?.ready
+    expect(enter(order, write('one more'))?.ready).toBeUndefined()
   })
+
+  it(
+    'is refused after half of its timeout, because it needs the rest to commit',
+    inVirtualTime(async () => {
+      const order = new SessionOrder(realClock)
+      const begun = performance.now()
+      enter(order, range('a/'))
+      await expect(enter(order, write('a/1'))?.ready).rejects.toMatchObject({ code: 'overloaded' })
+      expect(performance.now() - begun).toBeCloseTo(30_000, -2)
+    }),
+  )
 
   it('is refused beyond the open writes of a session (rule 25)', async () => {
     const order = new SessionOrder(realClock)
@@ -133,5 +198,39 @@ it(
     measured.resolve({ work: 1, largeRanges: [] })
     await deleted
     expect([await cluster.get(id, 'a/1'), await cluster.get(id, 'b')]).toEqual([undefined, 'later'])
+    // The refused set has left its place.
+    await node.execute(write('a/1', inSession(1, 3)), within(100))
+  }),
+)
+
+it(
+  'a set waits until an earlier range delete is proposed or has ended, and no longer',
+  inVirtualTime(async () => {
+    await using cluster = await SimulatedCluster.start({ seed: 1 })
+    const node = cluster.node(await cluster.leader())
+    const within = (ms: number) => ({ deadline: performance.now() + ms })
+    await node.execute(openSession(1, token), within(3000))
+    cluster.network.change({ delay: { min: 20, max: 20 } })
+    // This leaves time for one commit, and not for two.
+    await Promise.all([node.execute(range('a/'), within(70)), node.execute(write('a/1'), within(70))])
+
+    Object.assign(node.inside?.machine?.costs ?? {}, { measure: () => new Promise(() => {}) })
+    const refused = node.execute(range('a/', inSession(1, 3)), within(100))
+    await expect(refused).rejects.toMatchObject({ code: 'overloaded' })
+    await node.execute(write('a/1', inSession(1, 4)), within(100))
+  }),
+)
+
+it(
+  'a stop ends the calls that wait behind each other',
+  inVirtualTime(async () => {
+    await using cluster = await SimulatedCluster.start({ seed: 1 })
+    const node = cluster.node(await cluster.leader())
+    Object.assign(node.inside?.machine?.costs ?? {}, { measure: () => new Promise(() => {}) })
+    const errors: unknown[] = []
+    for (const command of [range('a/'), transactionOf([everything, operation('delete', 'x')]), write('a/1')])
+      node.execute(command, { deadline: performance.now() + 60_000 }).catch((error) => errors.push(error))
+    await node.stop()
+    expect(errors).toMatchObject(Array(3).fill({ code: 'shutting-down' }))
   }),
 )
