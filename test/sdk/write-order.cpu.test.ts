@@ -154,6 +154,23 @@ describe('the writes of one key (rule 18)', () => {
       }),
   )
 
+  it('count once if they wait behind each other after a lost response', () =>
+    withClient(async ({ store, faults }) => {
+      faults.push((pass) => pass().then(() => Promise.reject(new TypeError('fetch failed'))))
+      expect(await Promise.all(times(3, () => store.increment('n')))).toEqual([1n, 2n, 3n])
+    }))
+
+  it("include those of a transaction's failure branch", () =>
+    withClient(async ({ client, store, faults }) => {
+      faults.push(slow(300))
+      const failing = client
+        .transaction()
+        .if(check.absent(store, 'first'))
+        .onFailure(op.set(store, 'k', 'earlier'))
+      await Promise.all([failing.commit(), store.set('k', 'later')])
+      expect(await store.getText('k')).toBe('later')
+    }))
+
   it('share one request, from typed stores too', () =>
     withClient(async ({ store, requests }) => {
       const sums = await Promise.all(times(1000, () => store.increment('n')))

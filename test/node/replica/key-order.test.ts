@@ -96,6 +96,13 @@ describe('commands on one key', () => {
     },
   )
 
+  it('of a session are not refused behind a refused one if a log may have them', () => {
+    const { pending, take } = setUp(inSession([set('a', '1'), set('a', '2')]))
+    expect(take()).toEqual([1, 2])
+    pending.decided(1, { ...result, outcome: { type: 'refused', code: 'overloaded' } })
+    expect(pending.size).toBe(1)
+  })
+
   it('of a session are not taken behind one that did not fit into the queue', () => {
     const large = 'x'.repeat(600_000)
     const { take } = setUp(inSession([set('b', large), set('a', large), set('a', 'small'), set('c', '')]))
