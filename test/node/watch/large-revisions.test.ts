@@ -6,7 +6,7 @@ import { Watcher } from '../../../src/node/watch/watcher.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
 import type { Command } from '../../../src/store/model/types.ts'
 import { Random } from '../../../src/testing/simulator/random.ts'
-import { bytes, pausingClock, set, TestStates, tokens } from '../../store/fixtures.ts'
+import { bytes, founding, pausingClock, set, TestStates, tokens } from '../../store/fixtures.ts'
 import { transaction } from '../../store/logs.ts'
 import { type Reader, told, WatchBed } from './watch-bed.ts'
 
@@ -33,6 +33,18 @@ function expectIdsInOrder({ events }: Reader): void {
 }
 
 describe('a large revision', () => {
+  it('is read to its end if it is the last one and takes several pages', async () => {
+    await using testStates = new TestStates()
+    const bed = await WatchBed.make(testStates, { founding: { ...founding, valueBytes: 600_000 } })
+    const { revision } = bed.machine.state
+    const record = { store: 'default', value: new Uint8Array(600_000), contentType: 'text/plain' }
+    const sets = keysOf('k', 3).map((key) => ({ type: 'set', key: bytes(key), ...record }) as const)
+    await bed.machine.run({ ...transaction([], sets), token: admin })
+    expect(bed.machine.state.revision).toBe(revision + 1)
+    const reader = await bed.watch({ start: { type: 'after', position: { revision } } }).upTo(revision + 1)
+    expect(changesOf(reader).length).toBe(sets.length)
+  })
+
   it.each([
     [5000, 5000],
     [2500, 125],
