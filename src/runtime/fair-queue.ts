@@ -13,6 +13,11 @@ export class FairQueue<T> {
     return this.#groupOf.size
   }
 
+  /** The items in the order of their arrival. The caller may delete items meanwhile. */
+  [Symbol.iterator](): Iterator<T> {
+    return this.#groupOf.keys()
+  }
+
   /** Adds an item to the end of its group. A group that had no items is served after all others. */
   push(group: string, item: T): void {
     if (this.#groupOf.has(item)) throw new Error('The item is in the queue already')

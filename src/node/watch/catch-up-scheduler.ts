@@ -26,6 +26,7 @@ const stalledMs = 5000
 /** The place of one stream in the queues, for one page. */
 export type Ticket = {
   readonly team: string
+  readonly token: string
   /** Resolves when the stream has a slot. It then reserves memory, and calls `read`. */
   readonly admitted: PromiseWithResolvers<void>
 }
@@ -82,8 +83,8 @@ export class CatchUpScheduler {
   }
 
   /** Queues a stream for a slot. `revision` is the first revision that its catch-up needs. The caller must `leave` in the end. */
-  enter(team: string, revision: number): Ticket {
-    const ticket = { team, admitted: Promise.withResolvers<void>() }
+  enter({ team, token }: Pick<Ticket, 'team' | 'token'>, revision: number): Ticket {
+    const ticket = { team, token, admitted: Promise.withResolvers<void>() }
     const state = this.#teams.get(team) ?? { waiting: new FairQueue<Ticket>(), slots: new Map() }
     this.#teams.set(team, state)
     state.waiting.push(String(revision), ticket)
@@ -124,7 +125,19 @@ export class CatchUpScheduler {
     const now = this.#options.clock.monotonic()
     const slots = [...this.#teams.values()].flatMap((team) => [...team.slots])
     for (const [ticket, since] of slots) {
-      if (!this.#reads.has(ticket) && now - since >= reservingMs) this.leave(ticket)
+      if (this.#reads.has(ticket) || now - since < reservingMs) continue
+      this.#passWithoutSlots(ticket)
+      this.leave(ticket)
+    }
+  }
+
+  /** The other streams of a token that has no memory left would each hold a slot in vain. They wait for that memory without one. */
+  #passWithoutSlots({ team, token }: Ticket): void {
+    const waiting = this.#teams.get(team)?.waiting
+    for (const ticket of waiting ?? []) {
+      if (ticket.token !== token) continue
+      waiting?.delete(ticket)
+      ticket.admitted.resolve()
     }
   }
 

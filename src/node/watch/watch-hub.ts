@@ -523,7 +523,8 @@ export class WatchHub {
     { after, last }: Span,
   ): AsyncGenerator<readonly WatchEvent[], WatchLogPage | undefined> {
     const firstRevision = after.n === undefined ? after.revision + 1 : after.revision
-    const ticket = this.#scheduler.enter(this.#teamOf(watcher.query.token), firstRevision)
+    const { token } = watcher.query
+    const ticket = this.#scheduler.enter({ team: this.#teamOf(token), token }, firstRevision)
     try {
       yield* watcher.waitFor(ticket.admitted.promise)
       if (watcher.ended !== undefined) return undefined

@@ -203,7 +203,7 @@ describe('the scheduler', () => {
     const scheduler = new CatchUpScheduler({ clock, waitForApply: () => undefined })
     const readPages = async (team: string): Promise<void> => {
       for (let pages = 0; pages < 3; pages++) {
-        const ticket = scheduler.enter(team, 1)
+        const ticket = scheduler.enter({ team, token: team }, 1)
         await ticket.admitted.promise
         await scheduler.read(ticket, turn, () => false)
         await turn()
@@ -218,11 +218,26 @@ describe('the scheduler', () => {
     expect(await pausesFor(['a', 'b'])).toBe(5 * 10)
   })
 
+  it('lets a token without memory keep the slots of its team for one second, however many streams it has', async () => {
+    let now = 0
+    const clock = { ...realClock, monotonic: () => now }
+    const scheduler = new CatchUpScheduler({ clock, waitForApply: () => undefined })
+    for (let n = 0; n < 100; n++) scheduler.enter({ team: 'a', token: 'without memory' }, n)
+    const admitted = vi.fn()
+    void scheduler.enter({ team: 'a', token: 'other' }, 100).admitted.promise.then(admitted)
+    await turn()
+    expect(admitted).not.toHaveBeenCalled()
+    now = 1000
+    scheduler.tick()
+    await turn()
+    expect(admitted).toHaveBeenCalled()
+  })
+
   it('lets a flush end after a long page, and then serves the team that has waited for it', async () => {
     const scheduler = new CatchUpScheduler({ clock: realClock, waitForApply: () => undefined })
     const served: string[] = []
     const readPage = async (team: string): Promise<void> => {
-      const ticket = scheduler.enter(team, 1)
+      const ticket = scheduler.enter({ team, token: team }, 1)
       await ticket.admitted.promise
       await scheduler.read(
         ticket,
