@@ -338,6 +338,7 @@ export function claimOf(operation: SingleOperation, { isAlone }: { readonly isAl
 export function claimsOf({ conditions, onSuccess, onFailure }: Transaction): Claim[] {
   const checked = new Set(conditions.map(({ key }) => key))
   const pinned = new Set(conditions.filter((one) => 'revision' in one && one.revision > 0).map(keyId))
+  const absent = new Set(conditions.filter((one) => 'exists' in one && !one.exists).map(keyId))
   const claim = (operation: Operation, isSuccess: boolean): Claim => {
     const { store } = operation
     if (operation.op === 'deletePrefix')
@@ -345,7 +346,9 @@ export function claimsOf({ conditions, onSuccess, onFailure }: Transaction): Cla
     const { op, key } = operation
     if (op === 'increment' && !checked.has(key)) return { type: 'lone-increment', store, key }
     // A touch may keep the revision, so it would not make the other contenders fail.
-    const isContender = isSuccess && op !== 'touch' && pinned.size > 0 && pinned.has(keyId(operation))
+    const replaces = op !== 'touch' && pinned.size > 0 && pinned.has(keyId(operation))
+    const creates = op === 'set' && absent.size > 0 && absent.has(keyId(operation))
+    const isContender = isSuccess && (replaces || creates)
     return { type: isContender ? 'contender' : 'write', store, key }
   }
   return [

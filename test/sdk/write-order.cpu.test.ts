@@ -312,6 +312,20 @@ describe('transactions that compete for a key (rule 18)', () => {
       expect(sum).toBe(31n)
     }))
 
+  it('do not wait for each other if they create it only if it is absent', () =>
+    withClient(async ({ client, store, faults }) => {
+      const create = (value: string) =>
+        client
+          .transaction()
+          .if(check.absent(store, 'k'))
+          .onSuccess(op.set(store, 'k', value))
+          .commit()
+      await store.set('other', 'opens the session')
+      faults.push(slow(300))
+      const rivals = await Promise.all([create('10'), create('20')])
+      expect(rivals).toMatchObject([{ succeeded: false }, { succeeded: true }])
+    }))
+
   it('of functions wait for an earlier set, but not for each other', () =>
     withClient(async ({ client, store, faults }) => {
       const write = (value: string) => client.transact((tx) => tx.set(store, 'k', value))
