@@ -14,8 +14,9 @@ import type { CallOptions } from './types.ts'
  * Writes that each need a request of their own, and do not wait for others of their type. A busy key would take a round trip for each.
  * - `lone-increment`: an increment without conditions. Every order gives the same sum.
  * - `contender`: the commit of a read-modify-write. Its conditions decide between it and other such commits.
+ * - `creator`: sets a key if it is absent. It keeps its order with contenders, because their deletes decide whether it succeeds.
  */
-type ParallelType = 'lone-increment' | 'contender'
+type ParallelType = 'lone-increment' | 'contender' | 'creator'
 
 /** A key that a write may change. An `increment` has no condition, and can share a request. It does not wait for lone increments. */
 type KeyClaim = {
@@ -111,7 +112,7 @@ function claimKey(
   const { last, parallel } = writes
   const isBeside =
     parallel === undefined || parallel.type === (type === 'increment' ? 'lone-increment' : type)
-  const isParallel = isBeside && (type === 'lone-increment' || type === 'contender')
+  const isParallel = isBeside && (type === 'lone-increment' || type === 'contender' || type === 'creator')
   if (last !== undefined) place.waitFor(last, { isFollower: isOnlyClaim && !isParallel })
   if (store.ranges.size > 0) waitForRanges(store, key, { place, after: last?.number ?? 0 })
   if (!isBeside) {
@@ -319,7 +320,8 @@ export function atPlace<Options extends CallOptions>(place: Place, options: Opti
 
 /** Options for the commit of a function's transaction. It waits for earlier writes, but not for the commits of other functions. */
 export function asContender<Options extends CallOptions>(order: Order, options: Options): Options {
-  const contend = (claim: Claim): Claim => (claim.type === 'write' ? { ...claim, type: 'contender' } : claim)
+  const contend = (claim: Claim): Claim =>
+    claim.type === 'write' || claim.type === 'creator' ? { ...claim, type: 'contender' } : claim
   return {
     ...options,
     [orderOption]: { enter: (claims: readonly Claim[]) => order.enter(claims.map(contend)) },
@@ -347,9 +349,9 @@ export function claimsOf({ conditions, onSuccess, onFailure }: Transaction): Cla
     if (op === 'increment' && !checked.has(key)) return { type: 'lone-increment', store, key }
     // A touch may keep the revision, so it would not make the other contenders fail.
     const replaces = op !== 'touch' && pinned.size > 0 && pinned.has(keyId(operation))
+    if (isSuccess && replaces) return { type: 'contender', store, key }
     const creates = op === 'set' && absent.size > 0 && absent.has(keyId(operation))
-    const isContender = isSuccess && (replaces || creates)
-    return { type: isContender ? 'contender' : 'write', store, key }
+    return { type: isSuccess && creates ? 'creator' : 'write', store, key }
   }
   return [
     ...onSuccess.filter(isWrite).map((operation) => claim(operation, true)),

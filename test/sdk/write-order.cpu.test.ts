@@ -326,6 +326,29 @@ describe('transactions that compete for a key (rule 18)', () => {
       expect(rivals).toMatchObject([{ succeeded: false }, { succeeded: true }])
     }))
 
+  it('keep their order if one requires its revision, and the other its absence', () =>
+    withClient(async ({ client, store, faults }) => {
+      const remove = (revision: number) =>
+        client
+          .transaction()
+          .if(check.revision(store, 'k', revision))
+          .onSuccess(op.delete(store, 'k'))
+          .commit()
+      const create = (value: string) =>
+        client
+          .transaction()
+          .if(check.absent(store, 'k'))
+          .onSuccess(op.set(store, 'k', value))
+          .commit()
+      const { revision } = await store.set('k', 'old')
+      faults.push(slow(300))
+      const [, created] = await Promise.all([remove(revision), create('new')])
+      expect(await store.getText('k')).toBe('new')
+      faults.push(slow(300))
+      await Promise.all([create('earlier'), remove(created.revision)])
+      expect(await store.getText('k')).toBeUndefined()
+    }))
+
   it('of functions wait for an earlier set, but not for each other', () =>
     withClient(async ({ client, store, faults }) => {
       const write = (value: string) => client.transact((tx) => tx.set(store, 'k', value))
