@@ -26,7 +26,7 @@ export const fullWork = 1000
 export type Cost = {
   /** The work of apply, as a whole number. Counting stops soon after `fullWork`. */
   readonly work: number
-  /** The ranges of the command if they have at least `admittedRows` rows, for `readAhead`. Otherwise it is empty. */
+  /** The ranges of the command if they were too much to count within `admittedRows`, for `readAhead`. Otherwise it is empty. */
   readonly largeRanges: readonly NameRange[]
 }
 
@@ -131,7 +131,7 @@ export class CommandCosts {
       distinct,
       joined(ranges.flatMap((range) => applied.tombstones.knownHidden(range, met))),
     )
-    const { rows, bytes } = await this.#scan(parts, admittedRows)
+    const { rows, bytes, isWhole } = await this.#scan(parts, admittedRows)
     // Apply reads a row once for each range that has it.
     const repeats = ranges.length - distinct.length + 1
     const seeks = Math.max(ranges.length, repeats * parts.length)
@@ -139,7 +139,7 @@ export class CommandCosts {
     const valueWork = await this.#workOfValues(this.#valuesOf(command))
     return {
       work: rangeWork + valueWork + this.#workInMemory(command),
-      largeRanges: rows >= admittedRows ? this.rangesOf(command) : [],
+      largeRanges: isWhole ? [] : this.rangesOf(command),
     }
   }
 
@@ -246,19 +246,22 @@ export class CommandCosts {
   }
 
   /** Counts the rows in ranges that are in order, and their stored bytes, until there are `maxRows`. A row that waits for a batch may count twice. */
-  async #scan(ranges: readonly NameRange[], maxRows: number): Promise<{ rows: number; bytes: number }> {
+  async #scan(
+    ranges: readonly NameRange[],
+    maxRows: number,
+  ): Promise<{ rows: number; bytes: number; isWhole: boolean }> {
     const { level } = this.#options
     let rows = this.#countUnwritten(ranges)
     let bytes = 0
     for (const [seeks, range] of ranges.entries()) {
-      if (rows + seeks * rowsPerSeek >= maxRows) break
+      if (rows + seeks * rowsPerSeek >= maxRows) return { rows, bytes, isWhole: false }
       for await (const page of pagesInTurns(level, boundsOf(range), level.stored)) {
         rows += page.length
         for (const [key, value] of page) bytes += key.length + value.length
         if (rows >= maxRows) break
       }
     }
-    return { rows, bytes }
+    return { rows, bytes, isWhole: rows < maxRows }
   }
 
   #countUnwritten(ranges: readonly NameRange[]): number {

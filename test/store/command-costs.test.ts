@@ -70,6 +70,9 @@ describe.each(['in LevelDB', 'waiting for a batch'])('with the rows %s', (place)
     const large = await costs.measure(transactionOf(prefixes))
     expect(large.work).toBeGreaterThanOrEqual(fullWork)
     expect(large.largeRanges).toHaveLength(2)
+    // Counting ends with the first range, so the second may be of any size.
+    const nearlyFull = ['most/', 'other/'].map((one) => ({ ...prefixes[0], prefix: bytes(one) }) as Operation)
+    expect((await costs.measure(transactionOf(nearlyFull))).largeRanges).toHaveLength(2)
     const around = ['few/', 'none/'].map(
       (one) => ({ type: 'deletePrefix', store, prefix: bytes(one) }) as const,
     )
