@@ -1,9 +1,11 @@
 // The systems of the benchmark: three nodes behind relays, with a client at each node.
 
+import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { setTimeout as delay } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
 import { Etcd3 } from 'etcd3'
+import { formatLimits } from '../../src/store/model/limits.ts'
 import { Cluster } from '../systems/cluster.ts'
 import type { Engine, LayoutOptions, RelayPorts } from '../systems/engine.ts'
 import { post } from '../systems/etcd.ts'
@@ -73,7 +75,15 @@ async function trivetSubjects(cluster: Cluster, stack: AsyncDisposableStack): Pr
   }
   const clients = cluster.urls.map(connect)
   for (const { client } of clients) stack.use(client)
-  return async () => trivetSubject(await byRole(cluster, clients, connect))
+  return async () => {
+    const subject = trivetSubject(await byRole(cluster, clients, connect))
+    const remove = async (prefix: string): Promise<void> => {
+      const { deleted } = await (clients[0] ?? assert.fail('no client')).store.deleteRange({ prefix })
+      // The leader begins to remove the rows of a large range up to a second later. Until then the nodes only seem idle.
+      if (deleted > formatLimits.smallRangeKeys) await delay(1050)
+    }
+    return { ...subject, remove }
+  }
 }
 
 async function etcdSubjects(cluster: Cluster, stack: AsyncDisposableStack): Promise<System['subject']> {
