@@ -48,12 +48,24 @@ export async function* pagesInTurns(
 ): AsyncGenerator<StoredRows, void> {
   let from: RowRange = { gte }
   for (;;) {
-    const page = await level.lock.read(() => firstPage(rows, { ...from, lt }))
+    const { page, isLast } = await level.lock.read(() => nextPage(rows, { ...from, lt }))
     const last = page.at(-1)
     if (last === undefined) return
     yield page
+    if (isLast) return
     from = { gt: last[0] }
   }
+}
+
+/** After a short page it reads on with the same iterator, because a second iterator would double the cost of a small range. */
+async function nextPage(rows: Rows, range: RowRange): Promise<{ page: StoredRows; isLast: boolean }> {
+  let page: StoredRows = []
+  for await (const more of pages(rows, range)) {
+    page = page.concat(more)
+    const bytes = page.reduce((sum, [key, value]) => sum + key.length + value.length, 0)
+    if (page.length >= pageRows / 2 || bytes >= pageBytes / 2) return { page, isLast: false }
+  }
+  return { page, isLast: true }
 }
 
 /** The first page of a range; empty if there are no rows. */
