@@ -66,7 +66,7 @@ export class KeyOrder {
   }
 }
 
-/** The keys on which a write of a session was refused for now, among commands that are checked one after the other. */
+/** The keys on which a write of a session got a retryable refusal, among commands that are checked one after the other. */
 export class RefusedKeys {
   readonly #errors = new Map<string, TrivetError>()
 

@@ -89,7 +89,7 @@ export function attemptAhead({ place }: Call): Attempt | undefined {
 
 /** The outcome of one attempt. `sent`: whether any byte of the request may have been sent. */
 export type AttemptResult =
-  /** `isOvertaken`: the node has refused this write for now, but not a later write of its key in the same batch. */
+  /** `isOvertaken`: the node gave this write a retryable refusal, but took a later write of its key in the same batch. */
   | { readonly type: 'response'; readonly response: HttpResponse; readonly isOvertaken: boolean }
   /** Without effect, because an earlier write of the key is in another request. */
   | { readonly type: 'deferred' }

@@ -82,7 +82,7 @@ describe('commands on one key', () => {
   })
 
   it.each(['the leader', 'apply', 'a new boot'])(
-    'of a session fail behind one that %s has failed for now',
+    'of a session fail behind one that %s has failed with a retryable error',
     async (by) => {
       const { pending, results, take } = setUp(inSession([set('a', '1'), increment('a'), set('a', '2')]))
       expect(take()).toEqual([1])
