@@ -29,7 +29,7 @@ export class CircuitOpenError extends TrivetError {
 export class CircuitBreaker {
   readonly #probe: () => Promise<unknown>
   /** The error that opened the circuit. Undefined while the circuit is closed and calls go through. */
-  #failure: TrivetError | undefined
+  #outageError: TrivetError | undefined
   #lastProbeAt = Number.NEGATIVE_INFINITY
   /** One callback for each call that waits for a probe, oldest first. The callback starts the call. */
   readonly #waitingCalls = new Set<() => void>()
@@ -41,19 +41,19 @@ export class CircuitBreaker {
 
   async run<Result>(call: () => Promise<Result>): Promise<Result> {
     try {
-      return await (this.#failure === undefined ? call() : this.#afterProbe(call))
+      return await (this.#outageError === undefined ? call() : this.#callAfterProbe(call))
     } catch (error) {
-      if (isOutage(error) && !(error instanceof CircuitOpenError)) this.#failure = error
+      if (isOutage(error) && !(error instanceof CircuitOpenError)) this.#outageError = error
       throw error
     }
   }
 
   async *iterate<Item>(items: AsyncIterable<Item>): AsyncGenerator<Item, void, undefined> {
-    if (this.#failure !== undefined) await this.#afterProbe(async () => {})
+    if (this.#outageError !== undefined) await this.#callAfterProbe(async () => {})
     try {
       yield* items
     } catch (error) {
-      if (isOutage(error)) this.#failure = error
+      if (isOutage(error)) this.#outageError = error
       throw error
     }
   }
@@ -62,21 +62,21 @@ export class CircuitBreaker {
    * Makes the call once a probe has closed the circuit. Rejects with `CircuitOpenError` if no probe succeeds
    * in time.
    */
-  #afterProbe<Result>(call: () => Promise<Result>): Promise<Result> {
+  #callAfterProbe<Result>(call: () => Promise<Result>): Promise<Result> {
     if (performance.now() - this.#lastProbeAt >= probeIntervalMs) void this.#sendProbe()
     const deadline = this.#lastProbeAt + probeWaitMs
     return new Promise((resolve, reject) => {
       let timer: ReturnType<typeof setTimeout> | undefined
       const poll = (): void => {
         clearTimeout(timer)
-        const failure = this.#failure
-        if (failure !== undefined && performance.now() < deadline) {
+        const outageError = this.#outageError
+        if (outageError !== undefined && performance.now() < deadline) {
           timer = setTimeout(poll, pollIntervalMs)
           return
         }
         this.#waitingCalls.delete(poll)
-        if (failure === undefined) resolve((async () => call())())
-        else reject(new CircuitOpenError(failure))
+        if (outageError === undefined) resolve((async () => call())())
+        else reject(new CircuitOpenError(outageError))
       }
       if (!hasIsolatedRequests) this.#waitingCalls.add(poll)
       poll()
@@ -91,10 +91,10 @@ export class CircuitBreaker {
       // An error that is not an outage closes the circuit, so that each call reports that error itself.
       if (isOutage(error)) return
     }
-    this.#failure = undefined
+    this.#outageError = undefined
     // Start the waiting calls immediately and in order, because a later write must not overtake a waiting
     // write.
-    for (const start of this.#waitingCalls) start()
+    for (const startCall of this.#waitingCalls) startCall()
   }
 }
 
@@ -112,15 +112,15 @@ function isOutage(error: unknown): error is TrivetError {
  * Wraps the store methods that adapters use in one circuit breaker. `prefix` returns the prefix of the
  * adapter's keys. The breaker probes the cluster by reading a key under that prefix.
  */
-export function failFast(
+export function withCircuitBreaker(
   store: Store,
-  prefix: () => string,
+  getKeyPrefix: () => string,
   { maxStale }: StalenessOptions = {},
 ): FailFastStore {
   // Validate `maxStale` now, instead of throwing at every read.
   maxStaleOf({ maxStale })
   // The probe is a linearizable read, because only such a read shows that the cluster has a quorum.
-  const breaker = new CircuitBreaker(() => store.exists(`${prefix()}probe`, { maxStale: 0 }))
+  const breaker = new CircuitBreaker(() => store.exists(`${getKeyPrefix()}probe`, { maxStale: 0 }))
   return {
     get: (key, options) => breaker.run(() => store.get(key, { maxStale, ...options })),
     getText: (key, options) => breaker.run(() => store.getText(key, { maxStale, ...options })),

@@ -3,7 +3,7 @@
 
 import { isTrivetError } from '../sdk/failures.ts'
 import type { SetOptions, StalenessOptions, Store, Value } from '../sdk/index.ts'
-import { type FailFastStore, failFast } from './circuit-breaker.ts'
+import { type FailFastStore, withCircuitBreaker } from './circuit-breaker.ts'
 import { expiringAt, expiringIn, textOf } from './values.ts'
 
 /** An entry for `setMany` of Keyv 6. `expires` is in milliseconds since 1970. */
@@ -20,7 +20,7 @@ export type Keyv5Entry = { readonly key: string; readonly value: unknown; readon
  * Numbers from this value on are timestamps from Keyv 6, and smaller numbers are TTLs from Keyv 5. As a
  * timestamp in milliseconds, this value is in 1973.
  */
-const minTimestamp = 100_000_000_000
+const minTimestampMs = 100_000_000_000
 
 /** Keyv 5 adds this prefix to its keys unless it is given a namespace. Keyv 6 has no default namespace. */
 const keyv5Prefix = 'keyv:'
@@ -45,7 +45,7 @@ abstract class KeyvStore {
 
   constructor(store: Store, options: StalenessOptions = {}) {
     this.store = store
-    this.guarded = failFast(store, () => this.range, options)
+    this.guarded = withCircuitBreaker(store, () => this.range, options)
   }
 
   /** The prefix that the adapter adds to each key. */
@@ -103,11 +103,11 @@ abstract class KeyvStore {
 export class KeyvTrivet extends KeyvStore {
   /** Tells Keyv 6 to pass expiry timestamps instead of TTLs. */
   readonly capabilities = { expires: true } as const
-  readonly #readsKeyv5Keys: boolean
+  readonly #isKeyv5KeysOptionOn: boolean
 
   constructor(store: Store, { keyv5Keys = true, ...options }: KeyvTrivetOptions = {}) {
     super(store, options)
-    this.#readsKeyv5Keys = keyv5Keys
+    this.#isKeyv5KeysOptionOn = keyv5Keys
   }
 
   protected get prefix(): string {
@@ -119,11 +119,11 @@ export class KeyvTrivet extends KeyvStore {
   }
 
   override async getMany(keys: readonly string[]): Promise<(string | undefined)[]> {
-    const [fromKeyv5, values] = await Promise.all([
-      this.#readKeyv5(keys, (names) => super.getMany(names)),
+    const [keyv5Results, values] = await Promise.all([
+      this.#readKeyv5Keys(keys, (prefixedKeys) => super.getMany(prefixedKeys)),
       super.getMany(keys),
     ])
-    return values.map((value, index) => value ?? fromKeyv5[index])
+    return values.map((value, index) => value ?? keyv5Results[index])
   }
 
   override async has(key: string): Promise<boolean> {
@@ -131,11 +131,11 @@ export class KeyvTrivet extends KeyvStore {
   }
 
   override async hasMany(keys: readonly string[]): Promise<boolean[]> {
-    const [fromKeyv5, found] = await Promise.all([
-      this.#readKeyv5(keys, (names) => super.hasMany(names)),
+    const [keyv5Results, existsByIndex] = await Promise.all([
+      this.#readKeyv5Keys(keys, (prefixedKeys) => super.hasMany(prefixedKeys)),
       super.hasMany(keys),
     ])
-    return found.map((exists, index) => exists || fromKeyv5[index] === true)
+    return existsByIndex.map((exists, index) => exists || keyv5Results[index] === true)
   }
 
   async set(key: string, value: unknown, expires?: number): Promise<boolean> {
@@ -147,15 +147,15 @@ export class KeyvTrivet extends KeyvStore {
     const storeEntries = entries.map(({ key, value, expires }) => ({
       key: this.prefix + key,
       value: value as Value,
-      ...expiryAt(expires),
+      ...expiryOptionsOfTimestamp(expires),
     }))
     const keys = entries.map(({ key }) => key)
-    const [fromKeyv5] = await Promise.all([
+    const [keyv5Results] = await Promise.all([
       this.#existsInKeyv5(keys),
       this.guarded.setMany(storeEntries, { atomic: false }),
     ])
     // Delete Keyv 5's copy of each key, because the old value would reappear when the new value expires.
-    await this.#deleteKeyv5(keys, fromKeyv5)
+    await this.#deleteKeyv5Keys(keys, keyv5Results)
     return entries.map(() => true)
   }
 
@@ -164,32 +164,32 @@ export class KeyvTrivet extends KeyvStore {
   }
 
   async deleteMany(keys: readonly string[]): Promise<boolean[]> {
-    const [fromKeyv5, { existed }] = await Promise.all([
+    const [keyv5Results, { existed }] = await Promise.all([
       this.#existsInKeyv5(keys),
       this.guarded.deleteMany(this.named(keys), { atomic: false }),
     ])
-    await this.#deleteKeyv5(keys, fromKeyv5)
-    return existed.map((deleted, index) => deleted || fromKeyv5[index] === true)
+    await this.#deleteKeyv5Keys(keys, keyv5Results)
+    return existed.map((deleted, index) => deleted || keyv5Results[index] === true)
   }
 
   async *iterator(): AsyncGenerator<[key: string, value: string], void, undefined> {
     const { range } = this
     for await (const { key, value } of this.guarded.entries({ prefix: range })) {
-      const isKeyv5Key = this.#adoptsKeyv5 && key.startsWith(keyv5Prefix)
-      const name = key.slice(isKeyv5Key ? keyv5Prefix.length : range.length)
-      if (!isKeyv5Key || !(await super.has(name))) yield [name, textOf(value)]
+      const isKeyv5Key = this.#includesKeyv5Keys && key.startsWith(keyv5Prefix)
+      const keyvKey = key.slice(isKeyv5Key ? keyv5Prefix.length : range.length)
+      if (!isKeyv5Key || !(await super.has(keyvKey))) yield [keyvKey, textOf(value)]
     }
   }
 
-  get #adoptsKeyv5(): boolean {
-    return this.#readsKeyv5Keys && this.range === ''
+  get #includesKeyv5Keys(): boolean {
+    return this.#isKeyv5KeysOptionOn && this.range === ''
   }
 
-  async #readKeyv5<Result>(
+  async #readKeyv5Keys<Result>(
     keys: readonly string[],
-    read: (names: string[]) => Promise<Result[]>,
+    read: (prefixedKeys: string[]) => Promise<Result[]>,
   ): Promise<Result[]> {
-    if (!this.#adoptsKeyv5) return []
+    if (!this.#includesKeyv5Keys) return []
     try {
       return await read(keys.map((key) => keyv5Prefix + key))
     } catch (error) {
@@ -205,12 +205,12 @@ export class KeyvTrivet extends KeyvStore {
    * write must not leave an old value behind.
    */
   #existsInKeyv5(keys: readonly string[]): Promise<boolean[]> {
-    return this.#readKeyv5(keys, (names) => this.guarded.existsMany(names, { atomic: false, maxStale: 0 }))
+    return this.#readKeyv5Keys(keys, (prefixedKeys) => this.guarded.existsMany(prefixedKeys, { atomic: false, maxStale: 0 }))
   }
 
-  async #deleteKeyv5(keys: readonly string[], exists: readonly boolean[]): Promise<void> {
-    const names = keys.filter((_, index) => exists[index]).map((key) => keyv5Prefix + key)
-    if (names.length > 0) await this.guarded.deleteMany(names, { atomic: false })
+  async #deleteKeyv5Keys(keys: readonly string[], exists: readonly boolean[]): Promise<void> {
+    const prefixedKeys = keys.filter((_, index) => exists[index]).map((key) => keyv5Prefix + key)
+    if (prefixedKeys.length > 0) await this.guarded.deleteMany(prefixedKeys, { atomic: false })
   }
 }
 
@@ -234,7 +234,7 @@ export class Keyv5Trivet extends KeyvStore {
   }
 
   async set(key: string, value: unknown, ttl?: number): Promise<boolean> {
-    await this.guarded.set(key, value as Value, expiryOptions(ttl))
+    await this.guarded.set(key, value as Value, expiryOptionsOfTtl(ttl))
     return true
   }
 
@@ -242,7 +242,7 @@ export class Keyv5Trivet extends KeyvStore {
     const storeEntries = entries.map(({ key, value, ttl }) => ({
       key,
       value: value as Value,
-      ...expiryOptions(ttl),
+      ...expiryOptionsOfTtl(ttl),
     }))
     await this.guarded.setMany(storeEntries, { atomic: false })
     return entries.map(() => true)
@@ -259,9 +259,9 @@ export class Keyv5Trivet extends KeyvStore {
   }
 }
 
-function expiryAt(expires: number | undefined): Pick<SetOptions, 'ttl' | 'expires'> {
+function expiryOptionsOfTimestamp(expires: number | undefined): Pick<SetOptions, 'ttl' | 'expires'> {
   if (typeof expires !== 'number') return {}
-  if (expires > 0 && expires < minTimestamp) {
+  if (expires > 0 && expires < minTimestampMs) {
     throw new TypeError(
       `KeyvTrivet needs Keyv 6, but got the TTL ${expires} as Keyv 5 passes it; use Keyv5Trivet`,
     )
@@ -270,6 +270,6 @@ function expiryAt(expires: number | undefined): Pick<SetOptions, 'ttl' | 'expire
 }
 
 /** Converts a TTL from Keyv 5, in which 0 means that no TTL is given. */
-function expiryOptions(ttl: number | undefined): Pick<SetOptions, 'ttl' | 'expires'> {
+function expiryOptionsOfTtl(ttl: number | undefined): Pick<SetOptions, 'ttl' | 'expires'> {
   return ttl ? expiringIn(Number(ttl)) : {}
 }

@@ -16,7 +16,7 @@ export type TrivetLevelOptions<K, V> = {
 
 type Bytes = Uint8Array
 
-type Bounds = {
+type LevelRange = {
   readonly gt?: Bytes
   readonly gte?: Bytes
   readonly lt?: Bytes
@@ -26,7 +26,7 @@ type Bounds = {
   readonly limit?: number
 }
 
-type Change =
+type BatchOperation =
   | { readonly type: 'put'; readonly key: Bytes; readonly value: Bytes }
   | { readonly type: 'del'; readonly key: Bytes }
 
@@ -49,17 +49,17 @@ export class TrivetLevel<K = string, V = string> extends AbstractLevel<Bytes, K,
 
   constructor({ client, store = 'default', prefix = 'level/', ...options }: TrivetLevelOptions<K, V>) {
     if (prefix === '') throw new TypeError('The prefix of a TrivetLevel must not be empty')
-    const features = { encodings: { view: true }, has: true, seek: true, permanence: true }
-    super({ ...features, implicitSnapshots: false }, options as object)
+    const supportedFeatures = { encodings: { view: true }, has: true, seek: true, permanence: true }
+    super({ ...supportedFeatures, implicitSnapshots: false }, options as object)
     this.#client = client
     this.#storeName = store
     this.#prefix = prefix
   }
 
   /** Yields the keys and values of a range in order, all read at one revision. */
-  async *read(range: Bounds): AsyncGenerator<[key: Bytes, value: Bytes], void, undefined> {
-    for await (const { key, value } of this.#store.entries(this.#bounds(range))) {
-      yield [bytesOf(key.slice(this.#prefix.length)), value]
+  async *read(range: LevelRange): AsyncGenerator<[key: Bytes, value: Bytes], void, undefined> {
+    for await (const { key, value } of this.#store.entries(this.#toStoreRange(range))) {
+      yield [textToKey(key.slice(this.#prefix.length)), value]
     }
   }
 
@@ -104,7 +104,7 @@ export class TrivetLevel<K = string, V = string> extends AbstractLevel<Bytes, K,
   /**
    * Changes all keys or none, as Level guarantees. A batch is therefore limited to the size of a transaction.
    */
-  protected async _batch(changes: readonly Change[]): Promise<void> {
+  protected async _batch(changes: readonly BatchOperation[]): Promise<void> {
     const operations = changes.map((change) => {
       const key = this.#storeKey(change.key)
       return change.type === 'put'
@@ -117,7 +117,7 @@ export class TrivetLevel<K = string, V = string> extends AbstractLevel<Bytes, K,
       .commit()
   }
 
-  protected async _clear(range: Bounds): Promise<void> {
+  protected async _clear(range: LevelRange): Promise<void> {
     const { limit = -1, gt, gte, lt, lte } = range
     if (limit < 0 && [gt, gte, lt, lte].every((bound) => bound === undefined)) {
       await this.#store.deleteRange({ prefix: this.#prefix }, { atomic: false })
@@ -130,7 +130,7 @@ export class TrivetLevel<K = string, V = string> extends AbstractLevel<Bytes, K,
       keys = []
     }
     if (remainingKeys === 0) return
-    for await (const key of this.#store.getKeys({ ...this.#bounds(range), maxStale: 0 })) {
+    for await (const key of this.#store.getKeys({ ...this.#toStoreRange(range), maxStale: 0 })) {
       keys.push(key)
       remainingKeys -= 1
       if (keys.length === clearBatchSize) await deleteCollectedKeys()
@@ -139,7 +139,7 @@ export class TrivetLevel<K = string, V = string> extends AbstractLevel<Bytes, K,
     if (keys.length > 0) await deleteCollectedKeys()
   }
 
-  protected _iterator(options: Bounds & AbstractIteratorOptions<K, V>): StoreIterator<K, V> {
+  protected _iterator(options: LevelRange & AbstractIteratorOptions<K, V>): StoreIterator<K, V> {
     return new StoreIterator(this, options)
   }
 
@@ -149,14 +149,14 @@ export class TrivetLevel<K = string, V = string> extends AbstractLevel<Bytes, K,
   }
 
   #storeKey(key: Bytes): string {
-    return this.#prefix + textOf(key)
+    return this.#prefix + keyToText(key)
   }
 
   /**
    * Converts Level's bounds to a store's inclusive `start` and exclusive `end`. The successor of a key is
    * that key with a zero byte appended.
    */
-  #bounds({ gt, gte, lt, lte, reverse = false }: Bounds): {
+  #toStoreRange({ gt, gte, lt, lte, reverse = false }: LevelRange): {
     readonly prefix: string
     readonly start?: string
     readonly end?: string
@@ -174,10 +174,10 @@ export class TrivetLevel<K = string, V = string> extends AbstractLevel<Bytes, K,
 }
 
 class StoreIterator<K, V> extends AbstractIterator<TrivetLevel<K, V>, K, V> {
-  readonly #range: Bounds
+  readonly #range: LevelRange
   #entries: AsyncGenerator<[Bytes, Bytes], void, undefined> | undefined
 
-  constructor(db: TrivetLevel<K, V>, options: Bounds & AbstractIteratorOptions<K, V>) {
+  constructor(db: TrivetLevel<K, V>, options: LevelRange & AbstractIteratorOptions<K, V>) {
     super(db, options)
     this.#range = options
   }
@@ -196,14 +196,14 @@ class StoreIterator<K, V> extends AbstractIterator<TrivetLevel<K, V>, K, V> {
     const { reverse = false, gt, gte, lt, lte } = this.#range
     const previousListing = this.#entries
     const isTargetInRange =
-      (gt === undefined || compare(target, gt) > 0) &&
-      (gte === undefined || compare(target, gte) >= 0) &&
-      (lt === undefined || compare(target, lt) < 0) &&
-      (lte === undefined || compare(target, lte) <= 0)
-    const { gt: _gt, gte: _gte, ...upper } = this.#range
-    const { lt: _lt, lte: _lte, ...lower } = this.#range
+      (gt === undefined || compareKeys(target, gt) > 0) &&
+      (gte === undefined || compareKeys(target, gte) >= 0) &&
+      (lt === undefined || compareKeys(target, lt) < 0) &&
+      (lte === undefined || compareKeys(target, lte) <= 0)
+    const { gt: _gt, gte: _gte, ...rangeWithoutLowerBound } = this.#range
+    const { lt: _lt, lte: _lte, ...rangeWithoutUpperBound } = this.#range
     if (isTargetInRange)
-      this.#entries = this.db.read(reverse ? { ...lower, lte: target } : { ...upper, gte: target })
+      this.#entries = this.db.read(reverse ? { ...rangeWithoutUpperBound, lte: target } : { ...rangeWithoutLowerBound, gte: target })
     else this.#entries = emptyIterator()
     void previousListing?.return()
   }
@@ -219,13 +219,13 @@ async function* emptyIterator(): AsyncGenerator<never, void, undefined> {}
  * Converts a Level key, which may be any bytes, to the text that a store needs. Each byte becomes the
  * character with the same code. This keeps the order of keys, and leaves ASCII keys unchanged.
  */
-function textOf(key: Bytes): string {
+function keyToText(key: Bytes): string {
   let text = ''
   for (const byte of key) text += String.fromCharCode(byte)
   return text
 }
 
-function bytesOf(text: string): Bytes {
+function textToKey(text: string): Bytes {
   return Uint8Array.from(text, (character) => {
     const byte = character.charCodeAt(0)
     if (byte <= 255) return byte
@@ -235,8 +235,8 @@ function bytesOf(text: string): Bytes {
   })
 }
 
-function compare(one: Bytes, other: Bytes): number {
-  const left = textOf(one)
-  const right = textOf(other)
+function compareKeys(one: Bytes, other: Bytes): number {
+  const left = keyToText(one)
+  const right = keyToText(other)
   return left < right ? -1 : left > right ? 1 : 0
 }

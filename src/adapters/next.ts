@@ -11,7 +11,7 @@ import {
   type PageEntry,
 } from './next/build-output.ts'
 import { type NextCacheOptions, SharedCache, type WithStartTime } from './next/shared-cache.ts'
-import type { Durations, Freshness } from './next/tags.ts'
+import type { RevalidationDurations, Freshness } from './next/tags.ts'
 
 export type { NextCacheOptions }
 
@@ -28,7 +28,7 @@ export type PageCacheHandler = new (
 ) => {
   get(key: string, context?: PageContext): Promise<PageEntry | null>
   set(key: string, value: CachedValue | null, context?: PageContext): Promise<void>
-  revalidateTag(tags: string | readonly string[], durations?: Durations): Promise<void>
+  revalidateTag(tags: string | readonly string[], durations?: RevalidationDurations): Promise<void>
   resetRequestCache(): void
 }
 
@@ -48,7 +48,7 @@ export type UseCacheHandler = {
   set(key: string, pending: Promise<UseCacheEntry>): Promise<void>
   refreshTags(): Promise<void>
   getExpiration(tags: readonly string[]): Promise<number>
-  updateTags(tags: readonly string[], durations?: Durations): Promise<void>
+  updateTags(tags: readonly string[], durations?: RevalidationDurations): Promise<void>
 }
 
 /** The header in which Next.js stores the tags of a page. */
@@ -82,7 +82,7 @@ const runOutsideRender = AsyncLocalStorage.snapshot()
  */
 export function pageCache(options: NextCacheOptions): PageCacheHandler {
   const cache = new SharedCache<PageEntry & WithStartTime>(options)
-  const builds = new Map<string | undefined, BuildOutput>()
+  const buildsByDirectory = new Map<string | undefined, BuildOutput>()
 
   return class {
     readonly #context: HandlerContext
@@ -97,8 +97,8 @@ export function pageCache(options: NextCacheOptions): PageCacheHandler {
       this.#context = context ?? {}
       const { serverDistDir } = this.#context
       this.#build =
-        builds.get(serverDistDir) ?? openBuildOutput(this.#context, (error) => cache.report(error))
-      builds.set(serverDistDir, this.#build)
+        buildsByDirectory.get(serverDistDir) ?? openBuildOutput(this.#context, (error) => cache.reportError(error))
+      buildsByDirectory.set(serverDistDir, this.#build)
     }
 
     get(key: string, context: PageContext = {}): Promise<PageEntry | null> {
@@ -108,7 +108,7 @@ export function pageCache(options: NextCacheOptions): PageCacheHandler {
         const entry = await cache.read(await this.#storeKey(key, context.kind))
         if (entry === undefined) return this.#readPrerendered(key, context)
         const tags = [...tagsOf(entry.value), ...(context.tags ?? []), ...(context.softTags ?? [])]
-        return withFreshness(entry, cache.tags.freshness(tags, entry.since), this.#build)
+        return withFreshness(entry, cache.tags.freshnessOf(tags, entry.since), this.#build)
       })
     }
 
@@ -126,12 +126,12 @@ export function pageCache(options: NextCacheOptions): PageCacheHandler {
         this.#readTimeByKey.delete(key)
         await cache.write(await this.#storeKey(key, value?.kind), entry, {
           expire: cacheControl?.expire,
-          isDerived: value?.headers?.[tagsHeader] !== undefined,
+          usesCachedEntries: value?.headers?.[tagsHeader] !== undefined,
         })
       })
     }
 
-    revalidateTag(tags: string | readonly string[], durations?: Durations): Promise<void> {
+    revalidateTag(tags: string | readonly string[], durations?: RevalidationDurations): Promise<void> {
       return runOutsideRender(() => cache.revalidate([tags].flat(), durations))
     }
 
@@ -144,8 +144,8 @@ export function pageCache(options: NextCacheOptions): PageCacheHandler {
      * previous build.
      */
     async #storeKey(key: string, kind: string | undefined): Promise<string> {
-      const name = key.length <= maxKeyLength && key.isWellFormed() ? key : await hash(key)
-      return kind === 'IMAGE' ? `image/${name}` : `page/${this.#build.id}/${name}`
+      const keyOrHash = key.length <= maxKeyLength && key.isWellFormed() ? key : await hashCacheKey(key)
+      return kind === 'IMAGE' ? `image/${keyOrHash}` : `page/${this.#build.id}/${keyOrHash}`
     }
 
     async #readPrerendered(key: string, context: PageContext): Promise<PageEntry | null> {
@@ -171,10 +171,10 @@ export function directiveCache(options: NextCacheOptions): UseCacheHandler {
   /** The entries that this server is still computing or writing. A read of such an entry waits for it. */
   const pendingWrites = new Map<string, Promise<void>>()
   // The key is hashed, because Next.js puts the build id and all arguments of the function into it.
-  const storeKey = async (key: string) => `use/${await hash(key)}`
+  const storeKey = async (key: string) => `use/${await hashCacheKey(key)}`
 
-  const write = async (key: string, computed: Promise<UseCacheEntry>) => {
-    const { value, ...entry } = await computed
+  const writeEntry = async (key: string, pendingEntry: Promise<UseCacheEntry>) => {
+    const { value, ...entry } = await pendingEntry
     const bytes = new Uint8Array(await new Response(value).arrayBuffer())
     // Converts the entry's timestamp to `Date.now()` time, in which revalidations are recorded. Next.js takes
     // the timestamp from the monotonic clock, which drifts.
@@ -184,7 +184,7 @@ export function directiveCache(options: NextCacheOptions): UseCacheHandler {
       await cache.write(
         await storeKey(key),
         { ...entry, since, bytes },
-        { expire: entry.expire, isDerived: true },
+        { expire: entry.expire, usesCachedEntries: true },
       )
   }
 
@@ -195,7 +195,7 @@ export function directiveCache(options: NextCacheOptions): UseCacheHandler {
         const storedEntry = await cache.read(await storeKey(key))
         if (storedEntry === undefined) return undefined
         const { bytes, since, ...entry } = storedEntry
-        const freshness = cache.tags.freshness([...entry.tags, ...softTags], since)
+        const freshness = cache.tags.freshnessOf([...entry.tags, ...softTags], since)
         if (freshness === 'expired') return undefined
         // With a negative `revalidate`, Next.js serves the entry and computes a new one.
         return {
@@ -204,15 +204,15 @@ export function directiveCache(options: NextCacheOptions): UseCacheHandler {
           revalidate: freshness === 'stale' ? -1 : entry.revalidate,
         }
       }),
-    set: (key, computed) =>
+    set: (key, pendingEntry) =>
       runOutsideRender(async () => {
-        const pendingWrite = write(key, computed).catch((error: unknown) => cache.report(error))
+        const pendingWrite = writeEntry(key, pendingEntry).catch((error: unknown) => cache.reportError(error))
         pendingWrites.set(key, pendingWrite)
         await pendingWrite
         if (pendingWrites.get(key) === pendingWrite) pendingWrites.delete(key)
       }),
     refreshTags: () => runOutsideRender(() => cache.syncTags()),
-    getExpiration: async (tags) => runOutsideRender(() => cache.tags.expiration(tags)),
+    getExpiration: async (tags) => runOutsideRender(() => cache.tags.expirationTimeOf(tags)),
     updateTags: (tags, durations) => runOutsideRender(() => cache.revalidate(tags, durations)),
   }
 }
@@ -222,7 +222,7 @@ function prerenderedFreshness(
   { tags, ttl }: Pick<SharedCache<WithStartTime>, 'tags' | 'ttl'>,
 ): Freshness {
   const tagNames = tagsOf(value)
-  if (tags.freshness(tagNames, lastModified) === 'expired') return 'expired'
+  if (tags.freshnessOf(tagNames, lastModified) === 'expired') return 'expired'
   const hasDataTags = tagNames.some((name) => !name.startsWith(pathTagPrefix))
   // A prerendered page that is older than `ttl` is not fresh, because the record of its revalidation may have
   // expired.
@@ -230,7 +230,7 @@ function prerenderedFreshness(
   if (hasDataTags && !tags.wasLoaded) return 'stale'
   // Any revalidation makes a prerendered page stale, even one before `lastModified`. That time may only say
   // when the files were copied to this server.
-  return tags.freshness(tagNames, 0) === 'fresh' ? 'fresh' : 'stale'
+  return tags.freshnessOf(tagNames, 0) === 'fresh' ? 'fresh' : 'stale'
 }
 
 /**
@@ -257,6 +257,6 @@ function tagsOf(value: CachedValue | null): readonly string[] {
  * Hashes a cache key as UTF-16, because Next.js puts binary arguments into keys, which then cannot be encoded
  * as UTF-8.
  */
-async function hash(key: string): Promise<string> {
+async function hashCacheKey(key: string): Promise<string> {
   return Buffer.from(await crypto.subtle.digest('SHA-256', Buffer.from(key, 'utf16le'))).toString('hex')
 }

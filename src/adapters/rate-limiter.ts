@@ -7,9 +7,9 @@ import {
   type RateLimiterStoreAbstract,
 } from 'rate-limiter-flexible'
 // @ts-expect-error: the package ships this module without type declarations next to it.
-import Abstract from 'rate-limiter-flexible/lib/RateLimiterStoreAbstract.js'
+import UntypedStoreAbstract from 'rate-limiter-flexible/lib/RateLimiterStoreAbstract.js'
 import type { Store } from '../sdk/index.ts'
-import { type FailFastStore, failFast } from './circuit-breaker.ts'
+import { type FailFastStore, withCircuitBreaker } from './circuit-breaker.ts'
 import { expiringIn } from './values.ts'
 
 export type RateLimiterTrivetOptions = Omit<IRateLimiterStoreOptions, 'storeClient'> & {
@@ -19,7 +19,7 @@ export type RateLimiterTrivetOptions = Omit<IRateLimiterStoreOptions, 'storeClie
 /** The points that a key has consumed, and when they expire. */
 type PointCount = { readonly points: number; readonly expires?: Date | undefined }
 
-const StoreAbstract: typeof RateLimiterStoreAbstract = Abstract
+const StoreAbstract: typeof RateLimiterStoreAbstract = UntypedStoreAbstract
 
 /**
  * A limiter for rate-limiter-flexible. The methods with an underscore are those that the package calls.
@@ -37,7 +37,7 @@ export class RateLimiterTrivet extends StoreAbstract {
     if (storeClient === undefined) {
       throw new TypeError('storeClient must be a Trivet store, such as client.store("limits")')
     }
-    this.#store = failFast(storeClient, () => this.getKey(''))
+    this.#store = withCircuitBreaker(storeClient, () => this.getKey(''))
   }
 
   /**

@@ -17,7 +17,7 @@ type Session = {
   readonly cookie?: { readonly expires?: Date | string | null | undefined } | undefined
 }
 
-type Done<Result = void> = (error?: unknown, result?: Result) => void
+type Callback<Result = void> = (error?: unknown, result?: Result) => void
 
 /** The methods that express-session needs. @fastify/session needs some of them. */
 export type SessionMethods = {
@@ -26,14 +26,14 @@ export type SessionMethods = {
    * framework has its own type for sessions.
    */
   get(id: string, done: (error: unknown, session?: never) => void): void
-  set(id: string, session: Session, done?: Done): void
+  set(id: string, session: Session, done?: Callback): void
   /** Renews the TTL without writing the session. */
-  touch(id: string, session: Session, done?: Done): void
-  destroy(id: string, done?: Done): void
+  touch(id: string, session: Session, done?: Callback): void
+  destroy(id: string, done?: Callback): void
   /** Reads all sessions at one revision, and passes them by id. */
-  all(done: Done<Record<string, unknown>>): void
-  length(done: Done<number>): void
-  clear(done?: Done): void
+  all(done: Callback<Record<string, unknown>>): void
+  length(done: Callback<number>): void
+  clear(done?: Callback): void
 }
 
 const dayMs = 24 * 60 * 60 * 1000
@@ -54,7 +54,7 @@ export function fastifySessions({
     await store.delete(prefix + id)
   }
   /** The remaining time of the cookie, in milliseconds, by the clock of the application. */
-  const remainingMs = ({ cookie }: Session) => {
+  const remainingCookieMs = ({ cookie }: Session) => {
     const expires = cookie?.expires
     return expires ? new Date(expires).getTime() - Date.now() : ttl
   }
@@ -62,13 +62,13 @@ export function fastifySessions({
     get(id, done) {
       const readSession = async () => {
         const entry = await store.getEntry(prefix + id)
-        return entry && (sessionOf(entry) as never)
+        return entry && (parseSession(entry) as never)
       }
       passToCallback(readSession(), done)
     },
     set(id, session, done = logError) {
       const writeSession = async () => {
-        const ttlMs = remainingMs(session)
+        const ttlMs = remainingCookieMs(session)
         if (ttlMs <= 0) await destroy(id)
         else await store.setJson(prefix + id, session, expiringIn(ttlMs))
       }
@@ -76,7 +76,7 @@ export function fastifySessions({
     },
     touch(id, session, done = logError) {
       const renewTtl = async () => {
-        const ttlMs = remainingMs(session)
+        const ttlMs = remainingCookieMs(session)
         if (ttlMs <= 0) await destroy(id)
         else await store.touch(prefix + id, expiringIn(ttlMs))
       }
@@ -87,7 +87,7 @@ export function fastifySessions({
       const readAllSessions = async () => {
         const sessions: Record<string, unknown> = Object.create(null)
         for await (const entry of store.entries({ prefix })) {
-          sessions[entry.key.slice(prefix.length)] = sessionOf(entry)
+          sessions[entry.key.slice(prefix.length)] = parseSession(entry)
         }
         return sessions
       }
@@ -95,9 +95,9 @@ export function fastifySessions({
     },
     length(done) {
       const countSessions = async () => {
-        let sessions = 0
-        for await (const _ of store.getKeys({ prefix })) sessions += 1
-        return sessions
+        let sessionCount = 0
+        for await (const _ of store.getKeys({ prefix })) sessionCount += 1
+        return sessionCount
       }
       passToCallback(countSessions(), done)
     },
@@ -119,11 +119,11 @@ export function fastifySessions({
  * ```
  */
 export function expressSessions<Base extends object>(
-  { Store: Abstract }: { readonly Store: abstract new () => Base },
+  { Store: AbstractStore }: { readonly Store: abstract new () => Base },
   options: SessionsOptions,
 ): Base {
   // The class is abstract only for TypeScript, which cannot see that the methods are added here.
-  const BaseStore = Abstract as new () => Base
+  const BaseStore = AbstractStore as new () => Base
   return Object.assign(new BaseStore(), fastifySessions(options))
 }
 
@@ -131,17 +131,17 @@ export function expressSessions<Base extends object>(
  * Parses a stored session. The cookie gets the key's expiry, because `touch` may have renewed the expiry
  * after the session was written.
  */
-function sessionOf({ value, expires }: Entry): unknown {
+function parseSession({ value, expires }: Entry): unknown {
   const session: { cookie?: { expires?: unknown } } = JSON.parse(textOf(value))
   if (session.cookie?.expires && expires !== undefined) session.cookie.expires = expires.toISOString()
   return session
 }
 
 function passToCallback<Result>(
-  work: Promise<Result>,
+  resultPromise: Promise<Result>,
   done: (error: unknown, result?: Result) => void,
 ): void {
-  work.then(
+  resultPromise.then(
     (result) => done(null, result),
     (error: unknown) => done(error),
   )

@@ -30,21 +30,21 @@ export function keyValue(
   { stores = {} }: KeyValueOptions = {},
 ): KeyValueImports {
   const storeNameByLabel = new Map(Object.entries(stores))
-  const open = (label: string) => withStoreErrors(() => client.open(storeNameByLabel.get(label) ?? label))
+  const openStore = (label: string) => withStoreErrors(() => client.open(storeNameByLabel.get(label) ?? label))
 
   class SpinStore extends StoreResource {
     static async open(label: string): Promise<SpinStore> {
-      return new SpinStore(await open(label))
+      return new SpinStore(await openStore(label))
     }
 
     getKeys(): Promise<string[]> {
-      return withStoreErrors(() => allKeys(this.store))
+      return withStoreErrors(() => readAllKeys(this.store))
     }
   }
 
   class StreamingStore extends StoreResource {
     static async open(label: string): Promise<StreamingStore> {
-      return new StreamingStore(await open(label))
+      return new StreamingStore(await openStore(label))
     }
 
     async getKeys(): Promise<[keys: AsyncIterable<string>, ended: Promise<ListingResult>]> {
@@ -56,7 +56,7 @@ export function keyValue(
   return {
     'fermyon:spin/key-value': { Store: SpinStore },
     'spin:key-value/key-value': { Store: StreamingStore },
-    'wasi:keyvalue/store': { Bucket, open: async (name: string) => new Bucket(await open(name)) },
+    'wasi:keyvalue/store': { Bucket, open: async (name: string) => new Bucket(await openStore(name)) },
     'wasi:keyvalue/batch': { getMany, setMany, deleteMany },
     'wasi:keyvalue/atomics': { Cas: Swap, increment, swap },
   }
@@ -117,7 +117,7 @@ class Bucket extends StoreResource {
     if (cursor !== undefined) {
       throw new InterfaceError({ tag: 'other', val: 'invalid-cursor: no listing has given this cursor' })
     }
-    return { keys: await withStoreErrors(() => allKeys(this.store)), cursor: undefined }
+    return { keys: await withStoreErrors(() => readAllKeys(this.store)), cursor: undefined }
   }
 }
 
@@ -131,8 +131,8 @@ async function getMany(
   return withStoreErrors(async () => {
     const budget = new ResponseBudget()
     const foundEntries: [string, Uint8Array | undefined][] = []
-    for (let at = 0; at < keys.length; at += maxAtomicKeys) {
-      const chunk = keys.slice(at, at + maxAtomicKeys)
+    for (let chunkStart = 0; chunkStart < keys.length; chunkStart += maxAtomicKeys) {
+      const chunk = keys.slice(chunkStart, chunkStart + maxAtomicKeys)
       const values = await store.getMany(chunk)
       for (const [index, key] of chunk.entries()) {
         budget.consume(key, values[index])
@@ -178,7 +178,7 @@ class Swap {
 
 async function swap({ cas }: Swap, value: Uint8Array): Promise<void> {
   const retryCas = await trySwap(cas, value).catch((error: unknown) => {
-    throw new InterfaceError({ tag: 'store-error', val: storeError(error) }, error)
+    throw new InterfaceError({ tag: 'store-error', val: toStoreError(error) }, error)
   })
   if (retryCas !== undefined) throw new InterfaceError({ tag: 'cas-failed', val: new Swap(retryCas) })
 }
@@ -194,7 +194,7 @@ async function trySwap(cas: Cas, value: Uint8Array): Promise<Cas | undefined> {
   return result.cas
 }
 
-async function allKeys(store: Store): Promise<string[]> {
+async function readAllKeys(store: Store): Promise<string[]> {
   const budget = new ResponseBudget()
   const keys: string[] = []
   for await (const key of store.getKeys()) {
@@ -207,26 +207,26 @@ async function allKeys(store: Store): Promise<string[]> {
 /** Yields the keys. Reports separately how the listing ended, even if the component stops reading early. */
 async function* streamKeys(
   store: Store,
-  end: (ended: ListingResult) => void,
+  reportResult: (ended: ListingResult) => void,
 ): AsyncGenerator<string, void, undefined> {
   try {
     yield* store.getKeys()
   } catch (error) {
-    end({ tag: 'err', val: storeError(error) })
+    reportResult({ tag: 'err', val: toStoreError(error) })
   } finally {
-    end({ tag: 'ok' })
+    reportResult({ tag: 'ok' })
   }
 }
 
 /** Limits the bytes of one response, as Spin does, because all of it is in memory at once. */
 class ResponseBudget {
-  static readonly #limit = 134_217_728
-  #remainingBytes = ResponseBudget.#limit
+  static readonly #maxBytes = 134_217_728
+  #remainingBytes = ResponseBudget.#maxBytes
 
   consume(key: string, value?: Uint8Array): void {
     this.#remainingBytes -= key.length + (value?.length ?? 0)
     if (this.#remainingBytes >= 0) return
-    throw new TrivetError('result-too-large', `query result exceeds limit of ${ResponseBudget.#limit} bytes`)
+    throw new TrivetError('result-too-large', `query result exceeds limit of ${ResponseBudget.#maxBytes} bytes`)
   }
 }
 
@@ -235,7 +235,7 @@ async function withStoreErrors<Result>(work: () => Promise<Result>): Promise<Res
   try {
     return await work()
   } catch (error) {
-    throw new InterfaceError(storeError(error), error)
+    throw new InterfaceError(toStoreError(error), error)
   }
 }
 
@@ -243,7 +243,7 @@ async function withStoreErrors<Result>(work: () => Promise<Result>): Promise<Res
  * Converts a `TrivetError` to the interface's error type. Rethrows any other error, because a bug must not
  * look like a response of the store.
  */
-function storeError(error: unknown): StoreError {
+function toStoreError(error: unknown): StoreError {
   if (!isTrivetError(error)) throw error
   const { code, detail } = error
   if (code === 'access-denied' || code === 'no-such-store') return { tag: code }

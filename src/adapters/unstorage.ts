@@ -4,7 +4,7 @@ import { isTransient } from '../sdk/failures.ts'
 import type { StalenessOptions, Store, Value } from '../sdk/index.ts'
 import { sleep } from '../sdk/transport/sleep.ts'
 import type { Bytes } from '../sdk/types.ts'
-import { failFast } from './circuit-breaker.ts'
+import { withCircuitBreaker } from './circuit-breaker.ts'
 import { expiringIn, textOf } from './values.ts'
 
 export type TrivetDriverOptions = StalenessOptions & {
@@ -60,8 +60,8 @@ type TrivetDriver = {
  */
 export function trivetDriver(options: TrivetDriverOptions): TrivetDriver {
   const { ttl, onWatchError = logWatchError } = options
-  const base = options.base ? `${options.base.replace(/:$/, '')}:` : ''
-  const store = failFast(options.store, () => base, options)
+  const keyPrefix = options.base ? `${options.base.replace(/:$/, '')}:` : ''
+  const store = withCircuitBreaker(options.store, () => keyPrefix, options)
   const expiryOptions = (itemOptions?: ItemOptions) => {
     const ttlSeconds = itemOptions?.ttl ?? ttl
     return ttlSeconds !== undefined && ttlSeconds > 0 ? expiringIn(ttlSeconds * 1000) : {}
@@ -72,12 +72,12 @@ export function trivetDriver(options: TrivetDriverOptions): TrivetDriver {
     flags: { ttl: true },
     options,
     getInstance: () => options.store,
-    hasItem: (key: string) => store.exists(base + key),
-    getItem: async (key: string) => (await store.getText(base + key)) ?? null,
-    getItemRaw: async (key: string) => (await store.get(base + key)) ?? null,
+    hasItem: (key: string) => store.exists(keyPrefix + key),
+    getItem: async (key: string) => (await store.getText(keyPrefix + key)) ?? null,
+    getItemRaw: async (key: string) => (await store.get(keyPrefix + key)) ?? null,
     async getItems(items: readonly { readonly key: string }[]) {
       const values = await store.getMany(
-        items.map(({ key }) => base + key),
+        items.map(({ key }) => keyPrefix + key),
         { atomic: false },
       )
       return items.map(({ key }, index) => {
@@ -86,37 +86,37 @@ export function trivetDriver(options: TrivetDriverOptions): TrivetDriver {
       })
     },
     async setItem(key: string, value: string, itemOptions?: ItemOptions) {
-      await store.set(base + key, value, expiryOptions(itemOptions))
+      await store.set(keyPrefix + key, value, expiryOptions(itemOptions))
     },
     async setItemRaw(key: string, value: Value, itemOptions?: ItemOptions) {
-      await store.set(base + key, value, expiryOptions(itemOptions))
+      await store.set(keyPrefix + key, value, expiryOptions(itemOptions))
     },
     async setItems(items: readonly Item<string>[], common?: ItemOptions) {
       const entries = items.map(({ key, value, options: itemOptions }) => ({
-        key: base + key,
+        key: keyPrefix + key,
         value,
         ...expiryOptions({ ...common, ...itemOptions }),
       }))
       await store.setMany(entries, { atomic: false })
     },
     async removeItem(key: string) {
-      await store.delete(base + key)
+      await store.delete(keyPrefix + key)
     },
     async getKeys(within = '') {
       const keys: string[] = []
-      for await (const key of store.getKeys({ prefix: base + within })) keys.push(key.slice(base.length))
+      for await (const key of store.getKeys({ prefix: keyPrefix + within })) keys.push(key.slice(keyPrefix.length))
       return keys
     },
     async clear(within = '') {
-      const prefix = base + within
+      const prefix = keyPrefix + within
       await store.deleteRange(prefix === '' ? { all: true } : { prefix }, { atomic: false })
     },
     watch(callback: (event: 'update' | 'remove', key: string) => unknown) {
       const aborter = new AbortController()
-      const watchOptions = { prefix: base, signal: aborter.signal }
+      const watchOptions = { prefix: keyPrefix, signal: aborter.signal }
       watchWithRetry(options.store, watchOptions, (type, key) => {
         try {
-          callback(type, key.slice(base.length))
+          callback(type, key.slice(keyPrefix.length))
         } catch (error) {
           onWatchError(error)
         }
@@ -139,9 +139,9 @@ async function watchWithRetry(
   onChange: (type: 'update' | 'remove', key: string) => void,
 ): Promise<void> {
   // A retry starts with a snapshot, which reports every key, because any key may have changed meanwhile.
-  for (let snapshot = false; ; snapshot = true) {
+  for (let startsWithSnapshot = false; ; startsWithSnapshot = true) {
     try {
-      for await (const event of store.watch({ ...options, snapshot })) {
+      for await (const event of store.watch({ ...options, snapshot: startsWithSnapshot })) {
         if ('key' in event) onChange(event.type === 'set' ? 'update' : 'remove', event.key)
       }
       return

@@ -20,15 +20,15 @@ export function textOf(value: Uint8Array): string {
  * Returns the expiry options for a TTL of any number of milliseconds, including a fraction, zero, centuries
  * or `Infinity`.
  */
-export function expiringIn(ms: number): Expiry {
-  if (ms <= 0) return expiringAt(0)
-  return ms <= maxTtlMs ? { ttl: Math.ceil(ms) } : expiringAt(Date.now() + ms)
+export function expiringIn(ttlMs: number): Expiry {
+  if (ttlMs <= 0) return expiringAt(0)
+  return ttlMs <= maxTtlMs ? { ttl: Math.ceil(ttlMs) } : expiringAt(Date.now() + ttlMs)
 }
 
 /**
  * Returns the expiry options for any time, in milliseconds since 1970. `NaN` means that the key never
  * expires.
  */
-export function expiringAt(time: number): Expiry {
-  return time <= maxExpiryTime ? { expires: Math.max(time, 1) } : { ttl: 'none' }
+export function expiringAt(epochMs: number): Expiry {
+  return epochMs <= maxExpiryTime ? { expires: Math.max(epochMs, 1) } : { ttl: 'none' }
 }

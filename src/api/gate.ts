@@ -20,7 +20,7 @@ import type { Service } from '../service/service.ts'
 import { type ConditionalHeader, refuseUnsupportedConditions } from './codec/conditions.ts'
 import { idempotencyHeaders } from './codec/idempotency.ts'
 import { parseStaleness } from './codec/staleness.ts'
-import { decodeKey, queryError, queryValues, rawKey } from './codec/url.ts'
+import { decodeKey, firstQueryError, queryValues, encodedKeyOf } from './codec/url.ts'
 import type { Connections } from './http/connections.ts'
 import type { AnyRequest } from './http/fast-request.ts'
 
@@ -28,28 +28,28 @@ import type { AnyRequest } from './http/fast-request.ts'
  * The grant that a route needs in its `:store`: for the key in the path, for the range of the `prefix`
  * parameter, or for any part of the store.
  */
-type RequiredGrant = { readonly access: 'read' | 'read-write'; readonly over: 'key' | 'range' | 'store' }
+type RequiredGrant = { readonly access: 'read' | 'read-write'; readonly scope: 'key' | 'range' | 'store' }
 
 /** Says how the gate checks the requests of a route. The server does not start if a route has no rule. */
-export type Rule = {
+export type GateRule = {
   /**
    * The role or grant that the request's token must have. A route with `nothing` needs no token. A route with
    * `monitor` needs no token from a client on this machine, if `openToLoopback` is set.
    */
-  readonly need: 'nothing' | Role | RequiredGrant
+  readonly requiredAccess: 'nothing' | Role | RequiredGrant
   /** How the request is authorized. The mode `read` becomes `stale` if the query has `consistency=stale`. */
   readonly mode: Exclude<Mode, 'stale'>
   /** The conditional headers that the route supports. */
-  readonly conditions?: readonly ConditionalHeader[]
+  readonly conditionalHeaders?: readonly ConditionalHeader[]
   /** The query parameters that may be given more than once. */
-  readonly mayRepeat?: readonly string[]
+  readonly repeatableParameters?: readonly string[]
   /** Whether the route supports the headers `Idempotency-Key` and `Trivet-Session`. */
-  readonly idempotent?: boolean
+  readonly supportsIdempotencyHeaders?: boolean
 }
 
-export const storeReadRule: Rule = { need: { access: 'read', over: 'store' }, mode: 'read' }
-export const dataReadRule: Rule = { need: 'data', mode: 'read' }
-export const dataWriteRule: Rule = { need: 'data', mode: 'write', idempotent: true }
+export const storeReadRule: GateRule = { requiredAccess: { access: 'read', scope: 'store' }, mode: 'read' }
+export const dataReadRule: GateRule = { requiredAccess: 'data', mode: 'read' }
+export const dataWriteRule: GateRule = { requiredAccess: 'data', mode: 'write', supportsIdempotencyHeaders: true }
 
 /**
  * The parts of a request that the gate needs, whether Fastify or a handler that bypasses Fastify serves the
@@ -73,7 +73,7 @@ type ReadPositionQuery = { readonly minRevision?: number; readonly at?: string }
 
 declare module 'fastify' {
   interface FastifyContextConfig {
-    rule?: Rule
+    rule?: GateRule
   }
 }
 
@@ -94,18 +94,18 @@ export class Gate {
   }
 
   /** Returns the Fastify hook that checks the requests of a route by its rule. */
-  hook(rule: Rule): onRequestAsyncHookHandler {
+  createHook(rule: GateRule): onRequestAsyncHookHandler {
     return async (request) => {
-      if (rule.need === 'nothing' || (rule.need === 'monitor' && this.#isTrustedLocalClient(request))) {
-        throwIfInvalid(gateRequestOf(request), rule)
+      if (rule.requiredAccess === 'nothing' || (rule.requiredAccess === 'monitor' && this.#isTrustedLocalClient(request))) {
+        checkQueryAndHeaders(gateRequestOf(request), rule)
         return
       }
       request.direct.beginSpan()
       const gateRequest = gateRequestOf(request)
       // A path that ends in `/stores/` names no store, so it gets a 404. The router still matches that path,
       // with an empty store name.
-      if (typeof rule.need === 'object' && gateRequest.store === '') throw notFound()
-      request.direct.permit = await this.enter(gateRequest, rule)
+      if (typeof rule.requiredAccess === 'object' && gateRequest.store === '') throw routeNotFoundError()
+      request.direct.permit = await this.authorize(gateRequest, rule)
     }
   }
 
@@ -113,7 +113,7 @@ export class Gate {
    * Applies the query parameters `at` and `minRevision` to a permit. Waits until this node has applied
    * `minRevision`.
    */
-  async permitAt(gatePermit: Permit, { minRevision, at }: ReadPositionQuery): Promise<Permit> {
+  async applyReadPosition(gatePermit: Permit, { minRevision, at }: ReadPositionQuery): Promise<Permit> {
     let permit = gatePermit
     if (at !== undefined) permit = permit.readingAt(parsePoint('at', at))
     if (minRevision !== undefined) permit = await this.#auth.refresh(permit, minRevision)
@@ -124,45 +124,45 @@ export class Gate {
    * Returns the deadline and the abort signal for a request that has no permit. Throws for a malformed
    * timeout header.
    */
-  waitOf(request: FastifyRequest): WaitOptions {
-    const timeout = requestTimeout(request)
-    if (timeout instanceof TrivetError) throw timeout
-    return { deadline: performance.now() + timeout, signal: this.#connections.disconnectSignal(request.raw) }
+  waitOptionsOf(request: FastifyRequest): WaitOptions {
+    const timeoutMsOrError = parseTimeoutHeader(request)
+    if (timeoutMsOrError instanceof TrivetError) throw timeoutMsOrError
+    return { deadline: performance.now() + timeoutMsOrError, signal: this.#connections.disconnectSignal(request.raw) }
   }
 
   /**
    * Records that the request's connection belongs to the token with this name, for the per-token connection
    * limit. The login route calls this after a successful login.
    */
-  attributeTo(request: FastifyRequest, name: string): void {
-    this.#connections.clientOf(request.raw)?.authenticated(name)
+  attributeConnectionTo(request: FastifyRequest, tokenName: string): void {
+    this.#connections.clientOf(request.raw)?.authenticated(tokenName)
   }
 
   /** Authorizes and checks a request, and returns its permit. Rejects in the order 401, 403, 404, 400. */
-  async enter(request: GateRequest, rule: Rule): Promise<Permit> {
-    const { need, mode } = rule
-    assert(need !== 'nothing', 'an open route has no permit')
-    const tokenHash = this.#auth.hashOf(bearerOf(request.headers))
-    const timeout = requestTimeout(request)
-    const keyOrError = typeof need === 'object' && need.over === 'key' ? keyInPath(request) : undefined
+  async authorize(request: GateRequest, rule: GateRule): Promise<Permit> {
+    const { requiredAccess: requiredAccess, mode } = rule
+    assert(requiredAccess !== 'nothing', 'an open route has no permit')
+    const tokenHash = this.#auth.hashOf(bearerTokenOf(request.headers))
+    const timeoutMsOrError = parseTimeoutHeader(request)
+    const keyOrError = typeof requiredAccess === 'object' && requiredAccess.scope === 'key' ? keyInPath(request) : undefined
     const key = keyOrError instanceof TrivetError ? undefined : keyOrError
-    const staleness = mode === 'read' ? parseStaleness(request.query) : undefined
+    const stalenessOrError = mode === 'read' ? parseStaleness(request.query) : undefined
     const permit = await this.#auth.authorize({
       tokenHash,
-      deadline: performance.now() + (timeout instanceof TrivetError ? timeouts.default : timeout),
+      deadline: performance.now() + (timeoutMsOrError instanceof TrivetError ? timeouts.default : timeoutMsOrError),
       signal: this.#connections.disconnectSignal(request.message),
       trace: request.trace,
       mode: mode === 'read' && request.query['consistency'] === 'stale' ? 'stale' : mode,
-      staleness: staleness instanceof TrivetError ? undefined : staleness,
-      role: typeof need === 'object' ? undefined : need,
-      target: typeof need === 'object' ? targetOf(request, need, key) : undefined,
+      staleness: stalenessOrError instanceof TrivetError ? undefined : stalenessOrError,
+      role: typeof requiredAccess === 'object' ? undefined : requiredAccess,
+      target: typeof requiredAccess === 'object' ? targetOf(request, requiredAccess, key) : undefined,
       key,
     })
     this.#connections.clientOf(request.message)?.authenticated(tokenHash)
     if (keyOrError instanceof TrivetError) throw keyOrError
-    if (timeout instanceof TrivetError) throw timeout
-    throwIfInvalid(request, rule)
-    if (staleness instanceof TrivetError) throw staleness
+    if (timeoutMsOrError instanceof TrivetError) throw timeoutMsOrError
+    checkQueryAndHeaders(request, rule)
+    if (stalenessOrError instanceof TrivetError) throw stalenessOrError
     return permit
   }
 
@@ -201,11 +201,11 @@ export function keyOf({ key }: Permit): Uint8Array {
   return key
 }
 
-export function notFound(): TrivetError {
+export function routeNotFoundError(): TrivetError {
   return new TrivetError('not-found', 'There is no such route')
 }
 
-export function bearerOf({ authorization = '' }: IncomingHttpHeaders): string {
+export function bearerTokenOf({ authorization = '' }: IncomingHttpHeaders): string {
   const secret = /^bearer +(\S+)$/i.exec(authorization)?.[1]
   if (secret !== undefined) return secret
   throw new TrivetError('unauthenticated', 'The request must have the header "Authorization: Bearer <token>"')
@@ -213,8 +213,8 @@ export function bearerOf({ authorization = '' }: IncomingHttpHeaders): string {
 
 /** Returns the decoded key in the path, or the error that says why the key is malformed. */
 function keyInPath({ method, target }: GateRequest): Uint8Array | TrivetError {
-  const encodedKey = rawKey(method, target)
-  if (encodedKey === undefined) throw notFound()
+  const encodedKey = encodedKeyOf(method, target)
+  if (encodedKey === undefined) throw routeNotFoundError()
   try {
     return decodeKey(encodedKey)
   } catch (error) {
@@ -232,7 +232,7 @@ function gateRequestOf(request: FastifyRequest): GateRequest {
     query: request.query as GateRequest['query'],
     store,
     message,
-    trace: direct.span?.trace,
+    trace: direct.span?.traceparent,
   }
 }
 
@@ -242,19 +242,19 @@ function gateRequestOf(request: FastifyRequest): GateRequest {
  */
 function targetOf(
   { store, query }: GateRequest,
-  { access, over }: RequiredGrant,
+  { access, scope: scope }: RequiredGrant,
   key: Uint8Array | undefined,
 ): Call['target'] {
-  return { store, access, within: over === 'range' ? Buffer.from(query['prefix'] ?? '') : key }
+  return { store, access, within: scope === 'range' ? Buffer.from(query['prefix'] ?? '') : key }
 }
 
 /** Throws for a malformed query, and for headers that the route does not support. */
-function throwIfInvalid({ method, headers, query }: GateRequest, rule: Rule): void {
-  const error = queryError(query, rule.mayRepeat)
+function checkQueryAndHeaders({ method, headers, query }: GateRequest, rule: GateRule): void {
+  const error = firstQueryError(query, rule.repeatableParameters)
   if (error !== undefined) throw error
-  refuseUnsupportedConditions({ method, headers }, rule.conditions ?? [])
+  refuseUnsupportedConditions({ method, headers }, rule.conditionalHeaders ?? [])
   for (const name of idempotencyHeaders) {
-    if (headers[name] === undefined || rule.idempotent === true) continue
+    if (headers[name] === undefined || rule.supportsIdempotencyHeaders === true) continue
     // This route does not support idempotency headers. Ignoring the header would be unsafe, because the
     // client would believe that a retry takes effect only once.
     throw invalid(name, `This route does not support the header ${name}`)
@@ -279,11 +279,11 @@ function unsupportedMediaError(field: string, message: string): TrivetError {
  * Returns the request's timeout in milliseconds, or the error that says why the header `Trivet-Timeout` is
  * malformed.
  */
-export function requestTimeout({ headers }: Pick<AnyRequest, 'headers'>): number | TrivetError {
-  const text = headers['trivet-timeout']
-  if (text === undefined) return timeouts.default
-  const timeout = typeof text === 'string' ? parseDuration(text) : undefined
-  if (timeout !== undefined && timeout >= timeouts.min && timeout <= timeouts.max) return timeout
+export function parseTimeoutHeader({ headers }: Pick<AnyRequest, 'headers'>): number | TrivetError {
+  const headerValue = headers['trivet-timeout']
+  if (headerValue === undefined) return timeouts.default
+  const timeoutMs = typeof headerValue === 'string' ? parseDuration(headerValue) : undefined
+  if (timeoutMs !== undefined && timeoutMs >= timeouts.min && timeoutMs <= timeouts.max) return timeoutMs
   return invalid(
     'trivet-timeout',
     'The header Trivet-Timeout must be a duration from 10ms to 60s, such as 500ms or 5s',

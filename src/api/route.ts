@@ -10,14 +10,14 @@ import type { Logger } from '../service/listening.ts'
 import type { Permit } from '../service/permit.ts'
 import type { BatchHandler } from './batch-handler.ts'
 import { idempotencyHeaders, parseIdempotency } from './codec/idempotency.ts'
-import type { Rule } from './gate.ts'
+import type { GateRule } from './gate.ts'
 import type { DirectResponse } from './http/direct-response.ts'
 import type { KeyStreams } from './http/key-streams.ts'
 import { reservationFor } from './http/request-reservation.ts'
-import type { Streams } from './http/streams.ts'
+import type { WatchStreams } from './http/streams.ts'
 import type { HandlerDependencies, KeyHandler } from './key-handler.ts'
 import { NoQuery, StoreParams } from './schemas/keys.ts'
-import type { OpenApiNotes } from './schemas/openapi.ts'
+import type { OpenApiOverrides } from './schemas/openapi.ts'
 
 declare module 'fastify' {
   interface FastifyContextConfig {
@@ -31,7 +31,7 @@ export type RouteContext = HandlerDependencies & {
   readonly keyHandler: KeyHandler
   readonly batchHandler: BatchHandler
   readonly keyStreams: KeyStreams
-  readonly streams: Streams
+  readonly watchStreams: WatchStreams
   readonly logger: Logger
 }
 
@@ -52,9 +52,9 @@ export type RouteCall<Params = unknown, Query = unknown, Body = unknown> = Route
    * Returns the permit and the request id from the idempotency headers, as administrative writes need them.
    * Throws for a malformed header.
    */
-  readonly change: () => ChangeCaller
+  readonly changeCaller: () => ChangeCaller
   /** Opens an empty memory reservation for the response, which is released when the response is sent. */
-  readonly reserve: () => Reservation
+  readonly openReservation: () => Reservation
 }
 
 /**
@@ -73,7 +73,7 @@ type Route<Params, Query, Body, Result> = Pick<
   RouteOptions,
   'method' | 'url' | 'preValidation' | 'preHandler'
 > & {
-  readonly rule: Rule
+  readonly rule: GateRule
   /** The route's id in the OpenAPI document. A route without an id is left out of the document. */
   readonly operationId?: string
   readonly summary?: string
@@ -95,7 +95,7 @@ type Route<Params, Query, Body, Result> = Pick<
   /** The schema by which the result is serialized. Fields that the schema does not name are left out. */
   readonly result?: Schema<Result>
   /** Overrides the parts of the OpenAPI document that would follow from the rule and the schemas. */
-  readonly document?: OpenApiNotes
+  readonly openApi?: OpenApiOverrides
   /**
    * Returns the result, or the bytes of the response. Returns undefined if the handler has sent the response
    * itself.
@@ -124,21 +124,21 @@ export function route<Params, Query, Body, Result>(
       schema: schemaOf(declaration),
       config: { rule, readsBody },
       attachValidation: validatesItself,
-      onRequest: validatesItself ? [] : context.gate.hook(rule),
+      onRequest: validatesItself ? [] : context.gate.createHook(rule),
       preValidation,
       preHandler,
       handler: async (_request, reply) => {
-        const result = await handler((await callOf(context, reply)) as RouteCall<Params, Query, Body>)
+        const result = await handler((await createRouteCall(context, reply)) as RouteCall<Params, Query, Body>)
         if (result !== undefined) reply.code(status).send(result)
       },
     })
   }
 }
 
-async function callOf(context: RouteContext, reply: FastifyReply): Promise<RouteCall> {
+async function createRouteCall(context: RouteContext, reply: FastifyReply): Promise<RouteCall> {
   const { request } = reply
   const { params, query, body, headers, direct: response } = request
-  const permit = response.permit && (await context.gate.permitAt(response.permit, query as object))
+  const permit = response.permit && (await context.gate.applyReadPosition(response.permit, query as object))
   const call: RouteCall = {
     ...context,
     params,
@@ -151,24 +151,24 @@ async function callOf(context: RouteContext, reply: FastifyReply): Promise<Route
       assert(permit !== undefined, 'an open route has no permit')
       return permit
     },
-    change: () => ({ permit: call.permit, idempotency: parseIdempotency(headers) }),
-    reserve: () => reservationFor(context.service.budget.answers, response, call.permit),
+    changeCaller: () => ({ permit: call.permit, idempotency: parseIdempotency(headers) }),
+    openReservation: () => reservationFor(context.service.budget.answers, response, call.permit),
   }
   return call
 }
 
 function schemaOf(declaration: Omit<Route<unknown, unknown, unknown, unknown>, 'handler'>): object {
-  const { rule, operationId, summary, query = NoQuery, body, status = 200, result, document } = declaration
-  const { need, mode, conditions = [], idempotent } = rule
-  const { params = typeof need === 'object' ? StoreParams : undefined } = declaration
+  const { rule, operationId, summary, query = NoQuery, body, status = 200, result, openApi } = declaration
+  const { requiredAccess: requiredAccess, mode, conditionalHeaders: conditionalHeaders = [], supportsIdempotencyHeaders: supportsIdempotencyHeaders } = rule
+  const { params = typeof requiredAccess === 'object' ? StoreParams : undefined } = declaration
   const timeoutHeaders = mode === 'local' ? [] : (['trivet-timeout'] as const)
-  const headers = [...conditions, ...(idempotent ? idempotencyHeaders : []), ...timeoutHeaders]
+  const headers = [...conditionalHeaders, ...(supportsIdempotencyHeaders ? idempotencyHeaders : []), ...timeoutHeaders]
   return {
     ...(operationId === undefined ? { hide: true } : { operationId, summary }),
     ...(params && { params }),
     querystring: query,
     ...(body && { body }),
     response: result === undefined ? {} : { [status]: result },
-    notes: { headers, ...document },
+    notes: { headers, ...openApi },
   }
 }

@@ -20,19 +20,19 @@ import {
 import type { Service } from '../service/service.ts'
 import { BatchHandler } from './batch-handler.ts'
 import { parseQuery, urlForRouter } from './codec/url.ts'
-import { Gate, notFound, permitOf } from './gate.ts'
+import { Gate, routeNotFoundError, permitOf } from './gate.ts'
 import { BodyReader, isWithoutBody } from './http/body.ts'
-import { addPreflights, type Origins } from './http/cors.ts'
+import { addPreflightHook, type AllowedOrigins } from './http/cors.ts'
 import type { AnyResponse } from './http/fast-connection.ts'
 import type { AnyRequest } from './http/fast-request.ts'
 import { KeyStreams, type KeyStreamTimeLimits } from './http/key-streams.ts'
 import { createListener, type Listener, type ListenerTimes, maxHeaderBytes } from './http/listener.ts'
 import { RequestLog } from './http/request-log.ts'
-import { Responses } from './http/responses.ts'
-import { addResponses, hijackResponse, responseTo } from './http/routed-response.ts'
-import { Streams } from './http/streams.ts'
+import { ResponseContext } from './http/responses.ts'
+import { addResponseHooks, hijackResponse, createDirectResponse } from './http/routed-response.ts'
+import { WatchStreams } from './http/streams.ts'
 import { KeyHandler } from './key-handler.ts'
-import { defaultMattermost, MattermostApi, type MattermostSettings } from './mattermost/mattermost-api.ts'
+import { defaultMattermostSettings, MattermostApi, type MattermostSettings } from './mattermost/mattermost-api.ts'
 import { Metrics, type ProcessMetrics, type ServerCounters } from './metrics/metrics.ts'
 import type { RouteContext } from './route.ts'
 import { appRoutes } from './routes/apps.ts'
@@ -68,7 +68,7 @@ export type ApiOptions = {
   /** How long `close` waits for unfinished responses, in milliseconds; 10 s by default. */
   readonly closeTimeout?: number | undefined
   /** The origins whose pages may call this server from a browser; none by default. */
-  readonly origins?: Origins | undefined
+  readonly origins?: AllowedOrigins | undefined
   /** Whether clients on this machine get `/metrics` without a token. Default: false. */
   readonly openToLoopback?: boolean | undefined
   /** The time limits of streamed listings. Only tests change the defaults. */
@@ -114,7 +114,7 @@ const allRoutes = [
   dashboardRoutes,
 ].flat()
 
-const methods = ['GET', 'HEAD', 'PUT', 'POST', 'PATCH', 'DELETE'] as const
+const httpMethods = ['GET', 'HEAD', 'PUT', 'POST', 'PATCH', 'DELETE'] as const
 
 /**
  * Creates the REST server of one node.
@@ -131,9 +131,9 @@ export async function createApi(options: ApiOptions): Promise<Api> {
 export class Api {
   readonly #options: ApiOptions
   readonly #app: FastifyInstance
-  readonly #responses: Responses
+  readonly #responseContext: ResponseContext
   readonly #listener: Listener
-  readonly #streams = new Streams()
+  readonly #watchStreams = new WatchStreams()
   #certificateExpiry: number | undefined
 
   constructor(options: ApiOptions, tls: TlsPair | undefined) {
@@ -149,27 +149,27 @@ export class Api {
     })
     const metrics = new Metrics(service, getServerStats, options.gatherMetrics)
     const log = new RequestLog({ logger, trustProxy: options.trustProxy ?? false })
-    const responses = new Responses({ status, log, origins, metrics })
+    const responseContext = new ResponseContext({ status, log, origins, metrics })
     const tryHandle = (message: AnyRequest, response: AnyResponse) =>
       keyHandler.tryHandle(message, response) || batchHandler.tryHandle(message, response)
     let listener: Listener | undefined
     const app = fastify({
-      serverFactory: (routes) => {
+      serverFactory: (handleWithFastify) => {
         listener = createListener({
           connectionLimiter: budget.connectionLimiter,
           logger,
-          responses,
-          routes: (message, response) => {
+          responseContext,
+          handleRequest: (message, response) => {
             if (tryHandle(message, response)) return
-            if (!mattermost.tryHandle(message, response)) routes(message, response)
+            if (!mattermost.tryHandle(message, response)) handleWithFastify(message, response)
           },
-          handleFast: tryHandle,
+          tryHandleFastRequest: tryHandle,
           tls,
           times: { ...defaultTimes, ...options.times },
         })
         return listener.server
       },
-      genReqId: () => responses.nextId(),
+      genReqId: () => responseContext.nextRequestId(),
       rewriteUrl: (message) => urlForRouter(message.method ?? 'GET', message.url ?? '/'),
       schemaController: {
         compilersFactory: { buildValidator: stubSchemaCompiler, buildSerializer: stubSchemaCompiler },
@@ -179,19 +179,19 @@ export class Api {
       // A request on an open connection is still served while the server closes.
       return503OnClosing: false,
       clientErrorHandler: (error, socket) => listener?.connections.refuseMalformed(error, socket),
-      frameworkErrors: (error, _request, reply) => responseTo(reply.hijack(), responses).fail(error),
+      frameworkErrors: (error, _request, reply) => createDirectResponse(reply.hijack(), responseContext).sendError(error),
     })
     if (listener === undefined) throw new Error('Fastify made no server')
     this.#app = app
-    this.#responses = responses
+    this.#responseContext = responseContext
     this.#listener = listener
     const { connections } = listener
-    const { openToLoopback = false, mattermost: settings = defaultMattermost } = options
+    const { openToLoopback = false, mattermost: mattermostSettings = defaultMattermostSettings } = options
     const gate = new Gate({ service, connections, openToLoopback })
-    const handlerDependencies = { service, gate, bodies, responses, logger, streams: this.#streams }
+    const handlerDependencies = { service, gate, bodies, responseContext, logger, watchStreams: this.#watchStreams }
     const keyHandler = new KeyHandler(handlerDependencies)
     const batchHandler = new BatchHandler(handlerDependencies)
-    const mattermost = new MattermostApi({ ...handlerDependencies, connections, settings })
+    const mattermost = new MattermostApi({ ...handlerDependencies, connections, settings: mattermostSettings })
     const keyStreams = new KeyStreams(handlerDependencies, options.keyStreams)
     addRoutes(app, { ...handlerDependencies, keyHandler, batchHandler, keyStreams }, origins)
   }
@@ -234,12 +234,12 @@ export class Api {
 
   /** Returns this server's counters, so that a scrape of another server of the same node can include them. */
   counters(): Promise<ServerCounters> {
-    return this.#responses.metrics.counters()
+    return this.#responseContext.metrics.counters()
   }
 
   /** The counters in which this thread's Redis server records its commands, so that `/metrics` shows them. */
   get redisMetrics(): Metrics['redis'] {
-    return this.#responses.metrics.redis
+    return this.#responseContext.metrics.redis
   }
 
   /** The number of connected clients. */
@@ -252,8 +252,8 @@ export class Api {
    * use another node. Requests are still served, but watch streams end.
    */
   drain(): void {
-    this.#responses.drain()
-    this.#streams.drain()
+    this.#responseContext.drain()
+    this.#watchStreams.drain()
   }
 
   /**
@@ -303,10 +303,10 @@ function stubSchemaCompiler(): never {
   throw new Error('the compilers of schemas are set before the first route')
 }
 
-function addRoutes(app: FastifyInstance, context: RouteContext, origins: Origins): void {
+function addRoutes(app: FastifyInstance, context: RouteContext, origins: AllowedOrigins): void {
   guardDocsPage(app, context.gate)
   configureApp(app, context)
-  addPreflights(app, origins)
+  addPreflightHook(app, origins)
   addOpenapi(app, context.service.status.version)
   addDocsPage(app)
   // The routes must be added after the OpenAPI generator has begun to listen for them.
@@ -319,22 +319,22 @@ function addRoutes(app: FastifyInstance, context: RouteContext, origins: Origins
  * Sets up what all routes need: validation, body parsing, headers, errors, and the responses to requests that
  * match no route.
  */
-function configureApp(app: FastifyInstance, { responses, bodies }: RouteContext): void {
+function configureApp(app: FastifyInstance, { responseContext, bodies }: RouteContext): void {
   app.setValidatorCompiler(compileValidator)
   app.setSerializerCompiler(compileSerializer)
-  addResponses(app, responses)
+  addResponseHooks(app, responseContext)
   // Every route must have a rule, because a route without a rule would be open to everybody by mistake.
   app.addHook('onRoute', ({ config, method, url }) => {
     if (config?.rule === undefined) throw new Error(`the route ${String(method)} ${url} has no rule`)
   })
   app.setNotFoundHandler((request, reply) => {
-    const methods = methodsOf(app, request.originalUrl)
-    const allowHeader = methods.join(', ')
+    const allowedMethods = allowedMethodsOf(app, request.originalUrl)
+    const allowHeader = allowedMethods.join(', ')
     // If a route does exist for this path and method, the response is 404 instead of 405. Such a request gets
     // here when the route for the files of `/docs` does not find its file.
-    if (allowHeader === '' || methods.includes(request.method)) hijackResponse(reply).fail(notFound())
+    if (allowHeader === '' || allowedMethods.includes(request.method)) hijackResponse(reply).sendError(routeNotFoundError())
     else
-      hijackResponse(reply).fail(
+      hijackResponse(reply).sendError(
         new TrivetError('method-not-allowed', `The method must be one of ${allowHeader}`),
         ['Allow', allowHeader],
       )
@@ -386,8 +386,8 @@ async function readJson(bodies: BodyReader, request: FastifyRequest): Promise<un
 }
 
 /** Returns the methods for which a route matches the request target. */
-function methodsOf(app: FastifyInstance, target: string): readonly string[] {
-  return methods.filter((method) => {
+function allowedMethodsOf(app: FastifyInstance, target: string): readonly string[] {
+  return httpMethods.filter((method) => {
     const [url = ''] = urlForRouter(method, target).split('?')
     // A path with a trailing slash matches no route, although the router would treat the empty text after the
     // slash as a parameter.

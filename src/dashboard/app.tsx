@@ -9,7 +9,7 @@ import { logIn, type Session, SessionProvider } from './session.ts'
 import { forgetToken, requestTokenFromOtherTabs, takeTokenFromUrlOrStorage } from './token.ts'
 
 type LoginState =
-  | { readonly type: 'closed'; readonly why?: string }
+  | { readonly type: 'closed'; readonly logoutReason?: string }
   | { readonly type: 'opening' }
   | { readonly type: 'open'; readonly session: Session }
 
@@ -28,7 +28,7 @@ export function App() {
       // Forgets the token only if it is invalid, and keeps it if the login failed because of a problem with
       // the node.
       if (error instanceof TrivetError && error.code === 'unauthenticated') forgetToken()
-      setLogin({ type: 'closed', why: errorMessage(error) })
+      setLogin({ type: 'closed', logoutReason: errorMessage(error) })
     }
   }
 
@@ -37,26 +37,26 @@ export function App() {
     requestTokenFromOtherTabs((token) => void onLogIn(token))
     // A login link may be opened in a tab that already shows the dashboard. The page does not reload then;
     // only the URL's fragment changes.
-    const update = (): void => {
+    const onHashChange = (): void => {
       if (location.hash.startsWith('#token=')) void onLogIn(takeTokenFromUrlOrStorage())
     }
-    addEventListener('hashchange', update)
-    return () => removeEventListener('hashchange', update)
+    addEventListener('hashchange', onHashChange)
+    return () => removeEventListener('hashchange', onHashChange)
   }, [])
 
   useEffect(() => {
     if (login.type !== 'open') return undefined
     return () => {
-      login.session.observation.stop()
+      login.session.clusterPoller.stop()
       void login.session.client.close()
     }
   }, [login])
 
   if (login.type === 'opening') return <p class="quiet entering">Logging in…</p>
-  if (login.type === 'closed') return <LogIn why={login.why} onLogIn={onLogIn} />
-  const endSession = (why?: string): void => {
+  if (login.type === 'closed') return <LogIn logoutReason={login.logoutReason} onLogIn={onLogIn} />
+  const endSession = (logoutReason?: string): void => {
     forgetToken()
-    setLogin({ type: 'closed', ...(why === undefined ? {} : { why }) })
+    setLogin({ type: 'closed', ...(logoutReason === undefined ? {} : { logoutReason }) })
   }
   return (
     <SessionProvider value={login.session}>

@@ -2,22 +2,22 @@
 
 export function Choice<Name extends string>({
   label,
-  names,
+  labels: labels,
   selected,
   onSelect,
 }: {
   readonly label: string
   /** The labels of the options. */
-  readonly names: Readonly<Partial<Record<Name, string>>>
+  readonly labels: Readonly<Partial<Record<Name, string>>>
   readonly selected: Name
   readonly onSelect: (name: Name) => void
 }) {
   return (
     <fieldset class="choice">
       <legend class="unseen">{label}</legend>
-      {(Object.keys(names) as Name[]).map((name) => (
+      {(Object.keys(labels) as Name[]).map((name) => (
         <button key={name} type="button" aria-pressed={name === selected} onClick={() => onSelect(name)}>
-          {names[name]}
+          {labels[name]}
         </button>
       ))}
     </fieldset>

@@ -21,7 +21,7 @@ export function keyCommands({ baseUrl, store, hasHistory }: CommandContext, key:
   return [
     ...trivetLines(
       key,
-      subcommands.map((verb) => `${verb} --store ${store} -- ${shellWord(key)}`),
+      subcommands.map((subcommand) => `${subcommand} --store ${store} -- ${shellWord(key)}`),
     ),
     // A key that has no safe path is read with a batch request, because curl would resolve `..` in a path and
     // so request another route.
@@ -61,8 +61,8 @@ export function watchCommands({ baseUrl, store }: CommandContext, prefix: string
  * Prefixes each line with `trivet`. Returns no lines if the name contains a null character, because a shell
  * would drop that character and so name another key.
  */
-function trivetLines(name: string, lines: readonly string[]): readonly string[] {
-  return name.includes('\0') ? [] : lines.map((line) => `trivet ${line}`)
+function trivetLines(keyOrPrefix: string, lines: readonly string[]): readonly string[] {
+  return keyOrPrefix.includes('\0') ? [] : lines.map((line) => `trivet ${line}`)
 }
 
 function prefixFlag(prefix: string): string {

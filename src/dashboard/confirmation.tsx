@@ -9,21 +9,21 @@ import { useSession } from './session.ts'
 
 export function Confirmation({
   title,
-  phrase,
-  verb,
-  cancel = 'Cancel',
-  isDangerous = phrase !== undefined,
+  textToConfirm,
+  submitLabel,
+  cancelLabel = 'Cancel',
+  isDangerous = textToConfirm !== undefined,
   isReady = true,
-  onSubmit: act,
+  onSubmit: onSubmit,
   close,
   children,
 }: {
   readonly title: string
   /** The text that the user must type to confirm. Absent if the action can be undone. */
-  readonly phrase?: string | undefined
+  readonly textToConfirm?: string | undefined
   /** The label of the submit button. */
-  readonly verb: string
-  readonly cancel?: string
+  readonly submitLabel: string
+  readonly cancelLabel?: string
   readonly isDangerous?: boolean
   /** False disables the submit button, for example while the dialog still counts the affected keys. */
   readonly isReady?: boolean
@@ -31,9 +31,9 @@ export function Confirmation({
   readonly close: () => void
   readonly children: ComponentChildren
 }) {
-  const { observation } = useSession()
+  const { clusterPoller } = useSession()
   const dialog = useRef<HTMLDialogElement>(null)
-  const [typed, setTyped] = useState('')
+  const [typedText, setTypedText] = useState('')
   const [failure, setFailure] = useState<string>()
   const [isBusy, setIsBusy] = useState(false)
   useEffect(() => dialog.current?.showModal(), [])
@@ -41,7 +41,7 @@ export function Confirmation({
     setIsBusy(true)
     setFailure(undefined)
     try {
-      await act()
+      await onSubmit()
       dialog.current?.close()
       // Focuses the page rather than the button that opened the dialog, because that button's row may have
       // been removed.
@@ -50,7 +50,7 @@ export function Confirmation({
       setFailure(errorMessage(error))
       setIsBusy(false)
     }
-    observation.refresh()
+    clusterPoller.refresh()
   }
   return (
     <dialog ref={dialog} onClose={close} aria-label={title}>
@@ -63,16 +63,16 @@ export function Confirmation({
       >
         <h2>{title}</h2>
         {children}
-        {phrase !== undefined && (
+        {textToConfirm !== undefined && (
           <label>
             <span>
-              Type <b>{phrase}</b> to confirm
+              Type <b>{textToConfirm}</b> to confirm
             </span>
             <input
-              value={typed}
+              value={typedText}
               autocomplete="off"
               spellcheck={false}
-              onInput={({ currentTarget }) => setTyped(currentTarget.value)}
+              onInput={({ currentTarget }) => setTypedText(currentTarget.value)}
             />
           </label>
         )}
@@ -80,14 +80,14 @@ export function Confirmation({
         <p class="buttons">
           {/* The browser restores the focus only if the dialog is closed before it is removed. */}
           <button type="button" onClick={() => dialog.current?.close()}>
-            {cancel}
+            {cancelLabel}
           </button>
           <button
             type="submit"
             class={isDangerous ? 'main dangerous' : 'main'}
-            disabled={isBusy || !isReady || (phrase !== undefined && typed !== phrase)}
+            disabled={isBusy || !isReady || (textToConfirm !== undefined && typedText !== textToConfirm)}
           >
-            {verb}
+            {submitLabel}
           </button>
         </p>
       </form>

@@ -2,17 +2,17 @@
 
 import { useEffect, useState } from 'preact/hooks'
 
-const labels = { idle: 'Copy', copied: 'Copied', refused: 'Not copied' } as const
+const labelByState = { idle: 'Copy', copied: 'Copied', refused: 'Not copied' } as const
 
 export function CopyButton({ text }: { readonly text: string }) {
-  const [state, setState] = useState<keyof typeof labels>('idle')
+  const [state, setState] = useState<keyof typeof labelByState>('idle')
   useEffect(() => {
     const timer = setTimeout(() => setState('idle'), 1500)
     return () => clearTimeout(timer)
   }, [state])
   return (
-    <button type="button" aria-live="polite" onClick={() => setState(copy(text) ? 'copied' : 'refused')}>
-      {labels[state]}
+    <button type="button" aria-live="polite" onClick={() => setState(copyToClipboard(text) ? 'copied' : 'refused')}>
+      {labelByState[state]}
     </button>
   )
 }
@@ -21,7 +21,7 @@ export function CopyButton({ text }: { readonly text: string }) {
  * Copies text with `execCommand`, because browsers offer `navigator.clipboard` only to pages from HTTPS or
  * localhost.
  */
-function copy(text: string): boolean {
+function copyToClipboard(text: string): boolean {
   const onCopy = (event: ClipboardEvent): void => {
     event.clipboardData?.setData('text/plain', text)
     event.preventDefault()

@@ -15,7 +15,7 @@ type TokenRun = { readonly type: DiffType; readonly tokens: readonly string[] }
 const maxEdits = 1000
 const maxComparisons = 50_000_000
 
-export function difference(before: string, after: string): readonly DiffPart[] {
+export function diffTexts(before: string, after: string): readonly DiffPart[] {
   const hasLines = before.includes('\n') || after.includes('\n')
   const tokenBoundary = hasLines ? /(?<=\n)/ : /(?<=[^\p{L}\p{N}_.])|(?=[^\p{L}\p{N}_.])/u
   return diffTokens(before.split(tokenBoundary), after.split(tokenBoundary))

@@ -5,7 +5,7 @@ import { durationPattern } from '../protocol/duration.ts'
 type FieldProps = {
   readonly label: string
   readonly value: string
-  readonly set: (value: string) => void
+  readonly setValue: (value: string) => void
   readonly placeholder?: string
   readonly required?: boolean
   /**
@@ -16,15 +16,15 @@ type FieldProps = {
   readonly title?: string
 }
 
-export function Field({ label, set, ...input }: FieldProps) {
+export function Field({ label, setValue: setValue, ...inputProps }: FieldProps) {
   return (
     <label>
       {label}
       <input
-        {...input}
+        {...inputProps}
         autocomplete="off"
         spellcheck={false}
-        onInput={({ currentTarget }) => set(currentTarget.value)}
+        onInput={({ currentTarget }) => setValue(currentTarget.value)}
       />
     </label>
   )
@@ -32,21 +32,21 @@ export function Field({ label, set, ...input }: FieldProps) {
 
 /** A field for a duration like `24h`. */
 export function DurationField({
-  empty,
+  emptyValueHint: emptyValueHint,
   mayBeNone = false,
-  set,
-  ...field
-}: Pick<FieldProps, 'label' | 'value' | 'set'> & {
+  setValue: setValue,
+  ...fieldProps
+}: Pick<FieldProps, 'label' | 'value' | 'setValue'> & {
   /** The placeholder that explains what an empty field means. */
-  readonly empty: string
+  readonly emptyValueHint: string
   /** Whether the field also accepts `none`, which means no expiry. */
   readonly mayBeNone?: boolean
 }) {
   return (
     <Field
-      {...field}
-      set={(text) => set(text.trim())}
-      placeholder={`${empty}; or 15m, 24h, 7d${mayBeNone ? ', none' : ''}`}
+      {...fieldProps}
+      setValue={(text) => setValue(text.trim())}
+      placeholder={`${emptyValueHint}; or 15m, 24h, 7d${mayBeNone ? ', none' : ''}`}
       pattern={`${durationPattern}${mayBeNone ? '|none' : ''}`}
       title="A whole number and a unit, such as 90s, 24h or 1h30m"
     />

@@ -2,16 +2,16 @@
 
 import { TrivetError } from '../sdk/index.ts'
 
-const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB'] as const
+const byteUnits = ['B', 'KiB', 'MiB', 'GiB', 'TiB'] as const
 
 export function formatBytes(bytes: number): string {
   let value = bytes
   let unitIndex = 0
-  while (value >= 1024 && unitIndex < units.length - 1) {
+  while (value >= 1024 && unitIndex < byteUnits.length - 1) {
     value /= 1024
     unitIndex += 1
   }
-  return `${unitIndex === 0 || value >= 100 ? Math.round(value) : value.toFixed(1)} ${units[unitIndex]}`
+  return `${unitIndex === 0 || value >= 100 ? Math.round(value) : value.toFixed(1)} ${byteUnits[unitIndex]}`
 }
 
 const integerFormat = new Intl.NumberFormat('en', { maximumFractionDigits: 0 })
@@ -20,8 +20,8 @@ export function formatNumber(value: number): string {
   return integerFormat.format(value)
 }
 
-export function formatCount(count: number, one: string, many = `${one}s`): string {
-  return `${formatNumber(count)} ${count === 1 ? one : many}`
+export function formatCount(count: number, singular: string, plural = `${singular}s`): string {
+  return `${formatNumber(count)} ${count === 1 ? singular : plural}`
 }
 
 /** Formats a duration in milliseconds compactly, as in `3.2 ms` or `1.5 s`. */

@@ -14,7 +14,7 @@ import { useRerenderOnSample } from './cluster/observation.ts'
 import { Confirmation } from './confirmation.tsx'
 import { formatClockTime } from './format.ts'
 import { KeysPage } from './keys/keys-page.tsx'
-import { addressOf, type PageName, useRoute } from './route.ts'
+import { hrefOf, type PageName, useRoute } from './route.ts'
 import { type Session, useSession } from './session.ts'
 import { announceLogout, forgetToken, onLogout } from './token.ts'
 import { hasUnsavedEdit, runAfterDiscardingEdit, useDiscardPrompt } from './unsaved-edit.ts'
@@ -33,7 +33,7 @@ const pageTitles: Readonly<Record<PageName, string>> = {
 }
 
 /** The pages that the session's token is allowed to use. */
-function pagesOf({ me: { principal } }: Session): readonly PageName[] {
+function allowedPagesOf({ me: { principal } }: Session): readonly PageName[] {
   switch (principal.type) {
     case 'admin':
       return ['cluster', 'keys', 'watch', 'leases', 'stores', 'tokens', 'members', 'usage', 'audit']
@@ -52,8 +52,8 @@ type FrameProps = { readonly endSession: (endReason?: string) => void }
 export function Frame({ endSession }: FrameProps) {
   const session = useSession()
   const route = useRoute()
-  const pages = pagesOf(session)
-  const { page, parts } = pages.includes(route.page) ? route : { page: 'cluster' as const, parts: [] }
+  const pages = allowedPagesOf(session)
+  const { page, urlParts } = pages.includes(route.page) ? route : { page: 'cluster' as const, urlParts: [] }
   const logOut = (): void => {
     announceLogout(session.token)
     endSession()
@@ -64,13 +64,13 @@ export function Frame({ endSession }: FrameProps) {
         <button type="button" class="skip" onClick={() => document.getElementById('page')?.focus()}>
           Skip to content
         </button>
-        <a class="brand" href={addressOf('cluster')}>
+        <a class="brand" href={hrefOf('cluster')}>
           <img src="ui/icon.svg" alt="" />
           Trivet
         </a>
         <nav aria-label="Pages">
           {pages.map((name) => (
-            <a key={name} href={addressOf(name)} aria-current={name === page ? 'page' : undefined}>
+            <a key={name} href={hrefOf(name)} aria-current={name === page ? 'page' : undefined}>
               {pageTitles[name]}
             </a>
           ))}
@@ -87,14 +87,14 @@ export function Frame({ endSession }: FrameProps) {
       <OfflineBanner />
       <main key={page} id="page" tabIndex={-1}>
         {page === 'cluster' && <ClusterPage />}
-        {page === 'keys' && <KeysPage parts={parts} />}
-        {page === 'watch' && <WatchPage parts={parts} />}
+        {page === 'keys' && <KeysPage urlParts={urlParts} />}
+        {page === 'watch' && <WatchPage urlParts={urlParts} />}
         {page === 'leases' && <LeasesPage />}
         {page === 'stores' && <StoresPage />}
         {page === 'tokens' && <TokensPage />}
         {page === 'members' && <MembersPage />}
-        {page === 'usage' && <UsagePage parts={parts} />}
-        {page === 'audit' && <AuditPage key={JSON.stringify(parts)} parts={parts} />}
+        {page === 'usage' && <UsagePage urlParts={urlParts} />}
+        {page === 'audit' && <AuditPage key={JSON.stringify(urlParts)} urlParts={urlParts} />}
       </main>
       <DiscardDialog />
     </>
@@ -106,7 +106,7 @@ export function Frame({ endSession }: FrameProps) {
  * tab shows problems.
  */
 function HealthBadge({ title }: { readonly title: string }) {
-  const { cluster, health } = useRerenderOnSample(useSession().observation)
+  const { cluster, health } = useRerenderOnSample(useSession().clusterPoller)
   const problemTitles = health === undefined || health.level === 'healthy' ? [] : [health.title]
   const tabTitle = [
     ...problemTitles,
@@ -131,8 +131,8 @@ function HealthBadge({ title }: { readonly title: string }) {
  * the screen until the user has dealt with it.
  */
 function SessionEndBanner({ endSession }: FrameProps) {
-  const { observation, token, me } = useSession()
-  const { refused } = useRerenderOnSample(observation)
+  const { clusterPoller, token, me } = useSession()
+  const { isTokenRejected } = useRerenderOnSample(clusterPoller)
   const [isLoggedOut, setIsLoggedOut] = useState(false)
   // Uses `useLayoutEffect`, because `useEffect` runs after the paint and could miss a logout before then.
   useLayoutEffect(() => {
@@ -140,7 +140,7 @@ function SessionEndBanner({ endSession }: FrameProps) {
     onLogout(token, () => setIsLoggedOut(true), aborter.signal)
     return () => aborter.abort()
   }, [token])
-  const endReason = refused
+  const endReason = isTokenRejected
     ? `The token ${me.principal.name} is no longer valid: it was revoked or has expired.`
     : isLoggedOut
       ? 'You have logged out in another tab.'
@@ -168,9 +168,9 @@ function SessionEndBanner({ endSession }: FrameProps) {
  * token, so the user stays logged in.
  */
 function OfflineBanner() {
-  const { observation, token } = useSession()
-  const { unreachableSince, isRemoved, cluster, refused } = useRerenderOnSample(observation)
-  if (unreachableSince === undefined || refused) return null
+  const { clusterPoller, token } = useSession()
+  const { unreachableSince, isRemoved, cluster, isTokenRejected } = useRerenderOnSample(clusterPoller)
+  if (unreachableSince === undefined || isTokenRejected) return null
   const otherMembers = (cluster?.members ?? []).filter(({ self }) => !self)
   const nodeName = cluster?.members.find(({ self }) => self)?.id ?? 'This node'
   return (
@@ -203,8 +203,8 @@ function DiscardDialog() {
   return (
     <Confirmation
       title="Discard your edit?"
-      verb="Discard"
-      cancel="Keep editing"
+      submitLabel="Discard"
+      cancelLabel="Keep editing"
       isDangerous
       close={close}
       onSubmit={async () => proceed()}

@@ -4,10 +4,10 @@ import { useState } from 'preact/hooks'
 import { storeToken } from './token.ts'
 
 export function LogIn({
-  why,
+  logoutReason,
   onLogIn,
 }: {
-  readonly why: string | undefined
+  readonly logoutReason: string | undefined
   readonly onLogIn: (token: string) => Promise<void>
 }) {
   const [token, setToken] = useState('')
@@ -17,9 +17,9 @@ export function LogIn({
         <img src="ui/icon.svg" alt="" />
         Trivet
       </h1>
-      {why !== undefined && (
+      {logoutReason !== undefined && (
         <p class="failure" role="alert">
-          {why}
+          {logoutReason}
         </p>
       )}
       <form

@@ -4,18 +4,18 @@ import type { ComponentChildren } from 'preact'
 
 export function PageHeader({
   title,
-  about,
+  description,
   children,
 }: {
   readonly title: string
-  readonly about?: ComponentChildren
+  readonly description?: ComponentChildren
   readonly children?: ComponentChildren
 }) {
   return (
     <header class="page-header">
       <div>
         <h1>{title}</h1>
-        {about !== undefined && <p class="quiet">{about}</p>}
+        {description !== undefined && <p class="quiet">{description}</p>}
       </div>
       <div class="actions">{children}</div>
     </header>

@@ -2,26 +2,26 @@
 
 import { useState } from 'preact/hooks'
 import { formatCount, formatNumber } from './format.ts'
-import { matcher } from './pattern.ts'
+import { createNameMatcher } from './pattern.ts'
 import { Table, type TableProps } from './table.tsx'
 
 const pageSize = 25
 
 export function PagedTable<Row>({
   rows,
-  noun,
-  textsOf,
-  ...table
+  rowNoun,
+  searchableTextsOf,
+  ...tableProps
 }: TableProps<Row> & {
   /** The singular noun for a row, such as "token", for labels and counts. */
-  readonly noun: string
+  readonly rowNoun: string
   /** Returns the texts of a row that the filter searches. */
-  readonly textsOf: (row: Row) => readonly string[]
+  readonly searchableTextsOf: (row: Row) => readonly string[]
 }) {
   const [filter, setFilter] = useState('')
   const [requestedPage, setRequestedPage] = useState(0)
-  const matches = matcher(filter)
-  const matchingRows = filter === '' ? rows : rows.filter((row) => textsOf(row).some(matches))
+  const matches = createNameMatcher(filter)
+  const matchingRows = filter === '' ? rows : rows.filter((row) => searchableTextsOf(row).some(matches))
   const lastPage = Math.max(0, Math.ceil(matchingRows.length / pageSize) - 1)
   const page = Math.min(requestedPage, lastPage)
   const pageRows = matchingRows.slice(page * pageSize, (page + 1) * pageSize)
@@ -31,8 +31,8 @@ export function PagedTable<Row>({
       <div class="bar">
         <input
           type="search"
-          aria-label={`Filter ${noun}s`}
-          placeholder={`Filter ${noun}s`}
+          aria-label={`Filter ${rowNoun}s`}
+          placeholder={`Filter ${rowNoun}s`}
           value={filter}
           onInput={({ currentTarget }) => {
             setFilter(currentTarget.value)
@@ -40,15 +40,15 @@ export function PagedTable<Row>({
           }}
         />
         <Pager
-          label={`${lastPage === 0 ? '' : rowRangeText}${formatCount(matchingRows.length, noun)}`}
-          previous={page === 0 ? undefined : () => setRequestedPage(page - 1)}
-          next={page === lastPage ? undefined : () => setRequestedPage(page + 1)}
+          label={`${lastPage === 0 ? '' : rowRangeText}${formatCount(matchingRows.length, rowNoun)}`}
+          onPrevious={page === 0 ? undefined : () => setRequestedPage(page - 1)}
+          onNext={page === lastPage ? undefined : () => setRequestedPage(page + 1)}
         />
       </div>
       {pageRows.length === 0 ? (
-        <p class="empty">{filter === '' ? `There are no ${noun}s.` : `No ${noun} matches the filter.`}</p>
+        <p class="empty">{filter === '' ? `There are no ${rowNoun}s.` : `No ${rowNoun} matches the filter.`}</p>
       ) : (
-        <Table {...table} rows={pageRows} />
+        <Table {...tableProps} rows={pageRows} />
       )}
     </section>
   )
@@ -57,24 +57,24 @@ export function PagedTable<Row>({
 /** The Previous and Next buttons of a table. `previous` or `next` is undefined if there is no such page. */
 export function Pager({
   label,
-  previous,
-  next,
+  onPrevious: onPrevious,
+  onNext: onNext,
 }: {
   readonly label: string
-  readonly previous: (() => void) | undefined
-  readonly next: (() => void) | undefined
+  readonly onPrevious: (() => void) | undefined
+  readonly onNext: (() => void) | undefined
 }) {
   return (
     <span class="pager">
       <span class="quiet" role="status">
         {label}
       </span>
-      {(previous ?? next) !== undefined && (
+      {(onPrevious ?? onNext) !== undefined && (
         <>
-          <button type="button" disabled={previous === undefined} onClick={previous}>
+          <button type="button" disabled={onPrevious === undefined} onClick={onPrevious}>
             Previous
           </button>
-          <button type="button" disabled={next === undefined} onClick={next}>
+          <button type="button" disabled={onNext === undefined} onClick={onNext}>
             Next
           </button>
         </>

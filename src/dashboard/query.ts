@@ -22,7 +22,7 @@ type RepeatPolicy<T> = {
    * When to repeat the query. `pause`: after every pause. `writes`: only if the cluster's revision has
    * changed. `outage`: only after a retryable error; even the dashboard's own writes do not repeat it.
    */
-  readonly after: 'writes' | 'pause' | 'outage'
+  readonly trigger: 'writes' | 'pause' | 'outage'
   /**
    * The minimum pause between two runs, in milliseconds. By default the query may run again at the next
    * sample of the cluster.
@@ -31,7 +31,7 @@ type RepeatPolicy<T> = {
   /**
    * Returns how many keys a run has read, for queries that may read many. The pause grows with that number.
    */
-  readonly keysRead?: (value: T) => number
+  readonly countKeysRead?: (value: T) => number
 }
 
 /** A query pauses this many times as long as it ran, so that an open dashboard cannot keep a node busy. */
@@ -50,45 +50,45 @@ const pausePerKeyMs = 5
 export function useQuery<T>(
   run: (signal: AbortSignal, previous: T | undefined) => Promise<T>,
   inputs: Inputs,
-  repeat?: RepeatPolicy<T>,
+  repeatPolicy?: RepeatPolicy<T>,
 ): Query<T> {
-  const { observation } = useSession()
+  const { clusterPoller } = useSession()
   const aborter = useMemo(() => new AbortController(), inputs)
-  const [result, setResult] = useState<QueryResult<T> & { readonly of?: AbortController }>({})
+  const [result, setResult] = useState<QueryResult<T> & { readonly producedBy?: AbortController }>({})
   useEffect(() => {
     const { signal } = aborter
     const runRepeatedly = async (): Promise<void> => {
       let value: T | undefined
       let previousRunMs = 0
       while (!signal.aborted) {
-        const { refreshes, revision } = observation
+        const { refreshCount, revision } = clusterPoller
         const startedAt = performance.now()
         let failure: { readonly failure: string } | undefined
-        let isRetry = false
+        let shouldRetry = false
         try {
           value = await run(signal, value)
         } catch (error) {
-          isRetry = error instanceof TrivetError && error.retryable
-          failure = { failure: `${errorMessage(error)}${isRetry ? ' Retrying automatically.' : ''}` }
+          shouldRetry = error instanceof TrivetError && error.retryable
+          failure = { failure: `${errorMessage(error)}${shouldRetry ? ' Retrying automatically.' : ''}` }
         }
         if (signal.aborted) return
-        setResult({ value, ...failure, of: aborter })
-        if (repeat?.after === 'outage' && !isRetry) return
+        setResult({ value, ...failure, producedBy: aborter })
+        if (repeatPolicy?.trigger === 'outage' && !shouldRetry) return
         const endedAt = performance.now()
-        const keysReadCount = value === undefined ? 0 : (repeat?.keysRead?.(value) ?? 0)
+        const keysReadCount = value === undefined ? 0 : (repeatPolicy?.countKeysRead?.(value) ?? 0)
         // Base the pause on the shorter of the last two runs, because a single slow run may only have waited
         // for an election.
         const runMs = Math.min(previousRunMs, endedAt - startedAt)
         previousRunMs = endedAt - startedAt
         const nextRunAt =
-          endedAt + Math.max(repeat?.pauseMs ?? 0, pauseToRunTimeRatio * runMs, pausePerKeyMs * keysReadCount)
+          endedAt + Math.max(repeatPolicy?.pauseMs ?? 0, pauseToRunTimeRatio * runMs, pausePerKeyMs * keysReadCount)
         const isDue = () =>
-          repeat !== undefined &&
+          repeatPolicy !== undefined &&
           performance.now() > nextRunAt &&
-          (repeat.after === 'pause' || observation.revision !== revision)
-        if (observation.refreshes !== refreshes) continue
-        await observation.until(
-          () => observation.refreshes !== refreshes || (!document.hidden && (isRetry || isDue())),
+          (repeatPolicy.trigger === 'pause' || clusterPoller.revision !== revision)
+        if (clusterPoller.refreshCount !== refreshCount) continue
+        await clusterPoller.waitUntil(
+          () => clusterPoller.refreshCount !== refreshCount || (!document.hidden && (shouldRetry || isDue())),
           signal,
         )
       }
@@ -96,5 +96,5 @@ export function useQuery<T>(
     void runRepeatedly()
     return () => aborter.abort()
   }, [aborter])
-  return { ...result, isLoading: result.of !== aborter }
+  return { ...result, isLoading: result.producedBy !== aborter }
 }

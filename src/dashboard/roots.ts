@@ -8,7 +8,7 @@ import { type Session, useSession } from './session.ts'
 import { hasUnsavedEdit } from './unsaved-edit.ts'
 
 /** A root of the key tree: a store, or a prefix in a store, that the token can access. */
-export type Root = {
+export type KeyTreeRoot = {
   readonly store: string
   readonly prefix: string
   readonly mayWrite: boolean
@@ -24,12 +24,12 @@ export type Root = {
 /**
  * Whether two roots have the same store and prefix. Sizes are ignored, because they change with every reload.
  */
-export function isSameRoot(one: Root, other: Root): boolean {
+export function isSameRoot(one: KeyTreeRoot, other: KeyTreeRoot): boolean {
   return one.store === other.store && one.prefix === other.prefix
 }
 
 /** A string that identifies a list of roots regardless of their sizes, for use as a hook dependency. */
-export function identityOfRoots(roots: readonly Root[]): string {
+export function identityOfRoots(roots: readonly KeyTreeRoot[]): string {
   return JSON.stringify(roots.map(({ store, prefix }) => [store, prefix]))
 }
 
@@ -37,8 +37,8 @@ export function identityOfRoots(roots: readonly Root[]): string {
  * The store or prefix that a page opens if its URL names no store: the largest one. The choice stays fixed
  * while the page is open, even if the sizes change.
  */
-export function useDefaultRoot(roots: readonly Root[]): Root | undefined {
-  const defaultRootRef = useRef<Root>(undefined)
+export function useDefaultRoot(roots: readonly KeyTreeRoot[]): KeyTreeRoot | undefined {
+  const defaultRootRef = useRef<KeyTreeRoot>(undefined)
   const previousRoot = defaultRootRef.current
   defaultRootRef.current =
     roots.find((root) => previousRoot !== undefined && isSameRoot(root, previousRoot)) ??
@@ -46,9 +46,9 @@ export function useDefaultRoot(roots: readonly Root[]): Root | undefined {
   return defaultRootRef.current
 }
 
-export function useRoots(): Query<readonly Root[]> {
+export function useRoots(): Query<readonly KeyTreeRoot[]> {
   const session = useSession()
-  return useQuery<readonly Root[]>(
+  return useQuery<readonly KeyTreeRoot[]>(
     async (signal, previous) => {
       const roots = await rootsOf(session, signal)
       // With stale reads, all stores are read-only, because the user should not edit or revert a value that
@@ -59,11 +59,11 @@ export function useRoots(): Query<readonly Root[]> {
       return previous !== undefined && hasUnsavedEdit() ? previous : roots
     },
     [session],
-    { after: 'pause', pauseMs: 1000 },
+    { trigger: 'pause', pauseMs: 1000 },
   )
 }
 
-async function rootsOf({ client, me }: Session, signal: AbortSignal): Promise<readonly Root[]> {
+async function rootsOf({ client, me }: Session, signal: AbortSignal): Promise<readonly KeyTreeRoot[]> {
   const stores = me.principal.type === 'monitor' ? [] : await client.stores({ signal })
   const storesByName = new Map(stores.map((store) => [store.name, store]))
   const sizesOf = (name: string) => {

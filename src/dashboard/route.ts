@@ -4,18 +4,18 @@
 import { useLayoutEffect, useState } from 'preact/hooks'
 import { hasUnsavedEdit, runAfterDiscardingEdit } from './unsaved-edit.ts'
 
-const pages = ['cluster', 'keys', 'watch', 'leases', 'stores', 'tokens', 'members', 'usage', 'audit'] as const
-export type PageName = (typeof pages)[number]
+const pageNames = ['cluster', 'keys', 'watch', 'leases', 'stores', 'tokens', 'members', 'usage', 'audit'] as const
+export type PageName = (typeof pageNames)[number]
 
-export type Route = { readonly page: PageName; readonly parts: readonly string[] }
+export type Route = { readonly page: PageName; readonly urlParts: readonly string[] }
 
 /** The URL of the node as the browser reaches it, including the sub-path of a reverse proxy. */
 export const baseUrl = location.origin + location.pathname.replace(/\/[^/]*$/, '')
 
 function readRoute(): Route {
-  const [name, ...parts] = location.hash.replace(/^#\/?/, '').split('/')
-  const page = pages.find((one) => one === name) ?? 'cluster'
-  return { page, parts: parts.map(decodeUrlPart) }
+  const [name, ...urlParts] = location.hash.replace(/^#\/?/, '').split('/')
+  const page = pageNames.find((pageName) => pageName === name) ?? 'cluster'
+  return { page, urlParts: urlParts.map(decodeUrlPart) }
 }
 
 /**
@@ -30,12 +30,12 @@ export function decodeUrlPart(text: string): string {
   }
 }
 
-export function addressOf(page: PageName, ...parts: readonly string[]): string {
-  return `#/${[page, ...parts.map(encodeURIComponent)].join('/')}`
+export function hrefOf(page: PageName, ...urlParts: readonly string[]): string {
+  return `#/${[page, ...urlParts.map(encodeURIComponent)].join('/')}`
 }
 
-export function navigateTo(page: PageName, ...parts: readonly string[]): void {
-  location.hash = addressOf(page, ...parts)
+export function navigateTo(page: PageName, ...urlParts: readonly string[]): void {
+  location.hash = hrefOf(page, ...urlParts)
 }
 
 // Guards an unsaved edit against navigation. A link, the back button or a typed address has already changed
@@ -51,9 +51,9 @@ export function useRoute(): Route {
   const [route, setRoute] = useState(readRoute)
   // Uses `useLayoutEffect`, because `useEffect` runs after the paint and could miss a URL change before then.
   useLayoutEffect(() => {
-    const update = (): void => setRoute(readRoute())
-    addEventListener('hashchange', update)
-    return () => removeEventListener('hashchange', update)
+    const onHashChange = (): void => setRoute(readRoute())
+    addEventListener('hashchange', onHashChange)
+    return () => removeEventListener('hashchange', onHashChange)
   }, [])
   return route
 }

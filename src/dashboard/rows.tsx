@@ -10,17 +10,17 @@ const rowHeight = 28
  */
 const overscanRows = 12
 
-export function Rows({
-  count,
-  render,
-  focused,
+export function VirtualList({
+  rowCount: rowCount,
+  renderRow: renderRow,
+  focusedIndex: focusedIndex,
   focusedId,
   ...attributes
 }: {
-  readonly count: number
-  readonly render: (at: number) => ComponentChildren
+  readonly rowCount: number
+  readonly renderRow: (index: number) => ComponentChildren
   /** The index of the row with the keyboard focus. The list keeps that row visible. */
-  readonly focused: number
+  readonly focusedIndex: number
   /**
    * The id of the focused row. The list scrolls only when this id changes, and not when rows above it are
    * added or removed.
@@ -29,16 +29,16 @@ export function Rows({
   readonly role: 'tree' | 'listbox'
   readonly label: string
   readonly onKeyDown: (event: KeyboardEvent) => void
-  readonly active: string | undefined
+  readonly activeElementId: string | undefined
 }) {
   const container = useRef<HTMLDivElement>(null)
   const [visibleRange, setVisibleRange] = useState({ from: 0, to: 60 })
   const updateVisibleRange = (): void => {
     const element = container.current
     if (element === null) return
-    const from = Math.max(0, Math.floor(element.scrollTop / rowHeight) - overscanRows)
+    const startIndex = Math.max(0, Math.floor(element.scrollTop / rowHeight) - overscanRows)
     setVisibleRange({
-      from,
+      from: startIndex,
       to: Math.ceil((element.scrollTop + element.clientHeight) / rowHeight) + overscanRows,
     })
   }
@@ -51,16 +51,16 @@ export function Rows({
   }, [])
   useEffect(() => {
     const element = container.current
-    if (element === null || focused < 0) return
-    const focusedRowTop = focused * rowHeight
+    if (element === null || focusedIndex < 0) return
+    const focusedRowTop = focusedIndex * rowHeight
     if (focusedRowTop < element.scrollTop) element.scrollTop = focusedRowTop
     else if (focusedRowTop + rowHeight > element.scrollTop + element.clientHeight) {
       element.scrollTop = focusedRowTop + rowHeight - element.clientHeight
     }
   }, [focusedId])
-  const from = Math.min(visibleRange.from, count)
-  const to = Math.min(visibleRange.to, count)
-  const { role, label, onKeyDown, active } = attributes
+  const startIndex = Math.min(visibleRange.from, rowCount)
+  const endIndex = Math.min(visibleRange.to, rowCount)
+  const { role, label, onKeyDown, activeElementId: activeElementId } = attributes
   return (
     // biome-ignore lint/a11y/noStaticElementInteractions: the element has the role tree or listbox
     // biome-ignore lint/a11y/useAriaPropsSupportedByRole: both roles support a label
@@ -69,14 +69,14 @@ export function Rows({
       ref={container}
       role={role}
       aria-label={label}
-      aria-activedescendant={active}
+      aria-activedescendant={activeElementId}
       tabIndex={0}
       onScroll={updateVisibleRange}
       onKeyDown={onKeyDown}
     >
-      <div role="presentation" style={{ height: `${count * rowHeight}px` }}>
-        <div role="presentation" style={{ transform: `translateY(${from * rowHeight}px)` }}>
-          {Array.from({ length: to - from }, (_, at) => render(from + at))}
+      <div role="presentation" style={{ height: `${rowCount * rowHeight}px` }}>
+        <div role="presentation" style={{ transform: `translateY(${startIndex * rowHeight}px)` }}>
+          {Array.from({ length: endIndex - startIndex }, (_, index) => renderRow(startIndex + index))}
         </div>
       </div>
     </div>

@@ -6,7 +6,7 @@ import { useContext } from 'preact/hooks'
 import { connectRemote, type RemoteClient } from '../sdk/client.ts'
 import { type Fetch, type Me, TrivetError } from '../sdk/index.ts'
 import { setClock } from './clock.ts'
-import { Observation } from './cluster/observation.ts'
+import { ClusterPoller } from './cluster/observation.ts'
 import { baseUrl } from './route.ts'
 
 export type Session = {
@@ -16,7 +16,7 @@ export type Session = {
    * The token's secret. Links to the dashboards of other nodes include it, so that the user stays logged in.
    */
   readonly token: string
-  readonly observation: Observation
+  readonly clusterPoller: ClusterPoller
   /** Whether the client reads the node's local copy of the keys, which may be out of date. */
   readonly isStale?: boolean
 }
@@ -42,7 +42,7 @@ export async function logIn(token: string): Promise<Session> {
     return client.me()
   })
   setClock(me)
-  return { client, token, me, observation: new Observation(client) }
+  return { client, token, me, clusterPoller: new ClusterPoller(client) }
 }
 
 /**

@@ -2,35 +2,35 @@
 
 import { formatBytes } from './format.ts'
 import { grantLabel } from './key-label.ts'
-import type { Root } from './roots.ts'
+import type { KeyTreeRoot } from './roots.ts'
 import { navigateTo, type PageName } from './route.ts'
 
 /** Selecting an entry opens `page` with that store and prefix. `chosen` must be one of `roots`. */
 export function StoreSelect({
   page,
   roots,
-  chosen,
+  chosenRoot,
   showsSizes = false,
 }: {
   readonly page: PageName
-  readonly roots: readonly Root[]
-  readonly chosen: Root
+  readonly roots: readonly KeyTreeRoot[]
+  readonly chosenRoot: KeyTreeRoot
   readonly showsSizes?: boolean
 }) {
   return (
     <label>
       Store
       <select
-        value={roots.indexOf(chosen)}
+        value={roots.indexOf(chosenRoot)}
         onChange={({ currentTarget }) => {
-          const selectedRoot = roots[Number(currentTarget.value)] ?? chosen
+          const selectedRoot = roots[Number(currentTarget.value)] ?? chosenRoot
           navigateTo(page, selectedRoot.store, selectedRoot.prefix)
         }}
       >
-        {roots.map((one, at) => (
-          <option key={`${one.store}/${one.prefix}`} value={at}>
-            {grantLabel(one)}
-            {showsSizes && one.bytes !== undefined && ` (${formatBytes(one.bytes)})`}
+        {roots.map((candidateRoot, index) => (
+          <option key={`${candidateRoot.store}/${candidateRoot.prefix}`} value={index}>
+            {grantLabel(candidateRoot)}
+            {showsSizes && candidateRoot.bytes !== undefined && ` (${formatBytes(candidateRoot.bytes)})`}
           </option>
         ))}
       </select>

@@ -4,7 +4,7 @@ import type { ComponentChildren } from 'preact'
 
 type Column<Row> = {
   readonly title: string
-  readonly cell: (row: Row, at: number) => ComponentChildren
+  readonly renderCell: (row: Row, index: number) => ComponentChildren
   /** Whether the column has numbers, which are aligned to the right. */
   readonly isNumber?: boolean
   /** Whether the column has long text, which may wrap. */
@@ -12,7 +12,7 @@ type Column<Row> = {
   /** Whether a scrolling table hides the column on a narrow screen, so that the rest fits. */
   readonly isHiddenWhenNarrow?: boolean
   /** A tooltip that explains the column's title. */
-  readonly hint?: string
+  readonly tooltip?: string
 }
 
 function classOf<Row>({ isNumber = false, isLong = false, isHiddenWhenNarrow = false }: Column<Row>): string {
@@ -27,30 +27,30 @@ export type TableProps<Row> = {
   /** Whether a row has a problem. Such rows are red. */
   readonly isUnhealthy?: (row: Row) => boolean
   /** Renders the action buttons of a row. */
-  readonly actions?: (row: Row) => ComponentChildren
+  readonly renderActions?: (row: Row) => ComponentChildren
   /** The layout on a narrow screen: either each row stacks its cells, or the table scrolls sideways. */
-  readonly narrow?: 'stacked' | 'scrolling'
+  readonly narrowLayout?: 'stacked' | 'scrolling'
 }
 
 export function Table<Row>({
   rows,
   idOf,
-  columns: [first, ...others],
+  columns: [headerColumn, ...otherColumns],
   isUnhealthy,
-  actions,
-  narrow = 'stacked',
+  renderActions: renderActions,
+  narrowLayout = 'stacked',
 }: TableProps<Row>) {
   return (
     <div class="scroller">
-      <table class={narrow}>
+      <table class={narrowLayout}>
         <thead>
           <tr>
-            {[first, ...others].map((column) => (
-              <th key={column.title} class={classOf(column)} title={column.hint}>
+            {[headerColumn, ...otherColumns].map((column) => (
+              <th key={column.title} class={classOf(column)} title={column.tooltip}>
                 {column.title}
               </th>
             ))}
-            {actions !== undefined && (
+            {renderActions !== undefined && (
               <th>
                 <span class="unseen">Actions</span>
               </th>
@@ -58,15 +58,15 @@ export function Table<Row>({
           </tr>
         </thead>
         <tbody>
-          {rows.map((row, at) => (
+          {rows.map((row, index) => (
             <tr key={idOf(row)} class={isUnhealthy?.(row) === true ? 'ill' : ''}>
-              <th scope="row">{first.cell(row, at)}</th>
-              {others.map((column) => (
+              <th scope="row">{headerColumn.renderCell(row, index)}</th>
+              {otherColumns.map((column) => (
                 <td key={column.title} class={classOf(column)} data-label={column.title}>
-                  {column.cell(row, at)}
+                  {column.renderCell(row, index)}
                 </td>
               ))}
-              {actions !== undefined && <td class="acts">{actions(row)}</td>}
+              {renderActions !== undefined && <td class="acts">{renderActions(row)}</td>}
             </tr>
           ))}
         </tbody>

@@ -8,7 +8,7 @@ import { baseUrl, decodeUrlPart } from './route.ts'
  */
 const storageKey = `trivet.token ${baseUrl}`
 
-type Message =
+type TabMessage =
   | { readonly type: 'ask' }
   | { readonly type: 'offer'; readonly token: string; readonly usedAt: number }
   | { readonly type: 'logout'; readonly token: string }
@@ -31,11 +31,11 @@ for (const type of ['pointerdown', 'keydown'])
     usedAt = Date.now()
   })
 
-function send(message: Message): void {
+function send(message: TabMessage): void {
   channel?.postMessage(message)
 }
 
-function listen(listener: (message: Message) => void, options: AddEventListenerOptions = {}): void {
+function listen(listener: (message: TabMessage) => void, options: AddEventListenerOptions = {}): void {
   channel?.addEventListener('message', ({ data }) => listener(data), options)
 }
 
@@ -76,10 +76,10 @@ export function requestTokenFromOtherTabs(onLogIn: (token: string) => void): voi
   const listenerAborter = new AbortController()
   const chooseLatestToken = (): void => {
     listenerAborter.abort()
-    const [latest] = offers.toSorted((one, other) => other.usedAt - one.usedAt)
-    if (latest === undefined || !isNewTab()) return
-    storeToken(latest.token)
-    onLogIn(latest.token)
+    const [latestOffer] = offers.toSorted((one, other) => other.usedAt - one.usedAt)
+    if (latestOffer === undefined || !isNewTab()) return
+    storeToken(latestOffer.token)
+    onLogIn(latestOffer.token)
   }
   listen(
     (message) => {

@@ -47,7 +47,7 @@ export type AuditQuery<Time> = {
 }
 
 /** Replaces the stored type `component` by `service`, which is the manual's word for a service token. */
-export function readableDetails(details: AuditDetails): AuditDetails {
+export function withReadableTokenType(details: AuditDetails): AuditDetails {
   return details['type'] === 'component' ? { ...details, type: 'service' } : details
 }
 

@@ -16,7 +16,7 @@
 import { TrivetError } from './errors.ts'
 import * as Type from './json-schema.ts'
 
-export const backupOpening = 'trivet backup 1\n'
+export const backupMagic = 'trivet backup 1\n'
 export const frameTypes = { header: 1, rows: 2, end: 3 } as const
 export const frameHeaderSize = 9
 export const rowHeaderSize = 4 + 6 + 6 + 6 + 2 + 1 + 4
@@ -51,8 +51,8 @@ export type BackupPart =
   | { readonly type: 'rows'; readonly bytes: Uint8Array }
   | ({ readonly type: 'end' } & BackupEnd)
 
-export function corruptBackup(why: string): TrivetError {
-  return new TrivetError('invalid-request', `The backup is incomplete or corrupt: ${why}`, { field: 'body' })
+export function corruptBackupError(reason: string): TrivetError {
+  return new TrivetError('invalid-request', `The backup is incomplete or corrupt: ${reason}`, { field: 'body' })
 }
 
 /**
@@ -64,37 +64,37 @@ export async function* decodeFrames(
   chunks: AsyncIterable<Uint8Array>,
   crc32: (bytes: Uint8Array, previous?: number) => number,
 ): AsyncGenerator<BackupPart, void> {
-  const source = new ChunkReader(chunks)
-  const openingBytes = await source.read(backupOpening.length)
+  const reader = new ChunkReader(chunks)
+  const openingBytes = await reader.read(backupMagic.length)
   if (openingBytes?.[0] === 0x1f && openingBytes[1] === 0x8b)
-    throw corruptBackup('it is compressed with gzip, and must be unpacked')
-  if (openingBytes === undefined || decodeLatin1(openingBytes) !== backupOpening)
-    throw corruptBackup('it does not begin like a Trivet backup')
+    throw corruptBackupError('it is compressed with gzip, and must be unpacked')
+  if (openingBytes === undefined || decodeLatin1(openingBytes) !== backupMagic)
+    throw corruptBackupError('it does not begin like a Trivet backup')
   for (let frameNumber = 0; ; frameNumber++) {
-    const header = await source.read(frameHeaderSize)
-    if (header === undefined) throw corruptBackup('its last frame is missing')
+    const header = await reader.read(frameHeaderSize)
+    if (header === undefined) throw corruptBackupError('its last frame is missing')
     const length = readUint(header, 0, 4)
     if (length > (frameNumber === 0 ? maxHeaderBytes : maxFrameBytes))
-      throw corruptBackup(`frame ${frameNumber} claims ${length} bytes`)
+      throw corruptBackupError(`frame ${frameNumber} claims ${length} bytes`)
     let checksum = crc32(header.subarray(8))
     // The checksum is updated as the bytes arrive, because one pass over a large frame would block for long.
-    const bytes = await source.read(length, (part) => {
+    const bytes = await reader.read(length, (part) => {
       checksum = crc32(part, checksum)
     })
-    if (bytes === undefined) throw corruptBackup(`it ends within frame ${frameNumber}`)
-    if (checksum !== readUint(header, 4, 4)) throw corruptBackup(`frame ${frameNumber} fails its checksum`)
+    if (bytes === undefined) throw corruptBackupError(`it ends within frame ${frameNumber}`)
+    if (checksum !== readUint(header, 4, 4)) throw corruptBackupError(`frame ${frameNumber} fails its checksum`)
     const type = header[8]
     if ((type === frameTypes.header) !== (frameNumber === 0))
-      throw corruptBackup('its header is not the first frame')
+      throw corruptBackupError('its header is not the first frame')
     if (type === frameTypes.end) {
-      const end = readEnd(bytes)
-      if ((await source.read(1)) !== undefined) throw corruptBackup('data follows its last frame')
+      const end = parseEndFrame(bytes)
+      if ((await reader.read(1)) !== undefined) throw corruptBackupError('data follows its last frame')
       yield { type: 'end', ...end }
       return
     }
     if (type === frameTypes.header) yield { type: 'header', bytes }
     else if (type === frameTypes.rows) yield { type: 'rows', bytes }
-    else throw corruptBackup(`frame ${frameNumber} is of a type that this version does not know`)
+    else throw corruptBackupError(`frame ${frameNumber} is of a type that this version does not know`)
   }
 }
 
@@ -105,35 +105,35 @@ export async function* decodeFrames(
 export function* decodeRows(
   chunk: Uint8Array,
 ): Generator<{ readonly row: BackupRow; readonly bytes: Uint8Array }, void> {
-  for (let at = 0; at < chunk.length; ) {
-    const keyOffset = at + rowHeaderSize
-    const contentTypeOffset = keyOffset + readUint(chunk, at + 22, 2)
-    const valueOffset = contentTypeOffset + readUint(chunk, at + 24, 1)
-    const end = valueOffset + readUint(chunk, at + 25, 4)
-    if (end > chunk.length) throw corruptBackup('a row is cut short')
+  for (let offset = 0; offset < chunk.length; ) {
+    const keyOffset = offset + rowHeaderSize
+    const contentTypeOffset = keyOffset + readUint(chunk, offset + 22, 2)
+    const valueOffset = contentTypeOffset + readUint(chunk, offset + 24, 1)
+    const end = valueOffset + readUint(chunk, offset + 25, 4)
+    if (end > chunk.length) throw corruptBackupError('a row is cut short')
     const row: BackupRow = {
-      store: readUint(chunk, at, 4),
-      revision: readUint(chunk, at + 4, 6),
-      createdRevision: readUint(chunk, at + 10, 6),
-      expires: readUint(chunk, at + 16, 6) || undefined,
+      store: readUint(chunk, offset, 4),
+      revision: readUint(chunk, offset + 4, 6),
+      createdRevision: readUint(chunk, offset + 10, 6),
+      expires: readUint(chunk, offset + 16, 6) || undefined,
       key: chunk.subarray(keyOffset, contentTypeOffset),
       contentType: decodeLatin1(chunk.subarray(contentTypeOffset, valueOffset)),
       value: chunk.subarray(valueOffset, end),
     }
-    yield { row, bytes: chunk.subarray(at, end) }
-    at = end
+    yield { row, bytes: chunk.subarray(offset, end) }
+    offset = end
   }
 }
 
 /** Parses the JSON of the header frame or the end frame. */
-export function parseFrame(bytes: Uint8Array, name: string): Readonly<Record<string, unknown>> {
+export function parseFrame(bytes: Uint8Array, frameName: string): Readonly<Record<string, unknown>> {
   let value: unknown
   try {
     value = JSON.parse(new TextDecoder('utf-8', { ignoreBOM: true }).decode(bytes))
   } catch {
-    throw corruptBackup(`its ${name} is not JSON`)
+    throw corruptBackupError(`its ${frameName} is not JSON`)
   }
-  if (typeof value !== 'object' || value === null) throw corruptBackup(`${name} is not an object`)
+  if (typeof value !== 'object' || value === null) throw corruptBackupError(`${frameName} is not an object`)
   return { ...value }
 }
 
@@ -141,17 +141,17 @@ export function isCount(value: unknown): value is number {
   return typeof value === 'number' && Number.isSafeInteger(value) && value >= 0
 }
 
-function readEnd(bytes: Uint8Array): BackupEnd {
+function parseEndFrame(bytes: Uint8Array): BackupEnd {
   const { rows, digest } = parseFrame(bytes, 'end')
   if (!isCount(rows) || typeof digest !== 'string' || !/^[0-9a-f]{32}$/.test(digest))
-    throw corruptBackup('its last frame is invalid')
+    throw corruptBackupError('its last frame is invalid')
   return { rows, digest }
 }
 
 /** Reads a big-endian unsigned integer. Bytes beyond the end count as 0. */
 function readUint(bytes: Uint8Array, start: number, size: number): number {
   let value = 0
-  for (let at = start; at < start + size; at++) value = value * 256 + (bytes[at] ?? 0)
+  for (let offset = start; offset < start + size; offset++) value = value * 256 + (bytes[offset] ?? 0)
   return value
 }
 
@@ -170,7 +170,7 @@ class ChunkReader {
 
   /** Returns exactly `length` bytes; undefined if the stream ends before. */
   async read(length: number, onPart?: (part: Uint8Array) => void): Promise<Uint8Array | undefined> {
-    const chunk = new Uint8Array(length)
+    const result = new Uint8Array(length)
     for (let filledBytes = 0; filledBytes < length; ) {
       if (this.#unreadBytes.length === 0) {
         const { value, done } = await this.#chunks.next()
@@ -178,12 +178,12 @@ class ChunkReader {
         this.#unreadBytes = value
       }
       const part = this.#unreadBytes.subarray(0, length - filledBytes)
-      chunk.set(part, filledBytes)
+      result.set(part, filledBytes)
       if (part.length > 0) onPart?.(part)
       filledBytes += part.length
       this.#unreadBytes = this.#unreadBytes.subarray(part.length)
     }
-    return chunk
+    return result
   }
 }
 

@@ -53,7 +53,7 @@ export type ProblemCode =
   | 'alarm'
   | 'catching-up'
 
-type Action =
+type StepAction =
   /** Do nothing, and check again later. */
   | 'wait'
   /**
@@ -100,7 +100,7 @@ const Step = Type.Object(
   { title: 'DiagnosisStep' },
 )
 
-export type Step = Type.Replaced<Type.Static<typeof Step>, { action: Action }>
+export type Step = Type.Replaced<Type.Static<typeof Step>, { action: StepAction }>
 
 const planFields = {
   /** Says which acknowledged writes can be lost. Absent if no write can be lost. */
@@ -130,7 +130,7 @@ export const Finding = Type.Object(
 /** A finding as a client gets it, which may have codes of a later release. */
 export type ReceivedFinding = Type.Static<typeof Finding>
 
-export type Finding = Type.Replaced<ReceivedFinding, { problem: ProblemCode; action: Action }>
+export type Finding = Type.Replaced<ReceivedFinding, { problem: ProblemCode; action: StepAction }>
 
 const Count = Type.Integer({ minimum: 0 })
 
@@ -205,11 +205,11 @@ export function findingLine(finding: Finding): string {
 
 /** Introduces the steps of `Finding.ifLost`. */
 export function ifLostText(members: readonly string[]): string {
-  return `Only if ${listed(members)} ${members.length === 1 ? 'is' : 'are'} lost for good:`
+  return `Only if ${joinNames(members)} ${members.length === 1 ? 'is' : 'are'} lost for good:`
 }
 
 /** Joins names as in "n1, n2 and n3". */
-export function listed(names: readonly string[]): string {
+export function joinNames(names: readonly string[]): string {
   return names.length < 2 ? names.join('') : `${names.slice(0, -1).join(', ')} and ${names.at(-1)}`
 }
 

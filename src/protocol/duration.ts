@@ -2,7 +2,7 @@
 // unit, or a sum such as `1h30m`.
 
 /** Each unit with its milliseconds, largest first. */
-const units = [
+const durationUnits = [
   ['d', 86_400_000],
   ['h', 3_600_000],
   ['m', 60_000],
@@ -17,7 +17,7 @@ const units = [
 export const durationPattern = '(?:[0-9]{1,12}(?:ms|s|m|h|d)){1,16}'
 
 const wholeDurationPattern = new RegExp(`^${durationPattern}$`)
-const millisecondsByUnit = new Map<string, number>(units)
+const millisecondsByUnit = new Map<string, number>(durationUnits)
 
 /** The milliseconds of `500ms`, `30s`, `15m`, `24h`, `7d` or `1h30m`; undefined for anything else. */
 export function parseDuration(text: string): number | undefined {
@@ -41,6 +41,6 @@ export function withOneUnit(text: string): string {
 
 /** Formats whole milliseconds in the largest unit that expresses them exactly. */
 export function formatDuration(milliseconds: number): string {
-  const [name, size] = units.find(([, size]) => milliseconds >= size && milliseconds % size === 0) ?? units[4]
-  return `${milliseconds / size}${name}`
+  const [unitName, unitMs] = durationUnits.find(([, unitMs]) => milliseconds >= unitMs && milliseconds % unitMs === 0) ?? durationUnits[4]
+  return `${milliseconds / unitMs}${unitName}`
 }

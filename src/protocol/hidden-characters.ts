@@ -20,6 +20,6 @@ export function escapeControls(text: string): string {
 function escapeCharacter(character: string): string {
   return character
     .split('')
-    .map((unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`)
+    .map((codeUnit) => `\\u${codeUnit.charCodeAt(0).toString(16).padStart(4, '0')}`)
     .join('')
 }

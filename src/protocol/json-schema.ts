@@ -43,20 +43,20 @@ type OptionalNames<P> = { [Name in keyof P]: P[Name] extends OptionalMarker ? Na
 
 type ValuesOf<P extends Properties> = { [Name in keyof P]: Static<P[Name]> }
 
-type ObjectOf<P extends Properties> = Flat<
+type ObjectOf<P extends Properties> = Flattened<
   Partial<Pick<ValuesOf<P>, OptionalNames<P>>> & Omit<ValuesOf<P>, OptionalNames<P>>
 >
 
-type Flat<Shape> = { readonly [Name in keyof Shape]: Shape[Name] } & {}
+type Flattened<Shape> = { readonly [Name in keyof Shape]: Shape[Name] } & {}
 
 /**
  * The type `Value` with some field types replaced, at any depth. Each field that `By` has gets its type from
  * `By`.
  */
-export type Replaced<Value, By> = Value extends readonly (infer Item)[]
-  ? readonly Replaced<Item, By>[]
+export type Replaced<Value, Replacements> = Value extends readonly (infer Item)[]
+  ? readonly Replaced<Item, Replacements>[]
   : Value extends object
-    ? { [Name in keyof Value]: Name extends keyof By ? By[Name] : Replaced<Value[Name], By> }
+    ? { [Name in keyof Value]: Name extends keyof Replacements ? Replacements[Name] : Replaced<Value[Name], Replacements> }
     : Value
 
 const asSchema = <S extends Schema>(keywords: object) => keywords as S

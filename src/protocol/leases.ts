@@ -10,7 +10,7 @@ const LeaseId = Type.String({ description: 'The id of a lease' })
 
 const LeaseExpiry = Type.String({ format: 'date-time', description: 'When the lease ends, unless renewed' })
 
-const description = {
+const leaseFields = {
   /** The id of the lease. */
   lease: LeaseId,
   /** The name of the token that created the lease. */
@@ -22,7 +22,7 @@ const description = {
   keyCount: Type.Integer({ minimum: 0 }),
 }
 
-const LeaseDescription = Type.Object(description, { title: 'LeaseDescription' })
+const LeaseDescription = Type.Object(leaseFields, { title: 'LeaseDescription' })
 
 export type LeaseDescription = Type.Static<typeof LeaseDescription>
 
@@ -43,7 +43,7 @@ export const LeaseRevoked = Type.Object(
 
 export const LeaseDetails = Type.Object(
   {
-    ...description,
+    ...leaseFields,
     keys: Type.Array(Type.Object({ store: Type.String(), key: Type.String() }, { title: 'LeasedKey' })),
   },
   { title: 'LeaseDetails', description: 'A lease with its first keys: at most 1,000, and 64 KiB' },

@@ -34,10 +34,10 @@ export function addGrowth(sum: Growth, { keys, bytes }: Growth): Growth {
  */
 export function exceededQuota(
   usage: QuotaUsage,
-  earlier: Growth,
-  write: Growth,
+  earlierGrowth: Growth,
+  writeGrowth: Growth,
 ): 'maxKeys' | 'maxBytes' | undefined {
   const { maxKeys = Number.POSITIVE_INFINITY, maxBytes = Number.POSITIVE_INFINITY } = usage
-  if (write.keys > 0 && usage.keys + earlier.keys + write.keys > maxKeys) return 'maxKeys'
-  return write.bytes > 0 && usage.bytes + earlier.bytes + write.bytes > maxBytes ? 'maxBytes' : undefined
+  if (writeGrowth.keys > 0 && usage.keys + earlierGrowth.keys + writeGrowth.keys > maxKeys) return 'maxKeys'
+  return writeGrowth.bytes > 0 && usage.bytes + earlierGrowth.bytes + writeGrowth.bytes > maxBytes ? 'maxBytes' : undefined
 }

@@ -116,7 +116,7 @@ export type MsgpackFormat = { readonly bytes: Uint8Array; readonly count: bigint
 export type BodyFormat = JsonFormat | MsgpackFormat
 
 /** The value of a set: exactly one of `value`, `text` and `json`. */
-type Content<F extends BodyFormat> =
+type SetValueFields<F extends BodyFormat> =
   | { readonly value: F['bytes'] }
   /** Stored as `text/plain; charset=utf-8`. */
   | { readonly text: string }
@@ -127,7 +127,7 @@ type Content<F extends BodyFormat> =
  * When the key expires. `ttl` is a duration, or `none`. The alternative `expires` is an ISO 8601 time in UTC,
  * for keys that are copied from elsewhere. The alternative `lease` is the id of a lease.
  */
-type Expiry = { readonly ttl?: string; readonly expires?: string; readonly lease?: string }
+type ExpiryFields = { readonly ttl?: string; readonly expires?: string; readonly lease?: string }
 
 type OperationRequest<F extends BodyFormat> =
   | { readonly op: 'get' | 'head' | 'exists' | 'delete'; readonly store: string; readonly key: string }
@@ -136,17 +136,17 @@ type OperationRequest<F extends BodyFormat> =
       readonly store: string
       readonly key: string
       readonly contentType?: string
-    } & Expiry &
-      Content<F>)
+    } & ExpiryFields &
+      SetValueFields<F>)
   | ({
       readonly op: 'increment'
       readonly store: string
       readonly key: string
       /** Default 1. */
       readonly delta?: number | F['count']
-    } & Expiry)
+    } & ExpiryFields)
   /** A touch needs `ttl`, `expires` or `lease`. */
-  | ({ readonly op: 'touch'; readonly store: string; readonly key: string } & Expiry)
+  | ({ readonly op: 'touch'; readonly store: string; readonly key: string } & ExpiryFields)
 
 /** The additional fields of a write in a batch. */
 type BatchWriteOptions = {

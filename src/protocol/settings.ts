@@ -17,7 +17,7 @@ export const MaxBytes = Type.Integer({
 
 export const MaxKeys = Type.Integer({ minimum: 1, description: 'The quota for the number of keys' })
 
-export const settings = {
+export const settingsFields = {
   /** The default TTL of the keys, as a duration such as `1h`. */
   ttl: Type.Optional(Duration),
   /** How long replaced and deleted values are kept, as a duration such as `7d`. */
@@ -31,7 +31,7 @@ export const settings = {
 }
 
 /** The settings of a store or app. An absent setting is off. */
-export type SettingsDescription = Type.Static<Type.ObjectSchema<typeof settings>>
+export type SettingsDescription = Type.Static<Type.ObjectSchema<typeof settingsFields>>
 
 /** The body of a PATCH. Null removes a setting, and an omitted setting keeps its value. */
 export type SettingsPatch = {

@@ -1,12 +1,12 @@
 // The responses about stores and apps.
 
 import * as Type from './json-schema.ts'
-import { type SettingsDescription, settings } from './settings.ts'
+import { type SettingsDescription, settingsFields } from './settings.ts'
 
 export const StoreDescription = Type.Object(
   {
     name: Type.String(),
-    ...settings,
+    ...settingsFields,
     /** The largest value that the store accepts, in bytes. */
     maxValueBytes: Type.Integer(),
     /**
@@ -41,12 +41,12 @@ export const StoreList = Type.Object(
 )
 
 export const StoreCreated = Type.Object(
-  { name: Type.String(), ...settings, maxValueBytes: Type.Integer() },
+  { name: Type.String(), ...settingsFields, maxValueBytes: Type.Integer() },
   { title: 'StoreCreated', description: 'The store was created' },
 )
 
 export const StoreUpdated = Type.Object(
-  { name: Type.String(), ...settings },
+  { name: Type.String(), ...settingsFields },
   { title: 'StoreUpdated', description: 'The settings after the change' },
 )
 
@@ -60,7 +60,7 @@ const AppDescription = Type.Object(
     id: Type.String(),
     keys: Type.Integer({ minimum: 0 }),
     bytes: Type.Integer({ minimum: 0, description: 'The size of keys and values' }),
-    ...settings,
+    ...settingsFields,
   },
   { title: 'AppDescription' },
 )
@@ -75,7 +75,7 @@ export const AppList = Type.Object(
 )
 
 export const AppUpdated = Type.Object(
-  { id: Type.String(), ...settings },
+  { id: Type.String(), ...settingsFields },
   { title: 'AppUpdated', description: 'The settings after the change' },
 )
 

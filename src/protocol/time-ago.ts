@@ -13,8 +13,8 @@ type ClusterTime = { readonly time: number; readonly clockJump?: ClockJump | und
  * Returns the cluster's time as it was `ms` of real time ago. A clock jump counts as elapsed time. Otherwise,
  * after virtual machines were paused overnight, `30m` would reach back into the previous day.
  */
-export function timeAgo({ time, clockJump }: ClusterTime, ms: number): number {
-  const pastTime = time - ms
+export function timeAgo({ time, clockJump }: ClusterTime, agoMs: number): number {
+  const pastTime = time - agoMs
   if (clockJump === undefined || pastTime >= clockJump.at) return Math.max(0, pastTime)
   return Math.max(0, Math.min(clockJump.at, pastTime + clockJump.ms))
 }

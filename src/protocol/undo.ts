@@ -36,7 +36,7 @@ export const skipDescriptions: Readonly<Record<SkipReason, string>> = {
 
 const optionalString = (description: string) => Type.Optional(Type.String({ description }))
 
-const revision = (description: string) =>
+const revisionField = (description: string) =>
   Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER, description })
 
 const KeyAction = Type.Object(
@@ -68,8 +68,8 @@ export type UndoPage = Type.Static<typeof RestoredKeys>
 
 export const RevertedKeys = Type.Object(
   {
-    to: revision('The revision that the keys return to'),
-    asOf: revision('Keys that changed after this revision are skipped'),
+    to: revisionField('The revision that the keys return to'),
+    asOf: revisionField('Keys that changed after this revision are skipped'),
     ...pageFields,
     cursor: optionalString('Present until the revert is complete'),
   },

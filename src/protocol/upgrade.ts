@@ -59,9 +59,9 @@ export type UpgradeDescription = Type.Static<typeof UpgradeDescription>
  * --hold-upgrade (TRIVET_HOLD_UPGRADE)`.
  */
 export function describeHolders(holders: readonly UpgradeHolder[]): string[] {
-  return Object.entries(holderPhrases).flatMap(([reason, [one, many]]) => {
+  return Object.entries(holderPhrases).flatMap(([reason, [singularPhrase, pluralPhrase]]) => {
     const ids = holders.filter((holder) => holder.reason === reason).map(({ id }) => id)
-    return ids.length === 0 ? [] : [`${ids.join(', ')} ${ids.length === 1 ? one : many}`]
+    return ids.length === 0 ? [] : [`${ids.join(', ')} ${ids.length === 1 ? singularPhrase : pluralPhrase}`]
   })
 }
 
@@ -75,4 +75,4 @@ const holderPhrases = {
     'is down and last ran an older version, ran with --hold-upgrade, or never started',
     'are down and last ran an older version, ran with --hold-upgrade, or never started',
   ],
-} as const satisfies Record<UpgradeHolder['reason'], readonly [one: string, many: string]>
+} as const satisfies Record<UpgradeHolder['reason'], readonly [singularPhrase: string, pluralPhrase: string]>

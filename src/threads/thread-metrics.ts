@@ -50,7 +50,7 @@ export class ThreadMetrics {
         if (threadCounters !== undefined) this.#lastCounters.set(thread, threadCounters)
       }),
     )
-    for (const [thread, { responses }] of this.#lastCounters) {
+    for (const [thread, { metricList: responses }] of this.#lastCounters) {
       if (threads.includes(thread)) continue
       this.#registryOfReplacedThreads = AggregatorRegistry.aggregate([
         await this.#registryOfReplacedThreads.getMetricsAsJSON(),
@@ -64,12 +64,12 @@ export class ThreadMetrics {
     for (const [at, { busyMs }] of threads.entries())
       this.#busyTimeCounter.inc({ thread: at + 1 }, busyMs / 1000)
     const countersOfReplacedThreads = {
-      responses: await this.#registryOfReplacedThreads.getMetricsAsJSON(),
+      metricList: await this.#registryOfReplacedThreads.getMetricsAsJSON(),
       connections: 0,
     }
     return {
       servers: [...this.#lastCounters.values(), countersOfReplacedThreads],
-      text: await this.#registry.metrics(),
+      processMetricsText: await this.#registry.metrics(),
     }
   }
 }

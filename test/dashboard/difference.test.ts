@@ -2,16 +2,16 @@
 
 import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
-import { difference } from '../../src/dashboard/difference.ts'
+import { diffTexts } from '../../src/dashboard/difference.ts'
 
 it('the diff compares single-line texts by word, and multi-line texts by line', () => {
-  expect(difference('{"items":3,"owner":"ann"}', '{"items":14,"owner":"ann"}')).toEqual([
+  expect(diffTexts('{"items":3,"owner":"ann"}', '{"items":14,"owner":"ann"}')).toEqual([
     { type: 'same', text: '{"items":' },
     { type: 'removed', text: '3' },
     { type: 'added', text: '14' },
     { type: 'same', text: ',"owner":"ann"}' },
   ])
-  expect(difference('a\nb\nc', 'a\nc')).toEqual([
+  expect(diffTexts('a\nb\nc', 'a\nc')).toEqual([
     { type: 'same', text: 'a\n' },
     { type: 'removed', text: 'b\n' },
     { type: 'same', text: 'c' },
@@ -23,7 +23,7 @@ it('both original texts can be rebuilt from their diff', async () => {
   await fc.assert(
     fc.property(text, text, (before, after) => {
       const without = (type: 'removed' | 'added') =>
-        difference(before, after)
+        diffTexts(before, after)
           .filter((part) => part.type !== type)
           .map((part) => part.text)
           .join('')
@@ -36,7 +36,7 @@ it('both original texts can be rebuilt from their diff', async () => {
 it('a diff with too many edits is shown as one replacement', () => {
   const text = (word: string) =>
     `first\n${Array.from({ length: 2000 }, (_, at) => `${word}\n${at}\n`).join('')}`
-  expect(difference(text('a'), text('b')).map(({ type }) => type)).toEqual([
+  expect(diffTexts(text('a'), text('b')).map(({ type }) => type)).toEqual([
     'same',
     'removed',
     'added',

@@ -142,7 +142,7 @@ describe('a read with maxStale', () => {
       const cache = new SharedCache({ store, maxStale: '1s' })
       const freshness = async (key: string) => {
         const entry = await cache.read(key)
-        return entry && cache.tags.freshness(['tag'], entry.since)
+        return entry && cache.tags.freshnessOf(['tag'], entry.since)
       }
       // The caches of a process share the time of their last outage. An outage from an earlier test must be
       // older than `maxStale`.

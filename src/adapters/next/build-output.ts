@@ -40,20 +40,20 @@ export type BuildOutput = {
   readonly FileCache?: FileSystemCache
 }
 
-const noBuild: BuildOutput = { id: 'dev', readsCacheControl: true }
+const placeholderBuild: BuildOutput = { id: 'dev', readsCacheControl: true }
 
 /** Finds the build on this server. Calls `report` if the prerendered pages cannot be read. */
 export function openBuildOutput(
   { serverDistDir, dev }: HandlerContext,
-  report: (error: unknown) => void,
+  reportError: (error: unknown) => void,
 ): BuildOutput {
   if (serverDistDir === undefined || dev === true || process.env['NEXT_PHASE'] === 'phase-production-build')
-    return noBuild
+    return placeholderBuild
   // Node's modules are loaded at run time instead of imported, because Next.js also bundles the handler for
   // its edge runtime.
   const loadModule = globalThis.process.getBuiltinModule
   // `next dev` has no build, and does not set `dev` in all of its processes.
-  if (!loadModule('node:fs').existsSync(`${serverDistDir}/../BUILD_ID`)) return noBuild
+  if (!loadModule('node:fs').existsSync(`${serverDistDir}/../BUILD_ID`)) return placeholderBuild
   const readBuildFile = (name: string) =>
     loadModule('node:fs').readFileSync(`${serverDistDir}/../${name}`, 'utf8')
   // Include the deployment id, because if one is set, Next.js gives all builds the same build id.
@@ -71,7 +71,7 @@ export function openBuildOutput(
     ).default
     return { id, readsCacheControl: major > 16 || minor >= 5, FileCache }
   } catch (cause) {
-    report(
+    reportError(
       new Error('Cannot load the file cache of Next.js, so prerendered pages are rendered again', { cause }),
     )
     return { id, readsCacheControl: false }

@@ -9,7 +9,7 @@ import { maxStaleOf } from '../../sdk/staleness.ts'
 import { abortable } from '../../sdk/transport/sleep.ts'
 import { CircuitBreaker, CircuitOpenError } from '../circuit-breaker.ts'
 import { expiringIn } from '../values.ts'
-import { type Durations, deleteBatch, isQuotaExceeded, Tags } from './tags.ts'
+import { type RevalidationDurations, deleteSomeKeys, isQuotaExceeded, TagInvalidations } from './tags.ts'
 
 export type NextCacheOptions = {
   readonly store: Store
@@ -58,10 +58,10 @@ type LocalCopy = WithStartTime & {
 }
 
 /**
- * `expire` is in seconds. `isDerived` says whether the entry may have been computed from other cached
+ * `expire` is in seconds. `usesCachedEntries` says whether the entry may have been computed from other cached
  * entries.
  */
-type WriteOptions = { readonly expire: number | undefined; readonly isDerived: boolean }
+type WriteOptions = { readonly expire: number | undefined; readonly usesCachedEntries: boolean }
 
 /**
  * The last time at which any cache of this process could not reach the cluster. It is global because one
@@ -69,7 +69,7 @@ type WriteOptions = { readonly expire: number | undefined; readonly isDerived: b
  */
 let lastOutageAt = 0
 
-const monthMs = 30 * 86_400_000
+const defaultTtlMs = 30 * 86_400_000
 /**
  * A timeout is measured as this many timer ticks instead of elapsed time. So a render that blocks the event
  * loop does not make the cluster look slow.
@@ -85,16 +85,16 @@ const entryPrefixes = ['image/', 'use/', 'page/']
 const codec = new Packr({ useRecords: true })
 
 export class SharedCache<Entry extends WithStartTime> {
-  readonly tags: Tags
+  readonly tags: TagInvalidations
   readonly ttl: number
   readonly #store: Store
   readonly #prefix: string
   readonly #timeoutMs: number
   readonly #maxStaleMs: number
   readonly #onError: (error: unknown) => void
-  readonly #copies: LocalCopyCache
+  readonly #localCopies: LocalCopyCache
   readonly #breaker = new CircuitBreaker(() =>
-    withTimeout(probeTimeoutMs, (signal) => this.tags.sync(signal)),
+    withTimeout(probeTimeoutMs, (signal) => this.tags.syncMirror(signal)),
   )
   /**
    * True during `next build`. A build does not use the cluster, because it must not prerender pages from the
@@ -103,15 +103,15 @@ export class SharedCache<Entry extends WithStartTime> {
   readonly #isBuilding = process.env['NEXT_PHASE'] === 'phase-production-build'
 
   constructor(options: NextCacheOptions) {
-    const { store, prefix = 'next/', ttl = monthMs, timeout = '1s', memoryBytes = 32 * 2 ** 20 } = options
-    this.tags = new Tags({ store, prefix: `${prefix}tag/`, ttl, evict: () => this.#evict() })
+    const { store, prefix = 'next/', ttl = defaultTtlMs, timeout = '1s', memoryBytes = 32 * 2 ** 20 } = options
+    this.tags = new TagInvalidations({ store, prefix: `${prefix}tag/`, ttl, evictEntries: () => this.#evictEntries() })
     this.ttl = ttl
     this.#store = store
     this.#prefix = prefix
     this.#timeoutMs = toMilliseconds(timeout, 'timeout')
     this.#maxStaleMs = maxStaleOf(options)
     this.#onError = options.onError ?? logError
-    this.#copies = new LocalCopyCache(memoryBytes)
+    this.#localCopies = new LocalCopyCache(memoryBytes)
   }
 
   /**
@@ -119,30 +119,30 @@ export class SharedCache<Entry extends WithStartTime> {
    * rejects.
    */
   async read(key: string): Promise<Entry | undefined> {
-    const wasShared = this.#copies.get(key)?.state === 'shared'
+    const wasShared = this.#localCopies.get(key)?.state === 'shared'
     const clusterEntry = await this.#tryCluster(async (signal) => {
       const [storedEntry] = await Promise.all([
         this.#store.getEntry(this.#prefix + key, { signal, maxStale: this.#maxStaleMs }),
-        this.tags.sync(signal, this.#maxStaleMs),
+        this.tags.syncMirror(signal, this.#maxStaleMs),
       ])
       return storedEntry === undefined
         ? 'missing'
         : { ...storedEntry, entry: this.#decode(storedEntry.value) }
     })
-    const copy = this.#copies.get(key)
+    const copy = this.#localCopies.get(key)
     if (clusterEntry === undefined) return copy && this.#decode(copy.bytes)
     if (
       copy !== undefined &&
       copy.state !== 'provisional' &&
       (clusterEntry === 'missing' ? !wasShared : copy.since > clusterEntry.entry.since)
     ) {
-      if (copy.state === 'unsent') void this.#send(key, copy)
+      if (copy.state === 'unsent') void this.#sendLocalCopy(key, copy)
       return this.#decode(copy.bytes)
     }
-    this.#copies.delete(key)
+    this.#localCopies.delete(key)
     if (clusterEntry === 'missing') return undefined
     const expires = clusterEntry.expires?.getTime() ?? Number.POSITIVE_INFINITY
-    this.#copies.set(key, {
+    this.#localCopies.set(key, {
       since: clusterEntry.entry.since,
       bytes: clusterEntry.value,
       expires,
@@ -155,42 +155,42 @@ export class SharedCache<Entry extends WithStartTime> {
   async write(
     key: string,
     entry: Entry,
-    { expire = Number.POSITIVE_INFINITY, isDerived }: WriteOptions,
+    { expire = Number.POSITIVE_INFINITY, usesCachedEntries }: WriteOptions,
   ): Promise<void> {
     // Backdates an entry that was computed from other cached entries by `maxStale`, because those entries may
     // have missed revalidations for that long.
-    const since = entry.since - (isDerived ? this.#maxStaleMs : 0)
+    const since = entry.since - (usesCachedEntries ? this.#maxStaleMs : 0)
     const copy: LocalCopy = {
       since,
       bytes: new Uint8Array(codec.pack({ ...entry, since })),
       // The TTL counts from the start of the rendering. So the entry expires before the record of any
       // revalidation that happened during the rendering.
       expires: Math.min(since + this.ttl, Date.now() + expire * 1000),
-      state: isDerived && since <= lastOutageAt ? 'provisional' : 'unsent',
+      state: usesCachedEntries && since <= lastOutageAt ? 'provisional' : 'unsent',
     }
-    this.#copies.set(key, copy)
-    if (copy.state === 'unsent') await this.#send(key, copy)
+    this.#localCopies.set(key, copy)
+    if (copy.state === 'unsent') await this.#sendLocalCopy(key, copy)
   }
 
   async syncTags(): Promise<void> {
-    await this.#tryCluster((signal) => this.tags.sync(signal, this.#maxStaleMs))
+    await this.#tryCluster((signal) => this.tags.syncMirror(signal, this.#maxStaleMs))
   }
 
   /**
    * Revalidates tags. During an outage it resolves without the cluster, and the invalidations are sent
    * afterwards. Rejects if the cluster refuses them.
    */
-  async revalidate(tags: readonly string[], durations: Durations | undefined): Promise<void> {
+  async revalidate(tags: readonly string[], durations: RevalidationDurations | undefined): Promise<void> {
     let refusal: unknown
     const revalidationSent = this.tags.revalidate(tags, durations).catch((error: unknown) => {
       refusal = error
-      this.report(error)
+      this.reportError(error)
     })
     await this.#tryCluster((signal) => abortable(revalidationSent, signal))
     if (refusal !== undefined) throw refusal
   }
 
-  report(error: unknown): void {
+  reportError(error: unknown): void {
     try {
       this.#onError(error)
     } catch (failure) {
@@ -198,8 +198,8 @@ export class SharedCache<Entry extends WithStartTime> {
     }
   }
 
-  #evict(): Promise<boolean> {
-    return deleteBatch(
+  #evictEntries(): Promise<boolean> {
+    return deleteSomeKeys(
       this.#store,
       entryPrefixes.map((prefix) => this.#prefix + prefix),
     )
@@ -209,24 +209,24 @@ export class SharedCache<Entry extends WithStartTime> {
    * Writes an entry to the store. If the store is full, evicts other entries only if the key already has an
    * entry, because other servers would otherwise keep serving that old entry.
    */
-  async #set(key: string, { bytes, expires }: LocalCopy, signal: AbortSignal): Promise<void> {
-    for (let isReplacing = false; ; isReplacing = true) {
+  async #writeWithEviction(key: string, { bytes, expires }: LocalCopy, signal: AbortSignal): Promise<void> {
+    for (let hasEvictedEntries = false; ; hasEvictedEntries = true) {
       try {
         await this.#store.set(key, bytes, { ...expiringIn(expires - Date.now()), signal })
         return
       } catch (error) {
         const mayEvict =
-          isQuotaExceeded(error) && (isReplacing || (await this.#store.exists(key, { signal })))
-        if (!mayEvict || !(await this.#evict())) throw error
+          isQuotaExceeded(error) && (hasEvictedEntries || (await this.#store.exists(key, { signal })))
+        if (!mayEvict || !(await this.#evictEntries())) throw error
       }
     }
   }
 
-  async #send(key: string, copy: LocalCopy): Promise<void> {
+  async #sendLocalCopy(key: string, copy: LocalCopy): Promise<void> {
     await this.#tryCluster(async (signal) => {
       copy.state = 'local'
       try {
-        await this.#set(this.#prefix + key, copy, signal)
+        await this.#writeWithEviction(this.#prefix + key, copy, signal)
         copy.state = 'shared'
       } catch (error) {
         if (isTransient(error)) copy.state = 'unsent'
@@ -250,7 +250,7 @@ export class SharedCache<Entry extends WithStartTime> {
       return await this.#breaker.run(() => withTimeout(this.#timeoutMs, call))
     } catch (error) {
       if (isTransient(error)) lastOutageAt = Date.now()
-      if (!(error instanceof CircuitOpenError)) this.report(error)
+      if (!(error instanceof CircuitOpenError)) this.reportError(error)
       return undefined
     }
   }
@@ -266,7 +266,7 @@ export class SharedCache<Entry extends WithStartTime> {
 
 /** The local copies of entries: an LRU cache with a limit in bytes. */
 class LocalCopyCache {
-  readonly #copies = new Map<string, LocalCopy>()
+  readonly #localCopies = new Map<string, LocalCopy>()
   #freeBytes: number
 
   constructor(maxBytes: number) {
@@ -282,28 +282,28 @@ class LocalCopyCache {
 
   set(key: string, copy: LocalCopy): void {
     this.delete(key)
-    this.#copies.set(key, copy)
-    this.#freeBytes -= sizeOf(key, copy)
-    for (const oldestKey of this.#copies.keys()) {
+    this.#localCopies.set(key, copy)
+    this.#freeBytes -= estimateMemoryBytes(key, copy)
+    for (const oldestKey of this.#localCopies.keys()) {
       if (this.#freeBytes >= 0) return
       this.delete(oldestKey)
     }
   }
 
   delete(key: string): LocalCopy | undefined {
-    const copy = this.#copies.get(key)
-    if (copy !== undefined) this.#freeBytes += sizeOf(key, copy)
-    this.#copies.delete(key)
+    const copy = this.#localCopies.get(key)
+    if (copy !== undefined) this.#freeBytes += estimateMemoryBytes(key, copy)
+    this.#localCopies.delete(key)
     return copy
   }
 }
 
-function sizeOf(key: string, { bytes }: LocalCopy): number {
+function estimateMemoryBytes(key: string, { bytes }: LocalCopy): number {
   return 400 + 2 * key.length + bytes.length
 }
 
 async function withTimeout<Result>(
-  ms: number,
+  timeoutMs: number,
   call: (signal: AbortSignal) => Promise<Result>,
 ): Promise<Result> {
   const aborter = new AbortController()
@@ -311,8 +311,8 @@ async function withTimeout<Result>(
   const timer = setInterval(() => {
     elapsedTicks += 1
     if (elapsedTicks === ticksPerTimeout)
-      aborter.abort(new TrivetError('deadline-exceeded', `The cluster did not respond within ${ms} ms`))
-  }, ms / ticksPerTimeout)
+      aborter.abort(new TrivetError('deadline-exceeded', `The cluster did not respond within ${timeoutMs} ms`))
+  }, timeoutMs / ticksPerTimeout)
   try {
     return await call(aborter.signal)
   } finally {

@@ -13,20 +13,20 @@ import { expiringIn, textOf } from '../values.ts'
 type Invalidation = { readonly at: number; readonly until?: number | undefined }
 
 /** If a revalidation has `expire`, in seconds, entries become stale at first, and expire after that time. */
-export type Durations = { readonly expire?: number | undefined }
+export type RevalidationDurations = { readonly expire?: number | undefined }
 
 /** A `stale` entry may be served while a new one is rendered. */
 export type Freshness = 'fresh' | 'stale' | 'expired'
 
 type WatchProgress = { revision: number; failure?: unknown }
 
-type TagsOptions = {
+type TagInvalidationsOptions = {
   readonly store: Store
   readonly prefix: string
   /** The longest time for which an entry is kept, in milliseconds. Invalidations are kept equally long. */
   readonly ttl: number
   /** Deletes some entries of the cache to free space. Resolves with false if the cache is empty. */
-  readonly evict: () => Promise<boolean>
+  readonly evictEntries: () => Promise<boolean>
 }
 
 /** The key that every revalidation writes last. Its revision tells a server whether its mirror is current. */
@@ -35,12 +35,12 @@ const versionKeyName = 'version'
  * The name of the record that makes every entry stale. It replaces the records of single tags once
  * `maxUnsentInvalidations` of them wait to be sent.
  */
-const staleAllName = 'all'
+const allStaleRecordName = 'all'
 /**
  * The name of the record that expires every entry. It replaces the records of single tags when they fill the
  * store's quota.
  */
-const expireAllName = 'reset'
+const allExpiredRecordName = 'reset'
 const maxUnsentInvalidations = 10_000
 /** A longer tag is truncated to fit into a key, so tags with the same beginning share one invalidation. */
 const maxTagLength = 1000
@@ -49,13 +49,13 @@ const retryPauseMs = 500
 const maxClockSkewMs = 60_000
 const keysPerDeletion = 100
 
-export class Tags {
-  readonly #options: TagsOptions
+export class TagInvalidations {
+  readonly #options: TagInvalidationsOptions
   /**
    * The mirrored invalidations. They are named `expired/TAG` or `stale/TAG`, so that one kind of revalidation
    * does not overwrite the other.
    */
-  readonly #invalidations = new Map<string, Invalidation>()
+  readonly #mirroredInvalidations = new Map<string, Invalidation>()
   /** This server's invalidations that the cluster has not acknowledged yet. */
   readonly #unsentInvalidations = new Map<string, Invalidation>()
   #pendingSend: Promise<void> | undefined
@@ -63,7 +63,7 @@ export class Tags {
   #watch: WatchProgress | undefined
   #wasLoaded = false
 
-  constructor(options: TagsOptions) {
+  constructor(options: TagInvalidationsOptions) {
     this.#options = options
   }
 
@@ -79,7 +79,7 @@ export class Tags {
    * Resolves when this server knows all revalidations that were acknowledged at least `maxStale` milliseconds
    * before the call.
    */
-  async sync(signal?: AbortSignal, maxStale = 0): Promise<void> {
+  async syncMirror(signal?: AbortSignal, maxStale = 0): Promise<void> {
     const { store, prefix } = this.#options
     const versionEntry = await store.getEntry(prefix + versionKeyName, { signal, maxStale })
     const watch = this.#watch ?? this.#startWatch()
@@ -92,23 +92,23 @@ export class Tags {
   /**
    * Returns the freshness of an entry that has these tags, and whose computation began at the time `since`.
    */
-  freshness(tags: readonly string[], since: number): Freshness {
-    if (since < this.expiration(tags)) return 'expired'
-    const names = [staleAllName, ...tags.map((tag) => nameOf('stale', tag))]
-    return names.some((name) => since < (this.#invalidation(name)?.at ?? 0)) ? 'stale' : 'fresh'
+  freshnessOf(tags: readonly string[], since: number): Freshness {
+    if (since < this.expirationTimeOf(tags)) return 'expired'
+    const names = [allStaleRecordName, ...tags.map((tag) => invalidationNameOf('stale', tag))]
+    return names.some((name) => since < (this.#latestInvalidation(name)?.at ?? 0)) ? 'stale' : 'fresh'
   }
 
   /**
    * Returns the time before which an entry with any of these tags counts as expired, or 0 if no tag has
    * expired.
    */
-  expiration(tags: readonly string[]): number {
-    let latestExpiration = this.#invalidation(expireAllName)?.at ?? 0
+  expirationTimeOf(tags: readonly string[]): number {
+    let latestExpiration = this.#latestInvalidation(allExpiredRecordName)?.at ?? 0
     for (const tag of tags) {
-      const staleInvalidation = this.#invalidation(nameOf('stale', tag))
+      const staleInvalidation = this.#latestInvalidation(invalidationNameOf('stale', tag))
       if (staleInvalidation?.until !== undefined && staleInvalidation.until <= Date.now())
         latestExpiration = Math.max(latestExpiration, staleInvalidation.at)
-      latestExpiration = Math.max(latestExpiration, this.#invalidation(nameOf('expired', tag))?.at ?? 0)
+      latestExpiration = Math.max(latestExpiration, this.#latestInvalidation(invalidationNameOf('expired', tag))?.at ?? 0)
     }
     return latestExpiration
   }
@@ -117,15 +117,15 @@ export class Tags {
    * Revalidates tags, which takes effect on this server immediately. Resolves when the cluster has stored the
    * invalidations, however long an outage lasts.
    */
-  revalidate(tags: readonly string[], { expire }: Durations = { expire: 0 }): Promise<void> {
+  revalidate(tags: readonly string[], { expire }: RevalidationDurations = { expire: 0 }): Promise<void> {
     const at = Date.now()
     const invalidation = expire && Number.isFinite(expire) ? { at, until: at + expire * 1000 } : { at }
     for (const tag of tags) {
-      const name = nameOf(expire === 0 ? 'expired' : 'stale', tag)
+      const name = invalidationNameOf(expire === 0 ? 'expired' : 'stale', tag)
       this.#unsentInvalidations.set(
         this.#unsentInvalidations.size < maxUnsentInvalidations || this.#unsentInvalidations.has(name)
           ? name
-          : staleAllName,
+          : allStaleRecordName,
         invalidation,
       )
     }
@@ -133,17 +133,17 @@ export class Tags {
     return this.#pendingSend ?? Promise.resolve()
   }
 
-  #invalidation(name: string): Invalidation | undefined {
+  #latestInvalidation(name: string): Invalidation | undefined {
     const unsentInvalidation = this.#unsentInvalidations.get(name)
-    const storedInvalidation = this.#invalidations.get(name)
+    const storedInvalidation = this.#mirroredInvalidations.get(name)
     return (unsentInvalidation?.at ?? 0) > (storedInvalidation?.at ?? 0)
       ? unsentInvalidation
       : storedInvalidation
   }
 
-  #remember(name: string, invalidation: Invalidation): void {
-    if ((this.#invalidations.get(name)?.at ?? 0) <= invalidation.at)
-      this.#invalidations.set(name, invalidation)
+  #addToMirror(name: string, invalidation: Invalidation): void {
+    if ((this.#mirroredInvalidations.get(name)?.at ?? 0) <= invalidation.at)
+      this.#mirroredInvalidations.set(name, invalidation)
   }
 
   async #sendAll(): Promise<void> {
@@ -152,8 +152,8 @@ export class Tags {
         const invalidations = [...this.#unsentInvalidations].slice(0, invalidationsPerWrite)
         // Write twice. Until the first write arrives, other servers render pages from the old data. The
         // second write invalidates those pages too.
-        await this.#write(invalidations)
-        await this.#write(invalidations)
+        await this.#writeInvalidations(invalidations)
+        await this.#writeInvalidations(invalidations)
         for (const [name, invalidation] of invalidations)
           if (this.#unsentInvalidations.get(name) === invalidation) this.#unsentInvalidations.delete(name)
       }
@@ -166,18 +166,18 @@ export class Tags {
    * Writes invalidations with the current time. Retries while the cluster is unavailable, and frees space if
    * the store is full.
    */
-  async #write(
+  async #writeInvalidations(
     requestedInvalidations: readonly (readonly [name: string, invalidation: Invalidation])[],
   ): Promise<void> {
-    const { store, prefix, ttl, evict } = this.#options
+    const { store, prefix, ttl, evictEntries: evictEntries } = this.#options
     let invalidations = requestedInvalidations
-    let isFull = false
+    let isStoreFull = false
     for (;;) {
       let hasReclaimedSpace = true
       try {
-        if (isFull && !(await evict())) {
-          invalidations = [[expireAllName, { at: 0 }]]
-          hasReclaimedSpace = await deleteBatch(store, [`${prefix}expired/`, `${prefix}stale/`])
+        if (isStoreFull && !(await evictEntries())) {
+          invalidations = [[allExpiredRecordName, { at: 0 }]]
+          hasReclaimedSpace = await deleteSomeKeys(store, [`${prefix}expired/`, `${prefix}stale/`])
         }
         const at = Date.now()
         const entries = [...invalidations, [versionKeyName, {}] as const].map(([name, invalidation]) => ({
@@ -190,11 +190,11 @@ export class Tags {
         // reports the write. This needs a watch to have run, because only the watch removes expired
         // invalidations.
         if (this.#wasLoaded)
-          for (const [name, invalidation] of invalidations) this.#remember(name, { ...invalidation, at })
+          for (const [name, invalidation] of invalidations) this.#addToMirror(name, { ...invalidation, at })
         return
       } catch (error) {
-        isFull = isQuotaExceeded(error)
-        if (isFull && hasReclaimedSpace) continue
+        isStoreFull = isQuotaExceeded(error)
+        if (isStoreFull && hasReclaimedSpace) continue
         if (!isTransient(error)) throw error
         await sleep(retryPauseMs, undefined)
       }
@@ -206,7 +206,7 @@ export class Tags {
     const watch: WatchProgress = { revision: -1 }
     const consumeEvents = async () => {
       for await (const event of store.watch({ prefix, snapshot: true })) {
-        watch.revision = this.#apply(event) ?? watch.revision
+        watch.revision = this.#applyWatchEvent(event) ?? watch.revision
       }
     }
     this.#watch = watch
@@ -221,31 +221,31 @@ export class Tags {
    * Applies a watch event to the mirror. Returns the revision up to which the mirror is complete, if the
    * event changes that revision.
    */
-  #apply(event: WatchEvent): number | undefined {
+  #applyWatchEvent(event: WatchEvent): number | undefined {
     if (event.type === 'progress') {
       this.#wasLoaded = true
       return event.revision
     }
     if (event.type === 'reset') {
       // Drop only the expired invalidations. The others stay, because a restored cluster may have lost them.
-      for (const [name, { at }] of this.#invalidations)
-        if (at + this.#options.ttl < Date.now()) this.#invalidations.delete(name)
+      for (const [name, { at }] of this.#mirroredInvalidations)
+        if (at + this.#options.ttl < Date.now()) this.#mirroredInvalidations.delete(name)
       return -1
     }
     const name = event.key.slice(this.#options.prefix.length)
     if (name === versionKeyName) return event.id === undefined ? undefined : event.revision
-    if (event.type === 'set') this.#remember(name, JSON.parse(textOf(event.value)))
-    else this.#forget(name)
+    if (event.type === 'set') this.#addToMirror(name, JSON.parse(textOf(event.value)))
+    else this.#removeFromMirror(name)
     return undefined
   }
 
-  #forget(name: string): void {
-    const at = this.#invalidations.get(name)?.at ?? 0
-    this.#invalidations.delete(name)
+  #removeFromMirror(name: string): void {
+    const at = this.#mirroredInvalidations.get(name)?.at ?? 0
+    this.#mirroredInvalidations.delete(name)
     // If an invalidation disappears long before its expiry, another server has deleted it to free space. That
     // server then expires all entries, and this server does so in advance.
-    if (name !== expireAllName && at + this.#options.ttl > Date.now() + maxClockSkewMs)
-      this.#remember(expireAllName, { at })
+    if (name !== allExpiredRecordName && at + this.#options.ttl > Date.now() + maxClockSkewMs)
+      this.#addToMirror(allExpiredRecordName, { at })
   }
 }
 
@@ -253,7 +253,7 @@ export class Tags {
  * Deletes a batch of keys under the first prefix that has any keys. Resolves with false if all prefixes are
  * empty.
  */
-export async function deleteBatch(store: Store, prefixes: readonly string[]): Promise<boolean> {
+export async function deleteSomeKeys(store: Store, prefixes: readonly string[]): Promise<boolean> {
   for (const prefix of prefixes) {
     const keys: string[] = []
     for await (const key of store.getKeys({ prefix })) {
@@ -271,6 +271,6 @@ export function isQuotaExceeded(error: unknown): boolean {
   return error instanceof TrivetError && error.code === 'quota-exceeded'
 }
 
-function nameOf(kind: 'expired' | 'stale', tag: string): string {
+function invalidationNameOf(kind: 'expired' | 'stale', tag: string): string {
   return `${kind}/${tag.slice(0, maxTagLength).toWellFormed()}`
 }

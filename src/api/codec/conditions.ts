@@ -39,7 +39,7 @@ export function formatEntityTag(revision: number): string {
  * The parsed value of `If-Match` or `If-None-Match`: either `*`, which matches any existing key, or a list of
  * revisions. Entity tags that are not revisions are left out, so they never match.
  */
-export type TagList =
+export type EntityTagList =
   { readonly type: 'any' } | { readonly type: 'revisions'; readonly revisions: readonly number[] }
 
 /**
@@ -48,10 +48,10 @@ export type TagList =
  */
 export function refuseUnsupportedConditions(
   { method, headers }: { readonly method: string; readonly headers: IncomingHttpHeaders },
-  supported: readonly ConditionalHeader[],
+  supportedHeaders: readonly ConditionalHeader[],
 ): void {
   for (const name of conditionalHeaders) {
-    if (headers[name] === undefined || supported.includes(name)) continue
+    if (headers[name] === undefined || supportedHeaders.includes(name)) continue
     if ((method === 'GET' || method === 'HEAD') && headersIgnoredInReads.includes(name)) continue
     throw invalid(name, `This route does not support the header ${name}`)
   }
@@ -67,13 +67,13 @@ export function parseWriteConditions(headers: IncomingHttpHeaders): readonly Con
   if (ifMatch === undefined && ifNoneMatch === undefined) return []
   const conditions: Condition[] = []
   if (ifMatch !== undefined) {
-    const tags = parseTags(ifMatch, 'if-match')
+    const tags = parseEntityTags(ifMatch, 'if-match')
     conditions.push(
       tags.type === 'any' ? { type: 'exists' } : { type: 'revision', revisions: tags.revisions },
     )
   }
   if (ifNoneMatch !== undefined) {
-    if (parseTags(ifNoneMatch, 'if-none-match').type !== 'any') {
+    if (parseEntityTags(ifNoneMatch, 'if-none-match').type !== 'any') {
       throw invalidTagsError(
         'if-none-match',
         'must be * on a write, which requires that the key does not exist',
@@ -88,17 +88,17 @@ export function parseWriteConditions(headers: IncomingHttpHeaders): readonly Con
  * Returns the revisions that the client of a read already has (`If-None-Match`), or undefined without that
  * header. Throws `invalid-request` for a malformed header.
  */
-export function parseIfNoneMatch(headers: IncomingHttpHeaders): TagList | undefined {
+export function parseIfNoneMatch(headers: IncomingHttpHeaders): EntityTagList | undefined {
   const ifNoneMatch = headers['if-none-match']
-  return ifNoneMatch === undefined ? undefined : parseTags(ifNoneMatch, 'if-none-match')
+  return ifNoneMatch === undefined ? undefined : parseEntityTags(ifNoneMatch, 'if-none-match')
 }
 
 /** Whether the entity tags match this revision. */
-export function matchesRevision(tags: TagList, revision: number): boolean {
+export function matchesRevision(tags: EntityTagList, revision: number): boolean {
   return tags.type === 'any' || tags.revisions.includes(revision)
 }
 
-function parseTags(header: string, field: ConditionalHeader): TagList {
+function parseEntityTags(header: string, headerName: ConditionalHeader): EntityTagList {
   if (header.trim() === '*') return { type: 'any' }
   const revisions: number[] = []
   // Matches one tag, or an empty element between two commas (RFC 9110, 5.6.1). Weak tags count as strong,
@@ -107,15 +107,15 @@ function parseTags(header: string, field: ConditionalHeader): TagList {
   let tagCount = 0
   while (elementPattern.lastIndex < header.length) {
     const elementMatch = elementPattern.exec(header)
-    if (elementMatch === null) throw invalidTagsError(field, 'must be * or a list of tags such as "17", "18"')
+    if (elementMatch === null) throw invalidTagsError(headerName, 'must be * or a list of tags such as "17", "18"')
     if (elementMatch[1] === undefined) continue
     tagCount += 1
     if (tagCount > maxEntityTags)
-      throw invalidTagsError(field, `must list at most ${maxEntityTags} tags`, maxEntityTags)
+      throw invalidTagsError(headerName, `must list at most ${maxEntityTags} tags`, maxEntityTags)
     const revision = revisionOfTag(elementMatch[1])
     if (revision !== undefined) revisions.push(revision)
   }
-  if (tagCount === 0) throw invalidTagsError(field, 'must name at least one tag')
+  if (tagCount === 0) throw invalidTagsError(headerName, 'must name at least one tag')
   return { type: 'revisions', revisions }
 }
 
@@ -124,6 +124,6 @@ function revisionOfTag(tag: string): number | undefined {
   return Number.isSafeInteger(revision) ? revision : undefined
 }
 
-function invalidTagsError(field: ConditionalHeader, fault: string, limit?: number): TrivetError {
-  return new TrivetError('invalid-request', `The header ${field} ${fault}`, { field, limit })
+function invalidTagsError(headerName: ConditionalHeader, problemText: string, limit?: number): TrivetError {
+  return new TrivetError('invalid-request', `The header ${headerName} ${problemText}`, { field: headerName, limit })
 }

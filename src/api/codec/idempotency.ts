@@ -13,9 +13,9 @@ export const idempotencyHeaders = ['idempotency-key', 'trivet-session'] as const
  * header is malformed, or if both are given.
  */
 export function parseIdempotency(headers: IncomingHttpHeaders): Idempotency | undefined {
-  const { key, session } = readHeaders(headers)
+  const { key, session } = readIdempotencyHeaders(headers)
   if (session === undefined) return key === undefined ? undefined : { type: 'key', key }
-  return readSession(session)
+  return parseSessionHeader(session)
 }
 
 /**
@@ -23,18 +23,18 @@ export function parseIdempotency(headers: IncomingHttpHeaders): Idempotency | un
  * its own.
  */
 export function parseBatchIdempotency(headers: IncomingHttpHeaders): BatchIdempotency | undefined {
-  const { key, session } = readHeaders(headers)
+  const { key, session } = readIdempotencyHeaders(headers)
   if (session === undefined) return key === undefined ? undefined : { type: 'key', key }
-  const [, id = '', acked] = /^([\w-]{1,64})[ \t]*;[ \t]*acked=(\d{1,15})$/.exec(session) ?? []
-  if (id === '') {
+  const [, sessionId = '', acked] = /^([\w-]{1,64})[ \t]*;[ \t]*acked=(\d{1,15})$/.exec(session) ?? []
+  if (sessionId === '') {
     throw invalid('trivet-session', 'The header Trivet-Session of a batch must be <id>; acked=<number>')
   }
-  return { type: 'session', session: id, acked: Number(acked) }
+  return { type: 'session', session: sessionId, acked: Number(acked) }
 }
 
 type IdempotencyHeaders = { readonly key: string | undefined; readonly session: string | undefined }
 
-function readHeaders(headers: IncomingHttpHeaders): IdempotencyHeaders {
+function readIdempotencyHeaders(headers: IncomingHttpHeaders): IdempotencyHeaders {
   const key = headers['idempotency-key']
   const session = headers['trivet-session']
   if (session !== undefined && key !== undefined) {
@@ -44,12 +44,12 @@ function readHeaders(headers: IncomingHttpHeaders): IdempotencyHeaders {
     )
   }
   return {
-    key: key === undefined ? undefined : readKey(key),
+    key: key === undefined ? undefined : parseIdempotencyKey(key),
     session: session === undefined ? undefined : String(session),
   }
 }
 
-function readKey(headerValue: string | readonly string[]): string {
+function parseIdempotencyKey(headerValue: string | readonly string[]): string {
   const text = typeof headerValue === 'string' ? unquote(headerValue) : ''
   if (/^[\x21-\x7e]{1,128}$/.test(text)) return text
   throw invalid(
@@ -63,11 +63,11 @@ function readKey(headerValue: string | readonly string[]): string {
  * 3.3.3), with a backslash before inner quotes and backslashes.
  */
 function unquote(text: string): string {
-  const [, inner] = /^"((?:[^"\\]|\\["\\])*)"$/.exec(text) ?? []
-  return inner === undefined ? text : inner.replaceAll(/\\(["\\])/g, '$1')
+  const [, textInsideQuotes] = /^"((?:[^"\\]|\\["\\])*)"$/.exec(text) ?? []
+  return textInsideQuotes === undefined ? text : textInsideQuotes.replaceAll(/\\(["\\])/g, '$1')
 }
 
-function readSession(text: string): Idempotency {
+function parseSessionHeader(text: string): Idempotency {
   const [, session = '', seq, acked] =
     /^([\w-]{1,64})[ \t]*;[ \t]*seq=(\d{1,15})[ \t]*;[ \t]*acked=(\d{1,15})$/.exec(text) ?? []
   if (session === '') {

@@ -9,28 +9,28 @@ export type JsonRules = {
    * The most object fields and list items in the whole text. Those inside the extracted values (`texts`) do
    * not count.
    */
-  readonly maxParts: number
+  readonly maxFieldsAndItems: number
   /**
    * Selects the values to extract as source text: the values of all fields with this name, in objects at this
    * depth. If `texts` is set, the scan does not fully validate the strings outside these values, so the
    * caller must parse the remaining text afterwards. Without `texts`, the scan validates every string.
    */
-  readonly texts?: { readonly name: string; readonly depth: number }
+  readonly extractedField?: { readonly name: string; readonly depth: number }
   /** Creates the error to throw. `fault` describes in a few words what is wrong. */
-  readonly refuse: (fault: string, limit?: number) => Error
+  readonly createError: (problemText: string, limit?: number) => Error
 }
 
 /** A range of bytes in the source: from `start` up to, but not including, `end`. */
 export type TextRange = { readonly start: number; readonly end: number }
 
-const quote = 0x22
-const backslash = 0x5c
-const comma = 0x2c
-const colon = 0x3a
-const openList = 0x5b
-const closeList = 0x5d
-const openObject = 0x7b
-const closeObject = 0x7d
+const quoteByte = 0x22
+const backslashByte = 0x5c
+const commaByte = 0x2c
+const colonByte = 0x3a
+const openBracketByte = 0x5b
+const closeBracketByte = 0x5d
+const openBraceByte = 0x7b
+const closeBraceByte = 0x7d
 
 /**
  * Below this number of bytes, a loop is faster than `copy` or `indexOf`, because the native call costs more
@@ -50,10 +50,10 @@ type ExtractedValue = {
    */
   offsetInCopy: number | undefined
   /** The offset in the source up to which the value has been copied. */
-  from: number
+  copiedUpTo: number
 }
 
-export class JsonScan {
+export class JsonScanner {
   readonly #source: Buffer
   readonly #rules: JsonRules
   #offset: number
@@ -71,8 +71,8 @@ export class JsonScan {
   #extractedValue: ExtractedValue | undefined
   #copyBuffer: Buffer | undefined
   #copiedBytes = 0
-  readonly #texts: Buffer[] = []
-  readonly #ranges: TextRange[] = []
+  readonly #extractedTexts: Buffer[] = []
+  readonly #extractedRanges: TextRange[] = []
 
   /** The scan begins at the offset `start`. The caller must have checked that the source is valid UTF-8. */
   constructor(source: Buffer, start: number, rules: JsonRules) {
@@ -82,22 +82,22 @@ export class JsonScan {
   }
 
   /** The extracted values as the client wrote them, but without the whitespace between tokens. */
-  get texts(): readonly Buffer[] {
-    return this.#texts
+  get extractedTexts(): readonly Buffer[] {
+    return this.#extractedTexts
   }
 
   /** The range in the source of each value in `texts`. */
-  get ranges(): readonly TextRange[] {
-    return this.#ranges
+  get extractedRanges(): readonly TextRange[] {
+    return this.#extractedRanges
   }
 
   /**
    * Scans about this many more bytes, and returns true at the end of the source. Throws the error from
    * `refuse` if the text is invalid.
    */
-  advance(bytes: number): boolean {
+  scanMore(maxBytes: number): boolean {
     const source = this.#source
-    const stopOffset = Math.min(source.length, this.#offset + bytes)
+    const stopOffset = Math.min(source.length, this.#offset + maxBytes)
     while (this.#offset < stopOffset) {
       if (this.#stringStart !== undefined) {
         this.#scanString(stopOffset)
@@ -112,28 +112,28 @@ export class JsonScan {
       }
     }
     if (stopOffset < source.length) return false
-    if (this.#expectedToken !== 'end') throw this.#rules.refuse('it ends too early')
+    if (this.#expectedToken !== 'end') throw this.#rules.createError('it ends too early')
     return true
   }
 
   #scanToken(byte: number): void {
     switch (this.#expectedToken) {
       case 'value or ]':
-        if (byte === closeList) this.#closeContainer()
+        if (byte === closeBracketByte) this.#closeContainer()
         else this.#beginValue(byte)
         return
       case 'value':
         this.#beginValue(byte)
         return
       case 'name or }':
-        if (byte === closeObject) this.#closeContainer()
+        if (byte === closeBraceByte) this.#closeContainer()
         else this.#beginName(byte)
         return
       case 'name':
         this.#beginName(byte)
         return
       case ':':
-        if (byte !== colon) throw this.#malformedError()
+        if (byte !== colonByte) throw this.#malformedError()
         this.#offset += 1
         this.#expectedToken = 'value'
         return
@@ -142,9 +142,9 @@ export class JsonScan {
           this.#closeContainer()
           return
         }
-        if (byte !== comma) throw this.#malformedError()
+        if (byte !== commaByte) throw this.#malformedError()
         this.#offset += 1
-        this.#expectedToken = this.#closingBrackets.at(-1) === closeObject ? 'name' : 'value'
+        this.#expectedToken = this.#closingBrackets.at(-1) === closeBraceByte ? 'name' : 'value'
         return
       case 'end':
         throw this.#malformedError()
@@ -154,7 +154,7 @@ export class JsonScan {
   }
 
   #beginName(byte: number): void {
-    if (byte !== quote) throw this.#malformedError()
+    if (byte !== quoteByte) throw this.#malformedError()
     this.#stringStart = this.#offset
     this.#offset += 1
   }
@@ -163,22 +163,22 @@ export class JsonScan {
     const start = this.#offset
     if (this.#extractsNextValue) {
       this.#extractsNextValue = false
-      this.#extractedValue = { start, offsetInCopy: undefined, from: start }
+      this.#extractedValue = { start, offsetInCopy: undefined, copiedUpTo: start }
     } else if (this.#extractedValue === undefined) {
       this.#fieldAndItemCount += 1
-      const { maxParts, refuse } = this.#rules
-      if (this.#fieldAndItemCount > maxParts)
-        throw refuse(`it has more than ${maxParts} fields and items`, maxParts)
+      const { maxFieldsAndItems, createError: createError } = this.#rules
+      if (this.#fieldAndItemCount > maxFieldsAndItems)
+        throw createError(`it has more than ${maxFieldsAndItems} fields and items`, maxFieldsAndItems)
     }
-    if (byte === quote) {
+    if (byte === quoteByte) {
       this.#stringStart = start
       this.#offset += 1
-    } else if (byte === openObject || byte === openList) {
-      const { maxDepth, refuse } = this.#rules
+    } else if (byte === openBraceByte || byte === openBracketByte) {
+      const { maxDepth, createError: createError } = this.#rules
       if (this.#closingBrackets.length === maxDepth)
-        throw refuse(`nested too deeply, at most ${maxDepth} deep`, maxDepth)
-      this.#closingBrackets.push(byte === openObject ? closeObject : closeList)
-      this.#expectedToken = byte === openObject ? 'name or }' : 'value or ]'
+        throw createError(`nested too deeply, at most ${maxDepth} deep`, maxDepth)
+      this.#closingBrackets.push(byte === openBraceByte ? closeBraceByte : closeBracketByte)
+      this.#expectedToken = byte === openBraceByte ? 'name or }' : 'value or ]'
       this.#offset += 1
     } else {
       const end = endOfScalar(this.#source, start)
@@ -199,45 +199,45 @@ export class JsonScan {
     const depth = this.#closingBrackets.length
     this.#expectedToken = depth === 0 ? 'end' : 'next'
     const extractedValue = this.#extractedValue
-    if (extractedValue === undefined || depth !== this.#rules.texts?.depth) return
+    if (extractedValue === undefined || depth !== this.#rules.extractedField?.depth) return
     this.#extractedValue = undefined
     const end = this.#offset
-    this.#ranges.push({ start: extractedValue.start, end })
+    this.#extractedRanges.push({ start: extractedValue.start, end })
     if (extractedValue.offsetInCopy === undefined) {
-      this.#texts.push(this.#source.subarray(extractedValue.start, end))
+      this.#extractedTexts.push(this.#source.subarray(extractedValue.start, end))
       return
     }
-    const copy = this.#appendToCopyBuffer(extractedValue.from, end)
-    this.#texts.push(copy.subarray(extractedValue.offsetInCopy, this.#copiedBytes))
+    const copyBuffer = this.#appendToCopyBuffer(extractedValue.copiedUpTo, end)
+    this.#extractedTexts.push(copyBuffer.subarray(extractedValue.offsetInCopy, this.#copiedBytes))
   }
 
   /** Scans the current string, up to its end or up to `stopOffset`. */
   #scanString(stopOffset: number): void {
     const source = this.#source
     const start = this.#stringStart ?? 0
-    let at = this.#offset
-    if (this.#rules.texts !== undefined && this.#extractedValue === undefined && at === start + 1) {
+    let offset = this.#offset
+    if (this.#rules.extractedField !== undefined && this.#extractedValue === undefined && offset === start + 1) {
       // This string is not in a value that is being extracted, so the caller's JSON parser will validate it.
       // The scan only needs to find its end, which is usually the next quote.
-      const end = nextQuote(source, at)
-      if (end === -1) throw this.#rules.refuse('it ends too early')
-      if (source[end - 1] !== backslash) at = end
+      const end = indexOfNextQuote(source, offset)
+      if (end === -1) throw this.#rules.createError('it ends too early')
+      if (source[end - 1] !== backslashByte) offset = end
     }
-    while (at < stopOffset || source[at] === quote) {
-      const byte = source[at] ?? 0
-      if (byte === quote) {
-        this.#offset = at + 1
+    while (offset < stopOffset || source[offset] === quoteByte) {
+      const byte = source[offset] ?? 0
+      if (byte === quoteByte) {
+        this.#offset = offset + 1
         this.#endString(start)
         return
       }
-      if (byte === backslash) {
-        at = endOfEscape(source, at)
-        if (at !== -1) continue
+      if (byte === backslashByte) {
+        offset = endOfEscape(source, offset)
+        if (offset !== -1) continue
       }
-      if (byte < 0x20 || at === -1) throw this.#malformedError()
-      at += 1
+      if (byte < 0x20 || offset === -1) throw this.#malformedError()
+      offset += 1
     }
-    this.#offset = at
+    this.#offset = offset
   }
 
   #endString(start: number): void {
@@ -247,9 +247,9 @@ export class JsonScan {
       return
     }
     this.#expectedToken = ':'
-    const { texts } = this.#rules
-    if (this.#extractedValue === undefined && this.#closingBrackets.length === texts?.depth) {
-      this.#extractsNextValue = this.#stringEquals(texts.name, start)
+    const { extractedField: extractedField } = this.#rules
+    if (this.#extractedValue === undefined && this.#closingBrackets.length === extractedField?.depth) {
+      this.#extractsNextValue = this.#stringEquals(extractedField.name, start)
     }
   }
 
@@ -272,8 +272,8 @@ export class JsonScan {
   /** Drops one whitespace character from the value that is being extracted. */
   #dropWhitespace(extractedValue: ExtractedValue): void {
     extractedValue.offsetInCopy ??= this.#copiedBytes
-    this.#appendToCopyBuffer(extractedValue.from, this.#offset)
-    extractedValue.from = this.#offset + 1
+    this.#appendToCopyBuffer(extractedValue.copiedUpTo, this.#offset)
+    extractedValue.copiedUpTo = this.#offset + 1
   }
 
   #appendToCopyBuffer(start: number, end: number): Buffer {
@@ -281,41 +281,41 @@ export class JsonScan {
     // One buffer of the source's size is enough for all copies, because together they are shorter than the
     // source.
     this.#copyBuffer ??= Buffer.allocUnsafe(source.length)
-    const copy = this.#copyBuffer
+    const copyBuffer = this.#copyBuffer
     if (end - start < maxBytesForPlainLoop) {
       let targetOffset = this.#copiedBytes
-      for (let at = start; at < end; at++) copy[targetOffset++] = source[at] ?? 0
+      for (let offset = start; offset < end; offset++) copyBuffer[targetOffset++] = source[offset] ?? 0
     } else {
-      source.copy(copy, this.#copiedBytes, start, end)
+      source.copy(copyBuffer, this.#copiedBytes, start, end)
     }
     this.#copiedBytes += end - start
-    return copy
+    return copyBuffer
   }
 
   #malformedError(): Error {
-    return this.#rules.refuse(`it is not well-formed at byte ${this.#offset}`)
+    return this.#rules.createError(`it is not well-formed at byte ${this.#offset}`)
   }
 }
 
 /** Returns the position of the next quote, or -1 if there is none. */
-function nextQuote(source: Buffer, start: number): number {
+function indexOfNextQuote(source: Buffer, start: number): number {
   const loopEnd = Math.min(source.length, start + maxBytesForPlainLoop)
-  for (let at = start; at < loopEnd; at++) if (source[at] === quote) return at
-  return source.indexOf(quote, loopEnd)
+  for (let offset = start; offset < loopEnd; offset++) if (source[offset] === quoteByte) return offset
+  return source.indexOf(quoteByte, loopEnd)
 }
 
 function hasEscape(source: Buffer, start: number, end: number): boolean {
-  for (let at = start; at < end; at++) if (source[at] === backslash) return true
+  for (let offset = start; offset < end; offset++) if (source[offset] === backslashByte) return true
   return false
 }
 
 /** Returns the position after the escape sequence that begins at `at`, or -1 if the sequence is malformed. */
-function endOfEscape(source: Buffer, at: number): number {
-  const escapeLetter = source[at + 1] ?? 0
+function endOfEscape(source: Buffer, offset: number): number {
+  const escapeLetter = source[offset + 1] ?? 0
   // The one-character escapes are " \ / b f n r t.
   if (
-    escapeLetter === quote ||
-    escapeLetter === backslash ||
+    escapeLetter === quoteByte ||
+    escapeLetter === backslashByte ||
     escapeLetter === 0x2f ||
     escapeLetter === 0x62 ||
     escapeLetter === 0x66 ||
@@ -323,11 +323,11 @@ function endOfEscape(source: Buffer, at: number): number {
     escapeLetter === 0x72 ||
     escapeLetter === 0x74
   ) {
-    return at + 2
+    return offset + 2
   }
   if (escapeLetter !== 0x75) return -1
-  for (let digit = at + 2; digit < at + 6; digit++) if (!isHexDigit(source[digit] ?? 0)) return -1
-  return at + 6
+  for (let digitOffset = offset + 2; digitOffset < offset + 6; digitOffset++) if (!isHexDigit(source[digitOffset] ?? 0)) return -1
+  return offset + 6
 }
 
 function isHexDigit(byte: number): boolean {
@@ -343,7 +343,7 @@ function isDigit(byte: number | undefined): boolean {
  * none.
  */
 function endOfScalar(source: Buffer, start: number): number {
-  for (const literal of literals) {
+  for (const literal of jsonLiterals) {
     if (source[start] === literal[0]) {
       const end = start + literal.length
       return end <= source.length && literal.compare(source, start, end) === 0 ? end : -1
@@ -352,21 +352,21 @@ function endOfScalar(source: Buffer, start: number): number {
   return endOfNumber(source, start)
 }
 
-const literals = ['true', 'false', 'null'].map((literal) => Buffer.from(literal))
+const jsonLiterals = ['true', 'false', 'null'].map((literal) => Buffer.from(literal))
 
 function endOfNumber(source: Buffer, start: number): number {
-  let at = source[start] === 0x2d ? start + 1 : start
+  let offset = source[start] === 0x2d ? start + 1 : start
   // After a leading 0 there can only be a fraction or an exponent.
-  at = source[at] === 0x30 ? at + 1 : endOfDigits(source, at)
-  if (at !== -1 && source[at] === 0x2e) at = endOfDigits(source, at + 1)
-  if (at === -1 || ((source[at] ?? 0) | 0x20) !== 0x65) return at
-  const sign = source[at + 1]
-  return endOfDigits(source, sign === 0x2b || sign === 0x2d ? at + 2 : at + 1)
+  offset = source[offset] === 0x30 ? offset + 1 : endOfDigits(source, offset)
+  if (offset !== -1 && source[offset] === 0x2e) offset = endOfDigits(source, offset + 1)
+  if (offset === -1 || ((source[offset] ?? 0) | 0x20) !== 0x65) return offset
+  const sign = source[offset + 1]
+  return endOfDigits(source, sign === 0x2b || sign === 0x2d ? offset + 2 : offset + 1)
 }
 
 /** Returns the position after a run of digits, or -1 if there is no digit at `start`. */
 function endOfDigits(source: Buffer, start: number): number {
-  let at = start
-  while (isDigit(source[at])) at += 1
-  return at === start ? -1 : at
+  let offset = start
+  while (isDigit(source[offset])) offset += 1
+  return offset === start ? -1 : offset
 }

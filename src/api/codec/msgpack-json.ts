@@ -8,21 +8,21 @@ export class UnrepresentableError extends Error {
   override readonly name = 'UnrepresentableError'
 }
 
-const quote = 0x22
-const backslash = 0x5c
+const quoteByte = 0x22
+const backslashByte = 0x5c
 
 /**
  * A list or map that is being converted. `parts` counts the items of a list, or the names and values of a
  * map.
  */
-type OpenContainer = { readonly isMap: boolean; readonly parts: number; remainingParts: number }
+type OpenContainer = { readonly isMap: boolean; readonly partCount: number; remainingPartCount: number }
 
 export class MsgpackToJson {
   readonly #source: Buffer
   #offset: number
   readonly #openContainers: OpenContainer[] = []
-  #text = Buffer.allocUnsafe(256)
-  #length = 0
+  #output = Buffer.allocUnsafe(256)
+  #outputLength = 0
 
   /**
    * Prepares the conversion of the value at the offset `start`. The caller must have validated the source
@@ -35,24 +35,24 @@ export class MsgpackToJson {
 
   /** The JSON text that has been written so far. */
   get text(): Buffer {
-    return this.#text.subarray(0, this.#length)
+    return this.#output.subarray(0, this.#outputLength)
   }
 
   /**
    * Converts about this many more bytes of the source, and returns true when the value is complete. Throws
    * `UnrepresentableError` for a value that JSON cannot represent.
    */
-  write(bytes: number): boolean {
-    const stopOffset = this.#offset + bytes
+  convertMore(byteCount: number): boolean {
+    const stopOffset = this.#offset + byteCount
     while (this.#offset < stopOffset) {
       this.#convertValue()
-      if (this.#finishValue()) return true
+      if (this.#writeSeparatorOrClosingBrackets()) return true
     }
     return false
   }
 
   #convertValue(): void {
-    const typeByte = this.#source[this.#skip(1)] ?? 0
+    const typeByte = this.#source[this.#consumeBytes(1)] ?? 0
     if (typeByte <= 0x7f) this.#writeAscii(String(typeByte))
     else if (typeByte <= 0x8f) this.#beginContainer(true, typeByte & 0x0f)
     else if (typeByte <= 0x9f) this.#beginContainer(false, typeByte & 0x0f)
@@ -64,9 +64,9 @@ export class MsgpackToJson {
     else this.#writeAscii(this.#readScalar(typeByte))
   }
 
-  #beginContainer(isMap: boolean, count: number): void {
-    const parts = isMap ? count * 2 : count
-    this.#openContainers.push({ isMap, parts, remainingParts: parts })
+  #beginContainer(isMap: boolean, entryCount: number): void {
+    const partCount = isMap ? entryCount * 2 : entryCount
+    this.#openContainers.push({ isMap, partCount, remainingPartCount: partCount })
     this.#writeAscii(isMap ? '{' : '[')
   }
 
@@ -74,16 +74,16 @@ export class MsgpackToJson {
    * Writes the separator or the closing brackets that follow a value. Returns true when the outermost value
    * is complete.
    */
-  #finishValue(): boolean {
+  #writeSeparatorOrClosingBrackets(): boolean {
     for (
       let container = this.#openContainers.at(-1);
       container !== undefined;
       container = this.#openContainers.at(-1)
     ) {
-      if (container.remainingParts > 0) {
-        const isAfterFieldName = container.isMap && container.remainingParts % 2 === 1
-        if (container.remainingParts < container.parts) this.#writeAscii(isAfterFieldName ? ':' : ',')
-        container.remainingParts -= 1
+      if (container.remainingPartCount > 0) {
+        const isAfterFieldName = container.isMap && container.remainingPartCount % 2 === 1
+        if (container.remainingPartCount < container.partCount) this.#writeAscii(isAfterFieldName ? ':' : ',')
+        container.remainingPartCount -= 1
         return false
       }
       this.#openContainers.pop()
@@ -101,67 +101,67 @@ export class MsgpackToJson {
       case 0xc3:
         return 'true'
       case 0xca:
-        return formatFinite(this.#source.readFloatBE(this.#skip(4)))
+        return formatFinite(this.#source.readFloatBE(this.#consumeBytes(4)))
       case 0xcb:
-        return formatFinite(this.#source.readDoubleBE(this.#skip(8)))
+        return formatFinite(this.#source.readDoubleBE(this.#consumeBytes(8)))
       case 0xcc:
       case 0xcd:
       case 0xce:
         return String(this.#readUint(2 ** (typeByte - 0xcc)))
       case 0xcf:
-        return String(this.#source.readBigUInt64BE(this.#skip(8)))
+        return String(this.#source.readBigUInt64BE(this.#consumeBytes(8)))
       case 0xd0:
       case 0xd1:
       case 0xd2: {
         const widthBytes = 2 ** (typeByte - 0xd0)
-        return String(this.#source.readIntBE(this.#skip(widthBytes), widthBytes))
+        return String(this.#source.readIntBE(this.#consumeBytes(widthBytes), widthBytes))
       }
       case 0xd3:
-        return String(this.#source.readBigInt64BE(this.#skip(8)))
+        return String(this.#source.readBigInt64BE(this.#consumeBytes(8)))
       default:
         // The earlier scan has refused all other types, so this value is a byte string.
         throw new UnrepresentableError('bytes')
     }
   }
 
-  #skip(bytes: number): number {
-    const at = this.#offset
-    this.#offset += bytes
-    return at
+  #consumeBytes(byteCount: number): number {
+    const offset = this.#offset
+    this.#offset += byteCount
+    return offset
   }
 
   #readUint(widthBytes: number): number {
-    return this.#source.readUIntBE(this.#skip(widthBytes), widthBytes)
+    return this.#source.readUIntBE(this.#consumeBytes(widthBytes), widthBytes)
   }
 
   #convertString(length: number): void {
-    const start = this.#skip(length)
+    const start = this.#consumeBytes(length)
     const end = start + length
     if (!needsNoEscapes(this.#source, start, end)) {
       const text = Buffer.from(JSON.stringify(this.#source.toString('utf8', start, end)))
       this.#ensureCapacity(text.length)
-      this.#length += text.copy(this.#text, this.#length)
+      this.#outputLength += text.copy(this.#output, this.#outputLength)
       return
     }
     this.#ensureCapacity(length + 2)
-    this.#text[this.#length] = quote
-    this.#source.copy(this.#text, this.#length + 1, start, end)
-    this.#text[this.#length + length + 1] = quote
-    this.#length += length + 2
+    this.#output[this.#outputLength] = quoteByte
+    this.#source.copy(this.#output, this.#outputLength + 1, start, end)
+    this.#output[this.#outputLength + length + 1] = quoteByte
+    this.#outputLength += length + 2
   }
 
   #writeAscii(text: string): void {
     this.#ensureCapacity(text.length)
-    for (let at = 0; at < text.length; at++) this.#text[this.#length + at] = text.charCodeAt(at)
-    this.#length += text.length
+    for (let offset = 0; offset < text.length; offset++) this.#output[this.#outputLength + offset] = text.charCodeAt(offset)
+    this.#outputLength += text.length
   }
 
-  #ensureCapacity(bytes: number): void {
-    const neededBytes = this.#length + bytes
-    if (neededBytes <= this.#text.length) return
-    const largerBuffer = Buffer.allocUnsafe(Math.max(neededBytes, this.#text.length * 2))
-    this.#text.copy(largerBuffer, 0, 0, this.#length)
-    this.#text = largerBuffer
+  #ensureCapacity(byteCount: number): void {
+    const neededBytes = this.#outputLength + byteCount
+    if (neededBytes <= this.#output.length) return
+    const largerBuffer = Buffer.allocUnsafe(Math.max(neededBytes, this.#output.length * 2))
+    this.#output.copy(largerBuffer, 0, 0, this.#outputLength)
+    this.#output = largerBuffer
   }
 }
 
@@ -172,9 +172,9 @@ function formatFinite(number: number): string {
 
 /** Whether a string needs no escapes in JSON. */
 function needsNoEscapes(source: Buffer, start: number, end: number): boolean {
-  for (let at = start; at < end; at++) {
-    const byte = source[at] ?? 0
-    if (byte < 0x20 || byte === quote || byte === backslash) return false
+  for (let offset = start; offset < end; offset++) {
+    const byte = source[offset] ?? 0
+    if (byte < 0x20 || byte === quoteByte || byte === backslashByte) return false
   }
   return true
 }

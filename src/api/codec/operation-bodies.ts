@@ -8,13 +8,13 @@ import { TrivetError } from '../../protocol/errors.ts'
 import { msgpackType } from '../../protocol/rest.ts'
 import { type ScanRules, scanPlainData } from '../../runtime/msgpack-scan.ts'
 import { bodySliceBytes, yieldInQueue } from '../../runtime/yielding.ts'
-import { type JsonRules, JsonScan, type TextRange } from './json-scan.ts'
+import { type JsonRules, JsonScanner, type TextRange } from './json-scan.ts'
 import { MsgpackToJson, UnrepresentableError } from './msgpack-json.ts'
 
 /** The format of a request or response body. */
 export type BodyFormat = 'json' | 'msgpack'
 
-export const contentTypes = { json: 'application/json; charset=utf-8', msgpack: msgpackType } as const
+export const contentTypeByFormat = { json: 'application/json; charset=utf-8', msgpack: msgpackType } as const
 
 /**
  * The deepest allowed nesting. The body itself takes four levels, and the rest is for the JSON values that
@@ -31,32 +31,32 @@ const maxFieldsAndItems = 65_536
  * The most values in a MessagePack body, including those inside stored JSON values. The limit exists because
  * the scan of a body blocks the event loop.
  */
-const maxValues = 1_000_000
+const maxMsgpackValues = 1_000_000
 /**
  * The name and depth of an operation's field `json`. The depth is 3, because operations are objects in a list
  * in the body.
  */
-const jsonField = { name: 'json', depth: 3 } as const
+const operationJsonField = { name: 'json', depth: 3 } as const
 
 const jsonRules: JsonRules = {
   maxDepth,
-  maxParts: maxFieldsAndItems,
-  texts: jsonField,
-  refuse: (fault, limit) => malformedBodyError('json', fault, { limit }),
+  maxFieldsAndItems: maxFieldsAndItems,
+  extractedField: operationJsonField,
+  createError: (problemText, limit) => malformedBodyError('json', problemText, { limit }),
 }
 
 const msgpackRules: ScanRules = {
   maxDepth,
-  maxValues,
+  maxValues: maxMsgpackValues,
   strictText: true,
   // The MessagePack scan counts depth from 0, and the JSON scan from 1.
-  texts: { name: Buffer.from(jsonField.name), depth: jsonField.depth - 1 },
-  refuse: (fault, limit) => malformedBodyError('msgpack', fault, { limit }),
+  texts: { name: Buffer.from(operationJsonField.name), depth: operationJsonField.depth - 1 },
+  refuse: (problemText, limit) => malformedBodyError('msgpack', problemText, { limit }),
 }
 
 // The encoder and the decoder use plain data only, so msgpackr's own extension for records is off.
 const unpackr = new Unpackr({ useRecords: false, mapsAsObjects: true })
-const utf8 = new TextDecoder('utf-8', { fatal: true })
+const utf8Decoder = new TextDecoder('utf-8', { fatal: true })
 /** The byte order mark, which some clients put before UTF-8 text. */
 const byteOrderMark = Buffer.of(0xef, 0xbb, 0xbf)
 const packr = new Packr({ useRecords: false, variableMapSize: true, copyBuffers: true })
@@ -65,7 +65,7 @@ const packr = new Packr({ useRecords: false, variableMapSize: true, copyBuffers:
  * Returns the format that a Content-Type names, or JSON if the header is absent. Throws
  * `unsupported-media-type` for any other type.
  */
-export function formatOf(contentType: string | undefined): BodyFormat {
+export function bodyFormatOf(contentType: string | undefined): BodyFormat {
   const type = contentType?.split(';', 1)[0]?.trim().toLowerCase()
   if (type === undefined || type === 'application/json') return 'json'
   if (type === msgpackType) return 'msgpack'
@@ -86,26 +86,26 @@ export async function decodeBody(format: BodyFormat, body: Uint8Array): Promise<
 
 async function decodeJson(bytes: Buffer): Promise<unknown> {
   if (!isUtf8(bytes)) throw malformedBodyError('json', 'it is not UTF-8')
-  const scan = new JsonScan(bytes, bytes.subarray(0, 3).equals(byteOrderMark) ? 3 : 0, jsonRules)
-  while (!scan.advance(bodySliceBytes)) await yieldInQueue()
-  const bodyWithPlaceholders = withPlaceholders(bytes, scan.ranges, (at) => Buffer.from(String(at)))
+  const scanner = new JsonScanner(bytes, bytes.subarray(0, 3).equals(byteOrderMark) ? 3 : 0, jsonRules)
+  while (!scanner.scanMore(bodySliceBytes)) await yieldInQueue()
+  const bodyWithPlaceholders = withPlaceholders(bytes, scanner.extractedRanges, (valueIndex) => Buffer.from(String(valueIndex)))
   try {
-    return restoreJsonTexts(JSON.parse(utf8.decode(bodyWithPlaceholders)), scan.texts)
+    return restoreJsonTexts(JSON.parse(utf8Decoder.decode(bodyWithPlaceholders)), scanner.extractedTexts)
   } catch (cause) {
     throw malformedBodyError('json', 'it is not well-formed', { cause })
   }
 }
 
 async function decodeMsgpack(bytes: Buffer): Promise<unknown> {
-  const { values, texts: ranges } = scanPlainData(bytes, 0, msgpackRules)
+  const { values: valueCount, texts: ranges } = scanPlainData(bytes, 0, msgpackRules)
   // The limit on fields and list items is doubled, because the MessagePack scan counts each field twice: its
   // name and its value.
-  if (values > 2 * maxFieldsAndItems) {
+  if (valueCount > 2 * maxFieldsAndItems) {
     throw malformedBodyError('msgpack', `it has more than ${maxFieldsAndItems} fields and items`, {
       limit: maxFieldsAndItems,
     })
   }
-  const texts: JsonText[] = []
+  const jsonTexts: JsonTextOrError[] = []
   let bytesUntilYield = bodySliceBytes
   for (const { start, end } of ranges) {
     if (bytesUntilYield < end - start) {
@@ -113,28 +113,28 @@ async function decodeMsgpack(bytes: Buffer): Promise<unknown> {
       bytesUntilYield = bodySliceBytes
     }
     bytesUntilYield -= end - start
-    texts.push(await jsonTextOf(bytes, start))
+    jsonTexts.push(await jsonTextOf(bytes, start))
   }
-  const bodyWithPlaceholders = withPlaceholders(bytes, ranges, (at) => {
+  const bodyWithPlaceholders = withPlaceholders(bytes, ranges, (valueIndex) => {
     const encodedIndex = Buffer.of(0xce, 0, 0, 0, 0)
-    encodedIndex.writeUInt32BE(at, 1)
+    encodedIndex.writeUInt32BE(valueIndex, 1)
     return encodedIndex
   })
   try {
-    return restoreJsonTexts(unpackr.unpack(bodyWithPlaceholders), texts)
+    return restoreJsonTexts(unpackr.unpack(bodyWithPlaceholders), jsonTexts)
   } catch (cause) {
     throw malformedBodyError('msgpack', 'it cannot be decoded', { cause })
   }
 }
 
 /** The text to store for a field `json`, or the error that says why JSON cannot represent its value. */
-type JsonText = Uint8Array | TrivetError
+type JsonTextOrError = Uint8Array | TrivetError
 
-async function jsonTextOf(bytes: Buffer, start: number): Promise<JsonText> {
-  const json = new MsgpackToJson(bytes, start)
+async function jsonTextOf(bytes: Buffer, start: number): Promise<JsonTextOrError> {
+  const converter = new MsgpackToJson(bytes, start)
   try {
-    while (!json.write(bodySliceBytes)) await yieldInQueue()
-    return json.text
+    while (!converter.convertMore(bodySliceBytes)) await yieldInQueue()
+    return converter.text
   } catch (error) {
     if (!(error instanceof UnrepresentableError)) throw error
     const detail = `json holds ${error.message}, which JSON cannot represent`
@@ -149,26 +149,26 @@ async function jsonTextOf(bytes: Buffer, start: number): Promise<JsonText> {
 function withPlaceholders(
   bytes: Buffer,
   ranges: readonly TextRange[],
-  placeholderOf: (at: number) => Buffer,
+  placeholderOf: (valueIndex: number) => Buffer,
 ): Buffer {
   if (ranges.length === 0) return bytes
   const chunks: Buffer[] = []
   let copiedUpTo = 0
-  for (const [at, { start, end }] of ranges.entries()) {
-    chunks.push(bytes.subarray(copiedUpTo, start), placeholderOf(at))
+  for (const [valueIndex, { start, end }] of ranges.entries()) {
+    chunks.push(bytes.subarray(copiedUpTo, start), placeholderOf(valueIndex))
     copiedUpTo = end
   }
   return Buffer.concat([...chunks, bytes.subarray(copiedUpTo)])
 }
 
 /** Reverses `withPlaceholders` in the parsed body: replaces each index by its extracted text. */
-function restoreJsonTexts(body: unknown, texts: readonly JsonText[]): unknown {
-  if (texts.length === 0 || !isObject(body)) return body
+function restoreJsonTexts(body: unknown, jsonTexts: readonly JsonTextOrError[]): unknown {
+  if (jsonTexts.length === 0 || !isObject(body)) return body
   for (const list of Object.values(body)) {
     if (!Array.isArray(list)) continue
     for (const operation of list) {
       if (isObject(operation) && Object.hasOwn(operation, 'json')) {
-        operation['json'] = texts[Number(operation['json'])]
+        operation['json'] = jsonTexts[Number(operation['json'])]
       }
     }
   }
@@ -181,11 +181,11 @@ function isObject(value: unknown): value is Record<string, unknown> {
 
 function malformedBodyError(
   format: BodyFormat,
-  fault: string,
+  problemText: string,
   details: { readonly limit?: number | undefined; readonly cause?: unknown } = {},
 ): TrivetError {
   const formatName = format === 'json' ? 'JSON' : 'MessagePack'
-  return new TrivetError('invalid-request', `The ${formatName} body is invalid: ${fault}`, {
+  return new TrivetError('invalid-request', `The ${formatName} body is invalid: ${problemText}`, {
     field: 'body',
     ...details,
   })
@@ -215,7 +215,7 @@ export function* responseChunks(
     ? Buffer.from(JSON.stringify({ ...fields, results: [] }).slice(0, -2))
     : encodeMapStart(fields, results.length)
   for (let start = 0, end = 0; start < results.length; start = end) {
-    end = chunkEnd(format, results, start)
+    end = chunkEndIndex(format, results, start)
     if (isJson && start > 0) yield Buffer.from(',')
     yield encodeItems(format, results.slice(start, end))
   }
@@ -232,15 +232,15 @@ export async function* encodeResponse(
   }
 }
 
-function chunkEnd(format: BodyFormat, results: readonly object[], start: number): number {
+function chunkEndIndex(format: BodyFormat, results: readonly object[], start: number): number {
   let end = start
   for (let bytes = 0; bytes < bodySliceBytes && end < results.length; end++)
-    bytes += resultSize(format, results[end] ?? {})
+    bytes += estimateResultBytes(format, results[end] ?? {})
   return end
 }
 
 /** Returns the approximate size of one encoded result, in bytes. */
-export function resultSize(format: BodyFormat, result: object): number {
+export function estimateResultBytes(format: BodyFormat, result: object): number {
   return encodedSize(byteValueOf(result)?.length ?? 0, format === 'json')
 }
 
@@ -269,12 +269,12 @@ function withIntegerRevision(item: object): object {
 }
 
 /** Encodes the beginning of a MessagePack response: the fields, and the name and list header of `results`. */
-function encodeMapStart(fields: Readonly<Record<string, unknown>>, count: number): Buffer {
+function encodeMapStart(fields: Readonly<Record<string, unknown>>, resultCount: number): Buffer {
   const encodedFields = packr.pack({ ...withIntegerRevision(fields), results: null })
   // The encoded map ends with `results: null`. That null is replaced by the header of a list with a 32-bit
   // length.
   const mapStart = Buffer.allocUnsafe(encodedFields.length + 4)
   mapStart.set(encodedFields)
-  mapStart.writeUInt32BE(count, mapStart.writeUInt8(0xdd, encodedFields.length - 1))
+  mapStart.writeUInt32BE(resultCount, mapStart.writeUInt8(0xdd, encodedFields.length - 1))
   return mapStart
 }

@@ -27,7 +27,7 @@ export function parseStaleness(
 }
 
 /** Like `parseStaleness`, but throws the error instead of returning it. */
-export function stalenessOf(query: Readonly<Record<string, unknown>>): Staleness | undefined {
+export function parseStalenessOrThrow(query: Readonly<Record<string, unknown>>): Staleness | undefined {
   const staleness = parseStaleness(query)
   if (staleness instanceof Error) throw staleness
   return staleness

@@ -5,9 +5,9 @@ import { TrivetError } from '../../protocol/errors.ts'
 import { operations } from '../../service/operations.ts'
 import type { KeyCommand } from '../../store/model/commands.ts'
 
-const slash = 0x2f
-const dot = 0x2e
-const percent = 0x25
+const slashByte = 0x2f
+const dotByte = 0x2e
+const percentByte = 0x25
 
 /**
  * Returns the offset at which the key begins in a request target `/v1/stores/{store}/keys/{key}`, or -1 for
@@ -31,7 +31,7 @@ function keyOffsetIn(target: string): number {
 
 /** Returns the offset at which the path begins in a request target, which may be an absolute URL. */
 export function pathOffsetIn(target: string): number {
-  if (target.charCodeAt(0) === slash) return 0
+  if (target.charCodeAt(0) === slashByte) return 0
   return /^https?:\/\/[^/?#]*/i.exec(target)?.[0].length ?? 0
 }
 
@@ -59,14 +59,14 @@ export function parseKeyUrl(target: string): KeyUrl | undefined {
 const keyPlaceholder = '-'
 
 /** An action on a key, such as `increment`, which is the last segment of a POST's path. */
-export type Verb = Exclude<KeyCommand['type'], 'set' | 'delete'>
+export type KeyPathAction = Exclude<KeyCommand['type'], 'set' | 'delete'>
 
-const operationsWithoutVerb = ['get', 'head', 'exists', 'set', 'delete', 'deletePrefix']
-const verbs = Object.keys(operations).filter((type) => !operationsWithoutVerb.includes(type))
+const operationsWithoutPathAction = ['get', 'head', 'exists', 'set', 'delete', 'deletePrefix']
+const pathActions = Object.keys(operations).filter((type) => !operationsWithoutPathAction.includes(type))
 
 /**
  * Returns the URL to give to Fastify's router, with a placeholder instead of the key. The router would refuse
- * some valid keys, such as a key of 4,096 bytes, or a key with `%2F`. `rawKey` later finds the key in the
+ * some valid keys, such as a key of 4,096 bytes, or a key with `%2F`. `encodedKeyOf` later finds the key in the
  * original URL.
  */
 export function urlForRouter(method: string, target: string): string {
@@ -74,9 +74,9 @@ export function urlForRouter(method: string, target: string): string {
   if (start === -1) return target.slice(pathOffsetIn(target))
   const queryIndex = target.indexOf('?', start)
   const end = queryIndex === -1 ? target.length : queryIndex
-  const verb = verbOf(method, target, { start, end })
+  const action = pathActionOf(method, target, { start, end })
   const path = target.slice(pathOffsetIn(target), start) + keyPlaceholder
-  return `${path}${verb === undefined ? '' : `/${verb}`}${target.slice(end)}`
+  return `${path}${action === undefined ? '' : `/${action}`}${target.slice(end)}`
 }
 
 /**
@@ -91,14 +91,14 @@ export function routeTemplateOf(pattern: string): string {
  * Returns the key of a request target as it was sent, still percent-encoded, or undefined if the target names
  * no key.
  */
-export function rawKey(method: string, target: string): string | undefined {
+export function encodedKeyOf(method: string, target: string): string | undefined {
   const start = keyOffsetIn(target)
   if (start === -1) return undefined
   const queryIndex = target.indexOf('?', start)
   const end = queryIndex === -1 ? target.length : queryIndex
-  const verb = verbOf(method, target, { start, end })
-  if (verb === undefined) return target.slice(start, end)
-  const key = target.slice(start, end - verb.length)
+  const action = pathActionOf(method, target, { start, end })
+  if (action === undefined) return target.slice(start, end)
+  const key = target.slice(start, end - action.length)
   // Removes the slash or `%2F` between the key and the action, such as `increment`. There is no slash to
   // remove if the action directly follows `/keys/`.
   return key.replace(/(?:\/|%2f)$/i, '')
@@ -108,16 +108,16 @@ export function rawKey(method: string, target: string): string | undefined {
  * Returns the action at the end of a POST's path, such as `increment`, or undefined. The action follows a
  * slash, `%2F`, or directly `/keys/`.
  */
-function verbOf(
+function pathActionOf(
   method: string,
   target: string,
-  key: { readonly start: number; readonly end: number },
+  keyRange: { readonly start: number; readonly end: number },
 ): string | undefined {
   if (method !== 'POST') return undefined
-  return verbs.find((verb) => {
-    const at = key.end - verb.length
-    if (at < key.start || !target.startsWith(verb, at)) return false
-    return at === key.start || target[at - 1] === '/' || /%2f$/i.test(target.slice(at - 3, at))
+  return pathActions.find((action) => {
+    const actionOffset = keyRange.end - action.length
+    if (actionOffset < keyRange.start || !target.startsWith(action, actionOffset)) return false
+    return actionOffset === keyRange.start || target[actionOffset - 1] === '/' || /%2f$/i.test(target.slice(actionOffset - 3, actionOffset))
   })
 }
 
@@ -131,7 +131,7 @@ export function decodeKey(encodedText: string): Uint8Array {
   }
   if (key.length === 0)
     throw invalidKeyError('The key in a path must not be empty: use POST /v1/batch for the empty key')
-  if (key.includes(dot) && hasDotSegment(key)) {
+  if (key.includes(dotByte) && hasDotSegment(key)) {
     throw invalidKeyError(
       'The key in a path must have no segment . or .., because clients and proxies rewrite those: use POST /v1/batch',
     )
@@ -139,8 +139,8 @@ export function decodeKey(encodedText: string): Uint8Array {
   return key
 }
 
-function invalidKeyError(sentence: string): TrivetError {
-  return new TrivetError('invalid-key', sentence, { field: 'key' })
+function invalidKeyError(message: string): TrivetError {
+  return new TrivetError('invalid-key', message, { field: 'key' })
 }
 
 /**
@@ -151,18 +151,18 @@ export function percentDecode(encodedText: string): Buffer | undefined {
   // biome-ignore lint/suspicious/noControlCharactersInRegex: they are what is looked for
   if (/[\x00-\x20\x7f-\uffff#]/.test(encodedText)) return undefined
   const bytes = Buffer.from(encodedText, 'latin1')
-  let readOffset = bytes.indexOf(percent)
+  let readOffset = bytes.indexOf(percentByte)
   if (readOffset === -1) return bytes
   let writeOffset = readOffset
   while (readOffset < bytes.length) {
     const byte = bytes[readOffset] ?? 0
-    if (byte !== percent) {
+    if (byte !== percentByte) {
       bytes[writeOffset++] = byte
       readOffset += 1
       continue
     }
-    const highDigit = hexDigit(bytes[readOffset + 1])
-    const lowDigit = hexDigit(bytes[readOffset + 2])
+    const highDigit = hexDigitValue(bytes[readOffset + 1])
+    const lowDigit = hexDigitValue(bytes[readOffset + 2])
     if (highDigit === -1 || lowDigit === -1) return undefined
     bytes[writeOffset++] = highDigit * 16 + lowDigit
     readOffset += 3
@@ -170,7 +170,7 @@ export function percentDecode(encodedText: string): Buffer | undefined {
   return bytes.subarray(0, writeOffset)
 }
 
-function hexDigit(byte: number | undefined): number {
+function hexDigitValue(byte: number | undefined): number {
   if (byte === undefined) return -1
   if (byte >= 0x30 && byte <= 0x39) return byte - 0x30
   const letter = byte | 0x20
@@ -188,41 +188,41 @@ function hasDotSegment(key: Buffer): boolean {
  * The property under which a parsed query keeps its first error. `parseQuery` cannot throw, because it runs
  * inside the router.
  */
-const firstError: unique symbol = Symbol('error')
+const firstErrorSymbol: unique symbol = Symbol('error')
 
 /**
  * The property under which a parsed query keeps the further values of repeated parameters. Most routes refuse
  * those.
  */
-const repeatedValues: unique symbol = Symbol('again')
+const repeatedValuesSymbol: unique symbol = Symbol('again')
 
-export type Query = Record<string, string> & {
-  [firstError]?: TrivetError
-  [repeatedValues]?: Map<string, string[]>
+export type ParsedQuery = Record<string, string> & {
+  [firstErrorSymbol]?: TrivetError
+  [repeatedValuesSymbol]?: Map<string, string[]>
 }
 
-const emptyQuery: Query = Object.freeze(Object.create(null))
+const emptyQuery: ParsedQuery = Object.freeze(Object.create(null))
 
 /**
- * Parses a form-encoded query string, in which `+` is a space. It never throws: `queryError` returns the
+ * Parses a form-encoded query string, in which `+` is a space. It never throws: `firstQueryError` returns the
  * first error.
  */
-export function parseQuery(text: string): Query {
+export function parseQuery(text: string): ParsedQuery {
   if (text === '') return emptyQuery
-  const query: Query = Object.create(null)
-  for (const part of text.split('&')) {
-    if (part === '') continue
-    const equalsIndex = part.indexOf('=')
-    const name = decodeQueryPart(equalsIndex === -1 ? part : part.slice(0, equalsIndex))
-    const value = decodeQueryPart(equalsIndex === -1 ? '' : part.slice(equalsIndex + 1))
+  const query: ParsedQuery = Object.create(null)
+  for (const nameValuePair of text.split('&')) {
+    if (nameValuePair === '') continue
+    const equalsIndex = nameValuePair.indexOf('=')
+    const name = decodeQueryPart(equalsIndex === -1 ? nameValuePair : nameValuePair.slice(0, equalsIndex))
+    const value = decodeQueryPart(equalsIndex === -1 ? '' : nameValuePair.slice(equalsIndex + 1))
     if (name === undefined || value === undefined) {
-      const field = name ?? part.slice(0, 100)
-      query[firstError] ??= invalidParameter(field, 'must be percent-encoded UTF-8')
+      const field = name ?? nameValuePair.slice(0, 100)
+      query[firstErrorSymbol] ??= invalidParameter(field, 'must be percent-encoded UTF-8')
     } else if (name in query) {
-      query[repeatedValues] ??= new Map()
-      const values = query[repeatedValues].get(name)
+      query[repeatedValuesSymbol] ??= new Map()
+      const values = query[repeatedValuesSymbol].get(name)
       // The value is appended in place, because a query can contain tens of thousands of values.
-      if (values === undefined) query[repeatedValues].set(name, [value])
+      if (values === undefined) query[repeatedValuesSymbol].set(name, [value])
       else values.push(value)
     } else {
       query[name] = value
@@ -232,10 +232,10 @@ export function parseQuery(text: string): Query {
 }
 
 /** Returns the first error in a parsed query, as an `invalid-request` that names the parameter. */
-export function queryError(query: unknown, mayRepeat: readonly string[] = []): TrivetError | undefined {
+export function firstQueryError(query: unknown, repeatableParameters: readonly string[] = []): TrivetError | undefined {
   if (!isQuery(query)) return undefined
-  if (query[firstError] !== undefined) return query[firstError]
-  const repeatedName = [...(query[repeatedValues]?.keys() ?? [])].find((name) => !mayRepeat.includes(name))
+  if (query[firstErrorSymbol] !== undefined) return query[firstErrorSymbol]
+  const repeatedName = [...(query[repeatedValuesSymbol]?.keys() ?? [])].find((name) => !repeatableParameters.includes(name))
   return repeatedName === undefined ? undefined : invalidParameter(repeatedName, 'must be given only once')
 }
 
@@ -244,10 +244,10 @@ export function queryValues(query: unknown, name: string): readonly string[] {
   const firstValue = isQuery(query) ? query[name] : undefined
   return firstValue === undefined || !isQuery(query)
     ? []
-    : [firstValue, ...(query[repeatedValues]?.get(name) ?? [])]
+    : [firstValue, ...(query[repeatedValuesSymbol]?.get(name) ?? [])]
 }
 
-function isQuery(query: unknown): query is Query {
+function isQuery(query: unknown): query is ParsedQuery {
   return typeof query === 'object' && query !== null
 }
 
@@ -262,6 +262,6 @@ function decodeQueryPart(text: string): string | undefined {
 }
 
 /** Returns an `invalid-request` error about one query parameter. */
-function invalidParameter(field: string, fault: string): TrivetError {
-  return new TrivetError('invalid-request', `The query parameter ${field} ${fault}`, { field })
+function invalidParameter(field: string, problemText: string): TrivetError {
+  return new TrivetError('invalid-request', `The query parameter ${field} ${problemText}`, { field })
 }

@@ -9,7 +9,7 @@ import type { Reservation } from '../../budget/reservation.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { valueTooLarge } from '../../service/refusals.ts'
 import { type AnyRequest, FastRequest } from './fast-request.ts'
-import { type Caller, type HttpExchange, reservationFor } from './request-reservation.ts'
+import { type ReservationOwner, type HttpExchange, reservationFor } from './request-reservation.ts'
 
 /**
  * An unread body of up to this many bytes is left to Node, which reads and drops it, so that the connection
@@ -47,19 +47,19 @@ export class BodyReader {
    * `overloaded` if no memory becomes free in time. Rejects with `invalid-request` if the client disconnects
    * before the end of the body.
    */
-  async read(exchange: HttpExchange, caller: Caller, limit: BodyLimit): Promise<Uint8Array> {
+  async read(exchange: HttpExchange, owner: ReservationOwner, limit: BodyLimit): Promise<Uint8Array> {
     const { message } = exchange
-    const declaredBytes = checkLength(message, limit)
+    const declaredBytes = checkDeclaredLength(message, limit)
     if (declaredBytes === 0) return emptyBody
     const { weight = 1 } = limit
     const needsNoReservation = (declaredBytes ?? limit.bytes) * weight <= this.#pool.limits.free
-    const reservation = needsNoReservation ? undefined : reservationFor(this.#pool, exchange, caller)
+    const reservation = needsNoReservation ? undefined : reservationFor(this.#pool, exchange, owner)
     try {
       if (reservation !== undefined)
-        await reservation.resize((declaredBytes ?? 0) * weight, memoryWaitOptionsForWrite(caller))
+        await reservation.resize((declaredBytes ?? 0) * weight, memoryWaitOptionsForWrite(owner))
       if (message instanceof FastRequest) return message.body
       sendContinueIfExpected(message)
-      return await collectBody(message, { limit, reservation, caller })
+      return await collectBody(message, { limit, reservation, caller: owner })
     } catch (error) {
       reservation?.close()
       throw error
@@ -71,7 +71,7 @@ export class BodyReader {
  * Returns the body's declared length, or undefined for a chunked body. Throws the limit's error code if the
  * body is too long.
  */
-export function checkLength(message: AnyRequest, limit: BodyLimit): number | undefined {
+export function checkDeclaredLength(message: AnyRequest, limit: BodyLimit): number | undefined {
   const declaredBytes = declaredLength(message)
   if (declaredBytes !== undefined && declaredBytes > limit.bytes) throw tooLargeError(limit, declaredBytes)
   return declaredBytes
@@ -86,8 +86,8 @@ function collectBody(
   {
     limit,
     reservation,
-    caller,
-  }: { readonly limit: BodyLimit; readonly reservation: Reservation | undefined; readonly caller: Caller },
+    caller: owner,
+  }: { readonly limit: BodyLimit; readonly reservation: Reservation | undefined; readonly caller: ReservationOwner },
 ): Promise<Uint8Array> {
   const { promise, resolve, reject } = Promise.withResolvers<Uint8Array>()
   const declaredBytes = declaredLength(message)
@@ -111,16 +111,16 @@ function collectBody(
    * Enlarges the buffer. If no memory is free, it returns false and pauses the stream, which delivers the
    * chunk again later.
    */
-  const tryGrowBuffer = (size: number, chunk: Buffer): boolean => {
-    const reservedBytes = size * (limit.weight ?? 1)
+  const tryGrowBuffer = (newSizeBytes: number, chunk: Buffer): boolean => {
+    const reservedBytes = newSizeBytes * (limit.weight ?? 1)
     if (reservation?.tryResize(reservedBytes) === false) {
       message.pause().unshift(chunk)
       reservation
-        .resize(reservedBytes, memoryWaitOptionsForWrite(caller))
+        .resize(reservedBytes, memoryWaitOptionsForWrite(owner))
         .then(() => message.resume(), stopReading)
       return false
     }
-    const largerBuffer = Buffer.allocUnsafe(size)
+    const largerBuffer = Buffer.allocUnsafe(newSizeBytes)
     largerBuffer.set(body.subarray(0, receivedBytes))
     body = largerBuffer
     return true
@@ -142,11 +142,11 @@ function collectBody(
   return promise
 }
 
-function tooLargeError(limit: BodyLimit, actual: number | undefined): TrivetError {
-  if (limit.code === 'value-too-large') return valueTooLarge({ limit: limit.bytes, actual })
+function tooLargeError(limit: BodyLimit, actualBytes: number | undefined): TrivetError {
+  if (limit.code === 'value-too-large') return valueTooLarge({ limit: limit.bytes, actual: actualBytes })
   return new TrivetError(limit.code, `The request body must have at most ${limit.bytes} bytes`, {
     limit: limit.bytes,
-    actual,
+    actual: actualBytes,
   })
 }
 
@@ -185,11 +185,11 @@ const bodyTimers = new WeakMap<IncomingMessage, NodeJS.Timeout>()
  * Limits the time for a request's body to `ms` milliseconds, and calls `onTimeout` if the body is not
  * complete by then.
  */
-export function startBodyTimer(message: IncomingMessage, ms: number, onTimeout: () => void): void {
+export function startBodyTimer(message: IncomingMessage, timeoutMs: number, onTimeout: () => void): void {
   if (declaredLength(message) === 0) return
   const timer = setTimeout(() => {
     if (!message.complete) onTimeout()
-  }, ms).unref()
+  }, timeoutMs).unref()
   bodyTimers.set(message, timer)
   message.once('close', () => clearTimeout(timer))
 }
@@ -224,20 +224,20 @@ export function hasUnreadBody(message: AnyRequest): message is IncomingMessage {
 export function respondAndDrainBody(
   message: IncomingMessage,
   response: ServerResponse,
-  answer: {
+  refusal: {
     readonly status: number
     /** Alternating header names and values, without `Connection`. */
     readonly headers: readonly string[]
     readonly body: Uint8Array | string
   },
 ): void {
-  const framingHeaders = ['Content-Length', String(answer.body.length), 'Connection', 'close']
-  response.writeHead(answer.status, [...answer.headers, ...framingHeaders])
-  response.write(answer.body)
+  const framingHeaders = ['Content-Length', String(refusal.body.length), 'Connection', 'close']
+  response.writeHead(refusal.status, [...refusal.headers, ...framingHeaders])
+  response.write(refusal.body)
   let drainedBytes = 0
-  const finish = (): void => {
+  const endResponse = (): void => {
     clearTimeout(timer)
-    message.off('data', onData).off('end', finish).off('close', finish).off('error', finish)
+    message.off('data', onData).off('end', endResponse).off('close', endResponse).off('error', endResponse)
     response.end()
   }
   const onData = (chunk: Buffer): void => {
@@ -246,8 +246,8 @@ export function respondAndDrainBody(
     // response.
     if (drainedBytes > maxBodyDrainBytes) message.pause()
   }
-  const timer = setTimeout(finish, maxBodyDrainMs)
-  message.on('data', onData).on('end', finish).on('close', finish).on('error', finish)
+  const timer = setTimeout(endResponse, maxBodyDrainMs)
+  message.on('data', onData).on('end', endResponse).on('close', endResponse).on('error', endResponse)
   // An earlier reader may have paused the stream in the middle of the body.
   message.resume()
 }

@@ -20,7 +20,7 @@ const maxPipelinedRequests = 128
 
 type Exchange = { readonly message: IncomingMessage; readonly response: ServerResponse }
 
-type ClientSocket = {
+type TrackedConnection = {
   readonly client: AcceptedClient
   /**
    * Aborted when the socket closes. All requests of a connection share one controller, because they end
@@ -54,17 +54,17 @@ const neverAbortedSignal = new AbortController().signal
 
 /** Tracks every socket of one server from its opening to its close. */
 export class Connections {
-  readonly #sockets = new Map<Duplex, ClientSocket>()
+  readonly #sockets = new Map<Duplex, TrackedConnection>()
   readonly #formatRefusal: (error: TrivetError) => string
   readonly #maxHeaderBytes: number
 
   /** `refusal` formats an error as a complete HTTP/1.1 response that closes the connection. */
   constructor(options: {
     readonly maxHeaderBytes: number
-    readonly refusal: (error: TrivetError) => string
+    readonly formatRefusal: (error: TrivetError) => string
   }) {
     this.#maxHeaderBytes = options.maxHeaderBytes
-    this.#formatRefusal = options.refusal
+    this.#formatRefusal = options.formatRefusal
   }
 
   get size(): number {
@@ -73,7 +73,7 @@ export class Connections {
 
   addSocket(socket: Socket, client: AcceptedClient, isFastPathBusy: () => boolean): void {
     const disconnectAborter = new AbortController()
-    const connection: ClientSocket = {
+    const connection: TrackedConnection = {
       client,
       disconnectAborter,
       exchanges: [],
@@ -103,12 +103,12 @@ export class Connections {
    * Runs `work` for the latest request on a socket, once all earlier requests on that socket are answered. So
    * the server builds only one response at a time for a client that pipelines requests and never reads.
    */
-  afterEarlierRequests(message: IncomingMessage, work: () => void): void {
+  afterEarlierRequests(message: IncomingMessage, handleRequest: () => void): void {
     const { socket } = message
     const connection = this.#sockets.get(socket)
     const previousResponse = connection?.exchanges.at(-2)?.response
     if (connection === undefined || previousResponse === undefined || previousResponse.writableFinished) {
-      work()
+      handleRequest()
       return
     }
     if (connection.waitingRequestCount >= maxPipelinedRequests) {
@@ -120,7 +120,7 @@ export class Connections {
       connection.waitingRequestCount -= 1
       if (!socket.writable) return
       if (connection.waitingRequestCount === 0) socket.resume()
-      work()
+      handleRequest()
     })
   }
 
@@ -128,7 +128,7 @@ export class Connections {
    * Whether a request waits for the response to an earlier request. No more bytes of that socket may be
    * parsed then.
    */
-  hasWaiting(socket: Duplex): boolean {
+  hasWaitingRequest(socket: Duplex): boolean {
     return (this.#sockets.get(socket)?.waitingRequestCount ?? 0) > 0
   }
 
@@ -152,11 +152,11 @@ export class Connections {
 
   /** Handles bytes that were not a valid request, or a request head that did not arrive in time. */
   refuseMalformed(error: NodeJS.ErrnoException, socket: Duplex): void {
-    this.#refuse(socket, this.#errorFor(error))
+    this.#refuse(socket, this.#refusalForParserError(error))
   }
 
   /** Handles a body that did not arrive completely in time. */
-  refuseLate(socket: Duplex): void {
+  refuseTimedOutRequest(socket: Duplex): void {
     this.#refuse(socket, timeoutError())
   }
 
@@ -175,9 +175,9 @@ export class Connections {
     const unansweredExchanges = connection.exchanges.filter(({ response }) => !response.writableEnded)
     const lastCompleteExchange = unansweredExchanges.findLast(({ message }) => message.complete)
     if (lastCompleteExchange === undefined) {
-      this.#end(socket, unansweredExchanges[0]?.response.headersSent === true ? undefined : refusal)
+      this.#closeWithRefusal(socket, unansweredExchanges[0]?.response.headersSent === true ? undefined : refusal)
     } else {
-      finished(lastCompleteExchange.response, () => this.#end(socket, refusal))
+      finished(lastCompleteExchange.response, () => this.#closeWithRefusal(socket, refusal))
     }
   }
 
@@ -193,7 +193,7 @@ export class Connections {
     for (const socket of this.#sockets.keys()) socket.destroy()
   }
 
-  #end(socket: Duplex, refusal: TrivetError | undefined): void {
+  #closeWithRefusal(socket: Duplex, refusal: TrivetError | undefined): void {
     if (refusal === undefined || !socket.writable) {
       socket.destroy()
       return
@@ -207,7 +207,7 @@ export class Connections {
    * Returns the error to respond with, or undefined if no client can read it: after a reset, or a failed TLS
    * handshake.
    */
-  #errorFor(error: NodeJS.ErrnoException): TrivetError | undefined {
+  #refusalForParserError(error: NodeJS.ErrnoException): TrivetError | undefined {
     switch (error.code) {
       case 'ERR_HTTP_REQUEST_TIMEOUT':
         return timeoutError()

@@ -8,7 +8,7 @@ import { headers } from '../../protocol/rest.ts'
  * The allowed origins, complete as browsers send them: `https://app.example.com`. With an empty list, pages
  * of other origins can read nothing.
  */
-export type Origins = readonly string[]
+export type AllowedOrigins = readonly string[]
 
 const exposedHeaders = [...Object.values(headers), 'ETag', 'Retry-After', 'Server-Timing'].filter(
   (name) => !/^(Trivet-(Timeout|Session)|Idempotency-Key)$/.test(name),
@@ -31,7 +31,7 @@ const allowedHeaders = [
 const preflightMaxAgeSeconds = 600
 
 /** Adds a hook that answers preflight requests from these origins for any path, without a token. */
-export function addPreflights(app: FastifyInstance, origins: Origins): void {
+export function addPreflightHook(app: FastifyInstance, origins: AllowedOrigins): void {
   if (origins.length === 0) return
   app.addHook('onRequest', ({ method, headers: { origin = '' }, direct }, reply, done) => {
     if (method !== 'OPTIONS' || !origins.includes(origin)) {
@@ -50,7 +50,7 @@ export function addPreflights(app: FastifyInstance, origins: Origins): void {
 
 /** Returns the CORS headers of a response to a request from `origin`. */
 export function corsHeaders(
-  origins: Origins,
+  origins: AllowedOrigins,
   origin: string | undefined,
 ): readonly (readonly [string, string])[] {
   if (origins.length === 0) return []

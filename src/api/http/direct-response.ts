@@ -16,7 +16,7 @@ import { type AnyResponse, FastResponse } from './fast-connection.ts'
 import type { AnyRequest } from './fast-request.ts'
 import { asTrivetError, problemResponse } from './problem.ts'
 import { RequestSpan } from './request-span.ts'
-import type { Responses } from './responses.ts'
+import type { ResponseContext } from './responses.ts'
 
 /**
  * A body of up to this many bytes is sent in one string with the response head, because Node writes one
@@ -24,7 +24,7 @@ import type { Responses } from './responses.ts'
  */
 const maxBodyBytesSentWithHead = 4096
 
-type Request = {
+type RequestWithRoute = {
   readonly message: AnyRequest
   readonly response: AnyResponse
   /** The request target for the log: as the client sent it, but without parts that may contain a secret. */
@@ -61,7 +61,7 @@ export function chunkSourceOf(source: AsyncIterable<Uint8Array>): ChunkSource {
  * once.
  */
 export class DirectResponse {
-  readonly #responses: Responses
+  readonly #responseContext: ResponseContext
   readonly #startedAt = performance.now()
   readonly id: string
   readonly url: string
@@ -82,14 +82,14 @@ export class DirectResponse {
    */
   revision: number | undefined = undefined
   /** How long each phase of the request's write took. */
-  timing: WriteTiming | undefined = undefined
+  writeTiming: WriteTiming | undefined = undefined
   /** Whether the write was a retry. */
   isReplayed = false
   /** Whether the connection closes after this response. */
   closesConnection = false
 
-  constructor(responses: Responses, { message, response, url, route }: Request, id = responses.nextId()) {
-    this.#responses = responses
+  constructor(responseContext: ResponseContext, { message, response, url, route }: RequestWithRoute, id = responseContext.nextRequestId()) {
+    this.#responseContext = responseContext
     this.id = id
     this.url = url
     this.route = route
@@ -99,11 +99,11 @@ export class DirectResponse {
 
   beginSpan(): void {
     const { route, message } = this
-    if (route !== undefined) this.span = RequestSpan.begin(message, { route, node: this.#responses.node })
+    if (route !== undefined) this.span = RequestSpan.begin(message, { route, node: this.#responseContext.nodeId })
   }
 
   /** The name of the request's token, for the log. */
-  get token(): string | undefined {
+  get tokenName(): string | undefined {
     return this.permit?.token.name
   }
 
@@ -111,11 +111,11 @@ export class DirectResponse {
    * Copies a write's revision, timing and replay flag into this response, and returns the write's outcome.
    * Throws if the write was refused.
    */
-  unwrap<Type extends Outcome['type']>(write: Reply<Type>): Extract<Outcome, { type: Type }> {
-    this.revision = write.revision
-    this.timing = write.timing
-    this.isReplayed = write.replayed
-    return write.unwrap()
+  unwrapWrite<Type extends Outcome['type']>(writeReply: Reply<Type>): Extract<Outcome, { type: Type }> {
+    this.revision = writeReply.revision
+    this.writeTiming = writeReply.timing
+    this.isReplayed = writeReply.replayed
+    return writeReply.unwrap()
   }
 
   /**
@@ -123,8 +123,8 @@ export class DirectResponse {
    * no `Cache-Control`.
    */
   commonHeaders(): string[] {
-    const headerList = this.#responses.flatHeaders(this.id, this.message, this.revision)
-    if (this.timing !== undefined) headerList.push('Server-Timing', timingText(this.timing))
+    const headerList = this.#responseContext.commonHeaders(this.id, this.message, this.revision)
+    if (this.writeTiming !== undefined) headerList.push('Server-Timing', formatServerTiming(this.writeTiming))
     if (this.isReplayed) headerList.push(headers.replayed, 'true')
     if (this.permit?.mode === 'stale') headerList.push(headers.stale, 'true')
     return headerList
@@ -161,10 +161,10 @@ export class DirectResponse {
       response.end()
       this.#recordDurationWhenFlushed()
     } catch (thrown) {
-      if (response.headersSent) this.#abort(thrown)
-      else this.fail(thrown)
+      if (response.headersSent) this.#abortConnection(thrown)
+      else this.sendError(thrown)
     }
-    await source.close?.().catch((thrown) => this.#responses.log.failed(this, asTrivetError(thrown)))
+    await source.close?.().catch((thrown) => this.#responseContext.log.logFailure(this, asTrivetError(thrown)))
   }
 
   /**
@@ -207,10 +207,10 @@ export class DirectResponse {
    * Destroys the connection. The status is already sent, so only a broken connection can tell the client of
    * an error.
    */
-  #abort(thrown: unknown): void {
+  #abortConnection(thrown: unknown): void {
     this.response.destroy()
     this.response.end()
-    if (!(thrown instanceof ClientGone)) this.#responses.log.failed(this, asTrivetError(thrown))
+    if (!(thrown instanceof ClientGone)) this.#responseContext.log.logFailure(this, asTrivetError(thrown))
   }
 
   /** Sends a response without a body: a 304, or the response to a HEAD request whose value was not read. */
@@ -224,18 +224,18 @@ export class DirectResponse {
    * Responds with the problem document (RFC 9457) for a thrown error. `extraHeaders` has alternating names
    * and values.
    */
-  fail(thrown: unknown, extraHeaders: readonly string[] = []): void {
+  sendError(thrown: unknown, extraHeaders: readonly string[] = []): void {
     const error = this.reportError(thrown)
     if (error === undefined) return
-    const { list: headerList, body } = problemResponse(error)
+    const { headerList: headerList, body } = problemResponse(error)
     this.send(error.status, [...this.commonHeaders(), ...headerList, ...extraHeaders], body)
   }
 
   /** Like `fail`, but also closes the connection, because the bytes that follow may not be a request. */
-  failAndClose(thrown: unknown, message: IncomingMessage, response: ServerResponse): void {
+  sendErrorAndClose(thrown: unknown, message: IncomingMessage, response: ServerResponse): void {
     const error = this.reportError(thrown)
     if (error === undefined) return
-    const { list: headerList, body } = problemResponse(error)
+    const { headerList: headerList, body } = problemResponse(error)
     respondAndDrainBody(message, response, {
       status: error.status,
       headers: [...this.commonHeaders(), ...headerList],
@@ -250,16 +250,16 @@ export class DirectResponse {
    * stack, which the response does not show.
    */
   reportError(thrown: unknown): TrivetError | undefined {
-    const { log, metrics } = this.#responses
+    const { log, metrics } = this.#responseContext
     if (thrown instanceof ClientGone) {
-      log.clientGone(this)
+      log.logDisconnect(this)
       this.span?.endAbandoned()
       this.response.destroy()
       return undefined
     }
     const error = asTrivetError(thrown)
     metrics.countError(error.code)
-    log.failed(this, error)
+    log.logFailure(this, error)
     this.span?.recordError(error)
     return error
   }
@@ -267,7 +267,7 @@ export class DirectResponse {
   #writeHead(status: number, headerList: string[]): void {
     // The connection closes, because a load balancer can move a client to another node only when the client
     // reconnects.
-    if (status === 503 || this.closesConnection || this.#responses.draining)
+    if (status === 503 || this.closesConnection || this.#responseContext.isDraining)
       headerList.push('Connection', 'close')
     this.response.writeHead(status, headerList)
   }
@@ -291,21 +291,21 @@ export class DirectResponse {
   #recordDuration(route: string): void {
     const { statusCode: status } = this.response
     const { method = '' } = this.message
-    this.#responses.metrics.recordDuration({ method, route, status }, performance.now() - this.#startedAt)
+    this.#responseContext.metrics.recordDuration({ method, route, status }, performance.now() - this.#startedAt)
   }
 
   /** Writes the log line and ends the span. */
   #logAndEndSpan(status: number): void {
-    const { log } = this.#responses
-    if (log.logsAll) log.responded(this, status)
+    const { log } = this.#responseContext
+    if (log.logsEveryRequest) log.logResponse(this, status)
     if (this.span === undefined) return
-    if (this.timing !== undefined) this.span.addWritePhases(this.timing)
-    this.span.responded(status)
+    if (this.writeTiming !== undefined) this.span.addWritePhases(this.writeTiming)
+    this.span.endWithStatus(status)
   }
 }
 
 /** Formats the phases of a write for the `Server-Timing` header. */
-function timingText(timing: WriteTiming): string {
+function formatServerTiming(timing: WriteTiming): string {
   return (
     `forward;dur=${roundToMicroseconds(timing.forward)}, queue;dur=${roundToMicroseconds(timing.queue)}, ` +
     `fsync;dur=${roundToMicroseconds(timing.fsync)}, quorum;dur=${roundToMicroseconds(timing.quorum)}, ` +
@@ -313,6 +313,6 @@ function timingText(timing: WriteTiming): string {
   )
 }
 
-function roundToMicroseconds(duration: number): number {
-  return Math.round(duration * 1000) / 1000
+function roundToMicroseconds(durationMs: number): number {
+  return Math.round(durationMs * 1000) / 1000
 }

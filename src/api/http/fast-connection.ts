@@ -4,8 +4,8 @@
 import type { ServerResponse } from 'node:http'
 import { Socket } from 'node:net'
 import type { AcceptedClient } from '../../budget/connection-limit.ts'
-import { type FastRequest, fastRequest, type HeaderLines, readHead } from './fast-request.ts'
-import { headText } from './head-text.ts'
+import { type FastRequest, toFastRequest, type HeaderLines, readHead } from './fast-request.ts'
+import { formatResponseHead } from './head-text.ts'
 
 export type FastConnectionDependencies = {
   /** The timeouts of a connection, in milliseconds (see `ListenerTimes`). */
@@ -19,18 +19,18 @@ export type FastConnectionDependencies = {
    * Handles a request on the fast path. Returns false, without any effect, if the request must go through
    * `node:http`.
    */
-  readonly handle: (request: FastRequest, response: FastResponse) => boolean
+  readonly tryHandleRequest: (request: FastRequest, response: FastResponse) => boolean
   /** Called when a new client has not sent a request in time. */
-  readonly onLate: (socket: Socket) => void
+  readonly onRequestTimeout: (socket: Socket) => void
   /** Hands the socket to `node:http`, which adds its listeners. */
-  readonly attach: (socket: Socket) => void
+  readonly attachToNodeHttp: (socket: Socket) => void
   /** Whether `node:http` is still responding to a request on the socket. */
-  readonly isResponding: (socket: Socket) => boolean
+  readonly isNodeHttpResponding: (socket: Socket) => boolean
   /**
    * Whether a request on the socket waits for an earlier request. The socket is resumed when no request waits
    * any more.
    */
-  readonly hasWaiting: (socket: Socket) => boolean
+  readonly hasWaitingRequest: (socket: Socket) => boolean
 }
 
 /**
@@ -117,10 +117,10 @@ export class FastConnection {
       return
     }
     const head = readHead(chunk, this.#lastHeaderLines)
-    const request = head && fastRequest(chunk, head, socket)
+    const request = head && toFastRequest(chunk, head, socket)
     if (head !== undefined) this.#lastHeaderLines = head.headers
     if (request === undefined || !this.#tryHandle(request)) {
-      this.#passToNodeHttp(chunk, head === undefined ? -1 : head.size - chunk.length)
+      this.#passToNodeHttp(chunk, head === undefined ? -1 : head.requestBytes - chunk.length)
     }
   }
 
@@ -135,7 +135,7 @@ export class FastConnection {
     const socket = this.#socket
     return (
       this.#feedNodeHttpParser !== undefined &&
-      (this.#deps.hasWaiting(socket) || Reflect.get(socket, '_paused') === true)
+      (this.#deps.hasWaitingRequest(socket) || Reflect.get(socket, '_paused') === true)
     )
   }
 
@@ -146,10 +146,10 @@ export class FastConnection {
 
   #tryHandle(request: FastRequest): boolean {
     const socket = this.#socket
-    const { times, handle, isResponding } = this.#deps
+    const { times, tryHandleRequest: tryHandleRequest, isNodeHttpResponding: isNodeHttpResponding } = this.#deps
     if (isAuthenticationOverdue(this.#client, times)) return false
     // The fast path must not overtake `node:http`, because responses must have the order of their requests.
-    if (this.#feedNodeHttpParser !== undefined && isResponding(socket)) return false
+    if (this.#feedNodeHttpParser !== undefined && isNodeHttpResponding(socket)) return false
     // While a response is in progress, the socket needs the timeout for a stalled client instead of the idle
     // timeout. To save time, `#onTimeout` usually makes that switch when the idle timeout fires. The switch
     // must happen here if the stall timeout is the shorter one, or if `node:http` has taken over the
@@ -157,7 +157,7 @@ export class FastConnection {
     if (times.stall < this.#timeoutMs || this.#feedNodeHttpParser !== undefined)
       this.#setInactivityTimeout(times.stall)
     this.#response = new FastResponse(socket, times.idle, this.#onResponded)
-    const isHandled = handle(request, this.#response)
+    const isHandled = tryHandleRequest(request, this.#response)
     if (!isHandled) this.#response = undefined
     return isHandled
   }
@@ -196,15 +196,15 @@ export class FastConnection {
     }
     this.#client.buffered(socket.bytesRead)
     // After a refusal or a `CONNECT`, the socket is not writable, and its parser may be gone.
-    for (let at = 0; at < chunk.length && socket.writable; ) {
+    for (let offset = 0; offset < chunk.length && socket.writable; ) {
       if (this.#mustDeferInput) {
-        this.#pauseAndUnshift(chunk.subarray(at))
+        this.#pauseAndUnshift(chunk.subarray(offset))
         return
       }
-      const headEnd = chunk.indexOf('\r\n\r\n', at + parserSliceBytes)
+      const headEnd = chunk.indexOf('\r\n\r\n', offset + parserSliceBytes)
       const end = headEnd === -1 ? chunk.length : headEnd + 4
-      this.#feedNodeHttpParser(chunk.subarray(at, end))
-      at = end
+      this.#feedNodeHttpParser(chunk.subarray(offset, end))
+      offset = end
     }
   }
 
@@ -219,12 +219,12 @@ export class FastConnection {
       .off('end', this.#onEnd)
       .off('error', this.#onError)
       .off('timeout', this.#onTimeout)
-    this.#deps.attach(socket)
-    const [feed] = socket.listeners('data') as ((chunk: Buffer) => void)[]
-    if (feed === undefined) throw new Error('node:http does not listen to a socket that it was given')
+    this.#deps.attachToNodeHttp(socket)
+    const [feedParser] = socket.listeners('data') as ((chunk: Buffer) => void)[]
+    if (feedParser === undefined) throw new Error('node:http does not listen to a socket that it was given')
     // Node notices the new listener, and stops reading directly from the socket's native handle.
-    socket.off('data', feed).on('data', this.#onData)
-    return feed
+    socket.off('data', feedParser).on('data', this.#onData)
+    return feedParser
   }
 
   /**
@@ -240,8 +240,8 @@ export class FastConnection {
   }
 
   readonly #onTimeout = (): void => {
-    const { times, onLate } = this.#deps
-    if (this.#lastHeaderLines === undefined) onLate(this.#socket)
+    const { times, onRequestTimeout } = this.#deps
+    if (this.#lastHeaderLines === undefined) onRequestTimeout(this.#socket)
     // The idle timeout has fired during a response, so the response gets the longer stall timeout.
     else if (this.#response !== undefined && this.#timeoutMs < times.stall)
       this.#setInactivityTimeout(times.stall)
@@ -279,10 +279,10 @@ export class FastResponse {
   /** Whether the operating system has accepted the whole response. */
   writableFinished = false
 
-  constructor(socket: Socket, idleMs: number, done: () => void) {
+  constructor(socket: Socket, idleMs: number, onFinish: () => void) {
     this.socket = socket
     this.#idleMs = idleMs
-    this.#onFinish = done
+    this.#onFinish = onFinish
   }
 
   /**
@@ -295,7 +295,7 @@ export class FastResponse {
     const keepAliveHeaders = this.#closesConnection
       ? ''
       : `Connection: keep-alive\r\nKeep-Alive: timeout=${Math.floor(this.#idleMs / 1000)}\r\n`
-    this.#unsentHead = `${headText(status, headerList)}${keepAliveHeaders}\r\n`
+    this.#unsentHead = `${formatResponseHead(status, headerList)}${keepAliveHeaders}\r\n`
     this.headersSent = true
     return this
   }

@@ -19,12 +19,12 @@ export class FastRequest {
   /** The body, as a view into the chunk that arrived. */
   readonly body: Uint8Array
 
-  constructor(read: Pick<FastRequest, 'method' | 'url' | 'headers' | 'socket' | 'body'>) {
-    this.method = read.method
-    this.url = read.url
-    this.headers = read.headers
-    this.socket = read.socket
-    this.body = read.body
+  constructor(fields: Pick<FastRequest, 'method' | 'url' | 'headers' | 'socket' | 'body'>) {
+    this.method = fields.method
+    this.url = fields.url
+    this.headers = fields.headers
+    this.socket = fields.socket
+    this.body = fields.body
   }
 }
 
@@ -39,7 +39,7 @@ export type HeaderLines = {
   readonly text: string
   readonly fields: IncomingHttpHeaders
   /** The value of `Content-Length`; undefined if the header is absent. */
-  readonly length: number | undefined
+  readonly contentLength: number | undefined
 }
 
 /**
@@ -51,8 +51,8 @@ export type SimpleHead = {
   readonly url: string
   readonly headers: HeaderLines
   /** The size of the whole request with its body, in bytes. */
-  readonly size: number
-  readonly bodyAt: number
+  readonly requestBytes: number
+  readonly bodyOffset: number
 }
 
 const headTerminator = Buffer.from('\r\n\r\n')
@@ -72,26 +72,26 @@ export function readHead(chunk: Buffer, previousHeaders: HeaderLines | undefined
   const end = chunk.indexOf(headTerminator)
   if (end === -1) return undefined
   const head = chunk.toString('latin1', 0, end + 2)
-  const [line = '', method = '', url = ''] = requestLinePattern.exec(head) ?? []
-  if (line === '') return undefined
-  const text = head.slice(line.length)
+  const [requestLine = '', method = '', url = ''] = requestLinePattern.exec(head) ?? []
+  if (requestLine === '') return undefined
+  const text = head.slice(requestLine.length)
   const headers = previousHeaders?.text === text ? previousHeaders : readHeaderLines(text)
   if (headers === undefined) return undefined
-  const bodyAt = end + headTerminator.length
-  return { method, url, headers, size: bodyAt + (headers.length ?? 0), bodyAt }
+  const bodyOffset = end + headTerminator.length
+  return { method, url, headers, requestBytes: bodyOffset + (headers.contentLength ?? 0), bodyOffset }
 }
 
 /**
  * Returns the request if the chunk contains exactly one complete simple GET, PUT or batch. Otherwise returns
  * undefined.
  */
-export function fastRequest(chunk: Buffer, head: SimpleHead, socket: Socket): FastRequest | undefined {
-  const { method, url, headers, size, bodyAt } = head
-  if (chunk.length !== size || !url.startsWith(method === 'POST' ? '/v1/batch' : '/v1/stores/'))
+export function toFastRequest(chunk: Buffer, head: SimpleHead, socket: Socket): FastRequest | undefined {
+  const { method, url, headers, requestBytes: requestBytes, bodyOffset } = head
+  if (chunk.length !== requestBytes || !url.startsWith(method === 'POST' ? '/v1/batch' : '/v1/stores/'))
     return undefined
-  const hasBody = headers.length !== undefined
+  const hasBody = headers.contentLength !== undefined
   if (method === 'GET' ? hasBody : (method !== 'PUT' && method !== 'POST') || !hasBody) return undefined
-  return new FastRequest({ method, url, headers: headers.fields, socket, body: chunk.subarray(bodyAt) })
+  return new FastRequest({ method, url, headers: headers.fields, socket, body: chunk.subarray(bodyOffset) })
 }
 
 /**
@@ -138,5 +138,5 @@ function readHeaderLines(text: string): HeaderLines | undefined {
     }
     fields[name] = value
   }
-  return seenNames.has('host') ? { text, fields, length: contentLength } : undefined
+  return seenNames.has('host') ? { text, fields, contentLength } : undefined
 }

@@ -23,7 +23,7 @@ import { ClientGone } from './connections.ts'
 import type { ChunkSource } from './direct-response.ts'
 import { asTrivetError, problemOf } from './problem.ts'
 import { reservationFor } from './request-reservation.ts'
-import type { Responses } from './responses.ts'
+import type { ResponseContext } from './responses.ts'
 import { sendChunks } from './routed-response.ts'
 
 type StreamedListing = Pick<ListQuery, 'prefix' | 'start' | 'end' | 'reverse' | 'delimiters'> & {
@@ -48,16 +48,16 @@ const pageMemoryBytes = jsonCost(scanPageLimits.maxBytes + scanPageLimits.limit 
  */
 const pagesPerProgressLine = 5
 
-type Dependencies = { readonly service: Service; readonly logger: Logger; readonly responses: Responses }
+type Dependencies = { readonly service: Service; readonly logger: Logger; readonly responseContext: ResponseContext }
 
 export class KeyStreams {
-  readonly #context: Dependencies
+  readonly #deps: Dependencies
   readonly #timeLimits: KeyStreamTimeLimits
   /** The time at which any stream first noticed that the node is draining. */
   #drainingSince: number | undefined
 
-  constructor(context: Dependencies, timeLimits = defaultTimeLimits) {
-    this.#context = context
+  constructor(deps: Dependencies, timeLimits = defaultTimeLimits) {
+    this.#deps = deps
     this.#timeLimits = timeLimits
   }
 
@@ -65,8 +65,8 @@ export class KeyStreams {
    * Streams the whole listing to the client. An error before the first line is thrown; a later error becomes
    * the last line.
    */
-  async send(permit: Permit, reply: FastifyReply, listing: StreamedListing): Promise<void> {
-    const { budget } = this.#context.service
+  async streamListing(permit: Permit, reply: FastifyReply, listing: StreamedListing): Promise<void> {
+    const { budget } = this.#deps.service
     const streamSlot = this.#takeStreamSlot(permit, reply)
     const reservation = reservationFor(budget.answers, reply.request.direct, permit)
     const maxValueBytes = listing.values ? permit.valueBytes : 0
@@ -74,18 +74,18 @@ export class KeyStreams {
     await reservation.resize(pageAndValueBytes, permit)
     const reservePage = () =>
       reservation.resize(pageAndValueBytes, { deadline: Number.POSITIVE_INFINITY, signal: permit.signal })
-    const lines = await streamSlot.during(
+    const chunkSource = await streamSlot.during(
       reservation.during(this.#openScan(permit, reply, listing, reservePage)),
     )
-    await sendChunks(reply.type(ndjsonType), { ...lines, reservation })
+    await sendChunks(reply.type(ndjsonType), { ...chunkSource, reservation })
   }
 
   /**
    * Returns the count. If the client accepts NDJSON, this method instead sends progress lines and the count
    * itself, and returns undefined.
    */
-  async count(permit: Permit, reply: FastifyReply, query: CountQuery): Promise<KeyCount | undefined> {
-    const { budget, reads, limits } = this.#context.service
+  async countKeys(permit: Permit, reply: FastifyReply, query: CountQuery): Promise<KeyCount | undefined> {
+    const { budget, reads, limits } = this.#deps.service
     const streamSlot = this.#takeStreamSlot(permit, reply)
     // The memory reservation keeps its size while progress lines are sent, because the counter keeps its data
     // in memory between two lines.
@@ -99,13 +99,13 @@ export class KeyStreams {
     const nextLine = async (): Promise<Buffer> => {
       try {
         this.#throwIfDrainTimeIsOver()
-        for (let pages = 0; pages < pagesPerProgressLine && finalLine === undefined; pages++)
+        for (let pageCount = 0; pageCount < pagesPerProgressLine && finalLine === undefined; pageCount++)
           finalLine = await counter.step()
       } catch (thrown) {
         if (thrown instanceof ClientGone) throw thrown
-        finalLine = { error: problemOf(this.#errorOf(thrown, reply.request)) }
+        finalLine = { error: problemOf(this.#toClientError(thrown, reply.request)) }
       }
-      return lineOf(finalLine ?? { counted: counter.counted })
+      return encodeLine(finalLine ?? { counted: counter.counted })
     }
     const next = async () => (finalLine === undefined ? reservation.during(nextLine()) : undefined)
     await sendChunks(reply.type(ndjsonType), { next, close: () => counter.close() })
@@ -113,7 +113,7 @@ export class KeyStreams {
   }
 
   #takeStreamSlot(permit: Permit, reply: FastifyReply): Reservation {
-    const { budget } = this.#context.service
+    const { budget } = this.#deps.service
     const streamSlot = reservationFor(budget.keyStreams, reply.request.direct, permit)
     if (!streamSlot.tryResize(1)) {
       const limit = budget.keyStreams.limits.share
@@ -136,31 +136,31 @@ export class KeyStreams {
   async #openScan(
     permit: Permit,
     reply: FastifyReply,
-    { values, ...range }: StreamedListing,
+    { values: includesValues, ...range }: StreamedListing,
     reservePage: () => Promise<void>,
   ): Promise<ChunkSource> {
     const { request } = reply
-    const scan = await this.#context.service.reads.scan(permit, range, {
-      values,
+    const scan = await this.#deps.service.reads.scan(permit, range, {
+      values: includesValues,
       confirmMs: this.#timeLimits.grants,
     })
     const { revision, close } = scan
     request.direct.revision = revision
-    let count = 0
+    let keyCount = 0
     let isDone = false
     const nextLines = async (): Promise<Buffer> => {
       await reservePage()
       this.#throwIfDrainTimeIsOver()
       const page = await scan.next()
       isDone = page === undefined
-      if (page === undefined) return lineOf({ end: true, revision, count })
-      count += page.length
-      return linesOf(page, { ...range, values })
+      if (page === undefined) return encodeLine({ end: true, revision, count: keyCount })
+      keyCount += page.length
+      return encodeKeyLines(page, { ...range, values: includesValues })
     }
     const errorLineOf = (thrown: unknown): Buffer => {
       if (thrown instanceof ClientGone) throw thrown
       isDone = true
-      return lineOf({ error: problemOf(this.#errorOf(thrown, request)) })
+      return encodeLine({ error: problemOf(this.#toClientError(thrown, request)) })
     }
     try {
       const unsentFirstChunk = [await nextLines()]
@@ -175,7 +175,7 @@ export class KeyStreams {
   }
 
   #throwIfDrainTimeIsOver(): void {
-    if (!this.#context.responses.draining) return
+    if (!this.#deps.responseContext.isDraining) return
     const now = performance.now()
     this.#drainingSince ??= now
     if (now - this.#drainingSince < this.#timeLimits.drain) return
@@ -183,11 +183,11 @@ export class KeyStreams {
   }
 
   /** Converts a thrown error to the error for the client, and logs it if it is unexpected. */
-  #errorOf(thrown: unknown, request: FastifyRequest): TrivetError {
+  #toClientError(thrown: unknown, request: FastifyRequest): TrivetError {
     const error = asTrivetError(thrown)
     if (error.code === 'internal') {
       const { method, originalUrl: url, id } = request
-      this.#context.logger.error({ request: id, method, url, err: thrown }, 'a stream of keys failed')
+      this.#deps.logger.error({ request: id, method, url, err: thrown }, 'a stream of keys failed')
     }
     return error
   }
@@ -197,13 +197,13 @@ export function acceptsNdjson({ headers: { accept = '' } }: Pick<FastifyRequest,
   return /\bapplication\/x-ndjson\b/i.test(accept)
 }
 
-function linesOf(items: readonly LimitedItem[], listing: StreamedListing): Buffer {
+function encodeKeyLines(items: readonly LimitedItem[], listing: StreamedListing): Buffer {
   const entryOf = (item: LimitedItem) =>
-    isPrefixItem(item, listing) ? { prefix: keyText(item) } : listedKey(item, listing.values)
+    isPrefixItem(item, listing) ? { prefix: keyText(item) } : toListedKey(item, listing.values)
   return Buffer.from(items.map((item) => `${JSON.stringify(entryOf(item))}\n`).join(''))
 }
 
-function lineOf(line: StreamEnd | KeyCount | { readonly counted: number }): Buffer {
+function encodeLine(line: StreamEnd | KeyCount | { readonly counted: number }): Buffer {
   return Buffer.from(`${JSON.stringify(line)}\n`)
 }
 
@@ -212,7 +212,7 @@ export function keyText({ key }: { readonly key: Uint8Array }): string {
 }
 
 /** Formats a key for a listing, whether the listing is a page or a stream. */
-export function listedKey(item: LimitedItem, values: boolean): ListedKey {
+export function toListedKey(item: LimitedItem, includesValues: boolean): ListedKey {
   const { revision, value, contentType, expires } = item
   return {
     key: keyText(item),
@@ -221,6 +221,6 @@ export function listedKey(item: LimitedItem, values: boolean): ListedKey {
     contentType,
     ...(expires === undefined ? {} : { expires: new Date(expires).toISOString() }),
     ...(item.leased && { leased: true }),
-    ...(values && value !== undefined ? { value: base64Of(value) } : {}),
+    ...(includesValues && value !== undefined ? { value: base64Of(value) } : {}),
   }
 }

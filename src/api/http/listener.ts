@@ -17,7 +17,7 @@ import {
 } from './fast-connection.ts'
 import { http } from './node-http.ts'
 import { findChangedInternals } from './node-internals.ts'
-import type { Responses } from './responses.ts'
+import type { ResponseContext } from './responses.ts'
 
 /**
  * The most bytes of the request line and all headers together. That is enough for a key of 4,096
@@ -63,42 +63,42 @@ export type Listener = {
 export function createListener(options: {
   readonly connectionLimiter: ConnectionLimiter
   readonly logger: Logger
-  readonly responses: Responses
-  readonly routes: RequestListener
+  readonly responseContext: ResponseContext
+  readonly handleRequest: RequestListener
   /**
    * Handles a complete request on the fast path, and returns true. Returns false, without any effect, for a
    * request that must go to `routes`.
    */
-  readonly handleFast: FastConnectionDependencies['handle']
+  readonly tryHandleFastRequest: FastConnectionDependencies['tryHandleRequest']
   readonly tls: TlsPair | undefined
   readonly times: ListenerTimes
 }): Listener {
-  const { responses, routes, handleFast, tls, times } = options
+  const { responseContext, handleRequest: handleRequest, tryHandleFastRequest, tls, times } = options
   const connections = new Connections({
     maxHeaderBytes,
-    refusal: (error) => responses.refusalText(error),
+    formatRefusal: (error) => responseContext.formatRefusal(error),
   })
   const onRequest = (message: IncomingMessage, response: ServerResponse): void => {
     connections.addRequest(message, response)
-    startBodyTimer(message, times.request, () => connections.refuseLate(message.socket))
+    startBodyTimer(message, times.request, () => connections.refuseTimedOutRequest(message.socket))
     connections.afterEarlierRequests(message, () => routeRequest(message, response))
   }
   const routeRequest = (message: IncomingMessage, response: ServerResponse): void => {
     const client = connections.clientOf(message)
     if (client !== undefined && isAuthenticationOverdue(client, times))
       response.setHeader('Connection', 'close')
-    const hostProblem = hostError(message)
-    if (hostProblem === undefined) routes(message, response)
-    else refuse(invalid('host', hostProblem), message, response)
+    const hostProblem = describeHostHeaderProblem(message)
+    if (hostProblem === undefined) handleRequest(message, response)
+    else refuseAndClose(invalid('host', hostProblem), message, response)
   }
-  const refuse = (error: TrivetError, message: IncomingMessage, response: ServerResponse): void =>
-    new DirectResponse(responses, {
+  const refuseAndClose = (error: TrivetError, message: IncomingMessage, response: ServerResponse): void =>
+    new DirectResponse(responseContext, {
       message,
       response,
       url: message.url ?? '',
       route: undefined,
-    }).failAndClose(error, message, response)
-  const settings: ServerOptions = {
+    }).sendErrorAndClose(error, message, response)
+  const serverOptions: ServerOptions = {
     maxHeaderSize: maxHeaderBytes,
     headersTimeout: times.headers,
     // Node's timeout is off, because it would also end long uploads. Each body has a timer of its own
@@ -114,9 +114,9 @@ export function createListener(options: {
   }
   const server =
     tls === undefined
-      ? http.createServer(settings, onRequest)
+      ? http.createServer(serverOptions, onRequest)
       : https.createServer(
-          { ...settings, ...tls, minVersion: 'TLSv1.2', handshakeTimeout: times.headers },
+          { ...serverOptions, ...tls, minVersion: 'TLSv1.2', handshakeTimeout: times.headers },
           onRequest,
         )
   server.setTimeout(times.stall)
@@ -128,13 +128,13 @@ export function createListener(options: {
   server.removeAllListeners(connectionEvent)
   const deps: FastConnectionDependencies = {
     times,
-    handle: handleFast,
-    onLate: (socket) => connections.refuseLate(socket),
-    attach: (socket) => {
-      for (const listen of nodeHttpListeners) Reflect.apply(listen, server, [socket])
+    tryHandleRequest: tryHandleFastRequest,
+    onRequestTimeout: (socket) => connections.refuseTimedOutRequest(socket),
+    attachToNodeHttp: (socket) => {
+      for (const nodeHttpListener of nodeHttpListeners) Reflect.apply(nodeHttpListener, server, [socket])
     },
-    isResponding: (socket) => connections.isResponding(socket),
-    hasWaiting: (socket) => connections.hasWaiting(socket),
+    isNodeHttpResponding: (socket) => connections.isResponding(socket),
+    hasWaitingRequest: (socket) => connections.hasWaitingRequest(socket),
   }
   // Node's own method is replaced, because it would also close connections on which the fast path is
   // responding.
@@ -149,7 +149,7 @@ export function createListener(options: {
   options.connectionLimiter.guard(server, {
     accepted: (socket, client) => {
       if (changedInternals !== undefined) {
-        deps.attach(socket)
+        deps.attachToNodeHttp(socket)
         connections.addSocket(socket, client, () => false)
         // Without the fast path, the server cannot see how many bytes `node:http` has buffered. So the memory
         // budget counts the largest possible request head for this connection.
@@ -159,7 +159,7 @@ export function createListener(options: {
       const connection = new FastConnection(socket, client, deps)
       connections.addSocket(socket, client, () => connection.isBusy)
     },
-    refusal: (error) => responses.refusalText(error),
+    refusal: (error) => responseContext.formatRefusal(error),
   })
   server.on('checkContinue', (message, response) => {
     recordExpectContinue(message, response)
@@ -171,12 +171,12 @@ export function createListener(options: {
       'CONNECT is not supported, because this server is not a proxy',
     )
     socket.on('error', () => socket.destroy())
-    socket.end(responses.refusalText(error), () => socket.destroy())
+    socket.end(responseContext.formatRefusal(error), () => socket.destroy())
   })
   server.on('checkExpectation', (message, response) => {
     connections.addRequest(message, response)
     const error = invalid('expect', 'The header Expect must be 100-continue')
-    connections.afterEarlierRequests(message, () => refuse(error, message, response))
+    connections.afterEarlierRequests(message, () => refuseAndClose(error, message, response))
   })
   return { server, connections }
 }
@@ -185,15 +185,15 @@ export function createListener(options: {
  * Says what is wrong with the `Host` header, if anything. Several `Host` headers are refused, because a proxy
  * may have used another one than this server would (RFC 9112, 3.2).
  */
-function hostError({ headers, httpVersion, rawHeaders }: IncomingMessage): string | undefined {
+function describeHostHeaderProblem({ headers, httpVersion, rawHeaders }: IncomingMessage): string | undefined {
   if (headers.host === undefined) {
     return httpVersion === '1.1' ? 'A request must have a Host header' : undefined
   }
   let hostHeaderCount = 0
   // `rawHeaders` has alternating names and values. It is needed because `headers.host` has only the first of
   // several headers.
-  for (let at = 0; at < rawHeaders.length; at += 2) {
-    const name = rawHeaders[at]
+  for (let index = 0; index < rawHeaders.length; index += 2) {
+    const name = rawHeaders[index]
     if (name?.length === 4 && name.toLowerCase() === 'host') hostHeaderCount += 1
   }
   return hostHeaderCount > 1 ? 'A request must have only one Host header' : undefined

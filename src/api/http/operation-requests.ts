@@ -6,12 +6,12 @@ import { invalid } from '../../service/refusals.ts'
 import type { Service } from '../../service/service.ts'
 import {
   type BodyFormat,
-  contentTypes,
+  contentTypeByFormat,
   decodeBody,
   encodeResponse,
-  formatOf,
+  bodyFormatOf,
   responseChunks,
-  resultSize,
+  estimateResultBytes,
 } from '../codec/operation-bodies.ts'
 import type { BodyReader } from './body.ts'
 import { chunkSourceOf, type DirectResponse } from './direct-response.ts'
@@ -29,18 +29,18 @@ type OperationBody = {
  * `allowedFields`. `minBytes` raises the size limit if the configured limit is lower.
  */
 export async function readOperationBody(
-  exchange: DirectResponse,
+  response: DirectResponse,
   permit: Permit,
   { bodies, service: { limits } }: { readonly bodies: BodyReader; readonly service: Service },
   allowedFields: readonly string[],
-  minBytes = 0,
+  minLimitBytes = 0,
 ): Promise<OperationBody> {
-  const format = formatOf(exchange.message.headers['content-type'])
-  const bytes = Math.max(minBytes, limits.bodyBytes ?? operationLimits.bodyBytes)
+  const format = bodyFormatOf(response.message.headers['content-type'])
+  const maxBodyBytes = Math.max(minLimitBytes, limits.bodyBytes ?? operationLimits.bodyBytes)
   // A JSON body takes twice its size, because its decoded values are copies. MessagePack values are views
   // into the body.
-  const limit = { code: 'request-too-large', bytes, weight: format === 'json' ? 2 : 1 } as const
-  const body = await decodeBody(format, await bodies.read(exchange, permit, limit))
+  const limit = { code: 'request-too-large', bytes: maxBodyBytes, weight: format === 'json' ? 2 : 1 } as const
+  const body = await decodeBody(format, await bodies.read(response, permit, limit))
   if (typeof body !== 'object' || body === null || Array.isArray(body) || body instanceof Uint8Array) {
     throw invalid('body', 'The body must be an object')
   }
@@ -63,9 +63,9 @@ export async function sendResults(
   { fields, results, headers = [] }: ResultsResponse,
 ): Promise<void> {
   const headerList = response.commonHeaders()
-  headerList.push('Cache-Control', 'no-store', 'Content-Type', contentTypes[format], ...headers)
+  headerList.push('Cache-Control', 'no-store', 'Content-Type', contentTypeByFormat[format], ...headers)
   let responseBytes = 0
-  for (const result of results) responseBytes += resultSize(format, result)
+  for (const result of results) responseBytes += estimateResultBytes(format, result)
   if (responseBytes > maxUnstreamedBytes)
     await response.sendChunks(200, headerList, chunkSourceOf(encodeResponse(format, fields, results)))
   else response.send(200, headerList, Buffer.concat([...responseChunks(format, fields, results)]))

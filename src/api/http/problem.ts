@@ -37,8 +37,8 @@ export function problemOf(error: TrivetError): Problem {
  */
 export function problemHeaders(error: TrivetError): readonly (readonly [string, string])[] {
   const headerList: [string, string][] = [[headers.error, error.code]]
-  const seconds = retryAfterSeconds[error.code]
-  if (seconds !== undefined) headerList.push(['Retry-After', seconds])
+  const retryAfter = retryAfterSeconds[error.code]
+  if (retryAfter !== undefined) headerList.push(['Retry-After', retryAfter])
   if (error.code === 'unauthenticated') headerList.push(['WWW-Authenticate', 'Bearer'])
   return headerList
 }
@@ -49,8 +49,8 @@ export function problemHeaders(error: TrivetError): readonly (readonly [string, 
  */
 export function problemResponse(
   error: TrivetError,
-  health?: Pick<Problem, 'reasons'> & NotReadyDetails,
-): { readonly list: readonly string[]; readonly body: Buffer } {
+  healthDetails?: Pick<Problem, 'reasons'> & NotReadyDetails,
+): { readonly headerList: readonly string[]; readonly body: Buffer } {
   const headerList = [
     'Cache-Control',
     'no-store',
@@ -58,7 +58,7 @@ export function problemResponse(
     'Content-Type',
     problemType,
   ]
-  return { list: headerList, body: Buffer.from(JSON.stringify({ ...problemOf(error), ...health })) }
+  return { headerList: headerList, body: Buffer.from(JSON.stringify({ ...problemOf(error), ...healthDetails })) }
 }
 
 /** The parts of Fastify's own errors that a response needs. */
@@ -67,7 +67,7 @@ type FrameworkError = Error & {
   readonly statusCode?: number
 }
 
-export function malformedPath(): TrivetError {
+export function malformedPathError(): TrivetError {
   return new TrivetError('invalid-request', 'The path must be percent-encoded UTF-8', { field: 'path' })
 }
 
@@ -80,7 +80,7 @@ export function asTrivetError(thrown: unknown): TrivetError {
   if (thrown instanceof Error) {
     const error: FrameworkError = thrown
     if (error.code === 'FST_ERR_BAD_URL') {
-      return malformedPath()
+      return malformedPathError()
     }
     if (error.code === 'FST_ERR_CTP_INVALID_MEDIA_TYPE') {
       return new TrivetError('unsupported-media-type', 'This route does not support that Content-Type', {

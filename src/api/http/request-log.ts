@@ -5,7 +5,7 @@ import type { TrivetError } from '../../protocol/errors.ts'
 import type { Logger } from '../../service/listening.ts'
 import { LoginRefusal } from '../../service/login/logins.ts'
 import type { AnyRequest } from './fast-request.ts'
-import { traceOf } from './request-span.ts'
+import { traceparentOf } from './request-span.ts'
 
 /** The facts about a request that go into a log line. */
 export type LoggedRequest = {
@@ -14,7 +14,7 @@ export type LoggedRequest = {
   readonly url: string
   readonly message: AnyRequest
   /** The name of the request's token, once it was authorized. */
-  readonly token: string | undefined
+  readonly tokenName: string | undefined
 }
 
 /**
@@ -27,12 +27,12 @@ export class RequestLog {
   readonly #logger: Logger
   readonly #trustProxy: boolean
   /**
-   * How many failures were logged in the current second. `#suppressedCount` counts the failures that were not
+   * How many failures were logged in the current second. `#suppressedFailureCount` counts the failures that were not
    * logged.
    */
-  #loggedCount = 0
-  #suppressedCount = 0
-  #windowTimer: ReturnType<typeof setTimeout> | undefined
+  #loggedFailureCount = 0
+  #suppressedFailureCount = 0
+  #rateLimitWindowTimer: ReturnType<typeof setTimeout> | undefined
 
   constructor({ logger, trustProxy }: { readonly logger: Logger; readonly trustProxy: boolean }) {
     this.#logger = logger
@@ -43,23 +43,23 @@ export class RequestLog {
    * Whether every request is logged. Callers check this before they call `responded`, because collecting the
    * fields costs time.
    */
-  get logsAll(): boolean {
+  get logsEveryRequest(): boolean {
     return this.#logger.isLevelEnabled?.('debug') === true
   }
 
-  responded(loggedRequest: LoggedRequest, status: number): void {
-    if (this.logsAll) this.#logger.debug({ ...this.#logFieldsOf(loggedRequest), status }, 'answered')
+  logResponse(loggedRequest: LoggedRequest, status: number): void {
+    if (this.logsEveryRequest) this.#logger.debug({ ...this.#logFieldsOf(loggedRequest), status }, 'answered')
   }
 
-  clientGone(loggedRequest: LoggedRequest): void {
-    if (this.logsAll) this.#logger.debug(this.#logFieldsOf(loggedRequest), 'the client disconnected')
+  logDisconnect(loggedRequest: LoggedRequest): void {
+    if (this.logsEveryRequest) this.#logger.debug(this.#logFieldsOf(loggedRequest), 'the client disconnected')
   }
 
   /**
    * Logs a failure of the node, and an unexpected error with its stack. A client's own mistake is not logged,
    * because the response explains it. A refused login is logged, because its response hides the reason.
    */
-  failed(loggedRequest: LoggedRequest, error: TrivetError): void {
+  logFailure(loggedRequest: LoggedRequest, error: TrivetError): void {
     const { code, status, detail } = error
     const reason = error instanceof LoginRefusal ? error.reason : undefined
     if (status < 500 && reason === undefined) return
@@ -70,12 +70,12 @@ export class RequestLog {
       )
       return
     }
-    this.#windowTimer ??= this.#startWindow()
-    if (this.#loggedCount === maxFailuresPerSecond) {
-      this.#suppressedCount += 1
+    this.#rateLimitWindowTimer ??= this.#startRateLimitWindow()
+    if (this.#loggedFailureCount === maxFailuresPerSecond) {
+      this.#suppressedFailureCount += 1
       return
     }
-    this.#loggedCount += 1
+    this.#loggedFailureCount += 1
     const message = reason === undefined ? 'a request failed' : 'a login was refused'
     this.#logger.warn(
       { ...this.#logFieldsOf(loggedRequest), status, code, detail: reason ?? detail },
@@ -83,22 +83,22 @@ export class RequestLog {
     )
   }
 
-  #startWindow(): ReturnType<typeof setTimeout> {
+  #startRateLimitWindow(): ReturnType<typeof setTimeout> {
     const timer = setTimeout(() => {
-      if (this.#suppressedCount > 0) {
-        this.#logger.warn({ requests: this.#suppressedCount }, 'more requests failed in the same second')
+      if (this.#suppressedFailureCount > 0) {
+        this.#logger.warn({ requests: this.#suppressedFailureCount }, 'more requests failed in the same second')
       }
-      this.#windowTimer = undefined
-      this.#loggedCount = 0
-      this.#suppressedCount = 0
+      this.#rateLimitWindowTimer = undefined
+      this.#loggedFailureCount = 0
+      this.#suppressedFailureCount = 0
     }, 1000)
     return timer.unref()
   }
 
-  #logFieldsOf({ id, url, message, token }: LoggedRequest): object {
+  #logFieldsOf({ id, url, message, tokenName: tokenName }: LoggedRequest): object {
     const { method } = message
-    const traceparent = traceOf(message)
-    return { request: id, method, url, token, client: this.#clientAddressOf(message), traceparent }
+    const traceparent = traceparentOf(message)
+    return { request: id, method, url, token: tokenName, client: this.#clientAddressOf(message), traceparent }
   }
 
   /**

@@ -13,23 +13,23 @@ export type HttpExchange = { readonly message: AnyRequest; readonly response: An
  * The client for which memory is reserved: the token that is charged, and how long the request may wait for
  * memory.
  */
-export type Caller = WaitOptions & { readonly tokenHash: string }
+export type ReservationOwner = WaitOptions & { readonly tokenHash: string }
 
 export function reservationFor(
   pool: Pool,
   { message, response }: HttpExchange,
-  { tokenHash, signal }: Caller,
+  { tokenHash, signal }: ReservationOwner,
 ): Reservation {
   const reservation = pool.reservation(
     tokenHash,
     clientConnectionOf(message.socket, () => !message.complete),
   )
-  const close = (): void => {
-    signal?.removeEventListener('abort', close)
+  const releaseReservation = (): void => {
+    signal?.removeEventListener('abort', releaseReservation)
     reservation.close()
   }
-  signal?.addEventListener('abort', close)
-  response.once('close', close)
-  if (signal?.aborted === true) close()
+  signal?.addEventListener('abort', releaseReservation)
+  response.once('close', releaseReservation)
+  if (signal?.aborted === true) releaseReservation()
   return reservation
 }

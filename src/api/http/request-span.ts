@@ -13,12 +13,12 @@ export class RequestSpan {
    * The trace context that other nodes use as the parent of their spans for this request; undefined if the
    * span is not recorded.
    */
-  readonly trace: string | undefined
+  readonly traceparent: string | undefined
   #failure: TrivetError | undefined
 
   private constructor(span: TracedSpan) {
     this.#span = span
-    this.trace = span.isRecorded ? span.traceparent : undefined
+    this.traceparent = span.isRecorded ? span.traceparent : undefined
   }
 
   /**
@@ -27,23 +27,23 @@ export class RequestSpan {
    */
   static begin(
     message: AnyRequest,
-    { route, node }: { readonly route: string; readonly node: string },
+    { route, node: nodeId }: { readonly route: string; readonly node: string },
   ): RequestSpan | undefined {
     const tracing = Tracing.find('trivet')
     if (tracing === undefined) return undefined
     const { method = '' } = message
-    const attributes = { 'http.request.method': method, 'http.route': route, 'trivet.node': node }
+    const attributes = { 'http.request.method': method, 'http.route': route, 'trivet.node': nodeId }
     const span = tracing.begin(`${method} ${route}`, {
       kind: spanKinds.server,
       attributes,
-      caller: traceOf(message),
+      caller: traceparentOf(message),
     })
     return span && new RequestSpan(span)
   }
 
   /** Adds a child span for each phase of a write that has just been applied. */
   addWritePhases(timing: WriteTiming): void {
-    if (this.trace !== undefined) addWritePhaseSpans(this.#span, timing, performance.now())
+    if (this.traceparent !== undefined) addWritePhaseSpans(this.#span, timing, performance.now())
   }
 
   /** Records the error of the response. A client's own mistake does not mark the span as failed. */
@@ -52,7 +52,7 @@ export class RequestSpan {
   }
 
   /** Ends the span when the response begins. */
-  responded(status: number): void {
+  endWithStatus(status: number): void {
     this.#span.set({ 'http.response.status_code': status })
     if (this.#failure === undefined) this.#span.end()
     else this.#span.fail(this.#failure.code, this.#failure.detail)
@@ -68,7 +68,7 @@ export class RequestSpan {
 const traceparentPattern = /^[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}(-.*)?$/
 
 /** Returns the request's `traceparent` header if it is valid. */
-export function traceOf(request: Pick<AnyRequest, 'headers'>): string | undefined {
-  const trace = request.headers['traceparent']
-  return typeof trace === 'string' && traceparentPattern.test(trace) ? trace : undefined
+export function traceparentOf(request: Pick<AnyRequest, 'headers'>): string | undefined {
+  const traceparent = request.headers['traceparent']
+  return typeof traceparent === 'string' && traceparentPattern.test(traceparent) ? traceparent : undefined
 }

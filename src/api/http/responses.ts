@@ -5,17 +5,17 @@ import type { TrivetError } from '../../protocol/errors.ts'
 import { headers } from '../../protocol/rest.ts'
 import type { Status } from '../../service/status.ts'
 import type { Metrics } from '../metrics/metrics.ts'
-import { corsHeaders, type Origins } from './cors.ts'
+import { corsHeaders, type AllowedOrigins } from './cors.ts'
 import type { AnyRequest } from './fast-request.ts'
-import { headText } from './head-text.ts'
+import { formatResponseHead } from './head-text.ts'
 import { problemResponse } from './problem.ts'
 import type { RequestLog } from './request-log.ts'
-import { traceOf } from './request-span.ts'
+import { traceparentOf } from './request-span.ts'
 
-export class Responses {
+export class ResponseContext {
   readonly #status: Status
   #isDraining = false
-  readonly #origins: Origins
+  readonly #origins: AllowedOrigins
   readonly metrics: Metrics
   /** The random prefix of request ids, which distinguishes the ids of different processes. */
   readonly #idPrefix = randomBytes(5).toString('hex')
@@ -25,7 +25,7 @@ export class Responses {
   constructor(options: {
     readonly status: Status
     readonly log: RequestLog
-    readonly origins: Origins
+    readonly origins: AllowedOrigins
     readonly metrics: Metrics
   }) {
     this.#status = options.status
@@ -34,16 +34,16 @@ export class Responses {
     this.metrics = options.metrics
   }
 
-  nextId(): string {
+  nextRequestId(): string {
     return `${this.#idPrefix}-${(++this.#requestCount).toString(36)}`
   }
 
   /** The id of this node. */
-  get node(): string {
+  get nodeId(): string {
     return this.#status.id
   }
 
-  get draining(): boolean {
+  get isDraining(): boolean {
     return this.#isDraining
   }
 
@@ -56,11 +56,11 @@ export class Responses {
    * Formats an error as a complete HTTP/1.1 response that closes the connection. It is for bytes that were
    * not a valid request.
    */
-  refusalText(error: TrivetError): string {
+  formatRefusal(error: TrivetError): string {
     this.metrics.countError(error.code)
-    const { list: headerList, body } = problemResponse(error)
+    const { headerList: headerList, body } = problemResponse(error)
     const framingHeaders = ['Content-Length', String(body.length), 'Connection', 'close']
-    return `${headText(error.status, [...this.flatHeaders(this.nextId()), ...headerList, ...framingHeaders])}\r\n${body}`
+    return `${formatResponseHead(error.status, [...this.commonHeaders(this.nextRequestId()), ...headerList, ...framingHeaders])}\r\n${body}`
   }
 
   /**
@@ -68,7 +68,7 @@ export class Responses {
    * `Cache-Control`. `revision` is the revision at which the response was made, by default the node's current
    * revision.
    */
-  flatHeaders(id: string, message?: AnyRequest, revision = this.#status.revision): string[] {
+  commonHeaders(id: string, message?: AnyRequest, revision = this.#status.revision): string[] {
     const { leader } = this.#status
     const headerList = [
       headers.node,
@@ -82,7 +82,7 @@ export class Responses {
     if (leader !== undefined) headerList.push(headers.leader, leader)
     if (this.#origins.length > 0)
       headerList.push(...corsHeaders(this.#origins, message?.headers.origin).flat())
-    const trace = message === undefined ? undefined : traceOf(message)
+    const trace = message === undefined ? undefined : traceparentOf(message)
     if (trace !== undefined) headerList.push('traceparent', trace)
     if (this.#isDraining) headerList.push(headers.draining, 'true')
     return headerList

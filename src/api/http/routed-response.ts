@@ -4,10 +4,10 @@
 import { Readable } from 'node:stream'
 import type { FastifyInstance, FastifyReply } from 'fastify'
 import type { Reservation } from '../../budget/reservation.ts'
-import { contentTypes } from '../codec/operation-bodies.ts'
+import { contentTypeByFormat } from '../codec/operation-bodies.ts'
 import { routeTemplateOf } from '../codec/url.ts'
 import { type ChunkSource, chunkSourceOf, DirectResponse } from './direct-response.ts'
-import type { Responses } from './responses.ts'
+import type { ResponseContext } from './responses.ts'
 
 declare module 'fastify' {
   interface FastifyRequest {
@@ -19,23 +19,23 @@ declare module 'fastify' {
  * Adds the hooks that give each request its `DirectResponse`. This must be called before any other hook is
  * added.
  */
-export function addResponses(app: FastifyInstance, responses: Responses): void {
+export function addResponseHooks(app: FastifyInstance, responseContext: ResponseContext): void {
   app.decorateRequest('direct')
   app.addHook('onRequest', (request, reply, done) => {
     const { url } = request.routeOptions
-    request.direct = responseTo(reply, responses)
+    request.direct = createDirectResponse(reply, responseContext)
     request.direct.route = url === undefined || request.is404 ? 'none' : routeTemplateOf(url)
     done()
   })
   // The hook never calls `done`, because Fastify would then write the response itself.
-  app.addHook<Payload>('onSend', (_request, reply, payload) => send(reply, payload))
-  app.setErrorHandler((error, _request, reply) => hijackResponse(reply).fail(error))
+  app.addHook<Payload>('onSend', (_request, reply, payload) => sendPayload(reply, payload))
+  app.setErrorHandler((error, _request, reply) => hijackResponse(reply).sendError(error))
 }
 
 /** The argument of `reply.send` after Fastify has serialized it. Only the files of `/docs` are streams. */
 type Payload = Readable | Buffer | string | undefined
 
-function send(reply: FastifyReply, payload: Payload = ''): void {
+function sendPayload(reply: FastifyReply, payload: Payload = ''): void {
   if (payload instanceof Readable) void sendChunks(reply, chunkSourceOf(payload))
   else if (reply.statusCode === 304) hijackResponse(reply).sendHead(304, responseHeaders(reply))
   else {
@@ -61,9 +61,9 @@ function responseHeaders(reply: FastifyReply): string[] {
  * Creates the `DirectResponse` for a request. Once the `onRequest` hook has run, callers must use
  * `request.direct` instead.
  */
-export function responseTo({ request, raw: response }: FastifyReply, responses: Responses): DirectResponse {
+export function createDirectResponse({ request, raw: response }: FastifyReply, responseContext: ResponseContext): DirectResponse {
   const { id, originalUrl: url, raw: message } = request
-  return new DirectResponse(responses, { message, response, url, route: undefined }, id)
+  return new DirectResponse(responseContext, { message, response, url, route: undefined }, id)
 }
 
 /**
@@ -79,9 +79,9 @@ export function hijackResponse(reply: FastifyReply): DirectResponse {
  * instead of a string, because a socket would keep both the string and a copy until the client has read the
  * response.
  */
-export function jsonBytes(reply: FastifyReply, result: object, reservation: Reservation): Buffer {
+export function encodeJsonResult(reply: FastifyReply, result: object, reservation: Reservation): Buffer {
   const body = Buffer.from(JSON.stringify(result))
   reservation.settle(body.length)
-  reply.type(contentTypes.json)
+  reply.type(contentTypeByFormat.json)
   return body
 }

@@ -6,15 +6,15 @@ import type { Reservation } from '../../budget/reservation.ts'
 import type { WatchEvent, WatchStream } from '../../node/node-api.ts'
 import type { ChunkSource } from './direct-response.ts'
 
-type StreamOptions = {
+type WatchStreamOptions = {
   /** The text that is sent at once, before the first event. */
-  readonly head: string
-  readonly write: (events: readonly WatchEvent[]) => Uint8Array
+  readonly initialText: string
+  readonly encodeEvents: (events: readonly WatchEvent[]) => Uint8Array
   readonly reservation: Reservation
   /** Aborted when the client disconnects. */
   readonly signal: AbortSignal | undefined
   /** The largest value that the store accepts, in bytes. */
-  readonly valueBytes: number
+  readonly maxValueBytes: number
 }
 
 /** A comment line of server-sent events, which clients ignore. */
@@ -25,7 +25,7 @@ const keepAliveComment = Buffer.from(':\n\n')
  */
 const keepAliveMs = 4000
 
-export class Streams {
+export class WatchStreams {
   readonly #openStreams = new Set<WatchStream>()
   #isDraining = false
 
@@ -41,7 +41,7 @@ export class Streams {
    * Turns a flow-controlled watch stream into a response body. The stream waits while its client does not
    * read, and while the memory budget is exhausted.
    */
-  chunks(stream: WatchStream, { head, write, reservation, signal, valueBytes }: StreamOptions): ChunkSource {
+  toChunkSource(stream: WatchStream, { initialText: initialText, encodeEvents: encodeEvents, reservation, signal, maxValueBytes: maxValueBytes }: WatchStreamOptions): ChunkSource {
     signal?.throwIfAborted()
     if (this.#isDraining) stream.close()
     this.#openStreams.add(stream)
@@ -49,14 +49,14 @@ export class Streams {
     const nextEvents: ChunkSource['next'] = async (sendKeepAlive) => {
       let timer: NodeJS.Timeout | undefined
       try {
-        for (let group = await eventGroups.next(); group.done !== true; group = await eventGroups.next()) {
-          const [firstEvent] = group.value
+        for (let eventGroup = await eventGroups.next(); eventGroup.done !== true; eventGroup = await eventGroups.next()) {
+          const [firstEvent] = eventGroup.value
           if (firstEvent?.type === 'keep-alive') {
             sendKeepAlive(keepAliveComment)
             continue
           }
-          if (firstEvent?.type !== 'reserve') return write(group.value)
-          const reservedBytes = jsonCost(firstEvent.bytes) + (firstEvent.plusValue ? valueBytes : 0)
+          if (firstEvent?.type !== 'reserve') return encodeEvents(eventGroup.value)
+          const reservedBytes = jsonCost(firstEvent.bytes) + (firstEvent.plusValue ? maxValueBytes : 0)
           if (reservation.tryResize(reservedBytes)) continue
           // Keep-alive comments are sent while the stream waits for memory. Without them, clients would
           // assume a dead node and restart their watches, and under load no initial snapshot would ever
@@ -76,7 +76,7 @@ export class Streams {
       this.#openStreams.delete(stream)
       await eventGroups.return?.()
     }
-    const unsentHead = [Buffer.from(head)]
+    const unsentHead = [Buffer.from(initialText)]
     return {
       next: async (sendKeepAlive) => unsentHead.pop() ?? nextEvents(sendKeepAlive),
       close,

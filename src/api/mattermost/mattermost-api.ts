@@ -14,16 +14,16 @@ import type { Permit } from '../../service/permit.ts'
 import { invalidToken } from '../../service/refusals.ts'
 import type { Service } from '../../service/service.ts'
 import { selfStoreName } from '../../store/model/namespaces.ts'
-import { type JsonRules, JsonScan } from '../codec/json-scan.ts'
-import { requestTimeout } from '../gate.ts'
-import { type BodyReader, checkLength } from '../http/body.ts'
+import { type JsonRules, JsonScanner } from '../codec/json-scan.ts'
+import { parseTimeoutHeader } from '../gate.ts'
+import { type BodyReader, checkDeclaredLength } from '../http/body.ts'
 import type { Connections } from '../http/connections.ts'
 import { DirectResponse } from '../http/direct-response.ts'
 import { problemHeaders } from '../http/problem.ts'
 import { reservationFor } from '../http/request-reservation.ts'
-import type { Responses } from '../http/responses.ts'
+import type { ResponseContext } from '../http/responses.ts'
 import { secretOf } from './secret.ts'
-import { basePath, type KeyPath, type MattermostTarget, mattermostTarget, prefixError } from './target.ts'
+import { basePath, type KeyPath, type MattermostTarget, parseMattermostTarget, describePrefixError } from './target.ts'
 
 export type MattermostSettings = {
   /**
@@ -36,20 +36,20 @@ export type MattermostSettings = {
 }
 
 /** The largest value that Mattermost accepts, in bytes. */
-const mattermostValueBytes = 8192
+const mattermostMaxValueBytes = 8192
 
-export const defaultMattermost: MattermostSettings = { strict: false, valueBytes: mattermostValueBytes }
+export const defaultMattermostSettings: MattermostSettings = { strict: false, valueBytes: mattermostMaxValueBytes }
 
 const servedMethods = ['GET', 'POST', 'PUT', 'DELETE'] as const
 export type Method = (typeof servedMethods)[number]
 
-const jsonType = 'application/json'
+const jsonContentType = 'application/json'
 
 /** The route's name in metrics and traces. */
-const route = `${basePath}/{key}`
+const routeName = `${basePath}/{key}`
 
 /** A response of this API, without the headers that every response has. */
-type AppReply = {
+type MattermostReply = {
   readonly status: number
   readonly body: Uint8Array | string
   /** Alternating header names and values. */
@@ -58,7 +58,7 @@ type AppReply = {
 
 type MattermostDependencies = {
   readonly service: Service
-  readonly responses: Responses
+  readonly responseContext: ResponseContext
   readonly connections: Connections
   readonly bodies: BodyReader
   readonly settings: MattermostSettings
@@ -76,7 +76,7 @@ export class MattermostApi {
    * it untouched.
    */
   tryHandle(message: IncomingMessage, response: ServerResponse): boolean {
-    const target = mattermostTarget(message.url ?? '/')
+    const target = parseMattermostTarget(message.url ?? '/')
     if (target === undefined) return false
     void this.#serve(message, response, target)
     return true
@@ -85,11 +85,11 @@ export class MattermostApi {
   async #serve(message: IncomingMessage, response: ServerResponse, target: MattermostTarget): Promise<void> {
     // The query is not logged, because it may contain a token.
     const url = (message.url ?? '').replace(/\?.*/s, '')
-    const directResponse = new DirectResponse(this.#deps.responses, { message, response, url, route })
+    const directResponse = new DirectResponse(this.#deps.responseContext, { message, response, url, route: routeName })
     directResponse.beginSpan()
-    let reply: AppReply
+    let reply: MattermostReply
     try {
-      const { method, key } = routeRequest(message.method, target)
+      const { method, key } = methodAndKeyOf(message.method, target)
       if (method === 'GET') reply = await this.#get(key, message, directResponse)
       else if (method === 'DELETE') reply = await this.#delete(key, message, directResponse)
       else reply = await this.#set(key, message, directResponse)
@@ -112,7 +112,7 @@ export class MattermostApi {
   async #readBody(message: IncomingMessage, response: DirectResponse): Promise<Uint8Array> {
     const { bodies, settings } = this.#deps
     const limit = { code: 'request-too-large', bytes: settings.valueBytes } as const
-    const isSmallBody = (checkLength(message, limit) ?? limit.bytes) <= maxUnreservedBytes
+    const isSmallBody = (checkDeclaredLength(message, limit) ?? limit.bytes) <= maxUnreservedBytes
     if (isSmallBody) return bodies.read(response, { tokenHash: '', deadline: 0 }, limit)
     return bodies.read(response, await this.#authorize('write', message, response), limit)
   }
@@ -123,15 +123,15 @@ export class MattermostApi {
     response: DirectResponse,
   ): Promise<Permit> {
     const { service, connections } = this.#deps
-    const timeout = requestTimeout(message)
-    if (timeout instanceof TrivetError) throw timeout
+    const timeoutMsOrError = parseTimeoutHeader(message)
+    if (timeoutMsOrError instanceof TrivetError) throw timeoutMsOrError
     const secret = secretOf(message)?.trimStart()
     if (!secret) throw invalidToken()
     response.permit = await service.auth.authorize({
       tokenHash: service.auth.hashOf(secret),
-      deadline: performance.now() + timeout,
+      deadline: performance.now() + timeoutMsOrError,
       signal: connections.disconnectSignal(message),
-      trace: response.span?.trace,
+      trace: response.span?.traceparent,
       mode,
       role: 'app',
       target: { store: selfStoreName, access: mode === 'read' ? 'read' : 'read-write' },
@@ -140,53 +140,53 @@ export class MattermostApi {
     return response.permit
   }
 
-  async #get(path: KeyPath, message: IncomingMessage, response: DirectResponse): Promise<AppReply> {
+  async #get(path: KeyPath, message: IncomingMessage, response: DirectResponse): Promise<MattermostReply> {
     const { reads, budget } = this.#deps.service
     const permit = await this.#authorize('read', message, response)
     const openReservation = () => reservationFor(budget.answers, response, permit)
     const item = await reads.get(permit, this.#keyOf(path), { openReservation })
     // These headers keep a browser from running a stored page in this node's origin.
     const securityHeaders = ['X-Content-Type-Options', 'nosniff', 'Content-Security-Policy', 'sandbox']
-    return { status: 200, body: item?.value ?? '{}', headers: ['Content-Type', jsonType, ...securityHeaders] }
+    return { status: 200, body: item?.value ?? '{}', headers: ['Content-Type', jsonContentType, ...securityHeaders] }
   }
 
-  async #set(path: KeyPath, message: IncomingMessage, response: DirectResponse): Promise<AppReply> {
+  async #set(path: KeyPath, message: IncomingMessage, response: DirectResponse): Promise<MattermostReply> {
     const { service, settings } = this.#deps
     const value = await this.#readBody(message, response)
     const permit = await this.#authorize('write', message, response)
     if (!(await isJson(value))) throw invalid('payload is not valid json')
     const key = this.#keyOf(path)
-    const operation = { type: 'set', store: selfStoreName, key, value, contentType: jsonType } as const
+    const operation = { type: 'set', store: selfStoreName, key, value, contentType: jsonContentType } as const
     let changed = true
     if (settings.strict) {
-      response.unwrap(await service.writes.write(permit, { operation }))
+      response.unwrapWrite(await service.writes.write(permit, { operation }))
     } else {
       // The response must say whether the value's bytes have changed, so a transaction compares them. The
       // result of a plain set is not enough, because it also reports a change if only the content type
       // differs, as after a write through `/v1`.
       const sameValueCondition = { type: 'value', store: selfStoreName, key, value } as const
       const transaction = { conditions: [sameValueCondition], onSuccess: [operation], onFailure: [operation] }
-      changed = !response.unwrap(await service.transactions.execute(permit, transaction)).succeeded
+      changed = !response.unwrapWrite(await service.transactions.execute(permit, transaction)).succeeded
     }
-    return { status: 200, body: `${JSON.stringify({ changed })}\n`, headers: ['Content-Type', jsonType] }
+    return { status: 200, body: `${JSON.stringify({ changed })}\n`, headers: ['Content-Type', jsonContentType] }
   }
 
-  async #delete(path: KeyPath, message: IncomingMessage, response: DirectResponse): Promise<AppReply> {
+  async #delete(path: KeyPath, message: IncomingMessage, response: DirectResponse): Promise<MattermostReply> {
     const permit = await this.#authorize('write', message, response)
     const operation = { type: 'delete', store: selfStoreName, key: this.#keyOf(path) } as const
-    response.unwrap(await this.#deps.service.writes.write(permit, { operation }))
+    response.unwrapWrite(await this.#deps.service.writes.write(permit, { operation }))
     return { status: 200, body: '', headers: [] }
   }
 
   /** Returns the key of the path. In strict mode, it first applies the plugin's length limit for prefixes. */
   #keyOf(path: KeyPath): Uint8Array {
-    const error = this.#deps.settings.strict ? prefixError(path) : undefined
+    const error = this.#deps.settings.strict ? describePrefixError(path) : undefined
     if (error !== undefined) throw new TrivetError('invalid-key', error)
     return path.key
   }
 
   /** Formats an error in the plugin's wording, or in Trivet's wording if the plugin has no such error. */
-  #errorReplyOf(refusal: TrivetError): AppReply {
+  #errorReplyOf(refusal: TrivetError): MattermostReply {
     // The service reports a key that is too long as `invalid-key`. The plugin's clients get that as invalid
     // input.
     const { code, limit, actual } = refusal
@@ -237,7 +237,7 @@ export class MattermostApi {
 /**
  * Returns the method and the key of a request. Throws the error that the plugin's router would respond with.
  */
-function routeRequest(
+function methodAndKeyOf(
   method: string | undefined,
   target: MattermostTarget,
 ): { readonly method: Method; readonly key: KeyPath } {
@@ -256,20 +256,20 @@ function invalid(detail: string): TrivetError {
 const invalidJsonError = new Error('no JSON')
 const jsonRulesWithoutLimits: JsonRules = {
   maxDepth: Number.POSITIVE_INFINITY,
-  maxParts: Number.POSITIVE_INFINITY,
-  refuse: () => invalidJsonError,
+  maxFieldsAndItems: Number.POSITIVE_INFINITY,
+  createError: () => invalidJsonError,
 }
 
 /** Whether the bytes are one valid JSON text. They are only scanned, because they are stored unchanged. */
 async function isJson(bytes: Uint8Array): Promise<boolean> {
   if (!isUtf8(bytes)) return false
-  const scan = new JsonScan(
+  const scanner = new JsonScanner(
     Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength),
     0,
     jsonRulesWithoutLimits,
   )
   try {
-    while (!scan.advance(bodySliceBytes)) await yieldInQueue()
+    while (!scanner.scanMore(bodySliceBytes)) await yieldInQueue()
     return true
   } catch (error) {
     if (error !== invalidJsonError) throw error

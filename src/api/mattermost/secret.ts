@@ -21,10 +21,10 @@ export function secretOf({ headers, url = '' }: IncomingMessage): string | undef
  */
 function secretInCookie(headers: IncomingHttpHeaders): string | undefined {
   if (headers['sec-fetch-site'] === 'cross-site') return undefined
-  for (const part of (headers.cookie ?? '').split(';')) {
-    const equalsIndex = part.indexOf('=')
-    if (equalsIndex === -1 || part.slice(0, equalsIndex).trim() !== cookieName) continue
-    const value = part
+  for (const cookie of (headers.cookie ?? '').split(';')) {
+    const equalsIndex = cookie.indexOf('=')
+    if (equalsIndex === -1 || cookie.slice(0, equalsIndex).trim() !== cookieName) continue
+    const value = cookie
       .slice(equalsIndex + 1)
       .trim()
       .replace(/^"(.*)"$/, '$1')

@@ -28,7 +28,7 @@ export type MattermostTarget =
   | { readonly type: 'malformed' }
 
 /** Parses a request target. Returns undefined if its decoded path lies outside the base path. */
-export function mattermostTarget(target: string): MattermostTarget | undefined {
+export function parseMattermostTarget(target: string): MattermostTarget | undefined {
   const start = pathOffsetIn(target)
   // Most requests return here, without decoding, because no path below `/v1/` belongs to Mattermost.
   if (target.startsWith('/v1/', start)) return undefined
@@ -53,10 +53,10 @@ function keyPathOf(pathAfterBase: Buffer): MattermostTarget {
   const [textBeforeSlash, ...segments] = pathAfterBase.toString('utf8').split('/')
   const areSegmentsValid = segments.every((segment) => segment !== '' && segment !== '.' && segment !== '..')
   if (textBeforeSlash !== '' || !areSegmentsValid) return { type: 'nothing' }
-  const [first = '', second] = segments
-  if (segments.length > 2 || first === '') return { type: 'nothing' }
-  const [prefix, rawKey] = second === undefined ? ['', first] : [first, second]
-  const key = isBlank(prefix) ? rawKey : `${withoutPadding(prefix)}/${rawKey}`
+  const [firstSegment = '', secondSegment] = segments
+  if (segments.length > 2 || firstSegment === '') return { type: 'nothing' }
+  const [prefix, keyWithoutPrefix] = secondSegment === undefined ? ['', firstSegment] : [firstSegment, secondSegment]
+  const key = isBlank(prefix) ? keyWithoutPrefix : `${withoutPadding(prefix)}/${keyWithoutPrefix}`
   return { type: 'key', key: Buffer.from(key), prefix: Buffer.from(prefix) }
 }
 
@@ -80,7 +80,7 @@ function withoutPadding(prefix: string): string {
  * Returns the message with which Mattermost's code refuses this prefix, or undefined if it accepts the
  * prefix.
  */
-export function prefixError({ prefix }: KeyPath): string | undefined {
+export function describePrefixError({ prefix }: KeyPath): string | undefined {
   if (prefix.length <= paddedPrefixBytes) return undefined
   return `prefix ${quoteLikeGo(prefix.toString())} is longer than the limit of ${paddedPrefixBytes} ASCII characters`
 }

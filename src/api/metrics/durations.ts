@@ -8,7 +8,7 @@ import { type DurationCounts, DurationHistogram } from '../../runtime/duration-h
 /** The upper bounds of the histogram's buckets, in seconds. */
 const bucketBoundsSeconds = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 60]
 
-export class Durations<Labels extends object> {
+export class DurationHistograms<Labels extends object> {
   readonly #series = new Map<string, { readonly labels: Labels; readonly durations: DurationHistogram }>()
   readonly #keyOf: (labels: Labels) => string
 
@@ -27,13 +27,13 @@ export class Durations<Labels extends object> {
     series.durations.add(seconds)
   }
 
-  get series(): readonly Series[] {
+  get series(): readonly HistogramSeries[] {
     return [...this.#series.values()].map(({ labels, durations }) => ({ labels, ...durations.counts }))
   }
 }
 
 /** The histogram for one set of labels. Its durations are in seconds. */
-type Series = DurationCounts & { readonly labels: object }
+type HistogramSeries = DurationCounts & { readonly labels: object }
 
 /** A metric in the JSON form that prom-client's registries can aggregate. */
 export type Metric = {
@@ -49,10 +49,10 @@ export type Metric = {
   readonly aggregator: 'sum' | 'max'
 }
 
-export function histogram(name: string, help: string, series: readonly Series[]): Metric {
+export function histogram(name: string, help: string, series: readonly HistogramSeries[]): Metric {
   const values = series.flatMap(({ labels, bounds, counts, count, sum }) => [
-    ...[...counts, count].map((value, at) => ({
-      labels: { le: bounds[at] ?? '+Inf', ...labels },
+    ...[...counts, count].map((value, bucketIndex) => ({
+      labels: { le: bounds[bucketIndex] ?? '+Inf', ...labels },
       value,
       metricName: `${name}_bucket`,
     })),

@@ -4,18 +4,18 @@
 import { AggregatorRegistry, collectDefaultMetrics, Registry } from 'prom-client'
 import type { ErrorCode } from '../../protocol/errors.ts'
 import type { Service } from '../../service/service.ts'
-import { Durations, histogram } from './durations.ts'
+import { DurationHistograms, histogram } from './durations.ts'
 import { counter, gauge, logAppendMetrics, nodeMetrics, type ServerStats, seriesBy } from './node-metrics.ts'
 
 /** The counters of one of a node's servers. A node has one server for each thread that serves clients. */
 export type ServerCounters = {
   /** The server's metrics, in the JSON form that prom-client's registries can aggregate. */
-  readonly responses: object[]
+  readonly metricList: object[]
   readonly connections: number
 }
 
 /** The counters of all servers of a node, and the metrics of its process in the text format of Prometheus. */
-export type ProcessMetrics = { readonly servers: readonly ServerCounters[]; readonly text: string }
+export type ProcessMetrics = { readonly servers: readonly ServerCounters[]; readonly processMetricsText: string }
 
 type ResponseLabels = { readonly method: string; readonly route: string; readonly status: number }
 
@@ -25,10 +25,10 @@ export class Metrics {
   readonly #service: Service
   readonly #serverStats: () => ServerStats
   readonly #gatherMetrics: () => Promise<ProcessMetrics>
-  readonly #responseDurations = new Durations<ResponseLabels>(
+  readonly #responseDurations = new DurationHistograms<ResponseLabels>(
     ({ method, route, status }) => `${method}${status}${route}`,
   )
-  readonly #commandDurations = new Durations<{ readonly command: string }>(({ command }) => command)
+  readonly #commandDurations = new DurationHistograms<{ readonly command: string }>(({ command }) => command)
   /** The number of errors by their code. */
   readonly #errorCounts = { http: new Map<string, number>(), redis: new Map<string, number>() }
   /** The time at which this server last sent a complete backup, in seconds since 1970. */
@@ -37,8 +37,8 @@ export class Metrics {
   #pendingText: Promise<string> | undefined
   /** Counts the commands and error replies of the Redis server on this thread. */
   readonly redis = {
-    took: (command: string, milliseconds: number): void =>
-      this.#commandDurations.add({ command }, milliseconds / 1000),
+    took: (command: string, durationMs: number): void =>
+      this.#commandDurations.add({ command }, durationMs / 1000),
     failed: (code: string): void => increment(this.#errorCounts.redis, code),
   }
 
@@ -46,17 +46,17 @@ export class Metrics {
    * `gather` collects the counters of all threads. It is given only if this server runs on a separate thread
    * that serves clients, and not on the main thread of the node.
    */
-  constructor(service: Service, server: () => ServerStats, gather?: () => Promise<ProcessMetrics>) {
+  constructor(service: Service, serverStats: () => ServerStats, gatherMetrics?: () => Promise<ProcessMetrics>) {
     this.#service = service
-    this.#serverStats = server
-    this.#gatherMetrics = gather ?? (() => this.#gatherOnThisThread())
+    this.#serverStats = serverStats
+    this.#gatherMetrics = gatherMetrics ?? (() => this.#gatherOnThisThread())
   }
 
   /**
    * Returns all metrics as text. Overlapping scrapes share one result, because with 10,000 stores the
    * rendering blocks the thread for 0.3 s.
    */
-  text(): Promise<string> {
+  renderText(): Promise<string> {
     this.#pendingText ??= this.#render().finally(() => {
       this.#pendingText = undefined
     })
@@ -64,13 +64,13 @@ export class Metrics {
   }
 
   async #render(): Promise<string> {
-    const node = await this.#service.status.stats()
-    const { servers, text } = await this.#gatherMetrics()
+    const nodeStats = await this.#service.status.stats()
+    const { servers, processMetricsText: processMetricsText } = await this.#gatherMetrics()
     const connections = servers.reduce((sum, counters) => sum + counters.connections, 0)
-    const nodeMetricList = nodeMetrics(node, { ...this.#serverStats(), connections })
-    const metricListsToSum = [...servers.map(({ responses }) => responses), logAppendMetrics(node.metrics)]
+    const nodeMetricList = nodeMetrics(nodeStats, { ...this.#serverStats(), connections })
+    const metricListsToSum = [...servers.map(({ metricList: metricList }) => metricList), logAppendMetrics(nodeStats.metrics)]
     const textOf = (lists: object[][]) => AggregatorRegistry.aggregate(lists).metrics()
-    return [await textOf([nodeMetricList]), text, await textOf(metricListsToSum)].join('\n')
+    return [await textOf([nodeMetricList]), processMetricsText, await textOf(metricListsToSum)].join('\n')
   }
 
   async #gatherOnThisThread(): Promise<ProcessMetrics> {
@@ -80,12 +80,12 @@ export class Metrics {
       this.#processRegistry = new Registry()
       collectDefaultMetrics({ register: this.#processRegistry })
     }
-    return { servers: [await this.counters()], text: await this.#processRegistry.metrics() }
+    return { servers: [await this.counters()], processMetricsText: await this.#processRegistry.metrics() }
   }
 
   /** Returns the counters of this server alone. */
   async counters(): Promise<ServerCounters> {
-    const { http, redis } = this.#errorCounts
+    const { http: httpErrorCounts, redis: redisErrorCounts } = this.#errorCounts
     const accessSeries = [...this.#service.auth.usage.counts].map(({ count, ...labels }) => ({
       value: count,
       labels,
@@ -95,7 +95,7 @@ export class Metrics {
       'When this node last sent a complete backup; 0 if it has sent none since its start',
       this.#lastBackupEpochSeconds,
     )
-    const responses = [
+    const metricList = [
       histogram(
         'trivet_http_request_duration_seconds',
         'Time from the request headers to the end of the response, without event streams',
@@ -109,7 +109,7 @@ export class Metrics {
       counter(
         'trivet_redis_errors_total',
         'Error replies of the Redis protocol by code',
-        seriesBy('code', redis),
+        seriesBy('code', redisErrorCounts),
       ),
       { ...lastBackupGauge, aggregator: 'max' },
       counter(
@@ -120,18 +120,18 @@ export class Metrics {
       counter(
         'trivet_http_errors_total',
         'Errors by code, including requests that matched no route',
-        seriesBy('code', http),
+        seriesBy('code', httpErrorCounts),
       ),
     ]
-    return { responses, connections: this.#serverStats().connections }
+    return { metricList: metricList, connections: this.#serverStats().connections }
   }
 
   /** Counts a complete response that took this many milliseconds. */
-  recordDuration(labels: ResponseLabels, milliseconds: number): void {
-    this.#responseDurations.add(labels, milliseconds / 1000)
+  recordDuration(labels: ResponseLabels, durationMs: number): void {
+    this.#responseDurations.add(labels, durationMs / 1000)
   }
 
-  backupSent(): void {
+  recordBackupSent(): void {
     this.#lastBackupEpochSeconds = Date.now() / 1000
   }
 

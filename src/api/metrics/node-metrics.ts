@@ -14,25 +14,25 @@ export type ServerStats = {
   readonly queues: readonly QueueLevel[]
 }
 
-type Series = { readonly value: number; readonly labels: Readonly<Record<string, string>> }
+type LabelledValue = { readonly value: number; readonly labels: Readonly<Record<string, string>> }
 
 /** Creates a gauge. An unknown value gets no series, because an alert would treat a 0 as a real reading. */
 export function gauge(
   name: string,
   help: string,
-  reading: number | boolean | readonly Series[] = [],
+  valueOrSeries: number | boolean | readonly LabelledValue[] = [],
 ): Metric {
-  const values = typeof reading === 'object' ? reading : [{ value: Number(reading), labels: {} }]
+  const values = typeof valueOrSeries === 'object' ? valueOrSeries : [{ value: Number(valueOrSeries), labels: {} }]
   return { name, help, type: 'gauge', values, aggregator: 'sum' }
 }
 
 /** Creates a counter, whose value only grows while the process runs. */
-export function counter(name: string, help: string, reading: number | readonly Series[] = 0): Metric {
-  return { ...gauge(name, help, reading), type: 'counter' }
+export function counter(name: string, help: string, valueOrSeries: number | readonly LabelledValue[] = 0): Metric {
+  return { ...gauge(name, help, valueOrSeries), type: 'counter' }
 }
 
 /** Returns one series for each value of a label. */
-export function seriesBy(label: string, values: Iterable<readonly [string, number]>): readonly Series[] {
+export function seriesBy(label: string, values: Iterable<readonly [string, number]>): readonly LabelledValue[] {
   return Array.from(values, ([name, value]) => ({ value, labels: { [label]: name } }))
 }
 

@@ -10,7 +10,7 @@ export const appRoutes = [
   route({
     method: 'GET',
     url: '/v1/apps',
-    rule: { need: 'admin', mode: 'read' },
+    rule: { requiredAccess: 'admin', mode: 'read' },
     operationId: 'listApps',
     summary: 'List the Mattermost apps',
     query: ReadQuery,
@@ -27,9 +27,9 @@ export const appRoutes = [
     params: AppParams,
     body: SettingsPatch,
     result: AppUpdated,
-    handler: async ({ service, change, params: { id }, body, response }) => {
-      const { settings, reply } = await service.admin.updateApp(change(), id, body)
-      response.unwrap(reply)
+    handler: async ({ service, changeCaller, params: { id }, body, response }) => {
+      const { settings, reply } = await service.admin.updateApp(changeCaller(), id, body)
+      response.unwrapWrite(reply)
       return { id, ...settings }
     },
   }),
@@ -42,8 +42,8 @@ export const appRoutes = [
     summary: 'Remove an app with the keys and tokens of all its users',
     params: AppParams,
     result: AppRemoved,
-    handler: async ({ service, change, params: { id }, response }) => {
-      response.unwrap(await service.admin.removeApp(change(), id))
+    handler: async ({ service, changeCaller, params: { id }, response }) => {
+      response.unwrapWrite(await service.admin.removeApp(changeCaller(), id))
       return { id }
     },
   }),

@@ -15,13 +15,13 @@ export const auditRoutes = [
   route({
     method: 'GET',
     url: '/v1/audit',
-    rule: { need: 'admin', mode: 'read' },
+    rule: { requiredAccess: 'admin', mode: 'read' },
     operationId: 'listAuditEntries',
     summary: 'List administrative and bulk actions, the newest first',
     query: AuditQuery,
     result: AuditPage,
-    handler: async ({ service, permit, query, reserve }) => {
-      const page = await service.audit.read(permit, query, reserve())
+    handler: async ({ service, permit, query, openReservation }) => {
+      const page = await service.audit.read(permit, query, openReservation())
       const entries = page.entries.map((entry) => ({ ...entry, time: new Date(entry.time).toISOString() }))
       return { ...page, entries }
     },
@@ -32,14 +32,14 @@ export const auditRoutes = [
     url: '/v1/usage',
     // The hook `preValidation` checks that the token has the monitor role. The rule `need: 'monitor'` would
     // be too weak: with the option `openToLoopback`, it lets local clients in without a token.
-    rule: { need: 'any', mode: 'read' },
+    rule: { requiredAccess: 'any', mode: 'read' },
     operationId: 'getUsage',
     summary: 'Show the load by token, summed over all members',
     query: UsageQuery,
     result: ClusterUsage,
     preValidation: async (request) => requireRole(permitOf(request).token, 'monitor'),
-    handler: async ({ service, permit, query: { limit = usageLimits.defaultTokens }, reserve }) => {
-      await reserve().resize(jsonCost(limit * usageBytesPerToken), permit)
+    handler: async ({ service, permit, query: { limit = usageLimits.defaultTokens }, openReservation }) => {
+      await openReservation().resize(jsonCost(limit * usageBytesPerToken), permit)
       return service.auth.load.gather(permit, limit)
     },
   }),

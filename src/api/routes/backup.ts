@@ -10,22 +10,22 @@ import { sendChunks } from '../http/routed-response.ts'
 import { route } from '../route.ts'
 import { binaryContent } from '../schemas/openapi.ts'
 
-const description = 'The backup, in frames with checksums that end with counts and a digest'
+const backupDescription = 'The backup, in frames with checksums that end with counts and a digest'
 
 export const backupRoutes = [
   route({
     method: 'GET',
     url: '/v1/backup',
-    rule: { need: 'backup', mode: 'read' },
+    rule: { requiredAccess: 'backup', mode: 'read' },
     operationId: 'downloadBackup',
     summary: 'Download a consistent backup of stores, keys and tokens',
-    document: { response: { 200: { description, ...binaryContent(description) } } },
-    handler: async ({ service, permit, reserve, reply, responses }) => {
-      const frames = await service.admin.backup(permit, reserve())
+    openApi: { response: { 200: { description: backupDescription, ...binaryContent(backupDescription) } } },
+    handler: async ({ service, permit, openReservation, reply, responseContext }) => {
+      const frames = await service.admin.backup(permit, openReservation())
       const next = async () => {
         const frame = await frames.next()
         if (frame.done !== true) return frame.value
-        responses.metrics.backupSent()
+        responseContext.metrics.recordBackupSent()
         return undefined
       }
       await sendChunks(reply.type(defaultContentType), { next, close: () => frames.return() })
@@ -35,12 +35,12 @@ export const backupRoutes = [
   route({
     method: 'POST',
     url: '/v1/restore',
-    rule: { need: 'admin', mode: 'write' },
+    rule: { requiredAccess: 'admin', mode: 'write' },
     operationId: 'restoreBackup',
     summary: 'Restore a backup atomically into a cluster without keys',
     readsBody: true,
     result: BackupRestored,
-    document: { headers: [], body: binaryContent('The response of GET /v1/backup') },
+    openApi: { headers: [], body: binaryContent('The response of GET /v1/backup') },
     handler: async ({ service, permit, request, response }) => {
       sendContinueIfExpected(request.raw)
       // The body has no time limit, because it is as large as the cluster's data. Only one step of the

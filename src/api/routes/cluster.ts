@@ -7,17 +7,17 @@ import {
   MemberPromoted,
   MemberRemoved,
 } from '../../protocol/cluster.ts'
-import type { Rule } from '../gate.ts'
+import type { GateRule } from '../gate.ts'
 import { route } from '../route.ts'
 import { ForceQuery, HandoverRequest, MemberParams, NewMember } from '../schemas/keys.ts'
 
-const clusterChangeRule: Rule = { need: 'admin', mode: 'write' }
+const clusterChangeRule: GateRule = { requiredAccess: 'admin', mode: 'write' }
 
 export const clusterRoutes = [
   route({
     method: 'GET',
     url: '/v1/cluster',
-    rule: { need: 'any', mode: 'local' },
+    rule: { requiredAccess: 'any', mode: 'local' },
     operationId: 'getCluster',
     summary: 'The cluster as this node sees it, with or without a leader',
     result: ClusterDescription,

@@ -15,9 +15,9 @@ import { logo } from '../schemas/logo.ts'
  * The directory in which `npm run build:dashboard` puts the files. The path is the same whether the node runs
  * from its sources or from a build.
  */
-const directory = join(import.meta.dirname, '../../../dist/dashboard')
+const builtFilesDirectory = join(import.meta.dirname, '../../../dist/dashboard')
 
-const files = [
+const dashboardFiles = [
   { url: '/ui', name: 'index.html', type: 'text/html; charset=utf-8' },
   { url: '/ui/app.js', name: 'app.js', type: 'text/javascript; charset=utf-8' },
   { url: '/ui/ace.js', name: 'ace.js', type: 'text/javascript; charset=utf-8' },
@@ -42,7 +42,7 @@ const contentSecurityPolicy = [
   "trusted-types 'none'",
 ].join('; ')
 
-type DashboardFile = { readonly plain: Buffer; readonly packed: Buffer; readonly tag: string }
+type DashboardFile = { readonly plainBytes: Buffer; readonly gzippedBytes: Buffer; readonly entityTag: string }
 
 /**
  * The redirects to the dashboard are relative, like the links in the page, because a proxy may serve the node
@@ -52,7 +52,7 @@ const redirectRoutes = Object.entries({ '/': 'ui', '/ui/': '../ui' }).map(([url,
   route({
     method: ['GET', 'HEAD'],
     url,
-    rule: { need: 'nothing', mode: 'local' },
+    rule: { requiredAccess: 'nothing', mode: 'local' },
     handler: async ({ reply }) => reply.redirect(location),
   }),
 )
@@ -61,11 +61,11 @@ const redirectRoutes = Object.entries({ '/': 'ui', '/ui/': '../ui' }).map(([url,
 const fileCache = new Map<string, DashboardFile>()
 
 export const dashboardRoutes = redirectRoutes.concat(
-  files.map(({ url, name, type }) =>
+  dashboardFiles.map(({ url, name, type }) =>
     route({
       method: ['GET', 'HEAD'],
       url,
-      rule: { need: 'nothing', mode: 'local', conditions: ['if-none-match'] },
+      rule: { requiredAccess: 'nothing', mode: 'local', conditionalHeaders: ['if-none-match'] },
       handler: async ({ request, reply }) => {
         const file = fileCache.get(name) ?? (await loadFile(name))
         fileCache.set(name, file)
@@ -78,7 +78,7 @@ export const dashboardRoutes = redirectRoutes.concat(
 function sendFile(
   request: FastifyRequest,
   reply: FastifyReply,
-  { plain: plainBytes, packed: gzippedBytes, tag }: DashboardFile,
+  { plainBytes: plainBytes, gzippedBytes: gzippedBytes, entityTag }: DashboardFile,
 ): FastifyReply {
   reply.headers({
     'content-security-policy': contentSecurityPolicy,
@@ -89,9 +89,9 @@ function sendFile(
     // Usually the response is a 304.
     'cache-control': 'no-cache',
     vary: 'accept-encoding',
-    etag: tag,
+    etag: entityTag,
   })
-  if (request.headers['if-none-match']?.includes(tag) === true) return reply.code(304).send()
+  if (request.headers['if-none-match']?.includes(entityTag) === true) return reply.code(304).send()
   if (!/\bgzip\b/.test(request.headers['accept-encoding'] ?? '')) return reply.send(plainBytes)
   return reply.header('content-encoding', 'gzip').send(gzippedBytes)
 }
@@ -99,12 +99,12 @@ function sendFile(
 async function loadFile(name: string): Promise<DashboardFile> {
   const plainBytes = name === 'icon.svg' ? Buffer.from(logo) : await readBuiltFile(name)
   const hash = createHash('sha256').update(plainBytes).digest('base64url')
-  return { plain: plainBytes, packed: await promisify(gzip)(plainBytes), tag: `"${hash}"` }
+  return { plainBytes: plainBytes, gzippedBytes: await promisify(gzip)(plainBytes), entityTag: `"${hash}"` }
 }
 
 async function readBuiltFile(name: string): Promise<Buffer> {
   try {
-    return await readFile(join(directory, name))
+    return await readFile(join(builtFilesDirectory, name))
   } catch (cause) {
     throw new TrivetError('not-found', 'The dashboard is not built: run `npm run build:dashboard`', { cause })
   }

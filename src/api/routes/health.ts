@@ -5,12 +5,12 @@ import type { FastifyReply } from 'fastify'
 import type { NotReadyReport } from '../../node/node-api.ts'
 import { Health } from '../../protocol/cluster.ts'
 import { TrivetError } from '../../protocol/errors.ts'
-import type { Rule } from '../gate.ts'
+import type { GateRule } from '../gate.ts'
 import { problemResponse } from '../http/problem.ts'
 import { hijackResponse } from '../http/routed-response.ts'
 import { route } from '../route.ts'
 
-const noTokenRule: Rule = { need: 'nothing', mode: 'local' }
+const noTokenRule: GateRule = { requiredAccess: 'nothing', mode: 'local' }
 
 export const healthRoutes = [
   route({
@@ -20,7 +20,7 @@ export const healthRoutes = [
     operationId: 'getLiveness',
     summary: 'Whether the event loop and the disk respond',
     result: Health,
-    document: { security: [] },
+    openApi: { security: [] },
     handler: async ({ service, reply }) =>
       reportHealth(reply, 'unhealthy', (await service.status.health()).livenessFailures),
   }),
@@ -32,10 +32,10 @@ export const healthRoutes = [
     operationId: 'getReadiness',
     summary: 'Whether the node is ready for requests',
     result: Health,
-    document: { security: [] },
-    handler: async ({ service, reply, responses }) => {
+    openApi: { security: [] },
+    handler: async ({ service, reply, responseContext }) => {
       const { notReadyReasons, notReadyReport } = await service.status.health()
-      const reasons = responses.draining ? [...notReadyReasons, 'draining'] : notReadyReasons
+      const reasons = responseContext.isDraining ? [...notReadyReasons, 'draining'] : notReadyReasons
       return reportHealth(reply, 'not ready', reasons, notReadyReport)
     },
   }),
@@ -65,11 +65,11 @@ function reportHealth(
   )
   // The error is sent directly instead of thrown, so that a probe of a node that is not ready is not logged
   // or counted as a failure.
-  const { list, body } = problemResponse(error, {
+  const { headerList, body } = problemResponse(error, {
     reasons,
     ...(notReadyReport && { findings: [notReadyReport.finding], member: notReadyReport.member }),
   })
   const directResponse = hijackResponse(reply)
-  directResponse.send(error.status, [...directResponse.commonHeaders(), ...list], body)
+  directResponse.send(error.status, [...directResponse.commonHeaders(), ...headerList], body)
   return undefined
 }

@@ -12,7 +12,7 @@ import { parseHolder } from '../../service/input/new-token.ts'
 import { requireRole } from '../../service/permit.ts'
 import { base64Of } from '../codec/operation-bodies.ts'
 import { authorizeRanges, permitOf, storeReadRule } from '../gate.ts'
-import { jsonBytes } from '../http/routed-response.ts'
+import { encodeJsonResult } from '../http/routed-response.ts'
 import { type RouteCall, route } from '../route.ts'
 import { AppParams } from '../schemas/admin.ts'
 import { AppPurgeQuery, ChangedKeysQuery, HistoryQuery, PurgeQuery } from '../schemas/history.ts'
@@ -47,7 +47,7 @@ export const historyRoutes = [
     url: '/v1/stores/:store/history',
     // A purge writes, but it is authorized like a linearizable read, which first brings this node up to date.
     // The purge needs the current state to know which values have expired.
-    rule: { need: { access: 'read-write', over: 'store' }, mode: 'read' },
+    rule: { requiredAccess: { access: 'read-write', scope: 'store' }, mode: 'read' },
     operationId: 'purgeHistory',
     summary: 'Purge the earlier values of a key; only for admins',
     query: PurgeQuery,
@@ -59,7 +59,7 @@ export const historyRoutes = [
   route({
     method: 'DELETE',
     url: '/v1/apps/:id/history',
-    rule: { need: 'admin', mode: 'read' },
+    rule: { requiredAccess: 'admin', mode: 'read' },
     operationId: 'purgeAppHistory',
     summary: 'Purge the earlier values of a key of one user or bot of a Mattermost app',
     params: AppParams,
@@ -73,10 +73,10 @@ export const historyRoutes = [
 ]
 
 async function readEncodedPage(
-  { service, permit, query: parameters, reserve, reply }: RouteCall<unknown, HistoryParameters>,
+  { service, permit, query: parameters, openReservation, reply }: RouteCall<unknown, HistoryParameters>,
   readPage: typeof changesPage | typeof changedKeysPage,
 ): Promise<Buffer> {
-  const reservation = reserve()
+  const reservation = openReservation()
   const page = await readPage(service, { permit, parameters, reservation, encode: base64Of })
-  return jsonBytes(reply, page, reservation)
+  return encodeJsonResult(reply, page, reservation)
 }

@@ -6,7 +6,7 @@ import { parseWrite } from '../../service/parse.ts'
 import { invalid } from '../../service/refusals.ts'
 import { formatEntityTag, parseWriteConditions } from '../codec/conditions.ts'
 import { withJsonSafeValue } from '../codec/operation-bodies.ts'
-import type { Verb } from '../codec/url.ts'
+import type { KeyPathAction } from '../codec/url.ts'
 import { keyOf } from '../gate.ts'
 import { keyReadRule, keyWriteRule } from '../key-handler.ts'
 import { type AddRoute, maxDataRouteBodyBytes, type RouteCall, route } from '../route.ts'
@@ -14,12 +14,12 @@ import { ExpiryQuery, IncrementRequest, KeyReadQuery, LeaseQuery } from '../sche
 import { anyContentTypeBody, valueResponses } from '../schemas/openapi.ts'
 
 /** The router sees the placeholder `-` instead of every key (see `urlForRouter`). */
-const url = '/v1/stores/:store/keys/-'
+const keyRouteUrl = '/v1/stores/:store/keys/-'
 
-const verbRoutes: Readonly<Record<Verb, AddRoute>> = {
+const pathActionRoutes: Readonly<Record<KeyPathAction, AddRoute>> = {
   increment: route({
     method: 'POST',
-    url: `${url}/increment`,
+    url: `${keyRouteUrl}/increment`,
     rule: keyWriteRule,
     operationId: 'incrementKey',
     summary: 'Add to a key, which counts as 0 when it is missing',
@@ -37,7 +37,7 @@ const verbRoutes: Readonly<Record<Verb, AddRoute>> = {
 
   touch: route({
     method: 'POST',
-    url: `${url}/touch`,
+    url: `${keyRouteUrl}/touch`,
     rule: keyWriteRule,
     operationId: 'touchKey',
     summary: 'Set, renew or clear the TTL of a key, without changing its value',
@@ -54,31 +54,31 @@ const verbRoutes: Readonly<Record<Verb, AddRoute>> = {
 export const keyRoutes = [
   route({
     method: ['GET', 'HEAD'],
-    url,
+    url: keyRouteUrl,
     rule: keyReadRule,
     operationId: 'getKey',
     summary: 'Read a key; HEAD tells whether it exists',
     query: KeyReadQuery,
     validatesItself: true,
-    document: { response: valueResponses },
+    openApi: { response: valueResponses },
     handler: ({ keyHandler, reply }) => keyHandler.serve(reply),
   }),
 
   route({
     method: 'PUT',
-    url,
+    url: keyRouteUrl,
     rule: keyWriteRule,
     operationId: 'setKey',
     summary: 'Set a key, replacing its value',
     query: ExpiryQuery,
     validatesItself: true,
-    document: { body: anyContentTypeBody, response: { 200: Written, 201: Written } },
+    openApi: { body: anyContentTypeBody, response: { 200: Written, 201: Written } },
     handler: ({ keyHandler, reply }) => keyHandler.serve(reply),
   }),
 
   route({
     method: 'DELETE',
-    url,
+    url: keyRouteUrl,
     rule: keyWriteRule,
     operationId: 'deleteKey',
     summary: 'Delete a key, present or not',
@@ -86,7 +86,7 @@ export const keyRoutes = [
     handler: (call) => writeKey(call, 'delete'),
   }),
 
-  ...Object.values(verbRoutes),
+  ...Object.values(pathActionRoutes),
 ]
 
 /**
@@ -94,14 +94,14 @@ export const keyRoutes = [
  * such as `delta`.
  */
 async function writeKey(
-  { service, change, request, reply, response }: RouteCall,
+  { service, changeCaller, request, reply, response }: RouteCall,
   type: KeyWrite['type'],
   fields: Readonly<Record<string, unknown>> = {},
 ): Promise<undefined> {
   const conditions = parseWriteConditions(request.headers)
-  const { permit, idempotency } = change()
+  const { permit, idempotency } = changeCaller()
   const operation = parseWrite({ type, store: permit.store, key: keyOf(permit) }, fields)
-  const outcome = response.unwrap(await service.writes.write(permit, { operation, conditions, idempotency }))
+  const outcome = response.unwrapWrite(await service.writes.write(permit, { operation, conditions, idempotency }))
   if (type !== 'delete' && 'revision' in outcome) reply.header('etag', formatEntityTag(outcome.revision))
   reply.send(withJsonSafeValue(responseOfResult(outcome)))
 }

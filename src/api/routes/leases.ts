@@ -17,8 +17,8 @@ export const leaseRoutes = [
     body: NewLease,
     status: 201,
     result: LeaseGranted,
-    handler: async ({ service, change, body: { ttl }, response }) => {
-      const grantOutcome = response.unwrap(await service.leases.grant(change(), ttl))
+    handler: async ({ service, changeCaller, body: { ttl }, response }) => {
+      const grantOutcome = response.unwrapWrite(await service.leases.grant(changeCaller(), ttl))
       return { lease: grantedId(grantOutcome), ttl }
     },
   }),
@@ -32,8 +32,8 @@ export const leaseRoutes = [
     params: LeaseParams,
     body: Renewal,
     result: LeaseRenewed,
-    handler: async ({ service, change, params: { lease }, response }) => {
-      const { expires } = response.unwrap(await service.leases.renew(change(), lease))
+    handler: async ({ service, changeCaller, params: { lease }, response }) => {
+      const { expires } = response.unwrapWrite(await service.leases.renew(changeCaller(), lease))
       return { lease, expires: new Date(expires).toISOString() }
     },
   }),
@@ -46,8 +46,8 @@ export const leaseRoutes = [
     summary: 'Revoke a lease, and delete its keys',
     params: LeaseParams,
     result: LeaseRevoked,
-    handler: async ({ service, change, params: { lease }, response }) => {
-      const { revision, deleted } = response.unwrap(await service.leases.revoke(change(), lease))
+    handler: async ({ service, changeCaller, params: { lease }, response }) => {
+      const { revision, deleted } = response.unwrapWrite(await service.leases.revoke(changeCaller(), lease))
       return { lease, revision, deleted }
     },
   }),

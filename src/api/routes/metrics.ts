@@ -4,7 +4,7 @@ import swaggerUi from '@fastify/swagger-ui'
 import type { FastifyError, FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import { MetricsText } from '../../protocol/cluster.ts'
 import { TrivetError } from '../../protocol/errors.ts'
-import type { Gate, Rule } from '../gate.ts'
+import type { Gate, GateRule } from '../gate.ts'
 import { hijackResponse } from '../http/routed-response.ts'
 import { route } from '../route.ts'
 import { logo, logoWithName } from '../schemas/logo.ts'
@@ -14,7 +14,7 @@ import { documentPlainText } from '../schemas/openapi.ts'
  * The metrics use the mode `local`, which works without a leader. Operators need the metrics most when there
  * is no leader.
  */
-const monitorRule: Rule = { need: 'monitor', mode: 'local' }
+const monitorRule: GateRule = { requiredAccess: 'monitor', mode: 'local' }
 
 export const metricsRoute = route({
   method: ['GET', 'HEAD'],
@@ -22,9 +22,9 @@ export const metricsRoute = route({
   rule: monitorRule,
   operationId: 'getMetrics',
   summary: 'Prometheus metrics, for admin and monitor tokens',
-  document: documentPlainText(MetricsText),
-  handler: async ({ responses: { metrics }, reply }) => {
-    const text = await metrics.text()
+  openApi: documentPlainText(MetricsText),
+  handler: async ({ responseContext: { metrics }, reply }) => {
+    const text = await metrics.renderText()
     reply.header('content-type', metrics.contentType)
     // The text is sent as bytes, because Fastify would change the Content-Type of a string.
     return Buffer.from(text)
@@ -37,7 +37,7 @@ const docsPagePath = '/docs'
  * The documentation page needs no token, because a browser cannot send one when it loads a page. The page
  * shows only `/openapi.json`, which is open too.
  */
-const noTokenRule: Rule = { need: 'nothing', mode: 'local' }
+const noTokenRule: GateRule = { requiredAccess: 'nothing', mode: 'local' }
 
 /** The Content Security Policy: the page may load resources only from this server. */
 const docsPagePolicy = [
@@ -57,15 +57,15 @@ const docsPagePolicy = [
  * plugin creates without them. This must be called before the plugin is added.
  */
 export function guardDocsPage(app: FastifyInstance, gate: Gate): void {
-  app.addHook('onRoute', (page) => {
-    if (page.url !== docsPagePath && !page.url.startsWith(`${docsPagePath}/`)) return
-    page.config = { rule: noTokenRule }
-    page.onRequest = gate.hook(noTokenRule)
+  app.addHook('onRoute', (routeOptions) => {
+    if (routeOptions.url !== docsPagePath && !routeOptions.url.startsWith(`${docsPagePath}/`)) return
+    routeOptions.config = { rule: noTokenRule }
+    routeOptions.onRequest = gate.createHook(noTokenRule)
     // A hook sets the header, because the Swagger UI plugin's own option does not work here. That option uses
-    // an `onSend` hook, and the hook of `addResponses` sends the response before any later `onSend` hook
+    // an `onSend` hook, and the hook of `addResponseHooks` sends the response before any later `onSend` hook
     // runs.
-    page.preHandler = async (_request, reply) => void reply.header('content-security-policy', docsPagePolicy)
-    page.errorHandler = handleDocsPageError
+    routeOptions.preHandler = async (_request, reply) => void reply.header('content-security-policy', docsPagePolicy)
+    routeOptions.errorHandler = handleDocsPageError
   })
 }
 
@@ -79,10 +79,10 @@ function handleDocsPageError(
   reply: FastifyReply,
 ): void {
   const contentRange = error.headers?.['Content-Range']
-  if (contentRange === undefined) hijackResponse(reply).fail(error)
+  if (contentRange === undefined) hijackResponse(reply).sendError(error)
   else {
     const detail = 'The header Range must name bytes within the file'
-    hijackResponse(reply).fail(new TrivetError('range-not-satisfiable', detail, { field: 'range' }), [
+    hijackResponse(reply).sendError(new TrivetError('range-not-satisfiable', detail, { field: 'range' }), [
       'Content-Range',
       contentRange,
     ])

@@ -3,7 +3,7 @@
 
 import { responseOfResult } from '../../service/operations.ts'
 import { tryReadTransaction } from '../../service/read-transaction.ts'
-import { stalenessOf } from '../codec/staleness.ts'
+import { parseStalenessOrThrow } from '../codec/staleness.ts'
 import { dataWriteRule } from '../gate.ts'
 import { readOperationBody, sendResults } from '../http/operation-requests.ts'
 import { hijackResponse } from '../http/routed-response.ts'
@@ -28,7 +28,7 @@ export const operationRoutes = [
     summary: 'Up to 1,000 independent operations, each as if sent alone',
     query: KeyReadQuery,
     validatesItself: true,
-    document: documentJsonAndMsgpack(BatchRequest, BatchResponse),
+    openApi: documentJsonAndMsgpack(BatchRequest, BatchResponse),
     handler: ({ batchHandler, reply }) => batchHandler.serve(reply),
   }),
 
@@ -40,11 +40,11 @@ export const operationRoutes = [
     summary: 'Execute a conditional transaction on any granted stores',
     query: StalenessQuery,
     readsBody: true,
-    document: documentJsonAndMsgpack(TransactionRequest, TransactionResponse),
+    openApi: documentJsonAndMsgpack(TransactionRequest, TransactionResponse),
     handler: async (call) => {
-      const { service, change, query, reserve: openReservation, reply, response } = call
-      const { permit, idempotency } = change()
-      const staleness = stalenessOf(query)
+      const { service, changeCaller, query, openReservation: openReservation, reply, response } = call
+      const { permit, idempotency } = changeCaller()
+      const staleness = parseStalenessOrThrow(query)
       const { format, fields } = await readOperationBody(response, permit, call, transactionFields)
       const rawTransaction = {
         conditions: fields['if'],
@@ -56,7 +56,7 @@ export const operationRoutes = [
       })
       const respond = ({ results, ...fields }: { readonly results: readonly object[] }) =>
         sendResults(hijackResponse(reply), format, { fields, results }).catch((thrown) =>
-          response.fail(thrown),
+          response.sendError(thrown),
         )
       // A transaction with a request id always goes through the log, because the cluster must remember its
       // outcome for a retry.
@@ -71,7 +71,7 @@ export const operationRoutes = [
         idempotency,
         openReservation,
       })
-      const { succeeded, revision, results } = response.unwrap(writeReply)
+      const { succeeded, revision, results } = response.unwrapWrite(writeReply)
       const transactionResponse = { succeeded, revision, results: results.map(responseOfResult) }
       return respond(transactionResponse)
     },

@@ -11,17 +11,17 @@ import { type CursorQuery, decodeCursor, encodeCursor } from '../../service/curs
 import { type Bounds, boundsOf, delimitersOf, isPrefixItem } from '../../service/limits.ts'
 import { invalid } from '../../service/refusals.ts'
 import type { KeyRange } from '../../store/model/reads.ts'
-import type { Rule } from '../gate.ts'
-import { acceptsNdjson, keyText, listedKey } from '../http/key-streams.ts'
-import { jsonBytes } from '../http/routed-response.ts'
+import type { GateRule } from '../gate.ts'
+import { acceptsNdjson, keyText, toListedKey } from '../http/key-streams.ts'
+import { encodeJsonResult } from '../http/routed-response.ts'
 import { type RouteCall, route } from '../route.ts'
 import { CountQuery, ListQuery, RangeQuery } from '../schemas/keys.ts'
 import { documentPageOrStream } from '../schemas/openapi.ts'
 
-const rangeReadRule: Rule = {
-  need: { access: 'read', over: 'range' },
+const rangeReadRule: GateRule = {
+  requiredAccess: { access: 'read', scope: 'range' },
   mode: 'read',
-  mayRepeat: ['delimiter'],
+  repeatableParameters: ['delimiter'],
 }
 
 export const rangeRoutes = [
@@ -32,13 +32,13 @@ export const rangeRoutes = [
     operationId: 'listKeys',
     summary: 'List keys',
     query: ListQuery,
-    document: documentPageOrStream(KeyPage, KeyLine),
+    openApi: documentPageOrStream(KeyPage, KeyLine),
     preHandler: refusePagingOfStream,
     handler: (call) => {
       const { keyStreams, permit, query, request, reply } = call
       if (!acceptsNdjson(request)) return readEncodedPage(call)
       const { reverse, values = false } = query
-      return keyStreams.send(permit, reply, { ...rangeOf(query), reverse, values })
+      return keyStreams.streamListing(permit, reply, { ...rangeOf(query), reverse, values })
     },
   }),
 
@@ -50,21 +50,21 @@ export const rangeRoutes = [
     summary: 'Count keys and their bytes',
     query: CountQuery,
     result: KeyCount,
-    document: documentPageOrStream(KeyCount, CountLine),
+    openApi: documentPageOrStream(KeyCount, CountLine),
     handler: ({ keyStreams, permit, query, reply }) =>
-      keyStreams.count(permit, reply, { ...rangeOf(query), limit: query.limit }),
+      keyStreams.countKeys(permit, reply, { ...rangeOf(query), limit: query.limit }),
   }),
 
   route({
     method: 'DELETE',
     url: '/v1/stores/:store/keys',
-    rule: { need: { access: 'read-write', over: 'range' }, mode: 'write', idempotent: true },
+    rule: { requiredAccess: { access: 'read-write', scope: 'range' }, mode: 'write', supportsIdempotencyHeaders: true },
     operationId: 'deleteRange',
     summary: 'Delete all keys of a range, at once',
     query: RangeQuery,
     result: RangeDeleted,
-    handler: async ({ service, change, query, response }) => {
-      const { permit, idempotency } = change()
+    handler: async ({ service, changeCaller, query, response }) => {
+      const { permit, idempotency } = changeCaller()
       const bounds = boundsOf(query)
       const isWholeStore = (bounds.prefix ?? bounds.start ?? bounds.end) === undefined
       const { all = false } = query
@@ -76,7 +76,7 @@ export const rangeRoutes = [
           'A range must have a prefix, start or end; all=true deletes every key of the store',
         )
       }
-      return response.unwrap(await service.writes.deleteRange(permit, bounds, idempotency))
+      return response.unwrapWrite(await service.writes.deleteRange(permit, bounds, idempotency))
     },
   }),
 ]
@@ -86,7 +86,7 @@ function rangeOf(query: Static<typeof CountQuery>): Bounds & Pick<KeyRange, 'del
 }
 
 async function readEncodedPage(call: RouteCall<unknown, Static<typeof ListQuery>>): Promise<Buffer> {
-  const { service, permit, query, reserve, reply, response } = call
+  const { service, permit, query, openReservation, reply, response } = call
   const { prefix = '', start = '', end = '', reverse = false, cursor, values = false } = query
   const { limit = pageLimits.defaultKeys, delimiter } = query
   const range = rangeOf(query)
@@ -94,7 +94,7 @@ async function readEncodedPage(call: RouteCall<unknown, Static<typeof ListQuery>
   const { storeNumber } = permit
   const cursorQuery: CursorQuery = { clusterId, storeNumber, prefix, start, end, reverse, delimiter }
   const after = cursor === undefined ? undefined : decodeCursor(cursorQuery, cursor)
-  const reservation = reserve()
+  const reservation = openReservation()
   const page = await service.reads.list(
     permit,
     { ...range, after, reverse, limit, maxBytes: pageLimits.bytes },
@@ -106,12 +106,12 @@ async function readEncodedPage(call: RouteCall<unknown, Static<typeof ListQuery>
     isPrefixItem(item, range) ? 'prefixes' : 'keys',
   )
   const result: Static<typeof KeyPage> = {
-    keys: keys.map((item) => listedKey(item, values)),
+    keys: keys.map((item) => toListedKey(item, values)),
     ...(delimiter === undefined ? {} : { prefixes: prefixes.map(keyText) }),
     ...(lastItem === undefined ? {} : { cursor: encodeCursor(cursorQuery, lastItem.key) }),
     revision: page.revision,
   }
-  return jsonBytes(reply, result, reservation)
+  return encodeJsonResult(reply, result, reservation)
 }
 
 /** Refuses `limit` and `cursor` for a streamed listing, because a stream has no pages. */

@@ -7,7 +7,7 @@ import { maxDataRouteBodyBytes, route } from '../route.ts'
 export const sessionRoute = route({
   method: 'POST',
   url: '/v1/sessions',
-  rule: { need: 'data', mode: 'write' },
+  rule: { requiredAccess: 'data', mode: 'write' },
   operationId: 'openSession',
   summary: 'Open a session for exactly-once writes',
   bodyLimit: maxDataRouteBodyBytes,
@@ -15,7 +15,7 @@ export const sessionRoute = route({
   result: Session,
   handler: async ({ service, permit, response }) => {
     const { session, reply } = await service.writes.openSession(permit)
-    response.unwrap(reply)
+    response.unwrapWrite(reply)
     return { session }
   },
 })

@@ -8,12 +8,12 @@ import {
   StoreList,
   StoreUpdated,
 } from '../../protocol/stores.ts'
-import { dataReadRule, notFound, type Rule, storeReadRule } from '../gate.ts'
+import { dataReadRule, routeNotFoundError, type GateRule, storeReadRule } from '../gate.ts'
 import { route } from '../route.ts'
 import { NewStore, SettingsPatch } from '../schemas/admin.ts'
 import { ReadQuery, StoreParams } from '../schemas/keys.ts'
 
-export const adminWriteRule: Rule = { need: 'admin', mode: 'write', idempotent: true }
+export const adminWriteRule: GateRule = { requiredAccess: 'admin', mode: 'write', supportsIdempotencyHeaders: true }
 
 export const storeRoutes = [
   route({
@@ -35,7 +35,7 @@ export const storeRoutes = [
     summary: 'The stores this token may open',
     query: ReadQuery,
     result: StoreList,
-    handler: async (call) => ({ stores: await call.service.admin.stores(call.permit, call.reserve()) }),
+    handler: async (call) => ({ stores: await call.service.admin.stores(call.permit, call.openReservation()) }),
   }),
 
   route({
@@ -47,9 +47,9 @@ export const storeRoutes = [
     body: NewStore,
     status: 201,
     result: StoreCreated,
-    handler: async ({ service, change, body, response }) => {
-      const { store, reply } = await service.admin.createStore(change(), body)
-      response.unwrap(reply)
+    handler: async ({ service, changeCaller, body, response }) => {
+      const { store, reply } = await service.admin.createStore(changeCaller(), body)
+      response.unwrapWrite(reply)
       return store
     },
   }),
@@ -63,9 +63,9 @@ export const storeRoutes = [
     params: StoreParams,
     body: SettingsPatch,
     result: StoreUpdated,
-    handler: async ({ service, change, params: { store: name }, body, response }) => {
-      const { settings, reply } = await service.admin.updateStore(change(), name, body)
-      response.unwrap(reply)
+    handler: async ({ service, changeCaller, params: { store: name }, body, response }) => {
+      const { settings, reply } = await service.admin.updateStore(changeCaller(), name, body)
+      response.unwrapWrite(reply)
       return { name, ...settings }
     },
   }),
@@ -78,11 +78,11 @@ export const storeRoutes = [
     summary: 'Drop a store with all its keys',
     params: StoreParams,
     result: StoreDropped,
-    handler: async ({ service, change, params: { store: name }, response }) => {
+    handler: async ({ service, changeCaller, params: { store: name }, response }) => {
       // A path that ends in `/stores/` names no store, so it gets a 404. The router still matches that path,
       // with an empty store name.
-      if (name === '') throw notFound()
-      response.unwrap(await service.admin.dropStore(change(), name))
+      if (name === '') throw routeNotFoundError()
+      response.unwrapWrite(await service.admin.dropStore(changeCaller(), name))
       return { name }
     },
   }),

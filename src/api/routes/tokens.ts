@@ -14,7 +14,7 @@ import {
 import { expiryFieldOf } from '../../service/operations.ts'
 import { selfStoreName } from '../../store/model/namespaces.ts'
 import type { Principal, Token } from '../../store/model/tokens.ts'
-import { bearerOf, type Rule } from '../gate.ts'
+import { bearerTokenOf, type GateRule } from '../gate.ts'
 import { route } from '../route.ts'
 import {
   ExplainLoginRequest,
@@ -26,13 +26,13 @@ import {
 } from '../schemas/admin.ts'
 import { ReadQuery } from '../schemas/keys.ts'
 
-const minterWriteRule: Rule = { need: 'minter', mode: 'write', idempotent: true }
+const minterWriteRule: GateRule = { requiredAccess: 'minter', mode: 'write', supportsIdempotencyHeaders: true }
 
 export const tokenRoutes = [
   route({
     method: 'GET',
     url: '/v1/me',
-    rule: { need: 'any', mode: 'read' },
+    rule: { requiredAccess: 'any', mode: 'read' },
     operationId: 'getMe',
     summary: 'Describe the token of the request',
     query: ReadQuery,
@@ -53,13 +53,13 @@ export const tokenRoutes = [
   route({
     method: 'GET',
     url: '/v1/tokens',
-    rule: { need: 'minter', mode: 'read' },
+    rule: { requiredAccess: 'minter', mode: 'read' },
     operationId: 'listTokens',
     summary: 'List tokens; a service token sees those that it has minted',
     query: ReadQuery,
     result: TokenList,
-    handler: async ({ service, permit, reserve }) => ({
-      tokens: (await service.admin.tokens(permit, reserve())).map(describeToken),
+    handler: async ({ service, permit, openReservation }) => ({
+      tokens: (await service.admin.tokens(permit, openReservation())).map(describeToken),
     }),
   }),
 
@@ -72,10 +72,10 @@ export const tokenRoutes = [
     body: NewToken,
     status: 201,
     result: TokenMinted,
-    handler: async ({ service, change, body, response }) => {
-      const { reply, expires, ...minted } = await service.admin.mintToken(change(), body)
-      response.unwrap(reply)
-      return { name: body.name, ...minted, ...expiryFieldOf(expires) }
+    handler: async ({ service, changeCaller, body, response }) => {
+      const { reply, expires, ...mintedToken } = await service.admin.mintToken(changeCaller(), body)
+      response.unwrapWrite(reply)
+      return { name: body.name, ...mintedToken, ...expiryFieldOf(expires) }
     },
   }),
 
@@ -88,8 +88,8 @@ export const tokenRoutes = [
     params: TokenParams,
     body: TokenUpdate,
     result: TokenUpdated,
-    handler: async ({ service, change, params: { name }, body, response }) => {
-      const { expires } = response.unwrap(await service.admin.updateToken(change(), name, body))
+    handler: async ({ service, changeCaller, params: { name }, body, response }) => {
+      const { expires } = response.unwrapWrite(await service.admin.updateToken(changeCaller(), name, body))
       return { name, ...expiryFieldOf(expires) }
     },
   }),
@@ -102,8 +102,8 @@ export const tokenRoutes = [
     summary: 'Revoke a token and the tokens that it has minted',
     params: TokenParams,
     result: TokenRevoked,
-    handler: async ({ service, change, params: { name }, response }) => {
-      response.unwrap(await service.admin.revokeToken(change(), name))
+    handler: async ({ service, changeCaller, params: { name }, response }) => {
+      response.unwrapWrite(await service.admin.revokeToken(changeCaller(), name))
       return { name }
     },
   }),
@@ -117,12 +117,12 @@ export const tokenRoutes = [
     params: TokenParams,
     body: NewRotation,
     result: TokenRotated,
-    handler: async ({ service, change, params: { name }, body, response }) => {
-      const { reply, tokenExpires, ...rotated } = await service.admin.rotateToken(change(), { ...body, name })
-      const { expires } = response.unwrap(reply)
+    handler: async ({ service, changeCaller, params: { name }, body, response }) => {
+      const { reply, tokenExpires, ...rotation } = await service.admin.rotateToken(changeCaller(), { ...body, name })
+      const { expires } = response.unwrapWrite(reply)
       return {
         name,
-        ...rotated,
+        ...rotation,
         ...expiryFieldOf(expires),
         tokenExpires: expiryFieldOf(tokenExpires).expires,
       }
@@ -132,15 +132,15 @@ export const tokenRoutes = [
   route({
     method: 'POST',
     url: '/v1/login/:rule',
-    rule: { need: 'nothing', mode: 'write' },
+    rule: { requiredAccess: 'nothing', mode: 'write' },
     operationId: 'login',
     summary: 'Exchange a JWT, sent as the bearer token, for a secret',
     params: LoginParams,
     result: LoggedIn,
     handler: async ({ service, gate, logger, request, params }) => {
-      const login = await service.logins.login(params.rule, bearerOf(request.headers), gate.waitOf(request))
+      const login = await service.logins.login(params.rule, bearerTokenOf(request.headers), gate.waitOptionsOf(request))
       const { secret, expires, isNew, name, subject } = login
-      gate.attributeTo(request, name)
+      gate.attributeConnectionTo(request, name)
       if (isNew) logger.info({ token: name, subject }, 'a subject has logged in')
       const time = new Date(service.status.time).toISOString()
       return { secret, expires: new Date(expires).toISOString(), time }
@@ -150,7 +150,7 @@ export const tokenRoutes = [
   route({
     method: 'POST',
     url: '/v1/login/:rule/explain',
-    rule: { need: 'admin', mode: 'read' },
+    rule: { requiredAccess: 'admin', mode: 'read' },
     operationId: 'explainLogin',
     summary: 'Say why a rule refuses a JWT, or what the JWT would get, without a login',
     params: LoginParams,

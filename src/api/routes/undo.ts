@@ -3,7 +3,7 @@
 
 import { RestoredKeys, RevertedKeys } from '../../protocol/undo.ts'
 import { invalid } from '../../service/refusals.ts'
-import { contentTypes, encodeBody } from '../codec/operation-bodies.ts'
+import { contentTypeByFormat, encodeBody } from '../codec/operation-bodies.ts'
 import { storeReadRule } from '../gate.ts'
 import { isWithoutBody } from '../http/body.ts'
 import { readOperationBody } from '../http/operation-requests.ts'
@@ -29,30 +29,30 @@ export const undoRoutes = [
     query: RevertQuery,
     bodyLimit: maxDataRouteBodyBytes,
     result: RevertedKeys,
-    handler: ({ service, permit, query, request, reserve }) => {
+    handler: ({ service, permit, query, request, openReservation }) => {
       // A body is refused, because an ignored `dryRun` in the body would turn a dry run into real writes.
       if (!isWithoutBody(request.raw))
         throw invalid('body', 'A revert must have its parameters in the query, and no body')
-      return service.undo.revert(permit, query, reserve())
+      return service.undo.revert(permit, query, openReservation())
     },
   }),
 
   route({
     method: 'POST',
     url: '/v1/stores/:store/restore',
-    rule: { need: { access: 'read-write', over: 'range' }, mode: 'write' },
+    rule: { requiredAccess: { access: 'read-write', scope: 'range' }, mode: 'write' },
     operationId: 'restoreKeys',
     summary: 'Write keys from a backup that differ from the current ones',
     query: RestoreQuery,
     readsBody: true,
-    document: documentJsonAndMsgpack(RestoreBody, RestoredKeys),
+    openApi: documentJsonAndMsgpack(RestoreBody, RestoredKeys),
     handler: async (call) => {
-      const { service, permit, query, reserve, reply, response } = call
+      const { service, permit, query, openReservation, reply, response } = call
       const minBodyLimitBytes = permit.valueBytes + requestOverheadBytes
       const { format, fields } = await readOperationBody(response, permit, call, ['keys'], minBodyLimitBytes)
-      const options = { dialect: { base64: format === 'json' }, reservation: reserve() }
+      const options = { dialect: { base64: format === 'json' }, reservation: openReservation() }
       const page = await service.undo.restore(permit, { ...query, keys: fields['keys'] }, options)
-      reply.type(contentTypes[format])
+      reply.type(contentTypeByFormat[format])
       return encodeBody(format, page)
     },
   }),

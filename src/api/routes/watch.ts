@@ -10,7 +10,7 @@ import { keyText } from '../http/key-streams.ts'
 import { sendChunks } from '../http/routed-response.ts'
 import { route } from '../route.ts'
 import { eventStreamResponse } from '../schemas/openapi.ts'
-import { positionPattern, WatchQuery } from '../schemas/watch.ts'
+import { watchPositionPattern, WatchQuery } from '../schemas/watch.ts'
 
 /** Tells a client that has lost its stream to reconnect after 1,000 milliseconds. */
 const reconnectDelayLine = 'retry: 1000\n\n'
@@ -18,13 +18,13 @@ const reconnectDelayLine = 'retry: 1000\n\n'
 export const watchRoute = route({
   method: 'GET',
   url: '/v1/stores/:store/watch',
-  rule: { ...storeReadRule, mayRepeat: ['prefix', 'key'] },
+  rule: { ...storeReadRule, repeatableParameters: ['prefix', 'key'] },
   operationId: 'watchKeys',
   summary: 'Watch keys: every change from the start on, in order, as server-sent events',
   query: WatchQuery,
-  document: { headers: ['last-event-id', 'trivet-timeout'], response: { 200: eventStreamResponse } },
+  openApi: { headers: ['last-event-id', 'trivet-timeout'], response: { 200: eventStreamResponse } },
   preValidation: authorizeRanges,
-  handler: async ({ service, streams, permit, query, request, reply, response, reserve }) => {
+  handler: async ({ service, watchStreams, permit, query, request, reply, response, openReservation }) => {
     const { prefix = [], key = [], snapshot = false, values = false, from } = query
     // A watch without a start position begins after this revision, which the header `Trivet-Revision`
     // reports. So a client that is disconnected before its first event can resume from that header, and
@@ -33,10 +33,10 @@ export const watchRoute = route({
     response.revision = revision
     const storeId = `${service.status.clusterId}.${permit.storeNumber}`
     const lastEventId = request.headers['last-event-id']
-    const start = startOf(lastEventId, from, snapshot) ?? { type: 'after', position: { revision } }
+    const start = watchStartOf(lastEventId, from, snapshot) ?? { type: 'after', position: { revision } }
     const watchQuery = {
-      prefixes: bytesOf(prefix),
-      keys: bytesOf(key),
+      prefixes: utf8BytesOf(prefix),
+      keys: utf8BytesOf(key),
       start,
       values,
       isFlowControlled: true,
@@ -47,22 +47,22 @@ export const watchRoute = route({
       lastEventId === undefined ? 'from' : 'last-event-id',
     )
     const { signal, valueBytes } = permit
-    const chunks = streams.chunks(stream, {
-      head: reconnectDelayLine,
-      write: encodeEvents,
-      reservation: reserve(),
+    const chunkSource = watchStreams.toChunkSource(stream, {
+      initialText: reconnectDelayLine,
+      encodeEvents,
+      reservation: openReservation(),
       signal,
-      valueBytes,
+      maxValueBytes: valueBytes,
     })
     reply.type('text/event-stream').header(headers.storeId, storeId).header('x-accel-buffering', 'no')
     response.closesConnection = true
     // A watch is left out of the duration metrics, because the client decides how long it lasts.
     response.route = undefined
-    await sendChunks(reply, chunks)
+    await sendChunks(reply, chunkSource)
   },
 })
 
-function bytesOf(texts: readonly string[]): Uint8Array[] {
+function utf8BytesOf(texts: readonly string[]): Uint8Array[] {
   return texts.map((text) => Buffer.from(text))
 }
 
@@ -70,7 +70,7 @@ function bytesOf(texts: readonly string[]): Uint8Array[] {
  * Returns the position at which a watch starts. `Last-Event-ID` takes precedence, because a browser that
  * reconnects sends that header with the URL unchanged.
  */
-function startOf(
+function watchStartOf(
   lastEventId: string | string[] | undefined,
   from: string | undefined,
   snapshot: boolean,
@@ -84,9 +84,9 @@ function startOf(
 }
 
 function parseStartPosition(field: string, fieldKind: string, text: string): WatchStart {
-  const [revision = Number.NaN, n] = new RegExp(positionPattern).test(text) ? text.split('.').map(Number) : []
-  if (Number.isSafeInteger(revision) && (n === undefined || n <= 0xffff_ffff)) {
-    return { type: 'after', position: { revision, n } }
+  const [revision = Number.NaN, numberInRevision] = new RegExp(watchPositionPattern).test(text) ? text.split('.').map(Number) : []
+  if (Number.isSafeInteger(revision) && (numberInRevision === undefined || numberInRevision <= 0xffff_ffff)) {
+    return { type: 'after', position: { revision, n: numberInRevision } }
   }
   throw invalid(field, `The ${fieldKind} ${field} must be the id of an event: 17 or 17.2`)
 }
@@ -103,25 +103,25 @@ function encodeEvents(events: readonly WatchEvent[]): Buffer {
 const encodedEvents = new WeakMap<WatchEvent, Buffer>()
 
 function encodeEventCached(event: WatchEvent): Buffer {
-  let text = encodedEvents.get(event)
-  if (text === undefined) {
-    text = Buffer.from(formatEvent(event))
-    encodedEvents.set(event, text)
+  let encodedEvent = encodedEvents.get(event)
+  if (encodedEvent === undefined) {
+    encodedEvent = Buffer.from(formatEvent(event))
+    encodedEvents.set(event, encodedEvent)
   }
-  return text
+  return encodedEvent
 }
 
 function formatEvent(event: WatchEvent): string {
-  const id = 'id' in event && event.id !== undefined ? `id: ${idText(event.id)}\n` : ''
-  return `${id}event: ${event.type}\ndata: ${JSON.stringify(dataOf(event))}\n\n`
+  const id = 'id' in event && event.id !== undefined ? `id: ${formatEventId(event.id)}\n` : ''
+  return `${id}event: ${event.type}\ndata: ${JSON.stringify(eventDataOf(event))}\n\n`
 }
 
-function idText({ revision, n }: { readonly revision: number; readonly n?: number | undefined }): string {
-  return n === undefined ? String(revision) : `${revision}.${n}`
+function formatEventId({ revision, n: numberInRevision }: { readonly revision: number; readonly n?: number | undefined }): string {
+  return numberInRevision === undefined ? String(revision) : `${revision}.${numberInRevision}`
 }
 
 /** Returns the `data` of an event. Fields that are undefined do not appear in its JSON. */
-function dataOf(event: WatchEvent): object {
+function eventDataOf(event: WatchEvent): object {
   switch (event.type) {
     case 'set': {
       const { value, contentType, expires } = event.record
@@ -147,8 +147,8 @@ function dataOf(event: WatchEvent): object {
   }
 }
 
-function changeDataOf(event: Extract<WatchEvent, { readonly key: Uint8Array }>, record: object): object {
+function changeDataOf(event: Extract<WatchEvent, { readonly key: Uint8Array }>, valueFields: object): object {
   const { revision, last, time, by } = event
   const timeAndAuthor = time === undefined ? {} : { time: new Date(time).toISOString(), by }
-  return { key: keyText(event), revision, ...record, last: last || undefined, ...timeAndAuthor }
+  return { key: keyText(event), revision, ...valueFields, last: last || undefined, ...timeAndAuthor }
 }

@@ -3,22 +3,22 @@
 import { auditActions, auditPageLimits } from '../../protocol/audit.ts'
 import * as Type from '../../protocol/json-schema.ts'
 import { usageLimits } from '../../protocol/usage.ts'
-import { closedObject, limit, text } from './fields.ts'
+import { closedObject, optionalLimit, optionalText } from './fields.ts'
 import { ReadQuery } from './keys.ts'
 
 const { consistency, minRevision } = ReadQuery.properties
 
 export const AuditQuery = closedObject({
-  by: text('Only actions of the token with this name'),
+  by: optionalText('Only actions of the token with this name'),
   action: Type.Optional(Type.Enum(auditActions, { title: 'AuditAction' })),
-  store: text('Only actions on this store'),
+  store: optionalText('Only actions on this store'),
   since: Type.Optional(
     Type.String({ description: 'A duration before now, or a time with a zone', examples: ['30m'] }),
   ),
   before: Type.Optional(
     Type.Integer({ minimum: 1, description: 'Only entries with a lower id: `next` of the previous page' }),
   ),
-  limit: limit(
+  limit: optionalLimit(
     auditPageLimits.entries,
     `The maximum number of entries; ${auditPageLimits.defaultEntries} by default`,
   ),
@@ -27,5 +27,5 @@ export const AuditQuery = closedObject({
 })
 
 export const UsageQuery = closedObject({
-  limit: limit(usageLimits.tokens, `The maximum number of tokens; ${usageLimits.defaultTokens} by default`),
+  limit: optionalLimit(usageLimits.tokens, `The maximum number of tokens; ${usageLimits.defaultTokens} by default`),
 })

@@ -11,20 +11,20 @@ type OptionalField<Value> = Type.OptionalSchema<Type.Schema<Value>>
 export function closedObject<Fields extends Type.Properties>(
   fields: Fields,
   title?: string,
-  notes?: object,
+  extraKeywords?: object,
 ): Type.ObjectSchema<Fields> {
-  return Type.Object(fields, { ...(title && { title }), additionalProperties: false, ...notes })
+  return Type.Object(fields, { ...(title && { title }), additionalProperties: false, ...extraKeywords })
 }
 
-export const text = (description: string): OptionalField<string> =>
+export const optionalText = (description: string): OptionalField<string> =>
   Type.Optional(Type.String({ description }))
 
-export const flag = (description: string): OptionalField<boolean> =>
+export const optionalFlag = (description: string): OptionalField<boolean> =>
   Type.Optional(Type.Boolean({ description }))
 
 /** The schema of an optional revision or log index. */
-export const position = (description: string): OptionalField<number> =>
+export const optionalPosition = (description: string): OptionalField<number> =>
   Type.Optional(Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER, description }))
 
-export const limit = (maximum: number, description: string): OptionalField<number> =>
+export const optionalLimit = (maximum: number, description: string): OptionalField<number> =>
   Type.Optional(Type.Integer({ minimum: 1, maximum, description }))

@@ -3,27 +3,27 @@
 import { historyLimits } from '../../protocol/history.ts'
 import * as Type from '../../protocol/json-schema.ts'
 import { UserOrBotId } from './admin.ts'
-import { closedObject, flag, limit, text } from './fields.ts'
+import { closedObject, optionalFlag, optionalLimit, optionalText } from './fields.ts'
 import { ReadQuery } from './keys.ts'
 
 const changeFilterParameters = {
-  key: text('Only this key; excludes prefix'),
-  prefix: text('Only keys that begin with this prefix'),
-  from: text('Only changes after this revision or time (ISO 8601 with a zone); by default all that are kept'),
-  by: text('Only changes by the token with this name'),
-  includeMinted: flag('With `by`: also changes by the tokens that it has minted'),
-  values: flag('Include the values, in base64'),
-  limit: limit(
+  key: optionalText('Only this key; excludes prefix'),
+  prefix: optionalText('Only keys that begin with this prefix'),
+  from: optionalText('Only changes after this revision or time (ISO 8601 with a zone); by default all that are kept'),
+  by: optionalText('Only changes by the token with this name'),
+  includeMinted: optionalFlag('With `by`: also changes by the tokens that it has minted'),
+  values: optionalFlag('Include the values, in base64'),
+  limit: optionalLimit(
     historyLimits.max,
     `The maximum number of items; ${historyLimits.default} by default. Pages are bounded by bytes too`,
   ),
-  cursor: text('The cursor of the previous page. The query must stay the same'),
+  cursor: optionalText('The cursor of the previous page. The query must stay the same'),
   ...ReadQuery.properties,
 }
 
 export const HistoryQuery = closedObject({
   ...changeFilterParameters,
-  to: text('Only changes up to this revision or time'),
+  to: optionalText('Only changes up to this revision or time'),
   order: Type.Optional(
     Type.Enum(['newest', 'oldest'], {
       title: 'HistoryOrder',
@@ -34,12 +34,12 @@ export const HistoryQuery = closedObject({
 
 export const ChangedKeysQuery = closedObject({
   ...changeFilterParameters,
-  deleted: flag('Only keys whose last change removed them'),
+  deleted: optionalFlag('Only keys whose last change removed them'),
 })
 
 export const PurgeQuery = closedObject({
   key: Type.String({ description: 'The key whose earlier values are removed' }),
-  cursor: text('The cursor of the previous response'),
+  cursor: optionalText('The cursor of the previous response'),
 })
 
 export const AppPurgeQuery = closedObject({

@@ -4,17 +4,17 @@
 import * as Type from '../../protocol/json-schema.ts'
 import { countLimits, delimiterLimits } from '../../protocol/levels.ts'
 import { pageLimits } from '../../protocol/rest.ts'
-import { closedObject, flag, limit, position, text } from './fields.ts'
+import { closedObject, optionalFlag, optionalLimit, optionalPosition, optionalText } from './fields.ts'
 
 export const StoreParams = Type.Object({ store: Type.String({ description: 'The name of a store' }) })
 
 const highestSeenParameter = (header: string) =>
-  position(
+  optionalPosition(
     `With maxStale: the highest ${header} that the client has seen. A node that is behind it does a linearizable read`,
   )
 
 const stalenessParameters = {
-  maxStale: text(
+  maxStale: optionalText(
     'A duration such as 100ms. The read reflects every write that was acknowledged longer ago than this duration',
   ),
   seenIndex: highestSeenParameter('Trivet-Index'),
@@ -31,14 +31,14 @@ const readParameters = {
         'linearizable (the default) reflects every write acknowledged before; stale answers from this node alone, even without a leader',
     }),
   ),
-  minRevision: position('Wait until the node has applied this revision'),
+  minRevision: optionalPosition('Wait until the node has applied this revision'),
 }
 
 export const ReadQuery = closedObject(readParameters)
 
 export const StalenessQuery = closedObject(stalenessParameters)
 
-const pastReadParameter = text('Read the store as it was at this revision or time (ISO 8601 with a zone)')
+const pastReadParameter = optionalText('Read the store as it was at this revision or time (ISO 8601 with a zone)')
 
 export const KeyReadQuery = closedObject({ ...readParameters, at: pastReadParameter })
 
@@ -49,11 +49,11 @@ export const NoQuery = closedObject({})
  * touch needs one of them.
  */
 export const expiryFields = {
-  ttl: text(
+  ttl: optionalText(
     'A duration such as 500ms, 30s, 15m, 24h or 7d, from 1ms to 3650d; `none` for no expiry; or, for a set, `keep` for the current expiry',
   ),
-  lease: text('The id of a lease to attach the key to, instead of a ttl'),
-  expires: text('The time of expiry, instead of a ttl: 2027-01-31T12:00:00.000Z'),
+  lease: optionalText('The id of a lease to attach the key to, instead of a ttl'),
+  expires: optionalText('The time of expiry, instead of a ttl: 2027-01-31T12:00:00.000Z'),
 }
 
 export const ExpiryQuery = closedObject(expiryFields)
@@ -77,14 +77,14 @@ export const IncrementRequest = closedObject(
 )
 
 const rangeParameters = {
-  prefix: text('Only keys that begin with this prefix'),
-  start: text('Only keys from this key on, in byte order'),
-  end: text('Only keys before this key, in byte order'),
+  prefix: optionalText('Only keys that begin with this prefix'),
+  start: optionalText('Only keys from this key on, in byte order'),
+  end: optionalText('Only keys before this key, in byte order'),
 }
 
 export const RangeQuery = closedObject({
   ...rangeParameters,
-  all: flag('Deletes all keys of the store; excludes prefix, start and end'),
+  all: optionalFlag('Deletes all keys of the store; excludes prefix, start and end'),
 })
 
 export const ListQuery = closedObject({
@@ -96,13 +96,13 @@ export const ListQuery = closedObject({
         'Group the keys that contain this delimiter after the prefix into `prefixes`; may be given several times',
     }),
   ),
-  reverse: flag('List from the last key to the first'),
-  limit: limit(
+  reverse: optionalFlag('List from the last key to the first'),
+  limit: optionalLimit(
     pageLimits.keys,
     `The maximum number of keys; ${pageLimits.defaultKeys} by default. Pages are bounded by bytes too`,
   ),
-  cursor: text('The cursor of the previous page. The query must stay the same'),
-  values: flag('Include the value of each key, in base64'),
+  cursor: optionalText('The cursor of the previous page. The query must stay the same'),
+  values: optionalFlag('Include the value of each key, in base64'),
   ...readParameters,
   at: pastReadParameter,
 })
@@ -110,7 +110,7 @@ export const ListQuery = closedObject({
 export const CountQuery = closedObject({
   ...rangeParameters,
   delimiter: ListQuery.properties.delimiter,
-  limit: limit(
+  limit: optionalLimit(
     countLimits.prefixes,
     `With a delimiter, the maximum number of prefixes; ${countLimits.defaultPrefixes} by default`,
   ),
@@ -121,7 +121,7 @@ export const CountQuery = closedObject({
 })
 
 export const ForceQuery = closedObject({
-  force: flag('Make the change even if the remaining voters may be too few for a quorum'),
+  force: optionalFlag('Make the change even if the remaining voters may be too few for a quorum'),
 })
 
 export const MemberParams = Type.Object({ id: Type.String({ description: 'The id of a member' }) })
@@ -141,7 +141,7 @@ export const NewMember = closedObject(
       pattern: '^12D3KooW[1-9A-HJ-NP-Za-km-z]{44}$',
       description: 'The peer id of the member, as `trivet keygen` prints it',
     }),
-    readOnly: flag(
+    readOnly: optionalFlag(
       'Add the member as a read replica, which never votes. Default: like the member that it replaces, otherwise false',
     ),
     replaces: Type.Optional(

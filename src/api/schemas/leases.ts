@@ -3,7 +3,7 @@
 import * as Type from '../../protocol/json-schema.ts'
 import { LeaseGranted, maxListedLeases } from '../../protocol/leases.ts'
 import { Duration } from '../../protocol/settings.ts'
-import { closedObject, text } from './fields.ts'
+import { closedObject, optionalText } from './fields.ts'
 import { ReadQuery } from './keys.ts'
 
 export const LeaseParams = Type.Object({ lease: LeaseGranted.properties.lease })
@@ -17,5 +17,5 @@ export const Renewal = closedObject({}, 'Renewal', {
 export const LeaseListQuery = closedObject({
   ...ReadQuery.properties,
   limit: Type.Optional(Type.Integer({ minimum: 1, maximum: maxListedLeases })),
-  cursor: text('The cursor of the previous page'),
+  cursor: optionalText('The cursor of the previous page'),
 })

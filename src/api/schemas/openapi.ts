@@ -9,12 +9,12 @@ import {
   defaultContentType,
   msgpackType,
   ndjsonType,
-  headers as ourHeaders,
+  headers as trivetHeaders,
   problemType,
 } from '../../protocol/rest.ts'
 import { extractTitledSchemas } from './named-schemas.ts'
 
-const requestHeaders: Readonly<Record<string, string>> = {
+const requestHeaderDescriptions: Readonly<Record<string, string>> = {
   'if-match':
     'Only if the key is at one of these revisions, or with * if it exists: `"17"`. A `W/` from a proxy is ignored',
   'if-none-match':
@@ -28,7 +28,7 @@ const requestHeaders: Readonly<Record<string, string>> = {
 }
 
 /** The information that a route adds to the OpenAPI document besides its validating schemas. */
-export type OpenApiNotes = {
+export type OpenApiOverrides = {
   readonly headers?: readonly string[]
   readonly body?: object
   /** The documented responses, by HTTP status. */
@@ -52,12 +52,12 @@ export const anyContentTypeBody = {
 
 const valueHeaders = {
   ETag: { type: 'string', description: 'The revision of the key in quotes, for If-Match' },
-  [ourHeaders.expires]: {
+  [trivetHeaders.expires]: {
     type: 'string',
     format: 'date-time',
     description: 'Absent if the key does not expire',
   },
-  [ourHeaders.leased]: { type: 'string', description: '`true` if the key is attached to a lease' },
+  [trivetHeaders.leased]: { type: 'string', description: '`true` if the key is attached to a lease' },
 }
 
 export const valueResponses = {
@@ -70,8 +70,8 @@ export const valueResponses = {
 }
 
 const problemHeaders = {
-  [ourHeaders.error]: { description: 'The error code', schema: { type: 'string' } },
-  [ourHeaders.request]: {
+  [trivetHeaders.error]: { description: 'The error code', schema: { type: 'string' } },
+  [trivetHeaders.request]: {
     description:
       'The id of the request. The log has this id if the node failed, and for every request at level debug',
     schema: { type: 'string' },
@@ -82,7 +82,7 @@ const problemHeaders = {
  * The sections of the documentation page, in order, each with the prefixes of its paths. A route belongs to
  * the first section that matches.
  */
-const pageSections: readonly (readonly [name: string, description: string, paths: readonly string[]])[] = [
+const docsPageSections: readonly (readonly [name: string, description: string, paths: readonly string[]])[] = [
   [
     'Keys',
     'Values, counters, TTLs, listings and ranges',
@@ -110,7 +110,7 @@ const pageSections: readonly (readonly [name: string, description: string, paths
 ]
 
 function sectionOf(url: string): string {
-  const section = pageSections.find(([, , paths]) => paths.some((path) => url.startsWith(path)))
+  const section = docsPageSections.find(([, , paths]) => paths.some((path) => url.startsWith(path)))
   if (section === undefined)
     throw new Error(`the route ${url} belongs to no group of the API documentation page`)
   return section[0]
@@ -145,12 +145,12 @@ export function addOpenapi(app: FastifyInstance, version: string): void {
         },
       },
       security: [{ bearer: [] }],
-      tags: pageSections.map(([name, description]) => ({ name, description })),
+      tags: docsPageSections.map(([name, description]) => ({ name, description })),
     },
     transform: ({ schema, url }) => transformRoute(schema ?? {}, url),
     transformObject: (document) => {
       if (!('openapiObject' in document)) throw new Error('the generator was set up for OpenAPI')
-      for (const path of Object.values(document.openapiObject.paths ?? {}) as Record<string, Operation>[]) {
+      for (const path of Object.values(document.openapiObject.paths ?? {}) as Record<string, OpenApiOperation>[]) {
         for (const [method, operation] of Object.entries(path))
           path[method] = method === 'head' ? headOperation(operation) : withErrorResponse(operation)
       }
@@ -159,9 +159,9 @@ export function addOpenapi(app: FastifyInstance, version: string): void {
   })
 }
 
-type Operation = { readonly operationId: string; readonly responses: Readonly<Record<string, object>> }
+type OpenApiOperation = { readonly operationId: string; readonly responses: Readonly<Record<string, object>> }
 
-function withErrorResponse(operation: Operation, name = 'Problem'): Operation {
+function withErrorResponse(operation: OpenApiOperation, name = 'Problem'): OpenApiOperation {
   return {
     ...operation,
     responses: { ...operation.responses, default: { $ref: `#/components/responses/${name}` } },
@@ -172,13 +172,13 @@ function withErrorResponse(operation: Operation, name = 'Problem'): Operation {
  * Derives a HEAD operation from its GET. It needs its own id, and its responses must have no body, because a
  * generated client would try to parse one.
  */
-function headOperation(get: Operation): Operation {
-  const operationId = get.operationId.replace(/^get/, 'head')
-  const responses = Object.entries(get.responses).map(([status, response]) => [
+function headOperation(getOperation: OpenApiOperation): OpenApiOperation {
+  const operationId = getOperation.operationId.replace(/^get/, 'head')
+  const responses = Object.entries(getOperation.responses).map(([status, response]) => [
     status,
     { ...response, content: undefined },
   ])
-  return withErrorResponse({ ...get, operationId, responses: Object.fromEntries(responses) }, 'HeadProblem')
+  return withErrorResponse({ ...getOperation, operationId, responses: Object.fromEntries(responses) }, 'HeadProblem')
 }
 
 /**
@@ -187,7 +187,7 @@ function headOperation(get: Operation): Operation {
  */
 function transformRoute(routeSchema: object, url: string): { schema: object; url: string } {
   const { notes = {}, ...schema } = routeSchema as {
-    notes?: OpenApiNotes
+    notes?: OpenApiOverrides
     params?: { properties: object; required: readonly string[] }
   }
   const { headers = [], ...overrides } = notes
@@ -205,7 +205,7 @@ function transformRoute(routeSchema: object, url: string): { schema: object; url
 }
 
 /** Documents a request body and its response that can be JSON or MessagePack. */
-export function documentJsonAndMsgpack(body: TSchema, result: TSchema): OpenApiNotes {
+export function documentJsonAndMsgpack(body: TSchema, result: TSchema): OpenApiOverrides {
   const contentInBothFormats = (schema: TSchema) => ({
     content: { 'application/json': { schema }, [msgpackType]: { schema } },
   })
@@ -216,13 +216,13 @@ export function documentJsonAndMsgpack(body: TSchema, result: TSchema): OpenApiN
 }
 
 /** Documents a route that responds with one JSON object, or with a stream of NDJSON lines. */
-export function documentPageOrStream(page: TSchema, line: TSchema): OpenApiNotes {
+export function documentPageOrStream(page: TSchema, line: TSchema): OpenApiOverrides {
   const description = 'One JSON object, or with `Accept: application/x-ndjson` a stream of lines'
   const content = { 'application/json': { schema: page }, [ndjsonType]: { schema: line } }
   return { response: { 200: { description, content } } }
 }
 
-export function documentPlainText(schema: TSchema): OpenApiNotes {
+export function documentPlainText(schema: TSchema): OpenApiOverrides {
   const description: unknown = Reflect.get(schema, 'description')
   return { response: { 200: { description, content: { 'text/plain': { schema } } } } }
 }
@@ -245,7 +245,7 @@ function withKeyParameter(params: { properties: object; required: readonly strin
 
 function headerSchema(names: readonly string[]): object {
   const properties = Object.fromEntries(
-    names.map((name) => [name, { type: 'string', description: requestHeaders[name] }]),
+    names.map((name) => [name, { type: 'string', description: requestHeaderDescriptions[name] }]),
   )
   return { type: 'object', properties }
 }

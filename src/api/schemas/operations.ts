@@ -5,11 +5,11 @@ import * as Type from '../../protocol/json-schema.ts'
 import { Problem } from '../../protocol/problem.ts'
 import { operationLimits } from '../../protocol/rest.ts'
 import type { KeyCommand } from '../../store/model/commands.ts'
-import { closedObject, flag, text } from './fields.ts'
+import { closedObject, optionalFlag, optionalText } from './fields.ts'
 import { expiryFields as keyExpiryFields } from './keys.ts'
 
-const Bytes = Type.String({ description: 'Base64; in MessagePack a byte string' })
-const Delta = Type.Union([Type.Integer(), Type.String()], {
+const BytesField = Type.String({ description: 'Base64; in MessagePack a byte string' })
+const IncrementDelta = Type.Union([Type.Integer(), Type.String()], {
   description:
     'A signed 64-bit integer. Beyond 2^53, send decimal text in JSON, or an integer in MessagePack',
 })
@@ -21,12 +21,12 @@ const keyFields = {
 
 const expiryFields = {
   ...keyExpiryFields,
-  ttl: text('A duration such as 30s; `none` for no expiry; or, for a set, `keep` for the current expiry'),
+  ttl: optionalText('A duration such as 30s; `none` for no expiry; or, for a set, `keep` for the current expiry'),
 }
 
 const setFields = {
-  value: Type.Optional(Bytes),
-  text: text('Stored as text/plain; charset=utf-8'),
+  value: Type.Optional(BytesField),
+  text: optionalText('Stored as text/plain; charset=utf-8'),
   json: Type.Optional(
     Type.Unknown({
       description: 'Stored as application/json, as written but without whitespace between tokens',
@@ -40,13 +40,13 @@ const setFields = {
 const fieldsByWriteType = {
   set: setFields,
   delete: {},
-  increment: { delta: Type.Optional(Delta), ...expiryFields },
+  increment: { delta: Type.Optional(IncrementDelta), ...expiryFields },
   touch: expiryFields,
 } satisfies Record<KeyCommand['type'], Type.Properties>
 
-const batchOptions = {
+const batchWriteFields = {
   ifRevision: Type.Optional(Type.Integer({ minimum: 1, description: 'Only if the key is at this revision' })),
-  ifAbsent: flag('true: only if the key does not exist'),
+  ifAbsent: optionalFlag('true: only if the key does not exist'),
   seq: Type.Optional(
     Type.Integer({ minimum: 1, description: 'The sequence number of the write in the session of the batch' }),
   ),
@@ -60,9 +60,9 @@ const readSchemas = (['get', 'head', 'exists'] as const).map((op) =>
   closedObject({ op: Type.Literal(op), ...keyFields }, titleOf(op)),
 )
 
-function writeSchemas(titlePrefix: string, options: Type.Properties): Type.Schema[] {
+function writeSchemas(titlePrefix: string, extraFields: Type.Properties): Type.Schema[] {
   return Object.entries(fieldsByWriteType).map(([op, fields]) =>
-    closedObject({ op: Type.Literal(op), ...keyFields, ...fields, ...options }, titlePrefix + titleOf(op)),
+    closedObject({ op: Type.Literal(op), ...keyFields, ...fields, ...extraFields }, titlePrefix + titleOf(op)),
   )
 }
 
@@ -70,7 +70,7 @@ const maxItems = operationLimits.operations
 
 export const BatchRequest = closedObject(
   {
-    operations: Type.Array(Type.Union([...readSchemas, ...writeSchemas('Batch', batchOptions)]), {
+    operations: Type.Array(Type.Union([...readSchemas, ...writeSchemas('Batch', batchWriteFields)]), {
       maxItems,
     }),
   },
@@ -94,10 +94,10 @@ const Condition = Type.Union([
     'RevisionCondition',
   ),
   closedObject({ ...keyFields, exists: Type.Boolean() }, 'ExistsCondition'),
-  closedObject({ ...keyFields, value: Bytes }, 'ValueCondition'),
+  closedObject({ ...keyFields, value: BytesField }, 'ValueCondition'),
 ])
 
-const Branch = Type.Optional(
+const TransactionBranch = Type.Optional(
   Type.Array(Type.Union([...readSchemas, ...writeSchemas('', {}), DeletePrefix]), { maxItems }),
 )
 
@@ -105,8 +105,8 @@ export const TransactionRequest = closedObject(
   {
     if: Type.Optional(Type.Array(Condition, { maxItems })),
     // biome-ignore lint/suspicious/noThenProperty: the contract's name for it; a schema is never awaited.
-    then: Branch,
-    else: Branch,
+    then: TransactionBranch,
+    else: TransactionBranch,
   },
   'TransactionRequest',
 )
@@ -116,21 +116,21 @@ export const TransactionRequest = closedObject(
  * without a discriminator field.
  */
 const resultFields = {
-  found: flag('get, head: whether the key exists'),
-  exists: flag('exists: whether the key exists'),
+  found: optionalFlag('get, head: whether the key exists'),
+  exists: optionalFlag('exists: whether the key exists'),
   revision: Type.Optional(
     Type.Integer({ minimum: 0, description: 'The revision of the key, or of the write' }),
   ),
-  value: text(
+  value: optionalText(
     'get: base64, in MessagePack a byte string. increment: decimal text, in MessagePack an integer',
   ),
-  contentType: text('get, head: the media type of the value'),
+  contentType: optionalText('get, head: the media type of the value'),
   expires: Type.Optional(
     Type.String({ format: 'date-time', description: 'get, head, touch: when the key expires' }),
   ),
-  leased: flag('get, head: set if the key is attached to a lease'),
-  created: flag('set: whether the key is new'),
-  changed: flag('set: false if the key already had these bytes and this type'),
+  leased: optionalFlag('get, head: set if the key is attached to a lease'),
+  created: optionalFlag('set: whether the key is new'),
+  changed: optionalFlag('set: false if the key already had these bytes and this type'),
   deleted: Type.Optional(
     Type.Union([Type.Boolean(), Type.Integer()], {
       description: 'delete: whether the key existed. deletePrefix: the number of keys',

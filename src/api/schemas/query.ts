@@ -19,7 +19,7 @@ export function cacheLastResult<Input, Output>(compute: (input: Input) => Output
  * Returns a function that validates a query against its schema, and throws `invalid-request` for the first
  * error.
  */
-export function queryReader<Query>(schema: TSchema): (query: unknown) => Query {
+export function createQueryValidator<Query>(schema: TSchema): (query: unknown) => Query {
   const check = compileCheck(schema, 'querystring')
   return (query) => {
     const validationResult = check(query)

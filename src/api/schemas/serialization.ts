@@ -30,13 +30,13 @@ function fieldSelectorOf({ properties, required = [], items }: SchemaShape): Fie
   if (properties === undefined) return (value) => value
   const names = Object.keys(properties)
   const orderedNames = [...required, ...names.filter((name) => !required.includes(name))]
-  const fields = orderedNames.map((name) => ({ name, arrange: fieldSelectorOf(properties[name] ?? {}) }))
+  const fields = orderedNames.map((name) => ({ name, selectFields: fieldSelectorOf(properties[name] ?? {}) }))
   return (value) => {
     if (typeof value !== 'object' || value === null) return value
     const selectedFields: Record<string, unknown> = {}
-    for (const { name, arrange: selectFields } of fields) {
-      const field: unknown = Reflect.get(value, name)
-      if (field !== undefined) selectedFields[name] = selectFields(field)
+    for (const { name, selectFields: selectFields } of fields) {
+      const fieldValue: unknown = Reflect.get(value, name)
+      if (fieldValue !== undefined) selectedFields[name] = selectFields(fieldValue)
     }
     return selectedFields
   }

@@ -2,36 +2,36 @@
 
 import * as Type from '../../protocol/json-schema.ts'
 import { operationLimits } from '../../protocol/rest.ts'
-import { closedObject, flag, position, text } from './fields.ts'
+import { closedObject, optionalFlag, optionalPosition, optionalText } from './fields.ts'
 
 const revertAndRestoreParameters = {
-  includeExpired: flag("Also write values that have expired. They get the store's default TTL"),
-  dryRun: flag('Report what would change, and write nothing'),
+  includeExpired: optionalFlag("Also write values that have expired. They get the store's default TTL"),
+  dryRun: optionalFlag('Report what would change, and write nothing'),
 }
 
 export const RevertQuery = closedObject({
-  key: text('Only this key'),
-  prefix: text('Only keys that begin with this prefix'),
-  all: flag('The whole store; excludes key and prefix'),
+  key: optionalText('Only this key'),
+  prefix: optionalText('Only keys that begin with this prefix'),
+  all: optionalFlag('The whole store; excludes key and prefix'),
   to: Type.String({ description: 'A revision, or a time with its zone: 2027-01-31T12:00:00Z' }),
-  by: text('Only the changes of the token with this name'),
-  includeMinted: flag('With `by`: also the changes of the tokens that it has minted'),
-  asOf: position(
+  by: optionalText('Only the changes of the token with this name'),
+  includeMinted: optionalFlag('With `by`: also the changes of the tokens that it has minted'),
+  asOf: optionalPosition(
     'The revision that a dry run has returned. Keys that changed after this revision are skipped',
   ),
-  cursor: text('The cursor of the previous page. The query must stay the same'),
+  cursor: optionalText('The cursor of the previous page. The query must stay the same'),
   ...revertAndRestoreParameters,
 })
 
 export const RestoreQuery = closedObject({
-  prefix: text('The prefix with which all keys must begin'),
-  from: text('The store in the backup, for the audit record'),
-  backupRevision: position('The revision of the backup, for the audit record'),
-  continued: flag('An earlier request of this restore has made the audit entry'),
-  cursor: text(
+  prefix: optionalText('The prefix with which all keys must begin'),
+  from: optionalText('The store in the backup, for the audit record'),
+  backupRevision: optionalPosition('The revision of the backup, for the audit record'),
+  continued: optionalFlag('An earlier request of this restore has made the audit entry'),
+  cursor: optionalText(
     'In a dry run: the cursor of the previous response, so that its keys count against the quotas',
   ),
-  ifAbsent: flag('Skip keys that exist'),
+  ifAbsent: optionalFlag('Skip keys that exist'),
   ...revertAndRestoreParameters,
 })
 
@@ -43,7 +43,7 @@ export const RestoreBody = closedObject(
           key: Type.String(),
           value: Type.String({ description: 'Base64 in JSON, bytes in MessagePack' }),
           contentType: Type.String(),
-          expires: text('When the key expires. Absent if the key does not expire'),
+          expires: optionalText('When the key expires. Absent if the key does not expire'),
         },
         'BackupKey',
       ),

@@ -85,10 +85,10 @@ function issueError(issue: ValidationIssue, fieldKind: string, schema: TSchema):
     return invalid(field, `The ${fieldKind} ${field} is missing`)
   }
   if (path === '') return invalid('body', `The body ${issue.message}`)
-  const rule = issue.keyword === 'pattern' ? ruleDescription(schema, issue.schemaPath) : undefined
+  const patternDescription = issue.keyword === 'pattern' ? ruleDescription(schema, issue.schemaPath) : undefined
   const { allowedValues, limit } = issue.params
   const allowedValuesText = allowedValues === undefined ? '' : `: ${allowedValues.join(', ')}`
-  const problem = rule === undefined ? `${issue.message}${allowedValuesText}` : `is not valid (${rule})`
+  const problem = patternDescription === undefined ? `${issue.message}${allowedValuesText}` : `is not valid (${patternDescription})`
   return new TrivetError('invalid-request', `The ${fieldKind} ${path} ${problem}`, { field: path, limit })
 }
 
@@ -97,7 +97,7 @@ function issueError(issue: ValidationIssue, fieldKind: string, schema: TSchema):
  * message.
  */
 function ruleDescription(schema: object, path: string): unknown {
-  return [...path.split('/').slice(1), 'description'].reduce<unknown>((at, step) => Object(at)[step], schema)
+  return [...path.split('/').slice(1), 'description'].reduce<unknown>((subschema, pathSegment) => Object(subschema)[pathSegment], schema)
 }
 
 type NonStringParameter = { readonly name: string; readonly type: 'integer' | 'boolean' | 'array' }

@@ -2,10 +2,10 @@
 
 import * as Type from '../../protocol/json-schema.ts'
 import { maxWatchRanges } from '../../protocol/rest.ts'
-import { closedObject, flag } from './fields.ts'
+import { closedObject, optionalFlag } from './fields.ts'
 
 /** Matches a position in the order of all changes: `<revision>` or `<revision>.<n>`. */
-export const positionPattern = '^(0|[1-9]\\d{0,15})(\\.[1-9]\\d{0,9})?$'
+export const watchPositionPattern = '^(0|[1-9]\\d{0,15})(\\.[1-9]\\d{0,9})?$'
 
 function repeatableParameter(description: string) {
   return Type.Optional(Type.Array(Type.String(), { maxItems: maxWatchRanges, description }))
@@ -16,11 +16,11 @@ export const WatchQuery = closedObject({
   key: repeatableParameter('Only this key; may be given several times'),
   from: Type.Optional(
     Type.String({
-      pattern: positionPattern,
+      pattern: watchPositionPattern,
       description:
         'Begin after this position: the id of an event, or the revision of a read. Last-Event-ID takes precedence',
     }),
   ),
-  snapshot: flag('Begin with every current key, as set events without an id'),
-  values: flag('Include the values in the events'),
+  snapshot: optionalFlag('Begin with every current key, as set events without an id'),
+  values: optionalFlag('Include the values in the events'),
 })

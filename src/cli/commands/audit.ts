@@ -8,7 +8,7 @@ import {
   auditActions,
   auditPageLimits,
   formatDetails,
-  readableDetails,
+  withReadableTokenType,
 } from '../../protocol/audit.ts'
 import type { Client } from '../../sdk/client.ts'
 import { print, table, withClientOf, withConnectionFlags } from '../client/command.ts'
@@ -65,7 +65,7 @@ async function printAuditLog(client: Client, options: Options): Promise<void> {
     token,
     action,
     store,
-    formatDetails(readableDetails(details)),
+    formatDetails(withReadableTokenType(details)),
   ])
   const lines = [table(['ID', 'TIME', 'REVISION', 'TOKEN', 'ACTION', 'STORE', 'DETAILS'], rows)]
   if (nextPageBefore !== undefined) lines.push(`For older entries add --before ${nextPageBefore}.`)

@@ -242,7 +242,7 @@ function fieldError({ location }: JsonRecord, name: string, expected: string): E
 const scanRules: JsonRules = {
   maxDepth: Number.POSITIVE_INFINITY,
   maxParts: Number.POSITIVE_INFINITY,
-  refuse: (fault) => new Error(fault),
+  createError: (fault) => new Error(fault),
 }
 
 /**
@@ -250,8 +250,8 @@ const scanRules: JsonRules = {
  * numbers.
  */
 function rawJsonOfField({ bytes }: JsonRecord, name: string): Buffer {
-  const scan = new JsonScan(bytes, 0, { ...scanRules, texts: { name, depth: 1 } })
-  scan.advance(Number.POSITIVE_INFINITY)
+  const scan = new JsonScan(bytes, 0, { ...scanRules, extractedField: { name, depth: 1 } })
+  scan.scanMore(Number.POSITIVE_INFINITY)
   // When a field occurs twice, `JSON.parse` takes the last one.
-  return scan.texts.at(-1) ?? Buffer.alloc(0)
+  return scan.extractedTexts.at(-1) ?? Buffer.alloc(0)
 }

@@ -2,7 +2,7 @@
 // digest is verified whenever the file is written or read.
 
 import type { Command } from 'commander'
-import { corruptBackup } from '../../protocol/backup.ts'
+import { corruptBackupError } from '../../protocol/backup.ts'
 import { decodeBackup, decodeHeader } from '../../store/snapshots/backup-format.ts'
 import { type Body, bodyOf, chunksOf, openStream } from '../client/api-requests.ts'
 import { connectionOf, print, withConnectionFlags } from '../client/command.ts'
@@ -183,7 +183,7 @@ function makePipeReplayable(pipe: AsyncIterable<Buffer>): () => AsyncIterable<Bu
 async function keyCountInHeader(chunks: AsyncIterable<Uint8Array>): Promise<number> {
   for await (const part of decodeBackup(chunks))
     if (part.type === 'header') return keyCountOf(decodeHeader(part.bytes))
-  throw corruptBackup('it has no header')
+  throw corruptBackupError('it has no header')
 }
 
 /** Runs `work` with a progress bar that is ended afterwards. */

@@ -1,6 +1,6 @@
 // Reads a whole backup, and verifies it against the digest that it contains.
 
-import { corruptBackup, decodeRows } from '../../protocol/backup.ts'
+import { corruptBackupError, decodeRows } from '../../protocol/backup.ts'
 import {
   BackupDigest,
   type BackupHeader,
@@ -40,12 +40,12 @@ export async function verifyBackup(
         totalKeys === 0 ? undefined : keys / totalKeys,
       )
     } else if (part.rows !== keys || part.digest !== digest.hex) {
-      throw corruptBackup(
+      throw corruptBackupError(
         `it has ${keys} rows with the digest ${digest.hex}, but declares ${part.rows} and ${part.digest}`,
       )
     }
   }
-  if (header === undefined) throw corruptBackup('it has no header')
+  if (header === undefined) throw corruptBackupError('it has no header')
   return { header, keys, digest: digest.hex }
 }
 

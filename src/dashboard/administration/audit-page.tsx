@@ -9,7 +9,7 @@ import { Field } from '../field.tsx'
 import { keyLabel } from '../key-label.ts'
 import { PageHeader } from '../page-header.tsx'
 import { useQuery } from '../query.ts'
-import { addressOf, navigateTo } from '../route.ts'
+import { hrefOf, navigateTo } from '../route.ts'
 import { useSession } from '../session.ts'
 import { Table } from '../table.tsx'
 import { auditSentence } from './audit-sentence.ts'
@@ -20,15 +20,15 @@ const pageSize = 50
  * Shows the audit log with the filters in `parts`. The caller must remount the component when `parts` change.
  */
 export function AuditPage({
-  parts: [action = '', by = '', store = '', before = ''],
+  urlParts: [action = '', by = '', store = '', before = ''],
 }: {
-  readonly parts: readonly string[]
+  readonly urlParts: readonly string[]
 }) {
-  const { client, observation } = useSession()
+  const { client, clusterPoller } = useSession()
   const { value: page, failure } = useQuery(
     (signal) =>
       client.audit({
-        action: auditActions.find((one) => one === action),
+        action: auditActions.find((knownAction) => knownAction === action),
         by: by || undefined,
         store: store || undefined,
         before: Number(before) || undefined,
@@ -43,14 +43,14 @@ export function AuditPage({
     <>
       <PageHeader
         title="Audit log"
-        about="Who changed stores, tokens and members, and who deleted in bulk."
+        description="Who changed stores, tokens and members, and who deleted in bulk."
       />
       <section class="card">
         <form
           class="bar"
           onSubmit={(event) => {
             event.preventDefault()
-            if (byText === by && storeText === store && before === '') observation.refresh()
+            if (byText === by && storeText === store && before === '') clusterPoller.refresh()
             else navigateTo('audit', action, byText, storeText)
           }}
         >
@@ -61,13 +61,13 @@ export function AuditPage({
               onChange={({ currentTarget }) => navigateTo('audit', currentTarget.value, byText, storeText)}
             >
               <option value="">all</option>
-              {auditActions.map((one) => (
-                <option key={one}>{one}</option>
+              {auditActions.map((knownAction) => (
+                <option key={knownAction}>{knownAction}</option>
               ))}
             </select>
           </label>
-          <Field label="Token name" value={byText} set={setByText} placeholder="all" />
-          <Field label="Store" value={storeText} set={setStoreText} placeholder="all" />
+          <Field label="Token name" value={byText} setValue={setByText} placeholder="all" />
+          <Field label="Store" value={storeText} setValue={setStoreText} placeholder="all" />
           <button type="submit">Show</button>
         </form>
         <Failure reason={failure} />
@@ -86,26 +86,26 @@ export function AuditPage({
             columns={[
               {
                 title: 'Local time',
-                cell: ({ time }) => <time title={time.toISOString()}>{time.toLocaleString('sv-SE')}</time>,
+                renderCell: ({ time }) => <time title={time.toISOString()}>{time.toLocaleString('sv-SE')}</time>,
               },
-              { title: 'Revision', isNumber: true, cell: ({ revision }) => revision },
+              { title: 'Revision', isNumber: true, renderCell: ({ revision }) => revision },
               {
                 title: 'Token',
-                cell: ({ token }) => <a href={addressOf('audit', action, token, store)}>{keyLabel(token)}</a>,
+                renderCell: ({ token }) => <a href={hrefOf('audit', action, token, store)}>{keyLabel(token)}</a>,
               },
-              { title: 'What it did', isLong: true, cell: auditSentence },
-              { title: 'Action', cell: (entry) => entry.action },
+              { title: 'What it did', isLong: true, renderCell: auditSentence },
+              { title: 'Action', renderCell: (entry) => entry.action },
             ]}
           />
         )}
         <p class="buttons">
           {before !== '' && (
-            <a class="button" href={addressOf('audit', action, by, store)}>
+            <a class="button" href={hrefOf('audit', action, by, store)}>
               Newest entries
             </a>
           )}
           {page?.next !== undefined && (
-            <a class="button" href={addressOf('audit', action, by, store, String(page.next))}>
+            <a class="button" href={hrefOf('audit', action, by, store, String(page.next))}>
               Older entries
             </a>
           )}

@@ -1,7 +1,7 @@
 // Describes an audit log entry in one sentence. The sentence includes every detail, even details that a later
 // version adds.
 
-import { type AuditDetails, type AuditEntry, readableDetails } from '../../protocol/audit.ts'
+import { type AuditDetails, type AuditEntry, withReadableTokenType } from '../../protocol/audit.ts'
 import { keyLabel } from '../key-label.ts'
 
 /**
@@ -39,7 +39,7 @@ const verbsForAttempts: Readonly<Record<string, string>> = {
   Moved: 'Asked to move',
 }
 
-const placeholder = /\{(\w+)\}/g
+const placeholderPattern = /\{(\w+)\}/g
 
 export function auditSentence({
   action,
@@ -49,15 +49,15 @@ export function auditSentence({
   const unusedDetails = new Map(
     Object.entries<AuditDetails[string]>({
       ...(store !== undefined && { store }),
-      ...readableDetails(details),
+      ...withReadableTokenType(details),
     }),
   )
   const hasAllDetails = (text: string) =>
-    [...text.matchAll(placeholder)].every(([, name = '']) => unusedDetails.has(name))
+    [...text.matchAll(placeholderPattern)].every(([, name = '']) => unusedDetails.has(name))
   const template = (Object.hasOwn(sentenceTemplates, action) ? sentenceTemplates[action] : undefined)
-    ?.replace(/\[(.*?)\]/g, (_, part: string) => (hasAllDetails(part) ? part : ''))
-    .replace(/(\{(\w+)\} (?:key|change))s/, (all, one: string, name: string) =>
-      unusedDetails.get(name) === 1 ? one : all,
+    ?.replace(/\[(.*?)\]/g, (_, optionalPart: string) => (hasAllDetails(optionalPart) ? optionalPart : ''))
+    .replace(/(\{(\w+)\} (?:key|change))s/, (pluralText, singularText: string, name: string) =>
+      unusedDetails.get(name) === 1 ? singularText : pluralText,
     )
   const takeDetail = (name: string) => {
     const label = keyLabel(String(unusedDetails.get(name)))
@@ -67,7 +67,7 @@ export function auditSentence({
   }
   const hasUsableTemplate = template !== undefined && hasAllDetails(template)
   const sentence = hasUsableTemplate
-    ? template.replace(placeholder, (_, name: string) => takeDetail(name))
+    ? template.replace(placeholderPattern, (_, name: string) => takeDetail(name))
     : keyLabel(action)
   // An entry has an `outcome` only if the change is not known to have happened. The verb then describes an
   // attempt.

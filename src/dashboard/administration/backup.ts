@@ -10,7 +10,7 @@ import { baseUrl } from '../route.ts'
  */
 export async function downloadBackup(
   token: string,
-  onProgress: (bytes: number) => void,
+  onProgress: (downloadedBytes: number) => void,
   signal: AbortSignal,
 ): Promise<void> {
   const response = await fetch(`${baseUrl}/v1/backup`, {
@@ -22,12 +22,12 @@ export async function downloadBackup(
     const { detail } = Object(await response.json().catch(() => undefined)) as { readonly detail?: unknown }
     throw new Error(`The backup failed: ${String(detail ?? response.status)}`)
   }
-  let bytes = 0
+  let downloadedBytes = 0
   const byteCounter = new TransformStream<Uint8Array<ArrayBuffer>, Uint8Array<ArrayBuffer>>({
-    transform(chunk, out) {
-      bytes += chunk.length
-      onProgress(bytes)
-      out.enqueue(chunk)
+    transform(chunk, controller) {
+      downloadedBytes += chunk.length
+      onProgress(downloadedBytes)
+      controller.enqueue(chunk)
     },
   })
   let file: Blob

@@ -17,33 +17,33 @@ const maxShownKeys = 10
 export function LeasesPage() {
   const { client } = useSession()
   const { value: leases, failure } = useQuery((signal) => client.leases({ signal }), [client], {
-    after: 'pause',
+    trigger: 'pause',
     pauseMs: 2000,
   })
-  const [chosen, setChosen] = useState<LeaseDescription>()
+  const [inspectedLease, setInspectedLease] = useState<LeaseDescription>()
   if (leases === undefined)
     return failure === undefined ? <p class="quiet">Loading…</p> : <Failure reason={failure} />
   return (
     <>
       <PageHeader
         title="Leases"
-        about="The keys of a lease vanish together when its owner stops renewing it."
+        description="The keys of a lease vanish together when its owner stops renewing it."
       />
       <Failure reason={failure} />
       <PagedTable
         rows={leases}
-        noun="lease"
-        textsOf={({ lease, owner }) => [lease, owner]}
+        rowNoun="lease"
+        searchableTextsOf={({ lease, owner }) => [lease, owner]}
         idOf={({ lease }) => lease}
         columns={[
-          { title: 'Lease', cell: ({ lease }) => <code>{lease}</code> },
-          { title: 'Token', cell: ({ owner }) => owner },
-          { title: 'Keys', isNumber: true, cell: ({ keyCount }) => formatNumber(keyCount) },
-          { title: 'TTL', cell: ({ ttl }) => ttl },
-          { title: 'Expires', cell: ({ expires }) => <RemainingTtl expires={new Date(expires)} /> },
+          { title: 'Lease', renderCell: ({ lease }) => <code>{lease}</code> },
+          { title: 'Token', renderCell: ({ owner }) => owner },
+          { title: 'Keys', isNumber: true, renderCell: ({ keyCount }) => formatNumber(keyCount) },
+          { title: 'TTL', renderCell: ({ ttl }) => ttl },
+          { title: 'Expires', renderCell: ({ expires }) => <RemainingTtl expires={new Date(expires)} /> },
         ]}
-        actions={(lease) => (
-          <button type="button" onClick={() => setChosen(lease)}>
+        renderActions={(lease) => (
+          <button type="button" onClick={() => setInspectedLease(lease)}>
             Inspect
           </button>
         )}
@@ -56,15 +56,15 @@ export function LeasesPage() {
           'trivet lease revoke ID',
         ]}
       />
-      {chosen !== undefined && (
+      {inspectedLease !== undefined && (
         <Confirmation
-          title={`A lease of ${chosen.owner}`}
-          phrase={chosen.owner}
-          verb="Revoke lease"
-          close={() => setChosen(undefined)}
-          onSubmit={() => client.revokeLease(chosen.lease)}
+          title={`A lease of ${inspectedLease.owner}`}
+          textToConfirm={inspectedLease.owner}
+          submitLabel="Revoke lease"
+          close={() => setInspectedLease(undefined)}
+          onSubmit={() => client.revokeLease(inspectedLease.lease)}
         >
-          <LeasedKeys id={chosen.lease} />
+          <LeasedKeys id={inspectedLease.lease} />
         </Confirmation>
       )}
     </>
@@ -75,11 +75,11 @@ function LeasedKeys({ id }: { readonly id: string }) {
   const { client } = useSession()
   // Loads the lease once, and repeats only after an outage. A regular refresh would show an error as soon as
   // the lease is revoked.
-  const { value, failure } = useQuery((signal) => client.inspectLease(id, { signal }), [id], {
-    after: 'outage',
+  const { value: leaseDetails, failure } = useQuery((signal) => client.inspectLease(id, { signal }), [id], {
+    trigger: 'outage',
   })
-  if (value === undefined) return <p class="quiet">{failure ?? 'Loading…'}</p>
-  const shownKeys = value.keys.slice(0, maxShownKeys)
+  if (leaseDetails === undefined) return <p class="quiet">{failure ?? 'Loading…'}</p>
+  const shownKeys = leaseDetails.keys.slice(0, maxShownKeys)
   return (
     <>
       <ul>
@@ -88,12 +88,12 @@ function LeasedKeys({ id }: { readonly id: string }) {
             <code>{key}</code> in {store}
           </li>
         ))}
-        {value.keyCount > shownKeys.length && (
-          <li>and {formatNumber(value.keyCount - shownKeys.length)} more</li>
+        {leaseDetails.keyCount > shownKeys.length && (
+          <li>and {formatNumber(leaseDetails.keyCount - shownKeys.length)} more</li>
         )}
       </ul>
       <p>
-        Revoking it deletes {formatCount(value.keyCount, 'key')} at once. Its owner notices at the next
+        Revoking it deletes {formatCount(leaseDetails.keyCount, 'key')} at once. Its owner notices at the next
         renewal.
       </p>
     </>

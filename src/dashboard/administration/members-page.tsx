@@ -20,26 +20,26 @@ type PendingAction = {
 }
 
 /** A sentence that says how many failures a cluster with this many voters tolerates. */
-function describeFaultTolerance(voters: number): string {
-  const quorum = Math.floor(voters / 2) + 1
-  const toleratedFailures = voters - quorum
-  return `${formatCount(voters, 'voter')} will be left, and ${toleratedFailures === 0 ? 'none' : toleratedFailures} of them may fail.`
+function describeFaultTolerance(voterCount: number): string {
+  const quorum = Math.floor(voterCount / 2) + 1
+  const toleratedFailures = voterCount - quorum
+  return `${formatCount(voterCount, 'voter')} will be left, and ${toleratedFailures === 0 ? 'none' : toleratedFailures} of them may fail.`
 }
 
 export function MembersPage() {
-  const { client, observation } = useSession()
-  const { cluster, events } = useRerenderOnSample(observation)
-  const [pending, setPending] = useState<PendingAction>()
+  const { client, clusterPoller } = useSession()
+  const { cluster, events } = useRerenderOnSample(clusterPoller)
+  const [pendingAction, setPendingAction] = useState<PendingAction>()
   const [isAdding, setIsAdding] = useState(false)
   if (cluster === undefined) return <p class="quiet">Loading…</p>
   const { members, leader } = cluster
-  const remainingVoters = members.filter(({ voter, id }) => voter && id !== pending?.member.id).length
-  const close = (): void => setPending(undefined)
+  const remainingVoterCount = members.filter(({ voter, id }) => voter && id !== pendingAction?.member.id).length
+  const close = (): void => setPendingAction(undefined)
   return (
     <>
       <PageHeader
         title="Members"
-        about="Voters decide every write by majority. Read replicas only serve clients."
+        description="Voters decide every write by majority. Read replicas only serve clients."
       >
         <button type="button" class="main" onClick={() => setIsAdding(true)}>
           New member
@@ -51,28 +51,28 @@ export function MembersPage() {
           idOf={({ id }) => id}
           isUnhealthy={isUnreachable}
           columns={[
-            { title: 'Member', cell: ({ id }) => id },
-            { title: 'Role', cell: roleName },
-            { title: 'For clients', cell: ({ http }) => http },
-            { title: 'For peers', cell: ({ p2p }) => p2p },
-            { title: 'Peer id', cell: ({ peer }) => <code title={peer}>…{peer.slice(-8)}</code> },
+            { title: 'Member', renderCell: ({ id }) => id },
+            { title: 'Role', renderCell: roleName },
+            { title: 'For clients', renderCell: ({ http }) => http },
+            { title: 'For peers', renderCell: ({ p2p }) => p2p },
+            { title: 'Peer id', renderCell: ({ peer }) => <code title={peer}>…{peer.slice(-8)}</code> },
           ]}
-          actions={(member) => (
+          renderActions={(member) => (
             <>
               {member.voter && member.id !== leader && !isUnreachable(member) && (
-                <button type="button" onClick={() => setPending({ type: 'lead', member })}>
+                <button type="button" onClick={() => setPendingAction({ type: 'lead', member })}>
                   Make leader
                 </button>
               )}
               {member.readOnly && (
-                <button type="button" onClick={() => setPending({ type: 'promote', member })}>
+                <button type="button" onClick={() => setPendingAction({ type: 'promote', member })}>
                   Promote
                 </button>
               )}
-              <button type="button" onClick={() => setPending({ type: 'replace', member })}>
+              <button type="button" onClick={() => setPendingAction({ type: 'replace', member })}>
                 Replace
               </button>
-              <button type="button" onClick={() => setPending({ type: 'remove', member })}>
+              <button type="button" onClick={() => setPendingAction({ type: 'remove', member })}>
                 Remove
               </button>
             </>
@@ -92,45 +92,45 @@ export function MembersPage() {
           curl('/v1/cluster'),
         ]}
       />
-      {isAdding && <NewMember replaces={undefined} close={() => setIsAdding(false)} />}
-      {pending?.type === 'replace' && <NewMember replaces={pending.member.id} close={close} />}
-      {pending?.type === 'remove' && (
+      {isAdding && <NewMemberDialog replaces={undefined} close={() => setIsAdding(false)} />}
+      {pendingAction?.type === 'replace' && <NewMemberDialog replaces={pendingAction.member.id} close={close} />}
+      {pendingAction?.type === 'remove' && (
         <Confirmation
           title="Remove a member"
-          phrase={pending.member.id}
-          verb="Remove member"
+          textToConfirm={pendingAction.member.id}
+          submitLabel="Remove member"
           close={close}
-          onSubmit={() => client.removeMember(pending.member.id)}
+          onSubmit={() => client.removeMember(pendingAction.member.id)}
         >
           <p>
-            <b>{pending.member.id}</b> finishes its requests and leaves the cluster. Stop its process
+            <b>{pendingAction.member.id}</b> finishes its requests and leaves the cluster. Stop its process
             afterwards. Its data is not needed any more.{' '}
-            {remainingVoters === 0 ? 'It is the last voter.' : describeFaultTolerance(remainingVoters)}
+            {remainingVoterCount === 0 ? 'It is the last voter.' : describeFaultTolerance(remainingVoterCount)}
           </p>
         </Confirmation>
       )}
-      {pending?.type === 'promote' && (
+      {pendingAction?.type === 'promote' && (
         <Confirmation
           title="Promote a read replica"
-          verb="Make voter"
+          submitLabel="Make voter"
           close={close}
-          onSubmit={() => client.promoteMember(pending.member.id)}
+          onSubmit={() => client.promoteMember(pendingAction.member.id)}
         >
           <p>
-            <b>{pending.member.id}</b> votes once it has caught up. Every write then waits for a majority of{' '}
-            {formatCount(remainingVoters + 1, 'voter')}.
+            <b>{pendingAction.member.id}</b> votes once it has caught up. Every write then waits for a majority of{' '}
+            {formatCount(remainingVoterCount + 1, 'voter')}.
           </p>
         </Confirmation>
       )}
-      {pending?.type === 'lead' && (
+      {pendingAction?.type === 'lead' && (
         <Confirmation
           title="Transfer leadership"
-          verb="Make leader"
+          submitLabel="Make leader"
           close={close}
-          onSubmit={() => client.transferLeadership(pending.member.id)}
+          onSubmit={() => client.transferLeadership(pendingAction.member.id)}
         >
           <p>
-            {leader ?? 'The leader'} hands over to <b>{pending.member.id}</b>. Writes wait for a moment, and
+            {leader ?? 'The leader'} hands over to <b>{pendingAction.member.id}</b>. Writes wait for a moment, and
             none is lost.
           </p>
         </Confirmation>
@@ -141,7 +141,7 @@ export function MembersPage() {
 
 const emptyFields = { id: '', http: '', p2p: '', peer: '' }
 
-function NewMember({
+function NewMemberDialog({
   replaces,
   close,
 }: {
@@ -159,8 +159,8 @@ function NewMember({
   return (
     <Confirmation
       title={isNew ? 'New member' : submitLabel}
-      verb={submitLabel}
-      phrase={replaces}
+      submitLabel={submitLabel}
+      textToConfirm={replaces}
       close={close}
       onSubmit={async () => {
         const id = replaces ?? fields.id
@@ -181,11 +181,11 @@ function NewMember({
         Create its key with <code>trivet keygen</code> on its machine and start it. Its log then shows what to
         enter here.
       </p>
-      {isNew && <Field label="Name" value={fields.id} set={setterFor('id')} required placeholder="n4" />}
+      {isNew && <Field label="Name" value={fields.id} setValue={setterFor('id')} required placeholder="n4" />}
       <Field
         label="Address for clients"
         value={http}
-        set={setterFor('http')}
+        setValue={setterFor('http')}
         required
         placeholder="http://10.0.0.4:7001"
         pattern="https?://.+"
@@ -194,7 +194,7 @@ function NewMember({
       <Field
         label="Address for peers"
         value={p2p}
-        set={setterFor('p2p')}
+        setValue={setterFor('p2p')}
         required
         placeholder="/ip4/10.0.0.4/tcp/7101"
         pattern="/.+"
@@ -203,7 +203,7 @@ function NewMember({
       <Field
         label="Peer id"
         value={peer}
-        set={setterFor('peer')}
+        setValue={setterFor('peer')}
         required
         placeholder="12D3KooW…"
         pattern="12D3KooW\w+"

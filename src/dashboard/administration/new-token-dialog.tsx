@@ -7,11 +7,11 @@ import { Confirmation } from '../confirmation.tsx'
 import { Failure } from '../failure.tsx'
 import { DurationField, Field } from '../field.tsx'
 import { grantLabel } from '../key-label.ts'
-import { isSameRoot, type Root, useRoots } from '../roots.ts'
+import { isSameRoot, type KeyTreeRoot, useRoots } from '../roots.ts'
 import { useSession } from '../session.ts'
 
 /** The new secret of a token. The page shows it once, and it cannot be retrieved later. */
-export type Secret = { readonly name: string; readonly secret: string; readonly note?: string }
+export type NewSecret = { readonly name: string; readonly secret: string; readonly note?: string }
 
 type TokenKind = 'service' | 'monitor' | 'backup' | 'admin'
 
@@ -23,10 +23,10 @@ const kindNames: Readonly<Record<TokenKind, string>> = {
 }
 
 export function NewTokenDialog({
-  created,
+  onCreated,
   close,
 }: {
-  readonly created: (secret: Secret) => void
+  readonly onCreated: (secret: NewSecret) => void
   readonly close: () => void
 }) {
   const { client, me } = useSession()
@@ -35,12 +35,12 @@ export function NewTokenDialog({
   const { value: roots = [], failure } = useRoots()
   // Keeps the chosen store itself rather than its index, because the list of stores may change while the
   // dialog is open.
-  const [chosen, setChosen] = useState<Root>()
+  const [chosenRoot, setChosenRoot] = useState<KeyTreeRoot>()
   const [prefix, setPrefix] = useState('')
   const [mayWrite, setMayWrite] = useState(true)
   const [ttl, setTtl] = useState('90d')
-  const root = chosen ?? roots[0]
-  const principal = (): NewPrincipal => {
+  const root = chosenRoot ?? roots[0]
+  const buildPrincipal = (): NewPrincipal => {
     if (kind === 'admin') return { admin: true }
     if (kind === 'monitor') return { monitor: true }
     if (kind === 'backup') return { backup: true }
@@ -53,36 +53,36 @@ export function NewTokenDialog({
     <Confirmation
       title="New token"
       close={close}
-      verb="Create"
+      submitLabel="Create"
       onSubmit={async () => {
         const { secret } = await client.mintToken({
           name,
           ttl: ttl === '' ? undefined : ttl,
-          ...principal(),
+          ...buildPrincipal(),
         })
-        created({ name, secret })
+        onCreated({ name, secret })
       }}
     >
-      <Field label="Name" value={name} set={setName} required placeholder="checkout" />
+      <Field label="Name" value={name} setValue={setName} required placeholder="checkout" />
       {me.principal.type === 'admin' && (
-        <Choice label="Access" names={kindNames} selected={kind} onSelect={setKind} />
+        <Choice label="Access" labels={kindNames} selected={kind} onSelect={setKind} />
       )}
       {kind === 'service' && (
         <>
           <label>
             Store
             <select
-              value={roots.findIndex((one) => root !== undefined && isSameRoot(one, root))}
-              onChange={({ currentTarget }) => setChosen(roots[Number(currentTarget.value)])}
+              value={roots.findIndex((candidateRoot) => root !== undefined && isSameRoot(candidateRoot, root))}
+              onChange={({ currentTarget }) => setChosenRoot(roots[Number(currentTarget.value)])}
             >
-              {roots.map((one, index) => (
-                <option key={`${one.store}/${one.prefix}`} value={index}>
-                  {grantLabel(one)}
+              {roots.map((candidateRoot, index) => (
+                <option key={`${candidateRoot.store}/${candidateRoot.prefix}`} value={index}>
+                  {grantLabel(candidateRoot)}
                 </option>
               ))}
             </select>
           </label>
-          <Field label="Key prefix" value={prefix} set={setPrefix} placeholder="all keys" />
+          <Field label="Key prefix" value={prefix} setValue={setPrefix} placeholder="all keys" />
           <label class="check">
             <input
               type="checkbox"
@@ -93,7 +93,7 @@ export function NewTokenDialog({
           </label>
         </>
       )}
-      <DurationField label="Valid for" value={ttl} set={setTtl} empty="no limit" />
+      <DurationField label="Valid for" value={ttl} setValue={setTtl} emptyValueHint="no limit" />
       <Failure reason={failure} />
     </Confirmation>
   )

@@ -53,12 +53,12 @@ function SettingsFields({
 }) {
   const fieldPropsOf = (name: keyof SettingsDraft) => ({
     value: draft[name],
-    set: (text: string) => setDraft({ ...draft, [name]: text }),
+    setValue: (text: string) => setDraft({ ...draft, [name]: text }),
   })
   return (
     <>
-      <DurationField label="Default TTL" {...fieldPropsOf('ttl')} empty="no limit" />
-      <DurationField label="Keep history for" {...fieldPropsOf('history')} empty="no history" />
+      <DurationField label="Default TTL" {...fieldPropsOf('ttl')} emptyValueHint="no limit" />
+      <DurationField label="Keep history for" {...fieldPropsOf('history')} emptyValueHint="no history" />
       <Field
         label="Max history size"
         {...fieldPropsOf('historyBytes')}
@@ -90,12 +90,12 @@ export function SettingsDialog({
   readonly close: () => void
 }) {
   const { client } = useSession()
-  const [initial] = useState(() => draftOf(store))
-  const [draft, setDraft] = useState(initial)
+  const [initialDraft] = useState(() => draftOf(store))
+  const [draft, setDraft] = useState(initialDraft)
   // Only the edited settings are sent, so that saving does not undo another admin's change to a different
   // setting.
   const editedSettingNames = (Object.keys(draft) as (keyof SettingsDraft)[]).filter(
-    (name) => draft[name] !== initial[name],
+    (name) => draft[name] !== initialDraft[name],
   )
   const save = async (): Promise<void> => {
     const settings = settingsOf(draft)
@@ -107,7 +107,7 @@ export function SettingsDialog({
   return (
     <Confirmation
       title={`Settings of ${store.name}`}
-      verb="Save"
+      submitLabel="Save"
       isReady={editedSettingNames.length > 0}
       close={close}
       onSubmit={save}
@@ -125,11 +125,11 @@ export function NewStoreDialog({ close }: { readonly close: () => void }) {
   return (
     <Confirmation
       title="New store"
-      verb="Create"
+      submitLabel="Create"
       close={close}
       onSubmit={() => client.createStore({ name, ...settingsOf(draft) })}
     >
-      <Field label="Name" value={name} set={setName} required placeholder="sessions" />
+      <Field label="Name" value={name} setValue={setName} required placeholder="sessions" />
       <SettingsFields draft={draft} setDraft={setDraft} />
     </Confirmation>
   )

@@ -8,7 +8,7 @@ import { formatBytes, formatCount, formatNumber } from '../format.ts'
 import { PageHeader } from '../page-header.tsx'
 import { PagedTable } from '../paged-table.tsx'
 import { useQuery } from '../query.ts'
-import { addressOf } from '../route.ts'
+import { hrefOf } from '../route.ts'
 import { useSession } from '../session.ts'
 import { downloadBackup } from './backup.ts'
 import { NewStoreDialog, SettingsDialog } from './store-settings.tsx'
@@ -16,7 +16,7 @@ import { NewStoreDialog, SettingsDialog } from './store-settings.tsx'
 export function StoresPage() {
   const { client } = useSession()
   const { value: stores, failure } = useQuery((signal) => client.stores({ signal }), [client], {
-    after: 'pause',
+    trigger: 'pause',
     pauseMs: 1000,
   })
   const [dialog, setDialog] = useState<{
@@ -29,7 +29,7 @@ export function StoresPage() {
   const close = (): void => setDialog(undefined)
   return (
     <>
-      <PageHeader title="Stores" about="A store is a keyspace with its own history and quotas.">
+      <PageHeader title="Stores" description="A store is a keyspace with its own history and quotas.">
         <button type="button" onClick={() => setDialog({ type: 'backup' })}>
           Back up…
         </button>
@@ -40,36 +40,36 @@ export function StoresPage() {
       <Failure reason={failure} />
       <PagedTable
         rows={stores}
-        noun="store"
-        textsOf={({ name }) => [name]}
+        rowNoun="store"
+        searchableTextsOf={({ name }) => [name]}
         idOf={({ name }) => name}
         columns={[
-          { title: 'Store', cell: ({ name }) => <a href={addressOf('keys', name)}>{name}</a> },
+          { title: 'Store', renderCell: ({ name }) => <a href={hrefOf('keys', name)}>{name}</a> },
           {
             title: 'Keys',
             isNumber: true,
-            cell: ({ keys = 0, maxKeys }) => formatUsedOfQuota(formatNumber, keys, maxKeys),
+            renderCell: ({ keys = 0, maxKeys }) => formatUsedOfQuota(formatNumber, keys, maxKeys),
           },
           {
             title: 'Size',
             isNumber: true,
-            cell: ({ bytes = 0, maxBytes }) => formatUsedOfQuota(formatBytes, bytes, maxBytes),
+            renderCell: ({ bytes = 0, maxBytes }) => formatUsedOfQuota(formatBytes, bytes, maxBytes),
           },
           {
             title: 'Max value size',
             isNumber: true,
-            cell: ({ maxValueBytes }) => formatBytes(maxValueBytes),
+            renderCell: ({ maxValueBytes }) => formatBytes(maxValueBytes),
           },
-          { title: 'Default TTL', cell: ({ ttl }) => ttl ?? 'no limit' },
+          { title: 'Default TTL', renderCell: ({ ttl }) => ttl ?? 'no limit' },
           {
             title: 'History',
-            cell: ({ history = 'none', historyFrom }) =>
+            renderCell: ({ history = 'none', historyFrom }) =>
               historyFrom === undefined
                 ? history
                 : `${history}, back to ${new Date(historyFrom.time).toLocaleString('sv')}`,
           },
         ]}
-        actions={(store) => (
+        renderActions={(store) => (
           <>
             <button type="button" onClick={() => setDialog({ type: 'settings', name: store.name })}>
               Settings
@@ -101,8 +101,8 @@ export function StoresPage() {
       {dialog?.type === 'drop' && selectedStore !== undefined && (
         <Confirmation
           title="Drop a store"
-          phrase={selectedStore.name}
-          verb="Drop store"
+          textToConfirm={selectedStore.name}
+          submitLabel="Drop store"
           close={close}
           onSubmit={() => client.dropStore(selectedStore.name)}
         >
@@ -120,17 +120,17 @@ export function StoresPage() {
 /** The dialog that downloads a backup. Closing the dialog aborts the download. */
 function BackupDialog({ close }: { readonly close: () => void }) {
   const { token } = useSession()
-  const [bytes, setBytes] = useState<number>()
+  const [downloadedBytes, setDownloadedBytes] = useState<number>()
   const [aborter] = useState(() => new AbortController())
   useEffect(() => () => aborter.abort(), [aborter])
-  const download = () => downloadBackup(token, setBytes, aborter.signal).finally(() => setBytes(undefined))
+  const download = () => downloadBackup(token, setDownloadedBytes, aborter.signal).finally(() => setDownloadedBytes(undefined))
   return (
-    <Confirmation title="Back up the cluster" verb="Download a backup" close={close} onSubmit={download}>
+    <Confirmation title="Back up the cluster" submitLabel="Download a backup" close={close} onSubmit={download}>
       <p>
         One file with all stores, keys and tokens as of one revision. Anyone with the file can read all
         values. <code>trivet restore</code> loads it into an empty cluster.
       </p>
-      {bytes !== undefined && <p role="status">{formatBytes(bytes)} so far</p>}
+      {downloadedBytes !== undefined && <p role="status">{formatBytes(downloadedBytes)} so far</p>}
     </Confirmation>
   )
 }

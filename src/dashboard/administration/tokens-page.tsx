@@ -14,7 +14,7 @@ import { PageHeader } from '../page-header.tsx'
 import { PagedTable } from '../paged-table.tsx'
 import { useQuery } from '../query.ts'
 import { useSession } from '../session.ts'
-import { NewTokenDialog, type Secret } from './new-token-dialog.tsx'
+import { NewTokenDialog, type NewSecret } from './new-token-dialog.tsx'
 import { UpdateTokenDialog } from './update-token-dialog.tsx'
 
 const maxListedNames = 10
@@ -31,13 +31,13 @@ function expiresSoon({ expires, mintedBy, replaced }: TokenDescription): boolean
   return Date.parse(expires) - clusterTime() < expiryWarningMs
 }
 
-function namesOf(tokens: readonly TokenDescription[]): string {
+function formatTokenNames(tokens: readonly TokenDescription[]): string {
   const listedNames = tokens.slice(0, maxListedNames).map(({ name }) => name)
   const unlistedCount = tokens.length - listedNames.length
   return `${listedNames.join(', ')}${unlistedCount > 0 ? ` and ${formatCount(unlistedCount, 'other')}` : ''}`
 }
 
-function grantsOf({ principal, grants }: TokenDescription): string {
+function describeGrants({ principal, grants }: TokenDescription): string {
   switch (principal.type) {
     case 'admin':
       return 'everything'
@@ -58,25 +58,25 @@ function grantsOf({ principal, grants }: TokenDescription): string {
 export function TokensPage() {
   const { client, me } = useSession()
   const { value: tokens, failure } = useQuery((signal) => client.tokens({ signal }), [client], {
-    after: 'pause',
+    trigger: 'pause',
     pauseMs: 5000,
   })
   const [isCreating, setIsCreating] = useState(false)
-  const [revoking, setRevoking] = useState<string>()
-  const [rotating, setRotating] = useState<string>()
-  const [updating, setUpdating] = useState<TokenDescription>()
-  const [secret, setSecret] = useState<Secret>()
+  const [tokenNameToRevoke, setTokenNameToRevoke] = useState<string>()
+  const [tokenNameToRotate, setTokenNameToRotate] = useState<string>()
+  const [tokenToUpdate, setTokenToUpdate] = useState<TokenDescription>()
+  const [secret, setSecret] = useState<NewSecret>()
   if (tokens === undefined)
     return failure === undefined ? <p class="quiet">Loading…</p> : <Failure reason={failure} />
   const mintedTokens = tokens.filter(
-    ({ mintedBy, name, replaced }) => mintedBy === revoking && name !== revoking && !replaced,
+    ({ mintedBy, name, replaced }) => mintedBy === tokenNameToRevoke && name !== tokenNameToRevoke && !replaced,
   )
   const expiringTokens = tokens.filter(expiresSoon)
   return (
     <>
       <PageHeader
         title="Tokens"
-        about="Every request carries a token, which says what it may read and write."
+        description="Every request carries a token, which says what it may read and write."
       >
         <button type="button" class="main" onClick={() => setIsCreating(true)}>
           New token
@@ -85,19 +85,19 @@ export function TokensPage() {
       <Failure reason={failure} />
       {expiringTokens.length > 0 && (
         <p class="warning">
-          Expiring within 14 days: {namesOf(expiringTokens)}. Update a token to give it more time.
+          Expiring within 14 days: {formatTokenNames(expiringTokens)}. Update a token to give it more time.
         </p>
       )}
       {secret !== undefined && <SecretCard secret={secret} close={() => setSecret(undefined)} />}
       <PagedTable
-        noun="token"
-        textsOf={(token) => [token.name, grantsOf(token), token.mintedBy ?? '']}
+        rowNoun="token"
+        searchableTextsOf={(token) => [token.name, describeGrants(token), token.mintedBy ?? '']}
         rows={tokens}
         idOf={(token) => `${token.name} ${token.replaced === true ? tokens.indexOf(token) : ''}`}
         columns={[
           {
             title: 'Token',
-            cell: ({ name, login }) => (
+            renderCell: ({ name, login }) => (
               <>
                 {name} {name === me.principal.name && <small>yours</small>}
                 {login === true && <small>login</small>}
@@ -107,11 +107,11 @@ export function TokensPage() {
           {
             title: 'Access',
             isLong: true,
-            cell: (token) => (token.replaced === true ? 'the same, with its old secret' : grantsOf(token)),
+            renderCell: (token) => (token.replaced === true ? 'the same, with its old secret' : describeGrants(token)),
           },
           {
             title: 'Expires',
-            cell: (token) => (
+            renderCell: (token) => (
               <>
                 {token.expires === undefined ? 'never' : <RemainingTtl expires={new Date(token.expires)} />}{' '}
                 {expiresSoon(token) && <span class="tag degraded">soon</span>}
@@ -119,33 +119,33 @@ export function TokensPage() {
             ),
           },
           ...(tokens.some(({ mintedBy }) => mintedBy !== undefined)
-            ? [{ title: 'Created by', cell: ({ mintedBy }: TokenDescription) => mintedBy }]
+            ? [{ title: 'Created by', renderCell: ({ mintedBy }: TokenDescription) => mintedBy }]
             : []),
         ]}
-        actions={(token) =>
+        renderActions={(token) =>
           token.replaced !== true && (
             <>
               {token.login !== true && (
                 <>
-                  <button type="button" onClick={() => setUpdating(token)}>
+                  <button type="button" onClick={() => setTokenToUpdate(token)}>
                     Update
                   </button>
-                  <button type="button" onClick={() => setRotating(token.name)}>
+                  <button type="button" onClick={() => setTokenNameToRotate(token.name)}>
                     Rotate
                   </button>
                 </>
               )}
-              <button type="button" onClick={() => setRevoking(token.name)}>
+              <button type="button" onClick={() => setTokenNameToRevoke(token.name)}>
                 Revoke
               </button>
             </>
           )
         }
       />
-      {isCreating && <NewTokenDialog created={setSecret} close={() => setIsCreating(false)} />}
-      {updating !== undefined && <UpdateTokenDialog token={updating} close={() => setUpdating(undefined)} />}
-      {rotating !== undefined && (
-        <RotateDialog name={rotating} rotated={setSecret} close={() => setRotating(undefined)} />
+      {isCreating && <NewTokenDialog onCreated={setSecret} close={() => setIsCreating(false)} />}
+      {tokenToUpdate !== undefined && <UpdateTokenDialog token={tokenToUpdate} close={() => setTokenToUpdate(undefined)} />}
+      {tokenNameToRotate !== undefined && (
+        <RotateDialog name={tokenNameToRotate} onRotated={setSecret} close={() => setTokenNameToRotate(undefined)} />
       )}
       <Commands
         lines={[
@@ -157,21 +157,21 @@ export function TokensPage() {
           curl('/v1/tokens'),
         ]}
       />
-      {revoking !== undefined && (
+      {tokenNameToRevoke !== undefined && (
         <Confirmation
           title="Revoke a token"
-          phrase={revoking}
-          verb="Revoke token"
-          close={() => setRevoking(undefined)}
-          onSubmit={() => client.revokeToken(revoking)}
+          textToConfirm={tokenNameToRevoke}
+          submitLabel="Revoke token"
+          close={() => setTokenNameToRevoke(undefined)}
+          onSubmit={() => client.revokeToken(tokenNameToRevoke)}
         >
           <p>
-            Every node refuses <b>{revoking}</b> from then on, with any of its secrets. Programs that use it
+            Every node refuses <b>{tokenNameToRevoke}</b> from then on, with any of its secrets. Programs that use it
             stop working, and their watches end.
             {mintedTokens.length > 0 &&
-              ` The tokens that it created are revoked too: ${namesOf(mintedTokens)}.`}
+              ` The tokens that it created are revoked too: ${formatTokenNames(mintedTokens)}.`}
           </p>
-          {revoking === me.principal.name && (
+          {tokenNameToRevoke === me.principal.name && (
             <p class="failure">This page uses the token too, and will be logged out.</p>
           )}
         </Confirmation>
@@ -184,7 +184,7 @@ function SecretCard({
   secret: { name, secret, note },
   close,
 }: {
-  readonly secret: Secret
+  readonly secret: NewSecret
   readonly close: () => void
 }) {
   const section = useRef<HTMLElement>(null)
@@ -205,11 +205,11 @@ function SecretCard({
 function RotateDialog({
   name,
   close,
-  rotated,
+  onRotated,
 }: {
   readonly name: string
   readonly close: () => void
-  readonly rotated: (secret: Secret) => void
+  readonly onRotated: (secret: NewSecret) => void
 }) {
   const { client, me } = useSession()
   const [overlap, setOverlap] = useState('1h')
@@ -217,7 +217,7 @@ function RotateDialog({
   return (
     <Confirmation
       title={`Rotate ${name}`}
-      verb="Rotate secret"
+      submitLabel="Rotate secret"
       close={close}
       onSubmit={async () => {
         const { secret, expires, tokenExpires } = await client.rotateToken(name, {
@@ -232,7 +232,7 @@ function RotateDialog({
           tokenExpires === undefined
             ? oldSecretText
             : `${oldSecretText} The token expires on ${tokenExpires.toLocaleString()}.`
-        rotated({ name, secret, note })
+        onRotated({ name, secret, note })
       }}
     >
       <p>
@@ -243,14 +243,14 @@ function RotateDialog({
       <DurationField
         label="The old secret stays valid for"
         value={overlap}
-        set={setOverlap}
-        empty="no overlap"
+        setValue={setOverlap}
+        emptyValueHint="no overlap"
       />
       <DurationField
         label="The token is valid from now for"
         value={ttl}
-        set={setTtl}
-        empty="unchanged"
+        setValue={setTtl}
+        emptyValueHint="unchanged"
         mayBeNone
       />
     </Confirmation>

@@ -26,7 +26,7 @@ export function UpdateTokenDialog({
   return (
     <Confirmation
       title={`Update ${name}`}
-      verb="Update token"
+      submitLabel="Update token"
       close={close}
       isReady={isEdited ? grants.length > 0 : ttl !== ''}
       onSubmit={() => client.updateToken(name, changes)}
@@ -34,16 +34,16 @@ export function UpdateTokenDialog({
       <p>
         Its secrets stay valid. Its watches and the tokens that it created lose at once whatever it loses.
       </p>
-      <DurationField label="Valid from now for" value={ttl} set={setTtl} empty="unchanged" mayBeNone />
+      <DurationField label="Valid from now for" value={ttl} setValue={setTtl} emptyValueHint="unchanged" mayBeNone />
       {principal.type === 'component' && principal.backup !== true && (
         <>
-          {grants.map((grant, at) => (
+          {grants.map((grant, index) => (
             <GrantFields
-              key={at}
-              number={at + 1}
+              key={index}
+              grantNumber={index + 1}
               grant={grant}
-              set={(changed) => setGrants(grants.with(at, changed))}
-              remove={() => setGrants(grants.toSpliced(at, 1))}
+              onChange={(changedGrant) => setGrants(grants.with(index, changedGrant))}
+              onRemove={() => setGrants(grants.toSpliced(index, 1))}
             />
           ))}
           <button type="button" onClick={() => setGrants([...grants, { store: '', access: 'read' }])}>
@@ -64,24 +64,24 @@ export function UpdateTokenDialog({
 }
 
 function GrantFields({
-  number,
+  grantNumber,
   grant,
-  set,
-  remove,
+  onChange,
+  onRemove,
 }: {
-  readonly number: number
+  readonly grantNumber: number
   readonly grant: GrantDescription
-  readonly set: (grant: GrantDescription) => void
-  readonly remove: () => void
+  readonly onChange: (grant: GrantDescription) => void
+  readonly onRemove: () => void
 }) {
   return (
     <fieldset class="grant">
-      <legend class="unseen">Grant {number}</legend>
-      <Field label="Store" value={grant.store} set={(store) => set({ ...grant, store })} required />
+      <legend class="unseen">Grant {grantNumber}</legend>
+      <Field label="Store" value={grant.store} setValue={(store) => onChange({ ...grant, store })} required />
       <Field
         label="Key prefix"
         value={grant.prefix ?? ''}
-        set={(prefix) => set({ ...grant, prefix })}
+        setValue={(prefix) => onChange({ ...grant, prefix })}
         placeholder="all keys"
       />
       <label class="check">
@@ -89,12 +89,12 @@ function GrantFields({
           type="checkbox"
           checked={grant.access === 'read-write'}
           onChange={({ currentTarget }) =>
-            set({ ...grant, access: currentTarget.checked ? 'read-write' : 'read' })
+            onChange({ ...grant, access: currentTarget.checked ? 'read-write' : 'read' })
           }
         />
         Allow writes
       </label>
-      <button type="button" onClick={remove}>
+      <button type="button" onClick={onRemove}>
         Remove
       </button>
     </fieldset>

@@ -3,7 +3,7 @@
 import type { ClusterDescription, MemberDescription } from '../../sdk/index.ts'
 import { Commands, curl } from '../commands.tsx'
 import { formatBytes, formatCount, formatMilliseconds, formatNumber } from '../format.ts'
-import { type Root, useRoots } from '../roots.ts'
+import { type KeyTreeRoot, useRoots } from '../roots.ts'
 import { useSession } from '../session.ts'
 import { Table } from '../table.tsx'
 import { EventList } from './event-list.tsx'
@@ -15,10 +15,10 @@ import { RecentChanges } from './recent-changes.tsx'
 import { roleName, roleOf, TimeLine } from './time-line.tsx'
 
 export function ClusterPage() {
-  const { cluster, health, events, samples } = useRerenderOnSample(useSession().observation)
+  const { cluster, health, events, samples } = useRerenderOnSample(useSession().clusterPoller)
   const { value: roots } = useRoots()
   if (cluster === undefined || health === undefined) return <p class="quiet">Loading…</p>
-  const members = cluster.members.map(({ id }) => id)
+  const memberIds = cluster.members.map(({ id }) => id)
   return (
     <div class="overview">
       <HealthSummary cluster={cluster} health={health} />
@@ -29,11 +29,11 @@ export function ClusterPage() {
       </div>
       {events.length > 0 && (
         <div class="columns">
-          <TimeLine samples={samples} members={members} />
+          <TimeLine samples={samples} members={memberIds} />
           <EventList events={events} />
         </div>
       )}
-      <LoadCharts samples={samples} members={members} />
+      <LoadCharts samples={samples} members={memberIds} />
       <Commands lines={['trivet status', curl('/v1/cluster')]} />
     </div>
   )
@@ -58,7 +58,7 @@ function Totals({
   roots,
 }: {
   readonly cluster: ClusterDescription
-  readonly roots: readonly Root[] | undefined
+  readonly roots: readonly KeyTreeRoot[] | undefined
 }) {
   const rootsWithSizes = roots?.filter(({ keys }) => keys !== undefined)
   const sizeTotals = [
@@ -73,8 +73,8 @@ function Totals({
       note: 'of keys and values',
     },
   ]
-  const rateTotal = (what: 'reads' | 'writes', title: string) => {
-    const loads = members.map(({ load }) => load?.[what])
+  const rateTotal = (operationKind: 'reads' | 'writes', title: string) => {
+    const loads = members.map(({ load }) => load?.[operationKind])
     const perSecond = sum(loads.map((load) => load?.perSecond))
     const p99 = perSecond === 0 ? undefined : highestP99Of(loads)
     const note = p99 === undefined ? 'per second' : `per second, p99 ${formatMilliseconds(p99)}`
@@ -113,44 +113,44 @@ function MemberTable({ cluster }: { readonly cluster: ClusterDescription }) {
     <section class="card" aria-label="Members">
       <h2>Members</h2>
       <Table
-        narrow="scrolling"
+        narrowLayout="scrolling"
         rows={cluster.members}
         idOf={({ id }) => id}
         columns={[
           {
             title: 'Member',
-            cell: ({ id, self, http }, at) => (
+            renderCell: ({ id, self, http }, memberIndex) => (
               <>
-                <i class={`dot member-${at % 7}`} /> {id}{' '}
+                <i class={`dot member-${memberIndex % 7}`} /> {id}{' '}
                 <small class="address">{self ? 'this node' : new URL(http).host}</small>
               </>
             ),
           },
-          { title: 'State', cell: (member) => <MemberState member={member} /> },
+          { title: 'State', renderCell: (member) => <MemberState member={member} /> },
           {
             title: 'Role',
-            cell: (member) =>
+            renderCell: (member) =>
               isUnreachable(member) ? '–' : <span class={`role ${roleOf(member)}`}>{roleName(member)}</span>,
           },
           {
             title: 'Lag',
-            hint: 'Log entries not yet applied',
+            tooltip: 'Log entries not yet applied',
             isNumber: true,
-            cell: ({ lag }) => (lag === undefined ? '–' : formatNumber(lag)),
+            renderCell: ({ lag }) => (lag === undefined ? '–' : formatNumber(lag)),
           },
           {
             title: 'Latency',
-            hint: '99th percentile of reads and writes',
+            tooltip: '99th percentile of reads and writes',
             isNumber: true,
             isHiddenWhenNarrow: true,
-            cell: ({ load }) => formatMilliseconds(highestP99Of([load?.reads, load?.writes])),
+            renderCell: ({ load }) => formatMilliseconds(highestP99Of([load?.reads, load?.writes])),
           },
           {
             title: 'Disk free',
             isNumber: true,
-            cell: ({ freeBytes }) => (freeBytes === undefined ? '–' : formatBytes(freeBytes)),
+            renderCell: ({ freeBytes }) => (freeBytes === undefined ? '–' : formatBytes(freeBytes)),
           },
-          { title: 'Version', isHiddenWhenNarrow: true, cell: ({ version }) => version ?? '–' },
+          { title: 'Version', isHiddenWhenNarrow: true, renderCell: ({ version }) => version ?? '–' },
         ]}
       />
     </section>

@@ -11,20 +11,20 @@ export type ClusterEvent = {
 }
 
 export function eventsBetween(
-  before: ClusterDescription | undefined,
-  now: ClusterDescription,
+  previousStatus: ClusterDescription | undefined,
+  currentStatus: ClusterDescription,
   time: number,
 ): readonly ClusterEvent[] {
-  if (before === undefined) return []
+  if (previousStatus === undefined) return []
   const newEvents: Omit<ClusterEvent, 'time'>[] = []
-  if (now.leader !== before.leader || now.term !== before.term) {
-    if (now.leader === undefined)
-      newEvents.push({ kind: 'fault', text: `No leader is known, term ${now.term}` })
+  if (currentStatus.leader !== previousStatus.leader || currentStatus.term !== previousStatus.term) {
+    if (currentStatus.leader === undefined)
+      newEvents.push({ kind: 'fault', text: `No leader is known, term ${currentStatus.term}` })
     else
-      newEvents.push({ kind: 'election', member: now.leader, text: `${now.leader} leads, term ${now.term}` })
+      newEvents.push({ kind: 'election', member: currentStatus.leader, text: `${currentStatus.leader} leads, term ${currentStatus.term}` })
   }
-  const previousMembers = new Map(before.members.map((member) => [member.id, member]))
-  for (const member of now.members) {
+  const previousMembers = new Map(previousStatus.members.map((member) => [member.id, member]))
+  for (const member of currentStatus.members) {
     const previousMember = previousMembers.get(member.id)
     previousMembers.delete(member.id)
     if (previousMember === undefined)
@@ -53,7 +53,7 @@ function memberEventsBetween(
     )
   }
   for (const alarm of member.alarms) {
-    if (!previousMember.alarms.some((one) => alarmWithoutNumbers(one) === alarmWithoutNumbers(alarm))) {
+    if (!previousMember.alarms.some((previousAlarm) => alarmWithoutNumbers(previousAlarm) === alarmWithoutNumbers(alarm))) {
       newEvents.push({ kind: 'fault', member: id, text: `${id}: ${alarm}` })
     }
   }

@@ -28,9 +28,9 @@ type MetricChartProps = {
    * Formats the value that the legend shows next to a member's name. `at` is the index of the sample under
    * the pointer.
    */
-  readonly formatValue: (member: string, at: number) => string
+  readonly formatValue: (member: string, sampleIndex: number) => string
   readonly hoveredIndex: number | undefined
-  readonly onHover: (at: number | undefined) => void
+  readonly onHover: (sampleIndex: number | undefined) => void
 }
 
 const chartHeight = 144
@@ -133,7 +133,7 @@ export function MetricChart(props: MetricChartProps) {
     chart.current?.setData([[...times], ...lines.map(({ values }) => values.map((value) => value ?? null))])
   }, [times, lines])
 
-  const at = hoveredIndex ?? times.length - 1
+  const sampleIndex = hoveredIndex ?? times.length - 1
   return (
     <section class="lane card" aria-label={note === undefined ? title : `${title}, ${note}`}>
       <header>
@@ -143,7 +143,7 @@ export function MetricChart(props: MetricChartProps) {
         <ul class="figures">
           {lines.map(({ member, colour }) => (
             <li key={member}>
-              <i class={`dot member-${colour % 7}`} /> {member} <b>{formatValue(member, at)}</b>
+              <i class={`dot member-${colour % 7}`} /> {member} <b>{formatValue(member, sampleIndex)}</b>
             </li>
           ))}
         </ul>

@@ -5,7 +5,7 @@ import type { MemberDescription } from '../../sdk/index.ts'
 import { formatMilliseconds, formatNumber } from '../format.ts'
 import { type ChartLine, MetricChart } from './lane.tsx'
 import type { Sample } from './observation.ts'
-import { rangeOf } from './time-marks.ts'
+import { timeRangeOf } from './time-marks.ts'
 
 type Metric = (load: NonNullable<MemberDescription['load']>) => number | undefined
 
@@ -25,22 +25,22 @@ export function LoadCharts({
 }) {
   const [hoveredIndex, setHoveredIndex] = useState<number>()
   const times = samples.map(({ time }) => time / 1000)
-  const valueAt = (id: string, at: number, metric: Metric): number | undefined => {
-    const load = samples[at]?.members.get(id)?.load
+  const valueAt = (id: string, sampleIndex: number, metric: Metric): number | undefined => {
+    const load = samples[sampleIndex]?.members.get(id)?.load
     return load === undefined ? undefined : metric(load)
   }
   const hasValues = (metric: Metric): boolean =>
-    samples.filter((_, at) => members.some((id) => (valueAt(id, at, metric) ?? 0) > 0)).length >=
+    samples.filter((_, sampleIndex) => members.some((id) => (valueAt(id, sampleIndex, metric) ?? 0) > 0)).length >=
     minNonZeroSamples
   const linesOf = (metric: Metric): readonly ChartLine[] =>
     members.map((member, colour) => ({
       member,
       colour,
-      values: samples.map((_, at) => valueAt(member, at, metric)),
+      values: samples.map((_, sampleIndex) => valueAt(member, sampleIndex, metric)),
     }))
-  const commonChartProps = { times, range: rangeOf(samples), hoveredIndex, onHover: setHoveredIndex }
-  const rateChart = (what: 'reads' | 'writes', title: string) => {
-    const perSecond: Metric = (load) => load[what].perSecond
+  const commonChartProps = { times, range: timeRangeOf(samples), hoveredIndex, onHover: setHoveredIndex }
+  const rateChart = (operationKind: 'reads' | 'writes', title: string) => {
+    const perSecond: Metric = (load) => load[operationKind].perSecond
     return (
       hasValues(perSecond) && (
         <MetricChart
@@ -48,8 +48,8 @@ export function LoadCharts({
           title={title}
           lines={linesOf(perSecond)}
           format={formatNumber}
-          formatValue={(id, at) => {
-            const value = valueAt(id, at, perSecond)
+          formatValue={(id, sampleIndex) => {
+            const value = valueAt(id, sampleIndex, perSecond)
             return value === undefined ? '–' : formatNumber(value)
           }}
         />
@@ -57,21 +57,21 @@ export function LoadCharts({
     )
   }
   // Each percentile has its own chart, because a chart with two lines for every member is unreadable.
-  const latencyChart = (what: 'reads' | 'writes', percentile: 'p50' | 'p99') => {
-    const milliseconds: Metric = (load) => load[what][percentile]
+  const latencyChart = (operationKind: 'reads' | 'writes', percentile: 'p50' | 'p99') => {
+    const latencyMs: Metric = (load) => load[operationKind][percentile]
     // Shows a latency chart only if clients have read or written keys. The dashboard's own requests have a
     // latency too, but touch no keys.
     return (
-      hasValues(milliseconds) &&
-      hasValues((load) => load[what].perSecond) && (
+      hasValues(latencyMs) &&
+      hasValues((load) => load[operationKind].perSecond) && (
         <MetricChart
           {...commonChartProps}
-          title={what === 'reads' ? 'Read latency' : 'Write latency'}
+          title={operationKind === 'reads' ? 'Read latency' : 'Write latency'}
           note={percentile === 'p50' ? 'median' : '99th percentile'}
           isLogarithmic
-          lines={linesOf(milliseconds)}
+          lines={linesOf(latencyMs)}
           format={latencyLabel}
-          formatValue={(id, at) => formatMilliseconds(valueAt(id, at, milliseconds))}
+          formatValue={(id, sampleIndex) => formatMilliseconds(valueAt(id, sampleIndex, latencyMs))}
         />
       )
     )

@@ -19,7 +19,7 @@ const sampleIntervalMs = 1000
 const maxSamples = 600
 const maxEvents = 200
 
-export class Observation {
+export class ClusterPoller {
   readonly #client: RemoteClient
   readonly #listeners = new Set<() => void>()
   readonly #stopAborter = new AbortController()
@@ -37,14 +37,14 @@ export class Observation {
   /** The error of the last status request, or undefined if that request succeeded. */
   failure: unknown
   /** How many times `refresh` has been called. Queries compare this counter to notice a refresh. */
-  refreshes = 0
+  refreshCount = 0
 
   constructor(client: RemoteClient) {
     this.#client = client
-    void this.#run()
+    void this.#pollUntilStopped()
   }
 
-  get refused(): boolean {
+  get isTokenRejected(): boolean {
     return this.failure instanceof TrivetError && this.failure.code === 'unauthenticated'
   }
 
@@ -62,7 +62,7 @@ export class Observation {
    * Makes all queries run again at once. Call it after the dashboard has changed something in the cluster.
    */
   refresh(): void {
-    this.refreshes += 1
+    this.refreshCount += 1
     for (const listener of this.#listeners) listener()
   }
 
@@ -70,7 +70,7 @@ export class Observation {
    * Resolves once the condition is true or the signal has aborted. Both are checked only at each sample and
    * refresh.
    */
-  until(condition: () => boolean, signal: AbortSignal): Promise<void> {
+  waitUntil(condition: () => boolean, signal: AbortSignal): Promise<void> {
     return new Promise((resolve) => {
       const check = (): void => {
         if (!signal.aborted && !condition()) return
@@ -85,16 +85,16 @@ export class Observation {
     this.#stopAborter.abort()
   }
 
-  listen(listener: () => void): () => void {
+  subscribe(listener: () => void): () => void {
     this.#listeners.add(listener)
     return () => this.#listeners.delete(listener)
   }
 
-  async #run(): Promise<void> {
+  async #pollUntilStopped(): Promise<void> {
     const { signal } = this.#stopAborter
-    while (!signal.aborted && !this.refused) {
+    while (!signal.aborted && !this.isTokenRejected) {
       const startedAt = Date.now()
-      await this.#update()
+      await this.#takeSample()
       for (const listener of this.#listeners) listener()
       await new Promise((resolve) =>
         setTimeout(resolve, Math.max(100, startedAt + sampleIntervalMs - Date.now())),
@@ -102,7 +102,7 @@ export class Observation {
     }
   }
 
-  async #update(): Promise<void> {
+  async #takeSample(): Promise<void> {
     const time = Date.now()
     try {
       const signal = AbortSignal.any([this.#stopAborter.signal, AbortSignal.timeout(2000)])
@@ -134,8 +134,8 @@ export class Observation {
     if (this.samples.length > maxSamples) this.samples.shift()
   }
 
-  #addEvents(added: readonly ClusterEvent[]): void {
-    this.events.push(...added)
+  #addEvents(newEvents: readonly ClusterEvent[]): void {
+    this.events.push(...newEvents)
     this.events.splice(0, this.events.length - maxEvents)
   }
 }
@@ -162,10 +162,10 @@ function withSortedMembers(cluster: ClusterDescription): ClusterDescription {
 }
 
 /** A hook that re-renders the component after every sample. */
-export function useRerenderOnSample(observation: Observation): Observation {
-  const [, setCount] = useState(0)
+export function useRerenderOnSample(clusterPoller: ClusterPoller): ClusterPoller {
+  const [, setRenderCount] = useState(0)
   // Uses `useLayoutEffect`, because `useEffect` runs after the paint and could miss a sample that arrives
   // before then.
-  useLayoutEffect(() => observation.listen(() => setCount((count) => count + 1)), [observation])
-  return observation
+  useLayoutEffect(() => clusterPoller.subscribe(() => setRenderCount((renderCount) => renderCount + 1)), [clusterPoller])
+  return clusterPoller
 }

@@ -6,8 +6,8 @@ import { formatTimeAgo } from '../format.ts'
 import { ChangedKeys, verbOf } from '../keys/history/change-facts.tsx'
 import { type ChangeGroup, readChangeGroups } from '../keys/history/change-groups.ts'
 import { useQuery } from '../query.ts'
-import { identityOfRoots, type Root } from '../roots.ts'
-import { addressOf } from '../route.ts'
+import { identityOfRoots, type KeyTreeRoot } from '../roots.ts'
+import { hrefOf } from '../route.ts'
 import { useSession } from '../session.ts'
 
 const maxShownChanges = 6
@@ -17,7 +17,7 @@ const maxNamedStores = 3
 
 type StoreChange = { readonly store: string; readonly group: ChangeGroup }
 
-export function RecentChanges({ roots }: { readonly roots: readonly Root[] }) {
+export function RecentChanges({ roots }: { readonly roots: readonly KeyTreeRoot[] }) {
   const { client } = useSession()
   const rootsWithHistory = roots.filter(({ historyFrom }) => historyFrom !== undefined)
   const storesWithoutHistory = [
@@ -28,7 +28,7 @@ export function RecentChanges({ roots }: { readonly roots: readonly Root[] }) {
     (signal) => readLatestChanges(client, rootsToRead, signal),
     [identityOfRoots(rootsToRead)],
     {
-      after: 'writes',
+      trigger: 'writes',
       pauseMs: 1000,
     },
   )
@@ -36,7 +36,7 @@ export function RecentChanges({ roots }: { readonly roots: readonly Root[] }) {
     <section class="card" aria-label="Recent changes">
       <header>
         <h2>Recent changes</h2>
-        <a href={addressOf('watch')}>Follow live</a>
+        <a href={hrefOf('watch')}>Follow live</a>
       </header>
       {groups === undefined ? (
         <p class="empty">{failure ?? 'Loading…'}</p>
@@ -88,7 +88,7 @@ function NoChanges({ hasHistory }: { readonly hasHistory: boolean }) {
   }
   return (
     <p class="empty">
-      No changes yet. <a href={addressOf('keys')}>Create a key</a>, or run{' '}
+      No changes yet. <a href={hrefOf('keys')}>Create a key</a>, or run{' '}
       <code>trivet set greeting hello</code>.
     </p>
   )
@@ -96,7 +96,7 @@ function NoChanges({ hasHistory }: { readonly hasHistory: boolean }) {
 
 async function readLatestChanges(
   client: RemoteClient,
-  roots: readonly Root[],
+  roots: readonly KeyTreeRoot[],
   signal: AbortSignal,
 ): Promise<StoreChange[]> {
   // Deduplicates the changes by store and revision, because the grants of a token may overlap.

@@ -4,7 +4,7 @@ import type { MemberDescription } from '../../sdk/index.ts'
 import { formatClockTime } from '../format.ts'
 import { isUnreachable } from './events.ts'
 import type { Sample } from './observation.ts'
-import { rangeOf, timeAxisTicks } from './time-marks.ts'
+import { timeRangeOf, timeAxisTicks } from './time-marks.ts'
 
 type Role = MemberDescription['role'] | 'down'
 
@@ -59,7 +59,7 @@ export function TimeLine({
   readonly samples: readonly Sample[]
   readonly members: readonly string[]
 }) {
-  const [from, to] = rangeOf(samples)
+  const [from, to] = timeRangeOf(samples)
   const percentOf = (time: number) => Math.max(0, ((time / 1000 - from) / (to - from)) * 100)
   return (
     <section class="lane roles card" aria-label="Roles">
@@ -77,15 +77,15 @@ export function TimeLine({
         <div key={id} class="row">
           <span>{id}</span>
           <div>
-            {rolePeriodsOf(samples, id).map((strip) => (
+            {rolePeriodsOf(samples, id).map((period) => (
               <i
-                key={strip.from}
-                class={`strip ${strip.role}`}
+                key={period.from}
+                class={`strip ${period.role}`}
                 style={{
-                  left: `${percentOf(strip.from)}%`,
-                  width: `${Math.max(0.2, percentOf(strip.to) - percentOf(strip.from))}%`,
+                  left: `${percentOf(period.from)}%`,
+                  width: `${Math.max(0.2, percentOf(period.to) - percentOf(period.from))}%`,
                 }}
-                title={`${id}: ${roleNames[strip.role]}, term ${strip.term ?? '–'}, ${formatClockTime(strip.from)} to ${formatClockTime(strip.to)}`}
+                title={`${id}: ${roleNames[period.role]}, term ${period.term ?? '–'}, ${formatClockTime(period.from)} to ${formatClockTime(period.to)}`}
               />
             ))}
           </div>

@@ -51,14 +51,14 @@ function hexOf(value: Uint8Array): string {
 /** A hex dump. Each line has an offset, the bytes, and their printable characters. */
 export function hexLines(value: Uint8Array, bytesPerLine: number): string {
   const lines: string[] = []
-  for (let at = 0; at < value.length; at += bytesPerLine) {
-    const bytes = value.subarray(at, at + bytesPerLine)
+  for (let offset = 0; offset < value.length; offset += bytesPerLine) {
+    const bytes = value.subarray(offset, offset + bytesPerLine)
     const hexColumn = Array.from(bytes, (byte) => byte.toString(16).padStart(2, '0')).join(' ')
     const textColumn = Array.from(bytes, (byte) =>
       byte >= 32 && byte < 127 ? String.fromCharCode(byte) : '·',
     ).join('')
     lines.push(
-      `${at.toString(16).padStart(6, '0')}  ${hexColumn.padEnd(3 * bytesPerLine - 1)}  ${textColumn}`,
+      `${offset.toString(16).padStart(6, '0')}  ${hexColumn.padEnd(3 * bytesPerLine - 1)}  ${textColumn}`,
     )
   }
   return lines.join('\n')

@@ -9,23 +9,23 @@ export type Draft = {
   /** Whether the stored text is valid JSON, whatever its content type. */
   readonly isJson: boolean
   /** Converts the edited text back into the text to store. */
-  readonly toStored: (edited: string) => string
+  readonly toStored: (editedText: string) => string
 }
 
-const lineEnd = /\r\n?|\n/g
+const lineEndPattern = /\r\n?|\n/g
 
-export function draftOf(stored: string, contentType: string): Draft {
-  const isJson = jsonError(stored) === undefined
+export function draftOf(storedText: string, contentType: string): Draft {
+  const isJson = jsonError(storedText) === undefined
   // Compact JSON is pretty-printed for editing. Types such as application/x-ndjson are excluded, because they
   // contain several documents.
-  if (isJson && /^[^;]*[/+]json\s*(;|$)/i.test(contentType) && compactJson(stored) === stored) {
-    const toStored = (edited: string) => (jsonError(edited) === undefined ? compactJson(edited) : edited)
-    return { text: prettyPrintJson(stored), isJson, toStored }
+  if (isJson && /^[^;]*[/+]json\s*(;|$)/i.test(contentType) && compactJson(storedText) === storedText) {
+    const toStored = (editedText: string) => (jsonError(editedText) === undefined ? compactJson(editedText) : editedText)
+    return { text: prettyPrintJson(storedText), isJson, toStored }
   }
   return {
-    text: stored.replace(lineEnd, '\n'),
+    text: storedText.replace(lineEndPattern, '\n'),
     isJson,
-    toStored: (edited) => restoreLineEnds(stored, edited),
+    toStored: (editedText) => restoreLineEnds(storedText, editedText),
   }
 }
 
@@ -43,28 +43,28 @@ export function jsonError(text: string): string | undefined {
  * Restores the stored line ends in the edited text. Unchanged and edited lines keep their line ends. A new
  * line gets the line end of the line before it.
  */
-function restoreLineEnds(stored: string, edited: string): string {
-  const storedLineEnds = stored.match(lineEnd) ?? []
+function restoreLineEnds(storedText: string, editedText: string): string {
+  const storedLineEnds = storedText.match(lineEndPattern) ?? []
   let previousLineEnd = storedLineEnds[0] ?? '\n'
-  if (storedLineEnds.every((end) => end === previousLineEnd)) return edited.replaceAll('\n', previousLineEnd)
-  const lines = edited.split('\n')
+  if (storedLineEnds.every((end) => end === previousLineEnd)) return editedText.replaceAll('\n', previousLineEnd)
+  const lines = editedText.split('\n')
   const lineEnds: (string | undefined)[] = []
   let removedLineEnds: readonly string[] = []
-  let position = 0
-  for (const { type, tokens } of diffTokens(stored.split(lineEnd), lines)) {
+  let storedLineIndex = 0
+  for (const { type, tokens } of diffTokens(storedText.split(lineEndPattern), lines)) {
     const runLineEnds =
-      type === 'added' ? removedLineEnds : storedLineEnds.slice(position, position + tokens.length)
-    if (type !== 'added') position += tokens.length
-    if (type !== 'removed') for (const at of tokens.keys()) lineEnds.push(runLineEnds[at])
+      type === 'added' ? removedLineEnds : storedLineEnds.slice(storedLineIndex, storedLineIndex + tokens.length)
+    if (type !== 'added') storedLineIndex += tokens.length
+    if (type !== 'removed') for (const lineIndex of tokens.keys()) lineEnds.push(runLineEnds[lineIndex])
     removedLineEnds = type === 'removed' ? runLineEnds : []
   }
   return lines
-    .map((line, at) => {
-      if (at === lines.length - 1) return line
+    .map((line, lineIndex) => {
+      if (lineIndex === lines.length - 1) return line
       // Detects an empty line with an LF directly after a line that ends in CR. The two line ends would be
       // read as one CRLF.
-      const wouldMergeIntoCrlf = at > 0 && previousLineEnd === '\r' && line === '' && lineEnds[at] === '\n'
-      if (!wouldMergeIntoCrlf) previousLineEnd = lineEnds[at] ?? previousLineEnd
+      const wouldMergeIntoCrlf = lineIndex > 0 && previousLineEnd === '\r' && line === '' && lineEnds[lineIndex] === '\n'
+      if (!wouldMergeIntoCrlf) previousLineEnd = lineEnds[lineIndex] ?? previousLineEnd
       return line + previousLineEnd
     })
     .join('')

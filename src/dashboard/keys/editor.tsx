@@ -34,17 +34,17 @@ export function Editor({
   readonly entry: Entry
   readonly close: () => void
 }) {
-  const { client, observation } = useSession()
+  const { client, clusterPoller } = useSession()
   const { key, contentType } = entry
-  const { text: first, isJson, toStored } = useMemo(() => draftOfEntry(entry), [entry])
-  const [text, setText] = useState(first)
+  const { text: initialText, isJson, toStored } = useMemo(() => draftOfEntry(entry), [entry])
+  const [text, setText] = useState(initialText)
   const [ttl, setTtl] = useState('')
   const [failure, setFailure] = useState<string>()
   const [conflict, setConflict] = useState<Conflict>()
   const [isBusy, setIsBusy] = useState(false)
-  const [isWarning, setIsWarning] = useState(false)
+  const [isConfirmingInvalidJson, setIsConfirmingInvalidJson] = useState(false)
   const syntaxError = useMemo(() => (isJson ? jsonError(text) : undefined), [isJson, text])
-  useUnsavedEdit(text !== first || ttl !== '', close)
+  useUnsavedEdit(text !== initialText || ttl !== '', close)
 
   const write = async (condition: Pick<SetOptions, 'ifRevision' | 'ifAbsent'>): Promise<void> => {
     const storeHandle = client.store(store)
@@ -64,19 +64,19 @@ export function Editor({
     setIsBusy(true)
     setFailure(await write(condition).then(() => undefined, errorMessage))
     setIsBusy(false)
-    observation.refresh()
+    clusterPoller.refresh()
   }
 
   return (
     <>
       {conflict !== undefined && (
         <ConflictView
-          base={entry}
-          theirs={conflict.entry}
+          originalEntry={entry}
+          currentEntry={conflict.entry}
           text={text}
-          discard={close}
-          resume={() => setConflict(undefined)}
-          replace={() =>
+          onDiscard={close}
+          onContinueEditing={() => setConflict(undefined)}
+          onOverwrite={() =>
             void save(conflict.entry ? { ifRevision: conflict.entry.revision } : { ifAbsent: true })
           }
         />
@@ -87,14 +87,14 @@ export function Editor({
         onSubmit={(event) => {
           event.preventDefault()
           if (syntaxError === undefined) void save()
-          else setIsWarning(true)
+          else setIsConfirmingInvalidJson(true)
         }}
       >
         <Code text={text} isJson={isJson} onInput={setText} isBusy={isBusy} takesFocus />
         <p class={`syntax ${syntaxError === undefined ? 'quiet' : 'warning'}`}>
           {syntaxError === undefined ? 'Press Escape to leave the editor.' : `Not valid JSON: ${syntaxError}`}
         </p>
-        <DurationField label="New TTL" value={ttl} set={setTtl} empty="unchanged" mayBeNone />
+        <DurationField label="New TTL" value={ttl} setValue={setTtl} emptyValueHint="unchanged" mayBeNone />
         {entry.leased && (
           <p class="quiet">
             {ttl === ''
@@ -114,13 +114,13 @@ export function Editor({
           <span class="quiet">Saved only if nobody has changed the key in the meantime.</span>
         </p>
       </form>
-      {isWarning && (
+      {isConfirmingInvalidJson && (
         <Confirmation
           title="Replace valid JSON with invalid JSON?"
-          verb="Save anyway"
-          cancel="Keep editing"
+          submitLabel="Save anyway"
+          cancelLabel="Keep editing"
           isDangerous
-          close={() => setIsWarning(false)}
+          close={() => setIsConfirmingInvalidJson(false)}
           onSubmit={() => save()}
         >
           <p>The stored value is valid JSON, and your edit is not. Programs that parse it may fail.</p>
@@ -132,35 +132,35 @@ export function Editor({
 }
 
 function ConflictView({
-  base,
-  theirs,
+  originalEntry,
+  currentEntry,
   text,
-  discard,
-  resume,
-  replace,
+  onDiscard,
+  onContinueEditing,
+  onOverwrite,
 }: {
-  readonly base: Entry
-  readonly theirs: Entry | undefined
+  readonly originalEntry: Entry
+  readonly currentEntry: Entry | undefined
   readonly text: string
-  readonly discard: () => void
-  readonly resume: () => void
-  readonly replace: () => void
+  readonly onDiscard: () => void
+  readonly onContinueEditing: () => void
+  readonly onOverwrite: () => void
 }) {
-  const before = useMemo(() => draftOfEntry(base).text, [base])
-  const theirText = useMemo(() => theirs && draftOfEntry(theirs).text, [theirs])
+  const before = useMemo(() => draftOfEntry(originalEntry).text, [originalEntry])
+  const currentText = useMemo(() => currentEntry && draftOfEntry(currentEntry).text, [currentEntry])
   return (
     <section class="conflict" role="alert">
-      <h2>The key was {theirs === undefined ? 'deleted' : 'changed'} while you edited it</h2>
+      <h2>The key was {currentEntry === undefined ? 'deleted' : 'changed'} while you edited it</h2>
       <p>
-        You edited revision {formatNumber(base.revision)}, and the key{' '}
-        {theirs === undefined ? 'no longer exists' : `is at revision ${formatNumber(theirs.revision)} now`}.
+        You edited revision {formatNumber(originalEntry.revision)}, and the key{' '}
+        {currentEntry === undefined ? 'no longer exists' : `is at revision ${formatNumber(currentEntry.revision)} now`}.
         Nothing was saved yet.
       </p>
       <div class="versions">
-        {theirText !== undefined && (
+        {currentText !== undefined && (
           <div>
             <h3>Current value</h3>
-            <DiffView before={before} after={theirText} />
+            <DiffView before={before} after={currentText} />
           </div>
         )}
         <div>
@@ -169,16 +169,16 @@ function ConflictView({
         </div>
       </div>
       <p class="buttons">
-        <button type="button" onClick={discard}>
+        <button type="button" onClick={onDiscard}>
           Discard your edit
         </button>
-        <button type="button" onClick={resume}>
+        <button type="button" onClick={onContinueEditing}>
           Continue editing
         </button>
-        <button type="button" class="dangerous" onClick={replace}>
-          {theirs === undefined
+        <button type="button" class="dangerous" onClick={onOverwrite}>
+          {currentEntry === undefined
             ? 'Save yours as a new key'
-            : `Replace revision ${formatNumber(theirs.revision)} with your edit`}
+            : `Replace revision ${formatNumber(currentEntry.revision)} with your edit`}
         </button>
       </p>
     </section>

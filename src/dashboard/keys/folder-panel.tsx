@@ -12,7 +12,7 @@ import { formatBytes, formatCount } from '../format.ts'
 import { keyLabel } from '../key-label.ts'
 import { PageHeader } from '../page-header.tsx'
 import { type Query, useQuery } from '../query.ts'
-import { addressOf, baseUrl } from '../route.ts'
+import { hrefOf, baseUrl } from '../route.ts'
 import { useSession } from '../session.ts'
 import { NoHistory } from './history/change-facts.tsx'
 import { PrefixHistory } from './history/prefix-history.tsx'
@@ -26,32 +26,32 @@ import type { KeySelection } from './key-tree.ts'
  */
 const maxKeysForAutomaticCount = 250_000
 
-const views = { keys: 'Keys and values', history: 'History' }
+const viewLabels = { keys: 'Keys and values', history: 'History' }
 
 export function FolderPanel({ root, prefix }: KeySelection) {
-  const [view, setView] = useState<keyof typeof views>('keys')
+  const [view, setView] = useState<keyof typeof viewLabels>('keys')
   const [isDeleting, setIsDeleting] = useState(false)
   const { store, keys, bytes, mayWrite } = root
   const [isRestoring, setIsRestoring] = useState(false)
-  const [isCounted, setIsCounted] = useState((keys ?? 0) <= maxKeysForAutomaticCount)
-  const isStore = prefix === ''
+  const [shouldCount, setShouldCount] = useState((keys ?? 0) <= maxKeysForAutomaticCount)
+  const isWholeStore = prefix === ''
   return (
     <section>
       <PageHeader
-        title={isStore ? store : keyLabel(prefix)}
-        about={
-          isStore && keys !== undefined ? (
+        title={isWholeStore ? store : keyLabel(prefix)}
+        description={
+          isWholeStore && keys !== undefined ? (
             `${formatCount(keys, 'key')} in this store${bytes === undefined ? '' : `, ${formatBytes(bytes)} with their values`}.`
-          ) : isCounted ? (
+          ) : shouldCount ? (
             <PrefixSummary root={root} prefix={prefix} />
           ) : (
-            <button type="button" onClick={() => setIsCounted(true)}>
+            <button type="button" onClick={() => setShouldCount(true)}>
               Count keys
             </button>
           )
         }
       >
-        <a class="button" href={addressOf('watch', store, prefix)}>
+        <a class="button" href={hrefOf('watch', store, prefix)}>
           Watch
         </a>
         {mayWrite && (
@@ -59,14 +59,14 @@ export function FolderPanel({ root, prefix }: KeySelection) {
             Restore from backup…
           </button>
         )}
-        {mayWrite && !isStore && (
+        {mayWrite && !isWholeStore && (
           <button type="button" class="dangerous" onClick={() => setIsDeleting(true)}>
             Delete all
           </button>
         )}
       </PageHeader>
       <div class="tabs">
-        <Choice label="Show" names={views} selected={view} onSelect={setView} />
+        <Choice label="Show" labels={viewLabels} selected={view} onSelect={setView} />
       </div>
       {view === 'keys' ? (
         <KeyTable store={store} prefix={prefix} />
@@ -90,29 +90,29 @@ export function FolderPanel({ root, prefix }: KeySelection) {
 function useCount({ root: { store }, prefix }: KeySelection): Query<KeyCount> {
   const { client } = useSession()
   return useQuery((signal) => client.store(store).count({ prefix, signal }), [store, prefix], {
-    after: 'writes',
-    keysRead: ({ count }) => count,
+    trigger: 'writes',
+    countKeysRead: ({ count }) => count,
   })
 }
 
 function PrefixSummary(selected: KeySelection) {
-  const { value, failure } = useCount(selected)
+  const { value: keyCount, failure } = useCount(selected)
   if (failure !== undefined) return <span class="failure">{failure}</span>
-  if (value === undefined) return 'Counting…'
-  return `${formatCount(value.count, 'key')} with this prefix in ${selected.root.store}, ${formatBytes(value.bytes)} with their values.`
+  if (keyCount === undefined) return 'Counting…'
+  return `${formatCount(keyCount.count, 'key')} with this prefix in ${selected.root.store}, ${formatBytes(keyCount.bytes)} with their values.`
 }
 
 function DeleteDialog({ root, prefix, close }: KeySelection & { readonly close: () => void }) {
   const { client } = useSession()
-  const { value, failure, isLoading } = useCount({ root, prefix })
+  const { value: keyCount, failure, isLoading } = useCount({ root, prefix })
   const label = keyLabel(prefix)
-  const keyCountText = value && formatCount(value.count, 'key')
+  const keyCountText = keyCount && formatCount(keyCount.count, 'key')
   return (
     <Confirmation
       title="Delete keys by prefix"
       // The user types "delete" instead if the prefix contains invisible characters, which cannot be typed.
-      phrase={label === prefix ? prefix : 'delete'}
-      verb={keyCountText === undefined ? 'Delete' : `Delete ${keyCountText}`}
+      textToConfirm={label === prefix ? prefix : 'delete'}
+      submitLabel={keyCountText === undefined ? 'Delete' : `Delete ${keyCountText}`}
       isReady={keyCountText !== undefined}
       close={close}
       onSubmit={() => client.store(root.store).deleteRange({ prefix })}

@@ -16,15 +16,15 @@ export function prettyPrintJson(text: string): string {
   let depth = 0
   const newLine = (): string => `\n${'  '.repeat(depth)}`
   const tokens = tokensOf(text)
-  for (const [at, token] of tokens.entries()) {
+  for (const [index, token] of tokens.entries()) {
     if (output.length > maxPrettyLength) return text
     if (token === '{' || token === '[') {
-      const isEmpty = tokens[at + 1] === (token === '{' ? '}' : ']')
+      const isEmpty = tokens[index + 1] === (token === '{' ? '}' : ']')
       depth += 1
       output += isEmpty ? token : token + newLine()
     } else if (token === '}' || token === ']') {
       depth -= 1
-      const wasEmpty = tokens[at - 1] === (token === '}' ? '{' : '[')
+      const wasEmpty = tokens[index - 1] === (token === '}' ? '{' : '[')
       output += wasEmpty ? token : newLine() + token
     } else if (token === ',') output += token + newLine()
     else output += token === ':' ? ': ' : token

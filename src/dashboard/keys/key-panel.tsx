@@ -14,7 +14,7 @@ import { formatBytes, formatNumber } from '../format.ts'
 import { keyLabel } from '../key-label.ts'
 import { PageHeader } from '../page-header.tsx'
 import { useQuery } from '../query.ts'
-import type { Root } from '../roots.ts'
+import type { KeyTreeRoot } from '../roots.ts'
 import { baseUrl } from '../route.ts'
 import { useSession } from '../session.ts'
 import { textOf } from './content.ts'
@@ -33,7 +33,7 @@ type KeyState = { readonly metadata: ListedKey; readonly entry: Entry } | 'missi
  * An edit or delete in progress. `entry` is the key as it was when the action began, so that the action
  * cannot overwrite a change that the user has not seen.
  */
-type Action = { readonly type: 'edit' | 'delete'; readonly entry: Entry }
+type PendingAction = { readonly type: 'edit' | 'delete'; readonly entry: Entry }
 
 /**
  * Reads a key. It lists the key's metadata first, so that a large value is fetched only if its revision has
@@ -53,16 +53,16 @@ async function readKey(
   return entry === undefined ? 'missing' : { metadata, entry }
 }
 
-export function KeyPanel({ root, name }: { readonly root: Root; readonly name: string }) {
+export function KeyPanel({ root, keyName }: { readonly root: KeyTreeRoot; readonly keyName: string }) {
   const { client } = useSession()
   const { store, mayWrite, historyFrom } = root
-  const [action, setAction] = useState<Action>()
-  const { value: current, failure } = useQuery<KeyState>(
-    (signal, previous) => readKey(client.store(store), name, signal, previous),
-    [store, name],
-    { after: 'writes' },
+  const [action, setAction] = useState<PendingAction>()
+  const { value: keyState, failure } = useQuery<KeyState>(
+    (signal, previous) => readKey(client.store(store), keyName, signal, previous),
+    [store, keyName],
+    { trigger: 'writes' },
   )
-  const existingKey = typeof current === 'object' ? current : undefined
+  const existingKey = typeof keyState === 'object' ? keyState : undefined
   const entry = existingKey?.entry
   const text = useMemo(() => entry && textOf(entry.value), [entry])
   const isEditing = action?.type === 'edit'
@@ -70,11 +70,11 @@ export function KeyPanel({ root, name }: { readonly root: Root; readonly name: s
   // Moves the focus to the Edit button when the editor, which had the focus, closes.
   useEffect(() => (isEditing ? () => editButton.current?.focus() : undefined), [isEditing])
   const close = (): void => setAction(undefined)
-  if (current === undefined)
+  if (keyState === undefined)
     return failure === undefined ? <p class="quiet">Loading…</p> : <Failure reason={failure} />
   return (
-    <section aria-label={keyLabel(name)}>
-      <PageHeader title={keyLabel(name)}>
+    <section aria-label={keyLabel(keyName)}>
+      <PageHeader title={keyLabel(keyName)}>
         {mayWrite && entry !== undefined && !isEditing && (
           <>
             {text !== undefined && (
@@ -101,24 +101,24 @@ export function KeyPanel({ root, name }: { readonly root: Root; readonly name: s
       )}
       {isEditing && <Editor store={store} entry={action.entry} close={close} />}
       {!isEditing && entry !== undefined && (
-        <ValueView value={entry.value} contentType={entry.contentType} name={name}>
+        <ValueView value={entry.value} contentType={entry.contentType} name={keyName}>
           {text !== undefined && <CopyButton text={text} />}
         </ValueView>
       )}
       {!isEditing && historyFrom !== undefined && (
-        <KeyVersions root={root} name={name} current={entry?.revision} />
+        <KeyVersions root={root} keyName={keyName} currentRevision={entry?.revision} />
       )}
-      <Commands lines={keyCommands({ baseUrl, store, hasHistory: historyFrom !== undefined }, name)} />
+      <Commands lines={keyCommands({ baseUrl, store, hasHistory: historyFrom !== undefined }, keyName)} />
       {action?.type === 'delete' && (
         <Confirmation
           title="Delete this key?"
-          verb="Delete key"
+          submitLabel="Delete key"
           isDangerous
           close={close}
-          onSubmit={() => client.store(store).delete(name, { ifRevision: action.entry.revision })}
+          onSubmit={() => client.store(store).delete(keyName, { ifRevision: action.entry.revision })}
         >
           <p>
-            This deletes <b>{keyLabel(name)}</b> from <b>{store}</b>.{' '}
+            This deletes <b>{keyLabel(keyName)}</b> from <b>{store}</b>.{' '}
             {historyFrom === undefined
               ? 'Only a backup can restore it.'
               : "You can restore it while it is in the store's history."}

@@ -15,7 +15,7 @@ export type KeyRow = ListedKey & {
 export type KeyRows = {
   readonly rows: readonly KeyRow[]
   /** The first key of the next page; undefined on the last page. */
-  readonly next: string | undefined
+  readonly nextPageStart: string | undefined
 }
 
 export const rowsPerPage = 50
@@ -32,16 +32,16 @@ export async function readKeyRows(
   const { value: page } = await store.pages({ ...range, limit: rowsPerPage + 1 }).next()
   const keys = page?.keys ?? []
   const previousRowsByKey = new Map(previous?.rows.map((row) => [row.key, row]))
-  const addPreview = async (listed: ListedKey): Promise<KeyRow> => {
-    const previousRow = previousRowsByKey.get(listed.key)
-    if (previousRow?.revision === listed.revision)
-      return { ...listed, preview: previousRow.preview, isChanged: previousRow.isChanged }
+  const addPreview = async (listedKey: ListedKey): Promise<KeyRow> => {
+    const previousRow = previousRowsByKey.get(listedKey.key)
+    if (previousRow?.revision === listedKey.revision)
+      return { ...listedKey, preview: previousRow.preview, isChanged: previousRow.isChanged }
     const value =
-      listed.size > maxPreviewBytes ? undefined : await store.get(listed.key, { signal: range.signal })
+      listedKey.size > maxPreviewBytes ? undefined : await store.get(listedKey.key, { signal: range.signal })
     const text = value && textOf(value)
     const preview =
       text !== undefined && text.length > previewLength ? `${text.slice(0, previewLength)}…` : text
-    return { ...listed, preview, isChanged: previous !== undefined }
+    return { ...listedKey, preview, isChanged: previous !== undefined }
   }
-  return { rows: await Promise.all(keys.slice(0, rowsPerPage).map(addPreview)), next: keys[rowsPerPage]?.key }
+  return { rows: await Promise.all(keys.slice(0, rowsPerPage).map(addPreview)), nextPageStart: keys[rowsPerPage]?.key }
 }

@@ -6,7 +6,7 @@ import { formatBytes, formatNumber } from '../format.ts'
 import { keyLabel } from '../key-label.ts'
 import { Pager } from '../paged-table.tsx'
 import { useQuery } from '../query.ts'
-import { addressOf } from '../route.ts'
+import { hrefOf } from '../route.ts'
 import { useSession } from '../session.ts'
 import { Table } from '../table.tsx'
 import { type KeyRow, type KeyRows, maxPreviewBytes, readKeyRows, rowsPerPage } from './key-rows.ts'
@@ -18,17 +18,17 @@ export function KeyTable({ store, prefix }: { readonly store: string; readonly p
   /**
    * The first key of each page that the user has moved forward to. The last entry starts the current page.
    */
-  const [starts, setStarts] = useState<readonly string[]>([])
-  const start = starts.at(-1)
-  const { value, failure, isLoading } = useQuery<KeyRows>(
+  const [pageStarts, setPageStarts] = useState<readonly string[]>([])
+  const pageStart = pageStarts.at(-1)
+  const { value: page, failure, isLoading } = useQuery<KeyRows>(
     (signal, previous) =>
-      readKeyRows(client.store(store), { prefix: prefix + filter, start, signal }, previous),
-    [store, prefix, filter, start],
-    { after: 'writes' },
+      readKeyRows(client.store(store), { prefix: prefix + filter, start: pageStart, signal }, previous),
+    [store, prefix, filter, pageStart],
+    { trigger: 'writes' },
   )
-  const { rows = [], next } = value ?? {}
-  const firstRowIndex = starts.length * rowsPerPage
-  const hasPages = rows.length > 0 && (start ?? next) !== undefined
+  const { rows = [], nextPageStart: nextPageStart } = page ?? {}
+  const firstRowIndex = pageStarts.length * rowsPerPage
+  const hasPages = rows.length > 0 && (pageStart ?? nextPageStart) !== undefined
   return (
     <div class="key-table" aria-busy={isLoading}>
       <div class="bar">
@@ -39,15 +39,15 @@ export function KeyTable({ store, prefix }: { readonly store: string; readonly p
           value={filter}
           onInput={({ currentTarget }) => {
             setFilter(currentTarget.value)
-            setStarts([])
+            setPageStarts([])
           }}
         />
         <Pager
           label={
             hasPages ? `${formatNumber(firstRowIndex + 1)}–${formatNumber(firstRowIndex + rows.length)}` : ''
           }
-          previous={start === undefined ? undefined : () => setStarts(starts.slice(0, -1))}
-          next={next === undefined ? undefined : () => next !== start && setStarts([...starts, next])}
+          onPrevious={pageStart === undefined ? undefined : () => setPageStarts(pageStarts.slice(0, -1))}
+          onNext={nextPageStart === undefined ? undefined : () => nextPageStart !== pageStart && setPageStarts([...pageStarts, nextPageStart])}
         />
       </div>
       <Failure reason={failure} />
@@ -55,28 +55,28 @@ export function KeyTable({ store, prefix }: { readonly store: string; readonly p
         failure === undefined && <p class="empty">{isLoading ? 'Loading…' : 'There are no keys here.'}</p>
       ) : (
         <Table
-          narrow="scrolling"
+          narrowLayout="scrolling"
           rows={rows}
           idOf={({ key }) => key}
           columns={[
             {
               title: 'Key',
-              cell: ({ key }) => (
-                <a href={addressOf('keys', store, key)} title={keyLabel(key)}>
+              renderCell: ({ key }) => (
+                <a href={hrefOf('keys', store, key)} title={keyLabel(key)}>
                   {keyLabel(key.slice(prefix.length) || key)}
                 </a>
               ),
             },
             // The `key` attribute creates a new element for each revision, so that each change is
             // highlighted.
-            { title: 'Value', cell: (row) => <Preview key={row.revision} row={row} /> },
+            { title: 'Value', renderCell: (row) => <Preview key={row.revision} row={row} /> },
             {
               title: 'Size',
               isNumber: true,
               isHiddenWhenNarrow: true,
-              cell: ({ size }) => formatBytes(size),
+              renderCell: ({ size }) => formatBytes(size),
             },
-            { title: 'Expires', isHiddenWhenNarrow: true, cell: (row) => <Expiry row={row} /> },
+            { title: 'Expires', isHiddenWhenNarrow: true, renderCell: (row) => <Expiry row={row} /> },
           ]}
         />
       )}

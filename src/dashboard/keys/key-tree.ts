@@ -6,21 +6,21 @@ import { countLimits } from '../../protocol/levels.ts'
 import type { RemoteClient } from '../../sdk/client.ts'
 import { errorMessage } from '../format.ts'
 import { grantLabel } from '../key-label.ts'
-import { isSameRoot, type Root } from '../roots.ts'
-import { delimiter, type Folder, itemsOf, type LevelItem } from './level.ts'
+import { isSameRoot, type KeyTreeRoot } from '../roots.ts'
+import { folderDelimiters, type Folder, itemsOf, type LevelItem } from './level.ts'
 
 /** The selected item of the tree: the folder `prefix`, or a single key if `key` is set. */
-export type KeySelection = { readonly root: Root; readonly prefix: string; readonly key?: string }
+export type KeySelection = { readonly root: KeyTreeRoot; readonly prefix: string; readonly key?: string }
 
 /** One visible row of the tree. */
-export type TreeRow = { readonly id: string; readonly depth: number; readonly root: Root } & (
+export type TreeRow = { readonly id: string; readonly depth: number; readonly root: KeyTreeRoot } & (
   | {
       readonly type: 'folder'
       readonly folder: Folder
-      readonly keys: number | undefined
+      readonly keyCount: number | undefined
       readonly isOpen: boolean
     }
-  | { readonly type: 'key'; readonly name: string; readonly row: ListedKey }
+  | { readonly type: 'key'; readonly name: string; readonly listedKey: ListedKey }
   /** A placeholder for the unread rest of a folder. The next page is read when this row becomes visible. */
   | { readonly type: 'more'; readonly prefix: string }
   | { readonly type: 'note'; readonly text: string }
@@ -31,57 +31,57 @@ type Listing = {
   readonly items: readonly LevelItem[]
   readonly pageCount: number
   /** The iterator for the remaining pages. Undefined after the last page. */
-  readonly pages: AsyncIterator<KeyPage, void> | undefined
+  readonly remainingPages: AsyncIterator<KeyPage, void> | undefined
 }
 
 type OpenFolder = {
-  readonly root: Root
+  readonly root: KeyTreeRoot
   readonly prefix: string
   listing: Listing
   /** The number of keys in each subfolder, by prefix. */
-  counts?: ReadonlyMap<string, number>
+  keyCountByPrefix?: ReadonlyMap<string, number>
   /**
    * The read in progress, if any. Only one read runs at a time, because two would overwrite each other's
    * pages.
    */
-  reading: Promise<void> | undefined
+  pendingRead: Promise<void> | undefined
   failure: string | undefined
 }
 
 /** Folders show their number of keys only in stores up to this size, because a count reads every key. */
 const maxCountedKeys = 10_000
 
-function idOf(root: Root, prefix: string): string {
+function idOf(root: KeyTreeRoot, prefix: string): string {
   return `${root.store}/${root.prefix}\0${prefix}`
 }
 
-async function withNextPage({ items, pageCount, pages }: Listing, prefix: string): Promise<Listing> {
-  const page = (await pages?.next())?.value
+async function withNextPage({ items, pageCount, remainingPages: remainingPages }: Listing, prefix: string): Promise<Listing> {
+  const page = (await remainingPages?.next())?.value
   return {
     items: page === undefined ? items : [...items, ...itemsOf(page, prefix)],
     pageCount: pageCount + 1,
-    pages: page?.cursor === undefined ? undefined : pages,
+    remainingPages: page?.cursor === undefined ? undefined : remainingPages,
   }
 }
 
 export class KeyTree {
   readonly #client: RemoteClient
-  #roots: readonly Root[]
+  #roots: readonly KeyTreeRoot[]
   readonly #onChange: () => void
   readonly #openFolders = new Map<string, OpenFolder>()
   #rows: readonly TreeRow[] | undefined
 
-  constructor(client: RemoteClient, roots: readonly Root[], changed: () => void) {
+  constructor(client: RemoteClient, roots: readonly KeyTreeRoot[], onChange: () => void) {
     this.#client = client
     this.#roots = roots
-    this.#onChange = changed
+    this.#onChange = onChange
   }
 
   get rows(): readonly TreeRow[] {
     this.#rows ??= this.#roots.flatMap((root) => {
-      const { store, prefix, keys } = root
+      const { store, prefix, keys: keyCount } = root
       const name = grantLabel({ store, prefix })
-      return this.#folderRows(root, { type: 'folder', name, prefix }, { depth: 0, keys })
+      return this.#folderRows(root, { type: 'folder', name, prefix }, { depth: 0, keys: keyCount })
     })
     return this.#rows
   }
@@ -90,42 +90,42 @@ export class KeyTree {
    * Replaces the stores at the top of the tree with a reloaded list, which has new sizes. Open folders stay
    * open.
    */
-  setRoots(roots: readonly Root[]): void {
+  setRoots(roots: readonly KeyTreeRoot[]): void {
     this.#roots = roots
     for (const [id, { root }] of this.#openFolders)
-      if (!roots.some((one) => isSameRoot(one, root))) this.#openFolders.delete(id)
+      if (!roots.some((candidateRoot) => isSameRoot(candidateRoot, root))) this.#openFolders.delete(id)
     this.#notify()
   }
 
   /** Opens or closes a folder. Closing a folder also closes its subfolders. */
-  toggle(root: Root, prefix: string, isOpen: boolean): void {
+  setFolderOpen(root: KeyTreeRoot, prefix: string, isOpen: boolean): void {
     const id = idOf(root, prefix)
     if (!isOpen) {
       for (const otherFolderId of this.#openFolders.keys())
         if (otherFolderId.startsWith(id)) this.#openFolders.delete(otherFolderId)
     } else if (!this.#openFolders.has(id)) {
       const listing = this.#emptyListing(root, prefix)
-      this.#openFolders.set(id, { root, prefix, listing, reading: undefined, failure: undefined })
+      this.#openFolders.set(id, { root, prefix, listing, pendingRead: undefined, failure: undefined })
       this.loadNextPage(root, prefix)
     }
     this.#notify()
   }
 
   /** Opens the folders that contain a key or prefix. */
-  reveal(root: Root, name: string): void {
-    this.toggle(root, root.prefix, true)
-    for (const { index } of name.matchAll(/[/:]/g))
-      if (index >= root.prefix.length) this.toggle(root, name.slice(0, index + 1), true)
+  reveal(root: KeyTreeRoot, keyOrPrefix: string): void {
+    this.setFolderOpen(root, root.prefix, true)
+    for (const { index } of keyOrPrefix.matchAll(/[/:]/g))
+      if (index >= root.prefix.length) this.setFolderOpen(root, keyOrPrefix.slice(0, index + 1), true)
   }
 
   /** Reads the next page of an open folder. */
-  loadNextPage(root: Root, prefix: string): void {
+  loadNextPage(root: KeyTreeRoot, prefix: string): void {
     const openFolder = this.#openFolders.get(idOf(root, prefix))
-    if (openFolder === undefined || openFolder.reading !== undefined || openFolder.failure !== undefined)
+    if (openFolder === undefined || openFolder.pendingRead !== undefined || openFolder.failure !== undefined)
       return
     const read = async (): Promise<void> => {
       await this.#read(openFolder, () => withNextPage(openFolder.listing, prefix))
-      if (openFolder.counts === undefined) await this.#countKeys(openFolder)
+      if (openFolder.keyCountByPrefix === undefined) await this.#countKeys(openFolder)
     }
     read().catch((error: unknown) => {
       openFolder.failure = errorMessage(error)
@@ -141,13 +141,13 @@ export class KeyTree {
     for (const openFolder of [...this.#openFolders.values()]) {
       // Waits for a read in progress. Its error is ignored, because the caller that started it reports the
       // error.
-      while (openFolder.reading !== undefined) await Promise.allSettled([openFolder.reading])
+      while (openFolder.pendingRead !== undefined) await Promise.allSettled([openFolder.pendingRead])
       await this.#read(openFolder, async () => {
         let listing = this.#emptyListing(openFolder.root, openFolder.prefix)
         do {
           signal.throwIfAborted()
           listing = await withNextPage(listing, openFolder.prefix)
-        } while (listing.pages !== undefined && listing.pageCount < openFolder.listing.pageCount)
+        } while (listing.remainingPages !== undefined && listing.pageCount < openFolder.listing.pageCount)
         return listing
       })
     }
@@ -158,22 +158,22 @@ export class KeyTree {
    * Counts the keys of the open folders again. Resolves with the number of keys that the node had to read.
    */
   async recount(signal: AbortSignal): Promise<number> {
-    let keys = 0
+    let keyCount = 0
     for (const openFolder of [...this.#openFolders.values()])
-      keys += await this.#countKeys(openFolder, signal)
-    return keys
+      keyCount += await this.#countKeys(openFolder, signal)
+    return keyCount
   }
 
   async #countKeys(openFolder: OpenFolder, signal?: AbortSignal): Promise<number> {
     const { root, prefix } = openFolder
-    const keys = this.#roots.find((one) => isSameRoot(one, root))?.keys
-    if (keys === undefined || keys > maxCountedKeys) {
-      openFolder.counts = new Map()
+    const keyCount = this.#roots.find((candidateRoot) => isSameRoot(candidateRoot, root))?.keys
+    if (keyCount === undefined || keyCount > maxCountedKeys) {
+      openFolder.keyCountByPrefix = new Map()
       return 0
     }
-    const query = { prefix, delimiter, limit: countLimits.prefixes, signal }
+    const query = { prefix, delimiter: folderDelimiters, limit: countLimits.prefixes, signal }
     const { count, prefixes = [] } = await this.#client.store(root.store).count(query)
-    openFolder.counts = new Map(prefixes.map((one) => [one.prefix, one.count]))
+    openFolder.keyCountByPrefix = new Map(prefixes.map((prefixCount) => [prefixCount.prefix, prefixCount.count]))
     this.#notify()
     return count
   }
@@ -183,42 +183,42 @@ export class KeyTree {
       openFolder.listing = await read()
       openFolder.failure = undefined
     }
-    openFolder.reading = run().finally(() => {
-      openFolder.reading = undefined
+    openFolder.pendingRead = run().finally(() => {
+      openFolder.pendingRead = undefined
       this.#notify()
     })
-    return openFolder.reading
+    return openFolder.pendingRead
   }
 
-  #emptyListing({ store }: Root, prefix: string): Listing {
-    return { items: [], pageCount: 0, pages: this.#client.store(store).pages({ prefix, delimiter }) }
+  #emptyListing({ store }: KeyTreeRoot, prefix: string): Listing {
+    return { items: [], pageCount: 0, remainingPages: this.#client.store(store).pages({ prefix, delimiter: folderDelimiters }) }
   }
 
   #folderRows(
-    root: Root,
+    root: KeyTreeRoot,
     folder: Folder,
-    { depth, keys }: { depth: number; keys: number | undefined },
+    { depth, keys: keyCount }: { depth: number; keys: number | undefined },
   ): readonly TreeRow[] {
     const id = idOf(root, folder.prefix)
     const isOpen = this.#openFolders.has(id)
-    const folderRow: TreeRow = { id, depth, root, type: 'folder', folder, keys, isOpen }
+    const folderRow: TreeRow = { id, depth, root, type: 'folder', folder, keyCount: keyCount, isOpen }
     return isOpen ? [folderRow, ...this.#childRows(root, folder.prefix, depth + 1)] : [folderRow]
   }
 
-  #childRows(root: Root, prefix: string, depth: number): readonly TreeRow[] {
+  #childRows(root: KeyTreeRoot, prefix: string, depth: number): readonly TreeRow[] {
     const id = idOf(root, prefix)
     const commonRowFields = { depth, root }
     const openFolder = this.#openFolders.get(id)
     if (openFolder === undefined) return []
     const rows = openFolder.listing.items.flatMap((item): readonly TreeRow[] =>
       item.type === 'folder'
-        ? this.#folderRows(root, item, { depth, keys: openFolder.counts?.get(item.prefix) })
-        : [{ ...commonRowFields, id: `${id}\0${item.row.key}`, type: 'key', name: item.name, row: item.row }],
+        ? this.#folderRows(root, item, { depth, keys: openFolder.keyCountByPrefix?.get(item.prefix) })
+        : [{ ...commonRowFields, id: `${id}\0${item.listedKey.key}`, type: 'key', name: item.name, listedKey: item.listedKey }],
     )
     if (openFolder.failure !== undefined) {
       return [...rows, { ...commonRowFields, id: `${id}\0!`, type: 'note', text: openFolder.failure }]
     }
-    if (openFolder.listing.pages !== undefined)
+    if (openFolder.listing.remainingPages !== undefined)
       return [...rows, { ...commonRowFields, id: `${id}\0+`, type: 'more', prefix }]
     if (rows.length === 0) return [{ ...commonRowFields, id: `${id}\0-`, type: 'note', text: 'No keys yet.' }]
     return rows

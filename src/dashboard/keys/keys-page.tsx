@@ -4,8 +4,8 @@
 import { useEffect, useMemo, useState } from 'preact/hooks'
 import { Failure } from '../failure.tsx'
 import { useQuery } from '../query.ts'
-import { type Root, useDefaultRoot, useRoots } from '../roots.ts'
-import { addressOf, navigateTo } from '../route.ts'
+import { type KeyTreeRoot, useDefaultRoot, useRoots } from '../roots.ts'
+import { hrefOf, navigateTo } from '../route.ts'
 import { useSession } from '../session.ts'
 import { FolderPanel } from './folder-panel.tsx'
 import { KeyPanel } from './key-panel.tsx'
@@ -19,26 +19,26 @@ import { TreeView } from './tree-view.tsx'
  * `parts` comes from the URL, and is `STORE`, `STORE/KEY`, `STORE/PREFIX/`, or `STORE/PREFIX/new` for the
  * form that creates a key.
  */
-export function KeysPage({ parts }: { readonly parts: readonly string[] }) {
+export function KeysPage({ urlParts }: { readonly urlParts: readonly string[] }) {
   const [isStale, setStale] = useState(false)
-  if (!isStale) return <Stores parts={parts} readStale={() => setStale(true)} />
+  if (!isStale) return <StoreLoader urlParts={urlParts} onReadStale={() => setStale(true)} />
   return (
     <StaleReads onExit={() => setStale(false)}>
-      <Stores parts={parts} />
+      <StoreLoader urlParts={urlParts} />
     </StaleReads>
   )
 }
 
-function Stores({
-  parts,
-  readStale,
+function StoreLoader({
+  urlParts,
+  onReadStale,
 }: {
-  readonly parts: readonly string[]
-  readonly readStale?: () => void
+  readonly urlParts: readonly string[]
+  readonly onReadStale?: () => void
 }) {
   const { value: roots, failure } = useRoots()
-  const staleReadOffer = failure !== undefined && readStale !== undefined && (
-    <StaleReadOffer accept={readStale} />
+  const staleReadOffer = failure !== undefined && onReadStale !== undefined && (
+    <StaleReadOffer onAccept={onReadStale} />
   )
   const defaultRoot = useDefaultRoot(roots ?? [])
   if (roots === undefined) {
@@ -61,56 +61,56 @@ function Stores({
   return (
     <>
       {staleReadOffer}
-      <KeyBrowser roots={roots} first={defaultRoot} parts={parts} />
+      <KeyBrowser roots={roots} defaultRoot={defaultRoot} urlParts={urlParts} />
     </>
   )
 }
 
 /** The key or folder that the URL selects. Undefined if the token has no access to it. */
 function selectionOf(
-  roots: readonly Root[],
+  roots: readonly KeyTreeRoot[],
   [store, name, view]: readonly string[],
 ): KeySelection | undefined {
-  const matchingRoots = roots.filter((one) => one.store === store && (name?.startsWith(one.prefix) ?? true))
+  const matchingRoots = roots.filter((candidateRoot) => candidateRoot.store === store && (name?.startsWith(candidateRoot.prefix) ?? true))
   const root = matchingRoots.find(({ mayWrite }) => mayWrite) ?? matchingRoots[0]
   if (root === undefined) return undefined
   if (name === undefined) return { root, prefix: root.prefix }
   return view === undefined ? { root, prefix: root.prefix, key: name } : { root, prefix: name }
 }
 
-function select({ root, prefix, key }: KeySelection): void {
+function navigateToSelection({ root, prefix, key }: KeySelection): void {
   if (key === undefined) navigateTo('keys', root.store, prefix, '')
   else navigateTo('keys', root.store, key)
 }
 
 function KeyBrowser({
   roots,
-  first: defaultRoot,
-  parts,
+  defaultRoot: defaultRoot,
+  urlParts,
 }: {
-  readonly roots: readonly Root[]
-  readonly first: Root
-  readonly parts: readonly string[]
+  readonly roots: readonly KeyTreeRoot[]
+  readonly defaultRoot: KeyTreeRoot
+  readonly urlParts: readonly string[]
 }) {
   const { client } = useSession()
-  const [, setCount] = useState(0)
-  const [text, setText] = useState('')
-  const hasSelectionInUrl = parts.length > 0
+  const [, setRenderCount] = useState(0)
+  const [searchText, setSearchText] = useState('')
+  const hasSelectionInUrl = urlParts.length > 0
   const selected = hasSelectionInUrl
-    ? selectionOf(roots, parts)
+    ? selectionOf(roots, urlParts)
     : { root: defaultRoot, prefix: defaultRoot.prefix }
-  const tree = useMemo(() => new KeyTree(client, roots, () => setCount((count) => count + 1)), [client])
+  const tree = useMemo(() => new KeyTree(client, roots, () => setRenderCount((renderCount) => renderCount + 1)), [client])
   useEffect(() => tree.setRoots(roots), [tree, roots])
   const name = selected?.key ?? selected?.prefix
   useEffect(() => selected && tree.reveal(selected.root, name ?? ''), [tree, selected?.root.store, name])
-  const repeat = { after: 'writes', pauseMs: 1000, keysRead: (keys: number) => keys } as const
-  const listingQuery = useQuery((signal) => tree.refresh(signal), [tree], repeat)
-  const countQuery = useQuery((signal) => tree.recount(signal), [tree], repeat)
+  const repeatPolicy = { after: 'writes', pauseMs: 1000, countKeysRead: (keys: number) => keys } as const
+  const listingQuery = useQuery((signal) => tree.refresh(signal), [tree], repeatPolicy)
+  const countQuery = useQuery((signal) => tree.recount(signal), [tree], repeatPolicy)
   const writableRoots = roots.filter(({ mayWrite }) => mayWrite)
   const newKeyLocation = selected?.root.mayWrite
     ? selected
     : writableRoots.map((root) => ({ root, prefix: root.prefix }))[0]
-  const isCreating = parts[2] === 'new' && selected?.root.mayWrite === true
+  const isCreating = urlParts[2] === 'new' && selected?.root.mayWrite === true
   const renderDetailPanel = () => {
     if (selected === undefined) {
       return (
@@ -120,9 +120,9 @@ function KeyBrowser({
       )
     }
     if (isCreating)
-      return <NewKey roots={writableRoots} into={selected} close={() => select(selected)} created={select} />
+      return <NewKey roots={writableRoots} initialLocation={selected} close={() => navigateToSelection(selected)} onCreated={navigateToSelection} />
     if (selected.key === undefined) return <FolderPanel {...selected} />
-    return <KeyPanel root={selected.root} name={selected.key} />
+    return <KeyPanel root={selected.root} keyName={selected.key} />
   }
   return (
     <div class={`browser ${hasSelectionInUrl ? 'detailed' : ''}`}>
@@ -132,8 +132,8 @@ function KeyBrowser({
             type="search"
             placeholder="Search, or cart/*"
             aria-label="Search keys"
-            value={text}
-            onInput={({ currentTarget }) => setText(currentTarget.value)}
+            value={searchText}
+            onInput={({ currentTarget }) => setSearchText(currentTarget.value)}
           />
           {newKeyLocation !== undefined && (
             <button
@@ -145,14 +145,14 @@ function KeyBrowser({
           )}
         </div>
         <Failure reason={listingQuery.failure ?? countQuery.failure} />
-        {text === '' ? (
-          <TreeView tree={tree} selected={selected} onSelect={select} />
+        {searchText === '' ? (
+          <TreeView tree={tree} selected={selected} onSelect={navigateToSelection} />
         ) : (
-          <SearchResults roots={roots} text={text} selected={selected} onSelect={select} />
+          <SearchResults roots={roots} text={searchText} selected={selected} onSelect={navigateToSelection} />
         )}
       </div>
-      <div class="detail card" key={JSON.stringify(parts)}>
-        <a class="button back" href={addressOf('keys')}>
+      <div class="detail card" key={JSON.stringify(urlParts)}>
+        <a class="button back" href={hrefOf('keys')}>
           All keys
         </a>
         {renderDetailPanel()}

@@ -6,16 +6,16 @@ import type { KeyPage, ListedKey } from '../../protocol/keys.ts'
  * The characters that separate folders in a key. The colon is included, because Redis clients use it by
  * convention.
  */
-export const delimiter = ['/', ':']
+export const folderDelimiters = ['/', ':']
 
 export type Folder = { readonly type: 'folder'; readonly name: string; readonly prefix: string }
 
-export type LevelItem = Folder | { readonly type: 'key'; readonly name: string; readonly row: ListedKey }
+export type LevelItem = Folder | { readonly type: 'key'; readonly name: string; readonly listedKey: ListedKey }
 
 /** Converts a page of a listing into tree items: first the folders, then the keys. */
-export function itemsOf({ prefixes = [], keys }: KeyPage, parent: string): readonly LevelItem[] {
+export function itemsOf({ prefixes = [], keys }: KeyPage, parentPrefix: string): readonly LevelItem[] {
   return [
-    ...prefixes.map((prefix) => ({ type: 'folder', name: prefix.slice(parent.length), prefix }) as const),
-    ...keys.map((row) => ({ type: 'key', name: row.key.slice(parent.length), row }) as const),
+    ...prefixes.map((prefix) => ({ type: 'folder', name: prefix.slice(parentPrefix.length), prefix }) as const),
+    ...keys.map((listedKey) => ({ type: 'key', name: listedKey.key.slice(parentPrefix.length), row: listedKey }) as const),
   ]
 }

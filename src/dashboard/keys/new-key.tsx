@@ -7,7 +7,7 @@ import { Failure } from '../failure.tsx'
 import { DurationField, Field } from '../field.tsx'
 import { errorMessage } from '../format.ts'
 import { grantLabel, keyLabel } from '../key-label.ts'
-import { isSameRoot, type Root } from '../roots.ts'
+import { isSameRoot, type KeyTreeRoot } from '../roots.ts'
 import { useSession } from '../session.ts'
 import { useUnsavedEdit } from '../unsaved-edit.ts'
 import { Code } from './code/code.tsx'
@@ -20,18 +20,18 @@ const typeNames: Readonly<Record<ValueType, string>> = { json: 'JSON', text: 'Te
 
 export function NewKey({
   roots,
-  into,
+  initialLocation,
   close,
-  created,
+  onCreated,
 }: {
-  readonly roots: readonly Root[]
-  readonly into: KeySelection
+  readonly roots: readonly KeyTreeRoot[]
+  readonly initialLocation: KeySelection
   readonly close: () => void
-  readonly created: (selected: KeySelection) => void
+  readonly onCreated: (selected: KeySelection) => void
 }) {
-  const { client, observation } = useSession()
-  const [root, setRoot] = useState(into.root)
-  const [key, setKey] = useState(into.prefix)
+  const { client, clusterPoller } = useSession()
+  const [root, setRoot] = useState(initialLocation.root)
+  const [key, setKey] = useState(initialLocation.prefix)
   const [type, setType] = useState<ValueType>('json')
   const [text, setText] = useState('')
   const [file, setFile] = useState<File>()
@@ -64,8 +64,8 @@ export function NewKey({
         })
       }
       setState('done')
-      observation.refresh()
-      created({ root, prefix: root.prefix, key })
+      clusterPoller.refresh()
+      onCreated({ root, prefix: root.prefix, key })
     } catch (error) {
       setState('editing')
       const keyExists = error instanceof TrivetError && error.code === 'condition-failed'
@@ -87,23 +87,23 @@ export function NewKey({
         <label>
           Store
           <select
-            value={roots.findIndex((one) => isSameRoot(one, root))}
+            value={roots.findIndex((candidateRoot) => isSameRoot(candidateRoot, root))}
             onChange={({ currentTarget }) => {
               const selectedRoot = roots[Number(currentTarget.value)] ?? root
               setRoot(selectedRoot)
               if (!key.startsWith(selectedRoot.prefix)) setKey(selectedRoot.prefix)
             }}
           >
-            {roots.map(({ store, prefix }, at) => (
-              <option key={`${store}/${prefix}`} value={at}>
+            {roots.map(({ store, prefix }, index) => (
+              <option key={`${store}/${prefix}`} value={index}>
                 {grantLabel({ store, prefix })}
               </option>
             ))}
           </select>
         </label>
       )}
-      <Field label="Key" value={key} set={setKey} required />
-      <Choice label="Type" names={typeNames} selected={type} onSelect={setType} />
+      <Field label="Key" value={key} setValue={setKey} required />
+      <Choice label="Type" labels={typeNames} selected={type} onSelect={setType} />
       {type === 'file' ? (
         <label>
           File
@@ -112,7 +112,7 @@ export function NewKey({
       ) : (
         <Code text={text} isJson={type === 'json'} onInput={setText} isBusy={state !== 'editing'} />
       )}
-      <DurationField label="TTL" value={ttl} set={setTtl} empty="store default" mayBeNone />
+      <DurationField label="TTL" value={ttl} setValue={setTtl} emptyValueHint="store default" mayBeNone />
       <Failure reason={failure} />
       <p class="buttons">
         <button type="submit" class="main" disabled={state !== 'editing'}>

@@ -3,8 +3,8 @@
 import { useEffect, useState } from 'preact/hooks'
 import { errorMessage, formatCount } from '../format.ts'
 import { keyLabel } from '../key-label.ts'
-import { identityOfRoots, type Root } from '../roots.ts'
-import { Rows } from '../rows.tsx'
+import { identityOfRoots, type KeyTreeRoot } from '../roots.ts'
+import { VirtualList } from '../rows.tsx'
 import { useSession } from '../session.ts'
 import type { KeySelection } from './key-tree.ts'
 import { type SearchResult, search } from './search.ts'
@@ -15,10 +15,10 @@ import { type SearchResult, search } from './search.ts'
  */
 const debounceMs = 200
 
-function progressText({ hits, scanned, isDone, isTruncated }: SearchResult): string {
+function progressText({ hits, scannedCount, isDone, isTruncated }: SearchResult): string {
   const hitCountText = formatCount(hits.length, 'key')
   if (isTruncated) return `The first ${hitCountText}. Type more to narrow the search.`
-  return isDone ? hitCountText : `${hitCountText} so far, in ${formatCount(scanned, 'name')}`
+  return isDone ? hitCountText : `${hitCountText} so far, in ${formatCount(scannedCount, 'name')}`
 }
 
 export function SearchResults({
@@ -27,74 +27,74 @@ export function SearchResults({
   selected,
   onSelect,
 }: {
-  readonly roots: readonly Root[]
+  readonly roots: readonly KeyTreeRoot[]
   readonly text: string
   readonly selected: KeySelection | undefined
   readonly onSelect: (selected: KeySelection) => void
 }) {
-  const { client, observation } = useSession()
-  const [found, setFound] = useState<SearchResult>()
+  const { client, clusterPoller } = useSession()
+  const [searchResult, setSearchResult] = useState<SearchResult>()
   const [failure, setFailure] = useState<string>()
-  const [focused, setFocused] = useState(-1)
+  const [focusedIndex, setFocusedIndex] = useState(-1)
   useEffect(() => {
     const aborter = new AbortController()
     const run = async (): Promise<void> => {
       try {
         for await (const latestResult of search(client, roots, text, aborter.signal)) {
           if (aborter.signal.aborted) return
-          setFound(latestResult)
+          setSearchResult(latestResult)
         }
       } catch (error) {
         if (!aborter.signal.aborted) setFailure(errorMessage(error))
       }
     }
     setFailure(undefined)
-    setFocused(-1)
+    setFocusedIndex(-1)
     const timer = setTimeout(() => void run(), debounceMs)
     return () => {
       clearTimeout(timer)
       aborter.abort()
     }
-  }, [client, identityOfRoots(roots), text, observation.refreshes])
-  const hits = found?.hits ?? []
-  const selectHit = (at: number): void => {
-    const hit = hits[at]
+  }, [client, identityOfRoots(roots), text, clusterPoller.refreshCount])
+  const hits = searchResult?.hits ?? []
+  const selectHit = (hitIndex: number): void => {
+    const hit = hits[hitIndex]
     if (hit !== undefined) onSelect({ root: hit.root, prefix: hit.root.prefix, key: hit.key })
   }
   const onKeyDown = (event: KeyboardEvent): void => {
-    if (event.key === 'ArrowDown') setFocused(Math.min(hits.length - 1, focused + 1))
-    else if (event.key === 'ArrowUp') setFocused(Math.max(0, focused - 1))
-    else if (event.key === 'Enter') selectHit(focused)
+    if (event.key === 'ArrowDown') setFocusedIndex(Math.min(hits.length - 1, focusedIndex + 1))
+    else if (event.key === 'ArrowUp') setFocusedIndex(Math.max(0, focusedIndex - 1))
+    else if (event.key === 'Enter') selectHit(focusedIndex)
     else return
     event.preventDefault()
   }
   return (
     <>
       <p class="quiet found" role="status">
-        {failure ?? (found === undefined ? 'Searching…' : progressText(found))}
+        {failure ?? (searchResult === undefined ? 'Searching…' : progressText(searchResult))}
       </p>
-      <Rows
+      <VirtualList
         role="listbox"
         label="Keys found"
-        count={hits.length}
-        focused={focused}
-        focusedId={String(focused)}
-        active={focused === -1 ? undefined : `hit-${focused}`}
+        rowCount={hits.length}
+        focusedIndex={focusedIndex}
+        focusedId={String(focusedIndex)}
+        activeElementId={focusedIndex === -1 ? undefined : `hit-${focusedIndex}`}
         onKeyDown={onKeyDown}
-        render={(at) => {
-          const hit = hits[at]
+        renderRow={(hitIndex) => {
+          const hit = hits[hitIndex]
           if (hit === undefined) return null
           const { root, key } = hit
           return (
             // biome-ignore lint/a11y/useKeyWithClickEvents: the enclosing list handles the keyboard
             <div
               key={`${root.store}/${key}`}
-              id={`hit-${at}`}
+              id={`hit-${hitIndex}`}
               role="option"
               tabIndex={-1}
               aria-selected={selected?.key === key && selected.root.store === root.store}
-              class={`line key ${at === focused ? 'focused' : ''}`}
-              onClick={() => selectHit(at)}
+              class={`line key ${hitIndex === focusedIndex ? 'focused' : ''}`}
+              onClick={() => selectHit(hitIndex)}
             >
               {roots.length > 1 && <small class="store">{root.store}</small>}
               <span class="name" title={keyLabel(key)}>

@@ -2,15 +2,15 @@
 // is still running.
 
 import type { RemoteClient } from '../../sdk/client.ts'
-import { matcher } from '../pattern.ts'
-import type { Root } from '../roots.ts'
+import { createNameMatcher } from '../pattern.ts'
+import type { KeyTreeRoot } from '../roots.ts'
 
-type SearchHit = { readonly root: Root; readonly key: string }
+type SearchHit = { readonly root: KeyTreeRoot; readonly key: string }
 
 export type SearchResult = {
   readonly hits: readonly SearchHit[]
   /** The number of key names that the search has scanned. */
-  readonly scanned: number
+  readonly scannedCount: number
   readonly isDone: boolean
   /** Whether the search has stopped because it found too many keys. */
   readonly isTruncated: boolean
@@ -26,14 +26,14 @@ const namesPerUpdate = 5000
  */
 export async function* search(
   client: RemoteClient,
-  roots: readonly Root[],
+  roots: readonly KeyTreeRoot[],
   text: string,
   signal: AbortSignal,
 ): AsyncGenerator<SearchResult, void> {
   const hits: SearchHit[] = []
   const foundKeyIds = new Set<string>()
   const isPattern = text.includes('*')
-  const prefixHits = async (root: Root): Promise<readonly SearchHit[]> => {
+  const prefixHits = async (root: KeyTreeRoot): Promise<readonly SearchHit[]> => {
     if (isPattern) return []
     const prefix = text.startsWith(root.prefix) ? text : root.prefix + text
     for await (const { keys } of client.store(root.store).pages({ prefix, signal })) {
@@ -45,25 +45,25 @@ export async function* search(
     hits.push(hit)
     foundKeyIds.add(`${hit.root.store}/${hit.key}`)
   }
-  let scanned = hits.length
-  yield { hits: hits.slice(0, maxHits), scanned, isDone: false, isTruncated: false }
-  scanned = 0
-  const matches = matcher(text)
+  let scannedCount = hits.length
+  yield { hits: hits.slice(0, maxHits), scannedCount, isDone: false, isTruncated: false }
+  scannedCount = 0
+  const matches = createNameMatcher(text)
   // Only the keys that start with the part of the pattern before its first `*` are read.
   const literalPrefix = isPattern ? text.slice(0, text.indexOf('*')) : ''
   for (const root of roots) {
     if (!literalPrefix.startsWith(root.prefix) && !root.prefix.startsWith(literalPrefix)) continue
     const prefix = literalPrefix.length > root.prefix.length ? literalPrefix : root.prefix
     for await (const key of client.store(root.store).getKeys({ prefix, signal })) {
-      scanned += 1
+      scannedCount += 1
       if (matches(key) && !foundKeyIds.has(`${root.store}/${key}`)) hits.push({ root, key })
       if (hits.length >= maxHits) {
-        yield { hits: hits.slice(0, maxHits), scanned, isDone: true, isTruncated: true }
+        yield { hits: hits.slice(0, maxHits), scannedCount, isDone: true, isTruncated: true }
         return
       }
-      if (scanned % namesPerUpdate === 0)
-        yield { hits: [...hits], scanned, isDone: false, isTruncated: false }
+      if (scannedCount % namesPerUpdate === 0)
+        yield { hits: [...hits], scannedCount, isDone: false, isTruncated: false }
     }
   }
-  yield { hits, scanned, isDone: true, isTruncated: false }
+  yield { hits, scannedCount, isDone: true, isTruncated: false }
 }

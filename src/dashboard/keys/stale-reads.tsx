@@ -10,8 +10,8 @@ import { runAfterDiscardingEdit } from '../unsaved-edit.ts'
  * Offers stale reads on a page whose reads have failed. It renders nothing if the node knows a leader, or
  * does not respond.
  */
-export function StaleReadOffer({ accept }: { readonly accept: () => void }) {
-  const { cluster, unreachableSince } = useRerenderOnSample(useSession().observation)
+export function StaleReadOffer({ onAccept }: { readonly onAccept: () => void }) {
+  const { cluster, unreachableSince } = useRerenderOnSample(useSession().clusterPoller)
   if (cluster === undefined || cluster.leader !== undefined || unreachableSince !== undefined) return null
   return (
     <div class="card stale-notice" role="status">
@@ -19,7 +19,7 @@ export function StaleReadOffer({ accept }: { readonly accept: () => void }) {
         <strong>This node knows no leader, so it cannot confirm that its keys are current.</strong> A leader
         needs a majority of the voters. You can still read its copy, which may miss recent writes.
       </p>
-      <button type="button" onClick={() => runAfterDiscardingEdit(accept)}>
+      <button type="button" onClick={() => runAfterDiscardingEdit(onAccept)}>
         Read stale keys
       </button>
     </div>

@@ -4,12 +4,12 @@ import { useEffect, useState } from 'preact/hooks'
 import { formatBytes, formatNumber } from '../format.ts'
 import { keyLabel } from '../key-label.ts'
 import { isSameRoot } from '../roots.ts'
-import { Rows } from '../rows.tsx'
+import { VirtualList } from '../rows.tsx'
 import type { KeySelection, KeyTree, TreeRow } from './key-tree.ts'
 import { RemainingTtl } from './remaining-ttl.tsx'
 
 function isSelected(row: TreeRow, selected: KeySelection | undefined): boolean {
-  if (row.type === 'key') return selected?.key === row.row.key && selected.root.store === row.root.store
+  if (row.type === 'key') return selected?.key === row.listedKey.key && selected.root.store === row.root.store
   return (
     row.type === 'folder' &&
     selected?.key === undefined &&
@@ -28,57 +28,57 @@ export function TreeView({
   readonly onSelect: (selected: KeySelection) => void
 }) {
   const { rows } = tree
-  const [focused, setFocused] = useState<string>()
-  const at = rows.findIndex(({ id }) => id === focused)
+  const [focusedRowId, setFocusedRowId] = useState<string>()
+  const focusedIndex = rows.findIndex(({ id }) => id === focusedRowId)
   const selectedRowId = rows.find((row) => isSelected(row, selected))?.id
   // Focuses the selected row, which scrolls it into view, because a link may select a key far down in the
   // tree.
   useEffect(() => {
-    if (selectedRowId !== undefined) setFocused(selectedRowId)
+    if (selectedRowId !== undefined) setFocusedRowId(selectedRowId)
   }, [selectedRowId])
 
-  const open = (row: TreeRow): void => {
-    setFocused(row.id)
-    if (row.type === 'key') onSelect({ root: row.root, prefix: row.root.prefix, key: row.row.key })
+  const activateRow = (row: TreeRow): void => {
+    setFocusedRowId(row.id)
+    if (row.type === 'key') onSelect({ root: row.root, prefix: row.root.prefix, key: row.listedKey.key })
     if (row.type !== 'folder') return
     // A click closes an open folder only if the folder is already selected, because the first click should
     // show its table.
-    tree.toggle(row.root, row.folder.prefix, !row.isOpen || !isSelected(row, selected))
+    tree.setFolderOpen(row.root, row.folder.prefix, !row.isOpen || !isSelected(row, selected))
     onSelect({ root: row.root, prefix: row.folder.prefix })
   }
   const onKeyDown = (event: KeyboardEvent): void => {
-    const row = rows[at]
-    const rowOffsetByKey: Readonly<Record<string, number>> = {
-      ArrowDown: at + 1,
-      ArrowUp: Math.max(0, at - 1),
-      PageDown: at + 20,
-      PageUp: Math.max(0, at - 20),
+    const row = rows[focusedIndex]
+    const targetIndexByKey: Readonly<Record<string, number>> = {
+      ArrowDown: focusedIndex + 1,
+      ArrowUp: Math.max(0, focusedIndex - 1),
+      PageDown: focusedIndex + 20,
+      PageUp: Math.max(0, focusedIndex - 20),
       Home: 0,
       End: rows.length - 1,
     }
-    const rowOffset = rowOffsetByKey[event.key]
-    if (rowOffset !== undefined) setFocused(rows[Math.min(rowOffset, rows.length - 1)]?.id)
-    else if (event.key === 'Enter' && row !== undefined) open(row)
+    const targetIndex = targetIndexByKey[event.key]
+    if (targetIndex !== undefined) setFocusedRowId(rows[Math.min(targetIndex, rows.length - 1)]?.id)
+    else if (event.key === 'Enter' && row !== undefined) activateRow(row)
     else if (event.key === 'ArrowRight' && row?.type === 'folder') {
-      if (row.isOpen) setFocused(rows[at + 1]?.id)
-      else tree.toggle(row.root, row.folder.prefix, true)
+      if (row.isOpen) setFocusedRowId(rows[focusedIndex + 1]?.id)
+      else tree.setFolderOpen(row.root, row.folder.prefix, true)
     } else if (event.key === 'ArrowLeft' && row !== undefined) {
-      if (row.type === 'folder' && row.isOpen) tree.toggle(row.root, row.folder.prefix, false)
-      else setFocused(rows.findLast((one, index) => index < at && one.depth < row.depth)?.id ?? row.id)
+      if (row.type === 'folder' && row.isOpen) tree.setFolderOpen(row.root, row.folder.prefix, false)
+      else setFocusedRowId(rows.findLast((candidateRow, index) => index < focusedIndex && candidateRow.depth < row.depth)?.id ?? row.id)
     } else return
     event.preventDefault()
   }
 
   return (
-    <Rows
+    <VirtualList
       role="tree"
       label="Keys"
-      count={rows.length}
-      focused={at}
-      focusedId={focused}
-      active={at === -1 ? undefined : `row-${at}`}
+      rowCount={rows.length}
+      focusedIndex={focusedIndex}
+      focusedId={focusedRowId}
+      activeElementId={focusedIndex === -1 ? undefined : `row-${focusedIndex}`}
       onKeyDown={onKeyDown}
-      render={(index) => {
+      renderRow={(index) => {
         const row = rows[index]
         if (row === undefined) return null
         return (
@@ -91,11 +91,11 @@ export function TreeView({
             aria-level={row.depth + 1}
             aria-selected={isSelected(row, selected)}
             {...(row.type === 'folder' ? { 'aria-expanded': row.isOpen } : {})}
-            class={`line ${row.type} ${row.id === focused ? 'focused' : ''}`}
+            class={`line ${row.type} ${row.id === focusedRowId ? 'focused' : ''}`}
             // Keys are indented one step more, so that their names align with the folder names, which follow
             // a triangle.
             style={{ paddingLeft: `${8 + (row.depth + (row.type === 'folder' ? 0 : 1)) * 16}px` }}
-            onClick={() => open(row)}
+            onClick={() => activateRow(row)}
           >
             <RowContent row={row} tree={tree} />
           </div>
@@ -116,23 +116,23 @@ function RowContent({ row, tree }: { readonly row: TreeRow; readonly tree: KeyTr
             aria-hidden="true"
             onClick={(event) => {
               event.stopPropagation()
-              tree.toggle(row.root, row.folder.prefix, !row.isOpen)
+              tree.setFolderOpen(row.root, row.folder.prefix, !row.isOpen)
             }}
           />
           <span class="name">{row.depth === 0 ? name : keyLabel(name)}</span>
-          {row.keys !== undefined && <small>{formatNumber(row.keys)}</small>}
+          {row.keyCount !== undefined && <small>{formatNumber(row.keyCount)}</small>}
         </>
       )
     }
     case 'key':
       return (
         <>
-          <span class="name" title={keyLabel(row.row.key)}>
-            {keyLabel(row.name === '' ? row.row.key : row.name)}
+          <span class="name" title={keyLabel(row.listedKey.key)}>
+            {keyLabel(row.name === '' ? row.listedKey.key : row.name)}
           </span>
-          {row.row.expires !== undefined && <RemainingTtl expires={new Date(row.row.expires)} />}
-          {row.row.leased === true && <small>leased</small>}
-          <small>{formatBytes(row.row.size)}</small>
+          {row.listedKey.expires !== undefined && <RemainingTtl expires={new Date(row.listedKey.expires)} />}
+          {row.listedKey.leased === true && <small>leased</small>}
+          <small>{formatBytes(row.listedKey.size)}</small>
         </>
       )
     case 'more':

@@ -17,7 +17,7 @@ const maxHexBytes = 16 * 1024
 /** In a window narrower than this many pixels, a hex dump has 8 bytes per line, because 16 do not fit. */
 const minWidthForWideHex = 1060
 
-const viewNames: Readonly<Record<ValueFormat, string>> = {
+const formatLabels: Readonly<Record<ValueFormat, string>> = {
   json: 'JSON',
   text: 'Text',
   picture: 'Image',
@@ -38,21 +38,21 @@ export function ValueView({
 }) {
   const formats = useMemo(() => displayFormatsOf(value, contentType), [value, contentType])
   const [chosenFormat, setChosenFormat] = useState<ValueFormat>()
-  const view =
+  const shownFormat =
     chosenFormat !== undefined && formats.includes(chosenFormat) ? chosenFormat : (formats[0] ?? 'hex')
-  const names = Object.fromEntries(formats.map((one) => [one, viewNames[one]]))
+  const labels = Object.fromEntries(formats.map((format) => [format, formatLabels[format]]))
   return (
     <>
       <div class="bar">
-        <Choice label="Show the value as" names={names} selected={view} onSelect={setChosenFormat} />
+        <Choice label="Show the value as" labels={labels} selected={shownFormat} onSelect={setChosenFormat} />
         {children}
       </div>
-      {view === 'picture' ? (
+      {shownFormat === 'picture' ? (
         <Picture value={value} type={imageMediaTypeOf(value, contentType) ?? contentType} name={name} />
-      ) : view === 'hex' ? (
+      ) : shownFormat === 'hex' ? (
         <HexDump value={value} />
       ) : (
-        <Text value={value} isJson={view === 'json'} />
+        <Text value={value} isJson={shownFormat === 'json'} />
       )}
     </>
   )

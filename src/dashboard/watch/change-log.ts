@@ -6,7 +6,7 @@ import { prettyJsonOf, textOf } from '../keys/content.ts'
 import { compactJson } from '../keys/json-layout.ts'
 
 export type LoggedChange = {
-  readonly number: number
+  readonly sequenceNumber: number
   readonly time: number
   /** The name of the token that made the change, if the node has sent it. */
   readonly by: string | undefined
@@ -17,7 +17,7 @@ export type LoggedChange = {
   readonly before: string | undefined
   readonly after: string | undefined
   /** The content type and size of a value that is not a short text. */
-  readonly about: string | undefined
+  readonly valueSummary: string | undefined
 }
 
 const maxChanges = 500
@@ -26,7 +26,7 @@ const maxRememberedValues = 5000
 const maxTextLength = 4000
 
 export class ChangeLog {
-  readonly #values = new Map<string, string>()
+  readonly #lastValueByKey = new Map<string, string>()
   #changes: readonly LoggedChange[] = []
   #count = 0
 
@@ -46,15 +46,15 @@ export class ChangeLog {
   record(event: WatchEvent): void {
     if (event.type === 'progress') return
     if (event.type === 'reset') {
-      this.#values.clear()
-      this.#add({ type: 'gap', key: '', revision: 0, before: undefined, after: undefined, about: undefined })
+      this.#lastValueByKey.clear()
+      this.#add({ type: 'gap', key: '', revision: 0, before: undefined, after: undefined, valueSummary: undefined })
       return
     }
     const { key, revision } = event
-    const before = this.#values.get(key)
-    this.#values.delete(key)
+    const before = this.#lastValueByKey.get(key)
+    this.#lastValueByKey.delete(key)
     if (event.type !== 'set') {
-      this.#add({ type: event.type, key, revision, before, after: undefined, about: undefined }, event)
+      this.#add({ type: event.type, key, revision, before, after: undefined, valueSummary: undefined }, event)
       return
     }
     const text = event.value.length > maxTextLength ? undefined : textOf(event.value)
@@ -63,25 +63,25 @@ export class ChangeLog {
     // An event without an id belongs to the initial snapshot. Its value is remembered for later diffs, but it
     // is not shown as a change.
     if (event.id === undefined) return
-    const about = after === undefined ? `${event.contentType}, ${formatBytes(event.value.length)}` : undefined
-    this.#add({ type: 'set', key, revision, before, after, about }, event)
+    const valueSummary = after === undefined ? `${event.contentType}, ${formatBytes(event.value.length)}` : undefined
+    this.#add({ type: 'set', key, revision, before, after, valueSummary }, event)
   }
 
   #remember(key: string, text: string): void {
-    this.#values.set(key, text)
-    if (this.#values.size <= maxRememberedValues) return
-    for (const oldestKey of this.#values.keys()) {
-      this.#values.delete(oldestKey)
+    this.#lastValueByKey.set(key, text)
+    if (this.#lastValueByKey.size <= maxRememberedValues) return
+    for (const oldestKey of this.#lastValueByKey.keys()) {
+      this.#lastValueByKey.delete(oldestKey)
       return
     }
   }
 
   #add(
-    change: Omit<LoggedChange, 'number' | 'time' | 'by'>,
+    change: Omit<LoggedChange, 'sequenceNumber' | 'time' | 'by'>,
     { time, by }: { time?: Date; by?: string } = {},
   ): void {
     this.#count += 1
-    const numberedChange = { ...change, number: this.#count, time: time?.getTime() ?? Date.now(), by }
+    const numberedChange = { ...change, sequenceNumber: this.#count, time: time?.getTime() ?? Date.now(), by }
     this.#changes = [numberedChange, ...this.#changes.slice(0, maxChanges - 1)]
   }
 }

@@ -8,8 +8,8 @@ import { DiffView } from '../diff-view.tsx'
 import { errorMessage, formatClockTime, formatCount, formatNumber } from '../format.ts'
 import { keyLabel } from '../key-label.ts'
 import { PageHeader } from '../page-header.tsx'
-import { type Root, useRoots } from '../roots.ts'
-import { addressOf, baseUrl, navigateTo } from '../route.ts'
+import { type KeyTreeRoot, useRoots } from '../roots.ts'
+import { hrefOf, baseUrl, navigateTo } from '../route.ts'
 import { useSession } from '../session.ts'
 import { StoreSelect } from '../store-select.tsx'
 import { ChangeLog, type LoggedChange } from './change-log.ts'
@@ -26,12 +26,12 @@ const maxPreloadBytes = 4 * 1024 * 1024
  */
 const renderIntervalMs = 250
 
-export function WatchPage({ parts: [name, prefix] }: { readonly parts: readonly string[] }) {
+export function WatchPage({ urlParts: [storeName, prefix] }: { readonly urlParts: readonly string[] }) {
   const { value: roots, failure } = useRoots()
   if (roots === undefined)
     return <p class={failure === undefined ? 'quiet' : 'failure'}>{failure ?? 'Loading stores…'}</p>
-  const rootsOfStore = roots.filter(({ store }) => store === name)
-  const root = rootsOfStore.find((one) => prefix?.startsWith(one.prefix)) ?? rootsOfStore[0] ?? roots[0]
+  const rootsOfStore = roots.filter(({ store }) => store === storeName)
+  const root = rootsOfStore.find((candidateRoot) => prefix?.startsWith(candidateRoot.prefix)) ?? rootsOfStore[0] ?? roots[0]
   if (root === undefined) return <p class="quiet">This token has access to no store.</p>
   const watchedPrefix = prefix?.startsWith(root.prefix) === true ? prefix : root.prefix
   return <WatchView key={`${root.store}/${watchedPrefix}`} roots={roots} root={root} prefix={watchedPrefix} />
@@ -42,37 +42,37 @@ function WatchView({
   root,
   prefix,
 }: {
-  readonly roots: readonly Root[]
-  readonly root: Root
+  readonly roots: readonly KeyTreeRoot[]
+  readonly root: KeyTreeRoot
   readonly prefix: string
 }) {
   const { client } = useSession()
   const { store } = root
-  const log = useRef(new ChangeLog())
-  const [shown, setShown] = useState<readonly LoggedChange[]>([])
-  const [count, setCount] = useState(0)
-  const [pausedAt, setPausedAt] = useState<number>()
+  const changeLog = useRef(new ChangeLog())
+  const [shownChanges, setShownChanges] = useState<readonly LoggedChange[]>([])
+  const [changeCount, setChangeCount] = useState(0)
+  const [changeCountAtPause, setChangeCountAtPause] = useState<number>()
   const [failure, setFailure] = useState<string>()
-  const [text, setText] = useState(prefix)
+  const [prefixText, setPrefixText] = useState(prefix)
   const isPaused = useRef(false)
-  const [isLarge, setIsLarge] = useState(false)
+  const [isTooLargeToPreload, setIsTooLargeToPreload] = useState(false)
 
   useEffect(() => {
     const aborter = new AbortController()
     const { signal } = aborter
     let timer: ReturnType<typeof setTimeout> | undefined
-    const draw = (): void => {
+    const showNewChanges = (): void => {
       timer = undefined
-      setCount(log.current.count)
-      if (!isPaused.current) setShown(log.current.changes)
+      setChangeCount(changeLog.current.count)
+      if (!isPaused.current) setShownChanges(changeLog.current.changes)
     }
     const run = async (): Promise<void> => {
       try {
-        const snapshot = await isSmallEnoughToPreload(client.store(store), prefix, signal)
-        setIsLarge(!snapshot)
-        for await (const event of client.store(store).watch({ prefix, snapshot, signal })) {
-          log.current.record(event)
-          timer ??= setTimeout(draw, renderIntervalMs)
+        const preloadsValues = await isSmallEnoughToPreload(client.store(store), prefix, signal)
+        setIsTooLargeToPreload(!preloadsValues)
+        for await (const event of client.store(store).watch({ prefix, snapshot: preloadsValues, signal })) {
+          changeLog.current.record(event)
+          timer ??= setTimeout(showNewChanges, renderIntervalMs)
         }
       } catch (error) {
         if (!signal.aborted) setFailure(errorMessage(error))
@@ -85,52 +85,52 @@ function WatchView({
     }
   }, [client, store, prefix])
 
-  const pause = (): void => {
+  const togglePause = (): void => {
     isPaused.current = !isPaused.current
-    setPausedAt(isPaused.current ? log.current.count : undefined)
-    setShown(log.current.changes)
+    setChangeCountAtPause(isPaused.current ? changeLog.current.count : undefined)
+    setShownChanges(changeLog.current.changes)
   }
-  const changesWhilePaused = pausedAt === undefined ? 0 : count - pausedAt
+  const changesWhilePaused = changeCountAtPause === undefined ? 0 : changeCount - changeCountAtPause
   return (
     <>
-      <PageHeader title="Watch" about="Changes as they happen, the newest first." />
+      <PageHeader title="Watch" description="Changes as they happen, the newest first." />
       <section class="card">
         <form
           class="bar"
           onSubmit={(event) => {
             event.preventDefault()
-            navigateTo('watch', store, text)
+            navigateTo('watch', store, prefixText)
           }}
         >
-          <StoreSelect page="watch" roots={roots} chosen={root} />
+          <StoreSelect page="watch" roots={roots} chosenRoot={root} />
           <label>
             Key prefix
             <input
-              value={text}
+              value={prefixText}
               spellcheck={false}
               autocomplete="off"
               placeholder="all"
-              onInput={({ currentTarget }) => setText(currentTarget.value)}
-              onBlur={() => text !== prefix && navigateTo('watch', store, text)}
+              onInput={({ currentTarget }) => setPrefixText(currentTarget.value)}
+              onBlur={() => prefixText !== prefix && navigateTo('watch', store, prefixText)}
             />
           </label>
-          <button type="button" aria-pressed={pausedAt !== undefined} onClick={pause}>
-            {pausedAt === undefined ? 'Pause' : 'Resume'}
+          <button type="button" aria-pressed={changeCountAtPause !== undefined} onClick={togglePause}>
+            {changeCountAtPause === undefined ? 'Pause' : 'Resume'}
           </button>
           <button
             type="button"
             onClick={() => {
-              log.current.clear()
-              setShown([])
+              changeLog.current.clear()
+              setShownChanges([])
             }}
           >
             Clear
           </button>
           <span class="quiet pager" role="status">
-            {pausedAt !== undefined
+            {changeCountAtPause !== undefined
               ? `Paused, ${formatCount(changesWhilePaused, 'change')} waiting`
               : failure === undefined
-                ? `Watching, ${formatCount(count, 'change')} so far`
+                ? `Watching, ${formatCount(changeCount, 'change')} so far`
                 : ''}
           </span>
         </form>
@@ -139,16 +139,16 @@ function WatchView({
             {failure}
           </p>
         )}
-        {shown.length === 0 && failure === undefined ? (
+        {shownChanges.length === 0 && failure === undefined ? (
           <p class="empty">
             No changes yet. They appear here as they happen.
-            {isLarge &&
+            {isTooLargeToPreload &&
               ' There are too many keys to preload, so the first change of each key shows no diff. Use a longer prefix to see diffs.'}
           </p>
         ) : (
           <ol class="changes" aria-label="Changes, the newest first">
-            {shown.map((change) => (
-              <ChangeLine key={change.number} change={change} store={store} />
+            {shownChanges.map((change) => (
+              <ChangeLine key={change.sequenceNumber} change={change} store={store} />
             ))}
           </ol>
         )}
@@ -187,7 +187,7 @@ function ChangeLine({ change, store }: { readonly change: LoggedChange; readonly
   return useMemo(() => lineOf(change, store), [change, store])
 }
 
-function lineOf({ type, key, time, by, revision, before, after, about }: LoggedChange, store: string) {
+function lineOf({ type, key, time, by, revision, before, after, valueSummary }: LoggedChange, store: string) {
   if (type === 'gap') {
     return <li class="gap">Some earlier changes are no longer in the history and are not shown.</li>
   }
@@ -201,7 +201,7 @@ function lineOf({ type, key, time, by, revision, before, after, about }: LoggedC
             ? 'changed'
             : labelByChangeType[type]}
       </span>
-      <a href={addressOf('keys', store, key)}>{keyLabel(key)}</a>
+      <a href={hrefOf('keys', store, key)}>{keyLabel(key)}</a>
       <small>
         {by !== undefined && (
           <>
@@ -210,7 +210,7 @@ function lineOf({ type, key, time, by, revision, before, after, about }: LoggedC
         )}
         revision {formatNumber(revision)}
       </small>{' '}
-      {about !== undefined && <span class="quiet">{about}</span>}
+      {valueSummary !== undefined && <span class="quiet">{valueSummary}</span>}
       {after !== undefined && <DiffView before={before ?? after} after={after} />}
     </li>
   )

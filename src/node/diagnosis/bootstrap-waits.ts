@@ -1,6 +1,6 @@
 // Explains to the operator why a node is still waiting to bootstrap or join a cluster, and what to do.
 
-import { type Finding, listed, type Step } from '../../protocol/diagnosis.ts'
+import { type Finding, joinNames, type Step } from '../../protocol/diagnosis.ts'
 import type { Host } from '../config/settings.ts'
 import type { BootstrapWait, Facts, NodeFacts } from './facts.ts'
 import { noQuorumFinding } from './no-leader.ts'
@@ -21,7 +21,7 @@ type BootstrapFacts = Pick<Facts, 'own' | 'host' | 'members'>
 export function bootstrapFinding(facts: BootstrapFacts, waiting: BootstrapWait): Finding {
   const { own, host, members } = facts
   const { id } = own
-  const nodeNames = 'nodes' in waiting ? listed(waiting.nodes) : ''
+  const nodeNames = 'nodes' in waiting ? joinNames(waiting.nodes) : ''
   const finding = (problem: Finding['problem'], summary: string, steps: readonly Step[]): Finding => {
     return { problem, members: [id], summary, steps }
   }
@@ -178,7 +178,7 @@ function absentNodesFinding({ own, host, members }: BootstrapFacts, ids: readonl
   const finding: Finding = {
     problem: 'bootstrapping',
     members: [own.id],
-    summary: `${own.id} has no data, and is waiting for ${listed(ids)}: a cluster is bootstrapped only when all its nodes say that they are empty.`,
+    summary: `${own.id} has no data, and is waiting for ${joinNames(ids)}: a cluster is bootstrapped only when all its nodes say that they are empty.`,
     steps: startOrReconnectSteps(
       host,
       members.filter(({ id }) => ids.includes(id)),

@@ -1,7 +1,7 @@
 // The diagnosis: a pure function that says what is wrong with a node and its cluster, whether data is at
 // risk, and what to do.
 
-import { type Finding, listed } from '../../protocol/diagnosis.ts'
+import { type Finding, joinNames } from '../../protocol/diagnosis.ts'
 import { alarmFinding, sentence } from './alarms.ts'
 import { bootstrapFinding } from './bootstrap-waits.ts'
 import { type Exclusion, type Facts, idsOf, type MemberFacts } from './facts.ts'
@@ -132,7 +132,7 @@ function exclusionFinding({ own, host, members }: Facts, exclusion: Exclusion): 
       }
     case 'claimed': {
       const { by, clusterId } = exclusion
-      const memberNames = listed(idsOf(members))
+      const memberNames = joinNames(idsOf(members))
       const rejoinSteps =
         host.type === 'kubernetes'
           ? [

@@ -1,6 +1,6 @@
 // The messages and advice for problems that stop a node, because continuing could harm the cluster's data.
 
-import { type Finding, listed } from '../../protocol/diagnosis.ts'
+import { type Finding, joinNames } from '../../protocol/diagnosis.ts'
 import type { Host } from '../config/settings.ts'
 import type { NodeFacts } from './facts.ts'
 import { check, empty, emptyAndRestartSteps, start } from './steps.ts'
@@ -64,7 +64,7 @@ export function cannotRestoreSoleVoterFinding(
       steps: [empty(host, own), ...start(host, [own], omitRestoredFlagAdvice)],
     }
   }
-  const replicaAdvice = `A read replica has later data than the copy. If ${listed(replicas)} still has its data, stop it, run trivet recover there, and follow that command instead.`
+  const replicaAdvice = `A read replica has later data than the copy. If ${joinNames(replicas)} still has its data, stop it, run trivet recover there, and follow that command instead.`
   return {
     ...commonFields,
     summary,

@@ -2,7 +2,7 @@
 // while, again when the advice changes, and when it ends.
 
 import type { Logger } from 'pino'
-import { type Finding, findingLine, listed } from '../../protocol/diagnosis.ts'
+import { type Finding, findingLine, joinNames } from '../../protocol/diagnosis.ts'
 import { logEvents } from '../model/log-events.ts'
 
 /**
@@ -105,5 +105,5 @@ function logLine({ ifLost, ...finding }: Finding): string {
  */
 function findingKeyOf({ problem, members }: Finding): string {
   const isClusterWide = problem === 'no-quorum' || problem === 'quorum-lost' || members.length === 0
-  return isClusterWide ? problem : `${problem} of ${listed(members)}`
+  return isClusterWide ? problem : `${problem} of ${joinNames(members)}`
 }

@@ -1,7 +1,7 @@
 // Finds out why a node knows no leader. It advises `trivet recover` only if neither waiting nor starting a
 // member can restore a quorum.
 
-import { type Finding, listed, type Step } from '../../protocol/diagnosis.ts'
+import { type Finding, joinNames, type Step } from '../../protocol/diagnosis.ts'
 import { majority } from '../../raft/quorum.ts'
 import { type Facts, idsOf, type MemberFacts } from './facts.ts'
 import { canVote, isMemberReachable, memberWithLatestData, planRecoveryFrom } from './recovery-steps.ts'
@@ -104,11 +104,11 @@ function adviseStartingDownMembers(down: readonly Pick<MemberFacts, 'id' | 'refu
   const ids = idsOf(down.filter(({ refusal }) => refusal === undefined))
   if (ids.length === 0) return []
   const pronoun = ids.length === 1 ? 'it' : 'they'
-  return [`First start ${listed(ids)}: ${pronoun} may have the latest data. Then run trivet status again.`]
+  return [`First start ${joinNames(ids)}: ${pronoun} may have the latest data. Then run trivet status again.`]
 }
 
 function checkUnknownNodesStep(id: string, unknown: readonly string[]): Step {
-  const text = `The data of ${id} does not know ${listed(unknown)} of cluster.yml. Run trivet status there, and recover nothing if it names a leader.`
+  const text = `The data of ${id} does not know ${joinNames(unknown)} of cluster.yml. Run trivet status there, and recover nothing if it names a leader.`
   return check(unknown, text)
 }
 
@@ -121,7 +121,7 @@ function unknownMembersFinding({ own, host }: Facts, refusedIds: readonly string
   return {
     problem: 'unknown-members',
     members: [own.id],
-    summary: `The data of ${own.id} is an old copy or out of date: it is from before ${listed(refusedIds)} joined. So ${own.id} refuses their connections.`,
+    summary: `The data of ${own.id} is an old copy or out of date: it is from before ${joinNames(refusedIds)} joined. So ${own.id} refuses their connections.`,
     steps: [...stop(host, [own]), startRestoredStep(host, own)],
   }
 }
@@ -175,7 +175,7 @@ function describeMissingVotes(
   unadmittedVoters: readonly MemberFacts[],
 ): string {
   const voters = members.filter(({ voter }) => voter)
-  const names = listed(idsOf(unadmittedVoters))
+  const names = joinNames(idsOf(unadmittedVoters))
   if (unadmittedVoters.length > 0 && runsOnOlderCopy(members)) {
     return `The only voter ${names} runs on an older copy of its data, so it may not vote: ${voters[0]?.report?.witness} has later writes.`
   }
@@ -183,7 +183,7 @@ function describeMissingVotes(
   const causes = [
     ...(downIds.length === 0
       ? []
-      : [`${listed(downIds)} ${downIds.length === 1 ? 'is' : 'are'} down or cut off.`]),
+      : [`${joinNames(downIds)} ${downIds.length === 1 ? 'is' : 'are'} down or cut off.`]),
     ...unadmittedVoters.map(({ id, report }) =>
       report?.last?.index === 0
         ? `${id} has no data: its directory was empty, or its log was lost.`

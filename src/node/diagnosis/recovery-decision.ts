@@ -1,7 +1,7 @@
 // Decides whether `trivet recover` may start a new cluster from a stopped node, based on the responses of the
 // other nodes.
 
-import { type Finding, listed, type MemberReport, type Step } from '../../protocol/diagnosis.ts'
+import { type Finding, joinNames, type MemberReport, type Step } from '../../protocol/diagnosis.ts'
 import type { Configuration, MemberId } from '../../raft/types.ts'
 import type { Host } from '../config/settings.ts'
 import { idsOf, type MemberFacts } from './facts.ts'
@@ -111,8 +111,8 @@ function recoveryRefusalOf(
     ({ report }) => (report?.clusterId ?? stopped.clusterId) !== stopped.clusterId,
   )
   if (idsInOtherCluster.length > 0) {
-    const summary = `${listed(idsInOtherCluster)} runs in another cluster, so a recovery from ${own.id} would make two.`
-    const text = `If you want the data of ${own.id} instead, stop ${listed(idsInOtherCluster)}, and run this command again.`
+    const summary = `${joinNames(idsInOtherCluster)} runs in another cluster, so a recovery from ${own.id} would make two.`
+    const text = `If you want the data of ${own.id} instead, stop ${joinNames(idsInOtherCluster)}, and run this command again.`
     return {
       ...commonFields,
       problem: 'second-cluster',
@@ -125,11 +125,11 @@ function recoveryRefusalOf(
   }
   const servingIds = idsWhere(({ isReady, report }) => isReady || report?.leader !== undefined)
   if (servingIds.some(isMember)) {
-    const summary = `The cluster of ${listed(servingIds)} has a quorum, so it needs no recovery. If that is not the cluster that you want, stop its nodes first.`
+    const summary = `The cluster of ${joinNames(servingIds)} has a quorum, so it needs no recovery. If that is not the cluster that you want, stop its nodes first.`
     return { ...commonFields, problem: 'member-down', summary, steps: start(host, [own]) }
   }
   if (servingIds.length > 0) {
-    const summary = `The data of ${own.id} is older than the members ${listed(servingIds)}, whose cluster has a quorum. A recovery would begin a second cluster on old data.`
+    const summary = `The data of ${own.id} is older than the members ${joinNames(servingIds)}, whose cluster has a quorum. A recovery would begin a second cluster on old data.`
     const steps = emptyAndRestartSteps(host, own).filter(({ action }) => action !== 'stop')
     return { ...commonFields, problem: 'unknown-members', summary, steps }
   }
@@ -137,9 +137,9 @@ function recoveryRefusalOf(
     ({ report }, id) => !isMember(id) && (report?.committed ?? Infinity) > own.report.committed,
   )
   if (idsWithLaterWrites.length > 0) {
-    const summary = `The data of ${own.id} does not know ${listed(idsWithLaterWrites)}, which may have later writes.`
+    const summary = `The data of ${own.id} does not know ${joinNames(idsWithLaterWrites)}, which may have later writes.`
     const steps = [
-      check(idsWithLaterWrites, `Run trivet status at ${listed(idsWithLaterWrites)}, and follow its steps.`),
+      check(idsWithLaterWrites, `Run trivet status at ${joinNames(idsWithLaterWrites)}, and follow its steps.`),
     ]
     return { ...commonFields, problem: 'unknown-members', summary, steps }
   }
@@ -150,7 +150,7 @@ function recoveryRefusalOf(
     const summary =
       usableVoters.length === 1 && usableVoters[0] === own
         ? `${own.id} is the only voter of its cluster and needs nobody else.`
-        : `${listed(idsOf(usableVoters))} can form a quorum, so the cluster needs no recovery. If you know better, stop all nodes first.`
+        : `${joinNames(idsOf(usableVoters))} can form a quorum, so the cluster needs no recovery. If you know better, stop all nodes first.`
     return { ...commonFields, problem: 'member-down', summary, steps: start(host, [own]) }
   }
   // Find the member with the latest data. This node is listed first, so that it wins a tie.

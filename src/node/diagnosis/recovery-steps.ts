@@ -1,7 +1,7 @@
 // Chooses the member from which to recover a cluster, and lists the steps that bring all members back
 // afterwards.
 
-import { type Finding, listed, type MemberReport, type Step } from '../../protocol/diagnosis.ts'
+import { type Finding, joinNames, type MemberReport, type Step } from '../../protocol/diagnosis.ts'
 import { majority } from '../../raft/quorum.ts'
 import type { Host } from '../config/settings.ts'
 import { idsOf, type MemberFacts } from './facts.ts'
@@ -156,7 +156,7 @@ function compareLogsSteps(
   const membersWithUnknownLogEnd = reachableMembers.filter(({ report }) => report.last === undefined)
   if (membersWithUnknownLogEnd.length === 0 || reachableMembers.length === 1) return []
   const text =
-    `The last entry of ${listed(idsOf(membersWithUnknownLogEnd))} is not known. Run trivet recover without --force on each member, ` +
+    `The last entry of ${joinNames(idsOf(membersWithUnknownLogEnd))} is not known. Run trivet recover without --force on each member, ` +
     `which changes nothing. If another member than ${source.id} has a higher last term, or the same term and a ` +
     'higher last entry, swap the two in the following steps.'
   return [check(idsOf(reachableMembers), text, commandForDataDirectory(host, source, 'recover'))]

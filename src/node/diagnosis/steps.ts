@@ -1,7 +1,7 @@
 // Builds the steps that an operator is advised to take for a problem. Each step has a text, and may have a
 // command for a shell, systemd or Kubernetes.
 
-import { listed, type Step } from '../../protocol/diagnosis.ts'
+import { joinNames, type Step } from '../../protocol/diagnosis.ts'
 import { shellWord } from '../../protocol/shell-word.ts'
 import type { Host } from '../config/settings.ts'
 import { idsOf, type NodeFacts } from './facts.ts'
@@ -194,7 +194,7 @@ function stepsGroupedByCommand(
   return [...Map.groupBy(nodes, words.command)].map(([command, group]) => {
     const members = idsOf(group)
     const locationText = members.length === 1 ? 'on its machine' : 'on their machines'
-    return { action, members, text: words.text(listed(members), locationText), ...commandField(command) }
+    return { action, members, text: words.text(joinNames(members), locationText), ...commandField(command) }
   })
 }
 

@@ -4,7 +4,7 @@
 // Both happen before the header is proposed, not when it is applied. So members of earlier versions reach the
 // same state, and old logs keep their meaning.
 
-import { corruptBackup, decodeRows } from '../../protocol/backup.ts'
+import { corruptBackupError, decodeRows } from '../../protocol/backup.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { visitInSteps } from '../../runtime/yielding.ts'
 import { isValidPrincipal } from '../../store/apply/handlers/token-commands.ts'
@@ -84,7 +84,7 @@ export function* prepareHeader(
     jsonCounts.outline > maxJsonParts.outline ||
     jsonCounts.item > maxJsonParts.item
   )
-    throw corruptBackup('its header has more fields and items than any cluster writes')
+    throw corruptBackupError('its header has more fields and items than any cluster writes')
   const header = yield* decodeHeaderInSlices(original)
   if (original.length > maxRowBytes) yield* checkGrantBytes(header)
   yield* checkLimits(header)
@@ -102,7 +102,7 @@ export function* prepareHeader(
     takeTokens: () => encodeTokens(tokens.splice(0), tokenBytesPerRestoreStep),
     checkRows(chunk) {
       for (const { row } of decodeRows(chunk)) {
-        if (row.revision > backupRevision) throw corruptBackup('a row is newer than its header')
+        if (row.revision > backupRevision) throw corruptBackupError('a row is newer than its header')
       }
     },
     digestFor(backupDigest) {
@@ -151,11 +151,11 @@ function* checkGrantBytes({ tokens }: BackupHeader): Generator<void, void> {
 function* checkLimits({ stores, tokens }: BackupHeader): Generator<void, void> {
   yield* visitInSteps(stores.entries(), ([at, { ttl = 1, maxValueBytes = 1, ...extended }]) => {
     if (ttl < 1 || ttl > maxTtlMs || maxValueBytes < 1) {
-      throw corruptBackup(`store ${at} in its header has an invalid ttl or maxValueBytes`)
+      throw corruptBackupError(`store ${at} in its header has an invalid ttl or maxValueBytes`)
     }
     const invalidSettingName = invalidSetting(extended)
     if (invalidSettingName !== undefined)
-      throw corruptBackup(`store ${at} in its header has an invalid ${invalidSettingName}`)
+      throw corruptBackupError(`store ${at} in its header has an invalid ${invalidSettingName}`)
   })
   yield* visitInSteps(tokens.entries(), ([at, { principal, expires = 0, mintedBy }]) => {
     if (
@@ -163,7 +163,7 @@ function* checkLimits({ stores, tokens }: BackupHeader): Generator<void, void> {
       expires > maxExpiryTime ||
       (mintedBy !== undefined && !isDisplayName(mintedBy))
     ) {
-      throw corruptBackup(`token ${at} in its header has an invalid principal, expiry or creator`)
+      throw corruptBackupError(`token ${at} in its header has an invalid principal, expiry or creator`)
     }
   })
 }

@@ -1,6 +1,6 @@
 // Reads the keys of one store from a backup, with one frame in memory at a time.
 
-import { corruptBackup, decodeFrames, decodeRows, isCount, parseFrame } from '../../protocol/backup.ts'
+import { corruptBackupError, decodeFrames, decodeRows, isCount, parseFrame } from '../../protocol/backup.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { isInstance } from '../runtime.ts'
 import type { CallOptions } from '../types.ts'
@@ -31,14 +31,14 @@ export async function* readBackup(
       signal?.throwIfAborted()
       if (part.type === 'header') header = readHeader(part.bytes, from)
       if (part.type === 'end' && part.rows !== rowCount)
-        throw corruptBackup(`it has ${rowCount} rows, but declares ${part.rows}`)
+        throw corruptBackupError(`it has ${rowCount} rows, but declares ${part.rows}`)
       if (part.type !== 'rows') continue
       const keys: BackupKey[] = []
       for (const { row } of decodeRows(part.bytes)) {
         rowCount += 1
         if (row.store !== header.store) continue
         if (previousKey !== undefined && !precedes(previousKey, row.key))
-          throw corruptBackup('its keys are out of order')
+          throw corruptBackupError('its keys are out of order')
         previousKey = row.key
         const key = utf8.decode(row.key)
         if (!key.startsWith(prefix)) continue
@@ -59,7 +59,7 @@ export async function* readBackup(
 
 function readHeader(bytes: Uint8Array, from: string): { revision: number; store: number } {
   const { revision, stores } = parseFrame(bytes, 'header')
-  if (!isCount(revision) || !Array.isArray(stores)) throw corruptBackup('its header lacks required fields')
+  if (!isCount(revision) || !Array.isArray(stores)) throw corruptBackupError('its header lacks required fields')
   const names = stores.map((store) => String(store?.name))
   if (names.includes(from)) return { revision, store: names.indexOf(from) }
   throw new TrivetError('invalid-request', `The backup has no store ${from}; it has ${names.join(', ')}`, {

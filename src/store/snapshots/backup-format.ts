@@ -6,8 +6,8 @@ import {
   type BackupEnd,
   type BackupPart,
   type BackupRow,
-  backupOpening,
-  corruptBackup,
+  backupMagic,
+  corruptBackupError,
   decodeFrames,
   frameHeaderSize,
   frameTypes,
@@ -25,7 +25,7 @@ import type { Principal, Token, TokenHolder } from '../model/tokens.ts'
 import { hashRow, type RowHash } from '../rows/row-hash.ts'
 import { parseObjectInSlices } from './json-slices.ts'
 
-const backupFirstLineBytes = Buffer.from(backupOpening)
+const backupFirstLineBytes = Buffer.from(backupMagic)
 
 /** A chunk of rows has at most this many bytes, unless it is a single larger row. */
 export const chunkBytes = 1024 * 1024
@@ -273,10 +273,10 @@ export function decodeHeader(bytes: Uint8Array): BackupHeader {
 export function* decodeHeaderInSlices(bytes: Uint8Array): Generator<void, BackupHeader> {
   const { cluster, clusterId, revision, time, stores, tokens } = yield* parseHeader(bytes)
   if (typeof cluster !== 'string' || typeof clusterId !== 'string' || !isCount(revision) || !isCount(time)) {
-    throw corruptBackup('its header lacks required fields')
+    throw corruptBackupError('its header lacks required fields')
   }
   if (!Array.isArray(stores) || !Array.isArray(tokens))
-    throw corruptBackup('its header has no stores or tokens')
+    throw corruptBackupError('its header has no stores or tokens')
   return {
     cluster,
     clusterId,
@@ -290,7 +290,7 @@ export function* decodeHeaderInSlices(bytes: Uint8Array): Generator<void, Backup
 /** Decodes a part that `encodeTokens` has made. Throws like `decodeHeader`. */
 export function* decodeTokens(bytes: Uint8Array): Generator<void, readonly Token[]> {
   const { tokens } = yield* parseHeader(bytes)
-  if (!Array.isArray(tokens)) throw corruptBackup('its header has no stores or tokens')
+  if (!Array.isArray(tokens)) throw corruptBackupError('its header has no stores or tokens')
   return yield* convertItemsInSteps(tokens, readToken)
 }
 
@@ -298,7 +298,7 @@ function* parseHeader(bytes: Uint8Array): Generator<void, JsonFields> {
   try {
     return yield* parseObjectInSlices(bytes)
   } catch (error) {
-    throw error instanceof SyntaxError ? corruptBackup('its header is not JSON') : error
+    throw error instanceof SyntaxError ? corruptBackupError('its header is not JSON') : error
   }
 }
 
@@ -323,7 +323,7 @@ type JsonFields = Readonly<Record<string, unknown>>
 function readStore(from: unknown): BackupHeader['stores'][number] {
   const { name, ttl, maxValueBytes, keys, bytes, ...extended } = fieldsOf(from, 'a store')
   const isValid = isText(name) && isCount(keys) && isCount(bytes) && isOptional(ttl, isCount)
-  if (!isValid || !isOptional(maxValueBytes, isCount)) throw corruptBackup('a store in its header is invalid')
+  if (!isValid || !isOptional(maxValueBytes, isCount)) throw corruptBackupError('a store in its header is invalid')
   return {
     name,
     keys,
@@ -337,9 +337,9 @@ function readStore(from: unknown): BackupHeader['stores'][number] {
 function readToken(from: unknown): Token {
   const { name, hash, principal, expires, mintedBy, replaced } = fieldsOf(from, 'a token')
   if (!isText(name) || !isText(hash) || !/^[A-Za-z0-9_-]{43}$/.test(hash))
-    throw corruptBackup('a token is invalid')
+    throw corruptBackupError('a token is invalid')
   if (!isOptional(expires, isCount) || !isOptional(mintedBy, isText))
-    throw corruptBackup(`the token ${name} is invalid`)
+    throw corruptBackupError(`the token ${name} is invalid`)
   return {
     name,
     hash,
@@ -354,11 +354,11 @@ function readPrincipal(from: JsonFields): Principal {
   const { type, grants, mint, backup, app, holder } = from
   if (type === 'admin' || type === 'monitor') return { type }
   if (type === 'app' && isText(app)) return { type, app, holder: readHolder(fieldsOf(holder, 'a holder')) }
-  if (type !== 'component' || !Array.isArray(grants)) throw corruptBackup('a principal is invalid')
+  if (type !== 'component' || !Array.isArray(grants)) throw corruptBackupError('a principal is invalid')
   const validGrants = grants.map((grant) => {
     const { store, access, prefix } = fieldsOf(grant, 'a grant')
     if (!isText(store) || (access !== 'read' && access !== 'read-write') || !isOptional(prefix, isText)) {
-      throw corruptBackup('a grant is invalid')
+      throw corruptBackupError('a grant is invalid')
     }
     return { store, access, ...(prefix === undefined ? {} : { prefix }) } as const
   })
@@ -371,12 +371,12 @@ function readPrincipal(from: JsonFields): Principal {
 }
 
 function readHolder({ type, id }: JsonFields): TokenHolder {
-  if ((type !== 'user' && type !== 'bot') || !isText(id)) throw corruptBackup('a holder is invalid')
+  if ((type !== 'user' && type !== 'bot') || !isText(id)) throw corruptBackupError('a holder is invalid')
   return { type, id }
 }
 
 function fieldsOf(value: unknown, what: string): JsonFields {
-  if (typeof value !== 'object' || value === null) throw corruptBackup(`${what} is not an object`)
+  if (typeof value !== 'object' || value === null) throw corruptBackupError(`${what} is not an object`)
   return { ...value }
 }
 

@@ -7,7 +7,7 @@ import { Packr, Unpackr } from 'msgpackr'
 import { describe, expect, test } from 'vitest'
 import { parseIfNoneMatch, parseWriteConditions } from '../../../src/api/codec/conditions.ts'
 import { decodeBody, encodeResponse } from '../../../src/api/codec/operation-bodies.ts'
-import { decodeKey, parseQuery, queryError, rawKey, urlForRouter } from '../../../src/api/codec/url.ts'
+import { decodeKey, parseQuery, firstQueryError, encodedKeyOf, urlForRouter } from '../../../src/api/codec/url.ts'
 import { formatDuration, parseDuration } from '../../../src/protocol/duration.ts'
 import { TrivetError } from '../../../src/protocol/errors.ts'
 import { decodeCursor, encodeCursor } from '../../../src/service/cursor.ts'
@@ -33,7 +33,7 @@ describe('a key in a URL', () => {
         const encoded = encodeURIComponent(key)
         const target = `/v1/stores/s/keys/${slashes ? encoded.replaceAll('%2F', '/') : encoded}?a=/keys/`
         const dotted = key.split('/').some((segment) => segment === '.' || segment === '..')
-        const raw = rawKey('GET', target) ?? ''
+        const raw = encodedKeyOf('GET', target) ?? ''
         if (dotted) expect(codeOf(() => decodeKey(raw))).toBe('invalid-key')
         else expect(Buffer.from(decodeKey(raw)).toString()).toBe(key)
         expect(urlForRouter('GET', target)).toBe('/v1/stores/s/keys/-?a=/keys/')
@@ -63,7 +63,7 @@ describe('a key in a URL', () => {
   ])(
     "finds the key in a request target only if its path is below a store's /keys/: %j gives %j",
     (target, key) => {
-      expect(rawKey('GET', target)).toBe(key)
+      expect(encodedKeyOf('GET', target)).toBe(key)
     },
   )
 
@@ -84,12 +84,12 @@ describe("an action such as /touch at the end of a POST's path", () => {
     ['/v1/stores/s/keys/a?x=/touch', '/v1/stores/s/keys/-?x=/touch', 'a'],
   ])('splits the action from the key in the POST path %s', (target, routed, key) => {
     expect(urlForRouter('POST', target)).toBe(routed)
-    expect(rawKey('POST', target)).toBe(key)
+    expect(encodedKeyOf('POST', target)).toBe(key)
   })
 
   test('a trailing /touch is part of the key for a method other than POST', () => {
     expect(urlForRouter('GET', '/v1/stores/s/keys/a/touch')).toBe('/v1/stores/s/keys/-')
-    expect(rawKey('GET', '/v1/stores/s/keys/a/touch')).toBe('a/touch')
+    expect(encodedKeyOf('GET', '/v1/stores/s/keys/a/touch')).toBe('a/touch')
   })
 })
 
@@ -169,7 +169,7 @@ test('parses every query that URLSearchParams writes, and never throws', async (
   await fc.assert(
     fc.property(pairs, (given) => {
       const query = parseQuery(new URLSearchParams(given).toString())
-      expect(queryError(query)).toBeUndefined()
+      expect(firstQueryError(query)).toBeUndefined()
       expect({ ...query }).toEqual({ ...given })
     }),
   )

@@ -2,20 +2,20 @@
 
 import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { type JsonRules, JsonScan } from '../../../src/api/codec/json-scan.ts'
+import { type JsonRules, JsonScanner } from '../../../src/api/codec/json-scan.ts'
 
 const refused = new Error('refused')
-const rules: JsonRules = { maxDepth: 50, maxParts: 10_000, refuse: () => refused }
+const rules: JsonRules = { maxDepth: 50, maxFieldsAndItems: 10_000, createError: () => refused }
 
 /** Scans the whole text in slices of `sliceBytes`. Returns undefined if the scanner refuses the text. */
 function scanned(
   text: string | Buffer,
   sliceBytes: number,
   more: Partial<JsonRules> = {},
-): JsonScan | undefined {
-  const scan = new JsonScan(Buffer.from(text), 0, { ...rules, ...more })
+): JsonScanner | undefined {
+  const scan = new JsonScanner(Buffer.from(text), 0, { ...rules, ...more })
   try {
-    while (!scan.advance(sliceBytes));
+    while (!scan.scanMore(sliceBytes));
     return scan
   } catch (error) {
     if (error !== refused) throw error
@@ -87,9 +87,9 @@ describe('the JSON scanner', () => {
             return `{"a":1,"json":${between}${JSON.stringify(value, undefined, between)}${between},"b":{"json":0}}`
           })
           const source = `[${spread.join()}]`
-          const scan = scanned(source, bytes, { texts })
-          expect(scan?.texts.map(String)).toEqual(values.map(([text]) => JSON.stringify(JSON.parse(text))))
-          expect(scan?.ranges.map(({ start, end }) => JSON.parse(source.slice(start, end)))).toHaveLength(
+          const scan = scanned(source, bytes, { extractedField: texts })
+          expect(scan?.extractedTexts.map(String)).toEqual(values.map(([text]) => JSON.stringify(JSON.parse(text))))
+          expect(scan?.extractedRanges.map(({ start, end }) => JSON.parse(source.slice(start, end)))).toHaveLength(
             values.length,
           )
         },
@@ -101,7 +101,7 @@ describe('the JSON scanner', () => {
   it("the JSON scanner's limit on fields and items ignores those inside an extracted value", () => {
     const source = `[{"json":[${'1,'.repeat(100)}1]}]`
     const texts = { name: 'json', depth: 2 }
-    expect(scanned(source, 64, { texts, maxParts: 2 })).toBeDefined()
-    expect(scanned(source, 64, { maxParts: 2 })).toBeUndefined()
+    expect(scanned(source, 64, { extractedField: texts, maxFieldsAndItems: 2 })).toBeDefined()
+    expect(scanned(source, 64, { maxFieldsAndItems: 2 })).toBeUndefined()
   })
 })

@@ -7,7 +7,7 @@ import type { AddressInfo } from 'node:net'
 import { expect, onTestFinished, test } from 'vitest'
 import { type ChunkSource, DirectResponse } from '../../../src/api/http/direct-response.ts'
 import { RequestLog } from '../../../src/api/http/request-log.ts'
-import { Responses } from '../../../src/api/http/responses.ts'
+import { ResponseContext } from '../../../src/api/http/responses.ts'
 import { Metrics } from '../../../src/api/metrics/metrics.ts'
 import { TrivetError } from '../../../src/protocol/errors.ts'
 import { createService } from '../../../src/service/service.ts'
@@ -26,7 +26,7 @@ async function request(next: ChunkSource['next']) {
   const stats = { connections: 0, certificateExpiry: undefined, queues: service.budget.levels }
   const metrics = new Metrics(service, () => stats)
   const log = new RequestLog({ logger, trustProxy: false })
-  const responses = new Responses({ status: service.status, log, origins: [], metrics })
+  const responses = new ResponseContext({ status: service.status, log, origins: [], metrics })
   const server = http.createServer().listen(0, '127.0.0.1')
   await once(server, 'listening')
   const client = await RawClient.connect((server.address() as AddressInfo).port)

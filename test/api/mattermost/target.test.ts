@@ -4,13 +4,13 @@ import { IncomingMessage } from 'node:http'
 import { Socket } from 'node:net'
 import { describe, expect, it } from 'vitest'
 import { secretOf } from '../../../src/api/mattermost/secret.ts'
-import { mattermostTarget, prefixError } from '../../../src/api/mattermost/target.ts'
+import { parseMattermostTarget, describePrefixError } from '../../../src/api/mattermost/target.ts'
 
 const base = '/plugins/com.mattermost.apps/api/v1/kv'
 
 /** Returns the key as `/v1` names it, or the type of the target if it names no key. */
 function keyOfPath(path: string): string | undefined {
-  const target = mattermostTarget(path)
+  const target = parseMattermostTarget(path)
   return target?.type === 'key' ? target.key.toString() : target?.type
 }
 
@@ -76,7 +76,7 @@ describe('a path', () => {
   it.each(['/v1/stores/default/keys/a', '/', `${base}x/key`, `/x${base}/key`, '/plugins/%ff', '*'])(
     'the Mattermost API ignores a request target outside its base path: %s',
     (path) => {
-      expect(mattermostTarget(path)).toBeUndefined()
+      expect(parseMattermostTarget(path)).toBeUndefined()
     },
   )
 })
@@ -93,9 +93,9 @@ describe("a prefix, following Mattermost's code,", () => {
   ])(
     'in strict mode, a key prefix is an error only if it has more than two bytes: %s gives %j',
     (rest, error) => {
-      const target = mattermostTarget(base + rest)
+      const target = parseMattermostTarget(base + rest)
       if (target?.type !== 'key') throw new Error('no key')
-      expect(prefixError(target)).toBe(error)
+      expect(describePrefixError(target)).toBe(error)
     },
   )
 })

@@ -3,7 +3,7 @@
 
 import { AggregatorRegistry } from 'prom-client'
 import { expect, test, vi } from 'vitest'
-import { Durations, histogram } from '../../../src/api/metrics/durations.ts'
+import { DurationHistograms, histogram } from '../../../src/api/metrics/durations.ts'
 import { Metrics } from '../../../src/api/metrics/metrics.ts'
 import type { ServerStats } from '../../../src/api/metrics/node-metrics.ts'
 import { TrivetError } from '../../../src/protocol/errors.ts'
@@ -139,7 +139,7 @@ test('overlapping scrapes share one rendering of the metrics, and a later scrape
   const stats = vi.fn(() => Promise.reject(new Error('no figures')))
   const metrics = new Metrics({ status: { stats } } as unknown as Service, () => ({}) as ServerStats)
   for (const scrapes of [20, 1])
-    await Promise.allSettled(Array.from({ length: scrapes }, () => metrics.text()))
+    await Promise.allSettled(Array.from({ length: scrapes }, () => metrics.renderText()))
   expect(stats).toHaveBeenCalledTimes(2)
 })
 
@@ -253,7 +253,7 @@ test('requests and Redis commands are timed in seconds', async () => {
   const metrics = new Metrics(service, () => ({ connections: 0 }) as ServerStats)
   metrics.recordDuration({ method: 'GET', route: 'none', status: 404 }, 2.5)
   metrics.redis.took('GET', 2.5)
-  const text = await AggregatorRegistry.aggregate([(await metrics.counters()).responses]).metrics()
+  const text = await AggregatorRegistry.aggregate([(await metrics.counters()).metricList]).metrics()
   for (const [kind, labels] of [
     ['http_request', 'method="GET",route="none",status="404"'],
     ['redis_command', 'command="GET"'],
@@ -265,7 +265,7 @@ test('requests and Redis commands are timed in seconds', async () => {
 })
 
 test('a duration counts in the first histogram bucket that fits, or only in +Inf if it exceeds all bounds', () => {
-  const durations = new Durations(JSON.stringify)
+  const durations = new DurationHistograms(JSON.stringify)
   const labels = { method: 'GET', route: 'none', status: 404 }
   for (const seconds of [0.001, 0.002, 61]) durations.add(labels, seconds)
   const { values } = histogram('durations', '', durations.series) as {

@@ -3,10 +3,10 @@
 import type { ChangeInfo } from '../../../sdk/index.ts'
 import { formatCount, formatNumber } from '../../format.ts'
 import { keyLabel } from '../../key-label.ts'
-import { addressOf } from '../../route.ts'
+import { hrefOf } from '../../route.ts'
 import type { ChangeGroup } from './change-groups.ts'
 
-const verbs = { set: 'set', delete: 'deleted', expire: 'expired' } as const
+const verbByChangeType = { set: 'set', delete: 'deleted', expire: 'expired' } as const
 
 export function Timestamp({ time }: { readonly time: Date }) {
   // Use the Swedish locale for every user, because it formats local time like ISO 8601: 2027-01-31 12:00:00.
@@ -19,7 +19,7 @@ export function Timestamp({ time }: { readonly time: Date }) {
 
 export function ChangeFacts({
   change: { type, by, time, revision },
-  verb = verbs[type],
+  verb = verbByChangeType[type],
 }: {
   readonly change: ChangeInfo
   readonly verb?: string | undefined
@@ -40,8 +40,8 @@ export function ChangeFacts({
   )
 }
 
-export function verbOf({ changes: [first, ...others] }: ChangeGroup): string {
-  return others.some(({ type }) => type !== first.type) ? 'changed' : verbs[first.type]
+export function verbOf({ changes: [firstChange, ...otherChanges] }: ChangeGroup): string {
+  return otherChanges.some(({ type }) => type !== firstChange.type) ? 'changed' : verbByChangeType[firstChange.type]
 }
 
 /** Shows the first key that a revision changed, and the number of other keys that it changed. */
@@ -56,7 +56,7 @@ export function ChangedKeys({
   const otherKeysText = formatCount(changes.length - 1 + Number(hasMore), 'other key')
   return (
     <>
-      <a href={addressOf('keys', store, key)}>{keyLabel(key)}</a>
+      <a href={hrefOf('keys', store, key)}>{keyLabel(key)}</a>
       {changes.length > 1 && ` and ${hasMore ? 'at least ' : ''}${otherKeysText}`}
     </>
   )

@@ -21,25 +21,25 @@ const maxGroupSize = 100
 /** Reads at most `count` groups of changes, the newest first. */
 export async function readChangeGroups(
   store: Store,
-  { count, ...query }: GroupQuery,
-  oldest: number,
+  { count: maxGroupCount, ...query }: GroupQuery,
+  oldestRevision: number,
 ): Promise<readonly ChangeGroup[]> {
   const groups: ChangeGroup[] = []
-  let to: number | undefined
+  let toRevision: number | undefined
   do {
-    const changes = await Array.fromAsync(store.history({ ...query, to, limit: maxGroupSize + 1 }))
+    const changes = await Array.fromAsync(store.history({ ...query, to: toRevision, limit: maxGroupSize + 1 }))
     const firstChangeOfNextPage = changes[maxGroupSize]
-    to = firstChangeOfNextPage?.revision
+    toRevision = firstChangeOfNextPage?.revision
     // A page may end in the middle of a revision's changes, so the next page starts at that revision again.
     // If one revision fills the whole page, that would repeat forever, so its remaining changes are skipped.
-    const isPageFilledByOneRevision = firstChangeOfNextPage !== undefined && changes[0]?.revision === to
+    const isPageFilledByOneRevision = firstChangeOfNextPage !== undefined && changes[0]?.revision === toRevision
     for (const change of changes.slice(0, maxGroupSize)) {
-      if (change.revision === to && !isPageFilledByOneRevision) break
+      if (change.revision === toRevision && !isPageFilledByOneRevision) break
       const group = groups.at(-1)
       if (group?.changes[0].revision === change.revision) group.changes.push(change)
       else groups.push({ changes: [change], hasMore: isPageFilledByOneRevision })
     }
-    if (isPageFilledByOneRevision) to = firstChangeOfNextPage.revision - 1
-  } while (to !== undefined && to > oldest && groups.length < count)
-  return groups.slice(0, count)
+    if (isPageFilledByOneRevision) toRevision = firstChangeOfNextPage.revision - 1
+  } while (toRevision !== undefined && toRevision > oldestRevision && groups.length < maxGroupCount)
+  return groups.slice(0, maxGroupCount)
 }

@@ -7,55 +7,55 @@ import { Failure } from '../../failure.tsx'
 import { formatBytes, formatNumber } from '../../format.ts'
 import { keyLabel } from '../../key-label.ts'
 import { useQuery } from '../../query.ts'
-import type { Root } from '../../roots.ts'
+import type { KeyTreeRoot } from '../../roots.ts'
 import { useSession } from '../../session.ts'
 import { ChangeFacts } from './change-facts.tsx'
 import { isRestorable, type Restoration, RestoreVersionDialog } from './restore-version.tsx'
 import { VersionDiff } from './version-diff.tsx'
 
-type Props = {
-  readonly root: Root
-  readonly name: string
+type KeyVersionsProps = {
+  readonly root: KeyTreeRoot
+  readonly keyName: string
   /** The key's revision that the page shows. Undefined if the key does not exist. */
-  readonly current: number | undefined
+  readonly currentRevision: number | undefined
 }
 
 const pageSize = 10
 /** Values above this size are loaded only when the user asks for their diff. */
 const maxAutomaticDiffBytes = 64 * 1024
 
-export function KeyVersions({ root, name, current }: Props) {
+export function KeyVersions({ root, keyName: keyName, currentRevision: currentRevision }: KeyVersionsProps) {
   const { client, me } = useSession()
   const [limit, setLimit] = useState(pageSize)
   const [restoration, setRestoration] = useState<Restoration>()
   const [isPurging, setIsPurging] = useState(false)
   const query = useQuery(
-    (signal) => Array.fromAsync(client.store(root.store).history({ key: name, limit: limit + 1, signal })),
-    [root.store, name, current, limit],
+    (signal) => Array.fromAsync(client.store(root.store).history({ key: keyName, limit: limit + 1, signal })),
+    [root.store, keyName, currentRevision, limit],
   )
   const { value: changes = [] } = query
   const restoreButton = (change: HistoryChange, side: 'before' | 'after') => {
     const version = change[side]
-    if (version !== undefined && version.revision === current) return <small>current</small>
+    if (version !== undefined && version.revision === currentRevision) return <small>current</small>
     if (!root.mayWrite || !isRestorable(version)) return null
     return (
       <button
         type="button"
         aria-label={`Restore revision ${version.revision}`}
-        onClick={() => setRestoration({ change, side, revision: version.revision, current })}
+        onClick={() => setRestoration({ change, side, revision: version.revision, currentRevision: currentRevision })}
       >
         Restore
       </button>
     )
   }
-  const oldest = changes.length > limit ? undefined : changes.at(-1)
+  const oldestChange = changes.length > limit ? undefined : changes.at(-1)
   return (
     <section aria-label="Versions">
       <h2>Versions</h2>
       <Failure reason={query.failure} />
       {query.value?.length === 0 && <p class="quiet">The history has no change of this key.</p>}
       <ol class="history">
-        {changes.slice(0, limit).map((change, at) => (
+        {changes.slice(0, limit).map((change, index) => (
           <li key={change.revision}>
             <header>
               <ChangeFacts
@@ -63,18 +63,18 @@ export function KeyVersions({ root, name, current }: Props) {
                 verb={change.type === 'set' && change.before === undefined ? 'created' : undefined}
               />
               {/* Restore from the following change, which knows the final expiry and any purge. */}
-              {restoreButton(changes[at - 1] ?? change, at === 0 ? 'after' : 'before')}
+              {restoreButton(changes[index - 1] ?? change, index === 0 ? 'after' : 'before')}
             </header>
-            <Difference key={changes[at - 1]?.before?.purged} store={root.store} change={change} />
+            <DiffOnDemand key={changes[index - 1]?.before?.purged} store={root.store} change={change} />
           </li>
         ))}
-        {oldest?.before !== undefined && (
+        {oldestChange?.before !== undefined && (
           <li>
             <header>
               <span>
-                set before the history begins <small>revision {formatNumber(oldest.before.revision)}</small>
+                set before the history begins <small>revision {formatNumber(oldestChange.before.revision)}</small>
               </span>
-              {restoreButton(oldest, 'before')}
+              {restoreButton(oldestChange, 'before')}
             </header>
           </li>
         )}
@@ -100,36 +100,36 @@ export function KeyVersions({ root, name, current }: Props) {
         />
       )}
       {isPurging && (
-        <PurgeDialog root={root} name={name} current={current} close={() => setIsPurging(false)} />
+        <PurgeDialog root={root} keyName={keyName} currentRevision={currentRevision} close={() => setIsPurging(false)} />
       )}
     </section>
   )
 }
 
-function Difference({ store, change }: { readonly store: string; readonly change: HistoryChange }) {
-  const bytes = Math.max(change.before?.size ?? 0, change.after?.size ?? 0)
-  const [isShown, setIsShown] = useState(bytes <= maxAutomaticDiffBytes)
+function DiffOnDemand({ store, change }: { readonly store: string; readonly change: HistoryChange }) {
+  const largerValueBytes = Math.max(change.before?.size ?? 0, change.after?.size ?? 0)
+  const [isShown, setIsShown] = useState(largerValueBytes <= maxAutomaticDiffBytes)
   if (isShown) return <VersionDiff store={store} change={change} />
   return (
     <button type="button" onClick={() => setIsShown(true)}>
-      Show the difference ({formatBytes(bytes)})
+      Show the difference ({formatBytes(largerValueBytes)})
     </button>
   )
 }
 
-function PurgeDialog({ root, name, current, close }: Props & { readonly close: () => void }) {
+function PurgeDialog({ root, keyName: keyName, currentRevision: currentRevision, close }: KeyVersionsProps & { readonly close: () => void }) {
   const { client } = useSession()
   return (
     <Confirmation
       title="Purge earlier values"
-      phrase="purge"
-      verb="Purge"
+      textToConfirm="purge"
+      submitLabel="Purge"
       close={close}
-      onSubmit={() => client.store(root.store).purgeHistory(name)}
+      onSubmit={() => client.store(root.store).purgeHistory(keyName)}
     >
       <p>
-        This permanently removes all earlier values of <b>{keyLabel(name)}</b> from the history.{' '}
-        {current !== undefined && 'The current value stays. '}
+        This permanently removes all earlier values of <b>{keyLabel(keyName)}</b> from the history.{' '}
+        {currentRevision !== undefined && 'The current value stays. '}
         Backups keep their copies, and so do log files until they are compacted.
       </p>
     </Confirmation>

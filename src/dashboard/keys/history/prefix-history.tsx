@@ -7,40 +7,40 @@ import { Failure } from '../../failure.tsx'
 import { Field } from '../../field.tsx'
 import { keyLabel } from '../../key-label.ts'
 import { useQuery } from '../../query.ts'
-import type { Root } from '../../roots.ts'
-import { addressOf } from '../../route.ts'
+import type { KeyTreeRoot } from '../../roots.ts'
+import { hrefOf } from '../../route.ts'
 import { useSession } from '../../session.ts'
 import { ChangedKeys, ChangeFacts, Timestamp, verbOf } from './change-facts.tsx'
 import { readChangeGroups } from './change-groups.ts'
 import { isRestorable, type Restoration, RestoreVersionDialog } from './restore-version.tsx'
 import { RevertDialog, type RevertFields } from './revert-dialog.tsx'
 
-type Props = { readonly root: Root; readonly prefix: string }
-type ListProps = Props & { readonly by: string | undefined }
+type PrefixHistoryProps = { readonly root: KeyTreeRoot; readonly prefix: string }
+type ListProps = PrefixHistoryProps & { readonly by: string | undefined }
 
-const views = { changes: 'Changes', deleted: 'Deleted keys' }
+const viewLabels = { changes: 'Changes', deleted: 'Deleted keys' }
 const pageSize = 20
 
-export function PrefixHistory({ root, prefix: initial }: Props) {
-  const [view, setView] = useState<keyof typeof views>('changes')
+export function PrefixHistory({ root, prefix: initialPrefix }: PrefixHistoryProps) {
+  const [view, setView] = useState<keyof typeof viewLabels>('changes')
   // The prefix is editable, because the tree has no folder for a prefix whose keys are all deleted.
-  const [prefix, setPrefix] = useState(initial)
+  const [prefix, setPrefix] = useState(initialPrefix)
   const [by, setBy] = useState('')
-  const [reverting, setReverting] = useState<RevertFields>()
+  const [revertDialogFields, setRevertDialogFields] = useState<RevertFields>()
   const listProps = { root, prefix, by: by.trim() || undefined }
   return (
     <section aria-label="History">
       <div class="bar filters">
-        <Choice label="Show" names={views} selected={view} onSelect={setView} />
-        <Field label="Prefix" value={prefix} set={setPrefix} placeholder="all keys" />
-        <Field label="Token" value={by} set={setBy} placeholder="any" />
+        <Choice label="Show" labels={viewLabels} selected={view} onSelect={setView} />
+        <Field label="Prefix" value={prefix} setValue={setPrefix} placeholder="all keys" />
+        <Field label="Token" value={by} setValue={setBy} placeholder="any" />
         {root.mayWrite && (
-          <button type="button" onClick={() => setReverting({ prefix, by, to: '' })}>
+          <button type="button" onClick={() => setRevertDialogFields({ prefix, by, to: '' })}>
             Revert…
           </button>
         )}
       </div>
-      {view === 'changes' ? <Changes {...listProps} revert={setReverting} /> : <DeletedKeys {...listProps} />}
+      {view === 'changes' ? <ChangeList {...listProps} onRevert={setRevertDialogFields} /> : <DeletedKeys {...listProps} />}
       {root.historyFrom !== undefined && (
         <p>
           <small>
@@ -48,45 +48,45 @@ export function PrefixHistory({ root, prefix: initial }: Props) {
           </small>
         </p>
       )}
-      {reverting !== undefined && (
-        <RevertDialog store={root.store} initial={reverting} close={() => setReverting(undefined)} />
+      {revertDialogFields !== undefined && (
+        <RevertDialog store={root.store} initial={revertDialogFields} close={() => setRevertDialogFields(undefined)} />
       )}
     </section>
   )
 }
 
-function Changes({
+function ChangeList({
   root,
   prefix,
   by,
-  revert,
-}: ListProps & { readonly revert: (fields: RevertFields) => void }) {
+  onRevert,
+}: ListProps & { readonly onRevert: (fields: RevertFields) => void }) {
   const { client } = useSession()
   return (
     <PagedList
       inputs={[root.store, prefix, by]}
-      read={(count, signal) =>
+      readRows={(count, signal) =>
         readChangeGroups(
           client.store(root.store),
           { prefix, by, count, signal },
           root.historyFrom?.revision ?? 0,
         )
       }
-      empty="The history has no such changes."
-      render={(group) => {
-        const [first] = group.changes
+      emptyText="The history has no such changes."
+      renderRow={(group) => {
+        const [firstChange] = group.changes
         return (
-          <li key={first.revision}>
+          <li key={firstChange.revision}>
             <header>
               <div>
                 <ChangedKeys store={root.store} group={group} />
                 <br />
-                <ChangeFacts change={first} verb={verbOf(group)} />
+                <ChangeFacts change={firstChange} verb={verbOf(group)} />
               </div>
-              {root.mayWrite && first.by !== undefined && (
+              {root.mayWrite && firstChange.by !== undefined && (
                 <button
                   type="button"
-                  onClick={() => revert({ prefix, by: first.by ?? '', to: String(first.revision - 1) })}
+                  onClick={() => onRevert({ prefix, by: firstChange.by ?? '', to: String(firstChange.revision - 1) })}
                 >
                   Undo from here…
                 </button>
@@ -113,15 +113,15 @@ function DeletedKeys({ root, prefix, by }: ListProps) {
       )}
       <PagedList
         inputs={[root.store, prefix, by]}
-        read={(limit, signal) =>
+        readRows={(limit, signal) =>
           Array.fromAsync(client.store(root.store).changedKeys({ prefix, by, deleted: true, limit, signal }))
         }
-        empty="The history has no such deleted keys."
-        render={({ key, last, before }) => (
+        emptyText="The history has no such deleted keys."
+        renderRow={({ key, last, before }) => (
           <li key={key}>
             <header>
               <div>
-                <a href={addressOf('keys', root.store, key)}>{keyLabel(key)}</a>
+                <a href={hrefOf('keys', root.store, key)}>{keyLabel(key)}</a>
                 <br />
                 <ChangeFacts change={last} />
               </div>
@@ -134,7 +134,7 @@ function DeletedKeys({ root, prefix, by }: ListProps) {
                       change: { key, revision: last.revision },
                       side: 'before',
                       revision: before.revision,
-                      current: undefined,
+                      currentRevision: undefined,
                     })
                   }
                 >
@@ -151,14 +151,14 @@ function DeletedKeys({ root, prefix, by }: ListProps) {
 
 function PagedList<Row>({
   inputs,
-  read,
-  render,
-  empty,
+  readRows,
+  renderRow,
+  emptyText,
 }: {
   readonly inputs: readonly unknown[]
-  readonly read: (limit: number, signal: AbortSignal) => Promise<readonly Row[]>
-  readonly render: (row: Row) => ComponentChildren
-  readonly empty: string
+  readonly readRows: (limit: number, signal: AbortSignal) => Promise<readonly Row[]>
+  readonly renderRow: (row: Row) => ComponentChildren
+  readonly emptyText: string
 }) {
   const [limit, setLimit] = useState(pageSize)
   // The list does not refresh when other clients write, because rows would move just as the user clicks Undo.
@@ -166,13 +166,13 @@ function PagedList<Row>({
     value: rows,
     failure,
     isLoading,
-  } = useQuery((signal) => read(limit + 1, signal), [...inputs, limit])
+  } = useQuery((signal) => readRows(limit + 1, signal), [...inputs, limit])
   if (failure !== undefined) return <Failure reason={failure} />
-  if (rows === undefined || rows.length === 0) return <p class="empty">{isLoading ? 'Loading…' : empty}</p>
+  if (rows === undefined || rows.length === 0) return <p class="empty">{isLoading ? 'Loading…' : emptyText}</p>
   return (
     <>
       <ol class="history" aria-busy={isLoading}>
-        {rows.slice(0, limit).map(render)}
+        {rows.slice(0, limit).map(renderRow)}
       </ol>
       {rows.length > limit && (
         <button type="button" onClick={() => setLimit(limit * 2)}>

@@ -8,8 +8,8 @@ import { Checkbox, UndoDialog } from './undo-dialog.tsx'
 
 export function RestoreDialog({
   store,
-  prefix: initial,
-  ...dialog
+  prefix: initialPrefix,
+  ...dialogProps
 }: {
   readonly store: string
   readonly prefix: string
@@ -17,25 +17,25 @@ export function RestoreDialog({
 }) {
   const { client } = useSession()
   const [file, setFile] = useState<Blob>()
-  const [from, setFrom] = useState(store)
-  const [prefix, setPrefix] = useState(initial)
+  const [storeInBackup, setStoreInBackup] = useState(store)
+  const [prefix, setPrefix] = useState(initialPrefix)
   const [ifAbsent, setIfAbsent] = useState(true)
   return (
     <UndoDialog
-      {...dialog}
+      {...dialogProps}
       title={`Restore keys into ${store}`}
-      verb="Restore"
+      submitLabel="Restore"
       run={(options) =>
-        client.store(store).restore(file ?? new Blob(), { ...options, from: from.trim(), prefix, ifAbsent })
+        client.store(store).restore(file ?? new Blob(), { ...options, from: storeInBackup.trim(), prefix, ifAbsent })
       }
     >
       <label>
         Backup file
         <input type="file" required onInput={({ currentTarget }) => setFile(currentTarget.files?.[0])} />
       </label>
-      <Field label="Store in the backup" value={from} set={setFrom} required />
-      <Field label="Prefix" value={prefix} set={setPrefix} placeholder="the whole store" />
-      <Checkbox label="Keep keys that exist" value={ifAbsent} set={setIfAbsent} />
+      <Field label="Store in the backup" value={storeInBackup} setValue={setStoreInBackup} required />
+      <Field label="Prefix" value={prefix} setValue={setPrefix} placeholder="the whole store" />
+      <Checkbox label="Keep keys that exist" value={ifAbsent} setValue={setIfAbsent} />
     </UndoDialog>
   )
 }

@@ -37,7 +37,7 @@ export type Restoration = {
   readonly side: 'before' | 'after'
   /** The revision that wrote the value. */
   readonly revision: number
-  readonly current: number | undefined
+  readonly currentRevision: number | undefined
 }
 
 export function RestoreVersionDialog({
@@ -50,11 +50,11 @@ export function RestoreVersionDialog({
   readonly close: () => void
 }) {
   const { client } = useSession()
-  const { change, revision, current } = restoration
+  const { change, revision, currentRevision: currentRevision } = restoration
   return (
     <Confirmation
       title="Restore this version?"
-      verb="Restore"
+      submitLabel="Restore"
       close={close}
       onSubmit={() => restoreVersion(client.store(store), restoration)}
     >
@@ -62,20 +62,20 @@ export function RestoreVersionDialog({
         <b>{keyLabel(change.key)}</b> gets its value of revision {formatNumber(revision)} again, with the
         expiry that it had then. If that has passed, the store's default TTL applies.
       </p>
-      {current !== undefined && (
-        <p>The current value, of revision {formatNumber(current)}, stays in the history.</p>
+      {currentRevision !== undefined && (
+        <p>The current value, of revision {formatNumber(currentRevision)}, stays in the history.</p>
       )}
     </Confirmation>
   )
 }
 
-async function restoreVersion(store: Store, { change, side, current }: Restoration): Promise<void> {
+async function restoreVersion(store: Store, { change, side, currentRevision: currentRevision }: Restoration): Promise<void> {
   const { value, contentType, expires } = (await readChange(store, change))[side] ?? {}
   if (value === undefined) throw new Error('This version was purged.')
   // A version whose expiry has passed gets the store's default TTL.
   const expiry =
     expires === undefined ? { ttl: 'none' } : expires.getTime() > clusterTime() ? { expires } : {}
-  const condition = current === undefined ? { ifAbsent: true } : { ifRevision: current }
+  const condition = currentRevision === undefined ? { ifAbsent: true } : { ifRevision: currentRevision }
   try {
     await store.set(change.key, value, { contentType, ...expiry, ...condition })
   } catch (cause) {

@@ -11,7 +11,7 @@ export type RevertFields = { readonly prefix: string; readonly to: string; reado
 export function RevertDialog({
   store,
   initial,
-  ...dialog
+  ...dialogProps
 }: {
   readonly store: string
   readonly initial: RevertFields
@@ -26,27 +26,27 @@ export function RevertDialog({
   const selection = { prefix, all: prefix === '', by: by.trim() || undefined }
   return (
     <UndoDialog<RevertResult>
-      {...dialog}
+      {...dialogProps}
       title={`Revert keys in ${store}`}
-      verb="Revert"
+      submitLabel="Revert"
       run={(options, plan) =>
         client
           .store(store)
           .revert({ ...options, ...selection, to: plan?.to ?? targetPoint, asOf: plan?.asOf })
       }
-      afterwards={({ asOf }) =>
+      describeNextStep={({ asOf }) =>
         `To undo this revert, revert the changes by ${me.principal.name} to revision ${asOf}.`
       }
     >
-      <Field label="Prefix" value={prefix} set={setPrefix} placeholder="the whole store" />
+      <Field label="Prefix" value={prefix} setValue={setPrefix} placeholder="the whole store" />
       <Field
         label="Back to revision or time"
         value={to}
-        set={setTo}
+        setValue={setTo}
         required
         placeholder="4711, 30m or 2027-01-31T12:00:00Z"
       />
-      <Field label="Only changes by the token" value={by} set={setBy} placeholder="any" />
+      <Field label="Only changes by the token" value={by} setValue={setBy} placeholder="any" />
     </UndoDialog>
   )
 }

@@ -13,17 +13,17 @@ import { useSession } from '../../session.ts'
 
 type Props<Result> = {
   readonly title: string
-  readonly verb: string
+  readonly submitLabel: string
   /** Performs the dry run if `plan` is undefined, and otherwise executes that plan. */
   readonly run: (options: UndoOptions, plan: Result | undefined) => Promise<Result>
-  readonly afterwards?: (plan: Result) => string
+  readonly describeNextStep?: (plan: Result) => string
   readonly close: () => void
   /** The input fields. Editing any of them discards the plan. */
   readonly children: ComponentChildren
 }
 
-type Report = {
-  readonly isPlan: boolean
+type UndoReport = {
+  readonly isDryRun: boolean
   readonly counts: UndoCounts
   readonly examples: readonly KeyAction[]
 }
@@ -33,18 +33,18 @@ const maxExamples = 100
 
 export function UndoDialog<Result extends UndoCounts>({
   title,
-  verb,
+  submitLabel,
   run,
-  afterwards,
+  describeNextStep,
   close,
   children,
 }: Props<Result>) {
-  const { observation } = useSession()
+  const { clusterPoller } = useSession()
   const dialog = useRef<HTMLDialogElement>(null)
   const aborter = useMemo(() => new AbortController(), [])
   const [includeExpired, setIncludeExpired] = useState(false)
   const [plan, setPlan] = useState<Result>()
-  const [report, setReport] = useState<Report>()
+  const [report, setReport] = useState<UndoReport>()
   const [state, setState] = useState<'idle' | 'busy' | 'done'>('idle')
   const [failure, setFailure] = useState<string>()
   useEffect(() => {
@@ -52,21 +52,21 @@ export function UndoDialog<Result extends UndoCounts>({
     return () => aborter.abort()
   }, [aborter])
   const submit = async (): Promise<void> => {
-    const isPlan = plan === undefined
-    const onProgress = createProgressHandler(isPlan, setReport)
+    const isDryRun = plan === undefined
+    const onProgress = createProgressHandler(isDryRun, setReport)
     onProgress([], noCounts)
     setState('busy')
     setFailure(undefined)
     try {
-      const result = await run({ dryRun: isPlan, includeExpired, signal: aborter.signal, onProgress }, plan)
-      if (isPlan) setPlan(result)
-      setState(isPlan ? 'idle' : 'done')
+      const result = await run({ dryRun: isDryRun, includeExpired, signal: aborter.signal, onProgress }, plan)
+      if (isDryRun) setPlan(result)
+      setState(isDryRun ? 'idle' : 'done')
     } catch (error) {
-      setFailure(`${errorMessage(error)}${isPlan ? '' : ' It is safe to try again.'}`)
-      if (isPlan) setReport(undefined)
+      setFailure(`${errorMessage(error)}${isDryRun ? '' : ' It is safe to try again.'}`)
+      if (isDryRun) setReport(undefined)
       setState('idle')
     }
-    if (!isPlan) observation.refresh()
+    if (!isDryRun) clusterPoller.refresh()
   }
   const plannedWriteCount = plan && writtenKeyCountOf(plan)
   return (
@@ -85,13 +85,13 @@ export function UndoDialog<Result extends UndoCounts>({
         <h2>{title}</h2>
         <fieldset disabled={state !== 'idle'}>
           {children}
-          <Checkbox label="Also bring back expired values" value={includeExpired} set={setIncludeExpired} />
+          <Checkbox label="Also bring back expired values" value={includeExpired} setValue={setIncludeExpired} />
         </fieldset>
         {report !== undefined && <ReportView report={report} isBusy={state === 'busy'} />}
-        {state === 'busy' && report?.isPlan === false && (
+        {state === 'busy' && report?.isDryRun === false && (
           <progress max={plannedWriteCount ?? 1} value={writtenKeyCountOf(report.counts)} />
         )}
-        {plan !== undefined && report?.isPlan === false && <p class="quiet">{afterwards?.(plan)}</p>}
+        {plan !== undefined && report?.isDryRun === false && <p class="quiet">{describeNextStep?.(plan)}</p>}
         <Failure reason={failure} />
         <p class="buttons">
           <button type="button" onClick={() => dialog.current?.close()}>
@@ -101,7 +101,7 @@ export function UndoDialog<Result extends UndoCounts>({
             <button type="submit" class="main" disabled={state === 'busy' || plannedWriteCount === 0}>
               {plannedWriteCount === undefined
                 ? 'Show plan'
-                : `${verb} ${formatCount(plannedWriteCount, 'key')}`}
+                : `${submitLabel} ${formatCount(plannedWriteCount, 'key')}`}
             </button>
           )}
         </p>
@@ -113,23 +113,23 @@ export function UndoDialog<Result extends UndoCounts>({
 export function Checkbox({
   label,
   value,
-  set,
+  setValue,
 }: {
   readonly label: string
   readonly value: boolean
-  readonly set: (value: boolean) => void
+  readonly setValue: (value: boolean) => void
 }) {
   return (
     <label class="check">
-      <input type="checkbox" checked={value} onInput={({ currentTarget }) => set(currentTarget.checked)} />
+      <input type="checkbox" checked={value} onInput={({ currentTarget }) => setValue(currentTarget.checked)} />
       {label}
     </label>
   )
 }
 
 function createProgressHandler(
-  isPlan: boolean,
-  show: (report: Report) => void,
+  isDryRun: boolean,
+  show: (report: UndoReport) => void,
 ): (keys: readonly KeyAction[], counts: UndoCounts) => void {
   const examples: KeyAction[] = []
   const exampleCountByKind = new Map<string, number>()
@@ -140,38 +140,38 @@ function createProgressHandler(
       exampleCountByKind.set(kind, count + 1)
       if (count < maxExamples) examples.push(keyAction)
     }
-    show({ isPlan, counts, examples })
+    show({ isDryRun, counts, examples })
   }
 }
 
 function ReportView({
-  report: { isPlan, counts, examples },
+  report: { isDryRun, counts, examples },
   isBusy,
 }: {
-  readonly report: Report
+  readonly report: UndoReport
   readonly isBusy: boolean
 }) {
   const groups = [
-    { kind: 'create', count: counts.created, words: 'created' },
-    { kind: 'overwrite', count: counts.overwritten, words: 'overwritten' },
-    { kind: 'delete', count: counts.deleted, words: 'deleted' },
+    { kind: 'create', count: counts.created, label: 'created' },
+    { kind: 'overwrite', count: counts.overwritten, label: 'overwritten' },
+    { kind: 'delete', count: counts.deleted, label: 'deleted' },
     ...skipReasons.map((kind) => ({
       kind,
       count: counts.skipped[kind] ?? 0,
-      words: `skipped: ${skipDescriptions[kind]}`,
+      label: `skipped: ${skipDescriptions[kind]}`,
     })),
   ].filter(({ count }) => count > 0)
   return (
     <div class="report" role="status" aria-busy={isBusy}>
-      <h3>{isBusy ? (isPlan ? 'Planning…' : 'Writing…') : isPlan ? 'Plan' : 'Result'}</h3>
+      <h3>{isBusy ? (isDryRun ? 'Planning…' : 'Writing…') : isDryRun ? 'Plan' : 'Result'}</h3>
       {!isBusy && writtenKeyCountOf(counts) === 0 && (
-        <p>{isPlan ? 'Nothing to change.' : 'No key was reported as written.'}</p>
+        <p>{isDryRun ? 'Nothing to change.' : 'No key was reported as written.'}</p>
       )}
-      {groups.map(({ kind, count, words }) => (
+      {groups.map(({ kind, count, label }) => (
         <details key={kind} open={count <= 5 || kind === 'changed'}>
           <summary class={kind === 'changed' ? 'failure' : ''}>
-            {formatCount(count, 'key')} {isPlan && 'will be '}
-            {words}
+            {formatCount(count, 'key')} {isDryRun && 'will be '}
+            {label}
           </summary>
           <ul>
             {examples

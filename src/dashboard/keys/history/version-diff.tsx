@@ -20,16 +20,16 @@ const contextCharacters = 300
 /** Loads the values of a change and shows their diff. The list of versions is read without values. */
 export function VersionDiff({ store, change }: { readonly store: string; readonly change: HistoryChange }) {
   const { client } = useSession()
-  const { value: full, failure } = useQuery(
+  const { value: changeWithValues, failure } = useQuery(
     (signal) => readChange(client.store(store), change, signal),
     [client, store, change.revision, change.before?.purged],
   )
-  const texts = useMemo(
-    () => full && excerptsAroundChange(textOfVersion(full.before), textOfVersion(full.after)),
-    [full],
+  const excerpts = useMemo(
+    () => changeWithValues && excerptsAroundChange(textOfVersion(changeWithValues.before), textOfVersion(changeWithValues.after)),
+    [changeWithValues],
   )
   if (failure !== undefined) return <Failure reason={failure} />
-  return texts === undefined ? <p class="quiet">Loading…</p> : <DiffView {...texts} />
+  return excerpts === undefined ? <p class="quiet">Loading…</p> : <DiffView {...excerpts} />
 }
 
 function textOfVersion(version: Version | undefined): string {
@@ -44,14 +44,14 @@ function textOfVersion(version: Version | undefined): string {
 /** Trims the common start and end of two texts, except for some context, so that the change is in view. */
 function excerptsAroundChange(before: string, after: string): { before: string; after: string } {
   const shorterLength = Math.min(before.length, after.length)
-  let commonStart = 0
-  let commonEnd = 0
-  while (commonStart < shorterLength && before[commonStart] === after[commonStart]) commonStart += 1
-  while (commonStart + commonEnd < shorterLength && before.at(-1 - commonEnd) === after.at(-1 - commonEnd))
-    commonEnd += 1
-  const start = Math.max(0, commonStart - contextCharacters)
+  let commonStartLength = 0
+  let commonEndLength = 0
+  while (commonStartLength < shorterLength && before[commonStartLength] === after[commonStartLength]) commonStartLength += 1
+  while (commonStartLength + commonEndLength < shorterLength && before.at(-1 - commonEndLength) === after.at(-1 - commonEndLength))
+    commonEndLength += 1
+  const start = Math.max(0, commonStartLength - contextCharacters)
   const excerptOf = (text: string) => {
-    const end = Math.min(text.length - commonEnd + contextCharacters, start + maxCharacters)
+    const end = Math.min(text.length - commonEndLength + contextCharacters, start + maxCharacters)
     return `${start > 0 ? '…' : ''}${text.slice(start, end)}${end < text.length ? '…' : ''}`
   }
   return { before: excerptOf(before), after: excerptOf(after) }
