@@ -1,8 +1,9 @@
 // A circuit breaker that lets caches and rate limiters fail fast while the cluster is unavailable, so that
-// requests do not each wait for a timeout.
+// requests do not each wait for a timeout. During an outage the circuit is open. The breaker then sends a
+// test read, the probe, at most once per second, and closes the circuit when a probe succeeds.
 //
-// Each caller has its own timer and promise, because the requests of a Cloudflare Worker cannot share them
-// (`sdk/runtime.ts`).
+// Each waiting call has its own timer and promise, because the requests of a Cloudflare Worker cannot share
+// timers or promises (`sdk/runtime.ts`).
 
 import { isTransient, isTrivetError } from '../sdk/failures.ts'
 import { type StalenessOptions, type Store, TrivetError } from '../sdk/index.ts'
@@ -11,8 +12,8 @@ import { maxStaleOf } from '../sdk/staleness.ts'
 
 const probeIntervalMs = 1000
 /**
- * How long calls wait for the result of a new probe, in milliseconds. Without this wait, the first call after
- * an outage would always fail.
+ * While the circuit is open, calls wait up to this many milliseconds for the result of a new probe. Only a
+ * call starts a probe, so without this wait the first call after an outage would always fail.
  */
 const probeWaitMs = 200
 const pollIntervalMs = 5
@@ -88,7 +89,8 @@ export class CircuitBreaker {
     try {
       await this.#probe()
     } catch (error) {
-      // An error that is not an outage closes the circuit, so that each call reports that error itself.
+      // Only an outage keeps the circuit open. Any other error of the probe, such as a revoked token, closes
+      // the circuit. The waiting calls are then sent, and get that error themselves.
       if (isOutage(error)) return
     }
     this.#outageError = undefined
@@ -109,8 +111,8 @@ function isOutage(error: unknown): error is TrivetError {
 }
 
 /**
- * Wraps the store methods that adapters use in one circuit breaker. `prefix` returns the prefix of the
- * adapter's keys. The breaker probes the cluster by reading a key under that prefix.
+ * Wraps the store methods that adapters use in one circuit breaker. `getKeyPrefix` returns the prefix of the
+ * adapter's keys. The probe reads a key with that prefix, because the token may have no access to other keys.
  */
 export function withCircuitBreaker(
   store: Store,

@@ -17,8 +17,9 @@ export type KeyvEntry = {
 export type Keyv5Entry = { readonly key: string; readonly value: unknown; readonly ttl?: number | undefined }
 
 /**
- * Numbers from this value on are timestamps from Keyv 6, and smaller numbers are TTLs from Keyv 5. As a
- * timestamp in milliseconds, this value is in 1973.
+ * Distinguishes the two meanings of the expiry argument of `set`: Keyv 6 passes a timestamp, and Keyv 5 a
+ * TTL. A smaller number than this must be a TTL, because as a timestamp in milliseconds it would lie before
+ * 1973.
  */
 const minTimestampMs = 100_000_000_000
 
@@ -34,13 +35,14 @@ export type KeyvTrivetOptions = StalenessOptions & {
 }
 
 /**
- * The methods that the adapters for Keyv 5 and 6 share. Calls on many keys are not atomic, because Keyv does
- * not limit the number of keys.
+ * The methods that the adapters for Keyv 5 and 6 share. Calls on many keys are not atomic, because an atomic
+ * call has a limited number of keys, and Keyv allows any number.
  */
 abstract class KeyvStore {
   /** Set by Keyv: the namespace of the keys that `clear` and the iterator cover. */
   namespace: string | undefined
   protected readonly store: Store
+  /** The store behind a circuit breaker, which fails at once during an outage. */
   protected readonly guarded: FailFastStore
 
   constructor(store: Store, options: StalenessOptions = {}) {
@@ -51,6 +53,7 @@ abstract class KeyvStore {
   /** The prefix that the adapter adds to each key. */
   protected abstract get prefix(): string
 
+  /** The prefix of all keys in the namespace. Empty without a namespace. */
   protected get range(): string {
     return this.namespace ? `${this.namespace}:` : ''
   }
@@ -88,6 +91,7 @@ abstract class KeyvStore {
     await this.store.close()
   }
 
+  /** Converts Keyv's keys to the keys in the store. */
   protected named(keys: readonly string[]): string[] {
     return keys.map((key) => this.prefix + key)
   }
@@ -193,16 +197,17 @@ export class KeyvTrivet extends KeyvStore {
     try {
       return await read(keys.map((key) => keyv5Prefix + key))
     } catch (error) {
-      // Keyv 5 cannot have written a key that is too long or lies outside the token's prefix, so such a key
-      // counts as missing.
+      // The key with Keyv 5's prefix may be too long, or lie outside the token's grant. Keyv 5 then cannot
+      // have written it, so the key counts as missing.
       if (isTrivetError(error) && (error.code === 'access-denied' || error.code === 'invalid-key')) return []
       throw error
     }
   }
 
   /**
-   * Returns for each key whether it exists in Keyv 5's default namespace. The read is linearizable, because a
-   * write must not leave an old value behind.
+   * Returns for each key whether Keyv 5 has left a copy in its default namespace. Writes and deletes call
+   * this to remove that copy. The read is linearizable, because a stale read could miss the copy, and the old
+   * value would then reappear.
    */
   #existsInKeyv5(keys: readonly string[]): Promise<boolean[]> {
     return this.#readKeyv5Keys(keys, (prefixedKeys) => this.guarded.existsMany(prefixedKeys, { atomic: false, maxStale: 0 }))
@@ -223,8 +228,8 @@ export class KeyvTrivet extends KeyvStore {
  */
 export class Keyv5Trivet extends KeyvStore {
   /**
-   * The adapter calls itself `etcd`, because Keyv 5 iterates only over stores with a dialect that it knows.
-   * Keyv 5 uses the dialect for nothing else.
+   * Keyv 5 offers its iterator only for stores whose `dialect` is on its built-in list. So this adapter
+   * claims to be `etcd`. Keyv 5 uses the dialect for nothing else.
    */
   readonly opts = { dialect: 'etcd' } as const
 

@@ -102,7 +102,8 @@ export class TrivetLevel<K = string, V = string> extends AbstractLevel<Bytes, K,
   }
 
   /**
-   * Changes all keys or none, as Level guarantees. A batch is therefore limited to the size of a transaction.
+   * Applies all changes atomically, as Level guarantees. It uses one Trivet transaction, so a Level batch has
+   * the size limits of a transaction.
    */
   protected async _batch(changes: readonly BatchOperation[]): Promise<void> {
     const operations = changes.map((change) => {
@@ -153,8 +154,8 @@ export class TrivetLevel<K = string, V = string> extends AbstractLevel<Bytes, K,
   }
 
   /**
-   * Converts Level's bounds to a store's inclusive `start` and exclusive `end`. The successor of a key is
-   * that key with a zero byte appended.
+   * Converts Level's bounds to the inclusive `start` and exclusive `end` of a Trivet listing. For `gt` and
+   * `lte`, a zero byte is appended to the key, which gives the next possible key in byte order.
    */
   #toStoreRange({ gt, gte, lt, lte, reverse = false }: LevelRange): {
     readonly prefix: string
@@ -189,8 +190,8 @@ class StoreIterator<K, V> extends AbstractIterator<TrivetLevel<K, V>, K, V> {
   }
 
   /**
-   * Starts a new listing, which may read a later revision, because an open listing cannot jump to another
-   * key.
+   * Moves the iterator to `target`. An open listing cannot jump to another key, so this starts a new listing.
+   * The new listing may see a later revision.
    */
   protected _seek(target: Bytes): void {
     const { reverse = false, gt, gte, lt, lte } = this.#range

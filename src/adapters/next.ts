@@ -61,8 +61,8 @@ const pathTagPrefix = '_N_T_'
 const maxKeyLength = 256
 
 /**
- * The most keys whose read time a handler remembers. The limit is needed because Next.js keeps some handlers
- * for longer than one request.
+ * The most keys in a handler's `#readTimeByKey`. Next.js usually creates a handler for each request, but
+ * keeps some handlers longer. Their map would grow without this limit.
  */
 const maxRememberedReads = 1000
 
@@ -88,8 +88,8 @@ export function pageCache(options: NextCacheOptions): PageCacheHandler {
     readonly #context: HandlerContext
     readonly #build: BuildOutput
     /**
-     * The time at which each key was read. Next.js computes an entry between the read and the write, so the
-     * entry's data is no older than that.
+     * The time at which Next.js last read each key. After a miss, Next.js computes the entry and then writes
+     * it. So the time of the read is when the computation began, and `set` stores it as the entry's `since`.
      */
     readonly #readTimeByKey = new Map<string, number>()
 
@@ -135,13 +135,13 @@ export function pageCache(options: NextCacheOptions): PageCacheHandler {
       return runOutsideRender(() => cache.revalidate([tags].flat(), durations))
     }
 
-    /** Does nothing, because nothing is cached for a single request. */
+    /** Next.js requires this method. It does nothing, because this handler has no per-request cache. */
     resetRequestCache(): void {}
 
     /**
-     * Returns the store's key for a cache key. The key includes the build id, except for images. A cached
-     * page refers to the scripts of its own build, and a new build must not reuse the older fetches of the
-     * previous build.
+     * Returns the store's key for a cache key. The key includes the build id, so that builds do not share
+     * entries. A cached page refers to the scripts of its own build, and a new build must not reuse the
+     * fetches of an earlier build. Only images are shared by all builds.
      */
     async #storeKey(key: string, kind: string | undefined): Promise<string> {
       const keyOrHash = key.length <= maxKeyLength && key.isWellFormed() ? key : await hashCacheKey(key)
@@ -176,8 +176,9 @@ export function directiveCache(options: NextCacheOptions): UseCacheHandler {
   const writeEntry = async (key: string, pendingEntry: Promise<UseCacheEntry>) => {
     const { value, ...entry } = await pendingEntry
     const bytes = new Uint8Array(await new Response(value).arrayBuffer())
-    // Converts the entry's timestamp to `Date.now()` time, in which revalidations are recorded. Next.js takes
-    // the timestamp from the monotonic clock, which drifts.
+    // `since` is compared with the times of revalidations, which come from `Date.now()`. Next.js takes the
+    // entry's timestamp from the monotonic clock, which drifts away from `Date.now()`. So the timestamp is
+    // converted.
     const since = Math.ceil(Date.now() - (performance.timeOrigin + performance.now() - entry.timestamp))
     // An entry that expires immediately is not stored, because Next.js never serves it.
     if (entry.expire > 0)
@@ -224,12 +225,13 @@ function prerenderedFreshness(
   const tagNames = tagsOf(value)
   if (tags.freshnessOf(tagNames, lastModified) === 'expired') return 'expired'
   const hasDataTags = tagNames.some((name) => !name.startsWith(pathTagPrefix))
-  // A prerendered page that is older than `ttl` is not fresh, because the record of its revalidation may have
-  // expired.
+  // Revalidations are remembered only for `ttl`. A prerendered page that is older than that may have had a
+  // revalidation that is forgotten, so the page cannot count as fresh.
   if (lastModified + ttl < Date.now()) return hasDataTags ? 'expired' : 'stale'
   if (hasDataTags && !tags.wasLoaded) return 'stale'
-  // Any revalidation makes a prerendered page stale, even one before `lastModified`. That time may only say
-  // when the files were copied to this server.
+  // Any revalidation of its tags makes a prerendered page stale, even a revalidation before `lastModified`.
+  // The page may be older than `lastModified`, which can be the time when its files were copied to this
+  // server.
   return tags.freshnessOf(tagNames, 0) === 'fresh' ? 'fresh' : 'stale'
 }
 
@@ -239,11 +241,12 @@ function prerenderedFreshness(
  */
 function withFreshness(entry: PageEntry, freshness: Freshness, build: BuildOutput): PageEntry | null {
   if (freshness !== 'stale') return freshness === 'fresh' ? entry : null
-  // Marks a fetch as stale with the oldest possible time. Even 1970 is too recent, because a fetch with
-  // `force-cache` stays fresh for 136 years.
+  // A stale fetch gets the lowest possible `lastModified`, so that Next.js fetches it again. The time 0
+  // (1970) would not be old enough, because Next.js considers a fetch with `force-cache` fresh for 136 years.
   if (entry.value?.kind === 'FETCH') return { ...entry, lastModified: Number.MIN_SAFE_INTEGER }
   if (!build.readsCacheControl) return null
-  // Avoids a `lastModified` of 0, because Next.js reads 0 as the current time.
+  // A stale page is returned as two seconds old or older, with a revalidation time of one second.
+  // `lastModified` must not be 0, because Next.js reads 0 as the current time.
   const lastModified = Math.min(entry.lastModified || 1, performance.timeOrigin + performance.now() - 2000)
   return { ...entry, lastModified, cacheControl: { ...entry.cacheControl, revalidate: 1 } }
 }
@@ -254,8 +257,8 @@ function tagsOf(value: CachedValue | null): readonly string[] {
 }
 
 /**
- * Hashes a cache key as UTF-16, because Next.js puts binary arguments into keys, which then cannot be encoded
- * as UTF-8.
+ * Hashes a cache key. The key is encoded as UTF-16, because Next.js puts binary arguments into keys. Such
+ * keys can contain unpaired surrogates, which UTF-8 cannot represent.
  */
 async function hashCacheKey(key: string): Promise<string> {
   return Buffer.from(await crypto.subtle.digest('SHA-256', Buffer.from(key, 'utf16le'))).toString('hex')

@@ -22,8 +22,8 @@ type Callback<Result = void> = (error?: unknown, result?: Result) => void
 /** The methods that express-session needs. @fastify/session needs some of them. */
 export type SessionMethods = {
   /**
-   * Passes no session to `done` if the session is missing. The session's type is `never`, because each
-   * framework has its own type for sessions.
+   * Reads a session. If the session does not exist, `done` gets no session. The session's type is `never`, so
+   * that this method fits the different session types of both frameworks.
    */
   get(id: string, done: (error: unknown, session?: never) => void): void
   set(id: string, session: Session, done?: Callback): void
@@ -122,14 +122,15 @@ export function expressSessions<Base extends object>(
   { Store: AbstractStore }: { readonly Store: abstract new () => Base },
   options: SessionsOptions,
 ): Base {
-  // The class is abstract only for TypeScript, which cannot see that the methods are added here.
+  // express-session declares its `Store` class as abstract, so TypeScript refuses to instantiate it. The cast
+  // is safe, because `Object.assign` adds the missing methods.
   const BaseStore = AbstractStore as new () => Base
   return Object.assign(new BaseStore(), fastifySessions(options))
 }
 
 /**
- * Parses a stored session. The cookie gets the key's expiry, because `touch` may have renewed the expiry
- * after the session was written.
+ * Parses a stored session. The cookie's expiry is replaced by the key's expiry, because `touch` renews only
+ * the key's TTL and leaves the old expiry in the stored JSON.
  */
 function parseSession({ value, expires }: Entry): unknown {
   const session: { cookie?: { expires?: unknown } } = JSON.parse(textOf(value))

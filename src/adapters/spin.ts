@@ -1,5 +1,6 @@
-// Implements Spin's key-value interfaces with a Trivet client, for hosts that run WebAssembly components
-// which jco has compiled to JavaScript.
+// Implements the key-value interfaces of Spin, a WebAssembly framework, with a Trivet client. It is for
+// JavaScript hosts that run WebAssembly components, after the tool jco has compiled the components to
+// JavaScript.
 
 import { isTrivetError } from '../sdk/failures.ts'
 import { type Cas, type Client, type Store, TrivetError } from '../sdk/index.ts'
@@ -11,8 +12,8 @@ export type KeyValueOptions = {
 }
 
 /**
- * The imports for a component, by interface name. The type is loose, because jco's types describe the calls
- * as synchronous.
+ * The imports for a WebAssembly component, by interface name. The values are typed only as `object`. The
+ * types that jco generates would not fit, because they describe these asynchronous calls as synchronous.
  */
 export type KeyValueImports = Readonly<Record<string, object>>
 
@@ -112,7 +113,10 @@ class StoreResource {
 }
 
 class Bucket extends StoreResource {
-  /** Returns all keys at once, as Spin does, so a cursor is never valid. */
+  /**
+   * Returns all keys in one response, as Spin does. It never hands out a cursor, so it refuses any cursor
+   * that it gets.
+   */
   async listKeys(cursor: string | undefined): Promise<{ keys: string[]; cursor: undefined }> {
     if (cursor !== undefined) {
       throw new InterfaceError({ tag: 'other', val: 'invalid-cursor: no listing has given this cursor' })
@@ -204,7 +208,10 @@ async function readAllKeys(store: Store): Promise<string[]> {
   return keys
 }
 
-/** Yields the keys. Reports separately how the listing ended, even if the component stops reading early. */
+/**
+ * Yields all keys of the store, and then calls `reportResult` with the success or the error of the listing.
+ * It also reports success if the component stops reading early.
+ */
 async function* streamKeys(
   store: Store,
   reportResult: (ended: ListingResult) => void,

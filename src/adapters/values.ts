@@ -2,7 +2,10 @@
 
 type Expiry = { readonly ttl: number | 'none' } | { readonly expires: number }
 
-/** The largest `ttl` and `expires` that a store accepts. The libraries have no such limits. */
+/**
+ * The largest `ttl` and `expires` that a store accepts. The adapted libraries allow larger values, which the
+ * functions below convert.
+ */
 const maxTtlMs = 3650 * 86_400_000
 const maxExpiryTime = Date.UTC(10_000, 0) - 1
 

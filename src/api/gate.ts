@@ -1,8 +1,9 @@
-// The gate authorizes an HTTP request by the rule of its route, and returns a permit for the service. It also
-// refuses the malformed headers and queries that any route can get.
+// The gate is the first check of an HTTP request. It authorizes the request by the rule of its route, and
+// returns a permit, with which the handler calls the service. It also refuses malformed queries, and headers
+// that the route does not support.
 //
-// Only an authorized client is told what is malformed, so the gate throws those errors after the
-// authorization.
+// The gate throws the errors about malformed requests only after the authorization, so that a client without
+// a valid token learns nothing from them.
 
 import assert from 'node:assert/strict'
 import type { IncomingHttpHeaders } from 'node:http'
@@ -25,19 +26,22 @@ import type { Connections } from './http/connections.ts'
 import type { AnyRequest } from './http/fast-request.ts'
 
 /**
- * The grant that a route needs in its `:store`: for the key in the path, for the range of the `prefix`
- * parameter, or for any part of the store.
+ * The grant that a token needs in the store of the request's path. `scope` says what the grant must cover:
+ * the key in the path, all keys with the query's `prefix`, or any part of the store.
  */
 type RequiredGrant = { readonly access: 'read' | 'read-write'; readonly scope: 'key' | 'range' | 'store' }
 
 /** Says how the gate checks the requests of a route. The server does not start if a route has no rule. */
 export type GateRule = {
   /**
-   * The role or grant that the request's token must have. A route with `nothing` needs no token. A route with
-   * `monitor` needs no token from a client on this machine, if `openToLoopback` is set.
+   * The role or grant that the request's token must have. With `nothing`, the route needs no token. With
+   * `monitor`, a client on this machine needs no token if the option `openToLoopback` is set.
    */
   readonly requiredAccess: 'nothing' | Role | RequiredGrant
-  /** How the request is authorized. The mode `read` becomes `stale` if the query has `consistency=stale`. */
+  /**
+   * Whether the request is authorized as a read, as a write, or only from this node's local state. A `read`
+   * becomes a stale read if the query has `consistency=stale`.
+   */
   readonly mode: Exclude<Mode, 'stale'>
   /** The conditional headers that the route supports. */
   readonly conditionalHeaders?: readonly ConditionalHeader[]
@@ -110,8 +114,9 @@ export class Gate {
   }
 
   /**
-   * Applies the query parameters `at` and `minRevision` to a permit. Waits until this node has applied
-   * `minRevision`.
+   * Applies the query parameters that choose the revision of a read. With `at`, the returned permit reads at
+   * that earlier revision or time. With `minRevision`, this method waits until the node has applied that
+   * revision.
    */
   async applyReadPosition(gatePermit: Permit, { minRevision, at }: ReadPositionQuery): Promise<Permit> {
     let permit = gatePermit
@@ -138,7 +143,11 @@ export class Gate {
     this.#connections.clientOf(request.raw)?.authenticated(tokenName)
   }
 
-  /** Authorizes and checks a request, and returns its permit. Rejects in the order 401, 403, 404, 400. */
+  /**
+   * Authorizes and checks a request, and returns its permit. If the request has several faults, the error is
+   * the first of these: invalid token (401), missing grant (403), unknown store (404), malformed request
+   * (400).
+   */
   async authorize(request: GateRequest, rule: GateRule): Promise<Permit> {
     const { requiredAccess: requiredAccess, mode } = rule
     assert(requiredAccess !== 'nothing', 'an open route has no permit')
@@ -167,9 +176,10 @@ export class Gate {
   }
 
   /**
-   * Whether the request comes directly from this machine and is addressed to it. The check for forwarding
-   * headers excludes proxies. The check of `Host` excludes pages of other sites whose name resolves to this
-   * machine (DNS rebinding).
+   * Whether the request may omit its token, because it comes from a client on this machine. A loopback
+   * address alone does not prove that. A local proxy has such an address too, so requests with forwarding
+   * headers are excluded. So does a local browser that runs a foreign page (DNS rebinding), so `Host` must
+   * name this machine.
    */
   #isTrustedLocalClient({ socket, headers }: FastifyRequest): boolean {
     if (!this.#openToLoopback || headers.authorization !== undefined) return false
@@ -237,8 +247,8 @@ function gateRequestOf(request: FastifyRequest): GateRequest {
 }
 
 /**
- * Returns the target to authorize. If the key is malformed, `key` is undefined, and any grant for the store
- * is enough.
+ * Returns the store, access and keys that the token's grant must cover. If the key in the path is malformed,
+ * `key` is undefined. Any grant for the store then passes, and the gate refuses the malformed key afterwards.
  */
 function targetOf(
   { store, query }: GateRequest,

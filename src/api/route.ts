@@ -1,5 +1,5 @@
-// The helper that declares a REST route. The route's rule configures the gate and the headers in the OpenAPI
-// document, and its schemas give the handler its types.
+// Defines `route`, with which each REST route is declared. A declaration has a rule for the gate and schemas.
+// The rule also decides which headers the OpenAPI document lists, and the schemas give the handler its types.
 
 import assert from 'node:assert/strict'
 import type { FastifyInstance, FastifyReply, FastifyRequest, RouteOptions } from 'fastify'
@@ -49,8 +49,8 @@ export type RouteCall<Params = unknown, Query = unknown, Body = unknown> = Route
    */
   readonly permit: Permit
   /**
-   * Returns the permit and the request id from the idempotency headers, as administrative writes need them.
-   * Throws for a malformed header.
+   * Returns the caller of a write: the request's permit, and the id from the idempotency headers by which a
+   * retry is recognized. Throws for a malformed header.
    */
   readonly changeCaller: () => ChangeCaller
   /** Opens an empty memory reservation for the response, which is released when the response is sent. */
@@ -77,7 +77,9 @@ type Route<Params, Query, Body, Result> = Pick<
   /** The route's id in the OpenAPI document. A route without an id is left out of the document. */
   readonly operationId?: string
   readonly summary?: string
-  /** The schema of the path parameters. Default: `:store` if the rule needs a grant. */
+  /**
+   * The schema of the path parameters. If the rule requires a grant, the default is the parameter `:store`.
+   */
   readonly params?: Schema<Params>
   /** The schema of the query. By default no parameter is allowed. */
   readonly query?: Schema<Query>
@@ -86,8 +88,8 @@ type Route<Params, Query, Body, Result> = Pick<
   readonly bodyLimit?: number
   readonly readsBody?: true
   /**
-   * If true, the handler calls the gate, checks the query and reads the body itself, because it also serves
-   * the fast path.
+   * If true, the handler calls the gate, checks the query and reads the body itself. Such a handler also
+   * serves the fast path, where Fastify's hooks do not run.
    */
   readonly validatesItself?: true
   /** The HTTP status of a successful response. Default: 200. */

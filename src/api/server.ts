@@ -176,7 +176,8 @@ export class Api {
       },
       routerOptions: { maxParamLength: maxHeaderBytes, querystringParser: parseQuery },
       exposeHeadRoutes: false,
-      // A request on an open connection is still served while the server closes.
+      // While the server closes, it still serves requests on open connections. Fastify would answer them with
+      // 503 by default.
       return503OnClosing: false,
       clientErrorHandler: (error, socket) => listener?.connections.refuseMalformed(error, socket),
       frameworkErrors: (error, _request, reply) => createDirectResponse(reply.hijack(), responseContext).sendError(error),
@@ -330,8 +331,9 @@ function configureApp(app: FastifyInstance, { responseContext, bodies }: RouteCo
   app.setNotFoundHandler((request, reply) => {
     const allowedMethods = allowedMethodsOf(app, request.originalUrl)
     const allowHeader = allowedMethods.join(', ')
-    // If a route does exist for this path and method, the response is 404 instead of 405. Such a request gets
-    // here when the route for the files of `/docs` does not find its file.
+    // The response is 405 if the path has routes only for other methods, and otherwise 404. This handler can
+    // run even though a route matches both path and method: the route for the files of `/docs` calls it for a
+    // missing file.
     if (allowHeader === '' || allowedMethods.includes(request.method)) hijackResponse(reply).sendError(routeNotFoundError())
     else
       hijackResponse(reply).sendError(
@@ -345,7 +347,8 @@ function configureApp(app: FastifyInstance, { responseContext, bodies }: RouteCo
   app.addHttpMethod('DELETE', { hasBody: false, overrideExisting: true })
   app.removeAllContentTypeParsers()
   app.addContentTypeParser('*', (request, _payload, done) => {
-    // An empty body is accepted with any Content-Type, because `curl -d ''` labels it as a form.
+    // An empty body is accepted with any Content-Type, because `curl -d ''` sends an empty body with the type
+    // of a form.
     const shouldSkipParsing = request.routeOptions.config.readsBody === true || isWithoutBody(request.raw)
     if (request.is404 || request.direct.permit === undefined || shouldSkipParsing) {
       done(null)
@@ -376,8 +379,8 @@ async function readJson(bodies: BodyReader, request: FastifyRequest): Promise<un
   if (body.length === 0) return undefined
   try {
     const parsedBody: unknown = JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(body))
-    // `null` is refused, because no route accepts it, and Fastify could not distinguish it from a missing
-    // body.
+    // The JSON body `null` is refused here, because Fastify also uses `null` for a missing body. No route
+    // accepts `null` anyway.
     if (parsedBody === null) throw new Error('null is no object')
     return parsedBody
   } catch (cause) {
@@ -389,8 +392,8 @@ async function readJson(bodies: BodyReader, request: FastifyRequest): Promise<un
 function allowedMethodsOf(app: FastifyInstance, target: string): readonly string[] {
   return httpMethods.filter((method) => {
     const [url = ''] = urlForRouter(method, target).split('?')
-    // A path with a trailing slash matches no route, although the router would treat the empty text after the
-    // slash as a parameter.
+    // A path with a trailing slash counts as matching no route. Fastify's router would match `/v1/stores/` to
+    // `/v1/stores/:store`, with an empty store name.
     return !url.endsWith('/') && app.findRoute({ method, url }) !== null
   })
 }

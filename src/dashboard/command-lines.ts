@@ -23,8 +23,8 @@ export function keyCommands({ baseUrl, store, hasHistory }: CommandContext, key:
       key,
       subcommands.map((subcommand) => `${subcommand} --store ${store} -- ${shellWord(key)}`),
     ),
-    // A key that has no safe path is read with a batch request, because curl would resolve `..` in a path and
-    // so request another route.
+    // Some keys cannot be put into a URL path. For example, curl would resolve a segment `..`, and so request
+    // another route. The example reads such a key with a batch request, which has the key in its body.
     path === undefined
       ? curlLine(`${baseUrl}/v1/batch`, `-H 'Content-Type: application/json' -d ${shellWord(batchBody)}`)
       : curlLine(baseUrl + path),
@@ -58,8 +58,8 @@ export function watchCommands({ baseUrl, store }: CommandContext, prefix: string
 }
 
 /**
- * Prefixes each line with `trivet`. Returns no lines if the name contains a null character, because a shell
- * would drop that character and so name another key.
+ * Prefixes each line with `trivet`. Returns no lines if the key or prefix contains a null character. A shell
+ * would drop that character, so the command would act on another key.
  */
 function trivetLines(keyOrPrefix: string, lines: readonly string[]): readonly string[] {
   return keyOrPrefix.includes('\0') ? [] : lines.map((line) => `trivet ${line}`)

@@ -43,8 +43,8 @@ export function Confirmation({
     try {
       await onSubmit()
       dialog.current?.close()
-      // Focuses the page rather than the button that opened the dialog, because that button's row may have
-      // been removed.
+      // Moves the keyboard focus to the page. The browser would return it to the button that opened the
+      // dialog, but the action may have removed that button's table row.
       document.getElementById('page')?.focus({ preventScroll: true })
     } catch (error) {
       setFailure(errorMessage(error))

@@ -9,8 +9,8 @@ export type DiffPart = { readonly type: DiffType; readonly text: string }
 type TokenRun = { readonly type: DiffType; readonly tokens: readonly string[] }
 
 /**
- * A diff costs up to the number of edits times the number of tokens. These two limits keep the page
- * responsive.
+ * A diff takes time in proportion to the number of edits times the number of tokens (words or lines). These
+ * limits bound the edits and that product, so that a large diff cannot freeze the page.
  */
 const maxEdits = 1000
 const maxComparisons = 50_000_000

@@ -127,8 +127,8 @@ function HealthBadge({ title }: { readonly title: string }) {
 }
 
 /**
- * Ends the session when the node rejects the token, or when another tab logs out. An unsaved edit stays on
- * the screen until the user has dealt with it.
+ * Ends the session when the node rejects the token, or when another tab logs out. If an editor has unsaved
+ * text, the session's page stays open with a banner, so that the user can copy the text first.
  */
 function SessionEndBanner({ endSession }: FrameProps) {
   const { clusterPoller, token, me } = useSession()

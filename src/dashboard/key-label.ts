@@ -7,8 +7,8 @@ const invisibleCharacterPattern = /(?! )[\p{C}\p{Z}\p{Default_Ignorable_Code_Poi
 
 /** Returns an ordinary key unchanged. Any other key is quoted, with escapes and with `␣` for each space. */
 export function keyLabel(key: string): string {
-  // A key that is not in normal form is escaped, because a letter with a combining accent looks like the
-  // precomposed character.
+  // A key that is not in Unicode normal form (NFC) is escaped. Otherwise a letter followed by a combining
+  // accent would look like the single accented letter, which is a different key.
   const isComposed = key === key.normalize()
   if (isComposed && !invisibleCharacterPattern.test(key) && !/^$|^[" ]| $| {2}/.test(key)) return key
   return JSON.stringify(key).replace(/[^!-~]/gu, (character) => {

@@ -54,7 +54,9 @@ export function PagedTable<Row>({
   )
 }
 
-/** The Previous and Next buttons of a table. `previous` or `next` is undefined if there is no such page. */
+/**
+ * The Previous and Next buttons of a table. `onPrevious` or `onNext` is undefined if there is no such page.
+ */
 export function Pager({
   label,
   onPrevious: onPrevious,

@@ -1,7 +1,8 @@
 // Runs a query for as long as a component shows its result, and keeps the result current.
 //
-// Queries poll instead of watching. A watch would occupy one of the browser's six connections to the node for
-// each tab, and would deliver every value of a busy prefix, of which a page shows only a few.
+// Queries poll instead of using a watch, for two reasons. A browser opens only six connections to a node, and
+// each tab's watch would occupy one. A watch would also deliver every change under a busy prefix, although a
+// page shows only a few keys.
 
 import { type Inputs, useEffect, useMemo, useState } from 'preact/hooks'
 import { TrivetError } from '../sdk/index.ts'
@@ -19,13 +20,16 @@ export type Query<T> = QueryResult<T> & { readonly isLoading: boolean }
 /** Says when a query runs again. In a hidden tab, queries wait until the tab is visible. */
 type RepeatPolicy<T> = {
   /**
-   * When to repeat the query. `pause`: after every pause. `writes`: only if the cluster's revision has
-   * changed. `outage`: only after a retryable error; even the dashboard's own writes do not repeat it.
+   * When to repeat the query:
+   *
+   * - `pause`: after every pause.
+   * - `writes`: after the pause, but only if the cluster's revision has changed.
+   * - `outage`: only after a retryable error. Even the dashboard's own writes do not repeat the query.
    */
   readonly trigger: 'writes' | 'pause' | 'outage'
   /**
-   * The minimum pause between two runs, in milliseconds. By default the query may run again at the next
-   * sample of the cluster.
+   * The minimum pause between two runs, in milliseconds. By default the query may run again after the next
+   * poll of the cluster status, which happens every second.
    */
   readonly pauseMs?: number
   /**
@@ -34,17 +38,20 @@ type RepeatPolicy<T> = {
   readonly countKeysRead?: (value: T) => number
 }
 
-/** A query pauses this many times as long as it ran, so that an open dashboard cannot keep a node busy. */
+/**
+ * After each run, a query pauses for this multiple of the run's duration. So an open dashboard cannot keep a
+ * node busy with a slow query.
+ */
 const pauseToRunTimeRatio = 4
 /**
- * A query also pauses at least this long for each key that it read. Otherwise the dashboard's own reads would
- * inflate the cluster load that its charts show.
+ * After each run, a query also pauses at least this many milliseconds for each key that it read. Otherwise
+ * the dashboard's own reads would dominate its charts of the cluster's load.
  */
 const pausePerKeyMs = 5
 
 /**
  * A hook that runs a query. The query runs again after each write by the dashboard, after an outage, and as
- * `repeat` says. When an input changes, the earlier run is aborted, and its result stays visible with
+ * `repeatPolicy` says. When an input changes, the earlier run is aborted, and its result stays visible with
  * `isLoading` set.
  */
 export function useQuery<T>(
@@ -76,8 +83,8 @@ export function useQuery<T>(
         if (repeatPolicy?.trigger === 'outage' && !shouldRetry) return
         const endedAt = performance.now()
         const keysReadCount = value === undefined ? 0 : (repeatPolicy?.countKeysRead?.(value) ?? 0)
-        // Base the pause on the shorter of the last two runs, because a single slow run may only have waited
-        // for an election.
+        // The pause grows with the duration of a run. It uses the shorter of the last two runs, because one
+        // slow run does not show an expensive query: it may only have waited for an election.
         const runMs = Math.min(previousRunMs, endedAt - startedAt)
         previousRunMs = endedAt - startedAt
         const nextRunAt =

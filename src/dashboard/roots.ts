@@ -54,8 +54,8 @@ export function useRoots(): Query<readonly KeyTreeRoot[]> {
       // With stale reads, all stores are read-only, because the user should not edit or revert a value that
       // may be out of date.
       if (session.isStale) return roots.map((root) => ({ ...root, mayWrite: false, historyFrom: undefined }))
-      // The list of stores stays unchanged during an unsaved edit, so that dropping a store does not close
-      // the editor.
+      // While an editor has unsaved text, the list of stores is not updated. Otherwise the editor would
+      // close, and lose the text, if somebody dropped its store.
       return previous !== undefined && hasUnsavedEdit() ? previous : roots
     },
     [session],

@@ -38,8 +38,8 @@ export function navigateTo(page: PageName, ...urlParts: readonly string[]): void
   location.hash = hrefOf(page, ...urlParts)
 }
 
-// Guards an unsaved edit against navigation. A link, the back button or a typed address has already changed
-// the URL, so the old URL is restored until the user has decided.
+// Asks the user before a navigation discards an unsaved edit. The browser fires `hashchange` only after the
+// URL has changed. So this listener restores the old URL, and goes to the new URL only if the user agrees.
 addEventListener('hashchange', (event) => {
   if (!hasUnsavedEdit()) return
   event.stopImmediatePropagation()

@@ -31,8 +31,9 @@ export function useSession(): Session {
 }
 
 /**
- * Creates a session. Rejects with `unauthenticated` if the token is invalid. The login also works without a
- * leader, because the dashboard is needed most then. The cluster checks the token again for each request.
+ * Creates a session. Rejects with `unauthenticated` if the token is invalid. The token is checked with a
+ * stale read, so that the login works without a leader, when operators need the dashboard most. That is safe,
+ * because the cluster checks the token again for each request.
  */
 export async function logIn(token: string): Promise<Session> {
   const client = connectRemote({ endpoints: [baseUrl], token }, { fewWrites: true })

@@ -5,7 +5,7 @@ import { grantLabel } from './key-label.ts'
 import type { KeyTreeRoot } from './roots.ts'
 import { navigateTo, type PageName } from './route.ts'
 
-/** Selecting an entry opens `page` with that store and prefix. `chosen` must be one of `roots`. */
+/** Selecting an entry opens `page` with that store and prefix. `chosenRoot` must be one of `roots`. */
 export function StoreSelect({
   page,
   roots,

@@ -3,8 +3,9 @@
 import { baseUrl, decodeUrlPart } from './route.ts'
 
 /**
- * The key of the token in `sessionStorage`, which is deleted with the tab. The key includes the URL, because
- * one proxy may serve several clusters. After a logout the stored value is empty.
+ * The key of the token in `sessionStorage`, which the browser deletes with the tab. The key includes the URL,
+ * because one proxy may serve several clusters. A logout stores an empty string instead of removing the key,
+ * so that the tab does not count as new and ask other tabs for a token.
  */
 const storageKey = `trivet.token ${baseUrl}`
 
@@ -14,8 +15,9 @@ type TabMessage =
   | { readonly type: 'logout'; readonly token: string }
 
 /**
- * The channel on which tabs share their login. Every page of the origin can listen to it, so it is disabled
- * under the sub-path of a proxy, which may serve other applications too.
+ * The channel on which the dashboard's tabs share their token. Every page of the same origin can listen to
+ * it. So there is no channel if a proxy serves the dashboard under a sub-path, because other applications may
+ * share that origin.
  */
 const channel = baseUrl === location.origin ? new BroadcastChannel('trivet.login') : undefined
 

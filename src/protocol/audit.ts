@@ -46,7 +46,10 @@ export type AuditQuery<Time> = {
   readonly limit?: number | undefined
 }
 
-/** Replaces the stored type `component` by `service`, which is the manual's word for a service token. */
+/**
+ * Returns the details of an audit entry for display. The token type that is stored as `component` is shown as
+ * `service`, because the manual says "service token".
+ */
 export function withReadableTokenType(details: AuditDetails): AuditDetails {
   return details['type'] === 'component' ? { ...details, type: 'service' } : details
 }

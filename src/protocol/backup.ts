@@ -22,8 +22,8 @@ export const frameHeaderSize = 9
 export const rowHeaderSize = 4 + 6 + 6 + 6 + 2 + 1 + 4
 
 /**
- * The size limit of a frame of rows. It fits the largest value with its key and fields, and equals the
- * store's `maxRowBytes`.
+ * The size limit of a frame of rows, in bytes. One frame must hold the largest possible row, so this equals
+ * the store's `maxRowBytes`.
  */
 export const maxFrameBytes = (64 * 1024 + 64) * 1024
 
@@ -45,7 +45,10 @@ export type BackupRow = {
   readonly expires: number | undefined
 }
 
-/** The parts of a backup in order: one header, rows, one end. The bytes are views of the frames. */
+/**
+ * The parts of a backup, in this order: one header, any number of frames of rows, and one end. `bytes` is the
+ * content of the part's frame.
+ */
 export type BackupPart =
   | { readonly type: 'header'; readonly bytes: Uint8Array }
   | { readonly type: 'rows'; readonly bytes: Uint8Array }
@@ -77,7 +80,8 @@ export async function* decodeFrames(
     if (length > (frameNumber === 0 ? maxHeaderBytes : maxFrameBytes))
       throw corruptBackupError(`frame ${frameNumber} claims ${length} bytes`)
     let checksum = crc32(header.subarray(8))
-    // The checksum is updated as the bytes arrive, because one pass over a large frame would block for long.
+    // The checksum is updated chunk by chunk as the bytes arrive, because computing it over a whole large
+    // frame would block the event loop.
     const bytes = await reader.read(length, (part) => {
       checksum = crc32(part, checksum)
     })

@@ -11,8 +11,8 @@ const durationUnits = [
 ] as const
 
 /**
- * The source of a regular expression for a duration, without anchors. The number of terms is limited, because
- * the pattern runs on untrusted requests.
+ * The source of a regular expression for a duration, without anchors. A sum such as `1h30m` may have at most
+ * 16 terms, so that a hostile request cannot make the match slow.
  */
 export const durationPattern = '(?:[0-9]{1,12}(?:ms|s|m|h|d)){1,16}'
 

@@ -26,7 +26,8 @@ const statusAndTitleByCode = {
   'member-exists': [409, 'The member exists'],
   'change-in-progress': [409, 'Another membership change is in progress'],
   'quorum-at-risk': [409, 'The change would put the quorum at risk'],
-  // The status is not 507 or 429, because clients retry those, and waiting frees no quota.
+  // An exceeded quota is a 409, and not a 507 or 429. HTTP clients retry those two statuses automatically,
+  // which is useless here, because waiting frees no quota.
   'quota-exceeded': [409, 'A quota is exceeded'],
   'not-a-number': [409, 'The value is not a number'],
   overflow: [409, 'The number would overflow'],
@@ -157,7 +158,10 @@ export class TrivetError extends Error {
   }
 }
 
-/** Messages shorten longer keys, because a key may have 4 KiB, and a batch may have 1,000 errors. */
+/**
+ * An error message quotes at most this many characters of a key. Otherwise a batch could return 1,000 errors
+ * that each quote a key of 4 KiB.
+ */
 const maxQuotedLength = 200
 
 /** Formats a key or prefix for a message: in quotes, on one line, and shortened if it is long. */

@@ -10,7 +10,10 @@ export function hasHiddenCharacters(text: string): boolean {
   return text.search(hiddenCharacters) !== -1
 }
 
-/** Escapes the hidden characters in a text of one or more lines. Lines of JSON keep their meaning. */
+/**
+ * Replaces the hidden characters of a text by `\uXXXX` escapes, but keeps line feeds. These escapes are valid
+ * in JSON strings, so an escaped line of JSON still parses to the same value.
+ */
 export function escapeControls(text: string): string {
   return text.replace(hiddenCharacters, (character) =>
     character === '\n' ? character : escapeCharacter(character),

@@ -1,6 +1,9 @@
-// Builds JSON schemas that carry the TypeScript type of their values. Import it as `Type`. It builds the same
-// schemas as typebox's builder, whose 430 modules took 6 MB in every node. The SDK uses it too, so it imports
-// nothing, and a bundler may drop every unused schema.
+// Builds JSON schemas that carry the TypeScript type of their values. Import it as `Type`.
+//
+// This file replaces the builder of the typebox library, and builds the same schemas. That builder loads 430
+// modules, which take 6 MB in every node. The SDK uses this file too. To keep the SDK's bundles small, the
+// file imports nothing, and marks its functions as free of side effects, so that a bundler drops unused
+// schemas.
 
 /** The JSON Schema keywords that describe a value's structure. */
 export type Keywords = {
@@ -33,9 +36,11 @@ export interface ObjectSchema<P extends Properties> extends Schema<ObjectOf<P>> 
 }
 
 /**
- * The TypeScript type of a schema's values. Its fields keep the comments of the schema's properties.
- * Declaration files lose the comments of properties that were spread into a schema, so the SDK's exported
- * types add the type of those properties again.
+ * The TypeScript type of a schema's values. Its fields keep the comments of the schema's properties, so that
+ * editors show them.
+ *
+ * There is one exception: generated `.d.ts` files lose the comments of properties that were added to a schema
+ * with `...`. The SDK's exported types therefore intersect this type with the type of those properties.
  */
 export type Static<S extends Schema> = S['~unsafe']
 
@@ -50,8 +55,8 @@ type ObjectOf<P extends Properties> = Flattened<
 type Flattened<Shape> = { readonly [Name in keyof Shape]: Shape[Name] } & {}
 
 /**
- * The type `Value` with some field types replaced, at any depth. Each field that `By` has gets its type from
- * `By`.
+ * The type `Value` with the types of some fields replaced, at any depth. For example,
+ * `Replaced<Entry, { time: Date }>` gives every field named `time` the type `Date`.
  */
 export type Replaced<Value, Replacements> = Value extends readonly (infer Item)[]
   ? readonly Replaced<Item, Replacements>[]

@@ -11,11 +11,11 @@ export const loginLimits = {
    */
   ruleLength: 24,
   jwtBytes: 16 * 1024,
-  /** The limit that OpenID Connect sets for `sub`. */
+  /** The longest subject (`sub` claim) of a JWT, in bytes. OpenID Connect sets this limit. */
   subjectBytes: 255,
-  /** The most subjects of one rule that may log in on one thread in a second. */
+  /** The most different subjects that may log in by one login rule per second, on each thread. */
   perSecond: 500,
-  /** The most logins of one rule that may wait for verification on one thread. */
+  /** The most logins by one login rule that may wait for their JWT to be verified, on each thread. */
   waiting: 1000,
 } as const
 

@@ -29,8 +29,9 @@ export function addGrowth(sum: Growth, { keys, bytes }: Growth): Growth {
 }
 
 /**
- * Returns the quota that `write` would exceed, once the `earlier` writes have been applied. A write that adds
- * no keys never exceeds the key quota, and a write that adds no bytes never exceeds the byte quota.
+ * Returns the quota that a write would exceed, or undefined. `writeGrowth` is the growth from that write, and
+ * `earlierGrowth` is the growth from the writes before it in the same dry run. A write that adds no keys
+ * never exceeds the key quota, and a write that adds no bytes never exceeds the byte quota.
  */
 export function exceededQuota(
   usage: QuotaUsage,

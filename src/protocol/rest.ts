@@ -86,8 +86,8 @@ export type NewMember = {
 }
 
 /**
- * The second media type of batches and transactions. It has the same shapes as JSON, but with byte strings
- * and 64-bit integers.
+ * The media type of MessagePack, which batches and transactions accept besides JSON. The bodies have the same
+ * fields as in JSON, but with byte strings and 64-bit integers.
  */
 export const msgpackType = 'application/msgpack'
 
@@ -142,7 +142,7 @@ type OperationRequest<F extends BodyFormat> =
       readonly op: 'increment'
       readonly store: string
       readonly key: string
-      /** Default 1. */
+      /** The amount to add. Default: 1. */
       readonly delta?: number | F['count']
     } & ExpiryFields)
   /** A touch needs `ttl`, `expires` or `lease`. */
@@ -152,7 +152,10 @@ type OperationRequest<F extends BodyFormat> =
 type BatchWriteOptions = {
   readonly ifRevision?: number
   readonly ifAbsent?: boolean
-  /** The write's number in the session of the batch. Its header is `Trivet-Session: <id>; acked=<m>`. */
+  /**
+   * The sequence number of this write in the client's session. The batch names the session in the header
+   * `Trivet-Session: <id>; acked=<m>`.
+   */
   readonly seq?: number
 }
 
@@ -167,7 +170,7 @@ type FoundEntry<F extends BodyFormat> = {
   readonly revision: number
   readonly value?: F['bytes']
   readonly contentType: string
-  /** ISO 8601. */
+  /** When the key expires, in ISO 8601. Absent if the key does not expire. */
   readonly expires?: string
   readonly leased?: boolean
 }
@@ -176,8 +179,9 @@ type FoundEntry<F extends BodyFormat> = {
 export type OperationResponse<F extends BodyFormat> =
   | FoundEntry<F>
   /**
-   * The response to a retried transaction has at most a `revision` for each read, because nodes do not
-   * remember the values.
+   * The result of a read without its value: either the key is missing, or the transaction was a retry. A
+   * retry gets the stored outcome of the first attempt, and nodes store only the revisions of the keys that
+   * it read.
    */
   | { readonly found: boolean; readonly revision?: number }
   | { readonly exists: boolean }

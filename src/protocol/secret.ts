@@ -7,9 +7,9 @@ import { TrivetError } from './errors.ts'
 export const secretDescription = 'visible ASCII characters without blanks'
 
 /**
- * Returns the secret without trailing line ends, or undefined if an `Authorization` header cannot carry it.
- * Files and variables often end in a line end. Clients never send that line end, so a secret that was stored
- * with it would never match.
+ * Returns the secret without trailing line ends, or undefined if an `Authorization` header cannot carry it. A
+ * secret from a file or variable often ends in a line end. No client can send a line end in a header, so a
+ * secret that was stored with it would never match.
  */
 export function secretOf(text: string): string | undefined {
   // A JavaScript caller may pass any type.

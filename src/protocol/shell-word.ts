@@ -1,5 +1,5 @@
-// Quotes text for commands that people paste into a shell. Anybody with write access chooses key names, so
-// the shell must never execute a part of a key.
+// Quotes text for the example commands that people paste into a shell. These commands contain key names,
+// which any client with write access can choose. So the shell must never execute a part of a key.
 
 import { hasHiddenCharacters } from './hidden-characters.ts'
 
@@ -8,7 +8,8 @@ import { hasHiddenCharacters } from './hidden-characters.ts'
  * character.
  */
 export function shellWord(text: string): string {
-  // At the start of a word, zsh expands `=` and fish `%`.
+  // A word of only these characters needs no quotes. It must not begin with `=`, which zsh expands, or with
+  // `%`, which fish expands.
   if (/^[\w@+:,./-][\w@%+=:,./-]*$/.test(text)) return text
   let word = ''
   let textToQuote = ''
@@ -28,10 +29,12 @@ export function shellWord(text: string): string {
  * characters.
  */
 function escapeOutsideQuotes(character: string): string | undefined {
-  // Between single quotes, fish reads a backslash as an escape, and sh does not.
+  // A backslash is escaped outside the quotes, like a quote, because shells disagree about it: between single
+  // quotes, fish reads a backslash as an escape, and sh does not.
   if (character === "'" || character === '\\') return `\\${character}`
-  // A terminal acts on a pasted control character even inside quotes, so `printf` produces it. A newline
-  // stays quoted, because `$(...)` would drop it.
+  // A hidden character is written as a call to `printf`, because a terminal would act on a pasted control
+  // character even inside quotes. A newline is the exception and stays inside the quotes, because
+  // `$(printf ...)` would drop it.
   if (character === '\n' || !hasHiddenCharacters(character)) return undefined
   const bytes = [...new TextEncoder().encode(character)]
   return `"$(printf '${bytes.map((byte) => `\\${byte.toString(8).padStart(3, '0')}`).join('')}')"`

@@ -10,8 +10,9 @@ export type ClockJump = { readonly at: number; readonly ms: number }
 type ClusterTime = { readonly time: number; readonly clockJump?: ClockJump | undefined }
 
 /**
- * Returns the cluster's time as it was `ms` of real time ago. A clock jump counts as elapsed time. Otherwise,
- * after virtual machines were paused overnight, `30m` would reach back into the previous day.
+ * Returns the cluster's time as it was `agoMs` of real time ago. The cluster's time stands still while all
+ * virtual machines are paused, so this function counts the resulting clock jump as elapsed time. Otherwise,
+ * after a pause overnight, "30 minutes ago" would reach back into the previous day.
  */
 export function timeAgo({ time, clockJump }: ClusterTime, agoMs: number): number {
   const pastTime = time - agoMs

@@ -3,8 +3,8 @@
 import * as Type from './json-schema.ts'
 
 /**
- * The path segment in the keys of the SDK's locks. Reverts and restores skip such keys, because deleting one
- * would give its lock two holders.
+ * The text that identifies the keys of the SDK's locks. Reverts and restores skip these keys. If a revert
+ * deleted the key of a held lock, a second client could acquire the same lock.
  */
 export const lockSegment = '/.lock/'
 

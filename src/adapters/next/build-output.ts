@@ -52,11 +52,13 @@ export function openBuildOutput(
   // Node's modules are loaded at run time instead of imported, because Next.js also bundles the handler for
   // its edge runtime.
   const loadModule = globalThis.process.getBuiltinModule
-  // `next dev` has no build, and does not set `dev` in all of its processes.
+  // Without a `BUILD_ID` file, this is `next dev`. The check of `dev` above is not enough, because `next dev`
+  // does not set that flag in all of its processes.
   if (!loadModule('node:fs').existsSync(`${serverDistDir}/../BUILD_ID`)) return placeholderBuild
   const readBuildFile = (name: string) =>
     loadModule('node:fs').readFileSync(`${serverDistDir}/../${name}`, 'utf8')
-  // Include the deployment id, because if one is set, Next.js gives all builds the same build id.
+  // The id must differ between deployments. If the application sets a deployment id, Next.js gives all its
+  // builds the same build id. So the deployment id is appended.
   const deploymentId: unknown =
     process.env['NEXT_DEPLOYMENT_ID'] ||
     JSON.parse(readBuildFile('required-server-files.json')).config.deploymentId

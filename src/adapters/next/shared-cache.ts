@@ -46,33 +46,34 @@ type LocalCopy = WithStartTime & {
   readonly bytes: Uint8Array
   readonly expires: number
   /**
-   * Where the entry of a local copy is stored:
+   * Whether the cluster has this entry too:
    *
-   * - `shared`: the cluster has the entry too.
-   * - `unsent`: the cluster gets the entry after the outage.
+   * - `shared`: the cluster has the entry.
+   * - `unsent`: an outage has prevented the write. The entry is sent when it is read after the outage.
    * - `local`: the entry is being sent, or the cluster has refused it.
-   * - `provisional`: the entry may contain data whose revalidation this server has missed, so it is served
-   *   only until the outage ends.
+   * - `provisional`: the entry was computed during an outage, from cached data that may have been revalidated
+   *   elsewhere. It is never sent, and is served only until the outage ends.
    */
   state: 'shared' | 'unsent' | 'local' | 'provisional'
 }
 
 /**
- * `expire` is in seconds. `usesCachedEntries` says whether the entry may have been computed from other cached
- * entries.
+ * `expire` is the entry's TTL in seconds. `usesCachedEntries` says whether the entry may have been computed
+ * from other cached entries.
  */
 type WriteOptions = { readonly expire: number | undefined; readonly usesCachedEntries: boolean }
 
 /**
- * The last time at which any cache of this process could not reach the cluster. It is global because one
- * cache's entries are computed from another cache's.
+ * The last time at which any cache of this process could not reach the cluster. All caches share this
+ * variable, because an entry of one cache, such as a page, can be computed from the outdated entries of
+ * another cache.
  */
 let lastOutageAt = 0
 
 const defaultTtlMs = 30 * 86_400_000
 /**
- * A timeout is measured as this many timer ticks instead of elapsed time. So a render that blocks the event
- * loop does not make the cluster look slow.
+ * A timeout ends after this many ticks of an interval timer, instead of after a fixed time. Ticks do not
+ * accumulate while rendering blocks the event loop. So a slow render is not mistaken for a slow cluster.
  */
 const ticksPerTimeout = 20
 const probeTimeoutMs = 5000
@@ -80,7 +81,8 @@ const probeTimeoutMs = 5000
 const entryPrefixes = ['image/', 'use/', 'page/']
 
 /**
- * The codec uses msgpackr's record extension, because otherwise it cannot distinguish a `Map` from an object.
+ * Encodes cache entries as MessagePack. `useRecords` lets a `Map` in an entry be decoded as a `Map` again.
+ * Without that option, msgpackr encodes maps and plain objects alike.
  */
 const codec = new Packr({ useRecords: true })
 
@@ -157,14 +159,16 @@ export class SharedCache<Entry extends WithStartTime> {
     entry: Entry,
     { expire = Number.POSITIVE_INFINITY, usesCachedEntries }: WriteOptions,
   ): Promise<void> {
-    // Backdates an entry that was computed from other cached entries by `maxStale`, because those entries may
-    // have missed revalidations for that long.
+    // An entry is only as fresh as the cached entries from which it was computed. Those entries may have
+    // missed the revalidations of the last `maxStale`. So the start time moves back by `maxStale`, which
+    // makes these revalidations apply to the new entry too.
     const since = entry.since - (usesCachedEntries ? this.#maxStaleMs : 0)
     const copy: LocalCopy = {
       since,
       bytes: new Uint8Array(codec.pack({ ...entry, since })),
-      // The TTL counts from the start of the rendering. So the entry expires before the record of any
-      // revalidation that happened during the rendering.
+      // The entry's TTL counts from the start of its computation, and not from now. A revalidation is
+      // remembered for the same TTL. So the entry expires before any revalidation that applies to it is
+      // forgotten.
       expires: Math.min(since + this.ttl, Date.now() + expire * 1000),
       state: usesCachedEntries && since <= lastOutageAt ? 'provisional' : 'unsent',
     }
@@ -177,8 +181,8 @@ export class SharedCache<Entry extends WithStartTime> {
   }
 
   /**
-   * Revalidates tags. During an outage it resolves without the cluster, and the invalidations are sent
-   * afterwards. Rejects if the cluster refuses them.
+   * Revalidates tags. During an outage it resolves without waiting for the cluster, and the revalidation is
+   * sent when the outage ends. Rejects if the cluster refuses the revalidation.
    */
   async revalidate(tags: readonly string[], durations: RevalidationDurations | undefined): Promise<void> {
     let refusal: unknown
@@ -206,8 +210,9 @@ export class SharedCache<Entry extends WithStartTime> {
   }
 
   /**
-   * Writes an entry to the store. If the store is full, evicts other entries only if the key already has an
-   * entry, because other servers would otherwise keep serving that old entry.
+   * Writes an entry to the store. If the store's quota is full, a new key is simply not stored, and the error
+   * is thrown. An existing key must be overwritten, because other servers would keep serving its old entry.
+   * So in that case other entries are evicted to make space.
    */
   async #writeWithEviction(key: string, { bytes, expires }: LocalCopy, signal: AbortSignal): Promise<void> {
     for (let hasEvictedEntries = false; ; hasEvictedEntries = true) {
@@ -243,8 +248,8 @@ export class SharedCache<Entry extends WithStartTime> {
     call: (signal: AbortSignal) => Promise<Result>,
   ): Promise<Result | undefined> {
     if (this.#isBuilding) return undefined
-    // Corrects `lastOutageAt` if the clock was set back. Otherwise it would lie in the future, and no page
-    // would be shared until then.
+    // If the system clock was set back, `lastOutageAt` lies in the future. New pages would then count as
+    // computed during an outage, and would not be shared. So `lastOutageAt` is capped at the current time.
     lastOutageAt = Math.min(lastOutageAt, Date.now())
     try {
       return await this.#breaker.run(() => withTimeout(this.#timeoutMs, call))

@@ -1,5 +1,6 @@
-// Tracks which Next.js tags have been revalidated. Each revalidation is stored as an invalidation, which all
-// servers and builds share. Each server mirrors the invalidations with a watch.
+// Tracks which Next.js tags have been revalidated. Each revalidation of a tag is stored in the cluster as a
+// record, called an invalidation, which all servers and builds share. Each server keeps a copy of all
+// invalidations in memory, the mirror, and updates it with a watch.
 
 import { isTransient } from '../../sdk/failures.ts'
 import { type Store, TrivetError, type WatchEvent } from '../../sdk/index.ts'
@@ -7,8 +8,8 @@ import { sleep } from '../../sdk/transport/sleep.ts'
 import { expiringIn, textOf } from '../values.ts'
 
 /**
- * The record of a revalidation. It applies to entries from before `at`. Stale entries may be served until
- * `until`. Both are `Date.now()` times.
+ * The record of one revalidation. It applies to the cache entries whose computation began before `at`. Those
+ * entries may still be served as stale until `until`. Both are `Date.now()` times.
  */
 type Invalidation = { readonly at: number; readonly until?: number | undefined }
 
@@ -29,20 +30,27 @@ type TagInvalidationsOptions = {
   readonly evictEntries: () => Promise<boolean>
 }
 
-/** The key that every revalidation writes last. Its revision tells a server whether its mirror is current. */
+/**
+ * The key that every revalidation writes last. A server reads this key to learn the revision of the latest
+ * revalidation, and then waits until its watch has reached that revision.
+ */
 const versionKeyName = 'version'
 /**
- * The name of the record that makes every entry stale. It replaces the records of single tags once
- * `maxUnsentInvalidations` of them wait to be sent.
+ * The name of a special invalidation that makes every cache entry stale. It bounds the memory during an
+ * outage: once `maxUnsentInvalidations` wait to be sent, further tags set this one invalidation instead of
+ * their own.
  */
 const allStaleRecordName = 'all'
 /**
- * The name of the record that expires every entry. It replaces the records of single tags when they fill the
- * store's quota.
+ * The name of a special invalidation that expires every cache entry. If the invalidations of single tags fill
+ * the store's quota, they are deleted, and this one invalidation is written instead.
  */
 const allExpiredRecordName = 'reset'
 const maxUnsentInvalidations = 10_000
-/** A longer tag is truncated to fit into a key, so tags with the same beginning share one invalidation. */
+/**
+ * The most characters of a tag that go into its key. Longer tags that begin alike share one invalidation, so
+ * revalidating one of them revalidates the others too.
+ */
 const maxTagLength = 1000
 const invalidationsPerWrite = 500
 const retryPauseMs = 500
@@ -52,14 +60,17 @@ const keysPerDeletion = 100
 export class TagInvalidations {
   readonly #options: TagInvalidationsOptions
   /**
-   * The mirrored invalidations. They are named `expired/TAG` or `stale/TAG`, so that one kind of revalidation
-   * does not overwrite the other.
+   * The mirror: this server's copy of the invalidations in the cluster. They are named `expired/TAG` or
+   * `stale/TAG`, so that one kind of revalidation does not overwrite the other.
    */
   readonly #mirroredInvalidations = new Map<string, Invalidation>()
   /** This server's invalidations that the cluster has not acknowledged yet. */
   readonly #unsentInvalidations = new Map<string, Invalidation>()
   #pendingSend: Promise<void> | undefined
-  /** The running watch. The mirror has all invalidations up to `revision`, which is -1 during a snapshot. */
+  /**
+   * The running watch. The mirror has all invalidations up to the watch's `revision`, which is -1 while the
+   * watch still loads the existing invalidations.
+   */
   #watch: WatchProgress | undefined
   #wasLoaded = false
 
@@ -150,8 +161,9 @@ export class TagInvalidations {
     try {
       while (this.#unsentInvalidations.size > 0) {
         const invalidations = [...this.#unsentInvalidations].slice(0, invalidationsPerWrite)
-        // Write twice. Until the first write arrives, other servers render pages from the old data. The
-        // second write invalidates those pages too.
+        // The invalidations are written twice, each time with the current time. Until the first write has
+        // arrived, other servers can still render pages from the old cached data. Those pages are newer than
+        // the first write's time, so only the second write invalidates them.
         await this.#writeInvalidations(invalidations)
         await this.#writeInvalidations(invalidations)
         for (const [name, invalidation] of invalidations)
@@ -186,9 +198,9 @@ export class TagInvalidations {
           ...expiringIn(ttl),
         }))
         await store.setMany(entries)
-        // Updates the local copy of the invalidations now, because an outage may begin before the watch
-        // reports the write. This needs a watch to have run, because only the watch removes expired
-        // invalidations.
+        // Add the invalidations to the mirror now, because an outage may begin before the watch reports this
+        // write. That is skipped if no watch has ever run. Only the watch removes expired invalidations, so
+        // the mirror would grow forever.
         if (this.#wasLoaded)
           for (const [name, invalidation] of invalidations) this.#addToMirror(name, { ...invalidation, at })
         return
@@ -227,7 +239,8 @@ export class TagInvalidations {
       return event.revision
     }
     if (event.type === 'reset') {
-      // Drop only the expired invalidations. The others stay, because a restored cluster may have lost them.
+      // The watch starts again with all current invalidations. The mirror keeps its unexpired invalidations
+      // instead of being cleared, because a cluster that was restored from a backup may have lost them.
       for (const [name, { at }] of this.#mirroredInvalidations)
         if (at + this.#options.ttl < Date.now()) this.#mirroredInvalidations.delete(name)
       return -1
@@ -242,8 +255,9 @@ export class TagInvalidations {
   #removeFromMirror(name: string): void {
     const at = this.#mirroredInvalidations.get(name)?.at ?? 0
     this.#mirroredInvalidations.delete(name)
-    // If an invalidation disappears long before its expiry, another server has deleted it to free space. That
-    // server then expires all entries, and this server does so in advance.
+    // An invalidation that disappears long before its expiry was deleted by another server to free space.
+    // That server writes the invalidation for all entries next. This server applies that invalidation at
+    // once, so that it serves no outdated entry in between.
     if (name !== allExpiredRecordName && at + this.#options.ttl > Date.now() + maxClockSkewMs)
       this.#addToMirror(allExpiredRecordName, { at })
   }

@@ -21,13 +21,17 @@ const conditionalHeaders = [
 export type ConditionalHeader = (typeof conditionalHeaders)[number]
 
 /**
- * The conditional headers that a read may ignore, because keys have no modification time, and there are no
- * partial responses. HTTP tells such a server to ignore them (RFC 9110, 13.1.3 and 13.1.5), and caches send
- * them on their own.
+ * The conditional headers that a read ignores instead of refusing them. They do not apply here, because keys
+ * have no modification time, and the server sends no partial responses. HTTP tells such a server to ignore
+ * them (RFC 9110, 13.1.3 and 13.1.5). A refusal would break HTTP caches, which add these headers by
+ * themselves.
  */
 const headersIgnoredInReads: readonly ConditionalHeader[] = ['if-modified-since', 'if-range']
 
-/** The most entity tags that one header may list, because all of them go into the command in the log. */
+/**
+ * The most entity tags that one header may list. The limit keeps log entries small, because a conditional
+ * write stores all its tags in the Raft log.
+ */
 const maxEntityTags = 100
 
 /** Formats a revision as an entity tag (ETag). */
@@ -43,8 +47,8 @@ export type EntityTagList =
   { readonly type: 'any' } | { readonly type: 'revisions'; readonly revisions: readonly number[] }
 
 /**
- * Throws `invalid-request` for the first conditional header that is not in `supported` and could change the
- * response.
+ * Throws `invalid-request` for the first conditional header that is not in `supportedHeaders`. A read may
+ * still have the headers in `headersIgnoredInReads`.
  */
 export function refuseUnsupportedConditions(
   { method, headers }: { readonly method: string; readonly headers: IncomingHttpHeaders },
@@ -101,8 +105,9 @@ export function matchesRevision(tags: EntityTagList, revision: number): boolean 
 function parseEntityTags(header: string, headerName: ConditionalHeader): EntityTagList {
   if (header.trim() === '*') return { type: 'any' }
   const revisions: number[] = []
-  // Matches one tag, or an empty element between two commas (RFC 9110, 5.6.1). Weak tags count as strong,
-  // because compressing proxies turn Trivet's tags into weak ones.
+  // Matches the next element of the comma-separated list: an entity tag, or nothing (RFC 9110, 5.6.1). The
+  // prefix `W/` of a weak tag is ignored. Trivet sends only strong tags, but a proxy that compresses a
+  // response adds that prefix.
   const elementPattern = /[ \t]*(?:(?:W\/)?"([\x21\x23-\x7e\x80-\xff]*)"[ \t]*)?(,|$)/y
   let tagCount = 0
   while (elementPattern.lastIndex < header.length) {

@@ -5,7 +5,10 @@ import type { IncomingHttpHeaders } from 'node:http'
 import type { BatchIdempotency, Idempotency } from '../../service/idempotency.ts'
 import { invalid } from '../../service/refusals.ts'
 
-/** The headers that identify a write. Only routes that write support them. */
+/**
+ * The headers with which a client identifies a write, so that a retry takes effect only once. Only routes
+ * that write support them.
+ */
 export const idempotencyHeaders = ['idempotency-key', 'trivet-session'] as const
 
 /**
@@ -19,8 +22,8 @@ export function parseIdempotency(headers: IncomingHttpHeaders): Idempotency | un
 }
 
 /**
- * Like `parseIdempotency`, for a batch. The session header of a batch has no `seq`, because each write has
- * its own.
+ * Like `parseIdempotency`, for a batch. The session header of a batch has no sequence number (`seq`), because
+ * each write in the batch has its own number.
  */
 export function parseBatchIdempotency(headers: IncomingHttpHeaders): BatchIdempotency | undefined {
   const { key, session } = readIdempotencyHeaders(headers)

@@ -6,17 +6,19 @@ export type JsonRules = {
   /** The deepest allowed nesting of objects and lists. */
   readonly maxDepth: number
   /**
-   * The most object fields and list items in the whole text. Those inside the extracted values (`texts`) do
-   * not count.
+   * The most object fields and list items in the whole text. Fields and items inside the extracted values
+   * (see `extractedField`) do not count.
    */
   readonly maxFieldsAndItems: number
   /**
    * Selects the values to extract as source text: the values of all fields with this name, in objects at this
-   * depth. If `texts` is set, the scan does not fully validate the strings outside these values, so the
-   * caller must parse the remaining text afterwards. Without `texts`, the scan validates every string.
+   * depth.
+   *
+   * If this is set, the scan skips over the strings outside the extracted values without validating them. The
+   * caller must then parse the remaining text. If this is absent, the scan validates every string.
    */
   readonly extractedField?: { readonly name: string; readonly depth: number }
-  /** Creates the error to throw. `fault` describes in a few words what is wrong. */
+  /** Creates the error to throw. `problemText` describes in a few words what is wrong. */
   readonly createError: (problemText: string, limit?: number) => Error
 }
 
@@ -33,8 +35,8 @@ const openBraceByte = 0x7b
 const closeBraceByte = 0x7d
 
 /**
- * Below this number of bytes, a loop is faster than `copy` or `indexOf`, because the native call costs more
- * than the work.
+ * Up to this many bytes are copied or searched with a plain loop. For so few bytes, the overhead of calling
+ * the native `Buffer.copy` or `Buffer.indexOf` is larger than the work itself.
  */
 const maxBytesForPlainLoop = 48
 
@@ -45,8 +47,8 @@ type ExpectedToken = 'value' | 'value or ]' | 'name' | 'name or }' | ':' | 'next
 type ExtractedValue = {
   readonly start: number
   /**
-   * The offset at which the value begins in the copy buffer. It is undefined until the first whitespace,
-   * because a value without whitespace needs no copy.
+   * The offset at which the value begins in `#copyBuffer`. A value is copied there only to remove its
+   * whitespace, so this is undefined until the scan finds whitespace in the value.
    */
   offsetInCopy: number | undefined
   /** The offset in the source up to which the value has been copied. */
@@ -64,8 +66,8 @@ export class JsonScanner {
   /** The offset at which the current string begins; undefined outside of strings. */
   #stringStart: number | undefined
   /**
-   * True if the next value's source text must be extracted, because its field has the name given in the rule
-   * `texts`.
+   * True if the scan has just read the field name that `extractedField` selects. The next value is then
+   * extracted as source text.
    */
   #extractsNextValue = false
   #extractedValue: ExtractedValue | undefined
@@ -86,14 +88,14 @@ export class JsonScanner {
     return this.#extractedTexts
   }
 
-  /** The range in the source of each value in `texts`. */
+  /** The range in the source of each value in `extractedTexts`. */
   get extractedRanges(): readonly TextRange[] {
     return this.#extractedRanges
   }
 
   /**
-   * Scans about this many more bytes, and returns true at the end of the source. Throws the error from
-   * `refuse` if the text is invalid.
+   * Scans about `maxBytes` more bytes, and returns true at the end of the source. Throws the error from
+   * `createError` if the text is invalid.
    */
   scanMore(maxBytes: number): boolean {
     const source = this.#source
@@ -217,8 +219,9 @@ export class JsonScanner {
     const start = this.#stringStart ?? 0
     let offset = this.#offset
     if (this.#rules.extractedField !== undefined && this.#extractedValue === undefined && offset === start + 1) {
-      // This string is not in a value that is being extracted, so the caller's JSON parser will validate it.
-      // The scan only needs to find its end, which is usually the next quote.
+      // A shortcut for strings outside the extracted values: jump to the next quote, which ends the string
+      // unless it is escaped. The skipped characters need no validation here, because the caller parses them
+      // with `JSON.parse`.
       const end = indexOfNextQuote(source, offset)
       if (end === -1) throw this.#rules.createError('it ends too early')
       if (source[end - 1] !== backslashByte) offset = end
@@ -256,8 +259,8 @@ export class JsonScanner {
   /** Whether the string from `start` up to the current position equals this name. */
   #stringEquals(name: string, start: number): boolean {
     const length = this.#offset - start - 2
-    // A shortcut by length: a string that is shorter than the name cannot match, and a longer string can
-    // match only if it contains an escape sequence.
+    // Compares the lengths first, because that is cheaper than decoding the string. A string that is shorter
+    // than the name cannot match. A longer string can match only if it contains an escape sequence.
     if (length < name.length || (length > name.length && !hasEscape(this.#source, start, this.#offset)))
       return false
     const text = this.#source.toString('latin1', start + 1, this.#offset - 1)
@@ -278,8 +281,8 @@ export class JsonScanner {
 
   #appendToCopyBuffer(start: number, end: number): Buffer {
     const source = this.#source
-    // One buffer of the source's size is enough for all copies, because together they are shorter than the
-    // source.
+    // The buffer is allocated once, with the size of the source. It never overflows, because the extracted
+    // values are disjoint parts of the source.
     this.#copyBuffer ??= Buffer.allocUnsafe(source.length)
     const copyBuffer = this.#copyBuffer
     if (end - start < maxBytesForPlainLoop) {
@@ -356,7 +359,7 @@ const jsonLiterals = ['true', 'false', 'null'].map((literal) => Buffer.from(lite
 
 function endOfNumber(source: Buffer, start: number): number {
   let offset = source[start] === 0x2d ? start + 1 : start
-  // After a leading 0 there can only be a fraction or an exponent.
+  // JSON allows no further digits after a leading 0, so the integer part ends there.
   offset = source[offset] === 0x30 ? offset + 1 : endOfDigits(source, offset)
   if (offset !== -1 && source[offset] === 0x2e) offset = endOfDigits(source, offset + 1)
   if (offset === -1 || ((source[offset] ?? 0) | 0x20) !== 0x65) return offset

@@ -1,4 +1,5 @@
-// Converts MessagePack to JSON text without building values, so that numbers of any width stay exact.
+// Converts MessagePack directly to JSON text. It builds no JavaScript values, because a JavaScript number
+// would round a 64-bit integer.
 
 /**
  * The error for a MessagePack value that JSON cannot represent. The message names the kind of value in a few
@@ -12,8 +13,8 @@ const quoteByte = 0x22
 const backslashByte = 0x5c
 
 /**
- * A list or map that is being converted. `parts` counts the items of a list, or the names and values of a
- * map.
+ * A list or map that is being converted. `partCount` is the number of items in a list, or the number of names
+ * plus values in a map.
  */
 type OpenContainer = { readonly isMap: boolean; readonly partCount: number; remainingPartCount: number }
 
@@ -26,7 +27,7 @@ export class MsgpackToJson {
 
   /**
    * Prepares the conversion of the value at the offset `start`. The caller must have validated the source
-   * with a scan.
+   * with `scanPlainData`.
    */
   constructor(source: Buffer, start: number) {
     this.#source = source
@@ -119,7 +120,8 @@ export class MsgpackToJson {
       case 0xd3:
         return String(this.#source.readBigInt64BE(this.#consumeBytes(8)))
       default:
-        // The earlier scan has refused all other types, so this value is a byte string.
+        // This value must be a byte string, because `scanPlainData` has refused all other remaining types.
+        // JSON has no byte strings.
         throw new UnrepresentableError('bytes')
     }
   }

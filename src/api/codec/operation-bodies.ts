@@ -17,19 +17,19 @@ export type BodyFormat = 'json' | 'msgpack'
 export const contentTypeByFormat = { json: 'application/json; charset=utf-8', msgpack: msgpackType } as const
 
 /**
- * The deepest allowed nesting. The body itself takes four levels, and the rest is for the JSON values that
- * clients store.
+ * The deepest nesting of objects and lists in a request body. The body's own structure takes four levels. The
+ * remaining levels are for the JSON values that clients store.
  */
 const maxDepth = 100
 /**
- * The most object fields and list items in a body, not counting those inside stored JSON values. The largest
- * valid transaction has a third of this number. The limit exists because parsing blocks the event loop for up
- * to a microsecond per field or item.
+ * The most object fields and list items in a body, not counting those inside stored JSON values. The limit
+ * exists because parsing blocks the event loop for up to a microsecond per field or item. It refuses no valid
+ * request: the largest valid transaction has only a third as many fields and items.
  */
 const maxFieldsAndItems = 65_536
 /**
  * The most values in a MessagePack body, including those inside stored JSON values. The limit exists because
- * the scan of a body blocks the event loop.
+ * the body is validated in one pass, which blocks the event loop.
  */
 const maxMsgpackValues = 1_000_000
 /**
@@ -49,12 +49,14 @@ const msgpackRules: ScanRules = {
   maxDepth,
   maxValues: maxMsgpackValues,
   strictText: true,
-  // The MessagePack scan counts depth from 0, and the JSON scan from 1.
+  // The depth is one less than for JSON, because the MessagePack scan counts depth from 0, and the JSON scan
+  // from 1.
   texts: { name: Buffer.from(operationJsonField.name), depth: operationJsonField.depth - 1 },
   refuse: (problemText, limit) => malformedBodyError('msgpack', problemText, { limit }),
 }
 
-// The encoder and the decoder use plain data only, so msgpackr's own extension for records is off.
+// `useRecords` is off, because clients send and expect standard MessagePack. Records are an extension that
+// only msgpackr understands.
 const unpackr = new Unpackr({ useRecords: false, mapsAsObjects: true })
 const utf8Decoder = new TextDecoder('utf-8', { fatal: true })
 /** The byte order mark, which some clients put before UTF-8 text. */
@@ -75,9 +77,9 @@ export function bodyFormatOf(contentType: string | undefined): BodyFormat {
 }
 
 /**
- * Decodes a body to plain data. The field `json` of each operation becomes the text to be stored, or an error
- * if JSON cannot represent the value. A body beyond the limits is rejected with `invalid-request` before it
- * can expand into much memory.
+ * Decodes a body to plain data. The field `json` of each operation is not parsed: it becomes the JSON text to
+ * store, or an error if JSON cannot represent the value. A body that exceeds the limits is rejected with
+ * `invalid-request` before it is parsed, because the parsed objects could take far more memory than the body.
  */
 export async function decodeBody(format: BodyFormat, body: Uint8Array): Promise<unknown> {
   const bytes = Buffer.from(body.buffer, body.byteOffset, body.byteLength)
@@ -143,8 +145,8 @@ async function jsonTextOf(bytes: Buffer, start: number): Promise<JsonTextOrError
 }
 
 /**
- * Returns the body with each extracted `json` value replaced by its index, so that the parser does not build
- * those values.
+ * Returns a copy of the body in which the value of each field `json` is replaced by its index in `ranges`.
+ * Those values are stored as text, so the parser need not build objects for them.
  */
 function withPlaceholders(
   bytes: Buffer,
@@ -201,9 +203,9 @@ export function base64Of(bytes: Uint8Array): string {
 }
 
 /**
- * Encodes a response as chunks that are created on demand. The response has the given fields and the list
- * `results`. Small results are encoded together in one chunk, which is several times faster than encoding
- * each alone. A large result ends its chunk, so that chunks stay small.
+ * Encodes a response that has the given fields and the list `results`, as chunks that are created on demand.
+ * One chunk takes results until it has about `bodySliceBytes`, because encoding results together is several
+ * times faster than encoding each alone.
  */
 export function* responseChunks(
   format: BodyFormat,
@@ -248,7 +250,10 @@ function byteValueOf(result: object): Uint8Array | undefined {
   return 'value' in result && result.value instanceof Uint8Array ? result.value : undefined
 }
 
-/** Returns the result with a byte value as base64, or a counter as a decimal string. */
+/**
+ * Returns the result with a `value` that JSON can represent: bytes become base64, and the bigint of a counter
+ * becomes a decimal string.
+ */
 export function withJsonSafeValue(result: object): object {
   const value = 'value' in result ? result.value : undefined
   if (typeof value === 'bigint') return { ...result, value: String(value) }
@@ -262,7 +267,10 @@ function encodeItems(format: BodyFormat, items: readonly object[]): Buffer {
   return list.subarray(items.length < 16 ? 1 : items.length < 65_536 ? 3 : 5)
 }
 
-/** Turns a large revision into a bigint, because msgpackr encodes numbers from 2^32 on as floating point. */
+/**
+ * Converts a revision of 2^32 or more to a bigint, so that MessagePack clients get an integer. msgpackr would
+ * encode such a large number as floating point.
+ */
 function withIntegerRevision(item: object): object {
   const revision: unknown = 'revision' in item ? item.revision : undefined
   return typeof revision === 'number' && revision >= 2 ** 32 ? { ...item, revision: BigInt(revision) } : item
@@ -271,8 +279,8 @@ function withIntegerRevision(item: object): object {
 /** Encodes the beginning of a MessagePack response: the fields, and the name and list header of `results`. */
 function encodeMapStart(fields: Readonly<Record<string, unknown>>, resultCount: number): Buffer {
   const encodedFields = packr.pack({ ...withIntegerRevision(fields), results: null })
-  // The encoded map ends with `results: null`. That null is replaced by the header of a list with a 32-bit
-  // length.
+  // The results are encoded later, so the map was encoded with the placeholder `results: null` at its end.
+  // That last byte is now replaced by the header of a list with a 32-bit length.
   const mapStart = Buffer.allocUnsafe(encodedFields.length + 4)
   mapStart.set(encodedFields)
   mapStart.writeUInt32BE(resultCount, mapStart.writeUInt8(0xdd, encodedFields.length - 1))

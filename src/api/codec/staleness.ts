@@ -6,8 +6,9 @@ import type { TrivetError } from '../../protocol/errors.ts'
 import { invalid } from '../../service/refusals.ts'
 
 /**
- * Returns the staleness bound, an error, or undefined if the query sets no bound. The route's schema refuses
- * a malformed `seenIndex` or `seenRevision` before any key is read.
+ * Returns the staleness bound of a read, an error, or undefined if the query sets no bound. This function
+ * does not validate `seenIndex` and `seenRevision`, because the route's schema refuses malformed values
+ * before any key is read.
  */
 export function parseStaleness(
   query: Readonly<Record<string, unknown>>,

@@ -1,5 +1,5 @@
-// Parses request URLs by Trivet's own rules. The key is cut out of the path before the router can decode it,
-// and most query parameters may occur only once.
+// Parses request URLs by Trivet's own rules, which differ from Fastify's in two ways. The key is cut out of
+// the path before Fastify's router can decode it. Most query parameters may occur only once.
 
 import { TrivetError } from '../../protocol/errors.ts'
 import { operations } from '../../service/operations.ts'
@@ -66,8 +66,8 @@ const pathActions = Object.keys(operations).filter((type) => !operationsWithoutP
 
 /**
  * Returns the URL to give to Fastify's router, with a placeholder instead of the key. The router would refuse
- * some valid keys, such as a key of 4,096 bytes, or a key with `%2F`. `encodedKeyOf` later finds the key in the
- * original URL.
+ * some valid keys, such as a key of 4,096 bytes, or a key with `%2F`. `encodedKeyOf` later finds the key in
+ * the original URL.
  */
 export function urlForRouter(method: string, target: string): string {
   const start = keyOffsetIn(target)
@@ -122,7 +122,8 @@ function pathActionOf(
 }
 
 /**
- * Decodes the key of a path. Throws `invalid-key` if the key is malformed, or if proxies would rewrite it.
+ * Decodes the key of a path. Throws `invalid-key` if the key is malformed or empty. Also throws if the key
+ * has a segment `.` or `..`, because clients and proxies rewrite such paths.
  */
 export function decodeKey(encodedText: string): Uint8Array {
   const key = percentDecode(encodedText)
@@ -185,14 +186,14 @@ function hasDotSegment(key: Buffer): boolean {
 }
 
 /**
- * The property under which a parsed query keeps its first error. `parseQuery` cannot throw, because it runs
- * inside the router.
+ * The property under which a parsed query keeps its first error. `parseQuery` runs inside Fastify's router,
+ * where it must not throw. So it stores the error, and the gate throws the error later.
  */
 const firstErrorSymbol: unique symbol = Symbol('error')
 
 /**
- * The property under which a parsed query keeps the further values of repeated parameters. Most routes refuse
- * those.
+ * The property under which a parsed query keeps the second and later values of each repeated parameter. Most
+ * routes refuse repeated parameters.
  */
 const repeatedValuesSymbol: unique symbol = Symbol('again')
 
@@ -221,7 +222,8 @@ export function parseQuery(text: string): ParsedQuery {
     } else if (name in query) {
       query[repeatedValuesSymbol] ??= new Map()
       const values = query[repeatedValuesSymbol].get(name)
-      // The value is appended in place, because a query can contain tens of thousands of values.
+      // The value is pushed onto the existing array. Copying the array would take quadratic time, and a query
+      // can contain tens of thousands of values.
       if (values === undefined) query[repeatedValuesSymbol].set(name, [value])
       else values.push(value)
     } else {

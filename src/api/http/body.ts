@@ -1,6 +1,6 @@
 // Reads request bodies into memory. Each body has a size limit, and all bodies together stay within the
-// node's memory budget. A body that exceeds a limit is refused in a way that still lets the client read the
-// response.
+// node's memory budget. After refusing a body, the server keeps the connection open for a moment, so that the
+// client can read the error.
 
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { memoryWaitOptionsForWrite } from '../../budget/costs.ts'
@@ -12,14 +12,14 @@ import { type AnyRequest, FastRequest } from './fast-request.ts'
 import { type ReservationOwner, type HttpExchange, reservationFor } from './request-reservation.ts'
 
 /**
- * An unread body of up to this many bytes is left to Node, which reads and drops it, so that the connection
- * can be reused.
+ * If the server responds without reading a body of up to this many bytes, the connection stays open. Node
+ * then reads and drops the body by itself.
  */
 const maxDiscardableBodyBytes = 64 * 1024
 
 /**
- * After refusing a body, the server reads and drops up to `maxBodyDrainBytes` of it, and waits up to `maxBodyDrainMs`
- * before it closes the connection. That gives the client time to read the refusal.
+ * After refusing a body, the server reads and drops up to `maxBodyDrainBytes` of it, and waits up to
+ * `maxBodyDrainMs` before it closes the connection. That gives the client time to read the refusal.
  */
 const maxBodyDrainBytes = 16 * 1024 * 1024
 const maxBodyDrainMs = 2000
@@ -108,8 +108,8 @@ function collectBody(
     }
   }
   /**
-   * Enlarges the buffer. If no memory is free, it returns false and pauses the stream, which delivers the
-   * chunk again later.
+   * Enlarges the buffer, and returns true. If the memory budget has no free space, it returns false and
+   * pauses the request. The request delivers the same chunk again once the memory is reserved.
    */
   const tryGrowBuffer = (newSizeBytes: number, chunk: Buffer): boolean => {
     const reservedBytes = newSizeBytes * (limit.weight ?? 1)
@@ -132,7 +132,8 @@ function collectBody(
     message.off('data', onData).off('end', onEnd).off('close', onTruncated).off('error', onTruncated)
     if (error === undefined) resolve(body.subarray(0, receivedBytes))
     else {
-      // The rest of the body is read and dropped.
+      // Keep reading and drop the rest of the body, so that the client can finish its upload and read the
+      // error.
       message.resume()
       reject(error)
     }
@@ -165,8 +166,8 @@ function declaredLength(message: AnyRequest): number | undefined {
 const requestsAwaiting100Continue = new WeakMap<IncomingMessage, ServerResponse>()
 
 /**
- * Records that this client waits for `100 Continue`. `sendContinueIfExpected` sends that status, unless the request is
- * refused first.
+ * Records that this client waits for `100 Continue`. `sendContinueIfExpected` sends that status, unless the
+ * request is refused first.
  */
 export function recordExpectContinue(message: IncomingMessage, response: ServerResponse): void {
   requestsAwaiting100Continue.set(message, response)
@@ -195,16 +196,18 @@ export function startBodyTimer(message: IncomingMessage, timeoutMs: number, onTi
 }
 
 /**
- * Lifts the time limit of a body that is processed while it arrives. A connection that falls silent is still
- * closed.
+ * Lifts the time limit for a request's body. That suits a long upload that is processed while it arrives,
+ * such as a restore. The socket's inactivity timeout still closes the connection of a client that stops
+ * sending.
  */
 export function stopBodyTimer(message: IncomingMessage): void {
   clearTimeout(bodyTimers.get(message))
 }
 
 /**
- * Whether the connection cannot be reused because of the request's unread body. That is so if the body may be
- * too large for Node to read and drop, or if the client still waits for `100 Continue`.
+ * Whether the connection must close after the response, because the request's body was not read. Node can
+ * drop a small body and keep the connection. It cannot do so if the body may be large, or if the client has
+ * not begun to send because it waits for `100 Continue`.
  */
 export function hasUnreadBody(message: AnyRequest): message is IncomingMessage {
   if (message.complete) return false
@@ -217,9 +220,9 @@ export function hasUnreadBody(message: AnyRequest): message is IncomingMessage {
 }
 
 /**
- * Responds to a request whose body is still arriving, and closes the connection. The whole response is sent
- * first. The connection closes only when the client has stopped sending, or after a time limit, because a TCP
- * reset would destroy the response on its way.
+ * Responds to a request whose body is still arriving, and closes the connection. Closing a socket with unread
+ * data causes a TCP reset, which can destroy the response before the client reads it. So this function sends
+ * the whole response, drops the arriving body, and closes only when the body ends or a time limit passes.
  */
 export function respondAndDrainBody(
   message: IncomingMessage,
@@ -242,7 +245,7 @@ export function respondAndDrainBody(
   }
   const onData = (chunk: Buffer): void => {
     drainedBytes += chunk.length
-    // The server stops reading here. The client's upload then blocks, and the client begins to read the
+    // Stop reading a very long body. The client's upload then blocks, which makes the client look for a
     // response.
     if (drainedBytes > maxBodyDrainBytes) message.pause()
   }

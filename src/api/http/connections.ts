@@ -12,9 +12,9 @@ import type { AnyRequest } from './fast-request.ts'
 const closeDelayAfterRefusalMs = 1000
 
 /**
- * The most pipelined requests that may wait on one connection. Only plain `node:http` needs this limit,
- * because it parses any number of requests. The fast path (`fast-connection.ts`) stops parsing while a
- * request waits.
+ * The most pipelined requests that may wait on one connection. The limit matters only when the fast path is
+ * off, because `node:http` then parses any number of requests ahead. With the fast path, `FastConnection`
+ * stops parsing while a request waits.
  */
 const maxPipelinedRequests = 128
 
@@ -34,7 +34,10 @@ type TrackedConnection = {
   readonly exchanges: Exchange[]
   /** The number of requests that wait for the response to an earlier request. */
   waitingRequestCount: number
-  /** True once the connection's final response is decided. Bytes that still arrive are ignored. */
+  /**
+   * True once the server has decided to refuse the connection's last request and close. Further malformed
+   * bytes are then ignored.
+   */
   isEnding: boolean
   /** Whether the fast path is serving a request, which `node:http` does not know about. */
   readonly isFastPathBusy: () => boolean
@@ -58,7 +61,7 @@ export class Connections {
   readonly #formatRefusal: (error: TrivetError) => string
   readonly #maxHeaderBytes: number
 
-  /** `refusal` formats an error as a complete HTTP/1.1 response that closes the connection. */
+  /** `formatRefusal` formats an error as a complete HTTP/1.1 response that closes the connection. */
   constructor(options: {
     readonly maxHeaderBytes: number
     readonly formatRefusal: (error: TrivetError) => string
@@ -100,8 +103,9 @@ export class Connections {
   }
 
   /**
-   * Runs `work` for the latest request on a socket, once all earlier requests on that socket are answered. So
-   * the server builds only one response at a time for a client that pipelines requests and never reads.
+   * Calls `handleRequest` for the latest request on a socket, once all earlier requests on that socket are
+   * answered. Otherwise a client that pipelines requests and never reads could fill the memory with
+   * responses.
    */
   afterEarlierRequests(message: IncomingMessage, handleRequest: () => void): void {
     const { socket } = message
@@ -125,8 +129,8 @@ export class Connections {
   }
 
   /**
-   * Whether a request waits for the response to an earlier request. No more bytes of that socket may be
-   * parsed then.
+   * Whether a pipelined request on this socket waits for the response to an earlier request. The caller must
+   * then stop parsing the socket's bytes, so that no more requests pile up.
    */
   hasWaitingRequest(socket: Duplex): boolean {
     return (this.#sockets.get(socket)?.waitingRequestCount ?? 0) > 0
@@ -204,8 +208,8 @@ export class Connections {
   }
 
   /**
-   * Returns the error to respond with, or undefined if no client can read it: after a reset, or a failed TLS
-   * handshake.
+   * Converts an error of Node's HTTP parser or socket to the error to respond with. Returns undefined if no
+   * client could read a response, as after a connection reset or a failed TLS handshake.
    */
   #refusalForParserError(error: NodeJS.ErrnoException): TrivetError | undefined {
     switch (error.code) {

@@ -33,8 +33,8 @@ type RequestWithRoute = {
 }
 
 /**
- * A response body that is produced chunk by chunk. It has functions instead of a generator, because a
- * suspended generator keeps its last chunk in memory.
+ * A response body that is produced chunk by chunk. It is an object with functions instead of an async
+ * generator, because a suspended generator would keep its last chunk in memory after the chunk was sent.
  */
 export type ChunkSource = {
   /**
@@ -66,24 +66,27 @@ export class DirectResponse {
   readonly id: string
   readonly url: string
   /**
-   * The request's trace span. It exists if the node runs with OpenTelemetry, unless the route is open to
-   * everybody.
+   * The request's trace span. Undefined if the node runs without OpenTelemetry, or if the route needs no
+   * token.
    */
   span: RequestSpan | undefined = undefined
-  /** The route's name in metrics and traces. A response without a route is not counted. */
+  /**
+   * The route's name in metrics and traces. If it is undefined, the response is left out of the duration
+   * metrics.
+   */
   route: string | undefined
   readonly message: AnyRequest
   readonly response: AnyResponse
   /** Set once the request is authorized. */
   permit: Permit | undefined = undefined
   /**
-   * The revision for the header `Trivet-Revision`, if the response was not made at the node's current
-   * revision.
+   * The value of the header `Trivet-Revision`. A handler sets it if it has read or written at a specific
+   * revision. By default the header has the node's current revision.
    */
   revision: number | undefined = undefined
   /** How long each phase of the request's write took. */
   writeTiming: WriteTiming | undefined = undefined
-  /** Whether the write was a retry. */
+  /** Whether the request repeated an earlier write, and so got that write's stored outcome. */
   isReplayed = false
   /** Whether the connection closes after this response. */
   closesConnection = false
@@ -119,8 +122,8 @@ export class DirectResponse {
   }
 
   /**
-   * Returns the common headers as alternating names and values, to which a handler adds its own. The list has
-   * no `Cache-Control`.
+   * Returns the headers that all responses have, as alternating names and values. The handler must add
+   * `Cache-Control` and its other headers to the list.
    */
   commonHeaders(): string[] {
     const headerList = this.#responseContext.commonHeaders(this.id, this.message, this.revision)
@@ -152,8 +155,8 @@ export class DirectResponse {
    */
   async sendChunks(status: number, headerList: string[], source: ChunkSource): Promise<void> {
     const { response } = this
-    // The header for chunked encoding is set only on the fast path, which bypasses `node:http`. `node:http`
-    // adds the header by itself, unless the client speaks HTTP/1.0.
+    // On the fast path, this class must announce the chunked encoding itself. On the normal path, `node:http`
+    // adds that header, unless the client speaks HTTP/1.0.
     if (response instanceof FastResponse) headerList.push('Transfer-Encoding', 'chunked')
     try {
       let hasMore = true
@@ -168,8 +171,8 @@ export class DirectResponse {
   }
 
   /**
-   * Sends one chunk, and returns false at the end. This is a separate method, so that a sent chunk is not
-   * kept in memory while the next chunk is produced.
+   * Sends one chunk, and returns false at the end of the body. This code is not inlined in the caller's loop,
+   * because a variable there would keep the sent chunk in memory while the next chunk is produced.
    */
   async #sendChunk(
     status: number,
@@ -193,8 +196,8 @@ export class DirectResponse {
     }
     if (chunk === undefined) return false
     const { promise, resolve } = Promise.withResolvers<unknown>()
-    // The wait also ends when the socket closes, because `node:http` may never call the write's callback
-    // then.
+    // Wait until the socket has accepted the chunk, or has closed. After a close, `node:http` may never call
+    // the write's callback.
     socket.once('close', resolve)
     response.write(chunk, resolve)
     const writeFailure = await promise
@@ -204,8 +207,8 @@ export class DirectResponse {
   }
 
   /**
-   * Destroys the connection. The status is already sent, so only a broken connection can tell the client of
-   * an error.
+   * Handles an error in the middle of a streamed body by destroying the connection. The success status is
+   * already sent, so only a broken connection can tell the client that the body is incomplete.
    */
   #abortConnection(thrown: unknown): void {
     this.response.destroy()
@@ -231,7 +234,7 @@ export class DirectResponse {
     this.send(error.status, [...this.commonHeaders(), ...headerList, ...extraHeaders], body)
   }
 
-  /** Like `fail`, but also closes the connection, because the bytes that follow may not be a request. */
+  /** Like `sendError`, but also closes the connection, because the bytes that follow may not be a request. */
   sendErrorAndClose(thrown: unknown, message: IncomingMessage, response: ServerResponse): void {
     const error = this.reportError(thrown)
     if (error === undefined) return
@@ -265,8 +268,8 @@ export class DirectResponse {
   }
 
   #writeHead(status: number, headerList: string[]): void {
-    // The connection closes, because a load balancer can move a client to another node only when the client
-    // reconnects.
+    // If this node cannot serve or is shutting down, the connection closes. That lets a load balancer move
+    // the client to another node, which it can do only when the client reconnects.
     if (status === 503 || this.closesConnection || this.#responseContext.isDraining)
       headerList.push('Connection', 'close')
     this.response.writeHead(status, headerList)

@@ -27,22 +27,23 @@ export type FastConnectionDependencies = {
   /** Whether `node:http` is still responding to a request on the socket. */
   readonly isNodeHttpResponding: (socket: Socket) => boolean
   /**
-   * Whether a request on the socket waits for an earlier request. The socket is resumed when no request waits
-   * any more.
+   * Whether a pipelined request on the socket waits for the response to an earlier request. `Connections`
+   * resumes the socket when no request waits any more.
    */
   readonly hasWaitingRequest: (socket: Socket) => boolean
 }
 
 /**
- * An idle connection stays open this much longer than `Keep-Alive` announces, as in Node, so that a client's
- * last request does not hit a closed connection.
+ * An idle connection stays open this many milliseconds longer than the `Keep-Alive` header announces.
+ * Otherwise a request that a client sends at the last moment would find the connection closed. Node's own
+ * server does the same.
  */
 const keepAliveGraceMs = 1000
 
 /**
- * Pipelined requests are passed to Node's parser in slices of about this many bytes, each of which ends with
- * a request head. A whole chunk could contain very many requests, and each parsed request takes kilobytes of
- * memory.
+ * Pipelined requests are passed to Node's parser in slices of about this many bytes, so that parsing can stop
+ * after any slice. One chunk from the socket can contain very many small requests, and each parsed request
+ * takes kilobytes of memory. Each slice ends at the end of a request head.
  */
 const parserSliceBytes = 256
 
@@ -59,9 +60,9 @@ export class FastConnection {
    */
   #feedNodeHttpParser: ((chunk: Buffer) => void) | undefined
   /**
-   * The number of bytes that are still to arrive for the request that `node:http` is reading. It is negative
-   * if this class has lost track of the request boundaries. All further bytes of the connection then go to
-   * `node:http`.
+   * The number of bytes still to arrive for the request that `node:http` is reading. After those bytes, the
+   * next request can take the fast path again. A negative number means that the end of the request is
+   * unknown. All further bytes of the connection then go to `node:http`.
    */
   #remainingRequestBytes = 0
   /** The socket's current inactivity timeout, in milliseconds. */
@@ -105,8 +106,8 @@ export class FastConnection {
 
   readonly #onData = (chunk: Buffer): void => {
     const socket = this.#socket
-    // The server has already ended this connection, so it ignores these bytes. If it ended the connection
-    // with a 408, a client that has just sent a request reads that 408 as the response.
+    // The server has already ended this connection, so it ignores these bytes. That happens when a request
+    // arrives just after a timeout. The client then reads the timeout's 408 as the response to its request.
     if (socket.writableEnded) return
     if (this.#mustDeferInput) {
       this.#pauseAndUnshift(chunk)
@@ -125,10 +126,13 @@ export class FastConnection {
   }
 
   /**
-   * Whether arriving bytes must wait until the current response is sent, so that a pipelining client has only
-   * one response in memory at a time. This is checked for every chunk, because `node:http` may resume a
-   * paused socket at any time. Bytes must also wait while `node:http` has set the socket's `_paused`, because
-   * its parser asserts that it gets no data then.
+   * Whether arriving bytes must wait. There are two reasons:
+   *
+   * - A response is in progress. A pipelining client may have only one response in memory at a time.
+   * - `node:http` has set the socket's `_paused`. Its parser fails an assertion if it gets data then.
+   *
+   * Pausing the socket once is not enough, because `node:http` may resume it at any time. So every chunk is
+   * checked.
    */
   get #mustDeferInput(): boolean {
     if (this.#response !== undefined) return true
@@ -148,12 +152,14 @@ export class FastConnection {
     const socket = this.#socket
     const { times, tryHandleRequest: tryHandleRequest, isNodeHttpResponding: isNodeHttpResponding } = this.#deps
     if (isAuthenticationOverdue(this.#client, times)) return false
-    // The fast path must not overtake `node:http`, because responses must have the order of their requests.
+    // If `node:http` is still responding to an earlier request, this request goes to `node:http` too, because
+    // HTTP requires responses in the order of their requests.
     if (this.#feedNodeHttpParser !== undefined && isNodeHttpResponding(socket)) return false
-    // While a response is in progress, the socket needs the timeout for a stalled client instead of the idle
-    // timeout. To save time, `#onTimeout` usually makes that switch when the idle timeout fires. The switch
-    // must happen here if the stall timeout is the shorter one, or if `node:http` has taken over the
-    // timeouts.
+    // A socket has one inactivity timeout: `times.idle` between requests, and `times.stall` during a
+    // response. Changing the timeout for every request is slow. So the idle timeout usually stays set, and
+    // `#onTimeout` extends it if it fires during a response. That trick fails if the stall timeout is the
+    // shorter one, or if `node:http` now handles the socket's timeouts. In these cases the stall timeout is
+    // set here.
     if (times.stall < this.#timeoutMs || this.#feedNodeHttpParser !== undefined)
       this.#setInactivityTimeout(times.stall)
     this.#response = new FastResponse(socket, times.idle, this.#onResponded)
@@ -172,8 +178,8 @@ export class FastConnection {
 
   /**
    * Sets the socket's inactivity timeout. The call to Node is skipped if the timeout is unchanged, which
-   * saves a fortieth of a GET's time. It is never skipped once `node:http` is attached, because `node:http`
-   * changes the timeout too.
+   * saves a fortieth of a GET's time. Once `node:http` is attached, the call is always made, because
+   * `node:http` may have changed the timeout in the meantime.
    */
   #setInactivityTimeout(timeoutMs: number): void {
     if (timeoutMs === this.#timeoutMs && this.#feedNodeHttpParser === undefined) return
@@ -182,8 +188,8 @@ export class FastConnection {
   }
 
   /**
-   * Passes bytes to `node:http`. `remainingRequestBytes` is the number of bytes of this request that will follow, or
-   * negative if the start of the next request is unknown.
+   * Passes bytes to `node:http`. `remainingRequestBytes` is the number of bytes of this request that will
+   * follow, or negative if the start of the next request is unknown.
    */
   #passToNodeHttp(chunk: Buffer, remainingRequestBytes: number): void {
     const socket = this.#socket
@@ -195,7 +201,8 @@ export class FastConnection {
       return
     }
     this.#client.buffered(socket.bytesRead)
-    // After a refusal or a `CONNECT`, the socket is not writable, and its parser may be gone.
+    // The loop stops when the socket is no longer writable, as after a refused request or a `CONNECT`. Node
+    // may then have freed the socket's parser.
     for (let offset = 0; offset < chunk.length && socket.writable; ) {
       if (this.#mustDeferInput) {
         this.#pauseAndUnshift(chunk.subarray(offset))
@@ -209,8 +216,9 @@ export class FastConnection {
   }
 
   /**
-   * Lets `node:http` prepare the socket, and then replaces its data listener. Returns that listener, to which
-   * this class feeds bytes.
+   * Hands the socket to `node:http`, and then replaces the data listener of `node:http` by this class's
+   * listener. So this class still sees all bytes first. Returns the replaced listener, through which this
+   * class passes bytes to Node's parser.
    */
   #attachNodeHttp(): (chunk: Buffer) => void {
     const socket = this.#socket
@@ -222,14 +230,15 @@ export class FastConnection {
     this.#deps.attachToNodeHttp(socket)
     const [feedParser] = socket.listeners('data') as ((chunk: Buffer) => void)[]
     if (feedParser === undefined) throw new Error('node:http does not listen to a socket that it was given')
-    // Node notices the new listener, and stops reading directly from the socket's native handle.
+    // `node:http` normally reads from the socket's native handle, bypassing all listeners. Adding a data
+    // listener makes `node:http` stop that, so all bytes arrive at `#onData`.
     socket.off('data', feedParser).on('data', this.#onData)
     return feedParser
   }
 
   /**
-   * Ends the connection, because a client that has closed its side waits for no response. `node:http` does
-   * the same.
+   * Closes the server's side of the connection when the client has closed its side. Such a client is assumed
+   * to wait for no response, as `node:http` assumes too.
    */
   readonly #onEnd = (): void => {
     this.#socket.end()
@@ -242,7 +251,8 @@ export class FastConnection {
   readonly #onTimeout = (): void => {
     const { times, onRequestTimeout } = this.#deps
     if (this.#lastHeaderLines === undefined) onRequestTimeout(this.#socket)
-    // The idle timeout has fired during a response, so the response gets the longer stall timeout.
+    // The timeout for idle connections has fired, but a response is in progress. So the connection stays
+    // open, with the longer timeout for stalled clients.
     else if (this.#response !== undefined && this.#timeoutMs < times.stall)
       this.#setInactivityTimeout(times.stall)
     else this.#socket.destroy()
@@ -286,8 +296,8 @@ export class FastResponse {
   }
 
   /**
-   * Prepares the response head. `headerList` has alternating names and values. `Connection: close` must come
-   * last if it is there.
+   * Prepares the response head. `headerList` has alternating names and values. If the list has
+   * `Connection: close`, that header must come last, because this method checks only the last header.
    */
   writeHead(status: number, headerList: readonly string[]): this {
     this.statusCode = status
@@ -341,8 +351,9 @@ export class FastResponse {
       socket.write(text, 'latin1', this.#finish)
       return
     }
-    // The write has no callback, because most responses fit into the operating system's buffers, and a
-    // callback would cost another turn of the event loop.
+    // Write without a callback, because a callback would cost another turn of the event loop. Most responses
+    // fit into the operating system's buffer, and so are finished at once. For the others, an empty write
+    // reports when the socket has sent everything.
     socket.write(text, 'latin1')
     if (socket.writableLength === 0) this.#finish()
     else socket.write('', this.#finish)

@@ -43,8 +43,8 @@ export type HeaderLines = {
 }
 
 /**
- * The parsed head of a request that the fast path's parser understands. `size` tells where the next request
- * on the connection begins.
+ * The parsed head of a request that the fast path's parser understands. `requestBytes` tells where the next
+ * request on the connection begins.
  */
 export type SimpleHead = {
   readonly method: string
@@ -58,8 +58,8 @@ export type SimpleHead = {
 const headTerminator = Buffer.from('\r\n\r\n')
 
 /**
- * Matches the method, target and version. `CONNECT` is left out, because no further request follows it on the
- * connection.
+ * Matches the request line: method, target and version. `CONNECT` is not matched, because the bytes after a
+ * `CONNECT` are tunnel data and must not be parsed as requests.
  */
 const requestLinePattern = /^(GET|PUT|HEAD|POST|DELETE|OPTIONS) ([\x21-\x7e]+) HTTP\/1\.1\r\n/
 

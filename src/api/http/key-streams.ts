@@ -32,7 +32,9 @@ type StreamedListing = Pick<ListQuery, 'prefix' | 'start' | 'end' | 'reverse' | 
 
 /** The time limits of a streamed listing. */
 export type KeyStreamTimeLimits = {
-  /** The interval at which a stream confirms its token's grants with the cluster, in milliseconds. */
+  /**
+   * How often a running stream checks with the cluster that its token still has the grant, in milliseconds.
+   */
   readonly grants: number
   /** How long a stream may continue while the node shuts down, in milliseconds. */
   readonly drain: number
@@ -81,14 +83,14 @@ export class KeyStreams {
   }
 
   /**
-   * Returns the count. If the client accepts NDJSON, this method instead sends progress lines and the count
-   * itself, and returns undefined.
+   * Counts keys, and returns the count for the caller to send. If the client accepts NDJSON, this method
+   * sends the response itself and returns undefined. That response has progress lines, followed by the count.
    */
   async countKeys(permit: Permit, reply: FastifyReply, query: CountQuery): Promise<KeyCount | undefined> {
     const { budget, reads, limits } = this.#deps.service
     const streamSlot = this.#takeStreamSlot(permit, reply)
-    // The memory reservation keeps its size while progress lines are sent, because the counter keeps its data
-    // in memory between two lines.
+    // This reservation is not passed to `sendChunks`, which would shrink it to the size of each progress
+    // line. The counter keeps its partial counts in memory until the end, so the whole reservation must stay.
     const reservation = reservationFor(budget.answers, reply.request.direct, permit)
     const maxPrefixCount = query.delimiters === undefined ? 0 : (query.limit ?? countLimits.defaultPrefixes)
     await reservation.resize(pageMemoryBytes + jsonCost(maxPrefixCount * limits.keyBytes), permit)

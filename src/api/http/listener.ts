@@ -20,8 +20,8 @@ import { findChangedInternals } from './node-internals.ts'
 import type { ResponseContext } from './responses.ts'
 
 /**
- * The most bytes of the request line and all headers together. That is enough for a key of 4,096
- * percent-encoded bytes.
+ * The most bytes of the request line and all headers together. That leaves space for the longest key, whose
+ * 4,096 bytes take three times as many when they are percent-encoded.
  */
 export const maxHeaderBytes = 64 * 1024
 
@@ -46,8 +46,8 @@ export type ListenerTimes = {
 }
 
 /**
- * The interval at which Node checks for requests whose headers are late, in milliseconds. Each check wakes an
- * idle node.
+ * The interval at which Node checks for requests whose headers are late, in milliseconds. It is long, because
+ * each check wakes an otherwise idle process.
  */
 const lateHeadersCheckIntervalMs = 2000
 
@@ -57,8 +57,8 @@ export type Listener = {
 }
 
 /**
- * Creates the server, which passes each request to `routes` once its head is complete. The server does not
- * listen yet.
+ * Creates the server, which passes each request to `handleRequest` once its head is complete. The server does
+ * not listen yet.
  */
 export function createListener(options: {
   readonly connectionLimiter: ConnectionLimiter
@@ -67,7 +67,7 @@ export function createListener(options: {
   readonly handleRequest: RequestListener
   /**
    * Handles a complete request on the fast path, and returns true. Returns false, without any effect, for a
-   * request that must go to `routes`.
+   * request that must go through `node:http` to `handleRequest`.
    */
   readonly tryHandleFastRequest: FastConnectionDependencies['tryHandleRequest']
   readonly tls: TlsPair | undefined
@@ -101,15 +101,17 @@ export function createListener(options: {
   const serverOptions: ServerOptions = {
     maxHeaderSize: maxHeaderBytes,
     headersTimeout: times.headers,
-    // Node's timeout is off, because it would also end long uploads. Each body has a timer of its own
-    // instead.
+    // Node's timeout for whole requests is off, because it would also end long uploads such as a restore.
+    // `startBodyTimer` limits each body instead, and a route can lift that limit.
     requestTimeout: 0,
     keepAliveTimeout: times.idle,
     connectionsCheckingInterval: Math.min(lateHeadersCheckIntervalMs, times.headers),
     // With this option, a request without a body emits no stream events, which saves a tenth of a GET's time.
-    // So code that reads a body must first check the headers to see whether there is one (`body.ts`).
+    // Code that waited for the `end` event of such a request would wait forever. So `body.ts` first checks
+    // the headers to see whether there is a body.
     optimizeEmptyRequests: true,
-    // Node's check is off, because its refusal has no body. `hostError` checks the header instead.
+    // Node's check of the `Host` header is off, because its error response has no body that explains the
+    // error. `describeHostHeaderProblem` checks the header instead.
     requireHostHeader: false,
   }
   const server =
@@ -120,8 +122,9 @@ export function createListener(options: {
           onRequest,
         )
   server.setTimeout(times.stall)
-  // The number of headers is unlimited, because Node would silently drop the headers beyond a limit, perhaps
-  // including `If-Match`. Their total size is limited anyway.
+  // 0 means that the number of headers is unlimited. With a limit, Node would silently drop further headers,
+  // and a write that lost its `If-Match` would become unconditional. The total size of the headers is still
+  // limited.
   server.maxHeadersCount = 0
   const connectionEvent = tls === undefined ? 'connection' : 'secureConnection'
   const nodeHttpListeners = server.listeners(connectionEvent)
@@ -136,8 +139,8 @@ export function createListener(options: {
     isNodeHttpResponding: (socket) => connections.isResponding(socket),
     hasWaitingRequest: (socket) => connections.hasWaitingRequest(socket),
   }
-  // Node's own method is replaced, because it would also close connections on which the fast path is
-  // responding.
+  // Node's own method is replaced, because Node does not know the requests on the fast path. It would take a
+  // connection with such a request for idle, and close it.
   server.closeIdleConnections = () => connections.closeIdle()
   const changedInternals =
     nodeHttpListeners.length === 0 ? `there is no ${connectionEvent} listener` : findChangedInternals()
@@ -182,8 +185,8 @@ export function createListener(options: {
 }
 
 /**
- * Says what is wrong with the `Host` header, if anything. Several `Host` headers are refused, because a proxy
- * may have used another one than this server would (RFC 9112, 3.2).
+ * Says what is wrong with the `Host` header, or returns undefined. A request with several `Host` headers is
+ * refused, because a proxy and this server might each use a different one (RFC 9112, 3.2).
  */
 function describeHostHeaderProblem({ headers, httpVersion, rawHeaders }: IncomingMessage): string | undefined {
   if (headers.host === undefined) {

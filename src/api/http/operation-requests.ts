@@ -26,7 +26,7 @@ type OperationBody = {
 
 /**
  * Reads and decodes the body of a batch or transaction, which must be an object with no other fields than
- * `allowedFields`. `minBytes` raises the size limit if the configured limit is lower.
+ * `allowedFields`. `minLimitBytes` raises the size limit if the configured limit is lower.
  */
 export async function readOperationBody(
   response: DirectResponse,
@@ -37,8 +37,8 @@ export async function readOperationBody(
 ): Promise<OperationBody> {
   const format = bodyFormatOf(response.message.headers['content-type'])
   const maxBodyBytes = Math.max(minLimitBytes, limits.bodyBytes ?? operationLimits.bodyBytes)
-  // A JSON body takes twice its size, because its decoded values are copies. MessagePack values are views
-  // into the body.
+  // `weight` is the memory to reserve per byte of the body. A JSON body needs twice its size, because its
+  // decoded values are copies. Decoded MessagePack values share the body's memory.
   const limit = { code: 'request-too-large', bytes: maxBodyBytes, weight: format === 'json' ? 2 : 1 } as const
   const body = await decodeBody(format, await bodies.read(response, permit, limit))
   if (typeof body !== 'object' || body === null || Array.isArray(body) || body instanceof Uint8Array) {

@@ -44,8 +44,8 @@ export function problemHeaders(error: TrivetError): readonly (readonly [string, 
 }
 
 /**
- * Returns the body of an error response, and its specific headers as alternating names and values. `health`
- * says why the node is not ready or unhealthy.
+ * Returns the body of an error response, and its specific headers as alternating names and values.
+ * `healthDetails` says why the node is not ready or unhealthy.
  */
 export function problemResponse(
   error: TrivetError,

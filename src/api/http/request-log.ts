@@ -18,8 +18,8 @@ export type LoggedRequest = {
 }
 
 /**
- * The most log lines about failures per second, because a cluster without a leader refuses thousands of
- * requests for one reason.
+ * The most log lines about failed requests per second. Without this limit, a cluster that has no leader would
+ * log thousands of identical failures per second.
  */
 const maxFailuresPerSecond = 10
 
@@ -40,8 +40,8 @@ export class RequestLog {
   }
 
   /**
-   * Whether every request is logged. Callers check this before they call `responded`, because collecting the
-   * fields costs time.
+   * Whether the log level is `debug`, at which every request is logged. Callers check this before they call
+   * `logResponse`, because collecting the fields costs time.
    */
   get logsEveryRequest(): boolean {
     return this.#logger.isLevelEnabled?.('debug') === true
@@ -56,8 +56,9 @@ export class RequestLog {
   }
 
   /**
-   * Logs a failure of the node, and an unexpected error with its stack. A client's own mistake is not logged,
-   * because the response explains it. A refused login is logged, because its response hides the reason.
+   * Logs a request that has failed because of the node. An unexpected error is logged with its stack. A
+   * client's own mistake is not logged, because the response explains it. A refused login is the exception:
+   * its response does not tell the client why, so the reason is only in the log.
    */
   logFailure(loggedRequest: LoggedRequest, error: TrivetError): void {
     const { code, status, detail } = error

@@ -11,6 +11,7 @@ import type { ResponseContext } from './responses.ts'
 
 declare module 'fastify' {
   interface FastifyRequest {
+    /** The object that writes this request's response. */
     direct: DirectResponse
   }
 }
@@ -27,7 +28,8 @@ export function addResponseHooks(app: FastifyInstance, responseContext: Response
     request.direct.route = url === undefined || request.is404 ? 'none' : routeTemplateOf(url)
     done()
   })
-  // The hook never calls `done`, because Fastify would then write the response itself.
+  // This hook sends the response through `DirectResponse`. It never calls Fastify's `done` callback, because
+  // Fastify would then write the response a second time.
   app.addHook<Payload>('onSend', (_request, reply, payload) => sendPayload(reply, payload))
   app.setErrorHandler((error, _request, reply) => hijackResponse(reply).sendError(error))
 }
@@ -67,8 +69,8 @@ export function createDirectResponse({ request, raw: response }: FastifyReply, r
 }
 
 /**
- * Takes control of the response from Fastify. Headers that the handler has set on `reply` for a success are
- * not included.
+ * Tells Fastify to send nothing for this request, and returns the `DirectResponse` with which the caller
+ * responds instead. Headers that the handler has already set on `reply` are not sent with it.
  */
 export function hijackResponse(reply: FastifyReply): DirectResponse {
   return reply.hijack().request.direct
@@ -76,8 +78,8 @@ export function hijackResponse(reply: FastifyReply): DirectResponse {
 
 /**
  * Encodes a large result as JSON, and sets the memory reservation to the encoded size. It returns bytes
- * instead of a string, because a socket would keep both the string and a copy until the client has read the
- * response.
+ * instead of a string to halve the memory: a socket that is given a string keeps both the string and its
+ * encoded bytes until the client has read the response.
  */
 export function encodeJsonResult(reply: FastifyReply, result: object, reservation: Reservation): Buffer {
   const body = Buffer.from(JSON.stringify(result))

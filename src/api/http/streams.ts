@@ -20,8 +20,8 @@ type WatchStreamOptions = {
 /** A comment line of server-sent events, which clients ignore. */
 const keepAliveComment = Buffer.from(':\n\n')
 /**
- * The interval of keep-alive comments, in milliseconds. It is below the 5 s within which a stream promises to
- * send something.
+ * The interval of keep-alive comments, in milliseconds. Clients are promised some bytes at least every 5 s,
+ * and the interval leaves a margin for that.
  */
 const keepAliveMs = 4000
 
@@ -38,8 +38,8 @@ export class WatchStreams {
   }
 
   /**
-   * Turns a flow-controlled watch stream into a response body. The stream waits while its client does not
-   * read, and while the memory budget is exhausted.
+   * Turns a watch stream into a response body. The stream produces no further events while its client does
+   * not read, or while the memory budget has no space for them.
    */
   toChunkSource(stream: WatchStream, { initialText: initialText, encodeEvents: encodeEvents, reservation, signal, maxValueBytes: maxValueBytes }: WatchStreamOptions): ChunkSource {
     signal?.throwIfAborted()
@@ -58,10 +58,10 @@ export class WatchStreams {
           if (firstEvent?.type !== 'reserve') return encodeEvents(eventGroup.value)
           const reservedBytes = jsonCost(firstEvent.bytes) + (firstEvent.plusValue ? maxValueBytes : 0)
           if (reservation.tryResize(reservedBytes)) continue
-          // Keep-alive comments are sent while the stream waits for memory. Without them, clients would
-          // assume a dead node and restart their watches, and under load no initial snapshot would ever
-          // finish. The first comment is sent at once, because the stream may already have been silent for a
-          // while.
+          // The stream must wait for memory, and sends keep-alive comments meanwhile. A client that hears
+          // nothing assumes a dead node and restarts its watch. Under load, a watch that begins with all
+          // current keys would then never get past them. The first comment is sent at once, because the
+          // stream may already have been silent for a while.
           sendKeepAlive(keepAliveComment)
           timer = setInterval(sendKeepAlive, keepAliveMs, keepAliveComment)
           await reservation.resize(reservedBytes, { deadline: Number.POSITIVE_INFINITY, signal })

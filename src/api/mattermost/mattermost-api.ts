@@ -1,9 +1,10 @@
 // Serves the key-value API of the Mattermost Apps plugin, with responses that match the plugin's byte for
 // byte.
 //
-// This handler bypasses Fastify, because drivers send bodies without a Content-Type, a JSON type without a
-// body, and any method. The checks follow the plugin's order: path and method, size, token, JSON, and in
-// strict mode the prefix.
+// This handler bypasses Fastify, because Mattermost's client libraries send requests that Fastify would
+// refuse: bodies without a Content-Type, a JSON type without a body, and any method. The checks run in the
+// plugin's order, so that a request with several faults gets the same error: path and method, size, token,
+// JSON, and in strict mode the prefix.
 
 import { isUtf8 } from 'node:buffer'
 import type { IncomingMessage, ServerResponse } from 'node:http'
@@ -106,8 +107,8 @@ export class MattermostApi {
   }
 
   /**
-   * Reads the body. Mattermost's plugin reads the body before it checks the token. This node does so only for
-   * a small body; a larger body needs a valid token first.
+   * Reads the body. Mattermost's plugin reads the body before it checks the token, and this method does the
+   * same for a small body. A large body needs a valid token first, because its memory is charged to a token.
    */
   async #readBody(message: IncomingMessage, response: DirectResponse): Promise<Uint8Array> {
     const { bodies, settings } = this.#deps
@@ -145,7 +146,8 @@ export class MattermostApi {
     const permit = await this.#authorize('read', message, response)
     const openReservation = () => reservationFor(budget.answers, response, permit)
     const item = await reads.get(permit, this.#keyOf(path), { openReservation })
-    // These headers keep a browser from running a stored page in this node's origin.
+    // Without these headers, a browser could run a stored value as a web page, with access to this node's
+    // origin.
     const securityHeaders = ['X-Content-Type-Options', 'nosniff', 'Content-Security-Policy', 'sandbox']
     return { status: 200, body: item?.value ?? '{}', headers: ['Content-Type', jsonContentType, ...securityHeaders] }
   }
@@ -161,9 +163,9 @@ export class MattermostApi {
     if (settings.strict) {
       response.unwrapWrite(await service.writes.write(permit, { operation }))
     } else {
-      // The response must say whether the value's bytes have changed, so a transaction compares them. The
-      // result of a plain set is not enough, because it also reports a change if only the content type
-      // differs, as after a write through `/v1`.
+      // The response's `changed` must say whether the value's bytes have changed. The `changed` of a plain
+      // set does not fit, because it is also true if only the content type differs, as after a write through
+      // `/v1`. So a transaction compares the bytes, and sets the value in both of its branches.
       const sameValueCondition = { type: 'value', store: selfStoreName, key, value } as const
       const transaction = { conditions: [sameValueCondition], onSuccess: [operation], onFailure: [operation] }
       changed = !response.unwrapWrite(await service.transactions.execute(permit, transaction)).succeeded
@@ -187,8 +189,8 @@ export class MattermostApi {
 
   /** Formats an error in the plugin's wording, or in Trivet's wording if the plugin has no such error. */
   #errorReplyOf(refusal: TrivetError): MattermostReply {
-    // The service reports a key that is too long as `invalid-key`. The plugin's clients get that as invalid
-    // input.
+    // The error code `invalid-key` normally becomes a 500, like the plugin's error for a long prefix. A key
+    // that exceeds Trivet's length limit has that code too, but becomes a 400 for invalid input.
     const { code, limit, actual } = refusal
     const isKeyTooLong = code === 'invalid-key' && limit !== undefined
     const error = isKeyTooLong
@@ -277,7 +279,7 @@ async function isJson(bytes: Uint8Array): Promise<boolean> {
   }
 }
 
-/** Formats a size as the plugin does, which writes its limit as `8Kb`. */
+/** Formats a size for an error message in the plugin's style, such as `8Kb`. */
 function formatSize(bytes: number): string {
   return bytes % 1024 === 0 ? `${bytes / 1024}Kb` : `${bytes} bytes`
 }

@@ -16,8 +16,8 @@ export function secretOf({ headers, url = '' }: IncomingMessage): string | undef
 }
 
 /**
- * Returns the secret in the cookie. The cookie of a cross-site request is ignored, because Mattermost accepts
- * such a request only with a second token, which apps do not have.
+ * Returns the secret in the cookie. The cookie of a cross-site request is ignored, to prevent request
+ * forgery. Mattermost accepts such a request only with an additional CSRF token, which apps do not have.
  */
 function secretInCookie(headers: IncomingHttpHeaders): string | undefined {
   if (headers['sec-fetch-site'] === 'cross-site') return undefined

@@ -12,7 +12,10 @@ export const basePath = '/plugins/com.mattermost.apps/api/v1/kv'
  */
 const paddedPrefixBytes = 2
 
-/** A key in an app's own store. `key` is the key under which the value is stored: `key` or `prefix/key`. */
+/**
+ * A key in an app's own store. The URL names a key with an optional prefix. The field `key` joins them to the
+ * stored key: `KEY` or `PREFIX/KEY`.
+ */
 export type KeyPath = {
   readonly type: 'key'
   readonly key: Buffer
@@ -30,7 +33,8 @@ export type MattermostTarget =
 /** Parses a request target. Returns undefined if its decoded path lies outside the base path. */
 export function parseMattermostTarget(target: string): MattermostTarget | undefined {
   const start = pathOffsetIn(target)
-  // Most requests return here, without decoding, because no path below `/v1/` belongs to Mattermost.
+  // A shortcut for Trivet's own API, which gets most requests: its paths need not be decoded, because none of
+  // them belongs to Mattermost.
   if (target.startsWith('/v1/', start)) return undefined
   const queryIndex = target.indexOf('?', start)
   const encodedPath = queryIndex === -1 ? target.slice(start) : target.slice(start, queryIndex)
@@ -69,8 +73,8 @@ function isBlank(prefix: string): boolean {
 }
 
 /**
- * Removes the padding of a short prefix, because Mattermost treats `A` and `A ` as equal. Longer prefixes
- * keep their spaces.
+ * Removes trailing spaces from a prefix of up to two bytes. Mattermost pads such a prefix with spaces, and so
+ * treats `A` and `A ` as equal. Longer prefixes keep their spaces.
  */
 function withoutPadding(prefix: string): string {
   return Buffer.byteLength(prefix) > paddedPrefixBytes ? prefix : prefix.replace(/ +$/, '')

@@ -1,7 +1,8 @@
 // Collects histograms of durations, in the JSON form that prom-client's registries can aggregate.
 //
-// prom-client's own histogram is not used, because it cannot take precomputed buckets, and it checks its
-// labels again for each duration, which takes 4 % of a GET's time.
+// prom-client's own histogram is not used, for two reasons. It cannot import bucket counts that were
+// collected elsewhere, such as those of the log. It also validates its labels again for each duration, which
+// takes 4 % of a GET's time.
 
 import { type DurationCounts, DurationHistogram } from '../../runtime/duration-histogram.ts'
 

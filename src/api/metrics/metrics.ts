@@ -43,8 +43,8 @@ export class Metrics {
   }
 
   /**
-   * `gather` collects the counters of all threads. It is given only if this server runs on a separate thread
-   * that serves clients, and not on the main thread of the node.
+   * `gatherMetrics` collects the counters of all threads. Only a server on a client thread gets this
+   * function. A server on the node's main thread is the only server, and reads its own counters.
    */
   constructor(service: Service, serverStats: () => ServerStats, gatherMetrics?: () => Promise<ProcessMetrics>) {
     this.#service = service
@@ -53,8 +53,8 @@ export class Metrics {
   }
 
   /**
-   * Returns all metrics as text. Overlapping scrapes share one result, because with 10,000 stores the
-   * rendering blocks the thread for 0.3 s.
+   * Returns all metrics in the text format of Prometheus. Concurrent scrapes share one result, because
+   * rendering is expensive: with 10,000 stores it blocks the thread for 0.3 s.
    */
   renderText(): Promise<string> {
     this.#pendingText ??= this.#render().finally(() => {
@@ -75,8 +75,9 @@ export class Metrics {
 
   async #gatherOnThisThread(): Promise<ProcessMetrics> {
     if (this.#processRegistry === undefined) {
-      // The process metrics start only with the first scrape, because they wake the process a hundred times a
-      // second, which is a quarter of an idle node's work.
+      // The metrics of the process are collected only from the first scrape on. Their collector wakes the
+      // process a hundred times a second, which would be a quarter of the work of an idle node that nobody
+      // scrapes.
       this.#processRegistry = new Registry()
       collectDefaultMetrics({ register: this.#processRegistry })
     }

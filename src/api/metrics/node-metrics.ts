@@ -16,7 +16,10 @@ export type ServerStats = {
 
 type LabelledValue = { readonly value: number; readonly labels: Readonly<Record<string, string>> }
 
-/** Creates a gauge. An unknown value gets no series, because an alert would treat a 0 as a real reading. */
+/**
+ * Creates a gauge. If the value is undefined, the gauge has no series. It does not report 0, because an alert
+ * would take that for a real measurement.
+ */
 export function gauge(
   name: string,
   help: string,

@@ -30,8 +30,9 @@ export const auditRoutes = [
   route({
     method: 'GET',
     url: '/v1/usage',
-    // The hook `preValidation` checks that the token has the monitor role. The rule `need: 'monitor'` would
-    // be too weak: with the option `openToLoopback`, it lets local clients in without a token.
+    // This route requires the monitor role, but checks it in `preValidation` instead of in the rule. The rule
+    // `requiredAccess: 'monitor'` would let local clients in without a token, if the option `openToLoopback`
+    // is set.
     rule: { requiredAccess: 'any', mode: 'read' },
     operationId: 'getUsage',
     summary: 'Show the load by token, summed over all members',

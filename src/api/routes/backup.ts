@@ -43,8 +43,8 @@ export const backupRoutes = [
     openApi: { headers: [], body: binaryContent('The response of GET /v1/backup') },
     handler: async ({ service, permit, request, response }) => {
       sendContinueIfExpected(request.raw)
-      // The body has no time limit, because it is as large as the cluster's data. Only one step of the
-      // restore is in memory at a time.
+      // The upload gets no time limit, because a backup is as large as the cluster's data. Its size needs no
+      // limit either, because the restore processes it chunk by chunk.
       stopBodyTimer(request.raw)
       const restoreResult = await service.admin.restore(permit, chunksOf(request.raw))
       response.revision = restoreResult.revision
@@ -54,8 +54,8 @@ export const backupRoutes = [
 ]
 
 /**
- * Yields the body as it arrives. Stopping early leaves the connection open, because the response still needs
- * it.
+ * Yields the chunks of the request body as they arrive. If the caller stops early, the connection stays open,
+ * so that an error response can still be sent.
  */
 async function* chunksOf(message: IncomingMessage): AsyncGenerator<Uint8Array, void> {
   try {

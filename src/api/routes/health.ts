@@ -63,8 +63,8 @@ function reportHealth(
     'not-ready',
     `The node is ${state}: ${notReadyReport?.finding.summary ?? reasons.join('; ')}`,
   )
-  // The error is sent directly instead of thrown, so that a probe of a node that is not ready is not logged
-  // or counted as a failure.
+  // The error is sent directly, because a thrown error would be logged and counted as a failure. A 503 is a
+  // normal answer to a health probe.
   const { headerList, body } = problemResponse(error, {
     reasons,
     ...(notReadyReport && { findings: [notReadyReport.finding], member: notReadyReport.member }),

@@ -45,8 +45,8 @@ export const historyRoutes = [
   route({
     method: 'DELETE',
     url: '/v1/stores/:store/history',
-    // A purge writes, but it is authorized like a linearizable read, which first brings this node up to date.
-    // The purge needs the current state to know which values have expired.
+    // The mode is `read` although a purge writes. That mode first brings this node up to date with the
+    // leader. The purge needs the current state to know which values have expired.
     rule: { requiredAccess: { access: 'read-write', scope: 'store' }, mode: 'read' },
     operationId: 'purgeHistory',
     summary: 'Purge the earlier values of a key; only for admins',

@@ -13,7 +13,10 @@ import { type AddRoute, maxDataRouteBodyBytes, type RouteCall, route } from '../
 import { ExpiryQuery, IncrementRequest, KeyReadQuery, LeaseQuery } from '../schemas/keys.ts'
 import { anyContentTypeBody, valueResponses } from '../schemas/openapi.ts'
 
-/** The router sees the placeholder `-` instead of every key (see `urlForRouter`). */
+/**
+ * The URL pattern of one key. It ends in `-`, because `urlForRouter` replaces every key by that placeholder
+ * before Fastify's router sees the URL.
+ */
 const keyRouteUrl = '/v1/stores/:store/keys/-'
 
 const pathActionRoutes: Readonly<Record<KeyPathAction, AddRoute>> = {

@@ -11,8 +11,8 @@ import { logo, logoWithName } from '../schemas/logo.ts'
 import { documentPlainText } from '../schemas/openapi.ts'
 
 /**
- * The metrics use the mode `local`, which works without a leader. Operators need the metrics most when there
- * is no leader.
+ * The metrics route checks its token against this node's own state (mode `local`), so that it works without a
+ * leader. Operators need the metrics most when there is no leader.
  */
 const monitorRule: GateRule = { requiredAccess: 'monitor', mode: 'local' }
 
@@ -61,17 +61,17 @@ export function guardDocsPage(app: FastifyInstance, gate: Gate): void {
     if (routeOptions.url !== docsPagePath && !routeOptions.url.startsWith(`${docsPagePath}/`)) return
     routeOptions.config = { rule: noTokenRule }
     routeOptions.onRequest = gate.createHook(noTokenRule)
-    // A hook sets the header, because the Swagger UI plugin's own option does not work here. That option uses
-    // an `onSend` hook, and the hook of `addResponseHooks` sends the response before any later `onSend` hook
-    // runs.
+    // The Content Security Policy is set by this hook, because the Swagger UI plugin's own option for it has
+    // no effect here. That option adds an `onSend` hook, but the earlier `onSend` hook of `addResponseHooks`
+    // has already sent the response by then.
     routeOptions.preHandler = async (_request, reply) => void reply.header('content-security-policy', docsPagePolicy)
     routeOptions.errorHandler = handleDocsPageError
   })
 }
 
 /**
- * Responds with 416 to a `Range` beyond the end of a file. The plugin throws an error for that, which would
- * otherwise count as internal.
+ * Responds with 416 to a `Range` header that lies beyond the end of a file. The Swagger UI plugin throws a
+ * plain error for such a range, which would otherwise become a 500.
  */
 function handleDocsPageError(
   error: FastifyError & { readonly headers?: Readonly<Record<string, string>> },
@@ -97,8 +97,8 @@ export function addDocsPage(app: FastifyInstance): void {
       title: 'Trivet API',
       favicon: [{ filename: 'icon.svg', rel: 'icon', sizes: 'any', type: 'image/svg+xml', content: logo }],
     },
-    // The validator is off, because the page would send a request to Swagger's own server to validate the
-    // document.
+    // `validatorUrl: null` keeps the page from contacting Swagger's public server, which it would ask to
+    // validate the document.
     uiConfig: { validatorUrl: null, persistAuthorization: false },
   })
 }

@@ -58,8 +58,9 @@ export const operationRoutes = [
         sendResults(hijackResponse(reply), format, { fields, results }).catch((thrown) =>
           response.sendError(thrown),
         )
-      // A transaction with a request id always goes through the log, because the cluster must remember its
-      // outcome for a retry.
+      // With `maxStale`, a transaction that only reads may be answered from this node's state. That shortcut
+      // is not taken if the request has an idempotency header. Such a request must go through the Raft log,
+      // because the cluster must remember its outcome for a retry.
       if (staleness !== undefined && idempotency === undefined) {
         const readOutcome = await tryReadTransaction(service, permit, transaction, {
           staleness,

@@ -12,8 +12,8 @@ import { documentJsonAndMsgpack } from '../schemas/openapi.ts'
 import { RestoreBody, RestoreQuery, RevertQuery } from '../schemas/undo.ts'
 
 /**
- * How many bytes a restore request may have in addition to the store's largest value. They leave space for
- * the key and the other fields.
+ * The body of a restore request may be this many bytes larger than the store's largest value. So one largest
+ * value fits into a request together with its key and its other fields.
  */
 const requestOverheadBytes = 8 * 1024
 
@@ -30,7 +30,8 @@ export const undoRoutes = [
     bodyLimit: maxDataRouteBodyBytes,
     result: RevertedKeys,
     handler: ({ service, permit, query, request, openReservation }) => {
-      // A body is refused, because an ignored `dryRun` in the body would turn a dry run into real writes.
+      // A revert takes its parameters from the query, and refuses any body. If the body were ignored, a
+      // client that put `dryRun` there by mistake would get real writes.
       if (!isWithoutBody(request.raw))
         throw invalid('body', 'A revert must have its parameters in the query, and no body')
       return service.undo.revert(permit, query, openReservation())

@@ -26,9 +26,9 @@ export const watchRoute = route({
   preValidation: authorizeRanges,
   handler: async ({ service, watchStreams, permit, query, request, reply, response, openReservation }) => {
     const { prefix = [], key = [], snapshot = false, values = false, from } = query
-    // A watch without a start position begins after this revision, which the header `Trivet-Revision`
-    // reports. So a client that is disconnected before its first event can resume from that header, and
-    // misses no change.
+    // A watch without a start position begins after the node's current revision. The response header
+    // `Trivet-Revision` reports that revision. A client that is disconnected before its first event has no
+    // event id, so it resumes from that header, and misses no change.
     const { revision } = service.status
     response.revision = revision
     const storeId = `${service.status.clusterId}.${permit.storeNumber}`
@@ -97,8 +97,8 @@ function encodeEvents(events: readonly WatchEvent[]): Buffer {
 }
 
 /**
- * Caches the encoded events, because several clients get the same events. The cache has bytes, which sockets
- * can share without a copy.
+ * Caches the encoding of each event, because all clients that watch a key get the same event object. The
+ * cache holds buffers instead of strings, so that all sockets can send the same memory.
  */
 const encodedEvents = new WeakMap<WatchEvent, Buffer>()
 

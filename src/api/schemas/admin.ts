@@ -60,8 +60,9 @@ export const SettingsPatch = closedObject(
 )
 
 /**
- * The schema allows any combination of fields. The service checks which fields go together, because it can
- * name the conflicting field.
+ * The body of a request for a new token. Some fields exclude each other, such as `admin` and `stores`, but
+ * the schema accepts any combination. The service checks the combination, because its error can name the
+ * conflicting field.
  */
 export const NewToken = closedObject(
   {

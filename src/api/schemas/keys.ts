@@ -45,8 +45,8 @@ export const KeyReadQuery = closedObject({ ...readParameters, at: pastReadParame
 export const NoQuery = closedObject({})
 
 /**
- * The fields that set the expiry of a written key. Without any of them, a set uses the store's default TTL. A
- * touch needs one of them.
+ * The fields that set the expiry of a written key. If a set has none of them, the key gets the store's
+ * default TTL. A touch, which changes only the expiry, must have one of them.
  */
 export const expiryFields = {
   ttl: optionalText(

@@ -16,8 +16,8 @@ export function extractTitledSchemas<Document extends { readonly components?: ob
     if (Array.isArray(node)) return node.map(visit)
     const copy = Object.fromEntries(Object.entries(node).map(([name, child]) => [name, visit(child)]))
     const { title } = copy
-    // An object with a `title` is a schema only if it also has a schema keyword. The document's `info` object
-    // has a title too.
+    // A `title` alone does not identify a schema, because the document's `info` object has a title too. So
+    // the object must also have a schema keyword.
     if (typeof title !== 'string' || !['type', 'enum', 'anyOf'].some((keyword) => keyword in copy))
       return copy
     if (!isDeepStrictEqual(schemas.get(title) ?? copy, copy))

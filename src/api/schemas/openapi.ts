@@ -43,8 +43,8 @@ export const eventStreamResponse = {
 }
 
 /**
- * Documents a body of any content type. `application/octet-stream` is listed before the wildcard type,
- * because client generators skip the wildcard.
+ * Documents a body of any content type. It lists `application/octet-stream` in addition to the wildcard type,
+ * because generators of API clients ignore the wildcard.
  */
 export const anyContentTypeBody = {
   content: { ...binaryContent('Any bytes').content, '*/*': { schema: { description: 'Any bytes' } } },
@@ -169,8 +169,8 @@ function withErrorResponse(operation: OpenApiOperation, name = 'Problem'): OpenA
 }
 
 /**
- * Derives a HEAD operation from its GET. It needs its own id, and its responses must have no body, because a
- * generated client would try to parse one.
+ * Derives the documentation of a HEAD operation from its GET. The HEAD gets its own `operationId`. Its
+ * responses have no body, because a generated client would try to parse a documented body.
  */
 function headOperation(getOperation: OpenApiOperation): OpenApiOperation {
   const operationId = getOperation.operationId.replace(/^get/, 'head')
@@ -182,8 +182,8 @@ function headOperation(getOperation: OpenApiOperation): OpenApiOperation {
 }
 
 /**
- * Describes a route as clients see it: with `{key}` instead of the router's placeholder, with its headers,
- * and with values as bodies.
+ * Converts a route to its description in the OpenAPI document. The description has `{key}` instead of the
+ * router's placeholder, and adds the route's request headers and its `OpenApiOverrides`.
  */
 function transformRoute(routeSchema: object, url: string): { schema: object; url: string } {
   const { notes = {}, ...schema } = routeSchema as {

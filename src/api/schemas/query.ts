@@ -4,8 +4,9 @@ import type { TSchema } from 'typebox'
 import { compileCheck } from './validation.ts'
 
 /**
- * Caches the last result of a function. A client with `maxStale` repeats the same query, and parsing it would
- * take a tenth of each GET's time.
+ * Wraps a function so that it reuses its last result for the same input. The key handlers use this for
+ * queries. A client that sets `maxStale` sends the same query with every GET, and parsing the query again
+ * would take a tenth of each GET's time.
  */
 export function cacheLastResult<Input, Output>(compute: (input: Input) => Output): (input: Input) => Output {
   let lastCall: { readonly input: Input; readonly output: Output } | undefined

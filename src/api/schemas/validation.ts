@@ -64,8 +64,8 @@ type ValidationIssue = {
 }
 
 /**
- * Ranks validation errors. An unknown or missing field comes first, because its message tells the client
- * most.
+ * Ranks the validation errors of one request, of which the client gets only the first. An unknown or missing
+ * field comes first, because that message is the most helpful.
  */
 function issueRank(keyword: string): number {
   return keyword === 'additionalProperties' || keyword === 'required' ? 0 : 1
@@ -93,8 +93,8 @@ function issueError(issue: ValidationIssue, fieldKind: string, schema: TSchema):
 }
 
 /**
- * Returns the description of the violated rule, because few people can read a regular expression in an error
- * message.
+ * Returns the `description` of the schema whose `pattern` a value has violated. The error message shows that
+ * text, because few people can read a regular expression.
  */
 function ruleDescription(schema: object, path: string): unknown {
   return [...path.split('/').slice(1), 'description'].reduce<unknown>((subschema, pathSegment) => Object(subschema)[pathSegment], schema)

@@ -17,7 +17,8 @@ import { auditSentence } from './audit-sentence.ts'
 const pageSize = 50
 
 /**
- * Shows the audit log with the filters in `parts`. The caller must remount the component when `parts` change.
+ * Shows the audit log with the filters in `urlParts`. The caller must remount the component when `urlParts`
+ * change.
  */
 export function AuditPage({
   urlParts: [action = '', by = '', store = '', before = ''],

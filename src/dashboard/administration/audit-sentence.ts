@@ -62,15 +62,16 @@ export function auditSentence({
   const takeDetail = (name: string) => {
     const label = keyLabel(String(unusedDetails.get(name)))
     unusedDetails.delete(name)
-    // Quotes the text, so that a user's input cannot be mistaken for a part of the sentence.
+    // A detail with spaces or special characters is quoted, so that text that a user has chosen cannot be
+    // mistaken for a part of the sentence.
     return /^[\w./:,@-]+$|^"/.test(label) ? label : JSON.stringify(label)
   }
   const hasUsableTemplate = template !== undefined && hasAllDetails(template)
   const sentence = hasUsableTemplate
     ? template.replace(placeholderPattern, (_, name: string) => takeDetail(name))
     : keyLabel(action)
-  // An entry has an `outcome` only if the change is not known to have happened. The verb then describes an
-  // attempt.
+  // An entry has the detail `outcome` only if the change may have failed. The sentence then says "Asked to
+  // add" instead of "Added".
   const mainClause = unusedDetails.has('outcome')
     ? sentence.replace(/^\w+/, (verb) => verbsForAttempts[verb] ?? verb)
     : sentence

@@ -45,6 +45,7 @@ export async function downloadBackup(
   link.href = url
   link.download = `trivet-${new Date().toISOString().slice(0, 16).replace(/[T:]/g, '-')}.backup`
   link.click()
-  // The URL is revoked later, because the browser reads it only after this turn of the event loop.
+  // Revoking the URL at once would break the download, because the browser starts to read the blob only
+  // later.
   setTimeout(() => URL.revokeObjectURL(url), 60_000)
 }

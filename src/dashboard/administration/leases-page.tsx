@@ -73,8 +73,8 @@ export function LeasesPage() {
 
 function LeasedKeys({ id }: { readonly id: string }) {
   const { client } = useSession()
-  // Loads the lease once, and repeats only after an outage. A regular refresh would show an error as soon as
-  // the lease is revoked.
+  // The lease is loaded once, and again only if an outage made the request fail. Regular refreshes would make
+  // the dialog show the error "no such lease" right after the user has revoked the lease.
   const { value: leaseDetails, failure } = useQuery((signal) => client.inspectLease(id, { signal }), [id], {
     trigger: 'outage',
   })

@@ -23,8 +23,8 @@ const maxListedNames = 10
 const expiryWarningMs = 14 * 86_400_000
 
 /**
- * Whether to warn that a token expires soon. Tokens that another token has created, and replaced secrets, get
- * no warning, because they are meant to expire.
+ * Whether to warn that a token expires soon. Two kinds of tokens get no warning, because they are meant to
+ * expire: tokens that a service has minted, and the old secrets of rotated tokens.
  */
 function expiresSoon({ expires, mintedBy, replaced }: TokenDescription): boolean {
   if (expires === undefined || mintedBy !== undefined || replaced === true) return false
@@ -188,7 +188,8 @@ function SecretCard({
   readonly close: () => void
 }) {
   const section = useRef<HTMLElement>(null)
-  // Scrolls the new secret into view, because the user may have scrolled far down to the rotated token.
+  // Scrolls the new secret into view. It appears at the top of the page, and the user may have scrolled far
+  // down to the token that they rotated.
   useEffect(() => void section.current?.scrollIntoView({ block: 'nearest' }), [secret])
   return (
     <section ref={section} class="secret card" role="alert">

@@ -18,8 +18,8 @@ export function UpdateTokenDialog({
   const [grants, setGrants] = useState<readonly GrantDescription[]>(token.grants)
   const [mint, setMint] = useState(principal.mint === true)
   const [ttl, setTtl] = useState('')
-  // The grants are sent only if the user has edited them, because another admin may have changed them in the
-  // meantime.
+  // The grants are sent only if the user has edited them. Sending unedited grants could undo a change that
+  // another admin has made since the dialog opened.
   const isEdited = grants !== token.grants || mint !== (principal.mint === true)
   const stores = grants.map(({ prefix, ...grant }) => (prefix ? { ...grant, prefix } : grant))
   const changes: TokenChanges = isEdited ? { stores, mint, ttl: ttl === '' ? undefined : ttl } : { ttl }

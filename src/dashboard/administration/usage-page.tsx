@@ -55,7 +55,10 @@ function SizesSection({ urlParts: [store, requestedPrefix = ''] }: { readonly ur
   )
 }
 
-/** Counts once, because a count scans every key. Leaving the page stops it. */
+/**
+ * Shows the number and size of the keys for each sub-prefix. The table is not refreshed periodically, because
+ * a count scans every key. Leaving the page aborts the count.
+ */
 function PrefixSizes({ store, prefix }: Pick<KeyTreeRoot, 'store' | 'prefix'>) {
   const { client } = useSession()
   const { value: keyCount, failure } = useQuery(

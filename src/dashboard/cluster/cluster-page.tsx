@@ -50,8 +50,8 @@ function highestP99Of(loads: readonly ({ readonly p99?: number } | undefined)[])
 }
 
 /**
- * Shows the totals of keys, bytes, reads and writes. `roots` is undefined until the stores are loaded, which
- * needs a quorum.
+ * Shows the totals of keys, bytes, reads and writes. `roots` has the stores with their sizes. It stays
+ * undefined while the cluster has no quorum, because the list of stores cannot be read then.
  */
 function Totals({
   cluster: { members },

@@ -13,7 +13,8 @@ export function disagreements({ leader, term, members }: ClusterDescription): re
     if (member.self || isUnreachable(member) || member.term === undefined) return []
     const leaderText = member.leader === undefined ? 'knows no leader' : `follows ${member.leader}`
     if (member.term !== term) return [`${member.id} is in term ${member.term} and ${leaderText}.`]
-    // Older versions do not report which leader they follow.
+    // A member that reports no leader is ignored if it runs another version, because older versions never
+    // report their leader.
     const omitsLeader = member.leader === undefined && member.version !== localMember?.version
     return member.leader === leader || omitsLeader ? [] : [`${member.id} ${leaderText}.`]
   })

@@ -74,7 +74,10 @@ function alarmWithoutNumbers(alarm: string): string {
   return alarm.replace(/\d+/g, '#')
 }
 
-/** Whether the member is silent or disconnected. It may be stopped, or cut off by the network. */
+/**
+ * Whether the member is stopped or cut off by the network. The status has no field for that: such a member is
+ * unhealthy, but has no alarm that explains why.
+ */
 export function isUnreachable({ healthy, alarms }: MemberDescription): boolean {
   return !healthy && alarms.length === 0
 }

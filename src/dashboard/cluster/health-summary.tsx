@@ -1,5 +1,5 @@
-// Shows the cluster's health, with what is wrong and what to do. Each level has its own colour, shape and
-// words.
+// Shows the cluster's health, with what is wrong and what to do. Each health level has its own icon and text,
+// so that it can be recognized without its colour.
 
 import type { ClusterDescription } from '../../sdk/index.ts'
 import { formatNumber } from '../format.ts'

@@ -25,8 +25,8 @@ type MetricChartProps = {
   readonly isLogarithmic?: boolean
   readonly format: (value: number) => string
   /**
-   * Formats the value that the legend shows next to a member's name. `at` is the index of the sample under
-   * the pointer.
+   * Formats the value that the legend shows next to a member's name. `sampleIndex` selects the sample under
+   * the pointer, or the latest sample.
    */
   readonly formatValue: (member: string, sampleIndex: number) => string
   readonly hoveredIndex: number | undefined
@@ -45,8 +45,8 @@ function colourGetter(name: string): () => string {
 }
 
 /**
- * Builds the options for uPlot. `latest` returns the current props, because a chart outlives the render that
- * created it.
+ * Builds the options for uPlot. `latestProps` returns the current props, because a chart outlives the render
+ * that created it.
  */
 function optionsOf(latestProps: () => MetricChartProps, width: number): uPlot.Options {
   const { lines, isLogarithmic = false, format } = latestProps()

@@ -59,8 +59,8 @@ export function LoadCharts({
   // Each percentile has its own chart, because a chart with two lines for every member is unreadable.
   const latencyChart = (operationKind: 'reads' | 'writes', percentile: 'p50' | 'p99') => {
     const latencyMs: Metric = (load) => load[operationKind][percentile]
-    // Shows a latency chart only if clients have read or written keys. The dashboard's own requests have a
-    // latency too, but touch no keys.
+    // A latency chart needs both latencies and a rate of keys. The dashboard's own requests have a latency
+    // too, but touch no keys. Without the second condition, an idle cluster would show the chart.
     return (
       hasValues(latencyMs) &&
       hasValues((load) => load[operationKind].perSecond) && (

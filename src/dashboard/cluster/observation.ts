@@ -36,7 +36,9 @@ export class ClusterPoller {
   isRemoved = false
   /** The error of the last status request, or undefined if that request succeeded. */
   failure: unknown
-  /** How many times `refresh` has been called. Queries compare this counter to notice a refresh. */
+  /**
+   * How many times `refresh` has been called. A query runs again when it sees that this counter has changed.
+   */
   refreshCount = 0
 
   constructor(client: RemoteClient) {

@@ -99,7 +99,8 @@ async function readLatestChanges(
   roots: readonly KeyTreeRoot[],
   signal: AbortSignal,
 ): Promise<StoreChange[]> {
-  // Deduplicates the changes by store and revision, because the grants of a token may overlap.
+  // The map removes duplicates. If two grants of the token have overlapping prefixes, the same change is read
+  // twice.
   const changesById = new Map<string, StoreChange>()
   for (const { store, prefix, historyFrom } of roots) {
     const query = { prefix, by: undefined, count: maxShownChanges, signal }

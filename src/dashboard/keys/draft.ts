@@ -16,8 +16,8 @@ const lineEndPattern = /\r\n?|\n/g
 
 export function draftOf(storedText: string, contentType: string): Draft {
   const isJson = jsonError(storedText) === undefined
-  // Compact JSON is pretty-printed for editing. Types such as application/x-ndjson are excluded, because they
-  // contain several documents.
+  // JSON that is stored without whitespace is pretty-printed for editing, and compacted again for saving.
+  // Types such as application/x-ndjson are excluded, because their line breaks separate documents.
   if (isJson && /^[^;]*[/+]json\s*(;|$)/i.test(contentType) && compactJson(storedText) === storedText) {
     const toStored = (editedText: string) => (jsonError(editedText) === undefined ? compactJson(editedText) : editedText)
     return { text: prettyPrintJson(storedText), isJson, toStored }
@@ -61,8 +61,8 @@ function restoreLineEnds(storedText: string, editedText: string): string {
   return lines
     .map((line, lineIndex) => {
       if (lineIndex === lines.length - 1) return line
-      // Detects an empty line with an LF directly after a line that ends in CR. The two line ends would be
-      // read as one CRLF.
+      // If the previous line ends in CR and this empty line ends in LF, the two line ends would be read as
+      // one CRLF, and the empty line would vanish. In that case this line ends in CR too.
       const wouldMergeIntoCrlf = lineIndex > 0 && previousLineEnd === '\r' && line === '' && lineEnds[lineIndex] === '\n'
       if (!wouldMergeIntoCrlf) previousLineEnd = lineEnds[lineIndex] ?? previousLineEnd
       return line + previousLineEnd

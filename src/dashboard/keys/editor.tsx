@@ -49,8 +49,9 @@ export function Editor({
   const write = async (condition: Pick<SetOptions, 'ifRevision' | 'ifAbsent'>): Promise<void> => {
     const storeHandle = client.store(store)
     try {
-      // If the user has entered no TTL, send `keep` instead of the TTL that was loaded. Another client may
-      // have renewed the TTL since, which keeps the revision and so causes no conflict.
+      // If the user has entered no TTL, the key keeps its current expiry (`keep`). Writing back the expiry
+      // that the editor loaded could undo another client's renewal. The revision check would not catch that,
+      // because a renewal does not change the revision.
       await storeHandle.set(key, toStored(text), { contentType, ttl: ttl || 'keep', ...condition })
       close()
     } catch (error) {

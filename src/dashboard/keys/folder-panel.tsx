@@ -110,7 +110,8 @@ function DeleteDialog({ root, prefix, close }: KeySelection & { readonly close: 
   return (
     <Confirmation
       title="Delete keys by prefix"
-      // The user types "delete" instead if the prefix contains invisible characters, which cannot be typed.
+      // The user normally confirms by typing the prefix. If the prefix has invisible characters, which cannot
+      // be typed, the user types "delete" instead.
       textToConfirm={label === prefix ? prefix : 'delete'}
       submitLabel={keyCountText === undefined ? 'Delete' : `Delete ${keyCountText}`}
       isReady={keyCountText !== undefined}

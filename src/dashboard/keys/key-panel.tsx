@@ -24,14 +24,14 @@ import { Expiry } from './remaining-ttl.tsx'
 import { ValueView } from './value-view.tsx'
 
 /**
- * The key's current state. `metadata` is read separately, because a touch changes the expiry without changing
- * the revision of `entry`.
+ * The key's current state. `entry` has the value, and is fetched again only when the revision changes.
+ * `metadata` is fetched every time, because the expiry can change without a new revision.
  */
 type KeyState = { readonly metadata: ListedKey; readonly entry: Entry } | 'missing'
 
 /**
- * An edit or delete in progress. `entry` is the key as it was when the action began, so that the action
- * cannot overwrite a change that the user has not seen.
+ * An edit or delete in progress. `entry` is the key as it was when the action began. The write is conditional
+ * on that entry's revision, so it cannot overwrite a change that the user has not seen.
  */
 type PendingAction = { readonly type: 'edit' | 'delete'; readonly entry: Entry }
 

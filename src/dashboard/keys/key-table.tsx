@@ -67,8 +67,8 @@ export function KeyTable({ store, prefix }: { readonly store: string; readonly p
                 </a>
               ),
             },
-            // The `key` attribute creates a new element for each revision, so that each change is
-            // highlighted.
+            // A new revision has a new `key` attribute, so Preact replaces the element. That restarts the CSS
+            // animation that highlights a change.
             { title: 'Value', renderCell: (row) => <Preview key={row.revision} row={row} /> },
             {
               title: 'Size',

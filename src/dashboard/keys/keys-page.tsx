@@ -16,8 +16,8 @@ import { StaleReadOffer, StaleReads } from './stale-reads.tsx'
 import { TreeView } from './tree-view.tsx'
 
 /**
- * `parts` comes from the URL, and is `STORE`, `STORE/KEY`, `STORE/PREFIX/`, or `STORE/PREFIX/new` for the
- * form that creates a key.
+ * `urlParts` are the segments of the page's URL: `STORE`, `STORE/KEY`, `STORE/PREFIX/`, or `STORE/PREFIX/new`
+ * for the form that creates a key.
  */
 export function KeysPage({ urlParts }: { readonly urlParts: readonly string[] }) {
   const [isStale, setStale] = useState(false)

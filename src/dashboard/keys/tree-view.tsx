@@ -31,8 +31,8 @@ export function TreeView({
   const [focusedRowId, setFocusedRowId] = useState<string>()
   const focusedIndex = rows.findIndex(({ id }) => id === focusedRowId)
   const selectedRowId = rows.find((row) => isSelected(row, selected))?.id
-  // Focuses the selected row, which scrolls it into view, because a link may select a key far down in the
-  // tree.
+  // Moves the focus to the selected row, which also scrolls the row into view. That is needed when a link
+  // selects a key far down in the tree.
   useEffect(() => {
     if (selectedRowId !== undefined) setFocusedRowId(selectedRowId)
   }, [selectedRowId])
@@ -41,8 +41,8 @@ export function TreeView({
     setFocusedRowId(row.id)
     if (row.type === 'key') onSelect({ root: row.root, prefix: row.root.prefix, key: row.listedKey.key })
     if (row.type !== 'folder') return
-    // A click closes an open folder only if the folder is already selected, because the first click should
-    // show its table.
+    // A click on an open folder closes it only if the folder is already selected. Otherwise the click only
+    // selects the folder, to show its table of keys.
     tree.setFolderOpen(row.root, row.folder.prefix, !row.isOpen || !isSelected(row, selected))
     onSelect({ root: row.root, prefix: row.folder.prefix })
   }

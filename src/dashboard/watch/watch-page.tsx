@@ -15,8 +15,8 @@ import { StoreSelect } from '../store-select.tsx'
 import { ChangeLog, type LoggedChange } from './change-log.ts'
 
 /**
- * The page preloads at most this many bytes of values. Without a preloaded value, the first change of a key
- * has no diff.
+ * When a watch starts, the page loads the current values, so that it can show a diff for the first change of
+ * each key. It skips that if the values have more bytes than this.
  */
 const maxPreloadBytes = 4 * 1024 * 1024
 

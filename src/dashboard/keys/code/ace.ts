@@ -6,8 +6,9 @@ import * as searchBox from 'ace-code/src/ext/searchbox'
 import dom from 'ace-code/src/lib/dom'
 import { Mode as JsonMode } from 'ace-code/src/mode/json'
 
-// The Content-Security-Policy allows neither style elements nor `innerHTML`. So Ace's CSS rules are in the
-// dashboard's style sheet, and `removeChildren`, Ace's only use of `innerHTML`, is replaced.
+// Ace must work under the dashboard's Content Security Policy, which forbids style elements and `innerHTML`.
+// So Ace's CSS rules are in the dashboard's style sheet instead. Ace's function `removeChildren` is replaced,
+// because it is Ace's only use of `innerHTML`.
 config.set('useStrictCSP', true)
 Object.assign(dom, { removeChildren: (element: Element) => element.replaceChildren() })
 config.setModuleLoader('ace/ext/searchbox', async () => searchBox)
@@ -23,8 +24,9 @@ const unusedCommands = [
 ]
 
 /**
- * Lines are wrapped only if none is longer than this, because Ace lays out a wrapped line as a whole. Without
- * wrapping, Ace shows only this much of a line until the user asks for more.
+ * The editor wraps lines only if no line has more characters than this. Wrapping a huge line is slow, because
+ * Ace then lays out all of it. Without wrapping, Ace shows only this many characters of a line until the user
+ * asks for more.
  */
 const maxWrappedLineLength = 10_000
 

@@ -1,5 +1,5 @@
-// Reads the latest changes under a prefix, grouped by revision, so that a delete of 100,000 keys does not
-// hide the earlier changes.
+// Reads the latest changes under a prefix, grouped by revision. One range delete of 100,000 keys is then one
+// row, and does not push the earlier changes off the list.
 
 import type { HistoryChange, Store } from '../../../sdk/index.ts'
 
@@ -18,7 +18,7 @@ type GroupQuery = {
 
 const maxGroupSize = 100
 
-/** Reads at most `count` groups of changes, the newest first. */
+/** Reads at most `query.count` groups of changes, the newest first. */
 export async function readChangeGroups(
   store: Store,
   { count: maxGroupCount, ...query }: GroupQuery,

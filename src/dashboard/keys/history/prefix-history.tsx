@@ -23,7 +23,8 @@ const pageSize = 20
 
 export function PrefixHistory({ root, prefix: initialPrefix }: PrefixHistoryProps) {
   const [view, setView] = useState<keyof typeof viewLabels>('changes')
-  // The prefix is editable, because the tree has no folder for a prefix whose keys are all deleted.
+  // The user can type a prefix here instead of selecting a folder. That is the only way to reach a prefix
+  // whose keys are all deleted, because the key tree has no folder for it.
   const [prefix, setPrefix] = useState(initialPrefix)
   const [by, setBy] = useState('')
   const [revertDialogFields, setRevertDialogFields] = useState<RevertFields>()

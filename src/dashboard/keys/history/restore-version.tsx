@@ -21,16 +21,16 @@ export async function readChange(
 }
 
 /**
- * Whether a version can be restored. A purged value is gone. A leased value would come back without its
- * lease, and so never expire.
+ * Whether a version of a key can be restored. A purged version cannot, because its value is gone. A version
+ * that was attached to a lease cannot either, because it would come back without the lease and never expire.
  */
 export function isRestorable(version: Version | undefined): version is Version {
   return version !== undefined && version.purged !== true && version.leased !== true
 }
 
 /**
- * The version to restore: the value before or after a change. `current` is the key's revision that the user
- * saw, or undefined if the key was absent. The restore fails if the key has changed since.
+ * The version to restore: the value before or after a change. `currentRevision` is the key's revision that
+ * the user saw, or undefined if the key was absent. The restore fails if the key has changed since.
  */
 export type Restoration = {
   readonly change: ChangeId
