@@ -6,7 +6,7 @@ import { useContext } from 'preact/hooks'
 import { connectRemote, type RemoteClient } from '../sdk/client.ts'
 import { type Fetch, type Me, TrivetError } from '../sdk/index.ts'
 import { setClock } from './clock.ts'
-import { ClusterPoller } from './cluster/observation.ts'
+import { ClusterPoller } from './cluster/cluster-poller.ts'
 import { baseUrl } from './route.ts'
 
 export type Session = {

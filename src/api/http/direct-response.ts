@@ -16,7 +16,7 @@ import { type AnyResponse, FastResponse } from './fast-connection.ts'
 import type { AnyRequest } from './fast-request.ts'
 import { asTrivetError, problemResponse } from './problem.ts'
 import { RequestSpan } from './request-span.ts'
-import type { ResponseContext } from './responses.ts'
+import type { ResponseContext } from './response-context.ts'
 
 /**
  * A body of up to this many bytes is sent in one string with the response head, because Node writes one

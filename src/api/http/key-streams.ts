@@ -23,7 +23,7 @@ import { ClientGone } from './connections.ts'
 import type { ChunkSource } from './direct-response.ts'
 import { asTrivetError, problemOf } from './problem.ts'
 import { reservationFor } from './request-reservation.ts'
-import type { ResponseContext } from './responses.ts'
+import type { ResponseContext } from './response-context.ts'
 import { sendChunks } from './routed-response.ts'
 
 type StreamedListing = Pick<ListQuery, 'prefix' | 'start' | 'end' | 'reverse' | 'delimiters'> & {

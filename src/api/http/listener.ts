@@ -17,7 +17,7 @@ import {
 } from './fast-connection.ts'
 import { http } from './node-http.ts'
 import { findChangedInternals } from './node-internals.ts'
-import type { ResponseContext } from './responses.ts'
+import type { ResponseContext } from './response-context.ts'
 
 /**
  * The most bytes of the request line and all headers together. That leaves space for the longest key, whose

@@ -7,7 +7,7 @@ import type { Reservation } from '../../budget/reservation.ts'
 import { contentTypeByFormat } from '../codec/operation-bodies.ts'
 import { routeTemplateOf } from '../codec/url.ts'
 import { type ChunkSource, chunkSourceOf, DirectResponse } from './direct-response.ts'
-import type { ResponseContext } from './responses.ts'
+import type { ResponseContext } from './response-context.ts'
 
 declare module 'fastify' {
   interface FastifyRequest {

@@ -22,7 +22,7 @@ import type { Connections } from '../http/connections.ts'
 import { DirectResponse } from '../http/direct-response.ts'
 import { problemHeaders } from '../http/problem.ts'
 import { reservationFor } from '../http/request-reservation.ts'
-import type { ResponseContext } from '../http/responses.ts'
+import type { ResponseContext } from '../http/response-context.ts'
 import { secretOf } from './secret.ts'
 import { basePath, type KeyPath, type MattermostTarget, parseMattermostTarget, describePrefixError } from './target.ts'
 

@@ -10,7 +10,7 @@ import { EventList } from './event-list.tsx'
 import { isUnreachable } from './events.ts'
 import { HealthSummary } from './health-summary.tsx'
 import { LoadCharts } from './load-charts.tsx'
-import { useRerenderOnSample } from './observation.ts'
+import { useRerenderOnSample } from './cluster-poller.ts'
 import { RecentChanges } from './recent-changes.tsx'
 import { roleName, roleOf, TimeLine } from './time-line.tsx'
 

@@ -3,9 +3,9 @@
 import { useState } from 'preact/hooks'
 import type { MemberDescription } from '../../sdk/index.ts'
 import { formatMilliseconds, formatNumber } from '../format.ts'
-import { type ChartLine, MetricChart } from './lane.tsx'
-import type { Sample } from './observation.ts'
-import { timeRangeOf } from './time-marks.ts'
+import { type ChartLine, MetricChart } from './metric-chart.tsx'
+import type { Sample } from './cluster-poller.ts'
+import { timeRangeOf } from './time-axis.ts'
 
 type Metric = (load: NonNullable<MemberDescription['load']>) => number | undefined
 

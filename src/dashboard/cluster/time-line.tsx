@@ -3,8 +3,8 @@
 import type { MemberDescription } from '../../sdk/index.ts'
 import { formatClockTime } from '../format.ts'
 import { isUnreachable } from './events.ts'
-import type { Sample } from './observation.ts'
-import { timeRangeOf, timeAxisTicks } from './time-marks.ts'
+import type { Sample } from './cluster-poller.ts'
+import { timeRangeOf, timeAxisTicks } from './time-axis.ts'
 
 type Role = MemberDescription['role'] | 'down'
 

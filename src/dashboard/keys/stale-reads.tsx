@@ -2,7 +2,7 @@
 
 import type { ComponentChildren } from 'preact'
 import { useEffect, useMemo } from 'preact/hooks'
-import { useRerenderOnSample } from '../cluster/observation.ts'
+import { useRerenderOnSample } from '../cluster/cluster-poller.ts'
 import { SessionProvider, staleSessionOf, useSession } from '../session.ts'
 import { runAfterDiscardingEdit } from '../unsaved-edit.ts'
 

@@ -4,7 +4,7 @@ import { useEffect, useState } from 'preact/hooks'
 import { formatBytes, formatNumber } from '../format.ts'
 import { keyLabel } from '../key-label.ts'
 import { isSameRoot } from '../roots.ts'
-import { VirtualList } from '../rows.tsx'
+import { VirtualList } from '../virtual-list.tsx'
 import type { KeySelection, KeyTree, TreeRow } from './key-tree.ts'
 import { RemainingTtl } from './remaining-ttl.tsx'
 

@@ -5,7 +5,7 @@ import { useEffect, useRef } from 'preact/hooks'
 import uPlot from 'uplot'
 import { formatClockTime } from '../format.ts'
 import { logarithmicTicks } from './logarithmic-marks.ts'
-import { timeAxisTicks } from './time-marks.ts'
+import { timeAxisTicks } from './time-axis.ts'
 
 export type ChartLine = {
   readonly member: string
