@@ -210,7 +210,9 @@ export class KeyvTrivet extends KeyvStore {
    * value would then reappear.
    */
   #existsInKeyv5(keys: readonly string[]): Promise<boolean[]> {
-    return this.#readKeyv5Keys(keys, (prefixedKeys) => this.guarded.existsMany(prefixedKeys, { atomic: false, maxStale: 0 }))
+    return this.#readKeyv5Keys(keys, (prefixedKeys) =>
+      this.guarded.existsMany(prefixedKeys, { atomic: false, maxStale: 0 }),
+    )
   }
 
   async #deleteKeyv5Keys(keys: readonly string[], exists: readonly boolean[]): Promise<void> {

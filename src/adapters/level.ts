@@ -204,7 +204,9 @@ class StoreIterator<K, V> extends AbstractIterator<TrivetLevel<K, V>, K, V> {
     const { gt: _gt, gte: _gte, ...rangeWithoutLowerBound } = this.#range
     const { lt: _lt, lte: _lte, ...rangeWithoutUpperBound } = this.#range
     if (isTargetInRange)
-      this.#entries = this.db.read(reverse ? { ...rangeWithoutUpperBound, lte: target } : { ...rangeWithoutLowerBound, gte: target })
+      this.#entries = this.db.read(
+        reverse ? { ...rangeWithoutUpperBound, lte: target } : { ...rangeWithoutLowerBound, gte: target },
+      )
     else this.#entries = emptyIterator()
     void previousListing?.return()
   }

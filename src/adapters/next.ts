@@ -11,7 +11,7 @@ import {
   type PageEntry,
 } from './next/build-output.ts'
 import { type NextCacheOptions, SharedCache, type WithStartTime } from './next/shared-cache.ts'
-import type { RevalidationDurations, Freshness } from './next/tags.ts'
+import type { Freshness, RevalidationDurations } from './next/tags.ts'
 
 export type { NextCacheOptions }
 
@@ -97,7 +97,8 @@ export function pageCache(options: NextCacheOptions): PageCacheHandler {
       this.#context = context ?? {}
       const { serverDistDir } = this.#context
       this.#build =
-        buildsByDirectory.get(serverDistDir) ?? openBuildOutput(this.#context, (error) => cache.reportError(error))
+        buildsByDirectory.get(serverDistDir) ??
+        openBuildOutput(this.#context, (error) => cache.reportError(error))
       buildsByDirectory.set(serverDistDir, this.#build)
     }
 

@@ -31,7 +31,8 @@ export function keyValue(
   { stores = {} }: KeyValueOptions = {},
 ): KeyValueImports {
   const storeNameByLabel = new Map(Object.entries(stores))
-  const openStore = (label: string) => withStoreErrors(() => client.open(storeNameByLabel.get(label) ?? label))
+  const openStore = (label: string) =>
+    withStoreErrors(() => client.open(storeNameByLabel.get(label) ?? label))
 
   class SpinStore extends StoreResource {
     static async open(label: string): Promise<SpinStore> {
@@ -233,7 +234,10 @@ class ResponseBudget {
   consume(key: string, value?: Uint8Array): void {
     this.#remainingBytes -= key.length + (value?.length ?? 0)
     if (this.#remainingBytes >= 0) return
-    throw new TrivetError('result-too-large', `query result exceeds limit of ${ResponseBudget.#maxBytes} bytes`)
+    throw new TrivetError(
+      'result-too-large',
+      `query result exceeds limit of ${ResponseBudget.#maxBytes} bytes`,
+    )
   }
 }
 

@@ -104,7 +104,8 @@ export function trivetDriver(options: TrivetDriverOptions): TrivetDriver {
     },
     async getKeys(within = '') {
       const keys: string[] = []
-      for await (const key of store.getKeys({ prefix: keyPrefix + within })) keys.push(key.slice(keyPrefix.length))
+      for await (const key of store.getKeys({ prefix: keyPrefix + within }))
+        keys.push(key.slice(keyPrefix.length))
       return keys
     },
     async clear(within = '') {

@@ -21,7 +21,7 @@ import type { Service } from '../service/service.ts'
 import { type ConditionalHeader, refuseUnsupportedConditions } from './codec/conditions.ts'
 import { idempotencyHeaders } from './codec/idempotency.ts'
 import { parseStaleness } from './codec/staleness.ts'
-import { decodeKey, firstQueryError, queryValues, encodedKeyOf } from './codec/url.ts'
+import { decodeKey, encodedKeyOf, firstQueryError, queryValues } from './codec/url.ts'
 import type { Connections } from './http/connections.ts'
 import type { AnyRequest } from './http/fast-request.ts'
 
@@ -53,7 +53,11 @@ export type GateRule = {
 
 export const storeReadRule: GateRule = { requiredAccess: { access: 'read', scope: 'store' }, mode: 'read' }
 export const dataReadRule: GateRule = { requiredAccess: 'data', mode: 'read' }
-export const dataWriteRule: GateRule = { requiredAccess: 'data', mode: 'write', supportsIdempotencyHeaders: true }
+export const dataWriteRule: GateRule = {
+  requiredAccess: 'data',
+  mode: 'write',
+  supportsIdempotencyHeaders: true,
+}
 
 /**
  * The parts of a request that the gate needs, whether Fastify or a handler that bypasses Fastify serves the
@@ -100,7 +104,10 @@ export class Gate {
   /** Returns the Fastify hook that checks the requests of a route by its rule. */
   createHook(rule: GateRule): onRequestAsyncHookHandler {
     return async (request) => {
-      if (rule.requiredAccess === 'nothing' || (rule.requiredAccess === 'monitor' && this.#isTrustedLocalClient(request))) {
+      if (
+        rule.requiredAccess === 'nothing' ||
+        (rule.requiredAccess === 'monitor' && this.#isTrustedLocalClient(request))
+      ) {
         checkQueryAndHeaders(gateRequestOf(request), rule)
         return
       }
@@ -132,7 +139,10 @@ export class Gate {
   waitOptionsOf(request: FastifyRequest): WaitOptions {
     const timeoutMsOrError = parseTimeoutHeader(request)
     if (timeoutMsOrError instanceof TrivetError) throw timeoutMsOrError
-    return { deadline: performance.now() + timeoutMsOrError, signal: this.#connections.disconnectSignal(request.raw) }
+    return {
+      deadline: performance.now() + timeoutMsOrError,
+      signal: this.#connections.disconnectSignal(request.raw),
+    }
   }
 
   /**
@@ -149,16 +159,18 @@ export class Gate {
    * (400).
    */
   async authorize(request: GateRequest, rule: GateRule): Promise<Permit> {
-    const { requiredAccess: requiredAccess, mode } = rule
+    const { requiredAccess, mode } = rule
     assert(requiredAccess !== 'nothing', 'an open route has no permit')
     const tokenHash = this.#auth.hashOf(bearerTokenOf(request.headers))
     const timeoutMsOrError = parseTimeoutHeader(request)
-    const keyOrError = typeof requiredAccess === 'object' && requiredAccess.scope === 'key' ? keyInPath(request) : undefined
+    const keyOrError =
+      typeof requiredAccess === 'object' && requiredAccess.scope === 'key' ? keyInPath(request) : undefined
     const key = keyOrError instanceof TrivetError ? undefined : keyOrError
     const stalenessOrError = mode === 'read' ? parseStaleness(request.query) : undefined
     const permit = await this.#auth.authorize({
       tokenHash,
-      deadline: performance.now() + (timeoutMsOrError instanceof TrivetError ? timeouts.default : timeoutMsOrError),
+      deadline:
+        performance.now() + (timeoutMsOrError instanceof TrivetError ? timeouts.default : timeoutMsOrError),
       signal: this.#connections.disconnectSignal(request.message),
       trace: request.trace,
       mode: mode === 'read' && request.query['consistency'] === 'stale' ? 'stale' : mode,
@@ -252,7 +264,7 @@ function gateRequestOf(request: FastifyRequest): GateRequest {
  */
 function targetOf(
   { store, query }: GateRequest,
-  { access, scope: scope }: RequiredGrant,
+  { access, scope }: RequiredGrant,
   key: Uint8Array | undefined,
 ): Call['target'] {
   return { store, access, within: scope === 'range' ? Buffer.from(query['prefix'] ?? '') : key }

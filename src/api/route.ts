@@ -130,7 +130,9 @@ export function route<Params, Query, Body, Result>(
       preValidation,
       preHandler,
       handler: async (_request, reply) => {
-        const result = await handler((await createRouteCall(context, reply)) as RouteCall<Params, Query, Body>)
+        const result = await handler(
+          (await createRouteCall(context, reply)) as RouteCall<Params, Query, Body>,
+        )
         if (result !== undefined) reply.code(status).send(result)
       },
     })
@@ -161,10 +163,14 @@ async function createRouteCall(context: RouteContext, reply: FastifyReply): Prom
 
 function schemaOf(declaration: Omit<Route<unknown, unknown, unknown, unknown>, 'handler'>): object {
   const { rule, operationId, summary, query = NoQuery, body, status = 200, result, openApi } = declaration
-  const { requiredAccess: requiredAccess, mode, conditionalHeaders: conditionalHeaders = [], supportsIdempotencyHeaders: supportsIdempotencyHeaders } = rule
+  const { requiredAccess, mode, conditionalHeaders = [], supportsIdempotencyHeaders } = rule
   const { params = typeof requiredAccess === 'object' ? StoreParams : undefined } = declaration
   const timeoutHeaders = mode === 'local' ? [] : (['trivet-timeout'] as const)
-  const headers = [...conditionalHeaders, ...(supportsIdempotencyHeaders ? idempotencyHeaders : []), ...timeoutHeaders]
+  const headers = [
+    ...conditionalHeaders,
+    ...(supportsIdempotencyHeaders ? idempotencyHeaders : []),
+    ...timeoutHeaders,
+  ]
   return {
     ...(operationId === undefined ? { hide: true } : { operationId, summary }),
     ...(params && { params }),

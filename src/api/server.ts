@@ -20,19 +20,23 @@ import {
 import type { Service } from '../service/service.ts'
 import { BatchHandler } from './batch-handler.ts'
 import { parseQuery, urlForRouter } from './codec/url.ts'
-import { Gate, routeNotFoundError, permitOf } from './gate.ts'
+import { Gate, permitOf, routeNotFoundError } from './gate.ts'
 import { BodyReader, isWithoutBody } from './http/body.ts'
-import { addPreflightHook, type AllowedOrigins } from './http/cors.ts'
+import { type AllowedOrigins, addPreflightHook } from './http/cors.ts'
 import type { AnyResponse } from './http/fast-connection.ts'
 import type { AnyRequest } from './http/fast-request.ts'
 import { KeyStreams, type KeyStreamTimeLimits } from './http/key-streams.ts'
 import { createListener, type Listener, type ListenerTimes, maxHeaderBytes } from './http/listener.ts'
 import { RequestLog } from './http/request-log.ts'
 import { ResponseContext } from './http/response-context.ts'
-import { addResponseHooks, hijackResponse, createDirectResponse } from './http/routed-response.ts'
+import { addResponseHooks, createDirectResponse, hijackResponse } from './http/routed-response.ts'
 import { WatchStreams } from './http/watch-streams.ts'
 import { KeyHandler } from './key-handler.ts'
-import { defaultMattermostSettings, MattermostApi, type MattermostSettings } from './mattermost/mattermost-api.ts'
+import {
+  defaultMattermostSettings,
+  MattermostApi,
+  type MattermostSettings,
+} from './mattermost/mattermost-api.ts'
 import { Metrics, type ProcessMetrics, type ServerCounters } from './metrics/metrics.ts'
 import type { RouteContext } from './route.ts'
 import { appRoutes } from './routes/apps.ts'
@@ -180,7 +184,8 @@ export class Api {
       // 503 by default.
       return503OnClosing: false,
       clientErrorHandler: (error, socket) => listener?.connections.refuseMalformed(error, socket),
-      frameworkErrors: (error, _request, reply) => createDirectResponse(reply.hijack(), responseContext).sendError(error),
+      frameworkErrors: (error, _request, reply) =>
+        createDirectResponse(reply.hijack(), responseContext).sendError(error),
     })
     if (listener === undefined) throw new Error('Fastify made no server')
     this.#app = app
@@ -189,10 +194,21 @@ export class Api {
     const { connections } = listener
     const { openToLoopback = false, mattermost: mattermostSettings = defaultMattermostSettings } = options
     const gate = new Gate({ service, connections, openToLoopback })
-    const handlerDependencies = { service, gate, bodies, responseContext, logger, watchStreams: this.#watchStreams }
+    const handlerDependencies = {
+      service,
+      gate,
+      bodies,
+      responseContext,
+      logger,
+      watchStreams: this.#watchStreams,
+    }
     const keyHandler = new KeyHandler(handlerDependencies)
     const batchHandler = new BatchHandler(handlerDependencies)
-    const mattermost = new MattermostApi({ ...handlerDependencies, connections, settings: mattermostSettings })
+    const mattermost = new MattermostApi({
+      ...handlerDependencies,
+      connections,
+      settings: mattermostSettings,
+    })
     const keyStreams = new KeyStreams(handlerDependencies, options.keyStreams)
     addRoutes(app, { ...handlerDependencies, keyHandler, batchHandler, keyStreams }, origins)
   }
@@ -334,7 +350,8 @@ function configureApp(app: FastifyInstance, { responseContext, bodies }: RouteCo
     // The response is 405 if the path has routes only for other methods, and otherwise 404. This handler can
     // run even though a route matches both path and method: the route for the files of `/docs` calls it for a
     // missing file.
-    if (allowHeader === '' || allowedMethods.includes(request.method)) hijackResponse(reply).sendError(routeNotFoundError())
+    if (allowHeader === '' || allowedMethods.includes(request.method))
+      hijackResponse(reply).sendError(routeNotFoundError())
     else
       hijackResponse(reply).sendError(
         new TrivetError('method-not-allowed', `The method must be one of ${allowHeader}`),

@@ -2,7 +2,7 @@
 
 export function Choice<Name extends string>({
   label,
-  labels: labels,
+  labels,
   selected,
   onSelect,
 }: {

@@ -14,7 +14,7 @@ export function Confirmation({
   cancelLabel = 'Cancel',
   isDangerous = textToConfirm !== undefined,
   isReady = true,
-  onSubmit: onSubmit,
+  onSubmit,
   close,
   children,
 }: {

@@ -11,7 +11,11 @@ export function CopyButton({ text }: { readonly text: string }) {
     return () => clearTimeout(timer)
   }, [state])
   return (
-    <button type="button" aria-live="polite" onClick={() => setState(copyToClipboard(text) ? 'copied' : 'refused')}>
+    <button
+      type="button"
+      aria-live="polite"
+      onClick={() => setState(copyToClipboard(text) ? 'copied' : 'refused')}
+    >
       {labelByState[state]}
     </button>
   )

@@ -16,7 +16,7 @@ type FieldProps = {
   readonly title?: string
 }
 
-export function Field({ label, setValue: setValue, ...inputProps }: FieldProps) {
+export function Field({ label, setValue, ...inputProps }: FieldProps) {
   return (
     <label>
       {label}
@@ -32,9 +32,9 @@ export function Field({ label, setValue: setValue, ...inputProps }: FieldProps) 
 
 /** A field for a duration like `24h`. */
 export function DurationField({
-  emptyValueHint: emptyValueHint,
+  emptyValueHint,
   mayBeNone = false,
-  setValue: setValue,
+  setValue,
   ...fieldProps
 }: Pick<FieldProps, 'label' | 'value' | 'setValue'> & {
   /** The placeholder that explains what an empty field means. */

@@ -46,7 +46,9 @@ export function PagedTable<Row>({
         />
       </div>
       {pageRows.length === 0 ? (
-        <p class="empty">{filter === '' ? `There are no ${rowNoun}s.` : `No ${rowNoun} matches the filter.`}</p>
+        <p class="empty">
+          {filter === '' ? `There are no ${rowNoun}s.` : `No ${rowNoun} matches the filter.`}
+        </p>
       ) : (
         <Table {...tableProps} rows={pageRows} />
       )}
@@ -59,8 +61,8 @@ export function PagedTable<Row>({
  */
 export function Pager({
   label,
-  onPrevious: onPrevious,
-  onNext: onNext,
+  onPrevious,
+  onNext,
 }: {
   readonly label: string
   readonly onPrevious: (() => void) | undefined

@@ -88,7 +88,8 @@ export function useQuery<T>(
         const runMs = Math.min(previousRunMs, endedAt - startedAt)
         previousRunMs = endedAt - startedAt
         const nextRunAt =
-          endedAt + Math.max(repeatPolicy?.pauseMs ?? 0, pauseToRunTimeRatio * runMs, pausePerKeyMs * keysReadCount)
+          endedAt +
+          Math.max(repeatPolicy?.pauseMs ?? 0, pauseToRunTimeRatio * runMs, pausePerKeyMs * keysReadCount)
         const isDue = () =>
           repeatPolicy !== undefined &&
           performance.now() > nextRunAt &&

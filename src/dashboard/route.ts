@@ -4,7 +4,17 @@
 import { useLayoutEffect, useState } from 'preact/hooks'
 import { hasUnsavedEdit, runAfterDiscardingEdit } from './unsaved-edit.ts'
 
-const pageNames = ['cluster', 'keys', 'watch', 'leases', 'stores', 'tokens', 'members', 'usage', 'audit'] as const
+const pageNames = [
+  'cluster',
+  'keys',
+  'watch',
+  'leases',
+  'stores',
+  'tokens',
+  'members',
+  'usage',
+  'audit',
+] as const
 export type PageName = (typeof pageNames)[number]
 
 export type Route = { readonly page: PageName; readonly urlParts: readonly string[] }

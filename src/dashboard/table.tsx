@@ -37,7 +37,7 @@ export function Table<Row>({
   idOf,
   columns: [headerColumn, ...otherColumns],
   isUnhealthy,
-  renderActions: renderActions,
+  renderActions,
   narrowLayout = 'stacked',
 }: TableProps<Row>) {
   return (

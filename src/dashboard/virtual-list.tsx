@@ -11,9 +11,9 @@ const rowHeight = 28
 const overscanRows = 12
 
 export function VirtualList({
-  rowCount: rowCount,
-  renderRow: renderRow,
-  focusedIndex: focusedIndex,
+  rowCount,
+  renderRow,
+  focusedIndex,
   focusedId,
   ...attributes
 }: {
@@ -60,7 +60,7 @@ export function VirtualList({
   }, [focusedId])
   const startIndex = Math.min(visibleRange.from, rowCount)
   const endIndex = Math.min(visibleRange.to, rowCount)
-  const { role, label, onKeyDown, activeElementId: activeElementId } = attributes
+  const { role, label, onKeyDown, activeElementId } = attributes
   return (
     // biome-ignore lint/a11y/noStaticElementInteractions: the element has the role tree or listbox
     // biome-ignore lint/a11y/useAriaPropsSupportedByRole: both roles support a label

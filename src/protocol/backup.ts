@@ -55,7 +55,9 @@ export type BackupPart =
   | ({ readonly type: 'end' } & BackupEnd)
 
 export function corruptBackupError(reason: string): TrivetError {
-  return new TrivetError('invalid-request', `The backup is incomplete or corrupt: ${reason}`, { field: 'body' })
+  return new TrivetError('invalid-request', `The backup is incomplete or corrupt: ${reason}`, {
+    field: 'body',
+  })
 }
 
 /**
@@ -86,7 +88,8 @@ export async function* decodeFrames(
       checksum = crc32(part, checksum)
     })
     if (bytes === undefined) throw corruptBackupError(`it ends within frame ${frameNumber}`)
-    if (checksum !== readUint(header, 4, 4)) throw corruptBackupError(`frame ${frameNumber} fails its checksum`)
+    if (checksum !== readUint(header, 4, 4))
+      throw corruptBackupError(`frame ${frameNumber} fails its checksum`)
     const type = header[8]
     if ((type === frameTypes.header) !== (frameNumber === 0))
       throw corruptBackupError('its header is not the first frame')

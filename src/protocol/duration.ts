@@ -41,6 +41,8 @@ export function withOneUnit(text: string): string {
 
 /** Formats whole milliseconds in the largest unit that expresses them exactly. */
 export function formatDuration(milliseconds: number): string {
-  const [unitName, unitMs] = durationUnits.find(([, unitMs]) => milliseconds >= unitMs && milliseconds % unitMs === 0) ?? durationUnits[4]
+  const [unitName, unitMs] =
+    durationUnits.find(([, unitMs]) => milliseconds >= unitMs && milliseconds % unitMs === 0) ??
+    durationUnits[4]
   return `${milliseconds / unitMs}${unitName}`
 }

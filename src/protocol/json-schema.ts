@@ -61,7 +61,11 @@ type Flattened<Shape> = { readonly [Name in keyof Shape]: Shape[Name] } & {}
 export type Replaced<Value, Replacements> = Value extends readonly (infer Item)[]
   ? readonly Replaced<Item, Replacements>[]
   : Value extends object
-    ? { [Name in keyof Value]: Name extends keyof Replacements ? Replacements[Name] : Replaced<Value[Name], Replacements> }
+    ? {
+        [Name in keyof Value]: Name extends keyof Replacements
+          ? Replacements[Name]
+          : Replaced<Value[Name], Replacements>
+      }
     : Value
 
 const asSchema = <S extends Schema>(keywords: object) => keywords as S

@@ -40,5 +40,7 @@ export function exceededQuota(
 ): 'maxKeys' | 'maxBytes' | undefined {
   const { maxKeys = Number.POSITIVE_INFINITY, maxBytes = Number.POSITIVE_INFINITY } = usage
   if (writeGrowth.keys > 0 && usage.keys + earlierGrowth.keys + writeGrowth.keys > maxKeys) return 'maxKeys'
-  return writeGrowth.bytes > 0 && usage.bytes + earlierGrowth.bytes + writeGrowth.bytes > maxBytes ? 'maxBytes' : undefined
+  return writeGrowth.bytes > 0 && usage.bytes + earlierGrowth.bytes + writeGrowth.bytes > maxBytes
+    ? 'maxBytes'
+    : undefined
 }

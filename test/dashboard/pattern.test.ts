@@ -10,7 +10,9 @@ it('a search text matches anywhere in a name, ignoring case, and a pattern with 
   await fc.assert(
     fc.property(text('a', 'b', '*'), text('a', 'b'), (pattern, name) => {
       fc.pre(pattern.includes('*'))
-      expect(createNameMatcher(pattern)(name)).toBe(new RegExp(`^${pattern.replaceAll('*', '.*')}$`).test(name))
+      expect(createNameMatcher(pattern)(name)).toBe(
+        new RegExp(`^${pattern.replaceAll('*', '.*')}$`).test(name),
+      )
     }),
     { seed: 40, numRuns: 2000 },
   )

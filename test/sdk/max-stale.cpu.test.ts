@@ -148,7 +148,7 @@ describe('a read with maxStale', () => {
       // older than `maxStale`.
       await cache.syncTags()
       await cluster.advance('2s')
-      await cache.write('data', { since: Date.now() }, { expire: undefined, isDerived: false })
+      await cache.write('data', { since: Date.now() }, { expire: undefined, usesCachedEntries: false })
       await cache.syncTags()
       cutOff()
       await new SharedCache({ store: writer }).revalidate(['tag'], undefined)
@@ -158,7 +158,7 @@ describe('a read with maxStale', () => {
       expect(Date.now() - since).toBeLessThan(100)
       cluster.heal()
       await cluster.advance('1s')
-      await cache.write('page', { since }, { expire: undefined, isDerived: true })
+      await cache.write('page', { since }, { expire: undefined, usesCachedEntries: true })
       expect(await freshness('page')).toBe('expired')
     }))
 
@@ -177,7 +177,7 @@ describe('a read with maxStale', () => {
       const { store } = await setUp(cluster)
       const cache = new SharedCache({ store })
       await cache.read('page')
-      await cache.write('page', { since: Date.now() }, { expire: undefined, isDerived: true })
+      await cache.write('page', { since: Date.now() }, { expire: undefined, usesCachedEntries: true })
       expect(await store.exists('next/page')).toBe(true)
     })
   })

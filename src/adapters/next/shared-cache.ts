@@ -9,7 +9,7 @@ import { maxStaleOf } from '../../sdk/staleness.ts'
 import { abortable } from '../../sdk/transport/sleep.ts'
 import { CircuitBreaker, CircuitOpenError } from '../circuit-breaker.ts'
 import { expiringIn } from '../values.ts'
-import { type RevalidationDurations, deleteSomeKeys, isQuotaExceeded, TagInvalidations } from './tags.ts'
+import { deleteSomeKeys, isQuotaExceeded, type RevalidationDurations, TagInvalidations } from './tags.ts'
 
 export type NextCacheOptions = {
   readonly store: Store
@@ -105,8 +105,19 @@ export class SharedCache<Entry extends WithStartTime> {
   readonly #isBuilding = process.env['NEXT_PHASE'] === 'phase-production-build'
 
   constructor(options: NextCacheOptions) {
-    const { store, prefix = 'next/', ttl = defaultTtlMs, timeout = '1s', memoryBytes = 32 * 2 ** 20 } = options
-    this.tags = new TagInvalidations({ store, prefix: `${prefix}tag/`, ttl, evictEntries: () => this.#evictEntries() })
+    const {
+      store,
+      prefix = 'next/',
+      ttl = defaultTtlMs,
+      timeout = '1s',
+      memoryBytes = 32 * 2 ** 20,
+    } = options
+    this.tags = new TagInvalidations({
+      store,
+      prefix: `${prefix}tag/`,
+      ttl,
+      evictEntries: () => this.#evictEntries(),
+    })
     this.ttl = ttl
     this.#store = store
     this.#prefix = prefix
@@ -316,7 +327,9 @@ async function withTimeout<Result>(
   const timer = setInterval(() => {
     elapsedTicks += 1
     if (elapsedTicks === ticksPerTimeout)
-      aborter.abort(new TrivetError('deadline-exceeded', `The cluster did not respond within ${timeoutMs} ms`))
+      aborter.abort(
+        new TrivetError('deadline-exceeded', `The cluster did not respond within ${timeoutMs} ms`),
+      )
   }, timeoutMs / ticksPerTimeout)
   try {
     return await call(aborter.signal)

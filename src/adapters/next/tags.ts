@@ -119,7 +119,10 @@ export class TagInvalidations {
       const staleInvalidation = this.#latestInvalidation(invalidationNameOf('stale', tag))
       if (staleInvalidation?.until !== undefined && staleInvalidation.until <= Date.now())
         latestExpiration = Math.max(latestExpiration, staleInvalidation.at)
-      latestExpiration = Math.max(latestExpiration, this.#latestInvalidation(invalidationNameOf('expired', tag))?.at ?? 0)
+      latestExpiration = Math.max(
+        latestExpiration,
+        this.#latestInvalidation(invalidationNameOf('expired', tag))?.at ?? 0,
+      )
     }
     return latestExpiration
   }
@@ -181,7 +184,7 @@ export class TagInvalidations {
   async #writeInvalidations(
     requestedInvalidations: readonly (readonly [name: string, invalidation: Invalidation])[],
   ): Promise<void> {
-    const { store, prefix, ttl, evictEntries: evictEntries } = this.#options
+    const { store, prefix, ttl, evictEntries } = this.#options
     let invalidations = requestedInvalidations
     let isStoreFull = false
     for (;;) {

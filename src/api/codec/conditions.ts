@@ -112,7 +112,8 @@ function parseEntityTags(header: string, headerName: ConditionalHeader): EntityT
   let tagCount = 0
   while (elementPattern.lastIndex < header.length) {
     const elementMatch = elementPattern.exec(header)
-    if (elementMatch === null) throw invalidTagsError(headerName, 'must be * or a list of tags such as "17", "18"')
+    if (elementMatch === null)
+      throw invalidTagsError(headerName, 'must be * or a list of tags such as "17", "18"')
     if (elementMatch[1] === undefined) continue
     tagCount += 1
     if (tagCount > maxEntityTags)
@@ -130,5 +131,8 @@ function revisionOfTag(tag: string): number | undefined {
 }
 
 function invalidTagsError(headerName: ConditionalHeader, problemText: string, limit?: number): TrivetError {
-  return new TrivetError('invalid-request', `The header ${headerName} ${problemText}`, { field: headerName, limit })
+  return new TrivetError('invalid-request', `The header ${headerName} ${problemText}`, {
+    field: headerName,
+    limit,
+  })
 }

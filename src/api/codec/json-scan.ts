@@ -168,7 +168,7 @@ export class JsonScanner {
       this.#extractedValue = { start, offsetInCopy: undefined, copiedUpTo: start }
     } else if (this.#extractedValue === undefined) {
       this.#fieldAndItemCount += 1
-      const { maxFieldsAndItems, createError: createError } = this.#rules
+      const { maxFieldsAndItems, createError } = this.#rules
       if (this.#fieldAndItemCount > maxFieldsAndItems)
         throw createError(`it has more than ${maxFieldsAndItems} fields and items`, maxFieldsAndItems)
     }
@@ -176,7 +176,7 @@ export class JsonScanner {
       this.#stringStart = start
       this.#offset += 1
     } else if (byte === openBraceByte || byte === openBracketByte) {
-      const { maxDepth, createError: createError } = this.#rules
+      const { maxDepth, createError } = this.#rules
       if (this.#closingBrackets.length === maxDepth)
         throw createError(`nested too deeply, at most ${maxDepth} deep`, maxDepth)
       this.#closingBrackets.push(byte === openBraceByte ? closeBraceByte : closeBracketByte)
@@ -218,7 +218,11 @@ export class JsonScanner {
     const source = this.#source
     const start = this.#stringStart ?? 0
     let offset = this.#offset
-    if (this.#rules.extractedField !== undefined && this.#extractedValue === undefined && offset === start + 1) {
+    if (
+      this.#rules.extractedField !== undefined &&
+      this.#extractedValue === undefined &&
+      offset === start + 1
+    ) {
       // A shortcut for strings outside the extracted values: jump to the next quote, which ends the string
       // unless it is escaped. The skipped characters need no validation here, because the caller parses them
       // with `JSON.parse`.
@@ -250,7 +254,7 @@ export class JsonScanner {
       return
     }
     this.#expectedToken = ':'
-    const { extractedField: extractedField } = this.#rules
+    const { extractedField } = this.#rules
     if (this.#extractedValue === undefined && this.#closingBrackets.length === extractedField?.depth) {
       this.#extractsNextValue = this.#stringEquals(extractedField.name, start)
     }
@@ -329,7 +333,8 @@ function endOfEscape(source: Buffer, offset: number): number {
     return offset + 2
   }
   if (escapeLetter !== 0x75) return -1
-  for (let digitOffset = offset + 2; digitOffset < offset + 6; digitOffset++) if (!isHexDigit(source[digitOffset] ?? 0)) return -1
+  for (let digitOffset = offset + 2; digitOffset < offset + 6; digitOffset++)
+    if (!isHexDigit(source[digitOffset] ?? 0)) return -1
   return offset + 6
 }
 

@@ -154,7 +154,8 @@ export class MsgpackToJson {
 
   #writeAscii(text: string): void {
     this.#ensureCapacity(text.length)
-    for (let offset = 0; offset < text.length; offset++) this.#output[this.#outputLength + offset] = text.charCodeAt(offset)
+    for (let offset = 0; offset < text.length; offset++)
+      this.#output[this.#outputLength + offset] = text.charCodeAt(offset)
     this.#outputLength += text.length
   }
 

@@ -40,7 +40,7 @@ const operationJsonField = { name: 'json', depth: 3 } as const
 
 const jsonRules: JsonRules = {
   maxDepth,
-  maxFieldsAndItems: maxFieldsAndItems,
+  maxFieldsAndItems,
   extractedField: operationJsonField,
   createError: (problemText, limit) => malformedBodyError('json', problemText, { limit }),
 }
@@ -90,7 +90,9 @@ async function decodeJson(bytes: Buffer): Promise<unknown> {
   if (!isUtf8(bytes)) throw malformedBodyError('json', 'it is not UTF-8')
   const scanner = new JsonScanner(bytes, bytes.subarray(0, 3).equals(byteOrderMark) ? 3 : 0, jsonRules)
   while (!scanner.scanMore(bodySliceBytes)) await yieldInQueue()
-  const bodyWithPlaceholders = withPlaceholders(bytes, scanner.extractedRanges, (valueIndex) => Buffer.from(String(valueIndex)))
+  const bodyWithPlaceholders = withPlaceholders(bytes, scanner.extractedRanges, (valueIndex) =>
+    Buffer.from(String(valueIndex)),
+  )
   try {
     return restoreJsonTexts(JSON.parse(utf8Decoder.decode(bodyWithPlaceholders)), scanner.extractedTexts)
   } catch (cause) {

@@ -117,7 +117,11 @@ function pathActionOf(
   return pathActions.find((action) => {
     const actionOffset = keyRange.end - action.length
     if (actionOffset < keyRange.start || !target.startsWith(action, actionOffset)) return false
-    return actionOffset === keyRange.start || target[actionOffset - 1] === '/' || /%2f$/i.test(target.slice(actionOffset - 3, actionOffset))
+    return (
+      actionOffset === keyRange.start ||
+      target[actionOffset - 1] === '/' ||
+      /%2f$/i.test(target.slice(actionOffset - 3, actionOffset))
+    )
   })
 }
 
@@ -234,10 +238,15 @@ export function parseQuery(text: string): ParsedQuery {
 }
 
 /** Returns the first error in a parsed query, as an `invalid-request` that names the parameter. */
-export function firstQueryError(query: unknown, repeatableParameters: readonly string[] = []): TrivetError | undefined {
+export function firstQueryError(
+  query: unknown,
+  repeatableParameters: readonly string[] = [],
+): TrivetError | undefined {
   if (!isQuery(query)) return undefined
   if (query[firstErrorSymbol] !== undefined) return query[firstErrorSymbol]
-  const repeatedName = [...(query[repeatedValuesSymbol]?.keys() ?? [])].find((name) => !repeatableParameters.includes(name))
+  const repeatedName = [...(query[repeatedValuesSymbol]?.keys() ?? [])].find(
+    (name) => !repeatableParameters.includes(name),
+  )
   return repeatedName === undefined ? undefined : invalidParameter(repeatedName, 'must be given only once')
 }
 

@@ -9,7 +9,7 @@ import type { Reservation } from '../../budget/reservation.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { valueTooLarge } from '../../service/refusals.ts'
 import { type AnyRequest, FastRequest } from './fast-request.ts'
-import { type ReservationOwner, type HttpExchange, reservationFor } from './request-reservation.ts'
+import { type HttpExchange, type ReservationOwner, reservationFor } from './request-reservation.ts'
 
 /**
  * If the server responds without reading a body of up to this many bytes, the connection stays open. Node
@@ -59,7 +59,7 @@ export class BodyReader {
         await reservation.resize((declaredBytes ?? 0) * weight, memoryWaitOptionsForWrite(owner))
       if (message instanceof FastRequest) return message.body
       sendContinueIfExpected(message)
-      return await collectBody(message, { limit, reservation, caller: owner })
+      return await collectBody(message, { limit, reservation, owner })
     } catch (error) {
       reservation?.close()
       throw error
@@ -86,8 +86,12 @@ function collectBody(
   {
     limit,
     reservation,
-    caller: owner,
-  }: { readonly limit: BodyLimit; readonly reservation: Reservation | undefined; readonly caller: ReservationOwner },
+    owner,
+  }: {
+    readonly limit: BodyLimit
+    readonly reservation: Reservation | undefined
+    readonly owner: ReservationOwner
+  },
 ): Promise<Uint8Array> {
   const { promise, resolve, reject } = Promise.withResolvers<Uint8Array>()
   const declaredBytes = declaredLength(message)

@@ -179,7 +179,10 @@ export class Connections {
     const unansweredExchanges = connection.exchanges.filter(({ response }) => !response.writableEnded)
     const lastCompleteExchange = unansweredExchanges.findLast(({ message }) => message.complete)
     if (lastCompleteExchange === undefined) {
-      this.#closeWithRefusal(socket, unansweredExchanges[0]?.response.headersSent === true ? undefined : refusal)
+      this.#closeWithRefusal(
+        socket,
+        unansweredExchanges[0]?.response.headersSent === true ? undefined : refusal,
+      )
     } else {
       finished(lastCompleteExchange.response, () => this.#closeWithRefusal(socket, refusal))
     }

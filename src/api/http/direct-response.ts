@@ -91,7 +91,11 @@ export class DirectResponse {
   /** Whether the connection closes after this response. */
   closesConnection = false
 
-  constructor(responseContext: ResponseContext, { message, response, url, route }: RequestWithRoute, id = responseContext.nextRequestId()) {
+  constructor(
+    responseContext: ResponseContext,
+    { message, response, url, route }: RequestWithRoute,
+    id = responseContext.nextRequestId(),
+  ) {
     this.#responseContext = responseContext
     this.id = id
     this.url = url
@@ -102,7 +106,8 @@ export class DirectResponse {
 
   beginSpan(): void {
     const { route, message } = this
-    if (route !== undefined) this.span = RequestSpan.begin(message, { route, node: this.#responseContext.nodeId })
+    if (route !== undefined)
+      this.span = RequestSpan.begin(message, { route, node: this.#responseContext.nodeId })
   }
 
   /** The name of the request's token, for the log. */
@@ -167,7 +172,9 @@ export class DirectResponse {
       if (response.headersSent) this.#abortConnection(thrown)
       else this.sendError(thrown)
     }
-    await source.close?.().catch((thrown) => this.#responseContext.log.logFailure(this, asTrivetError(thrown)))
+    await source
+      .close?.()
+      .catch((thrown) => this.#responseContext.log.logFailure(this, asTrivetError(thrown)))
   }
 
   /**
@@ -230,7 +237,7 @@ export class DirectResponse {
   sendError(thrown: unknown, extraHeaders: readonly string[] = []): void {
     const error = this.reportError(thrown)
     if (error === undefined) return
-    const { headerList: headerList, body } = problemResponse(error)
+    const { headerList, body } = problemResponse(error)
     this.send(error.status, [...this.commonHeaders(), ...headerList, ...extraHeaders], body)
   }
 
@@ -238,7 +245,7 @@ export class DirectResponse {
   sendErrorAndClose(thrown: unknown, message: IncomingMessage, response: ServerResponse): void {
     const error = this.reportError(thrown)
     if (error === undefined) return
-    const { headerList: headerList, body } = problemResponse(error)
+    const { headerList, body } = problemResponse(error)
     respondAndDrainBody(message, response, {
       status: error.status,
       headers: [...this.commonHeaders(), ...headerList],
@@ -294,7 +301,10 @@ export class DirectResponse {
   #recordDuration(route: string): void {
     const { statusCode: status } = this.response
     const { method = '' } = this.message
-    this.#responseContext.metrics.recordDuration({ method, route, status }, performance.now() - this.#startedAt)
+    this.#responseContext.metrics.recordDuration(
+      { method, route, status },
+      performance.now() - this.#startedAt,
+    )
   }
 
   /** Writes the log line and ends the span. */

@@ -4,7 +4,7 @@
 import type { ServerResponse } from 'node:http'
 import { Socket } from 'node:net'
 import type { AcceptedClient } from '../../budget/connection-limit.ts'
-import { type FastRequest, toFastRequest, type HeaderLines, readHead } from './fast-request.ts'
+import { type FastRequest, type HeaderLines, readHead, toFastRequest } from './fast-request.ts'
 import { formatResponseHead } from './head-text.ts'
 
 export type FastConnectionDependencies = {
@@ -150,7 +150,7 @@ export class FastConnection {
 
   #tryHandle(request: FastRequest): boolean {
     const socket = this.#socket
-    const { times, tryHandleRequest: tryHandleRequest, isNodeHttpResponding: isNodeHttpResponding } = this.#deps
+    const { times, tryHandleRequest, isNodeHttpResponding } = this.#deps
     if (isAuthenticationOverdue(this.#client, times)) return false
     // If `node:http` is still responding to an earlier request, this request goes to `node:http` too, because
     // HTTP requires responses in the order of their requests.

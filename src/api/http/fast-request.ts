@@ -86,7 +86,7 @@ export function readHead(chunk: Buffer, previousHeaders: HeaderLines | undefined
  * undefined.
  */
 export function toFastRequest(chunk: Buffer, head: SimpleHead, socket: Socket): FastRequest | undefined {
-  const { method, url, headers, requestBytes: requestBytes, bodyOffset } = head
+  const { method, url, headers, requestBytes, bodyOffset } = head
   if (chunk.length !== requestBytes || !url.startsWith(method === 'POST' ? '/v1/batch' : '/v1/stores/'))
     return undefined
   const hasBody = headers.contentLength !== undefined

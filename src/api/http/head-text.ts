@@ -8,7 +8,8 @@ import { http } from './node-http.ts'
  */
 export function formatResponseHead(status: number, headerList: readonly string[]): string {
   let head = `HTTP/1.1 ${status} ${http.STATUS_CODES[status] ?? 'Error'}\r\n`
-  for (let index = 0; index < headerList.length; index += 2) head += `${headerList[index]}: ${headerList[index + 1]}\r\n`
+  for (let index = 0; index < headerList.length; index += 2)
+    head += `${headerList[index]}: ${headerList[index + 1]}\r\n`
   return `${head}Date: ${dateText()}\r\n`
 }
 

@@ -50,7 +50,11 @@ const pageMemoryBytes = jsonCost(scanPageLimits.maxBytes + scanPageLimits.limit 
  */
 const pagesPerProgressLine = 5
 
-type Dependencies = { readonly service: Service; readonly logger: Logger; readonly responseContext: ResponseContext }
+type Dependencies = {
+  readonly service: Service
+  readonly logger: Logger
+  readonly responseContext: ResponseContext
+}
 
 export class KeyStreams {
   readonly #deps: Dependencies

@@ -73,7 +73,7 @@ export function createListener(options: {
   readonly tls: TlsPair | undefined
   readonly times: ListenerTimes
 }): Listener {
-  const { responseContext, handleRequest: handleRequest, tryHandleFastRequest, tls, times } = options
+  const { responseContext, handleRequest, tryHandleFastRequest, tls, times } = options
   const connections = new Connections({
     maxHeaderBytes,
     formatRefusal: (error) => responseContext.formatRefusal(error),
@@ -188,7 +188,11 @@ export function createListener(options: {
  * Says what is wrong with the `Host` header, or returns undefined. A request with several `Host` headers is
  * refused, because a proxy and this server might each use a different one (RFC 9112, 3.2).
  */
-function describeHostHeaderProblem({ headers, httpVersion, rawHeaders }: IncomingMessage): string | undefined {
+function describeHostHeaderProblem({
+  headers,
+  httpVersion,
+  rawHeaders,
+}: IncomingMessage): string | undefined {
   if (headers.host === undefined) {
     return httpVersion === '1.1' ? 'A request must have a Host header' : undefined
   }

@@ -6,12 +6,12 @@ import { invalid } from '../../service/refusals.ts'
 import type { Service } from '../../service/service.ts'
 import {
   type BodyFormat,
+  bodyFormatOf,
   contentTypeByFormat,
   decodeBody,
   encodeResponse,
-  bodyFormatOf,
-  responseChunks,
   estimateResultBytes,
+  responseChunks,
 } from '../codec/operation-bodies.ts'
 import type { BodyReader } from './body.ts'
 import { chunkSourceOf, type DirectResponse } from './direct-response.ts'

@@ -58,7 +58,10 @@ export function problemResponse(
     'Content-Type',
     problemType,
   ]
-  return { headerList: headerList, body: Buffer.from(JSON.stringify({ ...problemOf(error), ...healthDetails })) }
+  return {
+    headerList,
+    body: Buffer.from(JSON.stringify({ ...problemOf(error), ...healthDetails })),
+  }
 }
 
 /** The parts of Fastify's own errors that a response needs. */

@@ -27,8 +27,8 @@ export class RequestLog {
   readonly #logger: Logger
   readonly #trustProxy: boolean
   /**
-   * How many failures were logged in the current second. `#suppressedFailureCount` counts the failures that were not
-   * logged.
+   * How many failures were logged in the current second. `#suppressedFailureCount` counts the failures that
+   * were not logged.
    */
   #loggedFailureCount = 0
   #suppressedFailureCount = 0
@@ -87,7 +87,10 @@ export class RequestLog {
   #startRateLimitWindow(): ReturnType<typeof setTimeout> {
     const timer = setTimeout(() => {
       if (this.#suppressedFailureCount > 0) {
-        this.#logger.warn({ requests: this.#suppressedFailureCount }, 'more requests failed in the same second')
+        this.#logger.warn(
+          { requests: this.#suppressedFailureCount },
+          'more requests failed in the same second',
+        )
       }
       this.#rateLimitWindowTimer = undefined
       this.#loggedFailureCount = 0
@@ -96,7 +99,7 @@ export class RequestLog {
     return timer.unref()
   }
 
-  #logFieldsOf({ id, url, message, tokenName: tokenName }: LoggedRequest): object {
+  #logFieldsOf({ id, url, message, tokenName }: LoggedRequest): object {
     const { method } = message
     const traceparent = traceparentOf(message)
     return { request: id, method, url, token: tokenName, client: this.#clientAddressOf(message), traceparent }

@@ -5,7 +5,7 @@ import type { TrivetError } from '../../protocol/errors.ts'
 import { headers } from '../../protocol/rest.ts'
 import type { Status } from '../../service/status.ts'
 import type { Metrics } from '../metrics/metrics.ts'
-import { corsHeaders, type AllowedOrigins } from './cors.ts'
+import { type AllowedOrigins, corsHeaders } from './cors.ts'
 import type { AnyRequest } from './fast-request.ts'
 import { formatResponseHead } from './head-text.ts'
 import { problemResponse } from './problem.ts'
@@ -58,7 +58,7 @@ export class ResponseContext {
    */
   formatRefusal(error: TrivetError): string {
     this.metrics.countError(error.code)
-    const { headerList: headerList, body } = problemResponse(error)
+    const { headerList, body } = problemResponse(error)
     const framingHeaders = ['Content-Length', String(body.length), 'Connection', 'close']
     return `${formatResponseHead(error.status, [...this.commonHeaders(this.nextRequestId()), ...headerList, ...framingHeaders])}\r\n${body}`
   }

@@ -63,7 +63,10 @@ function responseHeaders(reply: FastifyReply): string[] {
  * Creates the `DirectResponse` for a request. Once the `onRequest` hook has run, callers must use
  * `request.direct` instead.
  */
-export function createDirectResponse({ request, raw: response }: FastifyReply, responseContext: ResponseContext): DirectResponse {
+export function createDirectResponse(
+  { request, raw: response }: FastifyReply,
+  responseContext: ResponseContext,
+): DirectResponse {
   const { id, originalUrl: url, raw: message } = request
   return new DirectResponse(responseContext, { message, response, url, route: undefined }, id)
 }

@@ -41,7 +41,10 @@ export class WatchStreams {
    * Turns a watch stream into a response body. The stream produces no further events while its client does
    * not read, or while the memory budget has no space for them.
    */
-  toChunkSource(stream: WatchStream, { initialText: initialText, encodeEvents: encodeEvents, reservation, signal, maxValueBytes: maxValueBytes }: WatchStreamOptions): ChunkSource {
+  toChunkSource(
+    stream: WatchStream,
+    { initialText, encodeEvents, reservation, signal, maxValueBytes }: WatchStreamOptions,
+  ): ChunkSource {
     signal?.throwIfAborted()
     if (this.#isDraining) stream.close()
     this.#openStreams.add(stream)
@@ -49,7 +52,11 @@ export class WatchStreams {
     const nextEvents: ChunkSource['next'] = async (sendKeepAlive) => {
       let timer: NodeJS.Timeout | undefined
       try {
-        for (let eventGroup = await eventGroups.next(); eventGroup.done !== true; eventGroup = await eventGroups.next()) {
+        for (
+          let eventGroup = await eventGroups.next();
+          eventGroup.done !== true;
+          eventGroup = await eventGroups.next()
+        ) {
           const [firstEvent] = eventGroup.value
           if (firstEvent?.type === 'keep-alive') {
             sendKeepAlive(keepAliveComment)

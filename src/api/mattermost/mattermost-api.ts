@@ -24,7 +24,13 @@ import { problemHeaders } from '../http/problem.ts'
 import { reservationFor } from '../http/request-reservation.ts'
 import type { ResponseContext } from '../http/response-context.ts'
 import { secretOf } from './secret.ts'
-import { basePath, type KeyPath, type MattermostTarget, parseMattermostTarget, describePrefixError } from './target.ts'
+import {
+  basePath,
+  describePrefixError,
+  type KeyPath,
+  type MattermostTarget,
+  parseMattermostTarget,
+} from './target.ts'
 
 export type MattermostSettings = {
   /**
@@ -39,7 +45,10 @@ export type MattermostSettings = {
 /** The largest value that Mattermost accepts, in bytes. */
 const mattermostMaxValueBytes = 8192
 
-export const defaultMattermostSettings: MattermostSettings = { strict: false, valueBytes: mattermostMaxValueBytes }
+export const defaultMattermostSettings: MattermostSettings = {
+  strict: false,
+  valueBytes: mattermostMaxValueBytes,
+}
 
 const servedMethods = ['GET', 'POST', 'PUT', 'DELETE'] as const
 export type Method = (typeof servedMethods)[number]
@@ -86,7 +95,12 @@ export class MattermostApi {
   async #serve(message: IncomingMessage, response: ServerResponse, target: MattermostTarget): Promise<void> {
     // The query is not logged, because it may contain a token.
     const url = (message.url ?? '').replace(/\?.*/s, '')
-    const directResponse = new DirectResponse(this.#deps.responseContext, { message, response, url, route: routeName })
+    const directResponse = new DirectResponse(this.#deps.responseContext, {
+      message,
+      response,
+      url,
+      route: routeName,
+    })
     directResponse.beginSpan()
     let reply: MattermostReply
     try {
@@ -149,7 +163,11 @@ export class MattermostApi {
     // Without these headers, a browser could run a stored value as a web page, with access to this node's
     // origin.
     const securityHeaders = ['X-Content-Type-Options', 'nosniff', 'Content-Security-Policy', 'sandbox']
-    return { status: 200, body: item?.value ?? '{}', headers: ['Content-Type', jsonContentType, ...securityHeaders] }
+    return {
+      status: 200,
+      body: item?.value ?? '{}',
+      headers: ['Content-Type', jsonContentType, ...securityHeaders],
+    }
   }
 
   async #set(path: KeyPath, message: IncomingMessage, response: DirectResponse): Promise<MattermostReply> {
@@ -170,7 +188,11 @@ export class MattermostApi {
       const transaction = { conditions: [sameValueCondition], onSuccess: [operation], onFailure: [operation] }
       changed = !response.unwrapWrite(await service.transactions.execute(permit, transaction)).succeeded
     }
-    return { status: 200, body: `${JSON.stringify({ changed })}\n`, headers: ['Content-Type', jsonContentType] }
+    return {
+      status: 200,
+      body: `${JSON.stringify({ changed })}\n`,
+      headers: ['Content-Type', jsonContentType],
+    }
   }
 
   async #delete(path: KeyPath, message: IncomingMessage, response: DirectResponse): Promise<MattermostReply> {

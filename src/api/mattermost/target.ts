@@ -59,7 +59,8 @@ function keyPathOf(pathAfterBase: Buffer): MattermostTarget {
   if (textBeforeSlash !== '' || !areSegmentsValid) return { type: 'nothing' }
   const [firstSegment = '', secondSegment] = segments
   if (segments.length > 2 || firstSegment === '') return { type: 'nothing' }
-  const [prefix, keyWithoutPrefix] = secondSegment === undefined ? ['', firstSegment] : [firstSegment, secondSegment]
+  const [prefix, keyWithoutPrefix] =
+    secondSegment === undefined ? ['', firstSegment] : [firstSegment, secondSegment]
   const key = isBlank(prefix) ? keyWithoutPrefix : `${withoutPadding(prefix)}/${keyWithoutPrefix}`
   return { type: 'key', key: Buffer.from(key), prefix: Buffer.from(prefix) }
 }

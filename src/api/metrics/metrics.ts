@@ -15,7 +15,10 @@ export type ServerCounters = {
 }
 
 /** The counters of all servers of a node, and the metrics of its process in the text format of Prometheus. */
-export type ProcessMetrics = { readonly servers: readonly ServerCounters[]; readonly processMetricsText: string }
+export type ProcessMetrics = {
+  readonly servers: readonly ServerCounters[]
+  readonly processMetricsText: string
+}
 
 type ResponseLabels = { readonly method: string; readonly route: string; readonly status: number }
 
@@ -46,7 +49,11 @@ export class Metrics {
    * `gatherMetrics` collects the counters of all threads. Only a server on a client thread gets this
    * function. A server on the node's main thread is the only server, and reads its own counters.
    */
-  constructor(service: Service, serverStats: () => ServerStats, gatherMetrics?: () => Promise<ProcessMetrics>) {
+  constructor(
+    service: Service,
+    serverStats: () => ServerStats,
+    gatherMetrics?: () => Promise<ProcessMetrics>,
+  ) {
     this.#service = service
     this.#serverStats = serverStats
     this.#gatherMetrics = gatherMetrics ?? (() => this.#gatherOnThisThread())
@@ -65,10 +72,13 @@ export class Metrics {
 
   async #render(): Promise<string> {
     const nodeStats = await this.#service.status.stats()
-    const { servers, processMetricsText: processMetricsText } = await this.#gatherMetrics()
+    const { servers, processMetricsText } = await this.#gatherMetrics()
     const connections = servers.reduce((sum, counters) => sum + counters.connections, 0)
     const nodeMetricList = nodeMetrics(nodeStats, { ...this.#serverStats(), connections })
-    const metricListsToSum = [...servers.map(({ metricList: metricList }) => metricList), logAppendMetrics(nodeStats.metrics)]
+    const metricListsToSum = [
+      ...servers.map(({ metricList }) => metricList),
+      logAppendMetrics(nodeStats.metrics),
+    ]
     const textOf = (lists: object[][]) => AggregatorRegistry.aggregate(lists).metrics()
     return [await textOf([nodeMetricList]), processMetricsText, await textOf(metricListsToSum)].join('\n')
   }
@@ -124,7 +134,7 @@ export class Metrics {
         seriesBy('code', httpErrorCounts),
       ),
     ]
-    return { metricList: metricList, connections: this.#serverStats().connections }
+    return { metricList, connections: this.#serverStats().connections }
   }
 
   /** Counts a complete response that took this many milliseconds. */

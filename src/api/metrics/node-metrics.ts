@@ -25,17 +25,25 @@ export function gauge(
   help: string,
   valueOrSeries: number | boolean | readonly LabelledValue[] = [],
 ): Metric {
-  const values = typeof valueOrSeries === 'object' ? valueOrSeries : [{ value: Number(valueOrSeries), labels: {} }]
+  const values =
+    typeof valueOrSeries === 'object' ? valueOrSeries : [{ value: Number(valueOrSeries), labels: {} }]
   return { name, help, type: 'gauge', values, aggregator: 'sum' }
 }
 
 /** Creates a counter, whose value only grows while the process runs. */
-export function counter(name: string, help: string, valueOrSeries: number | readonly LabelledValue[] = 0): Metric {
+export function counter(
+  name: string,
+  help: string,
+  valueOrSeries: number | readonly LabelledValue[] = 0,
+): Metric {
   return { ...gauge(name, help, valueOrSeries), type: 'counter' }
 }
 
 /** Returns one series for each value of a label. */
-export function seriesBy(label: string, values: Iterable<readonly [string, number]>): readonly LabelledValue[] {
+export function seriesBy(
+  label: string,
+  values: Iterable<readonly [string, number]>,
+): readonly LabelledValue[] {
   return Array.from(values, ([name, value]) => ({ value, labels: { [label]: name } }))
 }
 

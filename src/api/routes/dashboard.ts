@@ -42,7 +42,11 @@ const contentSecurityPolicy = [
   "trusted-types 'none'",
 ].join('; ')
 
-type DashboardFile = { readonly plainBytes: Buffer; readonly gzippedBytes: Buffer; readonly entityTag: string }
+type DashboardFile = {
+  readonly plainBytes: Buffer
+  readonly gzippedBytes: Buffer
+  readonly entityTag: string
+}
 
 /**
  * The redirects to the dashboard are relative, like the links in the page, because a proxy may serve the node
@@ -78,7 +82,7 @@ export const dashboardRoutes = redirectRoutes.concat(
 function sendFile(
   request: FastifyRequest,
   reply: FastifyReply,
-  { plainBytes: plainBytes, gzippedBytes: gzippedBytes, entityTag }: DashboardFile,
+  { plainBytes, gzippedBytes, entityTag }: DashboardFile,
 ): FastifyReply {
   reply.headers({
     'content-security-policy': contentSecurityPolicy,
@@ -99,7 +103,7 @@ function sendFile(
 async function loadFile(name: string): Promise<DashboardFile> {
   const plainBytes = name === 'icon.svg' ? Buffer.from(logo) : await readBuiltFile(name)
   const hash = createHash('sha256').update(plainBytes).digest('base64url')
-  return { plainBytes: plainBytes, gzippedBytes: await promisify(gzip)(plainBytes), entityTag: `"${hash}"` }
+  return { plainBytes, gzippedBytes: await promisify(gzip)(plainBytes), entityTag: `"${hash}"` }
 }
 
 async function readBuiltFile(name: string): Promise<Buffer> {

@@ -104,7 +104,9 @@ async function writeKey(
   const conditions = parseWriteConditions(request.headers)
   const { permit, idempotency } = changeCaller()
   const operation = parseWrite({ type, store: permit.store, key: keyOf(permit) }, fields)
-  const outcome = response.unwrapWrite(await service.writes.write(permit, { operation, conditions, idempotency }))
+  const outcome = response.unwrapWrite(
+    await service.writes.write(permit, { operation, conditions, idempotency }),
+  )
   if (type !== 'delete' && 'revision' in outcome) reply.header('etag', formatEntityTag(outcome.revision))
   reply.send(withJsonSafeValue(responseOfResult(outcome)))
 }

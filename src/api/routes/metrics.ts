@@ -64,7 +64,8 @@ export function guardDocsPage(app: FastifyInstance, gate: Gate): void {
     // The Content Security Policy is set by this hook, because the Swagger UI plugin's own option for it has
     // no effect here. That option adds an `onSend` hook, but the earlier `onSend` hook of `addResponseHooks`
     // has already sent the response by then.
-    routeOptions.preHandler = async (_request, reply) => void reply.header('content-security-policy', docsPagePolicy)
+    routeOptions.preHandler = async (_request, reply) =>
+      void reply.header('content-security-policy', docsPagePolicy)
     routeOptions.errorHandler = handleDocsPageError
   })
 }

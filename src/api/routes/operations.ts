@@ -42,7 +42,7 @@ export const operationRoutes = [
     readsBody: true,
     openApi: documentJsonAndMsgpack(TransactionRequest, TransactionResponse),
     handler: async (call) => {
-      const { service, changeCaller, query, openReservation: openReservation, reply, response } = call
+      const { service, changeCaller, query, openReservation, reply, response } = call
       const { permit, idempotency } = changeCaller()
       const staleness = parseStalenessOrThrow(query)
       const { format, fields } = await readOperationBody(response, permit, call, transactionFields)

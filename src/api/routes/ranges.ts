@@ -58,7 +58,11 @@ export const rangeRoutes = [
   route({
     method: 'DELETE',
     url: '/v1/stores/:store/keys',
-    rule: { requiredAccess: { access: 'read-write', scope: 'range' }, mode: 'write', supportsIdempotencyHeaders: true },
+    rule: {
+      requiredAccess: { access: 'read-write', scope: 'range' },
+      mode: 'write',
+      supportsIdempotencyHeaders: true,
+    },
     operationId: 'deleteRange',
     summary: 'Delete all keys of a range, at once',
     query: RangeQuery,

@@ -8,12 +8,16 @@ import {
   StoreList,
   StoreUpdated,
 } from '../../protocol/stores.ts'
-import { dataReadRule, routeNotFoundError, type GateRule, storeReadRule } from '../gate.ts'
+import { dataReadRule, type GateRule, routeNotFoundError, storeReadRule } from '../gate.ts'
 import { route } from '../route.ts'
 import { NewStore, SettingsPatch } from '../schemas/admin.ts'
 import { ReadQuery, StoreParams } from '../schemas/keys.ts'
 
-export const adminWriteRule: GateRule = { requiredAccess: 'admin', mode: 'write', supportsIdempotencyHeaders: true }
+export const adminWriteRule: GateRule = {
+  requiredAccess: 'admin',
+  mode: 'write',
+  supportsIdempotencyHeaders: true,
+}
 
 export const storeRoutes = [
   route({
@@ -35,7 +39,9 @@ export const storeRoutes = [
     summary: 'The stores this token may open',
     query: ReadQuery,
     result: StoreList,
-    handler: async (call) => ({ stores: await call.service.admin.stores(call.permit, call.openReservation()) }),
+    handler: async (call) => ({
+      stores: await call.service.admin.stores(call.permit, call.openReservation()),
+    }),
   }),
 
   route({

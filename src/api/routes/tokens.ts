@@ -26,7 +26,11 @@ import {
 } from '../schemas/admin.ts'
 import { ReadQuery } from '../schemas/keys.ts'
 
-const minterWriteRule: GateRule = { requiredAccess: 'minter', mode: 'write', supportsIdempotencyHeaders: true }
+const minterWriteRule: GateRule = {
+  requiredAccess: 'minter',
+  mode: 'write',
+  supportsIdempotencyHeaders: true,
+}
 
 export const tokenRoutes = [
   route({
@@ -118,7 +122,10 @@ export const tokenRoutes = [
     body: NewRotation,
     result: TokenRotated,
     handler: async ({ service, changeCaller, params: { name }, body, response }) => {
-      const { reply, tokenExpires, ...rotation } = await service.admin.rotateToken(changeCaller(), { ...body, name })
+      const { reply, tokenExpires, ...rotation } = await service.admin.rotateToken(changeCaller(), {
+        ...body,
+        name,
+      })
       const { expires } = response.unwrapWrite(reply)
       return {
         name,
@@ -138,7 +145,11 @@ export const tokenRoutes = [
     params: LoginParams,
     result: LoggedIn,
     handler: async ({ service, gate, logger, request, params }) => {
-      const login = await service.logins.login(params.rule, bearerTokenOf(request.headers), gate.waitOptionsOf(request))
+      const login = await service.logins.login(
+        params.rule,
+        bearerTokenOf(request.headers),
+        gate.waitOptionsOf(request),
+      )
       const { secret, expires, isNew, name, subject } = login
       gate.attributeConnectionTo(request, name)
       if (isNew) logger.info({ token: name, subject }, 'a subject has logged in')

@@ -10,7 +10,7 @@ import { keyText } from '../http/key-streams.ts'
 import { sendChunks } from '../http/routed-response.ts'
 import { route } from '../route.ts'
 import { eventStreamResponse } from '../schemas/openapi.ts'
-import { watchPositionPattern, WatchQuery } from '../schemas/watch.ts'
+import { WatchQuery, watchPositionPattern } from '../schemas/watch.ts'
 
 /** Tells a client that has lost its stream to reconnect after 1,000 milliseconds. */
 const reconnectDelayLine = 'retry: 1000\n\n'
@@ -84,7 +84,9 @@ function watchStartOf(
 }
 
 function parseStartPosition(field: string, fieldKind: string, text: string): WatchStart {
-  const [revision = Number.NaN, numberInRevision] = new RegExp(watchPositionPattern).test(text) ? text.split('.').map(Number) : []
+  const [revision = Number.NaN, numberInRevision] = new RegExp(watchPositionPattern).test(text)
+    ? text.split('.').map(Number)
+    : []
   if (Number.isSafeInteger(revision) && (numberInRevision === undefined || numberInRevision <= 0xffff_ffff)) {
     return { type: 'after', position: { revision, n: numberInRevision } }
   }
@@ -116,7 +118,13 @@ function formatEvent(event: WatchEvent): string {
   return `${id}event: ${event.type}\ndata: ${JSON.stringify(eventDataOf(event))}\n\n`
 }
 
-function formatEventId({ revision, n: numberInRevision }: { readonly revision: number; readonly n?: number | undefined }): string {
+function formatEventId({
+  revision,
+  n: numberInRevision,
+}: {
+  readonly revision: number
+  readonly n?: number | undefined
+}): string {
   return numberInRevision === undefined ? String(revision) : `${revision}.${numberInRevision}`
 }
 

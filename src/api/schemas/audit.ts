@@ -27,5 +27,8 @@ export const AuditQuery = closedObject({
 })
 
 export const UsageQuery = closedObject({
-  limit: optionalLimit(usageLimits.tokens, `The maximum number of tokens; ${usageLimits.defaultTokens} by default`),
+  limit: optionalLimit(
+    usageLimits.tokens,
+    `The maximum number of tokens; ${usageLimits.defaultTokens} by default`,
+  ),
 })

@@ -9,7 +9,9 @@ import { ReadQuery } from './keys.ts'
 const changeFilterParameters = {
   key: optionalText('Only this key; excludes prefix'),
   prefix: optionalText('Only keys that begin with this prefix'),
-  from: optionalText('Only changes after this revision or time (ISO 8601 with a zone); by default all that are kept'),
+  from: optionalText(
+    'Only changes after this revision or time (ISO 8601 with a zone); by default all that are kept',
+  ),
   by: optionalText('Only changes by the token with this name'),
   includeMinted: optionalFlag('With `by`: also changes by the tokens that it has minted'),
   values: optionalFlag('Include the values, in base64'),

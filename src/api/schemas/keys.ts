@@ -38,7 +38,9 @@ export const ReadQuery = closedObject(readParameters)
 
 export const StalenessQuery = closedObject(stalenessParameters)
 
-const pastReadParameter = optionalText('Read the store as it was at this revision or time (ISO 8601 with a zone)')
+const pastReadParameter = optionalText(
+  'Read the store as it was at this revision or time (ISO 8601 with a zone)',
+)
 
 export const KeyReadQuery = closedObject({ ...readParameters, at: pastReadParameter })
 

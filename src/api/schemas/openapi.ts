@@ -9,8 +9,8 @@ import {
   defaultContentType,
   msgpackType,
   ndjsonType,
-  headers as trivetHeaders,
   problemType,
+  headers as trivetHeaders,
 } from '../../protocol/rest.ts'
 import { extractTitledSchemas } from './named-schemas.ts'
 
@@ -82,32 +82,33 @@ const problemHeaders = {
  * The sections of the documentation page, in order, each with the prefixes of its paths. A route belongs to
  * the first section that matches.
  */
-const docsPageSections: readonly (readonly [name: string, description: string, paths: readonly string[]])[] = [
+const docsPageSections: readonly (readonly [name: string, description: string, paths: readonly string[]])[] =
   [
-    'Keys',
-    'Values, counters, TTLs, listings and ranges',
-    ['/v1/stores/:store/keys', '/v1/stores/:store/count'],
-  ],
-  ['Watch', 'Changes as they happen', ['/v1/stores/:store/watch']],
-  [
-    'Transactions',
-    'Batches, transactions, and sessions that make writes take effect once',
-    ['/v1/batch', '/v1/transactions', '/v1/sessions'],
-  ],
-  ['Leases', 'Keys that last while their owner renews them', ['/v1/leases']],
-  [
-    'History',
-    'Read, revert and restore earlier values',
-    ['history', 'changed-keys', 'revert', 'restore'].map((name) => `/v1/stores/:store/${name}`),
-  ],
-  ['Stores', 'Create, describe, update and drop stores', ['/v1/stores']],
-  ['Tokens', 'Tokens, their grants, and logins', ['/v1/me', '/v1/tokens', '/v1/login']],
-  ['Apps', "Mattermost's apps, which have stores of their own", ['/v1/apps']],
-  ['Cluster', 'The members and the leader', ['/v1/cluster']],
-  ['Backup', 'All data as one file', ['/v1/backup', '/v1/restore']],
-  ['Audit', 'The audit log, and the load by token', ['/v1/audit', '/v1/usage']],
-  ['Health', 'Health checks and metrics', ['/livez', '/readyz', '/metrics']],
-]
+    [
+      'Keys',
+      'Values, counters, TTLs, listings and ranges',
+      ['/v1/stores/:store/keys', '/v1/stores/:store/count'],
+    ],
+    ['Watch', 'Changes as they happen', ['/v1/stores/:store/watch']],
+    [
+      'Transactions',
+      'Batches, transactions, and sessions that make writes take effect once',
+      ['/v1/batch', '/v1/transactions', '/v1/sessions'],
+    ],
+    ['Leases', 'Keys that last while their owner renews them', ['/v1/leases']],
+    [
+      'History',
+      'Read, revert and restore earlier values',
+      ['history', 'changed-keys', 'revert', 'restore'].map((name) => `/v1/stores/:store/${name}`),
+    ],
+    ['Stores', 'Create, describe, update and drop stores', ['/v1/stores']],
+    ['Tokens', 'Tokens, their grants, and logins', ['/v1/me', '/v1/tokens', '/v1/login']],
+    ['Apps', "Mattermost's apps, which have stores of their own", ['/v1/apps']],
+    ['Cluster', 'The members and the leader', ['/v1/cluster']],
+    ['Backup', 'All data as one file', ['/v1/backup', '/v1/restore']],
+    ['Audit', 'The audit log, and the load by token', ['/v1/audit', '/v1/usage']],
+    ['Health', 'Health checks and metrics', ['/livez', '/readyz', '/metrics']],
+  ]
 
 function sectionOf(url: string): string {
   const section = docsPageSections.find(([, , paths]) => paths.some((path) => url.startsWith(path)))
@@ -150,7 +151,10 @@ export function addOpenapi(app: FastifyInstance, version: string): void {
     transform: ({ schema, url }) => transformRoute(schema ?? {}, url),
     transformObject: (document) => {
       if (!('openapiObject' in document)) throw new Error('the generator was set up for OpenAPI')
-      for (const path of Object.values(document.openapiObject.paths ?? {}) as Record<string, OpenApiOperation>[]) {
+      for (const path of Object.values(document.openapiObject.paths ?? {}) as Record<
+        string,
+        OpenApiOperation
+      >[]) {
         for (const [method, operation] of Object.entries(path))
           path[method] = method === 'head' ? headOperation(operation) : withErrorResponse(operation)
       }
@@ -178,7 +182,10 @@ function headOperation(getOperation: OpenApiOperation): OpenApiOperation {
     status,
     { ...response, content: undefined },
   ])
-  return withErrorResponse({ ...getOperation, operationId, responses: Object.fromEntries(responses) }, 'HeadProblem')
+  return withErrorResponse(
+    { ...getOperation, operationId, responses: Object.fromEntries(responses) },
+    'HeadProblem',
+  )
 }
 
 /**

@@ -21,7 +21,9 @@ const keyFields = {
 
 const expiryFields = {
   ...keyExpiryFields,
-  ttl: optionalText('A duration such as 30s; `none` for no expiry; or, for a set, `keep` for the current expiry'),
+  ttl: optionalText(
+    'A duration such as 30s; `none` for no expiry; or, for a set, `keep` for the current expiry',
+  ),
 }
 
 const setFields = {
@@ -62,7 +64,10 @@ const readSchemas = (['get', 'head', 'exists'] as const).map((op) =>
 
 function writeSchemas(titlePrefix: string, extraFields: Type.Properties): Type.Schema[] {
   return Object.entries(fieldsByWriteType).map(([op, fields]) =>
-    closedObject({ op: Type.Literal(op), ...keyFields, ...fields, ...extraFields }, titlePrefix + titleOf(op)),
+    closedObject(
+      { op: Type.Literal(op), ...keyFields, ...fields, ...extraFields },
+      titlePrefix + titleOf(op),
+    ),
   )
 }
 

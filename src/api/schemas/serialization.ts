@@ -34,7 +34,7 @@ function fieldSelectorOf({ properties, required = [], items }: SchemaShape): Fie
   return (value) => {
     if (typeof value !== 'object' || value === null) return value
     const selectedFields: Record<string, unknown> = {}
-    for (const { name, selectFields: selectFields } of fields) {
+    for (const { name, selectFields } of fields) {
       const fieldValue: unknown = Reflect.get(value, name)
       if (fieldValue !== undefined) selectedFields[name] = selectFields(fieldValue)
     }

@@ -85,10 +85,14 @@ function issueError(issue: ValidationIssue, fieldKind: string, schema: TSchema):
     return invalid(field, `The ${fieldKind} ${field} is missing`)
   }
   if (path === '') return invalid('body', `The body ${issue.message}`)
-  const patternDescription = issue.keyword === 'pattern' ? ruleDescription(schema, issue.schemaPath) : undefined
+  const patternDescription =
+    issue.keyword === 'pattern' ? ruleDescription(schema, issue.schemaPath) : undefined
   const { allowedValues, limit } = issue.params
   const allowedValuesText = allowedValues === undefined ? '' : `: ${allowedValues.join(', ')}`
-  const problem = patternDescription === undefined ? `${issue.message}${allowedValuesText}` : `is not valid (${patternDescription})`
+  const problem =
+    patternDescription === undefined
+      ? `${issue.message}${allowedValuesText}`
+      : `is not valid (${patternDescription})`
   return new TrivetError('invalid-request', `The ${fieldKind} ${path} ${problem}`, { field: path, limit })
 }
 
@@ -97,7 +101,10 @@ function issueError(issue: ValidationIssue, fieldKind: string, schema: TSchema):
  * text, because few people can read a regular expression.
  */
 function ruleDescription(schema: object, path: string): unknown {
-  return [...path.split('/').slice(1), 'description'].reduce<unknown>((subschema, pathSegment) => Object(subschema)[pathSegment], schema)
+  return [...path.split('/').slice(1), 'description'].reduce<unknown>(
+    (subschema, pathSegment) => Object(subschema)[pathSegment],
+    schema,
+  )
 }
 
 type NonStringParameter = { readonly name: string; readonly type: 'integer' | 'boolean' | 'array' }

@@ -1,7 +1,7 @@
 // Converts JSON records to rows, with one reader for each format. A record is refused if it could not be
 // stored exactly as it is written.
 
-import { type JsonRules, JsonScan } from '../../api/codec/json-scan.ts'
+import { type JsonRules, JsonScanner } from '../../api/codec/json-scan.ts'
 import type { JsonRecord } from './json-records.ts'
 import {
   type Clock,
@@ -241,7 +241,7 @@ function fieldError({ location }: JsonRecord, name: string, expected: string): E
  */
 const scanRules: JsonRules = {
   maxDepth: Number.POSITIVE_INFINITY,
-  maxParts: Number.POSITIVE_INFINITY,
+  maxFieldsAndItems: Number.POSITIVE_INFINITY,
   createError: (fault) => new Error(fault),
 }
 
@@ -250,7 +250,7 @@ const scanRules: JsonRules = {
  * numbers.
  */
 function rawJsonOfField({ bytes }: JsonRecord, name: string): Buffer {
-  const scan = new JsonScan(bytes, 0, { ...scanRules, extractedField: { name, depth: 1 } })
+  const scan = new JsonScanner(bytes, 0, { ...scanRules, extractedField: { name, depth: 1 } })
   scan.scanMore(Number.POSITIVE_INFINITY)
   // When a field occurs twice, `JSON.parse` takes the last one.
   return scan.extractedTexts.at(-1) ?? Buffer.alloc(0)

@@ -87,12 +87,16 @@ export function AuditPage({
             columns={[
               {
                 title: 'Local time',
-                renderCell: ({ time }) => <time title={time.toISOString()}>{time.toLocaleString('sv-SE')}</time>,
+                renderCell: ({ time }) => (
+                  <time title={time.toISOString()}>{time.toLocaleString('sv-SE')}</time>
+                ),
               },
               { title: 'Revision', isNumber: true, renderCell: ({ revision }) => revision },
               {
                 title: 'Token',
-                renderCell: ({ token }) => <a href={hrefOf('audit', action, token, store)}>{keyLabel(token)}</a>,
+                renderCell: ({ token }) => (
+                  <a href={hrefOf('audit', action, token, store)}>{keyLabel(token)}</a>
+                ),
               },
               { title: 'What it did', isLong: true, renderCell: auditSentence },
               { title: 'Action', renderCell: (entry) => entry.action },

@@ -2,9 +2,9 @@
 
 import { useState } from 'preact/hooks'
 import type { MemberDescription } from '../../sdk/index.ts'
+import { useRerenderOnSample } from '../cluster/cluster-poller.ts'
 import { EventList } from '../cluster/event-list.tsx'
 import { isUnreachable } from '../cluster/events.ts'
-import { useRerenderOnSample } from '../cluster/cluster-poller.ts'
 import { roleName } from '../cluster/time-line.tsx'
 import { Commands, curl } from '../commands.tsx'
 import { Confirmation } from '../confirmation.tsx'
@@ -33,7 +33,9 @@ export function MembersPage() {
   const [isAdding, setIsAdding] = useState(false)
   if (cluster === undefined) return <p class="quiet">Loading…</p>
   const { members, leader } = cluster
-  const remainingVoterCount = members.filter(({ voter, id }) => voter && id !== pendingAction?.member.id).length
+  const remainingVoterCount = members.filter(
+    ({ voter, id }) => voter && id !== pendingAction?.member.id,
+  ).length
   const close = (): void => setPendingAction(undefined)
   return (
     <>
@@ -93,7 +95,9 @@ export function MembersPage() {
         ]}
       />
       {isAdding && <NewMemberDialog replaces={undefined} close={() => setIsAdding(false)} />}
-      {pendingAction?.type === 'replace' && <NewMemberDialog replaces={pendingAction.member.id} close={close} />}
+      {pendingAction?.type === 'replace' && (
+        <NewMemberDialog replaces={pendingAction.member.id} close={close} />
+      )}
       {pendingAction?.type === 'remove' && (
         <Confirmation
           title="Remove a member"
@@ -105,7 +109,9 @@ export function MembersPage() {
           <p>
             <b>{pendingAction.member.id}</b> finishes its requests and leaves the cluster. Stop its process
             afterwards. Its data is not needed any more.{' '}
-            {remainingVoterCount === 0 ? 'It is the last voter.' : describeFaultTolerance(remainingVoterCount)}
+            {remainingVoterCount === 0
+              ? 'It is the last voter.'
+              : describeFaultTolerance(remainingVoterCount)}
           </p>
         </Confirmation>
       )}
@@ -117,8 +123,8 @@ export function MembersPage() {
           onSubmit={() => client.promoteMember(pendingAction.member.id)}
         >
           <p>
-            <b>{pendingAction.member.id}</b> votes once it has caught up. Every write then waits for a majority of{' '}
-            {formatCount(remainingVoterCount + 1, 'voter')}.
+            <b>{pendingAction.member.id}</b> votes once it has caught up. Every write then waits for a
+            majority of {formatCount(remainingVoterCount + 1, 'voter')}.
           </p>
         </Confirmation>
       )}
@@ -130,8 +136,8 @@ export function MembersPage() {
           onSubmit={() => client.transferLeadership(pendingAction.member.id)}
         >
           <p>
-            {leader ?? 'The leader'} hands over to <b>{pendingAction.member.id}</b>. Writes wait for a moment, and
-            none is lost.
+            {leader ?? 'The leader'} hands over to <b>{pendingAction.member.id}</b>. Writes wait for a moment,
+            and none is lost.
           </p>
         </Confirmation>
       )}

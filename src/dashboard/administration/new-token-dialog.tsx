@@ -72,7 +72,9 @@ export function NewTokenDialog({
           <label>
             Store
             <select
-              value={roots.findIndex((candidateRoot) => root !== undefined && isSameRoot(candidateRoot, root))}
+              value={roots.findIndex(
+                (candidateRoot) => root !== undefined && isSameRoot(candidateRoot, root),
+              )}
               onChange={({ currentTarget }) => setChosenRoot(roots[Number(currentTarget.value)])}
             >
               {roots.map((candidateRoot, index) => (

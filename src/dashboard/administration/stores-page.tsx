@@ -123,9 +123,15 @@ function BackupDialog({ close }: { readonly close: () => void }) {
   const [downloadedBytes, setDownloadedBytes] = useState<number>()
   const [aborter] = useState(() => new AbortController())
   useEffect(() => () => aborter.abort(), [aborter])
-  const download = () => downloadBackup(token, setDownloadedBytes, aborter.signal).finally(() => setDownloadedBytes(undefined))
+  const download = () =>
+    downloadBackup(token, setDownloadedBytes, aborter.signal).finally(() => setDownloadedBytes(undefined))
   return (
-    <Confirmation title="Back up the cluster" submitLabel="Download a backup" close={close} onSubmit={download}>
+    <Confirmation
+      title="Back up the cluster"
+      submitLabel="Download a backup"
+      close={close}
+      onSubmit={download}
+    >
       <p>
         One file with all stores, keys and tokens as of one revision. Anyone with the file can read all
         values. <code>trivet restore</code> loads it into an empty cluster.

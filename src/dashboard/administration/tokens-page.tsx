@@ -14,7 +14,7 @@ import { PageHeader } from '../page-header.tsx'
 import { PagedTable } from '../paged-table.tsx'
 import { useQuery } from '../query.ts'
 import { useSession } from '../session.ts'
-import { NewTokenDialog, type NewSecret } from './new-token-dialog.tsx'
+import { type NewSecret, NewTokenDialog } from './new-token-dialog.tsx'
 import { UpdateTokenDialog } from './update-token-dialog.tsx'
 
 const maxListedNames = 10
@@ -69,7 +69,8 @@ export function TokensPage() {
   if (tokens === undefined)
     return failure === undefined ? <p class="quiet">Loading…</p> : <Failure reason={failure} />
   const mintedTokens = tokens.filter(
-    ({ mintedBy, name, replaced }) => mintedBy === tokenNameToRevoke && name !== tokenNameToRevoke && !replaced,
+    ({ mintedBy, name, replaced }) =>
+      mintedBy === tokenNameToRevoke && name !== tokenNameToRevoke && !replaced,
   )
   const expiringTokens = tokens.filter(expiresSoon)
   return (
@@ -107,7 +108,8 @@ export function TokensPage() {
           {
             title: 'Access',
             isLong: true,
-            renderCell: (token) => (token.replaced === true ? 'the same, with its old secret' : describeGrants(token)),
+            renderCell: (token) =>
+              token.replaced === true ? 'the same, with its old secret' : describeGrants(token),
           },
           {
             title: 'Expires',
@@ -143,9 +145,15 @@ export function TokensPage() {
         }
       />
       {isCreating && <NewTokenDialog onCreated={setSecret} close={() => setIsCreating(false)} />}
-      {tokenToUpdate !== undefined && <UpdateTokenDialog token={tokenToUpdate} close={() => setTokenToUpdate(undefined)} />}
+      {tokenToUpdate !== undefined && (
+        <UpdateTokenDialog token={tokenToUpdate} close={() => setTokenToUpdate(undefined)} />
+      )}
       {tokenNameToRotate !== undefined && (
-        <RotateDialog name={tokenNameToRotate} onRotated={setSecret} close={() => setTokenNameToRotate(undefined)} />
+        <RotateDialog
+          name={tokenNameToRotate}
+          onRotated={setSecret}
+          close={() => setTokenNameToRotate(undefined)}
+        />
       )}
       <Commands
         lines={[
@@ -166,8 +174,8 @@ export function TokensPage() {
           onSubmit={() => client.revokeToken(tokenNameToRevoke)}
         >
           <p>
-            Every node refuses <b>{tokenNameToRevoke}</b> from then on, with any of its secrets. Programs that use it
-            stop working, and their watches end.
+            Every node refuses <b>{tokenNameToRevoke}</b> from then on, with any of its secrets. Programs that
+            use it stop working, and their watches end.
             {mintedTokens.length > 0 &&
               ` The tokens that it created are revoked too: ${formatTokenNames(mintedTokens)}.`}
           </p>

@@ -34,7 +34,13 @@ export function UpdateTokenDialog({
       <p>
         Its secrets stay valid. Its watches and the tokens that it created lose at once whatever it loses.
       </p>
-      <DurationField label="Valid from now for" value={ttl} setValue={setTtl} emptyValueHint="unchanged" mayBeNone />
+      <DurationField
+        label="Valid from now for"
+        value={ttl}
+        setValue={setTtl}
+        emptyValueHint="unchanged"
+        mayBeNone
+      />
       {principal.type === 'component' && principal.backup !== true && (
         <>
           {grants.map((grant, index) => (

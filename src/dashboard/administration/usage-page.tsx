@@ -20,7 +20,10 @@ export function UsagePage({ urlParts }: { readonly urlParts: readonly string[] }
   const { type } = useSession().me.principal
   return (
     <>
-      <PageHeader title="Usage" description="Which prefixes take the space, and which tokens cause the load." />
+      <PageHeader
+        title="Usage"
+        description="Which prefixes take the space, and which tokens cause the load."
+      />
       {type !== 'monitor' && <SizesSection urlParts={urlParts} />}
       {(type === 'admin' || type === 'monitor') && <TokenLoadSection />}
       <Commands
@@ -32,7 +35,9 @@ export function UsagePage({ urlParts }: { readonly urlParts: readonly string[] }
 
 function SizesSection({ urlParts: [store, requestedPrefix = ''] }: { readonly urlParts: readonly string[] }) {
   const { value: roots = [], failure } = useRoots()
-  const requestedRoot = roots.find((candidateRoot) => candidateRoot.store === store && requestedPrefix.startsWith(candidateRoot.prefix))
+  const requestedRoot = roots.find(
+    (candidateRoot) => candidateRoot.store === store && requestedPrefix.startsWith(candidateRoot.prefix),
+  )
   const largestRoot = useDefaultRoot(roots)
   const root = requestedRoot ?? largestRoot
   if (root === undefined) return <Failure reason={failure} />
@@ -71,8 +76,8 @@ function PrefixSizes({ store, prefix }: Pick<KeyTreeRoot, 'store' | 'prefix'>) {
   return (
     <>
       <p class="quiet">
-        {formatCount(keyCount.count, 'key')} with {formatBytes(keyCount.bytes)} of keys and values, at revision{' '}
-        {formatNumber(keyCount.revision)}.
+        {formatCount(keyCount.count, 'key')} with {formatBytes(keyCount.bytes)} of keys and values, at
+        revision {formatNumber(keyCount.revision)}.
       </p>
       <Table
         narrowLayout="scrolling"
@@ -114,18 +119,22 @@ function ShareBar({ share }: { readonly share: number }) {
 
 function TokenLoadSection() {
   const { client } = useSession()
-  const { value: clusterUsage, failure } = useQuery((signal) => client.usage({ limit: maxRows, signal }), [client], {
-    trigger: 'pause',
-    pauseMs: 2000,
-  })
+  const { value: clusterUsage, failure } = useQuery(
+    (signal) => client.usage({ limit: maxRows, signal }),
+    [client],
+    {
+      trigger: 'pause',
+      pauseMs: 2000,
+    },
+  )
   const formatRate = (value: number) => (value > 0 && value < 10 ? value.toFixed(1) : formatNumber(value))
   if (clusterUsage === undefined) return <Failure reason={failure} />
   return (
     <section class="card">
       <h2>Load by token</h2>
       <p class="quiet">
-        Keys and value bytes on {clusterUsage.nodes.join(', ')}. Rates cover the last minute, totals the time since
-        each node started.
+        Keys and value bytes on {clusterUsage.nodes.join(', ')}. Rates cover the last minute, totals the time
+        since each node started.
       </p>
       <Failure reason={failure} />
       {clusterUsage.missing.length > 0 && (

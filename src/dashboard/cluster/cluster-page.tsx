@@ -6,11 +6,11 @@ import { formatBytes, formatCount, formatMilliseconds, formatNumber } from '../f
 import { type KeyTreeRoot, useRoots } from '../roots.ts'
 import { useSession } from '../session.ts'
 import { Table } from '../table.tsx'
+import { useRerenderOnSample } from './cluster-poller.ts'
 import { EventList } from './event-list.tsx'
 import { isUnreachable } from './events.ts'
 import { HealthSummary } from './health-summary.tsx'
 import { LoadCharts } from './load-charts.tsx'
-import { useRerenderOnSample } from './cluster-poller.ts'
 import { RecentChanges } from './recent-changes.tsx'
 import { roleName, roleOf, TimeLine } from './time-line.tsx'
 

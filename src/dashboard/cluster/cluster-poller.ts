@@ -168,6 +168,9 @@ export function useRerenderOnSample(clusterPoller: ClusterPoller): ClusterPoller
   const [, setRenderCount] = useState(0)
   // Uses `useLayoutEffect`, because `useEffect` runs after the paint and could miss a sample that arrives
   // before then.
-  useLayoutEffect(() => clusterPoller.subscribe(() => setRenderCount((renderCount) => renderCount + 1)), [clusterPoller])
+  useLayoutEffect(
+    () => clusterPoller.subscribe(() => setRenderCount((renderCount) => renderCount + 1)),
+    [clusterPoller],
+  )
   return clusterPoller
 }

@@ -21,7 +21,11 @@ export function eventsBetween(
     if (currentStatus.leader === undefined)
       newEvents.push({ kind: 'fault', text: `No leader is known, term ${currentStatus.term}` })
     else
-      newEvents.push({ kind: 'election', member: currentStatus.leader, text: `${currentStatus.leader} leads, term ${currentStatus.term}` })
+      newEvents.push({
+        kind: 'election',
+        member: currentStatus.leader,
+        text: `${currentStatus.leader} leads, term ${currentStatus.term}`,
+      })
   }
   const previousMembers = new Map(previousStatus.members.map((member) => [member.id, member]))
   for (const member of currentStatus.members) {
@@ -53,7 +57,11 @@ function memberEventsBetween(
     )
   }
   for (const alarm of member.alarms) {
-    if (!previousMember.alarms.some((previousAlarm) => alarmWithoutNumbers(previousAlarm) === alarmWithoutNumbers(alarm))) {
+    if (
+      !previousMember.alarms.some(
+        (previousAlarm) => alarmWithoutNumbers(previousAlarm) === alarmWithoutNumbers(alarm),
+      )
+    ) {
       newEvents.push({ kind: 'fault', member: id, text: `${id}: ${alarm}` })
     }
   }

@@ -3,8 +3,8 @@
 import { useState } from 'preact/hooks'
 import type { MemberDescription } from '../../sdk/index.ts'
 import { formatMilliseconds, formatNumber } from '../format.ts'
-import { type ChartLine, MetricChart } from './metric-chart.tsx'
 import type { Sample } from './cluster-poller.ts'
+import { type ChartLine, MetricChart } from './metric-chart.tsx'
 import { timeRangeOf } from './time-axis.ts'
 
 type Metric = (load: NonNullable<MemberDescription['load']>) => number | undefined
@@ -30,8 +30,8 @@ export function LoadCharts({
     return load === undefined ? undefined : metric(load)
   }
   const hasValues = (metric: Metric): boolean =>
-    samples.filter((_, sampleIndex) => members.some((id) => (valueAt(id, sampleIndex, metric) ?? 0) > 0)).length >=
-    minNonZeroSamples
+    samples.filter((_, sampleIndex) => members.some((id) => (valueAt(id, sampleIndex, metric) ?? 0) > 0))
+      .length >= minNonZeroSamples
   const linesOf = (metric: Metric): readonly ChartLine[] =>
     members.map((member, colour) => ({
       member,

@@ -12,7 +12,9 @@ export function logarithmicTicks(values: readonly (number | undefined)[]): numbe
   const enclosingTicks = (digits: readonly number[], powers: readonly number[]): number[] => {
     const roundValues = powers.flatMap((power) => digits.map((digit) => Number(`${digit}e${power}`)))
     const firstTickIndex = roundValues.findLastIndex((tick) => tick <= minValue)
-    return roundValues.filter((_, index) => index >= firstTickIndex && (roundValues[index - 1] ?? 0) <= maxValue)
+    return roundValues.filter(
+      (_, index) => index >= firstTickIndex && (roundValues[index - 1] ?? 0) <= maxValue,
+    )
   }
   const powers = [-2, -1, 0, 1, 2, 3, 4, 5, 6]
   const tickCandidates = [[1, 2, 5], [1, 3], [1]].map((digits) => enclosingTicks(digits, powers))

@@ -88,8 +88,8 @@ function NoChanges({ hasHistory }: { readonly hasHistory: boolean }) {
   }
   return (
     <p class="empty">
-      No changes yet. <a href={hrefOf('keys')}>Create a key</a>, or run{' '}
-      <code>trivet set greeting hello</code>.
+      No changes yet. <a href={hrefOf('keys')}>Create a key</a>, or run <code>trivet set greeting hello</code>
+      .
     </p>
   )
 }

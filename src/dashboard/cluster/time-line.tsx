@@ -2,9 +2,9 @@
 
 import type { MemberDescription } from '../../sdk/index.ts'
 import { formatClockTime } from '../format.ts'
-import { isUnreachable } from './events.ts'
 import type { Sample } from './cluster-poller.ts'
-import { timeRangeOf, timeAxisTicks } from './time-axis.ts'
+import { isUnreachable } from './events.ts'
+import { timeAxisTicks, timeRangeOf } from './time-axis.ts'
 
 type Role = MemberDescription['role'] | 'down'
 

@@ -19,7 +19,8 @@ export function draftOf(storedText: string, contentType: string): Draft {
   // JSON that is stored without whitespace is pretty-printed for editing, and compacted again for saving.
   // Types such as application/x-ndjson are excluded, because their line breaks separate documents.
   if (isJson && /^[^;]*[/+]json\s*(;|$)/i.test(contentType) && compactJson(storedText) === storedText) {
-    const toStored = (editedText: string) => (jsonError(editedText) === undefined ? compactJson(editedText) : editedText)
+    const toStored = (editedText: string) =>
+      jsonError(editedText) === undefined ? compactJson(editedText) : editedText
     return { text: prettyPrintJson(storedText), isJson, toStored }
   }
   return {
@@ -46,14 +47,17 @@ export function jsonError(text: string): string | undefined {
 function restoreLineEnds(storedText: string, editedText: string): string {
   const storedLineEnds = storedText.match(lineEndPattern) ?? []
   let previousLineEnd = storedLineEnds[0] ?? '\n'
-  if (storedLineEnds.every((end) => end === previousLineEnd)) return editedText.replaceAll('\n', previousLineEnd)
+  if (storedLineEnds.every((end) => end === previousLineEnd))
+    return editedText.replaceAll('\n', previousLineEnd)
   const lines = editedText.split('\n')
   const lineEnds: (string | undefined)[] = []
   let removedLineEnds: readonly string[] = []
   let storedLineIndex = 0
   for (const { type, tokens } of diffTokens(storedText.split(lineEndPattern), lines)) {
     const runLineEnds =
-      type === 'added' ? removedLineEnds : storedLineEnds.slice(storedLineIndex, storedLineIndex + tokens.length)
+      type === 'added'
+        ? removedLineEnds
+        : storedLineEnds.slice(storedLineIndex, storedLineIndex + tokens.length)
     if (type !== 'added') storedLineIndex += tokens.length
     if (type !== 'removed') for (const lineIndex of tokens.keys()) lineEnds.push(runLineEnds[lineIndex])
     removedLineEnds = type === 'removed' ? runLineEnds : []
@@ -63,7 +67,8 @@ function restoreLineEnds(storedText: string, editedText: string): string {
       if (lineIndex === lines.length - 1) return line
       // If the previous line ends in CR and this empty line ends in LF, the two line ends would be read as
       // one CRLF, and the empty line would vanish. In that case this line ends in CR too.
-      const wouldMergeIntoCrlf = lineIndex > 0 && previousLineEnd === '\r' && line === '' && lineEnds[lineIndex] === '\n'
+      const wouldMergeIntoCrlf =
+        lineIndex > 0 && previousLineEnd === '\r' && line === '' && lineEnds[lineIndex] === '\n'
       if (!wouldMergeIntoCrlf) previousLineEnd = lineEnds[lineIndex] ?? previousLineEnd
       return line + previousLineEnd
     })

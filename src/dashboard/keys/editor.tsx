@@ -154,8 +154,10 @@ function ConflictView({
       <h2>The key was {currentEntry === undefined ? 'deleted' : 'changed'} while you edited it</h2>
       <p>
         You edited revision {formatNumber(originalEntry.revision)}, and the key{' '}
-        {currentEntry === undefined ? 'no longer exists' : `is at revision ${formatNumber(currentEntry.revision)} now`}.
-        Nothing was saved yet.
+        {currentEntry === undefined
+          ? 'no longer exists'
+          : `is at revision ${formatNumber(currentEntry.revision)} now`}
+        . Nothing was saved yet.
       </p>
       <div class="versions">
         {currentText !== undefined && (

@@ -43,5 +43,8 @@ export async function readKeyRows(
       text !== undefined && text.length > previewLength ? `${text.slice(0, previewLength)}…` : text
     return { ...listedKey, preview, isChanged: previous !== undefined }
   }
-  return { rows: await Promise.all(keys.slice(0, rowsPerPage).map(addPreview)), nextPageStart: keys[rowsPerPage]?.key }
+  return {
+    rows: await Promise.all(keys.slice(0, rowsPerPage).map(addPreview)),
+    nextPageStart: keys[rowsPerPage]?.key,
+  }
 }

@@ -20,13 +20,17 @@ export function KeyTable({ store, prefix }: { readonly store: string; readonly p
    */
   const [pageStarts, setPageStarts] = useState<readonly string[]>([])
   const pageStart = pageStarts.at(-1)
-  const { value: page, failure, isLoading } = useQuery<KeyRows>(
+  const {
+    value: page,
+    failure,
+    isLoading,
+  } = useQuery<KeyRows>(
     (signal, previous) =>
       readKeyRows(client.store(store), { prefix: prefix + filter, start: pageStart, signal }, previous),
     [store, prefix, filter, pageStart],
     { trigger: 'writes' },
   )
-  const { rows = [], nextPageStart: nextPageStart } = page ?? {}
+  const { rows = [], nextPageStart } = page ?? {}
   const firstRowIndex = pageStarts.length * rowsPerPage
   const hasPages = rows.length > 0 && (pageStart ?? nextPageStart) !== undefined
   return (
@@ -47,7 +51,11 @@ export function KeyTable({ store, prefix }: { readonly store: string; readonly p
             hasPages ? `${formatNumber(firstRowIndex + 1)}–${formatNumber(firstRowIndex + rows.length)}` : ''
           }
           onPrevious={pageStart === undefined ? undefined : () => setPageStarts(pageStarts.slice(0, -1))}
-          onNext={nextPageStart === undefined ? undefined : () => nextPageStart !== pageStart && setPageStarts([...pageStarts, nextPageStart])}
+          onNext={
+            nextPageStart === undefined
+              ? undefined
+              : () => nextPageStart !== pageStart && setPageStarts([...pageStarts, nextPageStart])
+          }
         />
       </div>
       <Failure reason={failure} />

@@ -7,7 +7,7 @@ import type { RemoteClient } from '../../sdk/client.ts'
 import { errorMessage } from '../format.ts'
 import { grantLabel } from '../key-label.ts'
 import { isSameRoot, type KeyTreeRoot } from '../roots.ts'
-import { folderDelimiters, type Folder, itemsOf, type LevelItem } from './level.ts'
+import { type Folder, folderDelimiters, itemsOf, type LevelItem } from './level.ts'
 
 /** The selected item of the tree: the folder `prefix`, or a single key if `key` is set. */
 export type KeySelection = { readonly root: KeyTreeRoot; readonly prefix: string; readonly key?: string }
@@ -55,7 +55,7 @@ function idOf(root: KeyTreeRoot, prefix: string): string {
   return `${root.store}/${root.prefix}\0${prefix}`
 }
 
-async function withNextPage({ items, pageCount, remainingPages: remainingPages }: Listing, prefix: string): Promise<Listing> {
+async function withNextPage({ items, pageCount, remainingPages }: Listing, prefix: string): Promise<Listing> {
   const page = (await remainingPages?.next())?.value
   return {
     items: page === undefined ? items : [...items, ...itemsOf(page, prefix)],
@@ -81,7 +81,7 @@ export class KeyTree {
     this.#rows ??= this.#roots.flatMap((root) => {
       const { store, prefix, keys: keyCount } = root
       const name = grantLabel({ store, prefix })
-      return this.#folderRows(root, { type: 'folder', name, prefix }, { depth: 0, keys: keyCount })
+      return this.#folderRows(root, { type: 'folder', name, prefix }, { depth: 0, keyCount })
     })
     return this.#rows
   }
@@ -173,7 +173,9 @@ export class KeyTree {
     }
     const query = { prefix, delimiter: folderDelimiters, limit: countLimits.prefixes, signal }
     const { count, prefixes = [] } = await this.#client.store(root.store).count(query)
-    openFolder.keyCountByPrefix = new Map(prefixes.map((prefixCount) => [prefixCount.prefix, prefixCount.count]))
+    openFolder.keyCountByPrefix = new Map(
+      prefixes.map((prefixCount) => [prefixCount.prefix, prefixCount.count]),
+    )
     this.#notify()
     return count
   }
@@ -191,17 +193,21 @@ export class KeyTree {
   }
 
   #emptyListing({ store }: KeyTreeRoot, prefix: string): Listing {
-    return { items: [], pageCount: 0, remainingPages: this.#client.store(store).pages({ prefix, delimiter: folderDelimiters }) }
+    return {
+      items: [],
+      pageCount: 0,
+      remainingPages: this.#client.store(store).pages({ prefix, delimiter: folderDelimiters }),
+    }
   }
 
   #folderRows(
     root: KeyTreeRoot,
     folder: Folder,
-    { depth, keys: keyCount }: { depth: number; keys: number | undefined },
+    { depth, keyCount }: { depth: number; keyCount: number | undefined },
   ): readonly TreeRow[] {
     const id = idOf(root, folder.prefix)
     const isOpen = this.#openFolders.has(id)
-    const folderRow: TreeRow = { id, depth, root, type: 'folder', folder, keyCount: keyCount, isOpen }
+    const folderRow: TreeRow = { id, depth, root, type: 'folder', folder, keyCount, isOpen }
     return isOpen ? [folderRow, ...this.#childRows(root, folder.prefix, depth + 1)] : [folderRow]
   }
 
@@ -212,8 +218,16 @@ export class KeyTree {
     if (openFolder === undefined) return []
     const rows = openFolder.listing.items.flatMap((item): readonly TreeRow[] =>
       item.type === 'folder'
-        ? this.#folderRows(root, item, { depth, keys: openFolder.keyCountByPrefix?.get(item.prefix) })
-        : [{ ...commonRowFields, id: `${id}\0${item.listedKey.key}`, type: 'key', name: item.name, listedKey: item.listedKey }],
+        ? this.#folderRows(root, item, { depth, keyCount: openFolder.keyCountByPrefix?.get(item.prefix) })
+        : [
+            {
+              ...commonRowFields,
+              id: `${id}\0${item.listedKey.key}`,
+              type: 'key',
+              name: item.name,
+              listedKey: item.listedKey,
+            },
+          ],
     )
     if (openFolder.failure !== undefined) {
       return [...rows, { ...commonRowFields, id: `${id}\0!`, type: 'note', text: openFolder.failure }]

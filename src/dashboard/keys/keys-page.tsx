@@ -71,7 +71,9 @@ function selectionOf(
   roots: readonly KeyTreeRoot[],
   [store, name, view]: readonly string[],
 ): KeySelection | undefined {
-  const matchingRoots = roots.filter((candidateRoot) => candidateRoot.store === store && (name?.startsWith(candidateRoot.prefix) ?? true))
+  const matchingRoots = roots.filter(
+    (candidateRoot) => candidateRoot.store === store && (name?.startsWith(candidateRoot.prefix) ?? true),
+  )
   const root = matchingRoots.find(({ mayWrite }) => mayWrite) ?? matchingRoots[0]
   if (root === undefined) return undefined
   if (name === undefined) return { root, prefix: root.prefix }
@@ -85,7 +87,7 @@ function navigateToSelection({ root, prefix, key }: KeySelection): void {
 
 function KeyBrowser({
   roots,
-  defaultRoot: defaultRoot,
+  defaultRoot,
   urlParts,
 }: {
   readonly roots: readonly KeyTreeRoot[]
@@ -99,11 +101,14 @@ function KeyBrowser({
   const selected = hasSelectionInUrl
     ? selectionOf(roots, urlParts)
     : { root: defaultRoot, prefix: defaultRoot.prefix }
-  const tree = useMemo(() => new KeyTree(client, roots, () => setRenderCount((renderCount) => renderCount + 1)), [client])
+  const tree = useMemo(
+    () => new KeyTree(client, roots, () => setRenderCount((renderCount) => renderCount + 1)),
+    [client],
+  )
   useEffect(() => tree.setRoots(roots), [tree, roots])
   const name = selected?.key ?? selected?.prefix
   useEffect(() => selected && tree.reveal(selected.root, name ?? ''), [tree, selected?.root.store, name])
-  const repeatPolicy = { after: 'writes', pauseMs: 1000, countKeysRead: (keys: number) => keys } as const
+  const repeatPolicy = { trigger: 'writes', pauseMs: 1000, countKeysRead: (keys: number) => keys } as const
   const listingQuery = useQuery((signal) => tree.refresh(signal), [tree], repeatPolicy)
   const countQuery = useQuery((signal) => tree.recount(signal), [tree], repeatPolicy)
   const writableRoots = roots.filter(({ mayWrite }) => mayWrite)
@@ -120,7 +125,14 @@ function KeyBrowser({
       )
     }
     if (isCreating)
-      return <NewKey roots={writableRoots} initialLocation={selected} close={() => navigateToSelection(selected)} onCreated={navigateToSelection} />
+      return (
+        <NewKey
+          roots={writableRoots}
+          initialLocation={selected}
+          close={() => navigateToSelection(selected)}
+          onCreated={navigateToSelection}
+        />
+      )
     if (selected.key === undefined) return <FolderPanel {...selected} />
     return <KeyPanel root={selected.root} keyName={selected.key} />
   }

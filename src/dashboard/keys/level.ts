@@ -10,12 +10,17 @@ export const folderDelimiters = ['/', ':']
 
 export type Folder = { readonly type: 'folder'; readonly name: string; readonly prefix: string }
 
-export type LevelItem = Folder | { readonly type: 'key'; readonly name: string; readonly listedKey: ListedKey }
+export type LevelItem =
+  Folder | { readonly type: 'key'; readonly name: string; readonly listedKey: ListedKey }
 
 /** Converts a page of a listing into tree items: first the folders, then the keys. */
 export function itemsOf({ prefixes = [], keys }: KeyPage, parentPrefix: string): readonly LevelItem[] {
   return [
-    ...prefixes.map((prefix) => ({ type: 'folder', name: prefix.slice(parentPrefix.length), prefix }) as const),
-    ...keys.map((listedKey) => ({ type: 'key', name: listedKey.key.slice(parentPrefix.length), row: listedKey }) as const),
+    ...prefixes.map(
+      (prefix) => ({ type: 'folder', name: prefix.slice(parentPrefix.length), prefix }) as const,
+    ),
+    ...keys.map(
+      (listedKey) => ({ type: 'key', name: listedKey.key.slice(parentPrefix.length), listedKey }) as const,
+    ),
   ]
 }

@@ -64,7 +64,11 @@ export function TreeView({
       else tree.setFolderOpen(row.root, row.folder.prefix, true)
     } else if (event.key === 'ArrowLeft' && row !== undefined) {
       if (row.type === 'folder' && row.isOpen) tree.setFolderOpen(row.root, row.folder.prefix, false)
-      else setFocusedRowId(rows.findLast((candidateRow, index) => index < focusedIndex && candidateRow.depth < row.depth)?.id ?? row.id)
+      else
+        setFocusedRowId(
+          rows.findLast((candidateRow, index) => index < focusedIndex && candidateRow.depth < row.depth)
+            ?.id ?? row.id,
+        )
     } else return
     event.preventDefault()
   }

@@ -47,7 +47,14 @@ export class ChangeLog {
     if (event.type === 'progress') return
     if (event.type === 'reset') {
       this.#lastValueByKey.clear()
-      this.#add({ type: 'gap', key: '', revision: 0, before: undefined, after: undefined, valueSummary: undefined })
+      this.#add({
+        type: 'gap',
+        key: '',
+        revision: 0,
+        before: undefined,
+        after: undefined,
+        valueSummary: undefined,
+      })
       return
     }
     const { key, revision } = event
@@ -63,7 +70,8 @@ export class ChangeLog {
     // An event without an id belongs to the initial snapshot. Its value is remembered for later diffs, but it
     // is not shown as a change.
     if (event.id === undefined) return
-    const valueSummary = after === undefined ? `${event.contentType}, ${formatBytes(event.value.length)}` : undefined
+    const valueSummary =
+      after === undefined ? `${event.contentType}, ${formatBytes(event.value.length)}` : undefined
     this.#add({ type: 'set', key, revision, before, after, valueSummary }, event)
   }
 

@@ -9,7 +9,7 @@ import { errorMessage, formatClockTime, formatCount, formatNumber } from '../for
 import { keyLabel } from '../key-label.ts'
 import { PageHeader } from '../page-header.tsx'
 import { type KeyTreeRoot, useRoots } from '../roots.ts'
-import { hrefOf, baseUrl, navigateTo } from '../route.ts'
+import { baseUrl, hrefOf, navigateTo } from '../route.ts'
 import { useSession } from '../session.ts'
 import { StoreSelect } from '../store-select.tsx'
 import { ChangeLog, type LoggedChange } from './change-log.ts'
@@ -31,7 +31,10 @@ export function WatchPage({ urlParts: [storeName, prefix] }: { readonly urlParts
   if (roots === undefined)
     return <p class={failure === undefined ? 'quiet' : 'failure'}>{failure ?? 'Loading stores…'}</p>
   const rootsOfStore = roots.filter(({ store }) => store === storeName)
-  const root = rootsOfStore.find((candidateRoot) => prefix?.startsWith(candidateRoot.prefix)) ?? rootsOfStore[0] ?? roots[0]
+  const root =
+    rootsOfStore.find((candidateRoot) => prefix?.startsWith(candidateRoot.prefix)) ??
+    rootsOfStore[0] ??
+    roots[0]
   if (root === undefined) return <p class="quiet">This token has access to no store.</p>
   const watchedPrefix = prefix?.startsWith(root.prefix) === true ? prefix : root.prefix
   return <WatchView key={`${root.store}/${watchedPrefix}`} roots={roots} root={root} prefix={watchedPrefix} />

@@ -139,7 +139,10 @@ function recoveryRefusalOf(
   if (idsWithLaterWrites.length > 0) {
     const summary = `The data of ${own.id} does not know ${joinNames(idsWithLaterWrites)}, which may have later writes.`
     const steps = [
-      check(idsWithLaterWrites, `Run trivet status at ${joinNames(idsWithLaterWrites)}, and follow its steps.`),
+      check(
+        idsWithLaterWrites,
+        `Run trivet status at ${joinNames(idsWithLaterWrites)}, and follow its steps.`,
+      ),
     ]
     return { ...commonFields, problem: 'unknown-members', summary, steps }
   }

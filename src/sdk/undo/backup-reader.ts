@@ -59,7 +59,8 @@ export async function* readBackup(
 
 function readHeader(bytes: Uint8Array, from: string): { revision: number; store: number } {
   const { revision, stores } = parseFrame(bytes, 'header')
-  if (!isCount(revision) || !Array.isArray(stores)) throw corruptBackupError('its header lacks required fields')
+  if (!isCount(revision) || !Array.isArray(stores))
+    throw corruptBackupError('its header lacks required fields')
   const names = stores.map((store) => String(store?.name))
   if (names.includes(from)) return { revision, store: names.indexOf(from) }
   throw new TrivetError('invalid-request', `The backup has no store ${from}; it has ${names.join(', ')}`, {

@@ -323,7 +323,8 @@ type JsonFields = Readonly<Record<string, unknown>>
 function readStore(from: unknown): BackupHeader['stores'][number] {
   const { name, ttl, maxValueBytes, keys, bytes, ...extended } = fieldsOf(from, 'a store')
   const isValid = isText(name) && isCount(keys) && isCount(bytes) && isOptional(ttl, isCount)
-  if (!isValid || !isOptional(maxValueBytes, isCount)) throw corruptBackupError('a store in its header is invalid')
+  if (!isValid || !isOptional(maxValueBytes, isCount))
+    throw corruptBackupError('a store in its header is invalid')
   return {
     name,
     keys,

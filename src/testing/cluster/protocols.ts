@@ -20,7 +20,7 @@ export type Protocol = {
 export const rest: Protocol = {
   async serve(options) {
     // Omits the process metrics, because their observers would outlive the cluster.
-    const gatherMetrics = async () => ({ servers: [await api.counters()], text: '' })
+    const gatherMetrics = async () => ({ servers: [await api.counters()], processMetricsText: '' })
     const api: Api = await createApi({ ...options, gatherMetrics })
     return api
   },

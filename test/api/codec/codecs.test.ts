@@ -7,7 +7,13 @@ import { Packr, Unpackr } from 'msgpackr'
 import { describe, expect, test } from 'vitest'
 import { parseIfNoneMatch, parseWriteConditions } from '../../../src/api/codec/conditions.ts'
 import { decodeBody, encodeResponse } from '../../../src/api/codec/operation-bodies.ts'
-import { decodeKey, parseQuery, firstQueryError, encodedKeyOf, urlForRouter } from '../../../src/api/codec/url.ts'
+import {
+  decodeKey,
+  encodedKeyOf,
+  firstQueryError,
+  parseQuery,
+  urlForRouter,
+} from '../../../src/api/codec/url.ts'
 import { formatDuration, parseDuration } from '../../../src/protocol/duration.ts'
 import { TrivetError } from '../../../src/protocol/errors.ts'
 import { decodeCursor, encodeCursor } from '../../../src/service/cursor.ts'

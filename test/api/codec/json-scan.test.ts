@@ -88,10 +88,12 @@ describe('the JSON scanner', () => {
           })
           const source = `[${spread.join()}]`
           const scan = scanned(source, bytes, { extractedField: texts })
-          expect(scan?.extractedTexts.map(String)).toEqual(values.map(([text]) => JSON.stringify(JSON.parse(text))))
-          expect(scan?.extractedRanges.map(({ start, end }) => JSON.parse(source.slice(start, end)))).toHaveLength(
-            values.length,
+          expect(scan?.extractedTexts.map(String)).toEqual(
+            values.map(([text]) => JSON.stringify(JSON.parse(text))),
           )
+          expect(
+            scan?.extractedRanges.map(({ start, end }) => JSON.parse(source.slice(start, end))),
+          ).toHaveLength(values.length)
         },
       ),
       { numRuns: 300 },

@@ -4,7 +4,7 @@ import { IncomingMessage } from 'node:http'
 import { Socket } from 'node:net'
 import { describe, expect, it } from 'vitest'
 import { secretOf } from '../../../src/api/mattermost/secret.ts'
-import { parseMattermostTarget, describePrefixError } from '../../../src/api/mattermost/target.ts'
+import { describePrefixError, parseMattermostTarget } from '../../../src/api/mattermost/target.ts'
 
 const base = '/plugins/com.mattermost.apps/api/v1/kv'
 

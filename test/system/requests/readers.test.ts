@@ -90,9 +90,10 @@ it('the HTTP fast path accepts a request only if node:http parses the same reque
     const bytes = draw.mutated(valid)
     const head = readHead(bytes, readHead(valid, undefined)?.headers)
     // Other paths never take the fast path.
-    if (head === undefined || head.requestBytes > bytes.length || !head.url.startsWith('/v1/stores/')) continue
-    const { method, url, headers, bodyAt, requestBytes: size } = head
-    const ours = { method, url, headers: headers.fields, body: bytes.toString('latin1', bodyAt, size) }
+    if (head === undefined || head.requestBytes > bytes.length || !head.url.startsWith('/v1/stores/'))
+      continue
+    const { method, url, headers, bodyOffset, requestBytes: size } = head
+    const ours = { method, url, headers: headers.fields, body: bytes.toString('latin1', bodyOffset, size) }
     expect([ours], `seed ${seed}`).toEqual(await readByNode(bytes.subarray(0, size)))
     compared += 1
   }

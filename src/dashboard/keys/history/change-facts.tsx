@@ -41,7 +41,9 @@ export function ChangeFacts({
 }
 
 export function verbOf({ changes: [firstChange, ...otherChanges] }: ChangeGroup): string {
-  return otherChanges.some(({ type }) => type !== firstChange.type) ? 'changed' : verbByChangeType[firstChange.type]
+  return otherChanges.some(({ type }) => type !== firstChange.type)
+    ? 'changed'
+    : verbByChangeType[firstChange.type]
 }
 
 /** Shows the first key that a revision changed, and the number of other keys that it changed. */

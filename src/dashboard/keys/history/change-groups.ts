@@ -27,12 +27,15 @@ export async function readChangeGroups(
   const groups: ChangeGroup[] = []
   let toRevision: number | undefined
   do {
-    const changes = await Array.fromAsync(store.history({ ...query, to: toRevision, limit: maxGroupSize + 1 }))
+    const changes = await Array.fromAsync(
+      store.history({ ...query, to: toRevision, limit: maxGroupSize + 1 }),
+    )
     const firstChangeOfNextPage = changes[maxGroupSize]
     toRevision = firstChangeOfNextPage?.revision
     // A page may end in the middle of a revision's changes, so the next page starts at that revision again.
     // If one revision fills the whole page, that would repeat forever, so its remaining changes are skipped.
-    const isPageFilledByOneRevision = firstChangeOfNextPage !== undefined && changes[0]?.revision === toRevision
+    const isPageFilledByOneRevision =
+      firstChangeOfNextPage !== undefined && changes[0]?.revision === toRevision
     for (const change of changes.slice(0, maxGroupSize)) {
       if (change.revision === toRevision && !isPageFilledByOneRevision) break
       const group = groups.at(-1)

@@ -24,7 +24,7 @@ const pageSize = 10
 /** Values above this size are loaded only when the user asks for their diff. */
 const maxAutomaticDiffBytes = 64 * 1024
 
-export function KeyVersions({ root, keyName: keyName, currentRevision: currentRevision }: KeyVersionsProps) {
+export function KeyVersions({ root, keyName, currentRevision }: KeyVersionsProps) {
   const { client, me } = useSession()
   const [limit, setLimit] = useState(pageSize)
   const [restoration, setRestoration] = useState<Restoration>()
@@ -42,7 +42,7 @@ export function KeyVersions({ root, keyName: keyName, currentRevision: currentRe
       <button
         type="button"
         aria-label={`Restore revision ${version.revision}`}
-        onClick={() => setRestoration({ change, side, revision: version.revision, currentRevision: currentRevision })}
+        onClick={() => setRestoration({ change, side, revision: version.revision, currentRevision })}
       >
         Restore
       </button>
@@ -72,7 +72,8 @@ export function KeyVersions({ root, keyName: keyName, currentRevision: currentRe
           <li>
             <header>
               <span>
-                set before the history begins <small>revision {formatNumber(oldestChange.before.revision)}</small>
+                set before the history begins{' '}
+                <small>revision {formatNumber(oldestChange.before.revision)}</small>
               </span>
               {restoreButton(oldestChange, 'before')}
             </header>
@@ -100,7 +101,12 @@ export function KeyVersions({ root, keyName: keyName, currentRevision: currentRe
         />
       )}
       {isPurging && (
-        <PurgeDialog root={root} keyName={keyName} currentRevision={currentRevision} close={() => setIsPurging(false)} />
+        <PurgeDialog
+          root={root}
+          keyName={keyName}
+          currentRevision={currentRevision}
+          close={() => setIsPurging(false)}
+        />
       )}
     </section>
   )
@@ -117,7 +123,12 @@ function DiffOnDemand({ store, change }: { readonly store: string; readonly chan
   )
 }
 
-function PurgeDialog({ root, keyName: keyName, currentRevision: currentRevision, close }: KeyVersionsProps & { readonly close: () => void }) {
+function PurgeDialog({
+  root,
+  keyName,
+  currentRevision,
+  close,
+}: KeyVersionsProps & { readonly close: () => void }) {
   const { client } = useSession()
   return (
     <Confirmation

@@ -41,7 +41,11 @@ export function PrefixHistory({ root, prefix: initialPrefix }: PrefixHistoryProp
           </button>
         )}
       </div>
-      {view === 'changes' ? <ChangeList {...listProps} onRevert={setRevertDialogFields} /> : <DeletedKeys {...listProps} />}
+      {view === 'changes' ? (
+        <ChangeList {...listProps} onRevert={setRevertDialogFields} />
+      ) : (
+        <DeletedKeys {...listProps} />
+      )}
       {root.historyFrom !== undefined && (
         <p>
           <small>
@@ -50,7 +54,11 @@ export function PrefixHistory({ root, prefix: initialPrefix }: PrefixHistoryProp
         </p>
       )}
       {revertDialogFields !== undefined && (
-        <RevertDialog store={root.store} initial={revertDialogFields} close={() => setRevertDialogFields(undefined)} />
+        <RevertDialog
+          store={root.store}
+          initial={revertDialogFields}
+          close={() => setRevertDialogFields(undefined)}
+        />
       )}
     </section>
   )
@@ -87,7 +95,9 @@ function ChangeList({
               {root.mayWrite && firstChange.by !== undefined && (
                 <button
                   type="button"
-                  onClick={() => onRevert({ prefix, by: firstChange.by ?? '', to: String(firstChange.revision - 1) })}
+                  onClick={() =>
+                    onRevert({ prefix, by: firstChange.by ?? '', to: String(firstChange.revision - 1) })
+                  }
                 >
                   Undo from here…
                 </button>
@@ -169,7 +179,8 @@ function PagedList<Row>({
     isLoading,
   } = useQuery((signal) => readRows(limit + 1, signal), [...inputs, limit])
   if (failure !== undefined) return <Failure reason={failure} />
-  if (rows === undefined || rows.length === 0) return <p class="empty">{isLoading ? 'Loading…' : emptyText}</p>
+  if (rows === undefined || rows.length === 0)
+    return <p class="empty">{isLoading ? 'Loading…' : emptyText}</p>
   return (
     <>
       <ol class="history" aria-busy={isLoading}>

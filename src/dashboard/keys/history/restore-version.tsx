@@ -50,7 +50,7 @@ export function RestoreVersionDialog({
   readonly close: () => void
 }) {
   const { client } = useSession()
-  const { change, revision, currentRevision: currentRevision } = restoration
+  const { change, revision, currentRevision } = restoration
   return (
     <Confirmation
       title="Restore this version?"
@@ -69,7 +69,7 @@ export function RestoreVersionDialog({
   )
 }
 
-async function restoreVersion(store: Store, { change, side, currentRevision: currentRevision }: Restoration): Promise<void> {
+async function restoreVersion(store: Store, { change, side, currentRevision }: Restoration): Promise<void> {
   const { value, contentType, expires } = (await readChange(store, change))[side] ?? {}
   if (value === undefined) throw new Error('This version was purged.')
   // A version whose expiry has passed gets the store's default TTL.

@@ -85,7 +85,11 @@ export function UndoDialog<Result extends UndoCounts>({
         <h2>{title}</h2>
         <fieldset disabled={state !== 'idle'}>
           {children}
-          <Checkbox label="Also bring back expired values" value={includeExpired} setValue={setIncludeExpired} />
+          <Checkbox
+            label="Also bring back expired values"
+            value={includeExpired}
+            setValue={setIncludeExpired}
+          />
         </fieldset>
         {report !== undefined && <ReportView report={report} isBusy={state === 'busy'} />}
         {state === 'busy' && report?.isDryRun === false && (
@@ -121,7 +125,11 @@ export function Checkbox({
 }) {
   return (
     <label class="check">
-      <input type="checkbox" checked={value} onInput={({ currentTarget }) => setValue(currentTarget.checked)} />
+      <input
+        type="checkbox"
+        checked={value}
+        onInput={({ currentTarget }) => setValue(currentTarget.checked)}
+      />
       {label}
     </label>
   )

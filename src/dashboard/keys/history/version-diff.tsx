@@ -25,7 +25,9 @@ export function VersionDiff({ store, change }: { readonly store: string; readonl
     [client, store, change.revision, change.before?.purged],
   )
   const excerpts = useMemo(
-    () => changeWithValues && excerptsAroundChange(textOfVersion(changeWithValues.before), textOfVersion(changeWithValues.after)),
+    () =>
+      changeWithValues &&
+      excerptsAroundChange(textOfVersion(changeWithValues.before), textOfVersion(changeWithValues.after)),
     [changeWithValues],
   )
   if (failure !== undefined) return <Failure reason={failure} />
@@ -46,8 +48,12 @@ function excerptsAroundChange(before: string, after: string): { before: string; 
   const shorterLength = Math.min(before.length, after.length)
   let commonStartLength = 0
   let commonEndLength = 0
-  while (commonStartLength < shorterLength && before[commonStartLength] === after[commonStartLength]) commonStartLength += 1
-  while (commonStartLength + commonEndLength < shorterLength && before.at(-1 - commonEndLength) === after.at(-1 - commonEndLength))
+  while (commonStartLength < shorterLength && before[commonStartLength] === after[commonStartLength])
+    commonStartLength += 1
+  while (
+    commonStartLength + commonEndLength < shorterLength &&
+    before.at(-1 - commonEndLength) === after.at(-1 - commonEndLength)
+  )
     commonEndLength += 1
   const start = Math.max(0, commonStartLength - contextCharacters)
   const excerptOf = (text: string) => {
