@@ -193,12 +193,12 @@ function readIssuer(
   return url === 'kubernetes' ? kubernetesIssuerOf(env) : { type: 'openid', url }
 }
 
-function readConditions(reader: ConfigReader, field: ConfigValue, names?: TextRule): ClaimConditions {
+function readConditions(reader: ConfigReader, field: ConfigValue, claimNameRule?: TextRule): ClaimConditions {
   const entries = reader.isPresent(field) ? (reader.entries(field) ?? []) : []
-  return entries.map(([claim, at]) => {
-    if (names?.test(claim) === false) reader.expected(at, names.expected, JSON.stringify(claim))
-    const items = reader.isList(at) ? (reader.items(at) ?? []) : [at]
-    if (items.length === 0) reader.addError(at, 'expected at least one value, found none')
+  return entries.map(([claim, entryField]) => {
+    if (claimNameRule?.test(claim) === false) reader.expected(entryField, claimNameRule.expected, JSON.stringify(claim))
+    const items = reader.isList(entryField) ? (reader.items(entryField) ?? []) : [entryField]
+    if (items.length === 0) reader.addError(entryField, 'expected at least one value, found none')
     return [claim, items.flatMap((item) => reader.text(item, valueRule) ?? [])]
   })
 }

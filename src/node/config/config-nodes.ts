@@ -93,7 +93,7 @@ export function readNodes(reader: ConfigReader, input: NodesInput): readonly Nod
   if (entries.length === 0 || entries.length > maxNodes) {
     reader.addError(input.nodes, `expected 1 to ${maxNodes} nodes, found ${entries.length}`)
   }
-  const inputForEachNode = { ...input, parsedListen: listen, used: new Map<string, string>() }
+  const inputForEachNode = { ...input, parsedListen: listen, pathsByUniqueValue: new Map<string, string>() }
   const nodes: ParsedNode[] = []
   for (const [id, field] of entries) {
     if (!isName(id)) {
@@ -127,7 +127,7 @@ function readNode(
   reader: ConfigReader,
   id: string,
   field: ConfigValue,
-  input: NodesInput & { readonly parsedListen: ListenAddresses; readonly used: Map<string, string> },
+  input: NodesInput & { readonly parsedListen: ListenAddresses; readonly pathsByUniqueValue: Map<string, string> },
 ): ParsedNode | undefined {
   const fields = reader.fields(field, ['http', 'p2p', 'peer', 'data', 'listen'])
   if (fields === undefined) return undefined
@@ -139,7 +139,7 @@ function readNode(
   const { peer, seed } = readPeer(reader, fields.peer, { ...input, id })
   const data = reader.text(fields.data, dataRule)
   const checkUnique = (at: ConfigValue, text: string | undefined, value = text) => {
-    const earlierPath = pathOfEarlierDuplicate(input.used, value, at)
+    const earlierPath = pathOfEarlierDuplicate(input.pathsByUniqueValue, value, at)
     if (earlierPath !== undefined)
       reader.addError(at, `expected a unique value, found that of ${earlierPath}: ${JSON.stringify(text)}`)
   }

@@ -113,10 +113,10 @@ export class ConfigReader {
 
   /** Records only the first syntax error, because it often causes the others. */
   #recordSyntaxError(source: string): void {
-    const [first] = this.#document.errors.filter(({ code }) => code !== 'DUPLICATE_KEY')
-    if (first === undefined) return
-    const { line } = this.#lineCounter.linePos(first.pos[0])
-    this.errors.push(`${syntaxMessage(first, source.split('\n')[line - 1] ?? '')} (${this.#file}:${line})`)
+    const [firstError] = this.#document.errors.filter(({ code }) => code !== 'DUPLICATE_KEY')
+    if (firstError === undefined) return
+    const { line } = this.#lineCounter.linePos(firstError.pos[0])
+    this.errors.push(`${syntaxMessage(firstError, source.split('\n')[line - 1] ?? '')} (${this.#file}:${line})`)
   }
 
   /**
@@ -163,33 +163,33 @@ export class ConfigReader {
    * Returns the fields of a map, and records an error for each key that is not in `known`. Undefined if the
    * value is not a map.
    */
-  fields<K extends string>(field: ConfigValue, known: readonly K[]): Fields<K> | undefined {
+  fields<K extends string>(field: ConfigValue, knownKeys: readonly K[]): Fields<K> | undefined {
     const entries = this.entries(field)
     if (entries === undefined) return undefined
     const valuesByKey = new Map(entries)
     for (const [key, at] of valuesByKey) {
-      if ((known as readonly string[]).includes(key)) continue
-      const similarKey = nearestKey(key, known)
+      if ((knownKeys as readonly string[]).includes(key)) continue
+      const similarKey = nearestKey(key, knownKeys)
       this.addError(
         at,
         similarKey === undefined
-          ? `unknown; known here: ${known.join(', ')}`
+          ? `unknown; known here: ${knownKeys.join(', ')}`
           : `unknown; did you mean ${similarKey}?`,
       )
     }
-    return this.#fieldsByKey(field, known, valuesByKey)
+    return this.#fieldsByKey(field, knownKeys, valuesByKey)
   }
 
   /**
    * Like `fields`, for an optional map. If the value is left out or is not a map, all its fields are missing.
    */
-  section<K extends string>(field: ConfigValue, known: readonly K[]): Fields<K> {
-    return (this.isPresent(field) ? this.fields(field, known) : undefined) ?? this.#fieldsByKey(field, known)
+  section<K extends string>(field: ConfigValue, knownKeys: readonly K[]): Fields<K> {
+    return (this.isPresent(field) ? this.fields(field, knownKeys) : undefined) ?? this.#fieldsByKey(field, knownKeys)
   }
 
   #fieldsByKey<K extends string>(
     field: ConfigValue,
-    known: readonly K[],
+    knownKeys: readonly K[],
     valuesByKey?: ReadonlyMap<string, ConfigValue>,
   ): Fields<K> {
     const missingField = (key: K) => ({
@@ -198,7 +198,7 @@ export class ConfigReader {
       line: field.line,
     })
     return Object.fromEntries(
-      known.map((key) => [key, valuesByKey?.get(key) ?? missingField(key)]),
+      knownKeys.map((key) => [key, valuesByKey?.get(key) ?? missingField(key)]),
     ) as Fields<K>
   }
 
@@ -263,7 +263,7 @@ export class ConfigReader {
     parse: (text: string) => Value | undefined,
   ): Value | undefined {
     if (!this.isPresent(field)) return undefined
-    const text = this.text(field, { expected, test: (given) => parse(given) !== undefined })
+    const text = this.text(field, { expected, test: (givenText) => parse(givenText) !== undefined })
     return text === undefined ? undefined : parse(text)
   }
 
@@ -341,8 +341,8 @@ export class ConfigReader {
     try {
       return readFileSync(path, 'utf8')
     } catch (error) {
-      const why = error instanceof Error ? error.message : String(error)
-      this.addError(field, `the file that ${name}_FILE names cannot be read: ${why}`)
+      const reason = error instanceof Error ? error.message : String(error)
+      this.addError(field, `the file that ${name}_FILE names cannot be read: ${reason}`)
       return ''
     }
   }
@@ -374,13 +374,13 @@ export function valueIfWithinBounds(value: number | undefined, { min, max }: Bou
  * remembers the value in `paths`.
  */
 export function pathOfEarlierDuplicate(
-  paths: Map<string, string>,
+  pathsByValue: Map<string, string>,
   value: string | undefined,
   at: ConfigValue,
 ): string | undefined {
   if (value === undefined) return undefined
-  const earlierPath = paths.get(value)
-  if (earlierPath === undefined) paths.set(value, at.path)
+  const earlierPath = pathsByValue.get(value)
+  if (earlierPath === undefined) pathsByValue.set(value, at.path)
   return earlierPath
 }
 
@@ -397,14 +397,14 @@ function syntaxMessage({ code, message }: YAMLParseError, line: string): string 
 }
 
 /** Returns the known key that differs from `key` by at most two letters, for a "did you mean" hint. */
-function nearestKey(key: string, known: readonly string[]): string | undefined {
-  const keysByDistance = known
+function nearestKey(key: string, knownKeys: readonly string[]): string | undefined {
+  const keysByDistance = knownKeys
     .map((candidate) => ({ candidate, distance: editDistance(key.toLowerCase(), candidate.toLowerCase()) }))
     .sort((a, b) => a.distance - b.distance)
-  const [best] = keysByDistance
+  const [closestMatch] = keysByDistance
   const isSimilarEnough =
-    best !== undefined && best.distance <= Math.min(2, Math.floor(best.candidate.length / 2))
-  return isSimilarEnough ? best.candidate : undefined
+    closestMatch !== undefined && closestMatch.distance <= Math.min(2, Math.floor(closestMatch.candidate.length / 2))
+  return isSimilarEnough ? closestMatch.candidate : undefined
 }
 
 /** The Levenshtein distance, computed row by row. */

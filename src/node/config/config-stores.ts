@@ -60,9 +60,9 @@ export function readStores(
 ): readonly StoreDefinition[] {
   const stores = new Map<string, StoreDefinition>([['default', { name: 'default' }]])
   const entries = reader.isPresent(field) ? reader.entries(field) : []
-  for (const [name, at] of entries ?? []) {
-    if (!isName(name)) reader.addError(at, `expected ${storeRule.expected}, found ${JSON.stringify(name)}`)
-    stores.set(name, readStore(reader, name, at, valueBytes))
+  for (const [name, entryField] of entries ?? []) {
+    if (!isName(name)) reader.addError(entryField, `expected ${storeRule.expected}, found ${JSON.stringify(name)}`)
+    stores.set(name, readStore(reader, name, entryField, valueBytes))
   }
   if (stores.size > maxStoresOrTokens)
     reader.addError(field, `expected at most ${maxStoresOrTokens} stores, found ${stores.size}`)
@@ -126,7 +126,7 @@ export function readTokens(
     const principal = readPrincipal(reader, item, {
       ...fields,
       tokenName: name ?? item.path,
-      defined: definedStores,
+      definedStores: definedStores,
     })
     reportDuplicate(reader, fields.name, 'name', pathOfEarlierDuplicate(pathsByName, name, item))
     reportDuplicate(reader, fields.secret, 'secret', pathOfEarlierDuplicate(pathsByHash, hash, item))
@@ -170,10 +170,10 @@ function readSecret(reader: ConfigReader, field: ConfigValue): string | undefine
 function reportDuplicate(
   reader: ConfigReader,
   field: ConfigValue,
-  what: string,
-  earlier: string | undefined,
+  valueDescription: string,
+  earlierPath: string | undefined,
 ): void {
-  if (earlier !== undefined) reader.addError(field, `expected a unique ${what}, found that of ${earlier}`)
+  if (earlierPath !== undefined) reader.addError(field, `expected a unique ${valueDescription}, found that of ${earlierPath}`)
 }
 
 type PrincipalFields = Fields<(typeof tokenFields)[number]>
@@ -181,7 +181,7 @@ type PrincipalFields = Fields<(typeof tokenFields)[number]>
 function readPrincipal(
   reader: ConfigReader,
   item: ConfigValue,
-  input: PrincipalFields & { readonly tokenName: string; readonly defined: ReadonlySet<string> },
+  input: PrincipalFields & { readonly tokenName: string; readonly definedStores: ReadonlySet<string> },
 ): Principal | undefined {
   const givenTokenKinds = (['admin', 'monitor', 'stores', 'app'] as const).filter((kind) =>
     reader.isPresent(input[kind]),
@@ -215,8 +215,8 @@ function readPrincipal(
   }
 }
 
-function reportMisplacedField(reader: ConfigReader, field: ConfigValue, belongsTo: string): void {
-  if (reader.isPresent(field)) reader.addError(field, `allowed only together with ${belongsTo}`)
+function reportMisplacedField(reader: ConfigReader, field: ConfigValue, requiredKey: string): void {
+  if (reader.isPresent(field)) reader.addError(field, `allowed only together with ${requiredKey}`)
 }
 
 function readApp(reader: ConfigReader, item: ConfigValue, fields: PrincipalFields): Principal | undefined {
@@ -237,7 +237,7 @@ function readApp(reader: ConfigReader, item: ConfigValue, fields: PrincipalField
 function readGrants(
   reader: ConfigReader,
   field: ConfigValue,
-  input: { readonly tokenName: string; readonly defined: ReadonlySet<string> },
+  input: { readonly tokenName: string; readonly definedStores: ReadonlySet<string> },
 ): readonly Grant[] {
   const items = reader.items(field) ?? []
   const grants: Grant[] = []
@@ -245,7 +245,7 @@ function readGrants(
   for (const item of items) {
     const grant = readGrant(reader, item)
     if (grant === undefined) continue
-    if (!input.defined.has(grant.store)) {
+    if (!input.definedStores.has(grant.store)) {
       reader.addError(
         item,
         `token ${JSON.stringify(input.tokenName)} is granted the store ${JSON.stringify(grant.store)}, which is not defined under stores`,

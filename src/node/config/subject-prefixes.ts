@@ -8,7 +8,7 @@ export const subjectPlaceholder = '{sub}'
 /** A placeholder for the subject as `encodeURIComponent` encodes it, so that the result has no slash. */
 export const encodedSubjectPlaceholder = '{sub:encoded}'
 
-const placeholders = /\{sub(?::encoded)?\}/g
+const placeholderPattern = /\{sub(?::encoded)?\}/g
 
 export function hasSubjectPlaceholder({ prefix = '' }: Grant): boolean {
   return prefix.includes(subjectPlaceholder) || prefix.includes(encodedSubjectPlaceholder)
@@ -19,7 +19,7 @@ export function hasSubjectPlaceholder({ prefix = '' }: Grant): boolean {
  * may itself look like a placeholder.
  */
 export function fillInSubject(prefix: string, subject: string): string {
-  return prefix.replace(placeholders, (placeholder) =>
+  return prefix.replace(placeholderPattern, (placeholder) =>
     placeholder === subjectPlaceholder ? subject : encodeURIComponent(subject),
   )
 }
@@ -28,13 +28,13 @@ export function fillInSubject(prefix: string, subject: string): string {
 type LoginRuleGrants = { readonly name: string; readonly issuer: object; readonly grants: readonly Grant[] }
 
 /**
- * A grant whose key prefix has a placeholder. `fixedPart` is the store's name, followed by the prefix up to
+ * A grant whose key prefix has a placeholder. `textBeforePlaceholder` is the store's name, followed by the prefix up to
  * the first placeholder.
  */
 type PrefixTemplate = {
   readonly rule: string
   readonly prefix: string
-  readonly fixedPart: string
+  readonly textBeforePlaceholder: string
 }
 
 /**
@@ -44,18 +44,18 @@ type PrefixTemplate = {
  */
 export function describePrefixOverlaps(
   rules: readonly LoginRuleGrants[],
-  concerns: (prefix: string) => boolean = () => true,
+  isRelevantPrefix: (prefix: string) => boolean = () => true,
 ): readonly string[] {
   const overlaps = new Map<string, string>()
   // The earlier key prefixes that may overlap with the current one, because its text before the placeholder
   // begins with theirs. One pass finds them all, because the prefixes are sorted.
   let enclosingTemplates: readonly PrefixTemplate[] = []
   for (const template of templatesOf(rules)) {
-    enclosingTemplates = enclosingTemplates.filter(({ fixedPart }) =>
-      template.fixedPart.startsWith(fixedPart),
+    enclosingTemplates = enclosingTemplates.filter(({ textBeforePlaceholder }) =>
+      template.textBeforePlaceholder.startsWith(textBeforePlaceholder),
     )
     const overlappingTemplate = enclosingTemplates.find(
-      ({ prefix }) => concerns(prefix) || concerns(template.prefix),
+      ({ prefix }) => isRelevantPrefix(prefix) || isRelevantPrefix(template.prefix),
     )
     if (overlappingTemplate !== undefined) {
       const pairText = `${overlappingTemplate.prefix} of the rule ${overlappingTemplate.rule} and ${template.prefix} of the rule ${template.rule}`
@@ -74,17 +74,17 @@ function templatesOf(rules: readonly LoginRuleGrants[]): readonly PrefixTemplate
   const templates = new Map<string, PrefixTemplate>()
   for (const { name, issuer, grants } of rules) {
     for (const { store, prefix = '' } of grants.filter(hasSubjectPlaceholder)) {
-      const placeholderOffset = prefix.search(placeholders)
-      const fixedPart = `${store} ${prefix.slice(0, placeholderOffset)}`
+      const placeholderOffset = prefix.search(placeholderPattern)
+      const textBeforePlaceholder = `${store} ${prefix.slice(0, placeholderOffset)}`
       const key = JSON.stringify([
-        fixedPart,
+        textBeforePlaceholder,
         prefix.startsWith(encodedSubjectPlaceholder, placeholderOffset),
         issuer,
       ])
-      templates.set(key, { rule: name, prefix, fixedPart })
+      templates.set(key, { rule: name, prefix, textBeforePlaceholder })
     }
   }
   return [...templates.values()].sort(
-    (a, b) => Number(a.fixedPart > b.fixedPart) - Number(a.fixedPart < b.fixedPart),
+    (a, b) => Number(a.textBeforePlaceholder > b.textBeforePlaceholder) - Number(a.textBeforePlaceholder < b.textBeforePlaceholder),
   )
 }

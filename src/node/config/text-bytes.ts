@@ -16,8 +16,8 @@ function byteOrderMarkOf(firstBytes: Uint8Array): { readonly encoding: Encoding;
 
 /** The text of a file without its byte order mark. Undefined if the bytes are not valid text. */
 export function textOf(bytes: Buffer): string | undefined {
-  const { encoding, bytes: byteOrderMark } = byteOrderMarkOf(bytes)
-  const body = bytes.subarray(byteOrderMark)
+  const { encoding, bytes: byteOrderMarkBytes } = byteOrderMarkOf(bytes)
+  const body = bytes.subarray(byteOrderMarkBytes)
   if (encoding === 'utf-8') return isUtf8(body) ? body.toString() : undefined
   if (body.length % 2 !== 0) return undefined
   const text = decodeUtf16(body, encoding)

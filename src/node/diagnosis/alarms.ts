@@ -2,7 +2,7 @@
 // matched by their text, because released nodes send only text.
 
 import type { Finding } from '../../protocol/diagnosis.ts'
-import { check, wait } from './steps.ts'
+import { checkStep, waitStep } from './steps.ts'
 
 type AlarmRule = Pick<Finding, 'problem' | 'dataAtRisk'> & {
   readonly alarm: RegExp
@@ -45,12 +45,12 @@ export function alarmFinding(id: string, alarm: string): Finding {
   return {
     problem,
     members: [id],
-    summary: `${id}: ${sentence(alarm)}`,
+    summary: `${id}: ${withFullStop(alarm)}`,
     ...(dataAtRisk !== undefined && { dataAtRisk }),
-    steps: [advice === undefined ? wait(`Wait, because ${id} repairs itself.`) : check([id], advice)],
+    steps: [advice === undefined ? waitStep(`Wait, because ${id} repairs itself.`) : checkStep([id], advice)],
   }
 }
 
-export function sentence(clause: string): string {
+export function withFullStop(clause: string): string {
   return clause.endsWith('.') ? clause : `${clause}.`
 }

@@ -6,13 +6,13 @@ import type { BootstrapWait, Facts, NodeFacts } from './facts.ts'
 import { noQuorumFinding } from './no-leader.ts'
 import {
   addOrReplaceMemberStep,
-  check,
-  empty,
-  replacement,
-  start,
+  checkStep,
+  emptyDirectoryStep,
+  replaceMemberSteps,
+  startSteps,
   startOrReconnectSteps,
-  stop,
-  wait,
+  stopSteps,
+  waitStep,
 } from './steps.ts'
 
 /** Until the node has bootstrapped or joined a cluster, `members` are the nodes that it polls. */
@@ -27,16 +27,16 @@ export function bootstrapFinding(facts: BootstrapFacts, waiting: BootstrapWait):
   }
   switch (waiting.type) {
     case 'starting':
-      return finding('bootstrapping', `${id} is starting.`, [wait('Wait a moment.')])
+      return finding('bootstrapping', `${id} is starting.`, [waitStep('Wait a moment.')])
     case 'unanswered':
       return finding('bootstrapping', `${id} is waiting for ${nodeNames} to answer.`, [
-        wait('Wait a moment.'),
+        waitStep('Wait a moment.'),
       ])
     case 'absent':
       return absentNodesFinding(facts, waiting.nodes)
     case 'other-initiator':
       return finding('bootstrapping', `${id} is waiting for ${nodeNames} to bootstrap the cluster.`, [
-        wait(`Wait. The /readyz of ${nodeNames} says what the bootstrap needs.`),
+        waitStep(`Wait. The /readyz of ${nodeNames} says what the bootstrap needs.`),
       ])
     case 'files-differ':
       // Do not advise adding this node with its current key. The key is derived from the cluster's secret, so
@@ -45,8 +45,8 @@ export function bootstrapFinding(facts: BootstrapFacts, waiting: BootstrapWait):
         'bootstrapping',
         `${id} is waiting for ${nodeNames} to answer, though the address accepts connections.`,
         [
-          wait('Wait, because a node that is starting answers soon.'),
-          check(
+          waitStep('Wait, because a node that is starting answers soon.'),
+          checkStep(
             waiting.nodes,
             'If this lasts, give all nodes the same cluster.yml and the same secret. The file needs the new peer of each node that was replaced, as trivet member list shows it.',
           ),
@@ -57,7 +57,7 @@ export function bootstrapFinding(facts: BootstrapFacts, waiting: BootstrapWait):
         'not-a-member',
         `${id} is empty, and ${nodeNames} accepts its connections without an answer.`,
         [
-          wait(
+          waitStep(
             `Wait, because a node that is starting answers soon. Go on only if ${nodeNames} belongs to a cluster.`,
           ),
           ...joinSteps(host, own),
@@ -69,7 +69,7 @@ export function bootstrapFinding(facts: BootstrapFacts, waiting: BootstrapWait):
         ...(waiting.isCertain
           ? []
           : [
-              check(
+              checkStep(
                 waiting.nodes,
                 `If ${nodeNames} is new too, correct the peer of ${id} in its cluster.yml.`,
               ),
@@ -80,9 +80,9 @@ export function bootstrapFinding(facts: BootstrapFacts, waiting: BootstrapWait):
         'not-a-member',
         `${id} is empty, but it is a voter that may have voted before, so it does not join the cluster.`,
         [
-          ...stop(host, [own]),
-          check([id], `If the data of ${id} still exists, put it back instead of the next step.`),
-          ...replacement(host, own).map((step) => withNoQuorumAdvice(step, own)),
+          ...stopSteps(host, [own]),
+          checkStep([id], `If the data of ${id} still exists, put it back instead of the next step.`),
+          ...replaceMemberSteps(host, own).map((step) => withNoQuorumAdvice(step, own)),
         ],
       )
     case 'too-old':
@@ -113,14 +113,14 @@ export function bootstrapFinding(facts: BootstrapFacts, waiting: BootstrapWait):
       return finding(
         'bootstrap-failed',
         `${id} lost its disk during the bootstrap, before any write was taken.`,
-        [...stop(host, members), ...members.map((member) => empty(host, member)), ...start(host, members)],
+        [...stopSteps(host, members), ...members.map((member) => emptyDirectoryStep(host, member)), ...startSteps(host, members)],
       )
     case 'refused':
       return finding(
         'bootstrap-failed',
         `${nodeNames} does not accept the bootstrap of ${id}: ${waiting.reason}.`,
         [
-          check(
+          checkStep(
             waiting.nodes,
             `If this lasts, check that ${nodeNames} has the right data directory and the same cluster.yml.`,
           ),
@@ -142,7 +142,7 @@ export function initialKeyReplacedFinding(host: Host, own: NodeFacts): Finding {
     problem: 'not-a-member',
     members: [own.id],
     summary: `The data directory of ${own.id} is empty, but there is a cluster already, so ${own.id} has a new key from now on.`,
-    steps: [...(host.type === 'kubernetes' ? [] : start(host, [own])), ...joinSteps(host, own)],
+    steps: [...(host.type === 'kubernetes' ? [] : startSteps(host, [own])), ...joinSteps(host, own)],
   }
 }
 
@@ -153,12 +153,12 @@ export function initialKeyReplacedFinding(host: Host, own: NodeFacts): Finding {
 function joinSteps(host: Host, own: NodeFacts): Step[] {
   const openingWords = `If trivet status lists ${own.id}, replace that member`
   return [
-    withNoQuorumAdvice(addOrReplaceMemberStep(host, own, { action: 'replace', lead: openingWords }), own),
+    withNoQuorumAdvice(addOrReplaceMemberStep(host, own, { action: 'replace', openingWords: openingWords }), own),
     host.type === 'kubernetes'
-      ? wait('Otherwise wait, because a new pod adds itself.')
+      ? waitStep('Otherwise wait, because a new pod adds itself.')
       : addOrReplaceMemberStep(host, own, {
           action: 'add',
-          lead: `Otherwise add ${own.id} (a read replica needs --read-only)`,
+          openingWords: `Otherwise add ${own.id} (a read replica needs --read-only)`,
         }),
   ]
 }
@@ -215,7 +215,7 @@ function lostLogFinding(
       problem: 'not-admitted',
       members: [own.id],
       summary,
-      steps: [wait('Wait for the other members.')],
+      steps: [waitStep('Wait for the other members.')],
     }
   }
   const respondingIds = new Set([own.id, ...waiting.withoutLog])

@@ -2,12 +2,12 @@
 // risk, and what to do.
 
 import { type Finding, joinNames } from '../../protocol/diagnosis.ts'
-import { alarmFinding, sentence } from './alarms.ts'
+import { alarmFinding, withFullStop } from './alarms.ts'
 import { bootstrapFinding } from './bootstrap-waits.ts'
 import { type Exclusion, type Facts, idsOf, type MemberFacts } from './facts.ts'
 import { diagnoseNoLeader, memberAheadOfLeaderFinding } from './no-leader.ts'
 import { isMemberReachable, memberWithLatestData, planRecoveryFrom } from './recovery-steps.ts'
-import { check, empty, replacement, start, startOrReconnectSteps, stop, wait } from './steps.ts'
+import { checkStep, emptyDirectoryStep, replaceMemberSteps, startSteps, startOrReconnectSteps, stopSteps, waitStep } from './steps.ts'
 
 /**
  * Returns the findings, the most severe first; empty if all is well. If the node cannot serve, the first
@@ -55,13 +55,13 @@ function ownFindings(facts: Facts): Finding[] {
       problem: 'catching-up',
       members: [own.id],
       summary: `${own.id} is catching up with the cluster${snapshotProgressSuffix(receiving)}`,
-      steps: [wait('Wait.')],
+      steps: [waitStep('Wait.')],
     },
   ]
 }
 
 function snapshotProgressSuffix(receiving: string | undefined): string {
-  return receiving === undefined ? '.' : `: ${sentence(receiving)}`
+  return receiving === undefined ? '.' : `: ${withFullStop(receiving)}`
 }
 
 function notAdmittedFinding(id: string, receiving?: string): Finding {
@@ -69,13 +69,13 @@ function notAdmittedFinding(id: string, receiving?: string): Finding {
     problem: 'not-admitted',
     members: [id],
     summary: `The log of ${id} is new or a copy, and is not admitted yet${snapshotProgressSuffix(receiving)}`,
-    steps: [wait(`Wait until ${id} has caught up, and stop no voter before that.`)],
+    steps: [waitStep(`Wait until ${id} has caught up, and stop no voter before that.`)],
   }
 }
 
 function repairFinding({ own, host, members }: Facts, why: string): Finding {
   const commonFields = { problem: 'repairing', members: [own.id] } as const
-  const summary = `${own.id} does not serve: ${sentence(why)}`
+  const summary = `${own.id} does not serve: ${withFullStop(why)}`
   const reachableMembers = members.filter(isMemberReachable)
   // Check whether any member can send a snapshot. Assume that a member of release 0.4.0 or earlier can,
   // because its report does not tell. Such a report has no field `last`.
@@ -84,7 +84,7 @@ function repairFinding({ own, host, members }: Facts, why: string): Finding {
   )
   const recoverySource = hasSnapshotSource ? undefined : memberWithLatestData(reachableMembers)
   if (recoverySource === undefined)
-    return { ...commonFields, summary, steps: [wait('Wait, because the node does this by itself.')] }
+    return { ...commonFields, summary, steps: [waitStep('Wait, because the node does this by itself.')] }
   const downMembers = members.filter((member) => !isMemberReachable(member))
   const salvageAdvice = planRecoveryFrom(recoverySource, { host, members })
   const noSnapshotSourceFinding = {
@@ -106,7 +106,7 @@ function memberDownFinding({ host, members, leader }: Facts, member: MemberFacts
     members: [member.id],
     summary: `${member.id} is down or cut off. The cluster serves without it.`,
     steps: startOrReconnectSteps(host, [member]),
-    ifLost: { members: [member.id], steps: replacement(host, member, leaderFacts) },
+    ifLost: { members: [member.id], steps: replaceMemberSteps(host, member, leaderFacts) },
   }
 }
 
@@ -120,15 +120,15 @@ function exclusionFinding({ own, host, members }: Facts, exclusion: Exclusion): 
         summary: `${own.id} was removed from the cluster, and no longer serves.`,
         steps:
           host.type === 'kubernetes'
-            ? [wait('Wait until the pod is scaled away, or adds itself again.')]
-            : stop(host, [own]),
+            ? [waitStep('Wait until the pod is scaled away, or adds itself again.')]
+            : stopSteps(host, [own]),
       }
     case 'draining':
       return {
         ...commonFields,
         problem: 'removed',
         summary: `${own.id} is about to be removed from the cluster.`,
-        steps: [wait('Wait a few seconds.')],
+        steps: [waitStep('Wait a few seconds.')],
       }
     case 'claimed': {
       const { by, clusterId } = exclusion
@@ -136,15 +136,15 @@ function exclusionFinding({ own, host, members }: Facts, exclusion: Exclusion): 
       const rejoinSteps =
         host.type === 'kubernetes'
           ? [
-              check(
+              checkStep(
                 [by],
                 `Otherwise follow "Recover a lost quorum" in docs/kubernetes.md, with ${by} as the survivor.`,
               ),
             ]
           : [
-              ...stop(host, members),
-              ...members.map((member) => empty(host, member)),
-              ...start(
+              ...stopSteps(host, members),
+              ...members.map((member) => emptyDirectoryStep(host, member)),
+              ...startSteps(
                 host,
                 members,
                 `Its cluster.yml must list ${by} under nodes, with its addresses and its peer id.`,
@@ -156,7 +156,7 @@ function exclusionFinding({ own, host, members }: Facts, exclusion: Exclusion): 
         summary: `${own.id} has bootstrapped a second cluster, while ${by} has it as a member of cluster ${clusterId}, so it serves no more.`,
         dataAtRisk: `You can keep only one cluster. These steps keep that of ${by}, and lose what was written to ${memberNames} since the bootstrap.`,
         steps: [
-          check(
+          checkStep(
             [by],
             `If ${by} is a leftover whose data you do not want, stop it and do nothing else. ${own.id} serves again after two minutes.`,
           ),

@@ -3,7 +3,7 @@
 import { type Finding, joinNames } from '../../protocol/diagnosis.ts'
 import type { Host } from '../config/settings.ts'
 import type { NodeFacts } from './facts.ts'
-import { check, empty, emptyAndRestartSteps, start } from './steps.ts'
+import { checkStep, emptyDirectoryStep, emptyAndRestartSteps, startSteps } from './steps.ts'
 
 /** Describes the problem that another process is running with this node's private key. */
 export function duplicateProcessFinding(id: string): Finding {
@@ -35,7 +35,7 @@ export function divergedAfterReplayFinding(host: Host, own: NodeFacts): Finding 
     members: [id],
     summary: `The state of ${id} differs from that of a majority, also after a replay of its log, so this process stops.`,
     dataAtRisk: `Emptying ${id} loses the writes that only its log has. Until then it serves its own data for a moment after each start.`,
-    steps: [check([id], likelyCauses), ...emptyAndRestartSteps(host, own)],
+    steps: [checkStep([id], likelyCauses), ...emptyAndRestartSteps(host, own)],
   }
 }
 
@@ -61,7 +61,7 @@ export function cannotRestoreSoleVoterFinding(
       summary: `${summary} It does not know all nodes of cluster.yml, which have later data.`,
       dataAtRisk:
         'If those nodes were never added, this copy has the only data. Then start it without --restored instead.',
-      steps: [empty(host, own), ...start(host, [own], omitRestoredFlagAdvice)],
+      steps: [emptyDirectoryStep(host, own), ...startSteps(host, [own], omitRestoredFlagAdvice)],
     }
   }
   const replicaAdvice = `A read replica has later data than the copy. If ${joinNames(replicas)} still has its data, stop it, run trivet recover there, and follow that command instead.`
@@ -70,9 +70,9 @@ export function cannotRestoreSoleVoterFinding(
     summary,
     dataAtRisk: 'A start from the copy loses the writes since it was taken.',
     steps: [
-      check([id], 'If members were added since the copy was taken, name them in cluster.yml, and try again.'),
-      ...(replicas.length === 0 ? [] : [check(replicas, replicaAdvice)]),
-      ...start(host, [own], omitRestoredFlagAdvice),
+      checkStep([id], 'If members were added since the copy was taken, name them in cluster.yml, and try again.'),
+      ...(replicas.length === 0 ? [] : [checkStep(replicas, replicaAdvice)]),
+      ...startSteps(host, [own], omitRestoredFlagAdvice),
     ],
   }
 }
@@ -84,11 +84,11 @@ export function cannotRestoreOneOfTwoVotersFinding({ host, own }: RestoredCopy, 
     summary: `The copy in ${own.data} has only two voters, so --restored would stop the cluster: ${other} cannot admit it alone.`,
     dataAtRisk: `A start without the flag can lose acknowledged writes if voters were added since the copy was taken, or if ${other} runs on a copy too. Otherwise it loses nothing.`,
     steps: [
-      check(
+      checkStep(
         [own.id],
         'If voters were added since the copy was taken, name them in cluster.yml, and try again.',
       ),
-      ...start(host, [own], omitRestoredFlagAdvice),
+      ...startSteps(host, [own], omitRestoredFlagAdvice),
     ],
   }
 }

@@ -12,7 +12,7 @@ import { logEvents } from '../model/log-events.ts'
 type ActiveFinding = {
   readonly since: number
   readonly finding: Finding
-  readonly logged: string | undefined
+  readonly loggedAdvice: string | undefined
 }
 
 /**
@@ -63,16 +63,16 @@ export class FindingLog {
       const key = findingKeyOf(finding)
       if (this.#activeFindings.has(key)) continue
       const since = previousFindings.get(key)?.since ?? now
-      let loggedAdvice = previousFindings.get(key)?.logged
+      let loggedAdvice = previousFindings.get(key)?.loggedAdvice
       const advice = steps.map((step) => `${step.action} ${step.members}`).join()
       if (advice !== loggedAdvice && now - since >= logDelayMs(problem, { isNewPod })) {
         const level = steps.every(({ action }) => action === 'wait') ? 'info' : 'warn'
         logger[level]({ event: logEvents.finding, problem }, logLine(finding))
         loggedAdvice = advice
       }
-      this.#activeFindings.set(key, { since, finding, logged: loggedAdvice })
+      this.#activeFindings.set(key, { since, finding, loggedAdvice: loggedAdvice })
     }
-    for (const [key, { finding, logged: loggedAdvice }] of previousFindings) {
+    for (const [key, { finding, loggedAdvice: loggedAdvice }] of previousFindings) {
       if (loggedAdvice === undefined || this.#activeFindings.has(key)) continue
       logger.info({ event: logEvents.findingEnded, problem: finding.problem }, `the finding ${key} has ended`)
     }

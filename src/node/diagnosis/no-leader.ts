@@ -7,13 +7,13 @@ import { type Facts, idsOf, type MemberFacts } from './facts.ts'
 import { canVote, isMemberReachable, memberWithLatestData, planRecoveryFrom } from './recovery-steps.ts'
 import {
   addOrReplaceMemberStep,
-  check,
+  checkStep,
   emptyAndRestartSteps,
-  start,
+  startSteps,
   startOrReconnectSteps,
   startRestoredStep,
-  stop,
-  wait,
+  stopSteps,
+  waitStep,
 } from './steps.ts'
 
 /** `stopped` is true if this node is not running, as when `trivet recover` examines its directory. */
@@ -22,7 +22,7 @@ type QuorumFacts = Pick<Facts, 'own' | 'host' | 'members' | 'unknown'> & { reado
 export function diagnoseNoLeader(facts: Facts): Finding {
   const { members, isSettled } = facts
   if (!isSettled)
-    return noLeaderFinding('No leader is known yet.', [wait('Wait a few seconds for an election.')])
+    return noLeaderFinding('No leader is known yet.', [waitStep('Wait a few seconds for an election.')])
   const memberWithLeader = members.find(({ report }) => report?.leader !== undefined)
   const leader = memberWithLeader?.report?.leader
   const ownMember = members.find(({ id }) => id === facts.own.id)
@@ -35,8 +35,8 @@ export function diagnoseNoLeader(facts: Facts): Finding {
   if (refusedIds.length > 0 && facts.isAdmitted) return unknownMembersFinding(facts, refusedIds)
   if (members.filter(canVote).length < quorumOf(members)) return noQuorumFinding(facts)
   return noLeaderFinding('Enough voters run, but they have elected no leader.', [
-    wait('Wait for an election.'),
-    check(
+    waitStep('Wait for an election.'),
+    checkStep(
       idsOf(members.filter(canVote)),
       'If this lasts, check that the voters reach each other, and that their disks respond.',
     ),
@@ -49,7 +49,7 @@ export function quorumOf(members: readonly MemberFacts[]): number {
 
 /** Describes a missing quorum: too few voters are running and able to vote. */
 export function noQuorumFinding(facts: QuorumFacts): Finding {
-  const { own, host, members, unknown, stopped } = facts
+  const { own, host, members, unknown, stopped: isStopped } = facts
   // If this node runs on restored data, its list of members may be out of date. So the nodes in the
   // configuration file must respond too.
   const runsOnRestoredCopy = members.some(({ id, report }) => id === own.id && report?.admitted === false)
@@ -63,7 +63,7 @@ export function noQuorumFinding(facts: QuorumFacts): Finding {
   const recoverySource = memberWithLatestData(members.filter(isMemberReachable))
   const recovery =
     recoverySource &&
-    planRecoveryFrom(recoverySource, { host, members, stopped: stopped ? own.id : undefined })
+    planRecoveryFrom(recoverySource, { host, members, stopped: isStopped ? own.id : undefined })
   const canElectOnceAllVotersRun =
     members.filter(({ voter }) => voter).length - unadmittedVoters.length >= quorumOf(members)
   const problem = canElectOnceAllVotersRun
@@ -87,8 +87,8 @@ export function noQuorumFinding(facts: QuorumFacts): Finding {
     summary: summary.join(' '),
     steps: [
       ...startOrReconnectSteps(host, downMembers),
-      ...(stopped
-        ? start(host, [own], 'The running nodes compare their data, and trivet status shows the next step.')
+      ...(isStopped
+        ? startSteps(host, [own], 'The running nodes compare their data, and trivet status shows the next step.')
         : []),
       ...(unknown.length === 0 ? [] : [checkUnknownNodesStep(own.id, idsOf(unknown))]),
     ],
@@ -100,8 +100,8 @@ export function noQuorumFinding(facts: QuorumFacts): Finding {
  * Advises starting the members that are down. Members that refuse this node are left out, because they are
  * already running.
  */
-function adviseStartingDownMembers(down: readonly Pick<MemberFacts, 'id' | 'refusal'>[]): string[] {
-  const ids = idsOf(down.filter(({ refusal }) => refusal === undefined))
+function adviseStartingDownMembers(downMembers: readonly Pick<MemberFacts, 'id' | 'refusal'>[]): string[] {
+  const ids = idsOf(downMembers.filter(({ refusal }) => refusal === undefined))
   if (ids.length === 0) return []
   const pronoun = ids.length === 1 ? 'it' : 'they'
   return [`First start ${joinNames(ids)}: ${pronoun} may have the latest data. Then run trivet status again.`]
@@ -109,7 +109,7 @@ function adviseStartingDownMembers(down: readonly Pick<MemberFacts, 'id' | 'refu
 
 function checkUnknownNodesStep(id: string, unknown: readonly string[]): Step {
   const text = `The data of ${id} does not know ${joinNames(unknown)} of cluster.yml. Run trivet status there, and recover nothing if it names a leader.`
-  return check(unknown, text)
+  return checkStep(unknown, text)
 }
 
 /**
@@ -122,7 +122,7 @@ function unknownMembersFinding({ own, host }: Facts, refusedIds: readonly string
     problem: 'unknown-members',
     members: [own.id],
     summary: `The data of ${own.id} is an old copy or out of date: it is from before ${joinNames(refusedIds)} joined. So ${own.id} refuses their connections.`,
-    steps: [...stop(host, [own]), startRestoredStep(host, own)],
+    steps: [...stopSteps(host, [own]), startRestoredStep(host, own)],
   }
 }
 
@@ -140,7 +140,7 @@ export function memberAheadOfLeaderFinding({ host }: Facts, member: MemberFacts,
     members: [id],
     summary: `The leader ${leader} runs on an older copy of its data: ${id} has later writes that the leader lacks, and does not follow it.`,
     dataAtRisk: `Emptying ${id} loses those later writes. A recovery from ${id} loses the writes that ${leader} accepted while it ran on the copy.`,
-    steps: [check([id], keepDataAdvice), ...emptyAndRestartSteps(host, member)],
+    steps: [checkStep([id], keepDataAdvice), ...emptyAndRestartSteps(host, member)],
   }
 }
 
@@ -161,7 +161,7 @@ function restoredMemberAheadOfLeaderFinding(
     members: [id],
     summary: `${id} runs on a copy of its data. It has entries that the leader ${leader} lacks, and does not follow it.`,
     dataAtRisk: `Emptying ${id} loses the writes that only ${id} has. A recovery from ${id} loses all writes that it lacks.`,
-    steps: [check([id], keepDataAdvice), ...emptyAndRestartSteps(host, member)],
+    steps: [checkStep([id], keepDataAdvice), ...emptyAndRestartSteps(host, member)],
   }
 }
 
@@ -217,7 +217,7 @@ function cutOffFromLeaderFinding({ own, host, members }: Facts, memberWithLeader
     `${memberWithLeader.id} has ${leader} as its leader, but ${own.id} does not follow that leader.`,
     unreachableLeaders.length > 0
       ? startOrReconnectSteps(host, unreachableLeaders)
-      : [wait(`Wait. If this lasts, read the log of ${leader}.`)],
+      : [waitStep(`Wait. If this lasts, read the log of ${leader}.`)],
   )
 }
 
@@ -226,14 +226,14 @@ function clusterRunsWithoutNodeFinding({ own, host, members }: Facts, refusingMe
   const isInOtherCluster = refusingMember.refusal?.isOtherCluster === true
   const addSteps = isInOtherCluster
     ? []
-    : [addOrReplaceMemberStep(host, node, { action: 'add', at: refusingMember })]
+    : [addOrReplaceMemberStep(host, node, { action: 'add', endpoint: refusingMember })]
   return {
     problem: 'left-behind',
     members: [own.id],
     summary: `${refusingMember.id} serves a cluster without the data of ${own.id}: ${isInOtherCluster ? 'that cluster was recovered or bootstrapped again' : `${own.id} was removed, or the cluster was recovered from another member`}.`,
     dataAtRisk: `Writes that only ${own.id} has are lost.`,
     steps: [
-      check(
+      checkStep(
         [refusingMember.id],
         `To keep the data of ${own.id} instead, stop all nodes, and run trivet recover on ${own.id}. Otherwise go on.`,
       ),

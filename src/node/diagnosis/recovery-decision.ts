@@ -14,7 +14,7 @@ import {
   type ReachableMember,
   rejoinStepsAfterRecovery,
 } from './recovery-steps.ts'
-import { check, emptyAndRestartSteps, start, stop } from './steps.ts'
+import { checkStep, emptyAndRestartSteps, startSteps, stopSteps } from './steps.ts'
 
 /** The response of a running node at `/readyz`. Nodes of 0.4.0 and earlier send no `report`. */
 export type Answer = { readonly isReady: boolean; readonly report?: MemberReport | undefined }
@@ -65,12 +65,12 @@ export function decideRecovery(facts: RecoveryFacts): RecoveryDecision {
   const refusal = recoveryRefusalOf(facts, own, members)
   if (refusal !== undefined) return { type: 'refused', finding: refusal }
   const otherMembers = members.filter((member) => member !== own)
-  const lostMembersStep = check(
+  const lostMembersStep = checkStep(
     idsOf(otherMembers),
     'See which members are lost for good. Each of them needs a new machine with nothing to empty, and a new key from trivet keygen. Put the new peer id after --peer below, and in cluster.yml if that has one. Never start its old data again.',
   )
-  const rejoinSteps = rejoinStepsAfterRecovery(host, own, { kept: otherMembers, lost: [] })
-  const kubernetesStep = check([own.id], 'Finish "Recover a lost quorum" in docs/kubernetes.md.')
+  const rejoinSteps = rejoinStepsAfterRecovery(host, own, { reachableMembers: otherMembers, lostMembers: [] })
+  const kubernetesStep = checkStep([own.id], 'Finish "Recover a lost quorum" in docs/kubernetes.md.')
   return {
     type: 'allowed',
     finding: recoveryAdvice(host, own, members),
@@ -79,7 +79,7 @@ export function decideRecovery(facts: RecoveryFacts): RecoveryDecision {
         ? [kubernetesStep]
         : [
             ...(rejoinSteps.length > 1 ? [lostMembersStep] : []),
-            ...stop(host, otherMembers.filter(isMemberReachable)),
+            ...stopSteps(host, otherMembers.filter(isMemberReachable)),
             ...rejoinSteps,
           ],
   }
@@ -102,8 +102,8 @@ function recoveryRefusalOf(
   members: readonly MemberFacts[],
 ): Finding | undefined {
   const { stopped, host, answers } = facts
-  const idsWhere = (wanted: (answer: Answer, id: string) => boolean): string[] =>
-    [...answers].flatMap(([id, answer]) => (id !== own.id && wanted(answer, id) ? [id] : []))
+  const idsWhere = (predicate: (answer: Answer, id: string) => boolean): string[] =>
+    [...answers].flatMap(([id, answer]) => (id !== own.id && predicate(answer, id) ? [id] : []))
   const isMember = (id: string): boolean => members.some((member) => member.id === id)
   const commonFields = { members: [own.id] }
 
@@ -118,15 +118,15 @@ function recoveryRefusalOf(
       problem: 'second-cluster',
       summary,
       steps: [
-        check(idsInOtherCluster, text),
-        ...start(host, [own], 'Do this only to keep the other cluster.'),
+        checkStep(idsInOtherCluster, text),
+        ...startSteps(host, [own], 'Do this only to keep the other cluster.'),
       ],
     }
   }
   const servingIds = idsWhere(({ isReady, report }) => isReady || report?.leader !== undefined)
   if (servingIds.some(isMember)) {
     const summary = `The cluster of ${joinNames(servingIds)} has a quorum, so it needs no recovery. If that is not the cluster that you want, stop its nodes first.`
-    return { ...commonFields, problem: 'member-down', summary, steps: start(host, [own]) }
+    return { ...commonFields, problem: 'member-down', summary, steps: startSteps(host, [own]) }
   }
   if (servingIds.length > 0) {
     const summary = `The data of ${own.id} is older than the members ${joinNames(servingIds)}, whose cluster has a quorum. A recovery would begin a second cluster on old data.`
@@ -139,7 +139,7 @@ function recoveryRefusalOf(
   if (idsWithLaterWrites.length > 0) {
     const summary = `The data of ${own.id} does not know ${joinNames(idsWithLaterWrites)}, which may have later writes.`
     const steps = [
-      check(
+      checkStep(
         idsWithLaterWrites,
         `Run trivet status at ${joinNames(idsWithLaterWrites)}, and follow its steps.`,
       ),
@@ -154,7 +154,7 @@ function recoveryRefusalOf(
       usableVoters.length === 1 && usableVoters[0] === own
         ? `${own.id} is the only voter of its cluster and needs nobody else.`
         : `${joinNames(idsOf(usableVoters))} can form a quorum, so the cluster needs no recovery. If you know better, stop all nodes first.`
-    return { ...commonFields, problem: 'member-down', summary, steps: start(host, [own]) }
+    return { ...commonFields, problem: 'member-down', summary, steps: startSteps(host, [own]) }
   }
   // Find the member with the latest data. This node is listed first, so that it wins a tie.
   const latestMember = memberWithLatestData([

@@ -7,12 +7,12 @@ import type { Host } from '../config/settings.ts'
 import { idsOf, type MemberFacts } from './facts.ts'
 import {
   addOrReplaceMemberStep,
-  check,
+  checkStep,
   commandForDataDirectory,
-  empty,
-  recover,
-  start,
-  stop,
+  emptyDirectoryStep,
+  recoverStep,
+  startSteps,
+  stopSteps,
 } from './steps.ts'
 
 export type ReachableMember = MemberFacts & { readonly report: MemberReport }
@@ -87,15 +87,15 @@ export function planRecoveryFrom(
   return {
     dataAtRisk: describeDataLoss(source, members, needsSalvage),
     steps: [
-      ...stop(
+      ...stopSteps(
         host,
         reachableMembers.filter(({ id }) => id !== stopped),
       ),
       ...compareLogsSteps(host, source, reachableMembers),
-      recover(host, source, { salvage: needsSalvage }),
+      recoverStep(host, source, { salvage: needsSalvage }),
       ...rejoinStepsAfterRecovery(host, source, {
-        kept: otherMembers.filter(isMemberReachable),
-        lost: otherMembers.filter((member) => !isMemberReachable(member)),
+        reachableMembers: otherMembers.filter(isMemberReachable),
+        lostMembers: otherMembers.filter((member) => !isMemberReachable(member)),
       }),
     ],
   }
@@ -105,11 +105,11 @@ export function planRecoveryFrom(
 export function rejoinStepsAfterRecovery(
   host: Host,
   source: MemberFacts,
-  { kept, lost }: { readonly kept: readonly MemberFacts[]; readonly lost: readonly MemberFacts[] },
+  { reachableMembers, lostMembers }: { readonly reachableMembers: readonly MemberFacts[]; readonly lostMembers: readonly MemberFacts[] },
 ): Step[] {
   // In Kubernetes no steps are needed, because pods add themselves to the cluster.
   if (host.type === 'kubernetes') return []
-  const otherMembers = [...kept, ...lost]
+  const otherMembers = [...reachableMembers, ...lostMembers]
   const notes = [
     'It serves as soon as it is ready.',
     ...(otherMembers.length === 0
@@ -117,13 +117,13 @@ export function rejoinStepsAfterRecovery(
       : ['The remaining steps bring the other members back, and trivet member add waits for this start.']),
     ...(source.readOnly ? [describeNewVoter(source, otherMembers)] : []),
   ]
-  const addOptions = { action: 'add', at: source, awaitsStart: true } as const
+  const addOptions = { action: 'add', endpoint: source, isEndpointStarting: true } as const
   return [
-    ...start(host, [source], notes.join(' ')),
-    ...kept.map((member) => empty(host, member)),
-    ...kept.map((member) => addOrReplaceMemberStep(host, member, addOptions)),
-    ...lost.map((member) => addOrReplaceMemberStep(host, member, { ...addOptions, newKey: true })),
-    ...start(
+    ...startSteps(host, [source], notes.join(' ')),
+    ...reachableMembers.map((member) => emptyDirectoryStep(host, member)),
+    ...reachableMembers.map((member) => addOrReplaceMemberStep(host, member, addOptions)),
+    ...lostMembers.map((member) => addOrReplaceMemberStep(host, member, { ...addOptions, newKey: true })),
+    ...startSteps(
       host,
       otherMembers,
       `The cluster.yml there must list ${source.id} under nodes, as that of ${source.id} does.`,
@@ -159,7 +159,7 @@ function compareLogsSteps(
     `The last entry of ${joinNames(idsOf(membersWithUnknownLogEnd))} is not known. Run trivet recover without --force on each member, ` +
     `which changes nothing. If another member than ${source.id} has a higher last term, or the same term and a ` +
     'higher last entry, swap the two in the following steps.'
-  return [check(idsOf(reachableMembers), text, commandForDataDirectory(host, source, 'recover'))]
+  return [checkStep(idsOf(reachableMembers), text, commandForDataDirectory(host, source, 'recover'))]
 }
 
 function describeDataLoss(

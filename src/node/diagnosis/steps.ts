@@ -6,21 +6,21 @@ import { shellWord } from '../../protocol/shell-word.ts'
 import type { Host } from '../config/settings.ts'
 import { idsOf, type NodeFacts } from './facts.ts'
 
-export function wait(text: string): Step {
+export function waitStep(text: string): Step {
   return { action: 'wait', members: [], text }
 }
 
-export function check(members: readonly string[], text: string, command?: string): Step {
+export function checkStep(members: readonly string[], text: string, command?: string): Step {
   return { action: 'check', members, text, ...commandField(command) }
 }
 
 /** Returns the steps that start these nodes. `note` is appended to the text of each step. */
-export function start(host: Host, nodes: readonly NodeFacts[], note?: string): Step[] {
+export function startSteps(host: Host, nodes: readonly NodeFacts[], note?: string): Step[] {
   return stepsGroupedByCommand('start', nodes, {
-    text: (names, where) => {
+    text: (names, locationText) => {
       const terminalHint = host.type === 'shell' ? ', in a terminal of its own' : ''
       const actionText =
-        host.type === 'kubernetes' ? `Get ${names} running.` : `Start ${names} ${where}${terminalHint}.`
+        host.type === 'kubernetes' ? `Get ${names} running.` : `Start ${names} ${locationText}${terminalHint}.`
       return note === undefined ? actionText : `${actionText} ${note}`
     },
     command: ({ id, data }) => {
@@ -34,7 +34,7 @@ export function start(host: Host, nodes: readonly NodeFacts[], note?: string): S
 
 /** Returns the steps for members that this node cannot reach, which may be stopped or cut off. */
 export function startOrReconnectSteps(host: Host, nodes: readonly NodeFacts[]): Step[] {
-  return start(host, nodes, 'If it runs already, read its log, and check the network between the nodes.')
+  return startSteps(host, nodes, 'If it runs already, read its log, and check the network between the nodes.')
 }
 
 export function startRestoredStep(host: Host, node: NodeFacts): Step {
@@ -48,18 +48,18 @@ export function startRestoredStep(host: Host, node: NodeFacts): Step {
       'echo "TRIVET_RESTORED=$(date +%s)" >> /var/lib/trivet/trivet.env && systemctl start trivet'
     return { ...step, text, command }
   }
-  const command = start(host, [node])[0]?.command
+  const command = startSteps(host, [node])[0]?.command
   const text =
     `Start ${node.id} with --restored, which is the flag for any old data. It then lets the nodes of cluster.yml in, ` +
     'and catches up before it votes. This loses no acknowledged write. Let it run, and leave the flag out at its next start.'
   return { ...step, text, ...commandField(command && `${command} --restored`) }
 }
 
-export function stop(host: Host, nodes: readonly NodeFacts[]): Step[] {
+export function stopSteps(host: Host, nodes: readonly NodeFacts[]): Step[] {
   // Kubernetes gets no step to stop a node, because it would restart the stopped pod.
   if (host.type === 'kubernetes') return []
   return stepsGroupedByCommand('stop', nodes, {
-    text: (names, where) => `Stop ${names} ${where}.`,
+    text: (names, locationText) => `Stop ${names} ${locationText}.`,
     command: ({ data }) => {
       if (host.type === 'systemd') return 'systemctl stop trivet'
       if (data === undefined) return undefined
@@ -73,7 +73,7 @@ export function stop(host: Host, nodes: readonly NodeFacts[]): Step[] {
  * Returns the step that empties a data directory. Its command moves the files aside instead of deleting them,
  * so that a wrong decision can be undone.
  */
-export function empty(host: Host, { id, data }: NodeFacts): Step {
+export function emptyDirectoryStep(host: Host, { id, data }: NodeFacts): Step {
   const step = { action: 'empty', members: [id] } as const
   if (host.type === 'kubernetes') {
     const command = `kubectl delete pvc data-${id} --wait=false && kubectl delete pod ${id} --now`
@@ -93,12 +93,12 @@ export function empty(host: Host, { id, data }: NodeFacts): Step {
  * Returns the steps that stop a node, empty its data directory and start it again. The steps in `between`
  * come before the start.
  */
-export function emptyAndRestartSteps(host: Host, node: NodeFacts, between: readonly Step[] = []): Step[] {
-  if (host.type === 'kubernetes') return [empty(host, node)]
-  return [...stop(host, [node]), empty(host, node), ...between, ...start(host, [node])]
+export function emptyAndRestartSteps(host: Host, node: NodeFacts, stepsBeforeStart: readonly Step[] = []): Step[] {
+  if (host.type === 'kubernetes') return [emptyDirectoryStep(host, node)]
+  return [...stopSteps(host, [node]), emptyDirectoryStep(host, node), ...stepsBeforeStart, ...startSteps(host, [node])]
 }
 
-export function recover(host: Host, node: NodeFacts, { salvage }: { readonly salvage: boolean }): Step {
+export function recoverStep(host: Host, node: NodeFacts, { salvage }: { readonly salvage: boolean }): Step {
   const step = { action: 'recover', members: [node.id], ...(salvage && { salvage }) } as const
   const flags = salvage ? '--salvage --force' : '--force'
   if (host.type === 'kubernetes') {
@@ -130,15 +130,15 @@ type MemberChange = {
   /** True if the node needs a new private key, because it has none or must not reuse its key. */
   readonly newKey?: boolean
   /** The running member to which the operator sends the `trivet member` command. */
-  readonly at?: NodeFacts | undefined
+  readonly endpoint?: NodeFacts | undefined
   /** True if an earlier step has just started the member `at`, which may not be listening yet. */
-  readonly awaitsStart?: boolean
+  readonly isEndpointStarting?: boolean
   /** Replaces the usual opening words of the step's text. */
-  readonly lead?: string
+  readonly openingWords?: string
 }
 
 export function addOrReplaceMemberStep(host: Host, node: NodeFacts, change: MemberChange): Step {
-  const { action, newKey = false, at, awaitsStart = false, lead } = change
+  const { action, newKey = false, endpoint, isEndpointStarting = false, openingWords } = change
   const { id, http, p2p, readOnly } = node
   const isPod = host.type === 'kubernetes'
   const keygenCommand = commandForDataDirectory(host, node, 'keygen')
@@ -149,8 +149,8 @@ export function addOrReplaceMemberStep(host: Host, node: NodeFacts, change: Memb
     // Outside Kubernetes, the operator starts the new node only in a later step, so the command must not wait
     // for that node.
     ...(isPod ? [] : ['--no-wait']),
-    ...(at === undefined ? [] : [`--endpoint ${shellWord(at.http)}`]),
-    ...(awaitsStart ? ['--timeout 5m'] : []),
+    ...(endpoint === undefined ? [] : [`--endpoint ${shellWord(endpoint.http)}`]),
+    ...(isEndpointStarting ? ['--timeout 5m'] : []),
   ]
   const command = `trivet member ${action} ${id} ${flags.join(' ')}`
   const actionText =
@@ -159,7 +159,7 @@ export function addOrReplaceMemberStep(host: Host, node: NodeFacts, change: Memb
     ...(newKey
       ? [`Give ${id} a new machine or a new, empty data directory, where trivet keygen makes its key.`]
       : []),
-    `${lead ?? actionText}${isPod ? '' : ', with an admin token in TRIVET_TOKEN'}.`,
+    `${openingWords ?? actionText}${isPod ? '' : ', with an admin token in TRIVET_TOKEN'}.`,
     ...(newKey ? [`If cluster.yml has a peer for ${id}, put the new peer id there.`] : []),
   ]
   return {
@@ -173,9 +173,9 @@ export function addOrReplaceMemberStep(host: Host, node: NodeFacts, change: Memb
 }
 
 /** Returns the steps that replace a member by a node with a new key. `at` is a member that is serving. */
-export function replacement(host: Host, node: NodeFacts, at?: NodeFacts): Step[] {
-  if (host.type === 'kubernetes') return [empty(host, node)]
-  return [addOrReplaceMemberStep(host, node, { action: 'replace', newKey: true, at }), ...start(host, [node])]
+export function replaceMemberSteps(host: Host, node: NodeFacts, endpoint?: NodeFacts): Step[] {
+  if (host.type === 'kubernetes') return [emptyDirectoryStep(host, node)]
+  return [addOrReplaceMemberStep(host, node, { action: 'replace', newKey: true, endpoint }), ...startSteps(host, [node])]
 }
 
 function commandInPod(pod: string, command: string): string {
@@ -186,15 +186,15 @@ function commandInPod(pod: string, command: string): string {
 function stepsGroupedByCommand(
   action: 'start' | 'stop',
   nodes: readonly NodeFacts[],
-  words: {
-    readonly text: (names: string, where: string) => string
+  describeStep: {
+    readonly text: (names: string, locationText: string) => string
     readonly command: (node: NodeFacts) => string | undefined
   },
 ): Step[] {
-  return [...Map.groupBy(nodes, words.command)].map(([command, group]) => {
+  return [...Map.groupBy(nodes, describeStep.command)].map(([command, group]) => {
     const members = idsOf(group)
     const locationText = members.length === 1 ? 'on its machine' : 'on their machines'
-    return { action, members, text: words.text(joinNames(members), locationText), ...commandField(command) }
+    return { action, members, text: describeStep.text(joinNames(members), locationText), ...commandField(command) }
   })
 }
 

@@ -36,18 +36,18 @@ export class ClockMonitor {
   /** Call this about twice a second. */
   tick(): void {
     const { clock, time } = this.#deps.offsets()
-    this.#checkOffset('clock', clock, (off) => `its clock is ${off} the median of the cluster's clocks`)
-    this.#checkOffset('time', time, (off, isAhead) => {
+    this.#checkOffset('clock', clock, (offsetText) => `its clock is ${offsetText} the median of the cluster's clocks`)
+    this.#checkOffset('time', time, (offsetText, isAhead) => {
       const direction = isAhead ? 'slower' : 'faster'
       const hint = isAhead ? '' : ', or at once when all nodes are stopped and started again'
-      return `the cluster's time is ${off} the median of its clocks: it runs 10 % ${direction} until they agree${hint}`
+      return `the cluster's time is ${offsetText} the median of its clocks: it runs 10 % ${direction} until they agree${hint}`
     })
   }
 
   #checkOffset(
     source: keyof ClockOffsets,
     offset: number | undefined,
-    describeAlarm: (off: string, isAhead: boolean) => string,
+    describeAlarm: (offsetText: string, isAhead: boolean) => string,
   ): void {
     const { clock, logger } = this.#deps
     if (offset === undefined || Math.abs(offset) <= maxOffsetMs[source]) {

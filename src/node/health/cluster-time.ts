@@ -41,8 +41,8 @@ export class ClusterTime {
    * The last known cluster time in milliseconds since the epoch, and the machine's uptime (`sinceBoot`) at
    * that moment.
    */
-  #lastReading: { readonly time: number; readonly at: number } | undefined
-  #settlesAt = 0
+  #lastReading: { readonly time: number; readonly uptimeMs: number } | undefined
+  #jumpsAllowedUntil = 0
 
   constructor({ clock, settling = defaultClockSettlingMs }: ClusterTimeOptions) {
     this.#clock = clock
@@ -54,21 +54,21 @@ export class ClusterTime {
    * still jump after a restart of all nodes.
    */
   get now(): number | undefined {
-    const at = this.#clock.sinceBoot()
-    return this.#lastReading === undefined || at < this.#settlesAt
+    const uptimeMs = this.#clock.sinceBoot()
+    return this.#lastReading === undefined || uptimeMs < this.#jumpsAllowedUntil
       ? undefined
-      : Math.floor(this.#lastReading.time + at - this.#lastReading.at)
+      : Math.floor(this.#lastReading.time + uptimeMs - this.#lastReading.uptimeMs)
   }
 
   /**
    * Adopts the cluster time that a peer has sent. The leader's time always applies. Another peer's time
    * applies only if this process has no time yet.
    */
-  heard(time: number, byLeader: boolean): void {
-    if (!byLeader && this.now !== undefined) return
-    const at = this.#clock.sinceBoot()
-    this.#lastReading = { time, at }
-    this.#settlesAt = at
+  heard(time: number, isFromLeader: boolean): void {
+    if (!isFromLeader && this.now !== undefined) return
+    const uptimeMs = this.#clock.sinceBoot()
+    this.#lastReading = { time, uptimeMs }
+    this.#jumpsAllowedUntil = uptimeMs
   }
 
   /**
@@ -76,26 +76,26 @@ export class ClusterTime {
    * the median of the voters' clocks. The result is never below `min`. It is undefined while no time is known
    * at all.
    */
-  advance(median: number | undefined, min: number): number | undefined {
-    const at = this.#clock.sinceBoot()
+  advance(median: number | undefined, minTime: number): number | undefined {
+    const uptimeMs = this.#clock.sinceBoot()
     const lastReading = this.#lastReading
     if (lastReading === undefined) {
       if (median === undefined) return undefined
-      this.#settlesAt = at + this.#settlingMs
-      return this.#setTime(Math.max(median, min), at)
+      this.#jumpsAllowedUntil = uptimeMs + this.#settlingMs
+      return this.#setTime(Math.max(median, minTime), uptimeMs)
     }
-    const elapsedMs = at - lastReading.at
+    const elapsedMs = uptimeMs - lastReading.uptimeMs
     const time = lastReading.time + elapsedMs
     const offsetMs = (median ?? time) - time
-    const maxCorrectionMs = at < this.#settlesAt ? Number.POSITIVE_INFINITY : elapsedMs * maxRateCorrection
+    const maxCorrectionMs = uptimeMs < this.#jumpsAllowedUntil ? Number.POSITIVE_INFINITY : elapsedMs * maxRateCorrection
     return this.#setTime(
-      Math.max(time + Math.max(-elapsedMs * maxRateCorrection, Math.min(maxCorrectionMs, offsetMs)), min),
-      at,
+      Math.max(time + Math.max(-elapsedMs * maxRateCorrection, Math.min(maxCorrectionMs, offsetMs)), minTime),
+      uptimeMs,
     )
   }
 
-  #setTime(time: number, at: number): number {
-    this.#lastReading = { time, at }
+  #setTime(time: number, uptimeMs: number): number {
+    this.#lastReading = { time, uptimeMs }
     return Math.floor(time)
   }
 }

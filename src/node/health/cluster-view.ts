@@ -14,7 +14,7 @@ import { ClusterTime, type ClusterTimeOptions, medianOf } from './cluster-time.t
  * The last status message from a member, and when it arrived. `commitIndex` is the highest commit index that
  * this node knew at that moment. It is used to compute the member's lag.
  */
-type ReceivedStatus = { readonly status: StatusMessage; readonly at: number; readonly commitIndex: number }
+type ReceivedStatus = { readonly status: StatusMessage; readonly receivedAt: number; readonly commitIndex: number }
 
 /**
  * A status is current for this many milliseconds. After that the member is shown as unknown, and its clock
@@ -68,7 +68,7 @@ export class ClusterView {
   ): void {
     this.#statusByPeer.set(peer, {
       status,
-      at: this.#clock.monotonic(),
+      receivedAt: this.#clock.monotonic(),
       commitIndex: Math.max(commitIndex, status.commitIndex),
     })
     // Trust the time of a leader only if its term is current. A paused and deposed leader has missed the
@@ -88,7 +88,7 @@ export class ClusterView {
     const receivedStatus = this.#recentStatus(this.#newerLeader.peer)
     // Measure the elapsed time with `sinceBoot`, because the monotonic clock stops while the machine is
     // suspended.
-    const passedMs = this.#clock.sinceBoot() - this.#newerLeader.sinceBoot
+    const elapsedMs = this.#clock.sinceBoot() - this.#newerLeader.sinceBoot
     this.#newerLeader = undefined
     if (
       receivedStatus?.status.time === undefined ||
@@ -96,7 +96,7 @@ export class ClusterView {
       receivedStatus.status.term < term
     )
       return
-    this.#clusterTime.heard(receivedStatus.status.time + passedMs, true)
+    this.#clusterTime.heard(receivedStatus.status.time + elapsedMs, true)
   }
 
   /** Returns the latest status of a member; undefined if the member has sent none recently. */
@@ -113,10 +113,10 @@ export class ClusterView {
    * Returns the applied index of each member that has sent a status within the last minute, even if the
    * member is down now.
    */
-  lastApplied(except: readonly Member[] = []): readonly number[] {
+  lastApplied(excludedMembers: readonly Member[] = []): readonly number[] {
     const now = this.#clock.monotonic()
-    return [...this.#statusByPeer].flatMap(([peer, { status, at }]) =>
-      now - at <= logRetentionMs && !except.some((member) => member.peer === peer)
+    return [...this.#statusByPeer].flatMap(([peer, { status, receivedAt }]) =>
+      now - receivedAt <= logRetentionMs && !excludedMembers.some((member) => member.peer === peer)
         ? [status.lastApplied]
         : [],
     )
@@ -141,8 +141,8 @@ export class ClusterView {
    * Returns the timestamp for the leader's next log entry, which is never below `min` (`safety.md`, rule 23).
    * Returns undefined if no cluster time is known yet and too few voters have reported their clocks.
    */
-  time(members: readonly Member[], min: number): number | undefined {
-    return this.#clusterTime.advance(this.#medianClock(members), min)
+  time(members: readonly Member[], minTime: number): number | undefined {
+    return this.#clusterTime.advance(this.#medianClock(members), minTime)
   }
 
   /**
@@ -230,7 +230,7 @@ export class ClusterView {
       else {
         const receivedStatus = this.#recentStatus(peer)
         if (receivedStatus !== undefined)
-          clocks.push(receivedStatus.status.clock + Math.round(now - receivedStatus.at))
+          clocks.push(receivedStatus.status.clock + Math.round(now - receivedStatus.receivedAt))
       }
     }
     return clocks
@@ -280,7 +280,7 @@ export class ClusterView {
 
   #recentStatus(peer: MemberId): ReceivedStatus | undefined {
     const receivedStatus = this.#statusByPeer.get(peer)
-    return receivedStatus !== undefined && this.#clock.monotonic() - receivedStatus.at <= maxStatusAgeMs
+    return receivedStatus !== undefined && this.#clock.monotonic() - receivedStatus.receivedAt <= maxStatusAgeMs
       ? receivedStatus
       : undefined
   }

@@ -68,7 +68,7 @@ export function hasSlowDisk({ disk, alarms }: StatusMessage): boolean {
 
 export class DiskMonitor implements PeerDisks {
   readonly #options: DiskMonitorOptions
-  #slowAlarm: { readonly alarm: string; readonly since: number } | undefined
+  #slowDiskAlarm: { readonly alarm: string; readonly since: number } | undefined
   #wasDiskSlow = false
   #nextTransferAt = 0
   /** This node's applied index at each of the last ticks, oldest first. */
@@ -93,7 +93,7 @@ export class DiskMonitor implements PeerDisks {
 
   /** The alarms for an operator, in addition to `livenessFailures`. */
   get alarms(): readonly string[] {
-    return this.#slowAlarm === undefined || this.livenessFailures.length > 0 ? [] : [this.#slowAlarm.alarm]
+    return this.#slowDiskAlarm === undefined || this.livenessFailures.length > 0 ? [] : [this.#slowDiskAlarm.alarm]
   }
 
   get report(): DiskReport {
@@ -101,7 +101,7 @@ export class DiskMonitor implements PeerDisks {
     const log = disk.reportedMs('log')
     const state = disk.reportedMs('state')
     return {
-      isSick: this.#slowAlarm !== undefined || this.livenessFailures.length > 0,
+      isSick: this.#slowDiskAlarm !== undefined || this.livenessFailures.length > 0,
       writeMs: { ...(log === undefined ? {} : { log }), ...(state === undefined ? {} : { state }) },
     }
   }
@@ -112,7 +112,7 @@ export class DiskMonitor implements PeerDisks {
   }
 
   isFaster(peer: MemberId): boolean {
-    const symptom = this.#pendingWrite('log')
+    const symptom = this.#pendingWriteSymptom('log')
     return this.#hasFasterDisk(peer, symptom) && this.#canVotersSaveVotesInTime(symptom)
   }
 
@@ -135,9 +135,9 @@ export class DiskMonitor implements PeerDisks {
     const symptom = this.#slowDiskSymptoms().find(
       (candidate) => this.#votersWithFasterDisk(candidate).length > 0,
     )
-    this.#slowAlarm = symptom && {
+    this.#slowDiskAlarm = symptom && {
       alarm: slowDiskAlarm(symptom),
-      since: this.#slowAlarm?.since ?? clock.monotonic(),
+      since: this.#slowDiskAlarm?.since ?? clock.monotonic(),
     }
     this.#logAlarmChange()
     if (symptom !== undefined && replica.raft.role === 'leader') this.#transferToFasterVoter(symptom)
@@ -149,7 +149,7 @@ export class DiskMonitor implements PeerDisks {
    */
   #slowDiskSymptoms(): readonly SlowDiskSymptom[] {
     const { disk } = this.#options.replica
-    const pendingStateWrite = this.#pendingWrite('state')
+    const pendingStateWrite = this.#pendingWriteSymptom('state')
     const slowWriteSymptoms = (['log', 'state'] as const)
       .map((part) => ({ ...disk.sustained(part), part, isStalled: false }))
       .filter(({ part, ms }) => ms >= slowWriteMs[part])
@@ -158,7 +158,7 @@ export class DiskMonitor implements PeerDisks {
       : slowWriteSymptoms
   }
 
-  #pendingWrite(part: DiskPart): SlowDiskSymptom {
+  #pendingWriteSymptom(part: DiskPart): SlowDiskSymptom {
     const { ms, unitMs } = this.#options.replica.disk.pending(part)
     return { part, isStalled: true, ms, unitMs: ms >= hungWriteMs ? ms : unitMs }
   }
@@ -249,7 +249,7 @@ export class DiskMonitor implements PeerDisks {
     if (this.isSlow(peer) || (status(peer)?.freeBytes ?? 0) <= spaceThresholds.clear) return false
     return (
       !this.#ledWithSlowDiskAt.has(peer) ||
-      clock.monotonic() - (this.#slowAlarm?.since ?? clock.monotonic()) >= leadershipReturnTimes.delayMs
+      clock.monotonic() - (this.#slowDiskAlarm?.since ?? clock.monotonic()) >= leadershipReturnTimes.delayMs
     )
   }
 

@@ -19,7 +19,7 @@ type RollbackDetectorOptions = Pick<NodeContext, 'name' | 'logger'> & {
 type MemberProcess = {
   readonly log: LogIdentity
   /** The highest applied index that this process has reported. */
-  applied: number
+  appliedIndex: number
   /** The highest index that the member had applied or acknowledged before its last restart. */
   indexBeforeRestart: number
 }
@@ -41,7 +41,7 @@ export class RollbackDetector {
     const { raft, name, logger } = this.#options
     const memberProcess = this.#processOf(from, log)
     if (message.type === 'status')
-      memberProcess.applied = Math.max(memberProcess.applied, message.lastApplied)
+      memberProcess.appliedIndex = Math.max(memberProcess.appliedIndex, message.lastApplied)
     if (message.type !== 'raft' || message.message.type !== 'appendRejected') return
     const { term, hintIndex } = message.message
     if (raft.role !== 'leader' || term !== raft.term || hintIndex >= memberProcess.indexBeforeRestart) return
@@ -70,9 +70,9 @@ export class RollbackDetector {
     // A log with a new id has acknowledged nothing yet.
     const indexBeforeRestart =
       previousProcess?.log.id === log.id
-        ? Math.max(previousProcess.indexBeforeRestart, previousProcess.applied, acknowledgedIndex)
+        ? Math.max(previousProcess.indexBeforeRestart, previousProcess.appliedIndex, acknowledgedIndex)
         : 0
-    const memberProcess = { log, applied: 0, indexBeforeRestart }
+    const memberProcess = { log, appliedIndex: 0, indexBeforeRestart }
     this.#processes.set(peer, memberProcess)
     return memberProcess
   }

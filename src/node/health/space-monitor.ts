@@ -29,7 +29,7 @@ type VoterSpace = {
   /** The voters that have recently reported enough space. */
   readonly withSpace: readonly MemberId[]
   /** The voters that have recently reported too little space. */
-  readonly short: readonly MemberId[]
+  readonly lowOnSpace: readonly MemberId[]
   readonly voters: number
 }
 
@@ -40,7 +40,7 @@ export class SpaceMonitor {
   #freeBytes = Number.MAX_SAFE_INTEGER
   #nextMeasurementAt = Number.NEGATIVE_INFINITY
   #pendingMeasurement: Promise<void> | undefined
-  #voterSpace: VoterSpace = { withSpace: [], short: [], voters: 1 }
+  #voterSpace: VoterSpace = { withSpace: [], lowOnSpace: [], voters: 1 }
 
   constructor(options: SpaceMonitorOptions) {
     this.#options = options
@@ -61,11 +61,11 @@ export class SpaceMonitor {
    * have reported recently.
    */
   get quorumFreeBytes(): number | undefined {
-    const { withSpace, short, voters } = this.#voterSpace
+    const { withSpace, lowOnSpace, voters } = this.#voterSpace
     const { self, status } = this.#options
     // Skip voters that have disconnected since the last tick, so that a missing status is not mistaken for a
     // full disk.
-    const reportingVoters = [...withSpace, ...short].filter(
+    const reportingVoters = [...withSpace, ...lowOnSpace].filter(
       (peer) => peer === self || status(peer) !== undefined,
     )
     const freeBytesByVoter = reportingVoters.map((peer) => this.#freeBytesOf(peer))
@@ -108,13 +108,13 @@ export class SpaceMonitor {
    * follower assumes that they have space, because the leader may still reach them.
    */
   refusal(isLeader: boolean): TrivetError | undefined {
-    const { withSpace, short, voters } = this.#voterSpace
-    if (short.length === 0) return undefined
-    const usableVoterCount = isLeader ? withSpace.length : voters - short.length
+    const { withSpace, lowOnSpace, voters } = this.#voterSpace
+    if (lowOnSpace.length === 0) return undefined
+    const usableVoterCount = isLeader ? withSpace.length : voters - lowOnSpace.length
     if (usableVoterCount >= majority(voters)) return undefined
     const { name } = this.#options
-    const freeBytesByVoter = short.map((peer) => this.#freeBytesOf(peer))
-    const spaceDescriptions = short.map(
+    const freeBytesByVoter = lowOnSpace.map((peer) => this.#freeBytesOf(peer))
+    const spaceDescriptions = lowOnSpace.map(
       (peer, at) => `${name(peer)} has ${mebibytes(freeBytesByVoter[at] ?? 0)} free`,
     )
     // Choose the threshold to name in the error. A node that was low on space must pass the higher threshold,
@@ -161,13 +161,13 @@ export class SpaceMonitor {
     for (const peer of this.#lowSpaceDetectorsByPeer.keys())
       if (!voters.includes(peer)) this.#lowSpaceDetectorsByPeer.delete(peer)
     const withSpace: MemberId[] = []
-    const short: MemberId[] = []
+    const lowOnSpace: MemberId[] = []
     for (const peer of voters) {
       const detector = this.#lowSpaceDetectorOf(peer)
-      if (detector?.isLow === true) short.push(peer)
+      if (detector?.isLow === true) lowOnSpace.push(peer)
       else if (detector !== undefined) withSpace.push(peer)
     }
-    return { withSpace, short, voters: voters.length }
+    return { withSpace, lowOnSpace, voters: voters.length }
   }
 
   /**

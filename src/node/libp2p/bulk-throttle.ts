@@ -20,13 +20,13 @@ const ackBytes = 8
 export type BulkTrafficKind = 'lane' | 'response'
 
 /** Attaches event listeners to a stream, and returns the stream. */
-export type Attach = (events: ByteStreamEvents) => ByteStream
+export type AttachStreamListeners = (events: ByteStreamEvents) => ByteStream
 
 type ThrottledWriter = {
   readonly stream: ByteStream
-  readonly unsent: Uint8ArrayList
+  readonly unsentBytes: Uint8ArrayList
   /** Called when `unsent` has become empty. */
-  readonly flushed: () => void
+  readonly onFlushed: () => void
 }
 
 type ProbeChannel = { readonly stream: ByteStream; readonly window: SendWindow }
@@ -45,8 +45,8 @@ export class BulkThrottle {
   readonly #waitingWriters: Readonly<Record<BulkTrafficKind, ThrottledWriter[]>> = { lane: [], response: [] }
   #lastSentKind: BulkTrafficKind = 'response'
   #probeChannel: ProbeChannel | 'opening' | undefined
-  #isPumping = false
-  #isPumpQueued = false
+  #isSending = false
+  #isSendScheduled = false
 
   constructor(deps: BulkThrottleDependencies) {
     this.#deps = deps
@@ -55,28 +55,28 @@ export class BulkThrottle {
   /**
    * Wraps a stream so that its writes wait for the send window. The wrapper is not `ready` while writes wait.
    */
-  wrap(kind: BulkTrafficKind, attach: Attach, events: ByteStreamEvents): ByteStream {
+  wrap(kind: BulkTrafficKind, attach: AttachStreamListeners, events: ByteStreamEvents): ByteStream {
     const queue = this.#waitingWriters[kind]
-    const unsent = new Uint8ArrayList()
+    const unsentBytes = new Uint8ArrayList()
     let state: 'new' | 'open' | 'ending' | 'closed' = 'new'
     const stream = attach({
       bytes: events.bytes,
-      drained: () => (unsent.byteLength > 0 ? this.#pumpSoon() : events.drained()),
+      drained: () => (unsentBytes.byteLength > 0 ? this.#sendWaitingBytesSoon() : events.drained()),
       closed: () => {
         state = 'closed'
-        if (unsent.byteLength > 0) queue.splice(queue.indexOf(writer), 1)
-        unsent.consume(unsent.byteLength)
-        this.#pumpSoon()
+        if (unsentBytes.byteLength > 0) queue.splice(queue.indexOf(writer), 1)
+        unsentBytes.consume(unsentBytes.byteLength)
+        this.#sendWaitingBytesSoon()
         events.closed()
       },
     })
-    const writer = { stream, unsent, flushed: () => (state === 'ending' ? stream.end() : events.drained()) }
+    const writer = { stream, unsentBytes, onFlushed: () => (state === 'ending' ? stream.end() : events.drained()) }
     // Open the stream that measures the connection's delay now, during the handshake, so that the first log
     // entries need not wait for it.
     if (kind === 'lane') this.#openProbeStream()
     return {
       get ready() {
-        return unsent.byteLength === 0 && stream.ready
+        return unsentBytes.byteLength === 0 && stream.ready
       },
       write: (bytes) => {
         if (state === 'ending' || state === 'closed') return
@@ -87,13 +87,13 @@ export class BulkThrottle {
         const bypassesSendWindow = state === 'new' && size <= windowBytes.min
         state = 'open'
         if (bypassesSendWindow) return stream.write(bytes)
-        if (unsent.byteLength === 0) queue.push(writer)
-        unsent.appendAll([...chunks])
-        this.#pump()
+        if (unsentBytes.byteLength === 0) queue.push(writer)
+        unsentBytes.appendAll([...chunks])
+        this.#sendWaitingBytes()
       },
       end: () => {
         if (state !== 'closed') state = 'ending'
-        if (unsent.byteLength === 0) stream.end()
+        if (unsentBytes.byteLength === 0) stream.end()
       },
       reset: (reason) => stream.reset(reason),
     }
@@ -103,27 +103,27 @@ export class BulkThrottle {
    * Resumes sending two microtasks later. After a drain, libp2p flushes each stream in a microtask, and bulk
    * data must not fill the socket again before that.
    */
-  #pumpSoon(): void {
-    if (this.#isPumpQueued) return
-    this.#isPumpQueued = true
+  #sendWaitingBytesSoon(): void {
+    if (this.#isSendScheduled) return
+    this.#isSendScheduled = true
     queueMicrotask(() =>
       queueMicrotask(() => {
-        this.#isPumpQueued = false
-        this.#pump()
+        this.#isSendScheduled = false
+        this.#sendWaitingBytes()
       }),
     )
   }
 
-  #pump(): void {
-    if (this.#isPumping) return
-    this.#isPumping = true
+  #sendWaitingBytes(): void {
+    if (this.#isSending) return
+    this.#isSending = true
     try {
       while (
         this.#sendSlice(this.#lastSentKind === 'lane' ? 'response' : 'lane') ||
         this.#sendSlice(this.#lastSentKind)
       );
     } finally {
-      this.#isPumping = false
+      this.#isSending = false
     }
   }
 
@@ -139,16 +139,16 @@ export class BulkThrottle {
     const now = performance.now()
     const availableBytes = probeChannel.window.available(now)
     if (availableBytes === 0) return false
-    const { stream, unsent } = writer
-    const size = Math.min(unsent.byteLength, maxFrameBytes, Math.max(availableBytes, windowBytes.min / 2))
-    const slice = [...unsent.sublist(0, size)]
-    unsent.consume(size)
-    const isLastSlice = unsent.byteLength === 0
+    const { stream, unsentBytes } = writer
+    const size = Math.min(unsentBytes.byteLength, maxFrameBytes, Math.max(availableBytes, windowBytes.min / 2))
+    const slice = [...unsentBytes.sublist(0, size)]
+    unsentBytes.consume(size)
+    const isLastSlice = unsentBytes.byteLength === 0
     if (isLastSlice) this.#waitingWriters[kind].shift()
     this.#lastSentKind = kind
     stream.write(slice)
     probeChannel.window.sent(size, now)
-    if (isLastSlice) writer.flushed()
+    if (isLastSlice) writer.onFlushed()
     return true
   }
 
@@ -167,28 +167,28 @@ export class BulkThrottle {
             return this.#deps.abort(new Error('the peer sent an invalid acknowledgement'))
           receivedAcks.consume(ackBytes)
         }
-        this.#pumpSoon()
+        this.#sendWaitingBytesSoon()
       },
-      drained: () => this.#pumpSoon(),
+      drained: () => this.#sendWaitingBytesSoon(),
       // A peer closes the probe stream while it does not know this node as a member. The next write opens a
       // new stream.
       closed: () => {
         isClosed = true
         this.#probeChannel = undefined
-        this.#pumpSoon()
+        this.#sendWaitingBytesSoon()
       },
     }
-    this.#deps.openProbeStream(events).then((opened) => {
+    this.#deps.openProbeStream(events).then((openedStream) => {
       if (isClosed) return
-      stream = opened
+      stream = openedStream
       this.#probeChannel = { stream, window }
-      this.#pump()
+      this.#sendWaitingBytes()
     }, this.#deps.abort)
   }
 }
 
 /** Acknowledges each probe on a probe stream that a peer has opened. */
-export function acknowledgeProbes(attach: Attach): void {
+export function acknowledgeProbes(attach: AttachStreamListeners): void {
   const stream = attach({
     bytes: ({ length }) => {
       const ack = Buffer.allocUnsafe(ackBytes)

@@ -47,12 +47,12 @@ function chunksOf(bytes: Bytes): Iterable<Uint8Array> {
 /** The value for the `crypto` option of `noise`. */
 export const frameCrypto: ICryptoInterface = {
   ...defaultCrypto,
-  chaCha20Poly1305Encrypt(plaintext, nonce, ad, key) {
+  chaCha20Poly1305Encrypt(plaintext, nonce, associatedData, key) {
     const { byteLength } = plaintext
     if (byteLength < minFrameBytesForOpenSsl)
-      return asCrypto.chaCha20Poly1305Encrypt(plaintext, nonce, ad, key)
+      return asCrypto.chaCha20Poly1305Encrypt(plaintext, nonce, associatedData, key)
     const cipher = createCipheriv(algorithm, keyObjectOf(key), nonce, { authTagLength })
-    cipher.setAAD(ad, { plaintextLength: byteLength })
+    cipher.setAAD(associatedData, { plaintextLength: byteLength })
     const encrypted = Array.from(chunksOf(plaintext), (chunk) => cipher.update(chunk))
     cipher.final()
     encrypted.push(cipher.getAuthTag())
@@ -61,13 +61,13 @@ export const frameCrypto: ICryptoInterface = {
       : new Uint8ArrayList(...encrypted)
   },
   /** Throws if the authentication tag does not match the bytes. */
-  chaCha20Poly1305Decrypt(ciphertext, nonce, ad, key, target) {
+  chaCha20Poly1305Decrypt(ciphertext, nonce, associatedData, key, target) {
     if (ciphertext.byteLength < minFrameBytesForOpenSsl) {
-      return asCrypto.chaCha20Poly1305Decrypt(ciphertext, nonce, ad, key, target)
+      return asCrypto.chaCha20Poly1305Decrypt(ciphertext, nonce, associatedData, key, target)
     }
     const payloadEnd = ciphertext.byteLength - authTagLength
     const decipher = createDecipheriv(algorithm, keyObjectOf(key), nonce, { authTagLength })
-    decipher.setAAD(ad, { plaintextLength: payloadEnd })
+    decipher.setAAD(associatedData, { plaintextLength: payloadEnd })
     decipher.setAuthTag(ciphertext.subarray(payloadEnd))
     const encrypted =
       ciphertext instanceof Uint8Array

@@ -38,7 +38,7 @@ export function adaptConnection(connection: Connection, traffic: Traffic): Adapt
   })
   const adaptThrottled = (kind: BulkTrafficKind, stream: Stream, events: ByteStreamEvents) =>
     connection.multiplexer === throttledMuxer
-      ? throttle.wrap(kind, (inner) => adaptStream(stream, inner, traffic), events)
+      ? throttle.wrap(kind, (throttledEvents) => adaptStream(stream, throttledEvents, traffic), events)
       : adaptStream(stream, events, traffic)
   return {
     dialledByUs: connection.direction === 'outbound',

@@ -103,14 +103,14 @@ export class Libp2pTransport implements Transport {
    */
   #runningDialsToUnknownKeys = 0
   #refusedStreamCount = 0
-  readonly #corks = new SocketCorker()
+  readonly #socketCorker = new SocketCorker()
   readonly #encoder = new PeerEncoder()
   #droppedMessageCount = 0
   readonly #traffic: Traffic = { sentBytes: 0, receivedBytes: 0 }
   #hello: Hello
-  #node: Libp2p | undefined
+  #libp2p: Libp2p | undefined
   #handlers: TransportHandlers | undefined
-  #ticker: NodeJS.Timeout | undefined
+  #tickTimer: NodeJS.Timeout | undefined
   #lastTickAt = 0
   #closePromise: Promise<void> | undefined
 
@@ -127,37 +127,37 @@ export class Libp2pTransport implements Transport {
 
   async start(handlers: TransportHandlers): Promise<void> {
     this.#handlers = handlers
-    const node = await this.#createNode()
-    this.#node = node
-    node.addEventListener('connection:open', ({ detail }) => this.#onConnectionOpened(detail))
-    node.addEventListener('connection:close', ({ detail }) => this.#onConnectionClosed(detail))
+    const libp2p = await this.#createNode()
+    this.#libp2p = libp2p
+    libp2p.addEventListener('connection:open', ({ detail }) => this.#onConnectionOpened(detail))
+    libp2p.addEventListener('connection:close', ({ detail }) => this.#onConnectionClosed(detail))
     for (const lane of lanes) {
-      await node.handle(
+      await libp2p.handle(
         protocols[lane],
         (stream, connection) => this.#acceptLaneStream(lane, stream, connection),
         maxStreams,
       )
     }
-    await node.handle(
+    await libp2p.handle(
       protocols.ask,
       (stream, connection) => this.#serveRequests(stream, connection),
       maxStreams,
     )
-    await node.handle(protocols.proof, (stream, connection) => this.#sendKeyProof(stream, connection))
-    await node.handle(protocols.probe, (stream, { remotePeer }) => {
+    await libp2p.handle(protocols.proof, (stream, connection) => this.#sendKeyProof(stream, connection))
+    await libp2p.handle(protocols.probe, (stream, { remotePeer }) => {
       if (!this.#links.has(remotePeer.toString())) adaptStream(stream, ignoredEvents, this.#traffic).end()
       else acknowledgeProbes((events) => adaptStream(stream, events, this.#traffic))
     })
     // Create the links first, because a peer may connect while this node is still starting.
     for (const peer of this.#peers.values()) this.#addLink(peer)
     try {
-      await node.start()
+      await libp2p.start()
     } catch (error) {
       await this.close()
       throw listenError(this.#listenAddress, error)
     }
     this.#lastTickAt = performance.now()
-    this.#ticker = setInterval(() => this.#tick(), tickIntervalMs)
+    this.#tickTimer = setInterval(() => this.#tick(), tickIntervalMs)
   }
 
   introduce(hello: Hello): void {
@@ -180,7 +180,7 @@ export class Libp2pTransport implements Transport {
       this.#peers.set(id, peer)
       const link = this.#links.get(id)
       if (link !== undefined) link.update(peer)
-      else if (this.#node !== undefined) this.#addLink(peer)
+      else if (this.#libp2p !== undefined) this.#addLink(peer)
     }
   }
 
@@ -191,7 +191,7 @@ export class Libp2pTransport implements Transport {
     const isQueued =
       link?.hasCapacity(lane, minBytes(message)) === true &&
       link.send(lane, this.#encoder.encode(message, { from: this.self, to }))
-    if (isQueued) this.#corks.flushSoon()
+    if (isQueued) this.#socketCorker.flushSoon()
     else this.#droppedMessageCount += 1
     return isQueued
   }
@@ -225,7 +225,7 @@ export class Libp2pTransport implements Transport {
     let connection: Connection | undefined
     this.#runningDialsToUnknownKeys += 1
     try {
-      connection = await this.#node?.dial(multiaddr(firstKey.p2p), { signal, force: true })
+      connection = await this.#libp2p?.dial(multiaddr(firstKey.p2p), { signal, force: true })
       if (connection === undefined) throw new Error('This node is not running.')
       const proof = keyProof(firstKey, { prover: connection.remotePeer.toString(), verifier: this.self })
       return await requestAfterProof(adaptConnection(connection, this.#traffic), proof, signal)
@@ -273,7 +273,7 @@ export class Libp2pTransport implements Transport {
       refusedStreams: this.#refusedStreamCount,
       droppedMessages: this.#droppedMessageCount,
       ...this.#traffic,
-      outboxes: [...this.#links].flatMap(([peer, link]) => link.outboxes.map((box) => ({ peer, ...box }))),
+      outboxes: [...this.#links].flatMap(([peer, link]) => link.outboxes.map((outbox) => ({ peer, ...outbox }))),
     }
   }
 
@@ -283,9 +283,9 @@ export class Libp2pTransport implements Transport {
   }
 
   async #close(): Promise<void> {
-    clearInterval(this.#ticker)
+    clearInterval(this.#tickTimer)
     this.#gate.close()
-    this.#ticker = undefined
+    this.#tickTimer = undefined
     // Wait briefly for the send queues to empty, so that a stopping leader's last messages still reach its
     // followers.
     await this.#waitWhileClosing(() =>
@@ -295,7 +295,7 @@ export class Libp2pTransport implements Transport {
     this.#links.clear()
     this.#peers.clear()
     await this.#waitWhileClosing(() => this.#connections.size === 0)
-    await this.#node?.stop()
+    await this.#libp2p?.stop()
   }
 
   async #waitWhileClosing(predicate: () => boolean): Promise<void> {
@@ -333,21 +333,21 @@ export class Libp2pTransport implements Transport {
         reconnectRetries: 0,
       },
       connectionGater: {
-        denyInboundConnection: (raw) => {
-          this.#corks.add(raw)
-          guardNegotiation(raw, [encryptionProtocol])
-          return this.#gate.trackHandshake(raw)
+        denyInboundConnection: (rawConnection) => {
+          this.#socketCorker.add(rawConnection)
+          guardNegotiation(rawConnection, [encryptionProtocol])
+          return this.#gate.trackHandshake(rawConnection)
         },
-        denyOutboundConnection: (_, raw) => {
-          guardNegotiation(raw, [encryptionProtocol])
+        denyOutboundConnection: (_, rawConnection) => {
+          guardNegotiation(rawConnection, [encryptionProtocol])
           return false
         },
-        denyInboundEncryptedConnection: (peer, raw) => {
+        denyInboundEncryptedConnection: (peer, rawConnection) => {
           this.#links.get(peer.toString())?.markReachable()
-          return this.#gate.denies(peer.toString(), raw)
+          return this.#gate.denies(peer.toString(), rawConnection)
         },
-        denyOutboundEncryptedConnection: (peer, raw) => {
-          this.#corks.add(raw)
+        denyOutboundEncryptedConnection: (peer, rawConnection) => {
+          this.#socketCorker.add(rawConnection)
           this.#links.get(peer.toString())?.markReachable()
           return !this.#peers.has(peer.toString()) && this.#runningDialsToUnknownKeys === 0
         },
@@ -386,7 +386,7 @@ export class Libp2pTransport implements Transport {
       .toSorted((a, b) => Number(b === lastGoodAddress) - Number(a === lastGoodAddress))
       .map((address) => multiaddr(address).encapsulate(`/p2p/${peer.peer}`))
     try {
-      const connection = await this.#node?.dial(addresses, { signal })
+      const connection = await this.#libp2p?.dial(addresses, { signal })
       const address = connection?.remoteAddr.decapsulate('/p2p').toString()
       if (address !== undefined && peer.addresses.includes(address))
         this.#lastGoodAddress.set(peer.peer, address)
@@ -428,7 +428,7 @@ export class Libp2pTransport implements Transport {
   }
 
   #removeFromPeerStore(peer: PeerId): void {
-    this.#node?.peerStore.delete(peer).catch(() => undefined)
+    this.#libp2p?.peerStore.delete(peer).catch(() => undefined)
   }
 
   #acceptLaneStream(lane: Lane, stream: Stream, connection: Connection): void {

@@ -112,8 +112,8 @@ export function isPeerId(text: string): boolean {
  */
 export function keyFromSeed(seed: Uint8Array): PeerKey {
   const key = createPrivateKey({ key: Buffer.concat([pkcs8Prefix, seed]), format: 'der', type: 'pkcs8' })
-  const { x = '' } = createPublicKey(key).export({ format: 'jwk' })
-  const privateKey = privateKeyFromRaw(Buffer.concat([seed, Buffer.from(x, 'base64url')]))
+  const { x: publicKeyBase64 = '' } = createPublicKey(key).export({ format: 'jwk' })
+  const privateKey = privateKeyFromRaw(Buffer.concat([seed, Buffer.from(publicKeyBase64, 'base64url')]))
   return { peer: peerIdFromPrivateKey(privateKey).toString(), privateKey }
 }
 

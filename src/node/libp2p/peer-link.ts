@@ -80,7 +80,7 @@ export class PeerLink {
   #failedStreamOpenings = 0
   #isReportedConnected = false
   #lanesOpenSince = 0
-  #heardAt = 0
+  #lastReceivedAt = 0
   /**
    * The time of the last handshake with any node at the peer's address, even a node with the wrong key. It is
    * reset to 0 when a dial gets no response.
@@ -110,8 +110,8 @@ export class PeerLink {
   }
 
   /** When the last bytes arrived from this peer, as a time of `performance.now()`. */
-  get heardAt(): number {
-    return this.#heardAt
+  get lastReceivedAt(): number {
+    return this.#lastReceivedAt
   }
 
   /** Whether no message waits to be sent to the peer, on either of the two streams. */
@@ -146,7 +146,7 @@ export class PeerLink {
   }
 
   heard(): void {
-    this.#heardAt = performance.now()
+    this.#lastReceivedAt = performance.now()
   }
 
   /**
@@ -248,7 +248,7 @@ export class PeerLink {
       if (isUnclosedDuplicateConnection) this.#closeConnection(connection, 'at once')
     }
     if (!this.#areLanesOpen || this.#currentConnection === undefined) return
-    if (now - Math.max(this.#heardAt, this.#lanesOpenSince) > maxSilenceMs)
+    if (now - Math.max(this.#lastReceivedAt, this.#lanesOpenSince) > maxSilenceMs)
       this.#closeConnection(this.#currentConnection, 'at once')
   }
 
@@ -370,7 +370,7 @@ export class PeerLink {
 
   async #openLane(
     lane: Lane,
-    to: {
+    attempt: {
       readonly connection: PeerConnection
       readonly hello: Hello
       readonly generation: number
@@ -387,8 +387,8 @@ export class PeerLink {
       const greeting = decodeGreeting(bytes)
       if (greeting.type === 'refusal') throw new RefusalError(greeting.refusal)
       const { clusterId } = greeting.hello
-      if (clusterId !== to.hello.clusterId) {
-        const reason = `${this.#peer.id} belongs to cluster ${clusterId}, this node to ${to.hello.clusterId}.`
+      if (clusterId !== attempt.hello.clusterId) {
+        const reason = `${this.#peer.id} belongs to cluster ${clusterId}, this node to ${attempt.hello.clusterId}.`
         throw new RefusalError({ cause: 'other-cluster', reason })
       }
       isAccepted = true
@@ -413,19 +413,19 @@ export class PeerLink {
         greetingAccepted.reject(error)
         // Report the failure only if the stream was already established. Before that, `greetingAccepted`
         // passes the error to the caller, possibly with the peer's reason for refusing.
-        if (isAccepted) this.#onOpeningFailed(to.generation, error)
+        if (isAccepted) this.#onOpeningFailed(attempt.generation, error)
       },
     }
     let stream: ByteStream | undefined
-    stream = await to.connection.openStream(lane, events, to.signal)
+    stream = await attempt.connection.openStream(lane, events, attempt.signal)
     try {
-      stream.write(frameMessage(encodeGreeting({ type: 'hello', hello: to.hello })))
-      await orAborted(greetingAccepted.promise, to.signal)
+      stream.write(frameMessage(encodeGreeting({ type: 'hello', hello: attempt.hello })))
+      await orAborted(greetingAccepted.promise, attempt.signal)
     } catch (error) {
       stream.reset(error instanceof Error ? error : new Error(String(error)))
       throw error
     }
-    if (to.generation === this.#streamGeneration) this.#lanes[lane].attach(stream)
+    if (attempt.generation === this.#streamGeneration) this.#lanes[lane].attach(stream)
     else stream.end()
   }
 }

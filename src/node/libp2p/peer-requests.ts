@@ -87,14 +87,14 @@ export function serveRequest(
  */
 function readSingleMessage(
   sink: { readonly message: (bytes: Buffer) => void; readonly failed: (error: Error) => void },
-  heard: () => void,
+  onBytesReceived: () => void,
 ): ByteStreamEvents {
   const reader = new FrameReader({ maxMessageBytes })
   let isClosed = false
   let hasMessage = false
   return {
     bytes: (chunk) => {
-      heard()
+      onBytesReceived()
       if (isClosed) return
       try {
         reader.push(chunk, {

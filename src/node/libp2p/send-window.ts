@@ -35,10 +35,10 @@ type Probe = {
   /** The bytes between the previous probe and this one. */
   readonly bytes: number
   /** The bytes in flight and the size of the window when the probe was sent. */
-  readonly inFlight: number
-  readonly size: number
+  readonly inFlightBytes: number
+  readonly windowSizeBytes: number
   /** True if the link was empty, so that this probe measures the base delay. */
-  readonly isBase: boolean
+  readonly measuresBaseDelay: boolean
 }
 
 export class SendWindow {
@@ -71,14 +71,14 @@ export class SendWindow {
         this.#sizeBytes = Math.min(this.#sizeBytes, windowBytes.local)
       if (now - this.#baseMeasuredAt > baseDelayTtlMs.idle) {
         this.#baseMeasuredAt = now
-        this.#startProbe(now, { isBase: true })
+        this.#startProbe(now, { measuresBaseDelay: true })
       }
       // Send a probe, a marker that the peer acknowledges, if one is due. Only a probe's acknowledgement
       // frees the bytes that were sent before it. Without one, a window that has shrunk could stay full for
       // ever.
       this.#probeIfDue(now)
     } else if (now - Math.max(this.#baseMeasuredAt, this.#lastShortQueueingDelayAt) > baseDelayTtlMs.busy) {
-      if (this.#bytesSinceProbe > 0) this.#startProbe(now, { isBase: false })
+      if (this.#bytesSinceProbe > 0) this.#startProbe(now, { measuresBaseDelay: false })
       return 0
     }
     // Send at most a quarter of the window at a time, so that the peer can acknowledge each part separately.
@@ -106,7 +106,7 @@ export class SendWindow {
     this.#inFlightBytes -= probe.bytes
     const oneWayMs = peerTime - probe.sentAt
     const roundTripMs = Math.max(now - probe.sentAt, 0.01)
-    if (probe.isBase) {
+    if (probe.measuresBaseDelay) {
       this.#baseDelay = { oneWay: oneWayMs, roundTrip: roundTripMs }
       return true
     }
@@ -127,9 +127,9 @@ export class SendWindow {
         Math.min(bytes * windowFactorForDelay(maxQueueingDelayMs), windowBytes.local),
       )
     let newSize = this.#sizeBytes
-    if (queueingDelayMs > targetDelayMs) newSize = Math.min(newSize, scaleWindow(probe.size))
+    if (queueingDelayMs > targetDelayMs) newSize = Math.min(newSize, scaleWindow(probe.windowSizeBytes))
     // Grow the window only if it was full, because only then does the delay show what the link can carry.
-    if (this.#windowLastFullAt >= probe.sentAt) newSize = Math.max(newSize, scaleWindow(probe.inFlight))
+    if (this.#windowLastFullAt >= probe.sentAt) newSize = Math.max(newSize, scaleWindow(probe.inFlightBytes))
     this.#sizeBytes = Math.round(Math.min(Math.max(newSize, windowBytes.min), windowBytes.max))
     return true
   }
@@ -141,16 +141,16 @@ export class SendWindow {
       Math.min(this.#sizeBytes, windowBytes.local) * 0.45,
       this.#sizeBytes / 8,
     )
-    if (this.#bytesSinceProbe >= probeIntervalBytes) this.#startProbe(now, { isBase: false })
+    if (this.#bytesSinceProbe >= probeIntervalBytes) this.#startProbe(now, { measuresBaseDelay: false })
   }
 
-  #startProbe(sentAt: number, { isBase }: { readonly isBase: boolean }): void {
+  #startProbe(sentAt: number, { measuresBaseDelay }: { readonly measuresBaseDelay: boolean }): void {
     this.#pendingProbes.push({
       sentAt,
       bytes: this.#bytesSinceProbe,
-      inFlight: this.#inFlightBytes,
-      size: this.#sizeBytes,
-      isBase,
+      inFlightBytes: this.#inFlightBytes,
+      windowSizeBytes: this.#sizeBytes,
+      measuresBaseDelay,
     })
     this.#bytesSinceProbe = 0
     this.#sendProbe()

@@ -30,7 +30,7 @@ const commandTimeoutMs = 10_000
 export class Logins {
   readonly #node: LoginNode
   readonly #clock: Clock
-  readonly #reviews: LoginRuleReviewer
+  readonly #ruleReviewer: LoginRuleReviewer
   /** The last secret issued to each user, by the name of the user's token. The oldest entry comes first. */
   readonly #issuedSecrets = new Map<string, IssuedSecret>()
   /**
@@ -45,7 +45,7 @@ export class Logins {
   ) {
     this.#node = node
     this.#clock = clock
-    this.#reviews = new LoginRuleReviewer({ node, clock, logger })
+    this.#ruleReviewer = new LoginRuleReviewer({ node, clock, logger })
   }
 
   /** See `NodeApi.logIn`. */
@@ -56,8 +56,8 @@ export class Logins {
     const minterHash = this.#serviceTokenHashOfRule(request.minter)
     // Start the background check of the login rule's existing tokens, even if this login is refused below.
     // That check expires old tokens, which frees places if the rule has reached its limit of users.
-    this.#reviews.start(request, minterHash)
-    this.#checkShare(request)
+    this.#ruleReviewer.start(request, minterHash)
+    this.#requireShareSupport(request)
     const lastSecret = this.#reusableSecret(request)
     if (lastSecret !== undefined)
       return { secret: lastSecret.secret, expires: lastSecret.expires, isNew: false }
@@ -77,7 +77,7 @@ export class Logins {
   checkLogin(check: LoginCheck): void {
     const { minter, grants } = check
     const token = this.#node.state.token(this.#serviceTokenHashOfRule(minter))
-    this.#checkShare(check)
+    this.#requireShareSupport(check)
     if (token === undefined || !isWithinMinter({ type: 'component', grants }, token.principal))
       throw excessGrantsError(minter)
   }
@@ -86,7 +86,7 @@ export class Logins {
    * Throws if the rule sets `share`, a limit for each user, and the cluster's version does not support it
    * yet. Ignoring the setting would let one user exhaust the limits of the whole rule.
    */
-  #checkShare({ minter, share }: LoginCheck): void {
+  #requireShareSupport({ minter, share }: LoginCheck): void {
     if (share === undefined || supports(this.#node.commandVersion, 'subjectShares')) return
     const holders = describeHolders(this.#node.cluster().upgrade?.holders ?? [])
     throw new TrivetError('not-ready', [shareNeedsUpgradeWarning(minter), ...holders].join('; '))

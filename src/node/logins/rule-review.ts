@@ -114,14 +114,14 @@ export class LoginRuleReviewer {
 /** Splits tokens into batches of names, one batch for each `expireLogins` command. */
 function* batchesOf(tokens: readonly TokenRow[]): Generator<readonly string[], void> {
   let names: string[] = []
-  let bytes = 0
+  let grantBytes = 0
   for (const { name, principal } of tokens) {
     names.push(name)
-    bytes += grantBytesOf(principal)
-    if (names.length < maxExpiredLogins && bytes < maxBatchGrantBytes) continue
+    grantBytes += grantBytesOf(principal)
+    if (names.length < maxExpiredLogins && grantBytes < maxBatchGrantBytes) continue
     yield names
     names = []
-    bytes = 0
+    grantBytes = 0
   }
   if (names.length > 0) yield names
 }

@@ -39,7 +39,7 @@ export class ExpiryProposer extends LeaderTask<ExpiryOptions> {
     for (let hasMore = true; hasMore; ) {
       const pendingProposals: Promise<unknown>[] = []
       hasMore = false
-      for await (const command of this.#commands()) {
+      for await (const command of this.#expireCommands()) {
         const outcome = this.propose(command)
         outcome.catch(() => 'it is awaited below')
         pendingProposals.push(outcome)
@@ -55,7 +55,7 @@ export class ExpiryProposer extends LeaderTask<ExpiryOptions> {
   }
 
   /** Yields the `expire` commands that are proposed together. */
-  async *#commands(): AsyncGenerator<CommandOf<'expire'>, void> {
+  async *#expireCommands(): AsyncGenerator<CommandOf<'expire'>, void> {
     const { replica } = this.options
     const { machine } = replica
     // Read and reset the count of recent writes with a TTL. Followers reset it too, so that a new leader does
@@ -81,14 +81,14 @@ export class ExpiryProposer extends LeaderTask<ExpiryOptions> {
       yield { type: 'expire', records, tokens }
     if (records.length + tokens.length >= maxExpiredPerCommand && ttlWriteCount > maxExpiredPerCommand / 2) {
       const pages = machine.garbage.dueRecords(logTime, { excluded: records, pageSize: maxExpiredPerCommand })
-      let count = 0
-      let bytes = 0
+      let extraRecordCount = 0
+      let extraCommandBytes = 0
       for await (const page of pages) {
         if (!this.isLeader) return
         yield { type: 'expire', records: page, tokens: [] }
-        count += page.length
-        bytes += page.reduce((sum, { key }) => sum + key.length + bytesPerRecord, 0)
-        if (count >= ttlWriteCount || bytes >= maxExtraCommandBytes) break
+        extraRecordCount += page.length
+        extraCommandBytes += page.reduce((sum, { key }) => sum + key.length + bytesPerRecord, 0)
+        if (extraRecordCount >= ttlWriteCount || extraCommandBytes >= maxExtraCommandBytes) break
       }
     }
   }

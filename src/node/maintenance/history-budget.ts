@@ -83,16 +83,16 @@ export class HistoryBudget extends LeaderTask<HistoryBudgetOptions> {
     }
   }
 
-  #needsUpdate(wanted: number | undefined, current: number | undefined): boolean {
-    if (wanted === undefined || current === undefined) return wanted !== current
-    if (current > wanted * (1 + budgetTolerance)) return true
-    return current < wanted * (1 - budgetTolerance) && this.options.clock.monotonic() >= this.#nextRefillAt
+  #needsUpdate(targetBytes: number | undefined, currentBudgetBytes: number | undefined): boolean {
+    if (targetBytes === undefined || currentBudgetBytes === undefined) return targetBytes !== currentBudgetBytes
+    if (currentBudgetBytes > targetBytes * (1 + budgetTolerance)) return true
+    return currentBudgetBytes < targetBytes * (1 - budgetTolerance) && this.options.clock.monotonic() >= this.#nextRefillAt
   }
 }
 
-function historyBudgetFor(freeBytes: number, current: number | undefined): number | undefined {
+function historyBudgetFor(freeBytes: number, currentBudgetBytes: number | undefined): number | undefined {
   const freeBytesForUnlimitedHistory =
-    spaceThresholds.ample * (current === undefined ? 1 : 1 + budgetTolerance)
+    spaceThresholds.ample * (currentBudgetBytes === undefined ? 1 : 1 + budgetTolerance)
   return freeBytes < freeBytesForUnlimitedHistory
     ? Math.max(minBudgetBytes, Math.floor((freeBytes - minFreeBytes) * historyFractionOfFreeSpace))
     : undefined

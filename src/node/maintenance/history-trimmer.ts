@@ -55,23 +55,23 @@ export class HistoryTrimmer extends LeaderTask<TrimmerOptions> {
     const startedAt = clock.monotonic()
     // Read and reset how much each history has grown. Followers reset it too, so that a new leader sees only
     // recent growth.
-    let growth = replica.machine?.garbage.histories.takeGrowth()
+    let growthByStore = replica.machine?.garbage.histories.takeGrowth()
     if (!this.isLeader) return
     // Use one fixed time for the whole round, because under steady writes a later time would always find
     // something to trim.
     const time = replica.logTime()
     const maxBytes = this.#nextSizeLimit()
     while (this.isLeader && clock.monotonic() - startedAt < proposalTimeoutMs) {
-      const stores = this.#storesToTrim(replica.machine?.garbage.histories.due(time, maxBytes) ?? [], growth)
+      const stores = this.#storesToTrim(replica.machine?.garbage.histories.due(time, maxBytes) ?? [], growthByStore)
       if (stores.length === 0) return
       await Promise.all(stores.map((store) => this.propose({ type: 'trimHistory', store, maxBytes })))
       if (stores.length === 1) await replica.machine?.garbage.awaitBacklogCapacity()
-      growth = replica.machine?.garbage.histories.takeGrowth()
+      growthByStore = replica.machine?.garbage.histories.takeGrowth()
     }
   }
 
   /** Returns the store of each `trimHistory` command to propose at once. A store may appear several times. */
-  #storesToTrim(due: readonly number[], growth: ReadonlyMap<number, number> | undefined): readonly number[] {
+  #storesToTrim(dueStores: readonly number[], growthByStore: ReadonlyMap<number, number> | undefined): readonly number[] {
     const { unappliedBytes } = this.options.replica.raft.log
     let extraCommandCount = Math.min(
       extraTrimsForUnappliedLog.max,
@@ -79,15 +79,15 @@ export class HistoryTrimmer extends LeaderTask<TrimmerOptions> {
     )
     this.#roundCount += 1
     const storesToTrim: number[] = []
-    for (const [at, store] of due.entries()) {
-      const trimCommandsForGrowth = growth?.get(store) ?? 0
-      const isTurnToTrimBacklog = at === this.#roundCount % due.length
+    for (const [storeIndex, store] of dueStores.entries()) {
+      const trimCommandsForGrowth = growthByStore?.get(store) ?? 0
+      const isTurnToTrimBacklog = storeIndex === this.#roundCount % dueStores.length
       const commandCount =
         Math.round(trimCommandsForGrowth) +
         (trimCommandsForGrowth > 0 ? extraCommandCount : 0) +
         (isTurnToTrimBacklog ? 1 : 0)
       if (trimCommandsForGrowth > 0) extraCommandCount = 0
-      for (let n = 0; n < commandCount && storesToTrim.length < maxTrimsAtOnce; n++) storesToTrim.push(store)
+      for (let commandIndex = 0; commandIndex < commandCount && storesToTrim.length < maxTrimsAtOnce; commandIndex++) storesToTrim.push(store)
     }
     return storesToTrim
   }

@@ -2,7 +2,7 @@
 // idle node five times as often.
 
 type PeriodicTask = {
-  readonly everyMs: number
+  readonly intervalMs: number
   readonly run: () => void
   /** The monotonic time at which the task runs next. */
   dueAt: number
@@ -11,9 +11,9 @@ type PeriodicTask = {
 export class PeriodicTasks {
   readonly #tasks: PeriodicTask[] = []
 
-  /** `run` is called about every `everyMs` milliseconds, from `now` on. */
-  add(everyMs: number, now: number, run: () => void): void {
-    this.#tasks.push({ everyMs, run, dueAt: now + everyMs })
+  /** `run` is called about every `intervalMs` milliseconds, from `now` on. */
+  add(intervalMs: number, now: number, run: () => void): void {
+    this.#tasks.push({ intervalMs, run, dueAt: now + intervalMs })
   }
 
   /**
@@ -23,8 +23,8 @@ export class PeriodicTasks {
   tick(now: number): void {
     for (const task of this.#tasks) {
       if (now < task.dueAt) continue
-      task.dueAt += task.everyMs
-      if (task.dueAt <= now) task.dueAt = now + task.everyMs
+      task.dueAt += task.intervalMs
+      if (task.dueAt <= now) task.dueAt = now + task.intervalMs
       task.run()
     }
   }

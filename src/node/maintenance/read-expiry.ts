@@ -64,7 +64,7 @@ export class ExpiryBeforeReads {
       machine !== undefined && (machine.time < time || machine.garbage.hasDueLease(time))
     // Try twice. The first try may wait for an entry that another read has proposed earlier, and that entry's
     // timestamp may be too early for this read.
-    for (let tries = 0; tries < 2 && isLogTimeBehind(replica); tries++) {
+    for (let attempt = 0; attempt < 2 && isLogTimeBehind(replica); attempt++) {
       this.#pendingLogTimeAdvance ??= this.#proposeExpire(
         { type: 'expire', records: [], tokens: [] },
         clock.monotonic() + timeoutMs,
@@ -85,13 +85,13 @@ export class ExpiryBeforeReads {
     if (machine === undefined) return
     if (machine.garbage.hasDueLease(leaderTime)) await this.reach(leaderTime)
     for (
-      const until = Math.min(deadline, clock.monotonic() + timeoutMs);
-      clock.monotonic() < until && signal?.aborted !== true;
+      const giveUpAt = Math.min(deadline, clock.monotonic() + timeoutMs);
+      clock.monotonic() < giveUpAt && signal?.aborted !== true;
     ) {
       const { records } = await machine.garbage.due(leaderTime, maxExpiredPerCommand)
       if (
         records.length === 0 ||
-        !(await this.#proposeExpire({ type: 'expire', records, tokens: [] }, until))
+        !(await this.#proposeExpire({ type: 'expire', records, tokens: [] }, giveUpAt))
       )
         return
     }

@@ -47,8 +47,8 @@ export class DeletedRowCollector extends LeaderTask<DeletedRowCollectorOptions> 
     let fastestCommitMs = Number.POSITIVE_INFINITY
     let maxPendingSteps = 1
     for (;;) {
-      if (this.#nextStep() !== undefined) await this.options.replica.machine?.garbage.awaitBacklogCapacity()
-      const step = this.#nextStep()
+      if (this.#nextRemovalCommand() !== undefined) await this.options.replica.machine?.garbage.awaitBacklogCapacity()
+      const step = this.#nextRemovalCommand()
       while (step !== undefined && pendingSteps.length < maxPendingSteps) {
         const stepResult = this.propose(step)
         stepResult.catch(() => 'it is awaited below, unless an earlier step has ended the round')
@@ -66,7 +66,7 @@ export class DeletedRowCollector extends LeaderTask<DeletedRowCollectorOptions> 
    * Returns the next command that removes rows. Deleted ranges come before dropped stores, because removing a
    * store would otherwise have to skip the rows of those ranges.
    */
-  #nextStep(): Command | undefined {
+  #nextRemovalCommand(): Command | undefined {
     const garbage = this.options.replica.machine?.garbage
     if (garbage === undefined || !this.isLeader) return undefined
     if (garbage.tombstones > 0) return { type: 'collectRange' }

@@ -55,7 +55,7 @@ export class AuditLog implements AuditApi {
    * The Raft log index up to which this process has written audit lines. It prevents duplicate lines when a
    * repair applies entries again.
    */
-  #writtenIndex = 0
+  #lastLoggedIndex = 0
   /**
    * How many audit lines each account has caused in the current second, by the timestamps of the log entries.
    */
@@ -92,10 +92,10 @@ export class AuditLog implements AuditApi {
    */
   applied(commands: readonly AppliedCommand[], recoveredIndex: number): void {
     for (const { index, audit } of commands) {
-      if (audit === undefined || index <= this.#writtenIndex) continue
+      if (audit === undefined || index <= this.#lastLoggedIndex) continue
       for (const record of audit) this.#writeLine(record, index, index <= recoveredIndex)
     }
-    this.#writtenIndex = Math.max(this.#writtenIndex, commands.at(-1)?.index ?? 0)
+    this.#lastLoggedIndex = Math.max(this.#lastLoggedIndex, commands.at(-1)?.index ?? 0)
   }
 
   #writeLine({ time, pool, account, ...entry }: AuditRecord, index: number, isReplay: boolean): void {

@@ -23,15 +23,15 @@ const bucketCount = 96
 
 /** The counts of one interval, between two calls of `rotate`. */
 class LoadCounts {
-  readonly begun: number
-  ended = 0
+  readonly startedAt: number
+  endedAt = 0
   reads = 0
   writes = 0
-  readonly readTimes = new Uint32Array(bucketCount)
-  readonly writeTimes = new Uint32Array(bucketCount)
+  readonly readLatencies = new Uint32Array(bucketCount)
+  readonly writeLatencies = new Uint32Array(bucketCount)
 
-  constructor(begun: number) {
-    this.begun = begun
+  constructor(startedAt: number) {
+    this.startedAt = startedAt
   }
 }
 
@@ -66,14 +66,14 @@ export class LoadMeter {
    * of them waited.
    */
   confirmed(reads: number, milliseconds: number): void {
-    addToHistogram(this.#currentInterval?.readTimes, milliseconds, reads)
+    addToHistogram(this.#currentInterval?.readLatencies, milliseconds, reads)
   }
 
   /** Counts a write, with the time from its arrival to its outcome. */
   wrote(milliseconds: number): void {
     if (this.#currentInterval === undefined) return
     this.#currentInterval.writes += 1
-    addToHistogram(this.#currentInterval.writeTimes, milliseconds, 1)
+    addToHistogram(this.#currentInterval.writeLatencies, milliseconds, 1)
   }
 
   /** Starts a new interval and updates `loads`. Call this twice a second. */
@@ -82,38 +82,38 @@ export class LoadMeter {
     const currentInterval = this.#currentInterval
     this.#currentInterval = new LoadCounts(now)
     if (currentInterval === undefined) return
-    currentInterval.ended = now
+    currentInterval.endedAt = now
     this.#pastIntervals = [...this.#pastIntervals.slice(1 - intervalCount), currentInterval]
-    const seconds = this.#pastIntervals.reduce((sum, { begun, ended }) => sum + ended - begun, 0) / 1000
-    const loadOf = (kind: 'reads' | 'writes', times: 'readTimes' | 'writeTimes'): Load => {
+    const seconds = this.#pastIntervals.reduce((sum, { startedAt, endedAt }) => sum + endedAt - startedAt, 0) / 1000
+    const loadOf = (kind: 'reads' | 'writes', histogram: 'readLatencies' | 'writeLatencies'): Load => {
       const totalCount = this.#pastIntervals.reduce((sum, interval) => sum + interval[kind], 0)
       const perSecond = seconds === 0 ? 0 : Math.round((totalCount / seconds) * 10) / 10
-      return { perSecond, ...quantiles(this.#pastIntervals.map((interval) => interval[times])) }
+      return { perSecond, ...quantiles(this.#pastIntervals.map((interval) => interval[histogram])) }
     }
-    this.#loads = { reads: loadOf('reads', 'readTimes'), writes: loadOf('writes', 'writeTimes') }
+    this.#loads = { reads: loadOf('reads', 'readLatencies'), writes: loadOf('writes', 'writeLatencies') }
   }
 }
 
-function addToHistogram(times: Uint32Array | undefined, milliseconds: number, occurrences: number): void {
-  if (times === undefined) return
+function addToHistogram(histogram: Uint32Array | undefined, milliseconds: number, occurrences: number): void {
+  if (histogram === undefined) return
   const bucketIndex =
     milliseconds <= firstBucketMs
       ? 0
       : Math.ceil(Math.log2(milliseconds / firstBucketMs) * bucketsPerDoubling)
   const bucket = Math.min(bucketCount - 1, bucketIndex)
-  times[bucket] = (times[bucket] ?? 0) + occurrences
+  histogram[bucket] = (histogram[bucket] ?? 0) + occurrences
 }
 
-function quantiles(parts: readonly Uint32Array[]): Pick<Load, 'p50' | 'p99'> {
-  const times = Array.from({ length: bucketCount }, (_, bucketIndex) =>
-    parts.reduce((sum, part) => sum + (part[bucketIndex] ?? 0), 0),
+function quantiles(histograms: readonly Uint32Array[]): Pick<Load, 'p50' | 'p99'> {
+  const histogram = Array.from({ length: bucketCount }, (_, bucketIndex) =>
+    histograms.reduce((sum, part) => sum + (part[bucketIndex] ?? 0), 0),
   )
-  const totalCount = times.reduce((sum, inBucket) => sum + inBucket, 0)
+  const totalCount = histogram.reduce((sum, countInBucket) => sum + countInBucket, 0)
   if (totalCount === 0) return {}
-  const quantile = (share: number): number => {
-    let remainingCount = totalCount * share
-    const bucketIndex = times.findIndex((inBucket) => {
-      remainingCount -= inBucket
+  const quantile = (fraction: number): number => {
+    let remainingCount = totalCount * fraction
+    const bucketIndex = histogram.findIndex((countInBucket) => {
+      remainingCount -= countInBucket
       return remainingCount <= 0
     })
     return Math.round(firstBucketMs * 2 ** (bucketIndex / bucketsPerDoubling) * 100) / 100

@@ -39,13 +39,13 @@ type UsageMeterOptions = {
 const intervalMs = 10_000
 const intervalCount = 6
 
-type TokenTally = { readonly total: UsageCounts; readonly recent: Map<number, UsageCounts> }
+type TokenTally = { readonly total: UsageCounts; readonly countsByInterval: Map<number, UsageCounts> }
 
 export class UsageMeter implements UsageApi {
   readonly #options: UsageMeterOptions
   readonly #startedAt: number
   readonly #tallies = new Map<string, TokenTally>()
-  readonly #otherTokens = newTally()
+  readonly #tallyOfOtherTokens = newTally()
   #pendingGather: Promise<ClusterUsage> | undefined
 
   constructor(options: UsageMeterOptions) {
@@ -56,7 +56,7 @@ export class UsageMeter implements UsageApi {
   /** The usage by token on this node alone. */
   get local(): UsageByToken {
     const tokens = Array.from(this.#tallies, ([token, tally]) => ({ token, ...this.#usageOf(tally) }))
-    return keepBusiestTokens({ tokens, other: this.#usageOf(this.#otherTokens) }, usageLimits.tokens)
+    return keepBusiestTokens({ tokens, other: this.#usageOf(this.#tallyOfOtherTokens) }, usageLimits.tokens)
   }
 
   add(delta: UsageDelta): void {
@@ -93,7 +93,7 @@ export class UsageMeter implements UsageApi {
     )
     const ids = peers.map((member) => member.id)
     return {
-      tokens: Array.from(usageByToken, ([token, parts]) => ({ token, ...sumUsage(parts) })),
+      tokens: Array.from(usageByToken, ([token, usages]) => ({ token, ...sumUsage(usages) })),
       other: sumUsage(reports.map(({ other }) => other)),
       nodes: [id, ...ids.filter((_, at) => responses[at] !== undefined)].sort(),
       missing: ids.filter((_, at) => responses[at] === undefined),
@@ -104,43 +104,43 @@ export class UsageMeter implements UsageApi {
     return this.#options.clock.monotonic() - this.#startedAt
   }
 
-  get #firstInterval(): number {
+  get #oldestRecentInterval(): number {
     return Math.max(0, Math.floor(this.#elapsedMs / intervalMs) - intervalCount + 1)
   }
 
   #addTo(
-    { total, recent }: TokenTally,
+    { total, countsByInterval }: TokenTally,
     newCounts: UsageCounts,
     byInterval: Iterable<readonly [number, UsageCounts]>,
   ): void {
     addCounts(total, newCounts)
     for (const [interval, counts] of byInterval)
-      recent.set(interval, addCounts(recent.get(interval) ?? noUsage(), counts))
-    if (recent.size <= intervalCount) return
-    for (const interval of recent.keys()) if (interval < this.#firstInterval) recent.delete(interval)
+      countsByInterval.set(interval, addCounts(countsByInterval.get(interval) ?? noUsage(), counts))
+    if (countsByInterval.size <= intervalCount) return
+    for (const interval of countsByInterval.keys()) if (interval < this.#oldestRecentInterval) countsByInterval.delete(interval)
   }
 
-  #usageOf({ total, recent }: TokenTally): Usage {
-    const firstInterval = this.#firstInterval
-    const seconds = Math.max(1, (this.#elapsedMs - firstInterval * intervalMs) / 1000)
+  #usageOf({ total, countsByInterval }: TokenTally): Usage {
+    const oldestRecentInterval = this.#oldestRecentInterval
+    const seconds = Math.max(1, (this.#elapsedMs - oldestRecentInterval * intervalMs) / 1000)
     const perSecond = noUsage()
-    for (const [interval, counts] of recent) if (interval >= firstInterval) addCounts(perSecond, counts)
+    for (const [interval, counts] of countsByInterval) if (interval >= oldestRecentInterval) addCounts(perSecond, counts)
     for (const field of usageFields) perSecond[field] /= seconds
     return { perSecond, total: { ...total } }
   }
 
   #keepBusiest(): void {
     const busiestTokens = new Set(this.local.tokens.map(({ token }) => token))
-    for (const [token, { total, recent }] of this.#tallies) {
+    for (const [token, { total, countsByInterval }] of this.#tallies) {
       if (busiestTokens.has(token)) continue
-      this.#addTo(this.#otherTokens, total, recent)
+      this.#addTo(this.#tallyOfOtherTokens, total, countsByInterval)
       this.#tallies.delete(token)
     }
   }
 }
 
 function newTally(): TokenTally {
-  return { total: noUsage(), recent: new Map() }
+  return { total: noUsage(), countsByInterval: new Map() }
 }
 
 function addCounts(target: UsageCounts, counts: Readonly<UsageCounts>): UsageCounts {
@@ -148,10 +148,10 @@ function addCounts(target: UsageCounts, counts: Readonly<UsageCounts>): UsageCou
   return target
 }
 
-function sumUsage(parts: readonly Usage[]): Usage {
+function sumUsage(usages: readonly Usage[]): Usage {
   return {
-    perSecond: parts.reduce((sum, { perSecond }) => addCounts(sum, perSecond), noUsage()),
-    total: parts.reduce((sum, { total }) => addCounts(sum, total), noUsage()),
+    perSecond: usages.reduce((sum, { perSecond }) => addCounts(sum, perSecond), noUsage()),
+    total: usages.reduce((sum, { total }) => addCounts(sum, total), noUsage()),
   }
 }
 

@@ -86,8 +86,8 @@ export class LostLog {
   /** The directories of lost logs, newest first. */
   async names(): Promise<readonly string[]> {
     const names = await this.#options.disk.list(this.#options.directory)
-    const numbers = names.flatMap((name) => (/^log\.damaged-\d+$/.test(name) ? [numberOf(name)] : []))
-    return numbers.sort((a, b) => b - a).map((number) => lostLogPrefix + number)
+    const directoryNumbers = names.flatMap((name) => (/^log\.damaged-\d+$/.test(name) ? [lostLogNumberOf(name)] : []))
+    return directoryNumbers.sort((a, b) => b - a).map((directoryNumber) => lostLogPrefix + directoryNumber)
   }
 
   /**
@@ -105,8 +105,8 @@ export class LostLog {
   /** Records durably that the log is lost. */
   async begin(why: string): Promise<void> {
     const [newestName] = await this.names()
-    const number = newestName === undefined ? 1 : numberOf(newestName) + 1
-    await this.#recordLoss(why, (await this.#hasLog()) ? lostLogPrefix + number : undefined)
+    const directoryNumber = newestName === undefined ? 1 : lostLogNumberOf(newestName) + 1
+    await this.#recordLoss(why, (await this.#hasLog()) ? lostLogPrefix + directoryNumber : undefined)
   }
 
   /**
@@ -173,7 +173,7 @@ function decodeRebuilding({ boot, witness, ...fields }: EncodedMarker): Rebuildi
   return { incarnation: boot, ...fields, memberAhead: witness }
 }
 
-function numberOf(name: string): number {
+function lostLogNumberOf(name: string): number {
   return Number(name.slice(lostLogPrefix.length))
 }
 

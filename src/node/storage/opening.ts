@@ -56,7 +56,7 @@ export type StorageWithoutLog = {
   readonly configuration: Configuration | undefined
 }
 
-export const empty: StorageWithoutLog = { type: 'logless', clusterId: undefined, configuration: undefined }
+export const phaseOfEmptyNode: StorageWithoutLog = { type: 'logless', clusterId: undefined, configuration: undefined }
 
 /** The open parts of a data directory. The owner must close them. */
 export type StoragePhase = StorageWithoutLog | LogOnly | LogAndState
@@ -69,7 +69,7 @@ type OpenResult = { readonly phase: StoragePhase; readonly newBase?: LogBase }
 
 /** The small files in which a node records lost logs, repairs and unclean stops. */
 export type IncidentFiles = {
-  readonly lost: LostLog
+  readonly lostLog: LostLog
   readonly repairs: Repairs
   readonly uncleanStops: UncleanStops
 }
@@ -82,7 +82,7 @@ type LogCheck =
 type OpenerOptions = DataDirectory & {
   readonly log: LogOptions
   readonly states: StateDirectories
-  readonly records: IncidentFiles
+  readonly incidentFiles: IncidentFiles
 }
 
 const firstStateDirectory = 'state-0'
@@ -100,16 +100,16 @@ export class StorageOpener {
 
   async open(): Promise<OpenResult> {
     const log = await this.#findLog()
-    if (log.type === 'intact') return this.#openIntact(log.base)
-    return { phase: log.type === 'corrupt' ? await this.#replaceLostLog(log.why, undefined) : empty }
+    if (log.type === 'intact') return this.#openIntactLog(log.base)
+    return { phase: log.type === 'corrupt' ? await this.#replaceLostLog(log.why, undefined) : phaseOfEmptyNode }
   }
 
   async #findLog(): Promise<LogCheck> {
     const { disk, directory, log } = this.#options
-    const { lost } = this.#options.records
+    const { lostLog } = this.#options.incidentFiles
     // A log that was declared lost stays lost, even if it can be read now.
-    if (lost.marker !== undefined && (await lost.isPending()))
-      return { type: 'corrupt', why: lost.marker.why }
+    if (lostLog.marker !== undefined && (await lostLog.isPending()))
+      return { type: 'corrupt', why: lostLog.marker.why }
     try {
       const logHeader = await Wal.peek({ disk, directory: log.directory })
       if (logHeader !== undefined) return { type: 'intact', base: logHeader.base }
@@ -119,13 +119,13 @@ export class StorageOpener {
     }
     // A node creates its Raft log before its LevelDB directory. So if such a directory exists, the log was
     // lost and the node is not new.
-    const leftoverDirectories = [...(await lost.names()), ...(await this.#options.states.list())]
+    const leftoverDirectories = [...(await lostLog.names()), ...(await this.#options.states.list())]
     if (leftoverDirectories.length === 0) return { type: 'absent' }
     const why = `The log in ${log.directory} is missing, though ${leftoverDirectories.join(', ')} in ${directory} came from one.`
     return { type: 'corrupt', why }
   }
 
-  async #openIntact(base: LogBase): Promise<OpenResult> {
+  async #openIntactLog(base: LogBase): Promise<OpenResult> {
     const quarantineRecord = await quarantineRecordOf(this.#options, base.directory)
     const state = await this.#openState(base, quarantineRecord)
     let wal: Wal
@@ -134,7 +134,7 @@ export class StorageOpener {
       // A log that replaces a lost log gets a new id at each start, until the cluster has accepted it. This
       // directory may be an old copy, taken before the cluster accepted the log's id. With that id, the
       // outdated copy could vote.
-      const needsNewLogId = this.#options.records.lost.marker !== undefined
+      const needsNewLogId = this.#options.incidentFiles.lostLog.marker !== undefined
       wal = await Wal.open({ ...this.#options.log, applied: appliedPosition, renews: needsNewLogId })
     } catch (error) {
       try {
@@ -162,7 +162,7 @@ export class StorageOpener {
     const name = base.directory
     if (quarantineRecord !== undefined && quarantineRecord.evidence !== 'unconfirmed')
       return { type: 'corrupt', name, why: quarantineRecord.why }
-    const { uncleanStops, repairs } = this.#options.records
+    const { uncleanStops, repairs } = this.#options.incidentFiles
     const why = await uncleanStops.findCorruption(join(this.#options.directory, name))
     if (why !== undefined) return { type: 'corrupt', name, why }
     if (quarantineRecord === undefined) {
@@ -190,10 +190,10 @@ export class StorageOpener {
     why: string,
     foundState: FoundState | undefined,
   ): Promise<StorageWithoutLog | LogAndState> {
-    const { lost, repairs } = this.#options.records
-    const salvagedHeader = await lost.salvage()
-    if (!(await lost.isPending())) await repairs.begin({ what: 'log', why }, () => lost.begin(why))
-    await lost.moveAside()
+    const { lostLog, repairs } = this.#options.incidentFiles
+    const salvagedHeader = await lostLog.salvage()
+    if (!(await lostLog.isPending())) await repairs.begin({ what: 'log', why }, () => lostLog.begin(why))
+    await lostLog.moveAside()
     if (salvagedHeader === undefined) {
       if (foundState?.type === 'intact') await foundState.machine.close()
       const meta = (await this.#options.states.salvage())?.meta
@@ -214,14 +214,14 @@ export class StorageOpener {
    */
   async create(
     { bootstrapRecord, configuration }: Pick<LogBase, 'bootstrapRecord' | 'configuration'>,
-    begun?: { readonly hardState: HardState; readonly previousIncarnation: number },
+    initialRaftState?: { readonly hardState: HardState; readonly previousIncarnation: number },
   ): Promise<LogAndState> {
     const base = { directory: firstStateDirectory, index: 0, term: 0, configuration, bootstrapRecord }
     const { log } = this.#options
     // An initial member takes its log id from the bootstrap record. A node that joins later gets a random log
     // id instead.
     const id = configuration.members.find(({ peer }) => peer === log.node)?.log?.id
-    const wal = await Wal.create({ ...log, base, ...(begun ?? { id }) })
+    const wal = await Wal.create({ ...log, base, ...(initialRaftState ?? { id }) })
     const state = await this.#options.states.open(wal.base.directory, wal.base.bootstrapRecord)
     if (state.type === 'corrupt') throw new Error(state.why)
     return { type: 'open', wal, machine: state.machine, hardState: wal.recovered.hardState }
@@ -242,7 +242,7 @@ export class StorageOpener {
     foundState: FoundState | undefined,
   ): Promise<LogAndState> {
     const { bootstrapRecord } = knownClusterFacts
-    const { machine, name } = await this.#bestState(bootstrapRecord, foundState)
+    const { machine, name } = await this.#newestIntactOrNewState(bootstrapRecord, foundState)
     const position = positionOf(machine)
     const configuration = position.index > 0 ? machine.configuration : knownClusterFacts.configuration
     const { term, votedFor } = knownClusterFacts.hardState ?? { term: 0, votedFor: undefined }
@@ -256,7 +256,7 @@ export class StorageOpener {
         base: { ...position, directory: name, configuration, bootstrapRecord },
         hardState,
         previousIncarnation: Math.max(
-          (this.#options.records.lost.marker?.incarnation ?? 1) - 1,
+          (this.#options.incidentFiles.lostLog.marker?.incarnation ?? 1) - 1,
           knownClusterFacts.incarnation ?? 0,
         ),
       })
@@ -267,7 +267,7 @@ export class StorageOpener {
     }
   }
 
-  async #bestState(
+  async #newestIntactOrNewState(
     bootstrapRecord: BootstrapRecord,
     foundState: FoundState | undefined,
   ): Promise<IntactState> {

@@ -86,10 +86,10 @@ export async function hasPlan(disk: Disk, directory: string): Promise<boolean> {
 /** Returns an unused directory name to which the old log can be moved. */
 export async function nextOldLogDirectoryName(disk: Disk, directory: string): Promise<string> {
   const names = await disk.list(directory)
-  const numbers = names.flatMap(
+  const directoryNumbers = names.flatMap(
     (name) => /^(?:log|state)\.before-recovery-(\d+)$/.exec(name)?.slice(1).map(Number) ?? [],
   )
-  return oldLogPrefix + (Math.max(0, ...numbers) + 1)
+  return oldLogPrefix + (Math.max(0, ...directoryNumbers) + 1)
 }
 
 type FinishOptions = StateDirectoriesOptions & {

@@ -76,15 +76,15 @@ export type RecoveryResult = {
 export async function inspect(options: RecoveryDirectory, { salvage = false } = {}): Promise<Findings> {
   const { disk, directory } = options
   const names = await disk.list(directory)
-  const states = names
+  const stateDirectoryNames = names
     .filter((name) => /^state-\d+$/.test(name))
     .sort((one, other) => Number(other.slice(6)) - Number(one.slice(6)))
-  if (!names.includes('log') && states.length === 0) {
+  if (!names.includes('log') && stateDirectoryNames.length === 0) {
     throw new Error(`There is nothing to recover in ${directory}: it holds neither a log nor a state.`)
   }
   const lock = names.includes('lock') ? await openLock(options) : undefined
   try {
-    return await inspectLocked(options, states, salvage)
+    return await inspectLocked(options, stateDirectoryNames, salvage)
   } finally {
     await lock?.close()
   }
@@ -92,12 +92,12 @@ export async function inspect(options: RecoveryDirectory, { salvage = false } = 
 
 async function inspectLocked(
   options: RecoveryDirectory,
-  states: readonly string[],
+  stateDirectoryNames: readonly string[],
   acceptsLoss: boolean,
 ): Promise<Findings> {
   const { disk, directory, self } = options
   const salvagedHeader = await salvageLog({ disk, directory: join(directory, 'log'), node: self })
-  const { state, salvage } = await findState(options, { states, salvaged: salvagedHeader, acceptsLoss })
+  const { state, salvage } = await findState(options, { stateDirectoryNames, salvagedHeader: salvagedHeader, acceptsLoss })
   const meta = state.type === 'readable' ? state.meta : undefined
   const log = await findLog(options, meta)
   const knownConfiguration = log.type === 'intact' ? log.configuration : meta?.configuration
@@ -122,7 +122,7 @@ async function inspectLocked(
       rebuildingMarker?.memberAhead !== undefined && { witness: rebuildingMarker.memberAhead }),
   }
   const findings = { self, cluster, clusterId, configuration, log, state, salvage, report }
-  requireRecoverable(findings, { directory, salvaged: salvagedHeader })
+  requireRecoverable(findings, { directory, salvagedHeader: salvagedHeader })
   return findings
 }
 
@@ -132,19 +132,19 @@ const salvageHint =
 async function findState(
   options: RecoveryDirectory,
   {
-    states,
-    salvaged: salvagedHeader,
+    stateDirectoryNames,
+    salvagedHeader: salvagedHeader,
     acceptsLoss,
   }: {
-    readonly states: readonly string[]
-    readonly salvaged: SalvagedHeader | undefined
+    readonly stateDirectoryNames: readonly string[]
+    readonly salvagedHeader: SalvagedHeader | undefined
     readonly acceptsLoss: boolean
   },
 ): Promise<Pick<Findings, 'state' | 'salvage'>> {
   const base = salvagedHeader?.header.base
   // An unfinished recovery may have renamed the state directory.
   const hasUnfinishedRecovery = await hasPlan(options.disk, options.directory)
-  const names = base === undefined || hasUnfinishedRecovery ? states : [base.directory]
+  const names = base === undefined || hasUnfinishedRecovery ? stateDirectoryNames : [base.directory]
   const resultOfSalvage = (salvage: Salvage) => ({
     state: { type: 'readable', name: salvage.name, meta: salvage.meta } as const,
     salvage,
@@ -153,7 +153,7 @@ async function findState(
     // Without a Raft log, search all LevelDB directories. A node that has lost its log creates an empty
     // directory next to the corrupt one.
     const hasLog = (await findLog(options, undefined)).type === 'intact'
-    const salvage = await findSalvage(options, hasLog ? names : [...states, quarantineDirectoryName])
+    const salvage = await findSalvage(options, hasLog ? names : [...stateDirectoryNames, quarantineDirectoryName])
     if (salvage !== undefined) return resultOfSalvage(salvage)
   }
   const state = await readState(options, names)
@@ -166,8 +166,8 @@ async function findState(
   return isComplete ? resultOfSalvage(salvage) : { state, salvage: undefined }
 }
 
-function reasonIfLost(part: InspectedLog | InspectedState): string {
-  return part.type === 'lost' ? part.why : ''
+function reasonIfLost(logOrState: InspectedLog | InspectedState): string {
+  return logOrState.type === 'lost' ? logOrState.why : ''
 }
 
 /** Throws if a recovery would not help. */
@@ -175,8 +175,8 @@ function requireRecoverable(
   { self, configuration, log, state, salvage }: Findings,
   {
     directory,
-    salvaged: salvagedHeader,
-  }: { readonly directory: string; readonly salvaged: SalvagedHeader | undefined },
+    salvagedHeader: salvagedHeader,
+  }: { readonly directory: string; readonly salvagedHeader: SalvagedHeader | undefined },
 ): void {
   const ownMember = configuration.members.find(({ peer }) => peer === self)
   if (ownMember === undefined) {

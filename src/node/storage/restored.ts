@@ -15,10 +15,10 @@ export type Restored = boolean | string
 /** Calls `declare` if `--restored` is given, unless an earlier start has used the same label. */
 export async function onceRestored(
   options: DataDirectory & { readonly restored?: Restored | undefined },
-  declare: () => Promise<void>,
+  declareRestored: () => Promise<void>,
 ): Promise<void> {
   const { disk, directory, clock, onNotice, restored = false } = options
-  if (restored === true) return declare()
+  if (restored === true) return declareRestored()
   if (restored === false) return
   // Refuse labels that look like booleans, because they would mislead. `--restored=false` would count as a
   // restore, and `--restored=true` would work only once.
@@ -35,6 +35,6 @@ export async function onceRestored(
     onNotice(new Error(notice), logEvents.labelSpent)
     return
   }
-  await declare()
+  await declareRestored()
   await writeSmallFile(disk, path, { label: restored, at: new Date(clock.wall()).toISOString() })
 }

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import type { BootstrapRecord } from '../../store/model/bootstrap-record.ts'
 import { copyState, type Loss, type Survey, surveyState } from '../../store/snapshots/salvage.ts'
 import { StateMachine } from '../../store/state-machine.ts'
-import { numberOf } from './state-directories.ts'
+import { stateDirectoryNumberOf } from './state-directories.ts'
 import type { StorageOptions } from './storage.ts'
 
 type SalvageOptions = Pick<StorageOptions, 'disk' | 'directory' | 'self' | 'openLevel' | 'clock'>
@@ -50,7 +50,7 @@ export async function copySalvage(
   await disk.makeDirectory(path)
   const directoryNumbers = (await disk.list(directory))
     .filter((name) => /^state-\d+$/.test(name))
-    .map(numberOf)
+    .map(stateDirectoryNumberOf)
   const level = await openLevel(path)
   try {
     await copyState({ disk, directory: join(directory, salvage.name), clock }, salvage, level)

@@ -71,18 +71,18 @@ export class StateDirectories {
   /** The names of the existing directories, newest first. */
   async list(): Promise<readonly string[]> {
     const names = await this.#options.disk.list(this.#options.directory)
-    const numbers = names.flatMap((name) => (/^state-\d+$/.test(name) ? [numberOf(name)] : []))
-    this.#highestDirectoryNumber = Math.max(this.#highestDirectoryNumber, ...numbers)
-    return numbers.sort((a, b) => b - a).map((number) => `state-${number}`)
+    const directoryNumbers = names.flatMap((name) => (/^state-\d+$/.test(name) ? [stateDirectoryNumberOf(name)] : []))
+    this.#highestDirectoryNumber = Math.max(this.#highestDirectoryNumber, ...directoryNumbers)
+    return directoryNumbers.sort((a, b) => b - a).map((number) => `state-${number}`)
   }
 
   /**
    * Returns a directory name that has never been used. `named` is the state directory that the log refers to.
    */
-  async next(named?: string): Promise<string> {
+  async next(directoryInLog?: string): Promise<string> {
     await this.list()
-    if (named !== undefined)
-      this.#highestDirectoryNumber = Math.max(this.#highestDirectoryNumber, numberOf(named))
+    if (directoryInLog !== undefined)
+      this.#highestDirectoryNumber = Math.max(this.#highestDirectoryNumber, stateDirectoryNumberOf(directoryInLog))
     this.#highestDirectoryNumber += 1
     return `state-${this.#highestDirectoryNumber}`
   }
@@ -267,7 +267,7 @@ export class StateDirectories {
   }
 }
 
-export function numberOf(name: string): number {
+export function stateDirectoryNumberOf(name: string): number {
   return Number(name.slice('state-'.length))
 }
 

@@ -18,7 +18,7 @@ type StateQuarantineOptions = DataDirectory & { readonly repairs: () => Repairs 
 export class StateQuarantine {
   readonly #options: StateQuarantineOptions
   readonly #keptCorruptStatePath: string
-  #isKept = false
+  #keepsCorruptState = false
 
   constructor(options: StateQuarantineOptions) {
     this.#options = options
@@ -29,8 +29,8 @@ export class StateQuarantine {
    * Whether a corrupt LevelDB directory is being kept while the Raft log is replayed to replace it. Valid
    * after the first call of `replaceBy`.
    */
-  get isKept(): boolean {
-    return this.#isKept
+  get keepsCorruptState(): boolean {
+    return this.#keepsCorruptState
   }
 
   /** Quarantines a state durably. Quarantining the same state again does not count as a second repair. */
@@ -51,20 +51,20 @@ export class StateQuarantine {
     const { disk, directory } = this.#options
     const record = await readQuarantineRecord(this.#options)
     const names = await disk.list(directory)
-    this.#isKept = names.includes(quarantineDirectoryName)
+    this.#keepsCorruptState = names.includes(quarantineDirectoryName)
     if (record === undefined || record === 'corrupt' || record.directory === directoryInUse) return
     // Keep the quarantined state while the new state is empty, because it may have the only copy of its keys
     // until the log is replayed.
-    if (log.base.index === 0 && !this.#isKept && names.includes(record.directory)) {
+    if (log.base.index === 0 && !this.#keepsCorruptState && names.includes(record.directory)) {
       await disk.rename(join(directory, record.directory), this.#keptCorruptStatePath)
-      this.#isKept = true
+      this.#keepsCorruptState = true
     }
     await removeQuarantineRecord(this.#options)
   }
 
   /** Removes the quarantined state that was kept. Call this when the replay has caught up. Never rejects. */
   async removeKept(): Promise<void> {
-    this.#isKept = false
+    this.#keepsCorruptState = false
     try {
       await this.#options.disk.removeDirectory(this.#keptCorruptStatePath)
     } catch (cause) {

@@ -39,7 +39,7 @@ type LastVerification = { readonly directory: string; readonly readAt: number }
 export type StateVerificationOptions = DataPath & {
   /** Checks the files of a closed LevelDB. Without this function, every row is verified after each start. */
   readonly checkFiles?:
-    | ((directory: string, how: FileCheckOptions) => Promise<LevelFileCheckResult>)
+    | ((directory: string, options: FileCheckOptions) => Promise<LevelFileCheckResult>)
     | undefined
   readonly clock: Clock
 }
@@ -61,9 +61,9 @@ export async function verifyStateFiles(
   const path = join(directory, name)
   // Check the files even if all rows are verified later, because LevelDB aborts the process if it compacts a
   // table whose keys are out of order.
-  const files = await checkFiles(path, {})
-  if (files.type === 'corrupt') throw new StateCorruptError(`The state in ${path} is corrupt: ${files.why}.`)
-  if (files.type === 'unverified') {
+  const fileCheck = await checkFiles(path, {})
+  if (fileCheck.type === 'corrupt') throw new StateCorruptError(`The state in ${path} is corrupt: ${fileCheck.why}.`)
+  if (fileCheck.type === 'unverified') {
     // The check stops at the first file that it cannot verify, so it may have missed a later file that the
     // disk cannot read.
     await checkFilesReadable(disk, path)
@@ -73,7 +73,7 @@ export async function verifyStateFiles(
         `The state in ${path} is corrupt: a batch in ${corruptLog} fails its checksum.`,
       )
     await forgetVerification(disk, directory, name)
-    return files
+    return fileCheck
   }
   if (wasLeftOpen) {
     await forgetVerification(disk, directory, name)

@@ -30,7 +30,7 @@ import { type DirectoryLock, lockDirectory } from './directory-lock.ts'
 import { LostLog, type Rebuilding } from './lost-log.ts'
 import { MarkerFile } from './marker-file.ts'
 import {
-  empty,
+  phaseOfEmptyNode,
   type IncidentFiles,
   type LogAndState,
   type LogOnly,
@@ -44,7 +44,7 @@ import { onceRestored, type Restored } from './restored.ts'
 import {
   type FoundState,
   type IntactState,
-  numberOf,
+  stateDirectoryNumberOf,
   StateDirectories,
   type StateDirectoriesOptions,
 } from './state-directories.ts'
@@ -100,10 +100,10 @@ export class Storage {
   readonly #options: StorageOptions
   readonly #valueFileRestorer: ValueFileRestorer
   /** Undefined until the directory is locked and these files have been read. */
-  #records: IncidentFiles | undefined
+  #incidentFiles: IncidentFiles | undefined
   /** Undefined while another part of this process holds the lock. */
   #lock: DirectoryLock | undefined
-  #phase: StoragePhase = empty
+  #phase: StoragePhase = phaseOfEmptyNode
   /**
    * These promises make `bootstrap`, `join` and `begin` run only once, because this node and its peers may
    * call for them concurrently.
@@ -132,7 +132,7 @@ export class Storage {
       path: join(directory, 'reserve'),
       bytes: options.reserveBytes ?? defaultReserveBytes,
     })
-    const repairs = () => this.#openRecords.repairs
+    const repairs = () => this.#openIncidentFiles.repairs
     this.quarantine = new StateQuarantine({ ...options, repairs })
     this.#valueFileRestorer = new ValueFileRestorer({
       machine: () => this.opened?.machine,
@@ -207,27 +207,27 @@ export class Storage {
    * has accepted that log.
    */
   get rebuilding(): Rebuilding | undefined {
-    return this.#records?.lost.marker
+    return this.#incidentFiles?.lostLog.marker
   }
 
   /** The repairs of this node, oldest first. */
   get repairs(): readonly Repair[] {
-    return this.#records?.repairs.all ?? []
+    return this.#incidentFiles?.repairs.all ?? []
   }
 
   /** The repairs that were begun since the directory was opened. */
   get recentRepairs(): readonly Repair[] {
-    return this.#records?.repairs.recent ?? []
+    return this.#incidentFiles?.repairs.recent ?? []
   }
 
   // ── opening ──────────────────────────────────────────────────────────────────────────────────────────────
 
   async #open(): Promise<void> {
-    await this.#checkOwner()
+    await this.#checkLogOwner()
     if (this.#options.isLocked !== true) this.#lock = await lockDirectory(this.#options)
     await finishRecovery({ ...this.#options, log: this.#logOptions() })
-    this.#records = {
-      lost: await LostLog.open(this.#options),
+    this.#incidentFiles = {
+      lostLog: await LostLog.open(this.#options),
       repairs: await Repairs.open(this.#options),
       uncleanStops: await UncleanStops.open(this.#options),
     }
@@ -242,7 +242,7 @@ export class Storage {
     // If the data is empty or is being rebuilt from the Raft log, the node must catch up before it serves any
     // read.
     if (this.opened?.machine.lastApplied === 0 || this.quarantine.isKept) await this.catchUp.set()
-    if (this.opened !== undefined) await this.#records.uncleanStops.opened()
+    if (this.opened !== undefined) await this.#incidentFiles.uncleanStops.opened()
   }
 
   #createOpener(): StorageOpener {
@@ -250,7 +250,7 @@ export class Storage {
       ...this.#options,
       log: this.#logOptions(),
       states: this.states,
-      records: this.#openRecords,
+      incidentFiles: this.#openIncidentFiles,
     })
   }
 
@@ -258,7 +258,7 @@ export class Storage {
    * Throws if the log belongs to another node or a later version. It only reads, so that such a directory
    * stays unchanged.
    */
-  async #checkOwner(): Promise<void> {
+  async #checkLogOwner(): Promise<void> {
     const { disk, self } = this.#options
     await salvageLog({ disk, directory: this.#path('log'), node: self })
   }
@@ -333,14 +333,14 @@ export class Storage {
    */
   renewLogIdentity({ why, incarnation, memberAhead }: Omit<Rebuilding, 'hasEntries'>): Promise<void> {
     return this.#logIdentityMutex.run(async () => {
-      const { lost } = this.#openRecords
-      const hasEntries = lost.marker === undefined || lost.marker.hasEntries
+      const { lostLog } = this.#openIncidentFiles
+      const hasEntries = lostLog.marker === undefined || lostLog.marker.hasEntries
       await this.#openLog.wal.renew(incarnation)
-      await lost.replace({
+      await lostLog.replace({
         incarnation,
         why,
         hasEntries,
-        memberAhead: memberAhead ?? lost.marker?.memberAhead,
+        memberAhead: memberAhead ?? lostLog.marker?.memberAhead,
       })
     })
   }
@@ -351,11 +351,11 @@ export class Storage {
    */
   recordLogAdmitted(): Promise<void> {
     return this.#logIdentityMutex.run(async () => {
-      await this.#openRecords.lost.end()
+      await this.#openIncidentFiles.lostLog.end()
       // Remove only older states. A newer directory may hold a snapshot that is about to be installed.
       const directoryInUse = this.#replacedDirectory ?? this.log?.wal.base.directory
       if (directoryInUse !== undefined)
-        await this.states.sweep((name) => numberOf(name) >= numberOf(directoryInUse))
+        await this.states.sweep((name) => stateDirectoryNumberOf(name) >= stateDirectoryNumberOf(directoryInUse))
     })
   }
 
@@ -389,7 +389,7 @@ export class Storage {
    */
   #refuseSecondReplay({ wal, machine }: LogAndState): void {
     const { self, directory, host = { type: 'shell' } } = this.#options
-    const lastRepair = this.#openRecords.repairs.withinHour
+    const lastRepair = this.#openIncidentFiles.repairs.withinHour
     const ownMember = machine.configuration.members.find(({ peer }) => peer === self)
     if (
       wal.base.index > 0 ||
@@ -479,9 +479,9 @@ export class Storage {
     if (wal === undefined) return
     const directoryInLog = wal.base.directory
     await this.quarantine.replaceBy(wal)
-    const isKept = (name: string) =>
-      this.rebuilding !== undefined && numberOf(name) < numberOf(directoryInLog)
-    await this.states.sweep((name) => name === directoryInLog || isKept(name))
+    const mayHaveUniqueData = (name: string) =>
+      this.rebuilding !== undefined && stateDirectoryNumberOf(name) < stateDirectoryNumberOf(directoryInLog)
+    await this.states.sweep((name) => name === directoryInLog || mayHaveUniqueData(name))
   }
 
   // ── bootstrapping and joining ────────────────────────────────────────────────────────────────────────────
@@ -524,7 +524,7 @@ export class Storage {
       const newIncarnation = recordsLogIds(configuration)
         ? undefined
         : incarnationAfterLogLoss(incarnation, this.#options.clock.wall())
-      await this.#openRecords.lost.replace({ incarnation: newIncarnation, why: emptyDirectoryReason })
+      await this.#openIncidentFiles.lostLog.replace({ incarnation: newIncarnation, why: emptyDirectoryReason })
       // Start in term 1, because term 0 means an unfinished bootstrap, and this cluster is already running.
       const initialRaftState = {
         hardState: { term: 1, votedFor: undefined },
@@ -568,7 +568,7 @@ export class Storage {
     await this.#logIdentityMutex.idle
     await this.#closeState()
     await this.log?.wal.close()
-    await this.#records?.uncleanStops.closed()
+    await this.#incidentFiles?.uncleanStops.closed()
     await this.#lock?.close()
   }
 
@@ -578,10 +578,10 @@ export class Storage {
     return openLog
   }
 
-  get #openRecords(): IncidentFiles {
-    const records = this.#records
-    assert(records !== undefined, 'records are read before anything is done')
-    return records
+  get #openIncidentFiles(): IncidentFiles {
+    const incidentFiles = this.#incidentFiles
+    assert(incidentFiles !== undefined, 'records are read before anything is done')
+    return incidentFiles
   }
 
   /** Returns the directory and the options of the write-ahead log. */

@@ -30,14 +30,14 @@ export class UncleanStops {
   /** Whether the previous process stopped without closing the data. */
   readonly wasLeftOpen: boolean
   #uncleanStopTimes: readonly number[]
-  #hasMarker: boolean
+  #isRecordedAsOpen: boolean
 
   private constructor(options: DataDirectory, path: string, { isOpen, found }: StopRecord) {
     const now = options.clock.wall()
     this.#options = options
     this.#path = path
     this.wasLeftOpen = isOpen
-    this.#hasMarker = isOpen
+    this.#isRecordedAsOpen = isOpen
     this.#uncleanStopTimes = [...found, ...(isOpen ? [now] : [])].filter((at) => Math.abs(now - at) < hourMs)
   }
 
@@ -81,7 +81,7 @@ export class UncleanStops {
 
   /** Records that the data was closed cleanly. */
   async closed(): Promise<void> {
-    if (this.#hasMarker) await this.#write(false)
+    if (this.#isRecordedAsOpen) await this.#write(false)
   }
 
   /** Writes or removes the file. If that fails, the only harm is an unnecessary or late check of the disk. */
@@ -91,7 +91,7 @@ export class UncleanStops {
     try {
       if (isOpen || this.#uncleanStopTimes.length > 0) await writeSmallFile(disk, this.#path, record)
       else await removeSmallFile(disk, this.#path)
-      this.#hasMarker = isOpen
+      this.#isRecordedAsOpen = isOpen
     } catch (cause) {
       onNotice(new Error(`${this.#path} could not be written.`, { cause }))
     }

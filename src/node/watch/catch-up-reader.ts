@@ -52,7 +52,7 @@ export const pageSize = { limit: 1000, maxBytes: 1024 * 1024 } as const
 type ChangeSpan = { readonly after: ChangePosition; readonly last: number }
 
 /** Thrown inside a catch-up to end the stream with the reason `end`. */
-class StreamEnded extends Error {
+class StreamEndedError extends Error {
   readonly end: WatchEnd
 
   constructor(end: WatchEnd) {
@@ -116,7 +116,7 @@ export class CatchUpReader {
       }
       if (watcher.fellBehindAt !== undefined) watcher.fellBehindAt = position
     } catch (error) {
-      if (error instanceof StreamEnded) watcher.end(error.end)
+      if (error instanceof StreamEndedError) watcher.end(error.end)
       // The watch log existed when the read began, but was trimmed because the client read too slowly.
       else if (error instanceof WatchLogGoneError) watcher.end({ type: 'lagged' })
       // The state was closed during a read. The code that closed it has also ended the stream.
@@ -133,7 +133,7 @@ export class CatchUpReader {
   ): AsyncGenerator<readonly WatchEvent[], ChangePosition> {
     yield* pageReservationEvents(watcher)
     await this.#options.settle()
-    const store = namespaceIn(state, watcher)
+    const store = watchedNamespace(state, watcher)
     const ranges = watcher.filter.ranges.map((range) => rangeOf(store, range))
     const snapshotRead = await state.reads.openRead(ranges, {
       ...pageSize,
@@ -143,7 +143,7 @@ export class CatchUpReader {
     try {
       for await (const items of snapshotRead.pages()) {
         if (watcher.ended !== undefined) return { revision: snapshotRead.revision }
-        if (this.#options.clock.monotonic() >= deadline) throw new StreamEnded({ type: 'lagged' })
+        if (this.#options.clock.monotonic() >= deadline) throw new StreamEndedError({ type: 'lagged' })
         yield mapAndClear(items, (item) => snapshotEvent(item, watcher.query.values))
         yield* pageReservationEvents(watcher)
       }
@@ -186,11 +186,11 @@ export class CatchUpReader {
       await this.#options.staggerWakeUp()
       const { revision, n } = position
       const isInWatchLog = n === undefined ? revision >= watchLog.since : revision > watchLog.since
-      const query = queryOf(watcher, position)
+      const query = watchLogQueryOf(watcher, position)
       // If the watch log no longer has the position, fall back to the store's history, which reaches further
       // back but is slower to read.
-      if (!isInWatchLog && state.catalog.store(namespaceIn(state, watcher))?.reach === undefined) {
-        throw new StreamEnded(
+      if (!isInWatchLog && state.catalog.store(watchedNamespace(state, watcher))?.reach === undefined) {
+        throw new StreamEndedError(
           position === from ? { type: 'compacted', oldest: watchLog.since } : { type: 'lagged' },
         )
       }
@@ -201,12 +201,12 @@ export class CatchUpReader {
         yield* this.#readEventPages(watcher, pages, { after: position, last: watchLog.through })
       } catch (error) {
         if (!(error instanceof TrivetError) || error.code !== 'compacted') throw error
-        const { revision: lost = watchLog.since } = error
+        const { revision: compactedRevision = watchLog.since } = error
         const historyStartRevision =
-          state.catalog.store(namespaceIn(state, watcher))?.reach?.revision ?? watchLog.through
-        throw new StreamEnded({
+          state.catalog.store(watchedNamespace(state, watcher))?.reach?.revision ?? watchLog.through
+        throw new StreamEndedError({
           type: 'compacted',
-          oldest: isInWatchLog ? Math.max(lost, historyStartRevision) : Math.min(watchLog.since, lost),
+          oldest: isInWatchLog ? Math.max(compactedRevision, historyStartRevision) : Math.min(watchLog.since, compactedRevision),
         })
       }
       position = { revision: watchLog.through }
@@ -230,7 +230,7 @@ export class CatchUpReader {
         if (page === undefined || watcher.ended !== undefined) return
         const { events, through } = page
         const now = this.#options.clock.monotonic()
-        if (now >= deadline) throw new StreamEnded({ type: 'lagged' })
+        if (now >= deadline) throw new StreamEndedError({ type: 'lagged' })
         lastSentRevision = events.at(-1)?.revision ?? lastSentRevision
         // Send no progress event in the middle of a revision, because it would move the client's position
         // backwards.
@@ -302,14 +302,14 @@ function mapAndClear<From, To>(items: From[], map: (item: From) => To): To[] {
   return items.splice(0).map(map)
 }
 
-function queryOf(watcher: Watcher, after: ChangePosition): WatchLogQuery {
+function watchLogQueryOf(watcher: Watcher, after: ChangePosition): WatchLogQuery {
   const { filter, store, query } = watcher
   return { after, store, values: query.values, matches: (key: Uint8Array) => filter.matches(nameOf(key)) }
 }
 
-function namespaceIn(state: ReadableState, { query }: Watcher): Namespace {
+function watchedNamespace(state: ReadableState, { query }: Watcher): Namespace {
   const token = state.catalog.token(query.token)
-  if (token === undefined) throw new StreamEnded({ type: 'revoked' })
+  if (token === undefined) throw new StreamEndedError({ type: 'revoked' })
   return namespaceOf(token.principal, query.store)
 }
 
@@ -320,9 +320,9 @@ function rangeOf(store: KeyRange['store'], { type, bytes }: WatchedRange): KeyRa
 
 function snapshotEvent(
   { key, revision, contentType, expires, value }: LimitedItem,
-  values: boolean,
+  includesValue: boolean,
 ): WatchEvent {
-  const record = { contentType, expires, value: values ? value : undefined }
+  const record = { contentType, expires, value: includesValue ? value : undefined }
   return { type: 'set', id: undefined, key, revision, record, last: false }
 }
 

@@ -45,7 +45,7 @@ export type Ticket = {
 }
 
 type TeamQueue = {
-  readonly waiting: FairQueue<Ticket>
+  readonly waitingTickets: FairQueue<Ticket>
   /**
    * The team's streams that may now reserve memory for a page, each with the time at which it got that slot.
    */
@@ -119,9 +119,9 @@ export class CatchUpScheduler {
    */
   enter({ team, token }: Pick<Ticket, 'team' | 'token'>, revision: number): Ticket {
     const ticket = { team, token, granted: Promise.withResolvers<void>() }
-    const teamQueue = this.#teams.get(team) ?? { waiting: new FairQueue<Ticket>(), slots: new Map() }
+    const teamQueue = this.#teams.get(team) ?? { waitingTickets: new FairQueue<Ticket>(), slots: new Map() }
     this.#teams.set(team, teamQueue)
-    teamQueue.waiting.push(String(revision), ticket)
+    teamQueue.waitingTickets.push(String(revision), ticket)
     this.#grantSlots(team, teamQueue)
     return ticket
   }
@@ -150,7 +150,7 @@ export class CatchUpScheduler {
     this.#pageReaders.delete(ticket)
     const teamQueue = this.#teams.get(ticket.team)
     if (teamQueue === undefined) return
-    teamQueue.waiting.delete(ticket)
+    teamQueue.waitingTickets.delete(ticket)
     teamQueue.slots.delete(ticket)
     this.#grantSlots(ticket.team, teamQueue)
   }
@@ -162,8 +162,8 @@ export class CatchUpScheduler {
   tick(): void {
     const now = this.#options.clock.monotonic()
     const slots = [...this.#teams.values()].flatMap((team) => [...team.slots])
-    for (const [ticket, since] of slots) {
-      if (this.#pageReaders.has(ticket) || now - since < maxMemoryWaitInSlotMs) continue
+    for (const [ticket, slotGrantedAt] of slots) {
+      if (this.#pageReaders.has(ticket) || now - slotGrantedAt < maxMemoryWaitInSlotMs) continue
       this.#grantWithoutSlots(ticket)
       this.leave(ticket)
     }
@@ -174,17 +174,17 @@ export class CatchUpScheduler {
    * Otherwise each of them would occupy one of the team's slots while it waits for memory.
    */
   #grantWithoutSlots({ team, token }: Ticket): void {
-    const waiting = this.#teams.get(team)?.waiting
-    for (const ticket of waiting ?? []) {
+    const waitingTickets = this.#teams.get(team)?.waitingTickets
+    for (const ticket of waitingTickets ?? []) {
       if (ticket.token !== token) continue
-      waiting?.delete(ticket)
+      waitingTickets?.delete(ticket)
       ticket.granted.resolve()
     }
   }
 
-  #grantSlots(team: string, { waiting, slots }: TeamQueue): void {
+  #grantSlots(team: string, { waitingTickets, slots }: TeamQueue): void {
     while (slots.size < pageSlotsPerTeam) {
-      const ticket = waiting.shift()
+      const ticket = waitingTickets.shift()
       if (ticket === undefined) break
       slots.set(ticket, this.#options.clock.monotonic())
       ticket.granted.resolve()

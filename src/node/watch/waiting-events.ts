@@ -21,7 +21,7 @@ export class WaitingEvents {
    * identified by that value, because the watchers of an app's store get separate events that share the
    * value.
    */
-  readonly #usageByEvent = new Map<object, { count: number; readonly bytes: number }>()
+  readonly #usageByEvent = new Map<object, { watcherCount: number; readonly bytes: number }>()
   #bytes = 0
 
   get bytes(): number {
@@ -29,18 +29,18 @@ export class WaitingEvents {
   }
 
   retain(event: WatchEvent): void {
-    const usage = this.#usageByEvent.get(memoryIdentityOf(event)) ?? { count: 0, bytes: eventBytes(event) }
-    if (usage.count === 0) this.#usageByEvent.set(memoryIdentityOf(event), usage)
-    this.#bytes += usage.count === 0 ? usage.bytes : referenceBytes
-    usage.count += 1
+    const usage = this.#usageByEvent.get(memoryIdentityOf(event)) ?? { watcherCount: 0, bytes: eventBytes(event) }
+    if (usage.watcherCount === 0) this.#usageByEvent.set(memoryIdentityOf(event), usage)
+    this.#bytes += usage.watcherCount === 0 ? usage.bytes : referenceBytes
+    usage.watcherCount += 1
   }
 
   release(event: WatchEvent): void {
     const usage = this.#usageByEvent.get(memoryIdentityOf(event))
     if (usage === undefined) throw new Error('An event was released more often than it was retained')
-    usage.count -= 1
-    this.#bytes -= usage.count === 0 ? usage.bytes : referenceBytes
-    if (usage.count === 0) this.#usageByEvent.delete(memoryIdentityOf(event))
+    usage.watcherCount -= 1
+    this.#bytes -= usage.watcherCount === 0 ? usage.bytes : referenceBytes
+    if (usage.watcherCount === 0) this.#usageByEvent.delete(memoryIdentityOf(event))
   }
 }
 

@@ -61,7 +61,7 @@ function isPermitted(state: CatalogState, { token: hash, store, prefixes, keys }
   const token = state.catalog.token(hash)
   if (token === undefined) return false
   const keysAndPrefixes = [...prefixes, ...keys]
-  return (keysAndPrefixes.length === 0 ? [new Uint8Array()] : keysAndPrefixes).every((within) =>
-    permits(token.principal, { store, access: 'read', within }),
+  return (keysAndPrefixes.length === 0 ? [new Uint8Array()] : keysAndPrefixes).every((keyOrPrefix) =>
+    permits(token.principal, { store, access: 'read', within: keyOrPrefix }),
   )
 }

@@ -1,7 +1,7 @@
 // The keys and prefixes that a watcher has subscribed to, in their stored form and without overlaps.
 
 /** The keys and prefixes of a watch query. If both lists are empty, the query covers all keys. */
-type WantedKeys = { readonly prefixes: readonly Uint8Array[]; readonly keys: readonly Uint8Array[] }
+type WatchedKeys = { readonly prefixes: readonly Uint8Array[]; readonly keys: readonly Uint8Array[] }
 
 /**
  * A watched part of a store: one key, or all keys with a prefix. `bytes` is the key as the client sees it,
@@ -21,7 +21,7 @@ export class WatchFilter {
   readonly keys: ReadonlySet<string>
   readonly prefixes: readonly string[]
 
-  constructor(namespace: Uint8Array, { prefixes, keys }: WantedKeys) {
+  constructor(namespace: Uint8Array, { prefixes, keys }: WatchedKeys) {
     this.namespaceBytes = namespace.length
     this.ranges = disjointRanges(prefixes.length + keys.length === 0 ? [Buffer.alloc(0)] : prefixes, keys)
     const storedKeysOf = (type: WatchedRange['type']) =>

@@ -77,13 +77,13 @@ export class WatchHub {
   readonly #watchersBySubject = new Groups<string, Watcher>()
   readonly #watchersByStore = new Groups<number, Watcher>()
   readonly #valueWatchersByStore = new Groups<number, Watcher>()
-  readonly #index = new WatchIndex<Watcher>()
+  readonly #liveWatchers = new WatchIndex<Watcher>()
   /** The watchers that have received changes of the current revision, but not its last change. */
   readonly #watchersAwaitingRevisionEnd = new Set<Watcher>()
   /** How many events of the current revision were put into outboxes. */
   #eventsQueuedForRevision = 0
   readonly #scheduler: CatchUpScheduler
-  readonly #reader: CatchUpReader
+  readonly #catchUpReader: CatchUpReader
   readonly #wakeUpQueue: YieldQueue
   #state: WatchedState | undefined
   #unsubscribeFromState: () => void = () => undefined
@@ -100,10 +100,10 @@ export class WatchHub {
     this.#leaderSeenAt = options.clock.monotonic()
     const waitForApply = (): Promise<void> | undefined => this.#state?.reads.waitForLargeCommand()
     this.#scheduler = new CatchUpScheduler({ clock: options.clock, waitForApply })
-    this.#reader = new CatchUpReader({
+    this.#catchUpReader = new CatchUpReader({
       clock: options.clock,
       scheduler: this.#scheduler,
-      index: this.#index,
+      index: this.#liveWatchers,
       settle: this.#options.settle,
       staggerWakeUp: () => this.#staggerWakeUp(),
       teamOf: (token) => this.#teamOf(token),
@@ -122,7 +122,7 @@ export class WatchHub {
   get queues(): readonly QueueLevel[] {
     const { maxWatchers, outboxBytes, totalBytes } = this.#options
     const fullestOutboxBytes = [...this.#watchers].reduce(
-      (deliveryLimit, { waitingBytes }) => Math.max(deliveryLimit, waitingBytes),
+      (maxBytes, { waitingBytes }) => Math.max(maxBytes, waitingBytes),
       0,
     )
     return [
@@ -144,19 +144,19 @@ export class WatchHub {
     this.#unsubscribeFromState =
       state?.follow({
         changed: (events, expectedChanges) => this.#onChanges(events, expectedChanges),
-        wants: (store) => this.#index.has(store) || this.#watchersAwaitingRevisionEnd.size > 0,
+        wants: (store) => this.#liveWatchers.has(store) || this.#watchersAwaitingRevisionEnd.size > 0,
         restored: (revision) => {
           this.#lastRestoreRevision = revision
           this.#endAll({ type: 'compacted', oldest: revision })
         },
-        accessEnded: (ended) => this.#reauthorize(state, ended),
+        accessEnded: (endedAccess) => this.#reauthorize(state, endedAccess),
         watches: (store) => this.#valueWatchersByStore.has(store),
       }) ?? (() => undefined)
   }
 
   /** Opens a watch stream (see `NodeApi.watch`). */
   watch(query: WatchQuery, { signal }: { readonly signal?: AbortSignal | undefined } = {}): WatchStream {
-    const state = this.#requireCapacity(query.token)
+    const state = this.#requireStateAndCapacity(query.token)
     const { start } = query
     const storeAndFilter = authorize(state, query)
     if (start.type === 'after' && start.position.revision > state.revision) {
@@ -210,7 +210,7 @@ export class WatchHub {
     this.setState(undefined)
   }
 
-  #requireCapacity(token: string): WatchedState {
+  #requireStateAndCapacity(token: string): WatchedState {
     if (this.#isClosed) throw new TrivetError('shutting-down', 'This node is stopping')
     if (this.#state === undefined) throw new TrivetError('not-ready', 'This node has no state to watch yet')
     const limit = this.#options.maxWatchers
@@ -286,7 +286,7 @@ export class WatchHub {
   #onChanges(events: readonly ChangeEvent[], expectedChanges: number): void {
     for (const event of events) {
       if (event.n === 1) this.#eventsQueuedForRevision = 0
-      if (this.#index.has(event.store)) this.#publish(event, expectedChanges)
+      if (this.#liveWatchers.has(event.store)) this.#publish(event, expectedChanges)
       if (!event.last || this.#watchersAwaitingRevisionEnd.size === 0) continue
       // Send a progress event now. Otherwise these watchers would learn only seconds later that the revision
       // is complete.
@@ -301,11 +301,11 @@ export class WatchHub {
     const deliveryLimit =
       this.#options.maxDeliveries *
       Math.min(1, Math.max(minDeliveryFractionPerRevision, event.n / expectedChanges))
-    this.#index.find(event.store, nameOf(event.key), (watcher) => {
+    this.#liveWatchers.find(event.store, nameOf(event.key), (watcher) => {
       const mustReadRestFromDisk =
         event.n > 1 && (this.#eventsQueuedForRevision >= deliveryLimit || watcher.isHalfFull)
       if (mustReadRestFromDisk) {
-        this.#index.remove(watcher)
+        this.#liveWatchers.remove(watcher)
         watcher.fallBehind(event)
       } else {
         this.#eventsQueuedForRevision += 1
@@ -382,7 +382,7 @@ export class WatchHub {
     const end = reauthorize(state, watcher)
     if (end !== undefined) watcher.end(end)
     try {
-      yield* this.#reader.catchUpToPresent(
+      yield* this.#catchUpReader.catchUpToPresent(
         watcher,
         state,
         watcher.query.start.type === 'snapshot' ? undefined : from,
@@ -392,7 +392,7 @@ export class WatchHub {
         if (watcher.fellBehindAt !== undefined) yield* watcher.waitFor(state.reads.waitForLargeCommand())
         await this.#staggerWakeUp()
         if (watcher.waitingBytes === 0 && watcher.fellBehindAt !== undefined)
-          yield* this.#reader.catchUpToPresent(watcher, state, watcher.fellBehindAt)
+          yield* this.#catchUpReader.catchUpToPresent(watcher, state, watcher.fellBehindAt)
         const isFlowControlled = watcher.query.isFlowControlled === true
         const bytes = isFlowControlled ? watcher.peekBytes(pageSize.maxBytes) : watcher.waitingBytes
         // Reserve memory before taking the events from the watcher's queue. While they stay queued they take
@@ -407,7 +407,7 @@ export class WatchHub {
       watcher.end('gone')
       watcher.take()
       this.#updateGroups(watcher, 'delete')
-      this.#index.remove(watcher)
+      this.#liveWatchers.remove(watcher)
     }
   }
 

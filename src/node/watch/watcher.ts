@@ -20,7 +20,7 @@ type KeyEvent = Extract<WatchEvent, { readonly key: Uint8Array }>
  * A cache of the event for each change, with and without its value, so that all watchers share one object.
  */
 const eventCaches = {
-  plain: new WeakMap<ChangeEvent, KeyEvent>(),
+  withoutValues: new WeakMap<ChangeEvent, KeyEvent>(),
   withValues: new WeakMap<ChangeEvent, KeyEvent>(),
 }
 
@@ -188,17 +188,17 @@ export class Watcher {
    * there is any.
    */
   take(maxBytes = Number.POSITIVE_INFINITY): WatchEvent[] {
-    let count = 0
-    let bytes = 0
+    let takenCount = 0
+    let takenBytes = 0
     for (const event of this.#outbox) {
       const size = eventBytes(event)
-      if (count > 0 && bytes + size > maxBytes) break
+      if (takenCount > 0 && takenBytes + size > maxBytes) break
       this.#waitingEvents.release(event)
-      bytes += size
-      count += 1
+      takenBytes += size
+      takenCount += 1
     }
-    const events = this.#outbox.splice(0, count)
-    this.#queuedBytes -= bytes
+    const events = this.#outbox.splice(0, takenCount)
+    this.#queuedBytes -= takenBytes
     this.#largestEventBytes = this.#outbox.reduce((max, event) => Math.max(max, eventBytes(event)), 0)
     return events
   }
@@ -234,7 +234,7 @@ export class Watcher {
     // Create a separate event for a watcher of an app's store. Each user of that store sees the keys without
     // the user's own prefix, and has few watchers, so sharing would not help.
     if (this.filter.namespaceBytes > 0) return this.eventOf(change)
-    const eventCache = this.query.values ? eventCaches.withValues : eventCaches.plain
+    const eventCache = this.query.values ? eventCaches.withValues : eventCaches.withoutValues
     let event = eventCache.get(change)
     if (event === undefined) {
       event = this.eventOf(change)

@@ -162,10 +162,10 @@ const descriptorRetry = { pauseMs: 50, maxAttempts: 1200 } as const
  * Runs a call that needs a file descriptor, and retries while none is free. The caller sees a slow disk
  * instead of an error, because an error in the write-ahead log would stop the node.
  */
-async function retryUntilDescriptorFree<T>(start: (done: Callback<T>) => void): Promise<T> {
+async function retryUntilDescriptorFree<T>(startCall: (done: Callback<T>) => void): Promise<T> {
   for (let attempt = 1; ; attempt++) {
     try {
-      return await promisified(start)
+      return await promisified(startCall)
     } catch (error) {
       if (!isOutOfDescriptors(error) || attempt === descriptorRetry.maxAttempts) throw error
       await sleep(descriptorRetry.pauseMs)
@@ -173,9 +173,9 @@ async function retryUntilDescriptorFree<T>(start: (done: Callback<T>) => void): 
   }
 }
 
-function promisified<T>(start: (done: Callback<T>) => void): Promise<T> {
+function promisified<T>(startCall: (done: Callback<T>) => void): Promise<T> {
   return new Promise<T>((resolve, reject) => {
-    start((error, value) => {
+    startCall((error, value) => {
       if (error) reject(error)
       else resolve(value as T)
     })

@@ -29,8 +29,8 @@ export async function readSmallFile(disk: Disk, path: string): Promise<object | 
   }).catch(ignoreMissing)
   if (bytes === undefined) return 'absent'
   try {
-    const { crc32: sum, ...value } = JSON.parse(bytes.toString())
-    return sum === checksum(value) ? value : 'corrupt'
+    const { crc32: storedChecksum, ...value } = JSON.parse(bytes.toString())
+    return storedChecksum === checksum(value) ? value : 'corrupt'
   } catch {
     // `writeSmallFile` writes only valid JSON, so a parse error means corruption.
     return 'corrupt'

@@ -84,9 +84,9 @@ export class BlockIndex {
  * Summarizes a key in a u32 for fast comparison: the length `shared` of the common prefix, and the three key
  * bytes after that prefix. Missing bytes count as zeros. Equal summaries do not imply equal keys.
  */
-function summarizeKey(key: Uint8Array, shared: number): number {
-  let keySummary = shared
-  for (let at = shared; at < shared + 3; at++)
+function summarizeKey(key: Uint8Array, sharedPrefixLength: number): number {
+  let keySummary = sharedPrefixLength
+  for (let at = sharedPrefixLength; at < sharedPrefixLength + 3; at++)
     keySummary = keySummary * 256 + (at < key.length ? (key[at] ?? 0) : 0)
   return keySummary
 }

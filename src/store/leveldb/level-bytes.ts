@@ -31,12 +31,12 @@ export function levelReader(bytes: Buffer): ByteReader {
  * Decompresses a Snappy block (see Snappy's `format_description.txt`). Writes the result into `spare` if that
  * buffer is large enough.
  */
-export function decompressSnappy(bytes: Buffer, spare?: Buffer): Buffer {
+export function decompressSnappy(bytes: Buffer, reusableBuffer?: Buffer): Buffer {
   const reader = levelReader(bytes)
   const size = reader.varint()
   // Snappy expands three bytes to at most 64, so a larger declared size is corrupt.
   if (size > bytes.length * 32) throw new LevelFormatError('a block declares an impossible size')
-  const output = spare !== undefined && size <= spare.length ? spare.subarray(0, size) : Buffer.alloc(size)
+  const output = reusableBuffer !== undefined && size <= reusableBuffer.length ? reusableBuffer.subarray(0, size) : Buffer.alloc(size)
   let outputLength = 0
   while (reader.left > 0) {
     const tag = reader.byte()

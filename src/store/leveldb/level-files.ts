@@ -190,12 +190,12 @@ export function readFrom(
   disk: Disk,
   path: string,
   from = 0,
-  into: { buffer: Buffer } = { buffer: Buffer.alloc(0) },
+  reusable: { buffer: Buffer } = { buffer: Buffer.alloc(0) },
 ): Promise<Buffer> {
   return withFile(disk, path, async (file) => {
     const size = (await file.size()) - from
-    if (into.buffer.length < size) into.buffer = Buffer.allocUnsafeSlow(size)
-    return into.buffer.subarray(0, await file.read(from, into.buffer.subarray(0, size)))
+    if (reusable.buffer.length < size) reusable.buffer = Buffer.allocUnsafeSlow(size)
+    return reusable.buffer.subarray(0, await file.read(from, reusable.buffer.subarray(0, size)))
   })
 }
 

@@ -179,9 +179,9 @@ export type Manifest = {
  * Parses a MANIFEST from the offset `from` on. `before` is the result of the earlier records. Throws
  * `LevelFormatError` unless the file is intact to its last byte.
  */
-export function readManifest(file: Buffer, from = 0, before?: Manifest): Manifest {
-  let { comparator, logNumber } = before ?? {}
-  const tables = new Map(before?.tables.map((table) => [`${table.level}/${table.number}`, table]))
+export function readManifest(file: Buffer, from = 0, earlierManifest?: Manifest): Manifest {
+  let { comparator, logNumber } = earlierManifest ?? {}
+  const tables = new Map(earlierManifest?.tables.map((table) => [`${table.level}/${table.number}`, table]))
   for (const record of levelRecords(file, from)) {
     const editReader = levelReader(record)
     const addedTables = new Map<string, LiveTable>()

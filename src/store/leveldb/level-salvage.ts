@@ -7,7 +7,7 @@ import { catchFormatError, LevelFormatError, levelReader } from './level-bytes.t
 import { manifestOf } from './level-files.ts'
 import { selectLogFiles, tableFile, userKey } from './level-records.ts'
 import { salvageBatches } from './log-salvage.ts'
-import { byName, type CorruptRange, type RowVersion, salvageTable } from './table-salvage.ts'
+import { compareByKeyThenNewest, type CorruptRange, type RowVersion, salvageTable } from './table-salvage.ts'
 
 export type CorruptFileRange = CorruptRange & { readonly file: string }
 
@@ -42,12 +42,12 @@ export async function* salvageLevel(source: SalvageSource): AsyncGenerator<Salva
   const { tables, logs } = await listFiles(source)
   const unopenedTables = tables.toSorted((one, other) => (one.from < other.from ? 1 : -1))
   /** The open tables and logs, sorted by the row version that each will deliver next. */
-  const runs: { readonly version: RowVersion; readonly rest: Iterator<RowVersion> }[] = []
-  const advanceRun = (rest: Iterator<RowVersion>): void => {
-    const { done, value: version } = rest.next()
+  const runs: { readonly version: RowVersion; readonly laterVersions: Iterator<RowVersion> }[] = []
+  const advanceRun = (laterVersions: Iterator<RowVersion>): void => {
+    const { done, value: version } = laterVersions.next()
     if (done === true) return
-    const at = runs.findIndex((run) => byName(version, run.version) < 0)
-    runs.splice(at < 0 ? runs.length : at, 0, { version, rest })
+    const at = runs.findIndex((run) => compareByKeyThenNewest(version, run.version) < 0)
+    runs.splice(at < 0 ? runs.length : at, 0, { version, laterVersions })
   }
   advanceRun((await readLogs(source, logs)).values())
   for (;;) {
@@ -63,7 +63,7 @@ export async function* salvageLevel(source: SalvageSource): AsyncGenerator<Salva
     for (let run = runs[0]; run?.version.name === name; run = runs[0]) {
       values.push(run.version.value)
       runs.shift()
-      advanceRun(run.rest)
+      advanceRun(run.laterVersions)
     }
     yield { key: Buffer.from(name, 'latin1'), values }
   }
@@ -97,8 +97,8 @@ async function listFiles(
   const tables: TableFile[] = []
   for (const file of names.filter((name) => /^\d+\.ldb$/.test(name)).sort()) {
     // Corruption is ignored here, because `readTable` reports it later.
-    const [first] = salvageTable(await readReadableParts(source, file), () => {})
-    tables.push({ file, from: first?.name ?? '', to: undefined })
+    const [firstVersion] = salvageTable(await readReadableParts(source, file), () => {})
+    tables.push({ file, from: firstVersion?.name ?? '', to: undefined })
   }
   return { tables, logs: logsFrom(0) }
 }
@@ -138,7 +138,7 @@ async function readLogs(source: SalvageSource, logs: readonly string[]): Promise
         source.onCorruption({ file, why: 'a batch fails its checksum' })
     }
   }
-  return [...newestVersions.values(), ...previousVersions.values()].sort(byName)
+  return [...newestVersions.values(), ...previousVersions.values()].sort(compareByKeyThenNewest)
 }
 
 /** Reads a file, with zeros where the disk cannot read it. Returns an empty buffer for a missing file. */

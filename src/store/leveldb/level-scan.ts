@@ -49,17 +49,17 @@ export async function hasChangesInLogs(disk: Disk, directory: string): Promise<b
   return false
 }
 
-async function* mergeRuns(all: readonly TableRun[], onRow: RowCallback): AsyncGenerator<void, void> {
+async function* mergeRuns(allRuns: readonly TableRun[], onRow: RowCallback): AsyncGenerator<void, void> {
   /** The runs that have rows left, sorted by their current row. */
   const runs: TableRun[] = []
-  for (const run of all) if (await run.start()) insertSorted(runs, run)
+  for (const run of allRuns) if (await run.start()) insertSorted(runs, run)
   let bytesSinceYield = 0
   for (let run = runs.shift(); run !== undefined; run = runs.shift()) {
-    const [next] = runs
-    let order = next === undefined ? -1 : run.compare(next)
+    const [nextRun] = runs
+    let order = nextRun === undefined ? -1 : run.compare(nextRun)
     let hasMoreRows = true
     do {
-      if (order === 0 && next !== undefined) next.isOld = true
+      if (order === 0 && nextRun !== undefined) nextRun.isOld = true
       const { keySize, valueFrom, valueTo } = run
       if (!run.isOld && !run.isDeletion) onRow(run.key.subarray(0, keySize), run.value)
       bytesSinceYield += keySize + valueTo - valueFrom + rowOverheadBytes
@@ -68,7 +68,7 @@ async function* mergeRuns(all: readonly TableRun[], onRow: RowCallback): AsyncGe
         yield
       }
       hasMoreRows = run.advance() || (await run.load())
-      if (next !== undefined) order = hasMoreRows ? run.compare(next) : 1
+      if (nextRun !== undefined) order = hasMoreRows ? run.compare(nextRun) : 1
     } while (hasMoreRows && order <= 0)
     if (hasMoreRows) insertSorted(runs, run)
   }

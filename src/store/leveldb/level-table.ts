@@ -18,7 +18,7 @@ export const trailerSize = 5
 const filterName = 'filter.leveldb.BuiltinBloomFilter2'
 
 /** A block as the index lists it. `limit` is a LevelDB internal key, and no key in the block is above it. */
-export type IndexedBlock = { readonly location: BlockHandle; readonly limit: Buffer }
+export type IndexedBlock = { readonly location: BlockHandle; readonly upperBound: Buffer }
 
 /** Throws `LevelFormatError` unless `file` is intact and matches the MANIFEST's description in `table`. */
 export function checkTable(file: Buffer, table: LiveTable): void {
@@ -38,16 +38,16 @@ export function checkIndexAndFilter(file: Buffer): readonly IndexedBlock[] {
   if (endOf(index) !== bytes - footerSize) throw new LevelFormatError('its index does not end at its footer')
   const filters = [...blockEntries(blockAt(file, metaindex), (key, { handle }) => ({ key, filter: handle }))]
   const dataBlocks = dataBlocksInIndex(blockAt(file, index))
-  let lastDataBlock = dataBlocks.at(-1)?.location
+  let previousBlock = dataBlocks.at(-1)?.location
   if (filters.length > 1 || (filters[0] !== undefined && filters[0].key.toString() !== filterName)) {
     throw new LevelFormatError('it has a filter that is not known')
   }
   for (const { filter } of filters) {
-    checkContiguous(filter, lastDataBlock)
+    checkContiguous(filter, previousBlock)
     checkBlock(file, filter)
-    lastDataBlock = filter
+    previousBlock = filter
   }
-  checkContiguous(metaindex, lastDataBlock)
+  checkContiguous(metaindex, previousBlock)
   return dataBlocks
 }
 
@@ -56,7 +56,7 @@ export function checkIndexAndFilter(file: Buffer): readonly IndexedBlock[] {
  * from the start of the file.
  */
 export function dataBlocksInIndex(index: Buffer): IndexedBlock[] {
-  const blocks = [...blockEntries(index, (limit, { handle }) => ({ location: handle, limit }))]
+  const blocks = [...blockEntries(index, (upperBound, { handle }) => ({ location: handle, upperBound }))]
   for (const [at, { location }] of blocks.entries()) checkContiguous(location, blocks[at - 1]?.location)
   return blocks
 }
@@ -102,8 +102,8 @@ export function endOf({ offset, size }: BlockHandle): number {
   return offset + size + trailerSize
 }
 
-function checkContiguous(location: BlockHandle, before: BlockHandle | undefined): void {
-  if (location.offset !== (before === undefined ? 0 : endOf(before)))
+function checkContiguous(location: BlockHandle, previousBlock: BlockHandle | undefined): void {
+  if (location.offset !== (previousBlock === undefined ? 0 : endOf(previousBlock)))
     throw new LevelFormatError('a block does not follow the one before it')
 }
 
@@ -114,11 +114,11 @@ export function checkBlock(file: Buffer, block: BlockHandle): void {
 }
 
 /** Like `checkBlock`, for a buffer that begins with the block and its trailer. */
-export function checkStoredBlock(stored: Buffer, { offset, size }: BlockHandle): void {
-  if (maskedCrc32c(stored, 0, size + 1) !== stored.readUInt32LE(size + 1)) {
+export function checkStoredBlock(storedBlock: Buffer, { offset, size }: BlockHandle): void {
+  if (maskedCrc32c(storedBlock, 0, size + 1) !== storedBlock.readUInt32LE(size + 1)) {
     throw new LevelFormatError(`the block at ${offset} fails its checksum`)
   }
-  if ((stored[size] ?? 0) > 1)
+  if ((storedBlock[size] ?? 0) > 1)
     throw new LevelFormatError(`the block at ${offset} is compressed in an unknown way`)
 }
 
@@ -132,7 +132,7 @@ function blockAt(file: Buffer, location: BlockHandle): Buffer {
  * Returns a block's decompressed content without verifying its checksum. Decompresses into `spare` if that
  * buffer is large enough.
  */
-export function contentOf(file: Buffer, { offset, size }: BlockHandle, spare?: Buffer): Buffer {
+export function contentOf(file: Buffer, { offset, size }: BlockHandle, reusableBuffer?: Buffer): Buffer {
   const bytes = file.subarray(offset, offset + size)
-  return file[offset + size] === 1 ? decompressSnappy(bytes, spare) : bytes
+  return file[offset + size] === 1 ? decompressSnappy(bytes, reusableBuffer) : bytes
 }

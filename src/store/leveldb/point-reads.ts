@@ -40,7 +40,7 @@ const logBloomFilterSize = { bytes: 1024 * 1024, probes: 3 } as const
  * A Bloom filter of recently written keys. They are in LevelDB's log file number `log`, or in an earlier log
  * file. `log` is undefined until the directory has been listed.
  */
-type LogKeyFilter = { log: number | undefined; readonly bits: Uint8Array }
+type LogKeyFilter = { logNumber: number | undefined; readonly bits: Uint8Array }
 
 export class PointReads {
   readonly #directory: string
@@ -48,7 +48,7 @@ export class PointReads {
   /** The parsed MANIFEST, with its file name and the number of bytes parsed so far. */
   #manifest: (Manifest & { readonly name: string; readonly bytes: number }) | undefined
   /**
-   * The MANIFEST's tables as sorted runs, newest first. Empty while the tables have less than `minBytes` in
+   * The MANIFEST's tables as sorted runs, newest first. Empty while the tables have less than `minTableBytes` in
    * total.
    */
   #sortedRuns: readonly (readonly LiveTable[])[] = []
@@ -56,7 +56,7 @@ export class PointReads {
   #indexAndFilterBytes = 0
   /** The filters of recently written keys, newest first. New keys go into the first filter. */
   #logFilters: [LogKeyFilter, ...LogKeyFilter[]] = [
-    { log: undefined, bits: new Uint8Array(logBloomFilterSize.bytes) },
+    { logNumber: undefined, bits: new Uint8Array(logBloomFilterSize.bytes) },
   ]
   /**
    * The batches for which it is not yet known which log they went to. LevelDB may start a new log at any
@@ -66,10 +66,10 @@ export class PointReads {
   readonly #refreshMutex = new Mutex()
   #isRefreshDue = false
 
-  /** LevelDB reads all rows itself while its tables have less than `minBytes`. */
-  constructor(directory: string, minBytes: number) {
+  /** LevelDB reads all rows itself while its tables have less than `minTableBytes`. */
+  constructor(directory: string, minTableBytes: number) {
     this.#directory = directory
-    this.#minTableBytes = minBytes
+    this.#minTableBytes = minTableBytes
   }
 
   get isUsed(): boolean {
@@ -145,8 +145,8 @@ export class PointReads {
 
   #addToFilter(hash: number): void {
     const [{ bits }] = this.#logFilters
-    for (let n = 0; n < logBloomFilterSize.probes; n++) {
-      const bit = bloomBit(hash, n, bits.length)
+    for (let probe = 0; probe < logBloomFilterSize.probes; probe++) {
+      const bit = bloomBit(hash, probe, bits.length)
       bits[bit >>> 3] = (bits[bit >>> 3] ?? 0) | (1 << (bit & 7))
     }
   }
@@ -169,7 +169,7 @@ export class PointReads {
         // The refresh can fail while LevelDB writes its MANIFEST, and the known tables then remain valid. But
         // LevelDB may have started a new log file unnoticed. So mark the newest Bloom filter's log number as
         // unknown until the next refresh.
-        this.#logFilters[0].log = undefined
+        this.#logFilters[0].logNumber = undefined
       })
       for (const batch of writtenBatches) this.#batchesWithUnknownLogFile.delete(batch)
     })
@@ -182,8 +182,8 @@ export class PointReads {
    */
   async #refresh(): Promise<void> {
     const names = await realDisk.list(this.#directory)
-    const [name, other] = names.filter((entry) => entry.startsWith('MANIFEST-'))
-    if (name === undefined || other !== undefined) throw new Error('LevelDB must have one MANIFEST')
+    const [name, secondManifestName] = names.filter((entry) => entry.startsWith('MANIFEST-'))
+    if (name === undefined || secondManifestName !== undefined) throw new Error('LevelDB must have one MANIFEST')
     const previousManifest = this.#manifest?.name === name ? this.#manifest : undefined
     // Only the new records are read, because the file grows for as long as LevelDB is open.
     const offsetInBlock = (previousManifest?.bytes ?? 0) % blockSize
@@ -197,14 +197,14 @@ export class PointReads {
       })
     const firstLogNumber = this.#manifest?.logNumber ?? 0
     const newestLogNumber = selectLogFiles(names, firstLogNumber).at(-1)?.number ?? firstLogNumber
-    this.#logFilters[0].log ??= newestLogNumber
-    if (newestLogNumber > this.#logFilters[0].log) {
-      this.#logFilters.unshift({ log: newestLogNumber, bits: new Uint8Array(logBloomFilterSize.bytes) })
+    this.#logFilters[0].logNumber ??= newestLogNumber
+    if (newestLogNumber > this.#logFilters[0].logNumber) {
+      this.#logFilters.unshift({ logNumber: newestLogNumber, bits: new Uint8Array(logBloomFilterSize.bytes) })
       for (const { hashes } of this.#batchesWithUnknownLogFile)
         for (const hash of hashes) this.#addToFilter(hash)
     }
-    const [newest, ...older] = this.#logFilters
-    this.#logFilters = [newest, ...older.filter((keys) => (keys.log ?? newestLogNumber) >= firstLogNumber)]
+    const [newestFilter, ...olderFilters] = this.#logFilters
+    this.#logFilters = [newestFilter, ...olderFilters.filter((logFilter) => (logFilter.logNumber ?? newestLogNumber) >= firstLogNumber)]
   }
 
   #useManifest(manifest: Manifest & { readonly name: string; readonly bytes: number }): void {

@@ -9,7 +9,7 @@ import { contentOf, dataBlocksInIndex, endOf, footerSize, readFooter } from './l
 import { readAhead } from './read-ahead.ts'
 
 /** The approximate size of one read from a table file. */
-const readBytes = 256 * 1024
+const bytesPerRead = 256 * 1024
 
 /**
  * A cursor over the rows. `advance` steps to the next row in memory. When it returns false, `load` reads more
@@ -90,7 +90,7 @@ async function* blockGroups(
     const file = await disk.open(join(directory, tableFile(table)), { access: 'read' })
     try {
       const allBlocks = await blocksOf(file, table, from)
-      for (const blocks of Map.groupBy(allBlocks, ({ offset }) => Math.floor(offset / readBytes)).values()) {
+      for (const blocks of Map.groupBy(allBlocks, ({ offset }) => Math.floor(offset / bytesPerRead)).values()) {
         const start = blocks[0]?.offset ?? 0
         const size = Math.max(...blocks.map(endOf)) - start
         let readBuffer = alternatingBuffers.shift()
@@ -126,7 +126,7 @@ async function blocksOf(file: DiskFile, { bytes }: LiveTable, from: Uint8Array):
   const blocks = dataBlocksInIndex(contentOf(content, { offset: 0, size: index.size }))
   if (blocks.some(({ location }) => endOf(location) > index.offset))
     throw new LevelFormatError('a block reaches past its end')
-  return blocks.filter(({ limit }) => compareToUserKey(limit, from) >= 0).map(({ location }) => location)
+  return blocks.filter(({ upperBound }) => compareToUserKey(upperBound, from) >= 0).map(({ location }) => location)
 }
 
 async function readPart(file: DiskFile, position: number, into: Buffer): Promise<Buffer> {

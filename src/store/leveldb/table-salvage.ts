@@ -40,14 +40,14 @@ export function* salvageTable(
     blocks = checkIndexAndFilter(file)
   })
   let firstRowName: string | undefined
-  for (const { location, limit } of blocks) {
-    const lastRowName = userKey(limit).toString('latin1')
+  for (const { location, upperBound } of blocks) {
+    const lastRowName = userKey(upperBound).toString('latin1')
     const corruptionReason = catchFormatError(() => checkBlock(file, location))
     const versions = versionsIn(file, location)
     if (corruptionReason === undefined) yield* versions
     else {
       onCorruption({ why: corruptionReason, from: firstRowName, to: lastRowName })
-      yield* versions.filter(({ name }) => name >= (firstRowName ?? '') && name <= lastRowName).sort(byName)
+      yield* versions.filter(({ name }) => name >= (firstRowName ?? '') && name <= lastRowName).sort(compareByKeyThenNewest)
     }
     firstRowName = lastRowName
   }
@@ -57,7 +57,7 @@ export function* salvageTable(
     const versions = versionsIn(file, location)
     // Stop at the first block that is empty or out of order: that is the filter, which follows the last data
     // block.
-    if (versions[0] === undefined || (lastVersion !== undefined && byName(lastVersion, versions[0]) >= 0))
+    if (versions[0] === undefined || (lastVersion !== undefined && compareByKeyThenNewest(lastVersion, versions[0]) >= 0))
       break
     yield* versions
     lastVersion = versions.at(-1)
@@ -65,7 +65,7 @@ export function* salvageTable(
   onCorruption({ why: indexOrFilterError, from: lastVersion?.name, affectsLookups: true })
 }
 
-export function byName(one: RowVersion, other: RowVersion): number {
+export function compareByKeyThenNewest(one: RowVersion, other: RowVersion): number {
   if (one.name === other.name) return other.sequence - one.sequence
   return one.name < other.name ? -1 : 1
 }

@@ -157,13 +157,13 @@ export class IdempotencyKeys {
   }
 
   /** Adds an idempotency key that `recall` found to be new. Returns the row to write. */
-  remember(key: Buffer, remembered: IdempotencyRowContent): Row {
+  remember(key: Buffer, rowContent: IdempotencyRowContent): Row {
     const name = rowName(key)
     // An expired key may still have a row under this name. The new row replaces it, so `collect` must not
     // delete the row later.
     this.#expiredKeys.delete(name)
-    const { value } = idempotencyRows.encode(key, remembered)
-    this.#add(name, hashRow(key, value), remembered)
+    const { value } = idempotencyRows.encode(key, rowContent)
+    this.#add(name, hashRow(key, value), rowContent)
     return { key, value }
   }
 

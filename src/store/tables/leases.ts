@@ -33,10 +33,10 @@ export function emptyLeaseUsage(): LeaseUsage {
 }
 
 /** Adds a record with a value of `size` bytes to the usage, or subtracts it if `sign` is -1. */
-export function countKey(usage: LeaseUsage, name: string, size: number, sign: 1 | -1): void {
+export function countKey(usage: LeaseUsage, name: string, valueBytes: number, sign: 1 | -1): void {
   usage.keys += sign
   usage.keyBytes += sign * keySizeOf(name)
-  usage.valueBytes += sign * size
+  usage.valueBytes += sign * valueBytes
 }
 
 /**
@@ -155,8 +155,8 @@ export class LeaseTable {
 
   /** Whether any lease expires at this time or before. */
   hasDue(time: number): boolean {
-    const first = this.#byExpiry.first
-    return first !== undefined && first.expires <= time
+    const soonestExpiring = this.#byExpiry.first
+    return soonestExpiring !== undefined && soonestExpiring.expires <= time
   }
 
   /**

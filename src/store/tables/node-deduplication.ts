@@ -174,8 +174,8 @@ export class OriginTable {
   #advanceAcknowledgedNumber(origin: Origin, acked: number): void {
     // A segment of outcomes is deleted as a whole, once all its commands are acknowledged. If it were
     // shortened step by step, its bytes would depend on when a member flushed it.
-    for (const [index, segment] of origin.segments) {
-      if ((index + 1) * outcomesPerSegment - 1 <= acked) this.#dropSegment(origin, segment)
+    for (const [segmentNumber, segment] of origin.segments) {
+      if ((segmentNumber + 1) * outcomesPerSegment - 1 <= acked) this.#dropSegment(origin, segment)
     }
     origin.acked = acked
     this.#dirtyOrigins.add(origin)

@@ -11,7 +11,7 @@ const maxRunLength = 256
  * A position in the set: the index of a run, the run itself, and an index within the run. An empty set has no
  * run.
  */
-type SetPosition<Item> = { readonly number: number; readonly run: Item[] | undefined; readonly at: number }
+type SetPosition<Item> = { readonly runIndex: number; readonly run: Item[] | undefined; readonly indexInRun: number }
 
 export class SortedSet<Item> {
   readonly #compare: (left: Item, right: Item) => number
@@ -31,25 +31,25 @@ export class SortedSet<Item> {
   }
 
   add(item: Item): void {
-    const { number, run, at } = this.#seek((other) => this.#compare(other, item) >= 0)
+    const { runIndex, run, indexInRun } = this.#seek((other) => this.#compare(other, item) >= 0)
     if (run === undefined) {
       this.#runs.push([item])
       return
     }
-    run.splice(at, 0, item)
-    if (run.length > maxRunLength) this.#runs.splice(number + 1, 0, run.splice(maxRunLength / 2))
+    run.splice(indexInRun, 0, item)
+    if (run.length > maxRunLength) this.#runs.splice(runIndex + 1, 0, run.splice(maxRunLength / 2))
   }
 
   delete(item: Item): void {
-    const { number, run, at } = this.#positionOf(item)
-    run.splice(at, 1)
-    if (run.length === 0) this.#runs.splice(number, 1)
+    const { runIndex, run, indexInRun } = this.#positionOf(item)
+    run.splice(indexInRun, 1)
+    if (run.length === 0) this.#runs.splice(runIndex, 1)
   }
 
   /** Replaces an item in place. `successor` must sort at the same position. */
   replace(item: Item, successor: Item): void {
-    const { run, at } = this.#positionOf(item)
-    run[at] = successor
+    const { run, indexInRun } = this.#positionOf(item)
+    run[indexInRun] = successor
   }
 
   /**
@@ -69,19 +69,19 @@ export class SortedSet<Item> {
    * all later items too. Do not change the set meanwhile.
    */
   *from(isReached: (item: Item) => boolean): Generator<Item, void> {
-    let { number, run, at } = this.#seek(isReached)
+    let { runIndex, run, indexInRun } = this.#seek(isReached)
     while (run !== undefined) {
-      for (; at < run.length; at++) yield run[at] as Item
-      number += 1
-      run = this.#runs[number]
-      at = 0
+      for (; indexInRun < run.length; indexInRun++) yield run[indexInRun] as Item
+      runIndex += 1
+      run = this.#runs[runIndex]
+      indexInRun = 0
     }
   }
 
   #positionOf(item: Item): SetPosition<Item> & { readonly run: Item[] } {
-    const { number, run, at } = this.#seek((other) => this.#compare(other, item) >= 0)
-    assert(run !== undefined && run[at] === item, 'Only an item of the set is deleted or replaced')
-    return { number, run, at }
+    const { runIndex, run, indexInRun } = this.#seek((other) => this.#compare(other, item) >= 0)
+    assert(run !== undefined && run[indexInRun] === item, 'Only an item of the set is deleted or replaced')
+    return { runIndex, run, indexInRun }
   }
 
   /**
@@ -95,7 +95,7 @@ export class SortedSet<Item> {
     )
     const runIndex = Math.min(firstMatchingRunIndex, runs.length - 1)
     const run = runs[runIndex]
-    return { number: runIndex, run, at: run === undefined ? 0 : countWhile(run, (item) => !isReached(item)) }
+    return { runIndex: runIndex, run, indexInRun: run === undefined ? 0 : countWhile(run, (item) => !isReached(item)) }
   }
 }
 

@@ -43,8 +43,8 @@ export class StoreTable {
    */
   readonly #changedNames: string[] = []
 
-  constructor(rows: readonly StoreRow[], next: number) {
-    this.#nextNumber = next
+  constructor(rows: readonly StoreRow[], nextNumber: number) {
+    this.#nextNumber = nextNumber
     for (const row of rows) {
       const store: OpenStore = { ...row }
       this.#byNumber.set(store.number, store)

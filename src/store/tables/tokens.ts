@@ -48,8 +48,8 @@ export type TokenWeight = { readonly secrets: number; readonly grantBytes: numbe
  * token's size in a backup, which repeats the grants for each secret and omits the secrets from logins.
  */
 export function weightOf({ principal, secrets, login }: TokenRow): TokenWeight {
-  const count = login === true ? 1 : 1 + (secrets?.length ?? 0)
-  return { secrets: count, grantBytes: count * grantBytesOf(principal) }
+  const secretCount = login === true ? 1 : 1 + (secrets?.length ?? 0)
+  return { secrets: secretCount, grantBytes: secretCount * grantBytesOf(principal) }
 }
 
 /**
@@ -235,12 +235,12 @@ export class TokenTable {
       rows.push(row)
       if (rows.length > 1) yield
     }
-    const [first] = rows
-    if (first === undefined || rows.length === 1) return first && { token: first, rows }
+    const [firstRow] = rows
+    if (firstRow === undefined || rows.length === 1) return firstRow && { token: firstRow, rows }
     const secrets = rows
       .slice(1, maxSecrets + 1)
       .map(({ hash, expires = maxExpiryTime }) => ({ hash, expires }))
-    return { token: withSecrets(first, [...(first.secrets ?? []), ...secrets], maxSecrets), rows }
+    return { token: withSecrets(firstRow, [...(firstRow.secrets ?? []), ...secrets], maxSecrets), rows }
   }
 
   /** Merges the rows of each token, so that every token has exactly one row. */
@@ -271,9 +271,9 @@ export class TokenTable {
 
   /** Returns the changes that remove all tokens of an app. */
   *ofApp(app: string): Generator<void, TokenChanges> {
-    const found: TokenChanges = new Map()
-    yield* visitInSteps(this.#byApp.get(app) ?? [], (row) => found.set(row, undefined))
-    return found
+    const removals: TokenChanges = new Map()
+    yield* visitInSteps(this.#byApp.get(app) ?? [], (row) => removals.set(row, undefined))
+    return removals
   }
 
   /**
@@ -345,17 +345,17 @@ export class TokenTable {
   *applyStagedChanges(): Generator<void, void> {
     const stagedChanges = this.#stagedChanges
     if (stagedChanges.size === 0) return
-    const [first] = stagedChanges.values()
+    const [firstSuccessor] = stagedChanges.values()
     const usesBulkDelete = stagedChanges.size * bulkDeleteThresholdDivisor > this.size
     if (usesBulkDelete) yield* this.#byExpiry.deleteAll(stagedChanges)
-    if (usesBulkDelete && first === undefined) yield* this.#sortedRows.deleteAll(stagedChanges)
+    if (usesBulkDelete && firstSuccessor === undefined) yield* this.#sortedRows.deleteAll(stagedChanges)
     let lastAddedRow: TokenRow | undefined
     for (const [row, successor] of stagedChanges) {
       // If the token has only one row, the new row overwrites it in place, because a removal from a large map
       // is slow.
       const replacement = this.#namesWithSeveralRows.has(row.name) ? undefined : successor
       if (replacement !== undefined) this.#sortedRows.replace(row, replacement)
-      else if (!usesBulkDelete || first !== undefined) this.#sortedRows.delete(row)
+      else if (!usesBulkDelete || firstSuccessor !== undefined) this.#sortedRows.delete(row)
       this.#removeFromExpiryIndexes(row, usesBulkDelete)
       this.#removeFromMaps(row, replacement)
       if (replacement === undefined && successor !== undefined && successor !== lastAddedRow)
@@ -437,8 +437,8 @@ export class TokenTable {
    */
   #removeFromMaps(row: TokenRow, replacement?: TokenRow): void {
     const { name, principal, mintedBy, secrets = [] } = row
-    const [first] = this.#namesWithSeveralRows.has(name) ? this.#rowsOf(name) : [replacement]
-    if (first !== undefined) this.#byName.set(name, first)
+    const [firstRow] = this.#namesWithSeveralRows.has(name) ? this.#rowsOf(name) : [replacement]
+    if (firstRow !== undefined) this.#byName.set(name, firstRow)
     else {
       this.#byName.delete(name)
       this.#namesWithSeveralRows.delete(name)

@@ -32,7 +32,7 @@ export class TombstoneTable {
    */
   readonly #visibleRowsByTombstone = new WeakMap<
     Tombstone,
-    { readonly names: Set<string>; readonly max: number }
+    { readonly visibleRowNames: Set<string>; readonly maxVisibleRows: number }
   >()
 
   constructor(rowWriter: RowWriter, collectedTo?: string) {
@@ -62,10 +62,10 @@ export class TombstoneTable {
    * Adds a tombstone. `names` are the rows in its ranges that stay visible. The list must be complete unless
    * it has more than `max` items, in which case it is ignored.
    */
-  add(tombstone: Tombstone, names: readonly string[], max: number): void {
+  add(tombstone: Tombstone, visibleRowNames: readonly string[], maxVisibleRows: number): void {
     this.#tombstones = [...this.#tombstones, tombstone]
     this.#rowWriter.write(encodeTombstone(tombstone))
-    if (names.length <= max) this.#visibleRowsByTombstone.set(tombstone, { names: new Set(names), max })
+    if (visibleRowNames.length <= maxVisibleRows) this.#visibleRowsByTombstone.set(tombstone, { visibleRowNames: new Set(visibleRowNames), maxVisibleRows })
   }
 
   /** Called for every record that is written, because a new record in a tombstone's ranges is visible. */
@@ -75,7 +75,7 @@ export class TombstoneTable {
       const trackedRows = contains(tombstone.ranges, name)
         ? this.#visibleRowsByTombstone.get(tombstone)
         : undefined
-      if (trackedRows !== undefined && trackedRows.names.add(name).size > trackedRows.max)
+      if (trackedRows !== undefined && trackedRows.visibleRowNames.add(name).size > trackedRows.maxVisibleRows)
         this.#visibleRowsByTombstone.delete(tombstone)
     }
   }
@@ -90,11 +90,11 @@ export class TombstoneTable {
     tombstones = this.#tombstones,
   ): readonly RowNameRange[] {
     const hiddenRanges = overlappingTombstones(tombstones, range).flatMap((tombstone) => {
-      const names = this.#visibleRowsByTombstone.get(tombstone)?.names
-      if (names === undefined || visited.has(tombstone)) return []
+      const visibleRowNames = this.#visibleRowsByTombstone.get(tombstone)?.visibleRowNames
+      if (visibleRowNames === undefined || visited.has(tombstone)) return []
       visited.add(tombstone)
       // Appending a zero byte gives the next possible name, so each of these ranges contains exactly one row.
-      const visibleRows = [...names].sort().map((from) => ({ from, to: `${from}\0` }))
+      const visibleRows = [...visibleRowNames].sort().map((from) => ({ from, to: `${from}\0` }))
       return subtractRanges(tombstone.ranges, visibleRows)
     })
     return unionOfRanges(hiddenRanges)
@@ -127,13 +127,13 @@ export class TombstoneTable {
    * Records that all hidden rows of the oldest tombstone before the name `next` are removed. If `next` is
    * undefined, no hidden row is left, and the tombstone is deleted.
    */
-  advance(next: string | undefined): void {
-    const [oldest, ...others] = this.#tombstones
-    assert(oldest !== undefined, 'A collectRange can only advance while a tombstone exists')
-    this.#collectedTo = next
-    if (next !== undefined) return
-    this.#tombstones = others
-    this.#rowWriter.write({ key: tombstoneKey(oldest.deletion.revision), value: undefined })
+  advance(nextRowName: string | undefined): void {
+    const [oldestTombstone, ...laterTombstones] = this.#tombstones
+    assert(oldestTombstone !== undefined, 'A collectRange can only advance while a tombstone exists')
+    this.#collectedTo = nextRowName
+    if (nextRowName !== undefined) return
+    this.#tombstones = laterTombstones
+    this.#rowWriter.write({ key: tombstoneKey(oldestTombstone.deletion.revision), value: undefined })
   }
 }
 
@@ -144,12 +144,12 @@ export class TombstoneTable {
 export async function readTombstones(
   rows: Pick<Rows, 'get'>,
   meta: Meta,
-  loaded: readonly Tombstone[] = [],
+  loadedTombstones: readonly Tombstone[] = [],
 ): Promise<readonly Tombstone[]> {
   const tombstones: Tombstone[] = []
   for (const revision of meta.tombstones ?? [])
     tombstones.push(
-      loaded.find(({ deletion }) => deletion.revision === revision) ?? (await readTombstone(rows, revision)),
+      loadedTombstones.find(({ deletion }) => deletion.revision === revision) ?? (await readTombstone(rows, revision)),
     )
   return tombstones
 }

@@ -4,7 +4,7 @@
 import { type Disk, ignoreMissing } from '../disk/disk.ts'
 import { segmentPath } from './wal-segment.ts'
 
-type Options = {
+type SegmentCollectorOptions = {
   readonly disk: Disk
   readonly directory: string
   /** Called when a segment could not be removed. The next call of `collect` retries that segment. */
@@ -12,11 +12,11 @@ type Options = {
 }
 
 export class SegmentCollector {
-  readonly #options: Options
+  readonly #options: SegmentCollectorOptions
   readonly #unneededSegments = new Set<number>()
   #removalInProgress: Promise<void> | undefined
 
-  constructor(options: Options) {
+  constructor(options: SegmentCollectorOptions) {
     this.#options = options
   }
 

@@ -90,8 +90,8 @@ export class BatchEncoder {
     return { bytes: this.#buffer.subarray(0, this.#end), batches }
   }
 
-  #beginBatch(last?: DraftBatch): DraftBatch {
-    if (last !== undefined) this.#finishBatch(last)
+  #beginBatch(previousBatch?: DraftBatch): DraftBatch {
+    if (previousBatch !== undefined) this.#finishBatch(previousBatch)
     const draftBatch = { start: this.#end, bodyBytes: 0, firstIndex: 0, count: 0 }
     this.#draftBatches.push(draftBatch)
     this.#end += batchHeaderBytes

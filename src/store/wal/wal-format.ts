@@ -59,7 +59,7 @@ export class MalformedEntryError extends Error {
   override readonly name = 'MalformedEntryError'
 }
 
-const tags = { noop: 1, commands: 2, configuration: 3, hardState: 16 } as const
+const recordTags = { noop: 1, commands: 2, configuration: 3, hardState: 16 } as const
 
 /** How many bytes `writeEntry` writes for this entry. */
 export function encodedSize(entry: Entry): number {
@@ -72,7 +72,7 @@ export function encodedSize(entry: Entry): number {
  * free.
  */
 export function writeEntry(buffer: Uint8Array, offset: number, entry: Entry): number {
-  buffer[offset] = tags[entry.type]
+  buffer[offset] = recordTags[entry.type]
   const payloadOffset = writeVarint(buffer, writeVarint(buffer, offset + 1, entry.index), entry.term)
   return entry.type === 'noop' ? payloadOffset : writeLengthPrefixed(buffer, payloadOffset, payloadOf(entry))
 }
@@ -90,11 +90,11 @@ export function readEntry(reader: ByteReader): Entry {
   const index = reader.varint()
   const term = reader.varint()
   switch (tag) {
-    case tags.noop:
+    case recordTags.noop:
       return { type: 'noop', index, term }
-    case tags.commands:
+    case recordTags.commands:
       return { type: 'commands', index, term, data: reader.slice() }
-    case tags.configuration:
+    case recordTags.configuration:
       return { type: 'configuration', index, term, configuration: readConfiguration(reader) }
     default:
       throw reader.fault(`an entry has the unknown type ${tag}`)
@@ -147,7 +147,7 @@ export function hardStateSize(hardState: HardState): number {
 
 /** Writes the hard state at `offset` and returns the offset after it. */
 export function writeHardState(buffer: Uint8Array, offset: number, hardState: HardState): number {
-  buffer[offset] = tags.hardState
+  buffer[offset] = recordTags.hardState
   return writeLengthPrefixed(
     buffer,
     writeVarint(buffer, offset + 1, hardState.term),
@@ -165,7 +165,7 @@ export type BatchBody = { readonly hardState: HardState | undefined; readonly en
 export function readBody(body: Buffer): BatchBody {
   const reader = new ByteReader(body, (fault) => new MalformedEntryError(fault))
   let hardState: HardState | undefined
-  if (body[0] === tags.hardState) {
+  if (body[0] === recordTags.hardState) {
     reader.byte()
     const term = reader.varint()
     const votedFor = reader.slice().toString()
@@ -303,13 +303,13 @@ export function unmaskBody(buffer: Buffer, start: number, header: BatchHeader): 
 
 /** Returns a mask with which no sector of the body begins with the magic. That is 0 for nearly every body. */
 function chooseMask(buffer: Buffer, start: number, end: number): number {
-  let secondSectorOffset = start + sectorBytes
-  while (secondSectorOffset < end && buffer.readUInt32LE(secondSectorOffset) !== magic)
-    secondSectorOffset += sectorBytes
-  if (secondSectorOffset >= end) return 0
+  let sectorOffset = start + sectorBytes
+  while (sectorOffset < end && buffer.readUInt32LE(sectorOffset) !== magic)
+    sectorOffset += sectorBytes
+  if (sectorOffset >= end) return 0
   const excludedMasks = new Set<number>()
-  for (let at = start + sectorBytes; at < end; at += sectorBytes) {
-    excludedMasks.add((buffer.readUInt32LE(at) ^ magic) >>> 0)
+  for (let wordOffset = start + sectorBytes; wordOffset < end; wordOffset += sectorBytes) {
+    excludedMasks.add((buffer.readUInt32LE(wordOffset) ^ magic) >>> 0)
   }
   let mask = 1
   while (excludedMasks.has(mask)) mask += 1
@@ -318,8 +318,8 @@ function chooseMask(buffer: Buffer, start: number, end: number): number {
 
 function applyMask(buffer: Buffer, start: number, end: number, mask: number): void {
   if (mask === 0) return
-  for (let at = start + sectorBytes; at < end; at += sectorBytes) {
-    buffer.writeUInt32LE((buffer.readUInt32LE(at) ^ mask) >>> 0, at)
+  for (let wordOffset = start + sectorBytes; wordOffset < end; wordOffset += sectorBytes) {
+    buffer.writeUInt32LE((buffer.readUInt32LE(wordOffset) ^ mask) >>> 0, wordOffset)
   }
 }
 

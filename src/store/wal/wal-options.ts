@@ -122,15 +122,15 @@ export type NewBase = Position & { readonly directory: string; readonly configur
  */
 export function nextIdentity(
   options: LogOptions,
-  before: LogIdentity | string | undefined,
+  previous: LogIdentity | string | undefined,
   configuration?: Configuration,
 ): LogIdentity {
-  if (typeof before === 'object') {
+  if (typeof previous === 'object') {
     const ownMember = configuration?.members.find(({ peer }) => peer === options.node)
-    return identityAfterStart(before, newSalt(options), ownMember)
+    return identityAfterStart(previous, newSalt(options), ownMember)
   }
   const id =
-    before ?? Array.from({ length: 4 }, () => newSalt(options).toString(16).padStart(8, '0')).join('')
+    previous ?? Array.from({ length: 4 }, () => newSalt(options).toString(16).padStart(8, '0')).join('')
   return { id, starts: 1, nonces: [newSalt(options)] }
 }
 

@@ -24,14 +24,14 @@ type ReadableLog = {
 }
 
 /** One batch in a `AdjacentBatches`. Its entries from the index `until` on were replaced by a later batch. */
-type BatchToRead = { readonly location: BatchLocation; readonly until: number }
+type BatchToRead = { readonly location: BatchLocation; readonly replacedFromIndex: number }
 
 /** Adjacent batches of one segment, which are read together. */
 type AdjacentBatches = {
   readonly segment: number
   readonly offset: number
   bytes: number
-  readonly parts: BatchToRead[]
+  readonly batches: BatchToRead[]
 }
 
 /**
@@ -42,11 +42,11 @@ type AdjacentBatches = {
 export async function readEntries(log: ReadableLog, range: EntryRange): Promise<Entry[]> {
   const entries: Entry[] = []
   let bytesLeft = range.maxBytes
-  for (const run of groupAdjacentBatches(log.batches, range)) {
-    const bytes = await readAdjacentBatches(log, run)
-    for (const { location, until } of run.parts) {
-      for (const entry of decodeBatchAt(log, location, { bytes, start: location.offset - run.offset })) {
-        if (entry.index < range.from || entry.index >= until || entry.index > range.to) continue
+  for (const batchGroup of groupAdjacentBatches(log.batches, range)) {
+    const bytes = await readAdjacentBatches(log, batchGroup)
+    for (const { location, replacedFromIndex } of batchGroup.batches) {
+      for (const entry of decodeBatchAt(log, location, { bytes, start: location.offset - batchGroup.offset })) {
+        if (entry.index < range.from || entry.index >= replacedFromIndex || entry.index > range.to) continue
         bytesLeft -= encodedSize(entry)
         if (bytesLeft < 0 && entries.length > 0) return entries
         entries.push(entry)
@@ -57,30 +57,30 @@ export async function readEntries(log: ReadableLog, range: EntryRange): Promise<
 }
 
 function groupAdjacentBatches(batches: BatchIndex, { from, to, maxBytes }: EntryRange): AdjacentBatches[] {
-  const runs: AdjacentBatches[] = []
+  const batchGroups: AdjacentBatches[] = []
   let bytes = 0
   for (let row = batches.find(from); bytes <= maxBytes; row++) {
     const location = batches.at(row)
     if (location === undefined || location.firstIndex > to) break
     const { segment, offset } = location
-    const part = { location, until: batches.at(row + 1)?.firstIndex ?? Number.POSITIVE_INFINITY }
-    const run = runs.at(-1)
-    if (run?.segment === segment && run.offset + run.bytes === offset) {
-      run.parts.push(part)
-      run.bytes += location.bytes
+    const batchToRead = { location, replacedFromIndex: batches.at(row + 1)?.firstIndex ?? Number.POSITIVE_INFINITY }
+    const batchGroup = batchGroups.at(-1)
+    if (batchGroup?.segment === segment && batchGroup.offset + batchGroup.bytes === offset) {
+      batchGroup.batches.push(batchToRead)
+      batchGroup.bytes += location.bytes
     } else {
-      runs.push({ segment, offset, bytes: location.bytes, parts: [part] })
+      batchGroups.push({ segment, offset, bytes: location.bytes, batches: [batchToRead] })
     }
     bytes += location.bytes
   }
-  return runs
+  return batchGroups
 }
 
-async function readAdjacentBatches(log: ReadableLog, run: AdjacentBatches): Promise<Buffer> {
-  const bytes = Buffer.allocUnsafeSlow(run.bytes)
-  const bytesRead = await log.readSegment(run.segment, run.offset, bytes)
+async function readAdjacentBatches(log: ReadableLog, batchGroup: AdjacentBatches): Promise<Buffer> {
+  const bytes = Buffer.allocUnsafeSlow(batchGroup.bytes)
+  const bytesRead = await log.readSegment(batchGroup.segment, batchGroup.offset, bytes)
   if (bytesRead < bytes.length) {
-    const errorLocation = { path: segmentPath(log.directory, run.segment), offset: run.offset + bytesRead }
+    const errorLocation = { path: segmentPath(log.directory, batchGroup.segment), offset: batchGroup.offset + bytesRead }
     throw corruptLogError(errorLocation, 'the file is truncated')
   }
   return bytes

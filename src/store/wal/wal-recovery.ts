@@ -72,12 +72,12 @@ export async function recover(log: {
   for (const [at, segment] of segments.entries()) {
     checkSegmentStart(segment, state)
     const nextSegment = segments[at + 1]
-    if (nextSegment !== undefined) await replay(log.disk, segment, state, nextSegment.header.previousEnd)
+    if (nextSegment !== undefined) await replaySegment(log.disk, segment, state, nextSegment.header.previousEnd)
   }
   const tailScan = await withReader(log.disk, newestSegment, (reader) =>
     scanTail(reader, newestSegment, log.applied),
   )
-  await replay(log.disk, newestSegment, state, tailScan.confirmedEnd)
+  await replaySegment(log.disk, newestSegment, state, tailScan.confirmedEnd)
   const tail = await readTail(log.disk, newestSegment, { from: tailScan.confirmedEnd, to: tailScan.end })
   const errorLocation = { path: newestSegment.path, offset: tailScan.end }
   moveLogStartToBase(errorLocation, state, newestSegment.header)
@@ -100,18 +100,18 @@ export async function recover(log: {
  * requires.
  */
 async function readHeaders(log: { disk: Disk; directory: string; node: string }): Promise<SegmentFile[]> {
-  const { segments: numbers } = await listSegments(log.disk, log.directory)
+  const { segments: segmentNumbers } = await listSegments(log.disk, log.directory)
   const segmentFiles: SegmentFile[] = []
-  for (const number of numbers.toReversed()) {
+  for (const segmentNumber of segmentNumbers.toReversed()) {
     const laterSegment = segmentFiles[0]
-    if (laterSegment !== undefined && number < oldestNeededSegment(segmentFiles)) break
-    const path = segmentPath(log.directory, number)
+    if (laterSegment !== undefined && segmentNumber < oldestNeededSegment(segmentFiles)) break
+    const path = segmentPath(log.directory, segmentNumber)
     const segment = await withFile(log.disk, path, { access: 'read' }, async (file) => {
       const { header, end } = await readHeader(file, path)
       return { path, header, start: end, size: await file.size() }
     })
     checkOwner(segment.header, log)
-    if (segment.header.segment !== number) {
+    if (segment.header.segment !== segmentNumber) {
       throw corruptLogError(
         { path, offset: 0 },
         `the file contains segment ${segment.header.segment}, which does not match its name`,
@@ -133,14 +133,14 @@ function oldestNeededSegment(segments: readonly SegmentFile[]): number {
 }
 
 /** Throws unless `later` directly continues `segment`. A missing or replaced segment counts as corruption. */
-function checkSegmentOrder(segment: SegmentFile, later: SegmentFile): void {
-  const errorLocation = { path: later.path, offset: 0 }
-  const { header } = later
-  const { segment: number, salt } = segment.header
-  if (header.segment !== number + 1) {
+function checkSegmentOrder(segment: SegmentFile, laterSegment: SegmentFile): void {
+  const errorLocation = { path: laterSegment.path, offset: 0 }
+  const { header } = laterSegment
+  const { segment: segmentNumber, salt } = segment.header
+  if (header.segment !== segmentNumber + 1) {
     throw corruptLogError(
       errorLocation,
-      `segment ${header.segment} follows ${number}: the segments between them are missing`,
+      `segment ${header.segment} follows ${segmentNumber}: the segments between them are missing`,
     )
   }
   if (header.previousSalt !== salt) {
@@ -181,13 +181,13 @@ function isSameVote(a: HardState, b: HardState): boolean {
  * Earlier entries may still be on disk, but are ignored.
  */
 function moveLogStartToBase(
-  where: { path: string; offset: number },
+  errorLocation: { path: string; offset: number },
   state: LogState,
   { base }: SegmentHeader,
 ): void {
   if (state.first > base.index + 1) {
     throw corruptLogError(
-      where,
+      errorLocation,
       `entries ${base.index + 1} to ${state.first - 1} are missing with their segments`,
     )
   }
@@ -195,7 +195,7 @@ function moveLogStartToBase(
   const term = state.termAt(base.index) ?? base.term
   if (base.index > state.last.index || term !== base.term) {
     throw corruptLogError(
-      where,
+      errorLocation,
       `the log has no entry ${base.index} of term ${base.term}, after which it should begin`,
     )
   }
@@ -207,7 +207,7 @@ function moveLogStartToBase(
  * part of the log that is known to be durable, because an applied entry always counts as durable.
  */
 function checkContainsAppliedEntry(
-  where: { path: string; offset: number },
+  errorLocation: { path: string; offset: number },
   state: LogState,
   { applied, lastIndex }: { applied: Position; lastIndex: number },
 ): void {
@@ -215,14 +215,14 @@ function checkContainsAppliedEntry(
   const term = state.termAt(applied.index)
   if (term === undefined) {
     throw corruptLogError(
-      where,
+      errorLocation,
       `the log ends with entry ${lastIndex}, but entry ${applied.index} has been applied`,
     )
   }
   if (term !== applied.term) {
     const termMismatchText = `entry ${applied.index} is of term ${term}`
     throw corruptLogError(
-      where,
+      errorLocation,
       `${termMismatchText}, but the one of term ${applied.term} that replaced it has been applied`,
     )
   }
@@ -232,7 +232,7 @@ function checkContainsAppliedEntry(
  * Adds a segment's batches before the offset `to` to the state. They were durable, so an unreadable batch is
  * corruption.
  */
-async function replay(disk: Disk, segment: SegmentFile, state: LogState, to: number): Promise<void> {
+async function replaySegment(disk: Disk, segment: SegmentFile, state: LogState, to: number): Promise<void> {
   await withReader(disk, segment, async (reader) => {
     for (let offset = segment.start; offset < to; ) {
       const batch = await reader.readIntact(offset)
@@ -261,14 +261,14 @@ async function replay(disk: Disk, segment: SegmentFile, state: LogState, to: num
  * Decodes a body that has passed its checksum. If the decoding fails, another version of Trivet wrote the
  * body.
  */
-export function decodeBody(body: Buffer, where: { path: string; offset: number }): BatchBody {
+export function decodeBody(body: Buffer, errorLocation: { path: string; offset: number }): BatchBody {
   try {
     return readBody(body)
   } catch (error) {
     if (!(error instanceof MalformedEntryError)) throw error
     throw new LogError(
       'unknown-format',
-      `The log file ${where.path} holds a record at position ${where.offset} that this version of Trivet does not ` +
+      `The log file ${errorLocation.path} holds a record at position ${errorLocation.offset} that this version of Trivet does not ` +
         `know (${error.message}): start the node with the version that wrote it, or a later one.`,
       { cause: error },
     )
@@ -298,7 +298,7 @@ async function scanTail(
     if (containsAppliedEntry) confirmedEnd = Math.max(confirmedEnd, end)
   }
   const trailingSectors = await reader.scanSectorsFrom(end)
-  if (Math.max(confirmedEnd, trailingSectors.claimed) > end) {
+  if (Math.max(confirmedEnd, trailingSectors.highestDurableOffset) > end) {
     throw corruptLogError(
       { path, offset: end },
       'a batch cannot be read, although a later record shows that it was durable',
@@ -314,17 +314,17 @@ async function scanTail(
 async function readTail(
   disk: Disk,
   segment: SegmentFile,
-  part: { from: number; to: number },
+  offsetRange: { from: number; to: number },
 ): Promise<BatchBody> {
   let hardState: HardState | undefined
   let entries: Entry[] = []
   await withReader(disk, segment, async (reader) => {
-    for (let offset = part.from; offset < part.to; ) {
+    for (let offset = offsetRange.from; offset < offsetRange.to; ) {
       const batch = await reader.readIntact(offset)
-      const where = { path: segment.path, offset }
+      const errorLocation = { path: segment.path, offset }
       if (batch === undefined)
-        throw corruptLogError(where, 'a batch has become unreadable during the recovery')
-      const body = decodeBody(Buffer.from(batch.open()), where)
+        throw corruptLogError(errorLocation, 'a batch has become unreadable during the recovery')
+      const body = decodeBody(Buffer.from(batch.open()), errorLocation)
       const firstEntry = body.entries[0]
       if (firstEntry !== undefined) entries = entries.filter((entry) => entry.index < firstEntry.index)
       for (const entry of body.entries) entries.push(entry)
@@ -384,7 +384,7 @@ class SegmentReader {
    * batch header found there. `usedBytes` is the distance from `offset` to the end of the last sector that is
    * not all zeros.
    */
-  async scanSectorsFrom(offset: number): Promise<{ readonly claimed: number; readonly usedBytes: number }> {
+  async scanSectorsFrom(offset: number): Promise<{ readonly highestDurableOffset: number; readonly usedBytes: number }> {
     const { header, size } = this.#segment
     let highestDurableOffset = 0
     let usedEnd = offset
@@ -399,7 +399,7 @@ class SegmentReader {
       if (durablePosition?.segment === header.segment)
         highestDurableOffset = Math.max(highestDurableOffset, durablePosition.offset)
     }
-    return { claimed: highestDurableOffset, usedBytes: usedEnd - offset }
+    return { highestDurableOffset: highestDurableOffset, usedBytes: usedEnd - offset }
   }
 
   #address(offset: number): { segment: number; offset: number; salt: number } {

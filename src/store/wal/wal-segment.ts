@@ -98,13 +98,13 @@ export class LogError extends Error {
  * that it has acknowledged (`safety.md`, rule 7).
  */
 export function corruptLogError(
-  where: { path: string; offset: number },
+  errorLocation: { path: string; offset: number },
   fault: string,
   cause?: unknown,
 ): LogError {
   return new LogError(
     'corrupt',
-    `The log is corrupt: in ${where.path} at position ${where.offset}, ${fault}.`,
+    `The log is corrupt: in ${errorLocation.path} at position ${errorLocation.offset}, ${fault}.`,
     cause === undefined ? undefined : { cause },
   )
 }
@@ -127,8 +127,8 @@ export async function listSegments(
 ): Promise<{ readonly segments: readonly number[]; readonly temporaryFiles: readonly string[] }> {
   const names = (await disk.list(directory).catch(ignoreMissing)) ?? []
   const segments = names.flatMap((name) => {
-    const number = /^segment-(\d{10})\.wal$/.exec(name)?.[1]
-    return number === undefined ? [] : [Number(number)]
+    const segmentNumber = /^segment-(\d{10})\.wal$/.exec(name)?.[1]
+    return segmentNumber === undefined ? [] : [Number(segmentNumber)]
   })
   const temporaryFiles = names.filter((name) => /^segment-\d{10}\.wal\.new$/.test(name))
   return { segments: segments.sort((a, b) => a - b), temporaryFiles }
@@ -137,7 +137,7 @@ export async function listSegments(
 /** Encodes a segment header, padded to whole sectors. */
 export function encodeHeader(header: SegmentHeader): Buffer {
   const { base, hardState } = header
-  const { bootstrapRecord, ...log } = base
+  const { bootstrapRecord, ...baseWithoutBootstrapRecord } = base
   const json = Buffer.from(
     JSON.stringify({
       cluster: bootstrapRecord.clusterId,
@@ -150,7 +150,7 @@ export function encodeHeader(header: SegmentHeader): Buffer {
       previousSalt: header.previousSalt,
       preparedBytes: header.preparedBytes,
       last: { index: header.last.index, term: header.last.term },
-      base: log,
+      base: baseWithoutBootstrapRecord,
       hardState: { term: hardState.term, votedFor: hardState.votedFor ?? null },
       configuration: header.configuration,
       founding: encodeBootstrapRecord(bootstrapRecord),
@@ -216,9 +216,9 @@ type StoredHeader = Omit<SegmentHeader, 'salt' | 'base' | 'hardState' | 'incarna
 
 /** The JSON needs no validation, because its checksum and format number show that `encodeHeader` wrote it. */
 function decodeHeader(json: Buffer, salt: number): SegmentHeader {
-  const { cluster: _, founding, boot, base, hardState, ...rest }: StoredHeader = JSON.parse(json.toString())
+  const { cluster: _, founding, boot, base, hardState, ...otherFields }: StoredHeader = JSON.parse(json.toString())
   return {
-    ...rest,
+    ...otherFields,
     incarnation: boot,
     salt,
     base: { ...base, bootstrapRecord: decodeBootstrapRecord(founding) },
@@ -246,8 +246,8 @@ export async function salvageLog(log: {
   let newestHeader: SegmentHeader | undefined
   let incarnation = 0
   let identity: LogIdentity | undefined
-  for (const number of (await listSegments(log.disk, log.directory)).segments) {
-    const path = segmentPath(log.directory, number)
+  for (const segmentNumber of (await listSegments(log.disk, log.directory)).segments) {
+    const path = segmentPath(log.directory, segmentNumber)
     try {
       const { header } = await withFile(log.disk, path, { access: 'read' }, (file) => readHeader(file, path))
       checkOwner(header, log)

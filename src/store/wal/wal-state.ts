@@ -92,7 +92,7 @@ export class LogState {
     if (index === this.#entryBeforeFirst.index && index === this.#firstIndex - 1)
       return this.#entryBeforeFirst.term
     if (index < this.#firstIndex || index > this.#lastEntry.index) return undefined
-    return this.#terms.findLast((run) => run.index <= index)?.term
+    return this.#terms.findLast((termStart) => termStart.index <= index)?.term
   }
 
   setHardState(hardState: HardState): void {
@@ -131,11 +131,11 @@ export class LogState {
     assert(this.#firstIndex - 1 <= index && index <= this.#lastEntry.index, 'a log is cut within its entries')
     assert(term === undefined || term === base.term, 'a log is cut at an entry that it holds')
     const nextTerm = this.#lastEntry.index > index ? this.termAt(index + 1) : undefined
-    const laterTerms = this.#terms.filter((run) => run.index > index + 1)
+    const laterTerms = this.#terms.filter((termStart) => termStart.index > index + 1)
     this.#terms = nextTerm === undefined ? [] : [{ index: index + 1, term: nextTerm }, ...laterTerms]
     this.#configurations = [
       { index, configuration: base.configuration },
-      ...this.#configurations.filter((each) => each.index > index),
+      ...this.#configurations.filter((configurationEntry) => configurationEntry.index > index),
     ]
     this.#firstIndex = index + 1
     if (nextTerm === undefined) this.batches.clear()
@@ -155,8 +155,8 @@ export class LogState {
   }
 
   #truncate(from: number): void {
-    this.#terms = this.#terms.filter((run) => run.index < from)
-    this.#configurations = this.#configurations.filter((each, at) => at === 0 || each.index < from)
+    this.#terms = this.#terms.filter((termStart) => termStart.index < from)
+    this.#configurations = this.#configurations.filter((configurationEntry, at) => at === 0 || configurationEntry.index < from)
   }
 }
 
@@ -167,7 +167,7 @@ export class LogState {
  * batch has replaced.
  */
 export class BatchIndex {
-  #count = 0
+  #rowCount = 0
   #firstIndexes = new Float64Array(64)
   #segments = new Uint32Array(64)
   #offsets = new Uint32Array(64)
@@ -181,14 +181,14 @@ export class BatchIndex {
   #totalBeforeFirstRow = 0
 
   add(batch: BatchLocation): void {
-    while (this.#count > 0 && (this.#firstIndexes[this.#count - 1] ?? 0) >= batch.firstIndex) this.#count -= 1
-    if (this.#count === this.#firstIndexes.length) this.#grow()
-    this.#firstIndexes[this.#count] = batch.firstIndex
-    this.#segments[this.#count] = batch.segment
-    this.#offsets[this.#count] = batch.offset
-    this.#batchSizes[this.#count] = batch.bytes
-    this.#runningTotals[this.#count] = this.#totalThrough(this.#count - 1) + batch.bytes
-    this.#count += 1
+    while (this.#rowCount > 0 && (this.#firstIndexes[this.#rowCount - 1] ?? 0) >= batch.firstIndex) this.#rowCount -= 1
+    if (this.#rowCount === this.#firstIndexes.length) this.#grow()
+    this.#firstIndexes[this.#rowCount] = batch.firstIndex
+    this.#segments[this.#rowCount] = batch.segment
+    this.#offsets[this.#rowCount] = batch.offset
+    this.#batchSizes[this.#rowCount] = batch.bytes
+    this.#runningTotals[this.#rowCount] = this.#totalBytesThrough(this.#rowCount - 1) + batch.bytes
+    this.#rowCount += 1
   }
 
   /**
@@ -196,7 +196,7 @@ export class BatchIndex {
    */
   find(index: number): number {
     let low = 0
-    let high = this.#count
+    let high = this.#rowCount
     while (low < high) {
       const middle = (low + high) >>> 1
       if ((this.#firstIndexes[middle] ?? 0) <= index) low = middle + 1
@@ -206,7 +206,7 @@ export class BatchIndex {
   }
 
   at(row: number): BatchLocation | undefined {
-    if (row < 0 || row >= this.#count) return undefined
+    if (row < 0 || row >= this.#rowCount) return undefined
     return {
       firstIndex: this.#firstIndexes[row] ?? 0,
       segment: this.#segments[row] ?? 0,
@@ -217,24 +217,24 @@ export class BatchIndex {
 
   /** Total size of the batches that begin after an index. */
   bytesAfter(index: number): number {
-    return this.#totalThrough(this.#count - 1) - this.#totalThrough(this.find(index))
+    return this.#totalBytesThrough(this.#rowCount - 1) - this.#totalBytesThrough(this.find(index))
   }
 
   /** Removes the rows of batches whose entries all lie at or below an index. */
   dropThrough(index: number): void {
     const droppedRowCount = Math.max(0, this.find(index + 1))
-    this.#totalBeforeFirstRow = this.#totalThrough(droppedRowCount - 1)
+    this.#totalBeforeFirstRow = this.#totalBytesThrough(droppedRowCount - 1)
     const columns = [this.#firstIndexes, this.#segments, this.#offsets, this.#batchSizes, this.#runningTotals]
-    for (const column of columns) column.copyWithin(0, droppedRowCount, this.#count)
-    this.#count -= droppedRowCount
+    for (const column of columns) column.copyWithin(0, droppedRowCount, this.#rowCount)
+    this.#rowCount -= droppedRowCount
   }
 
   clear(): void {
-    this.#totalBeforeFirstRow = this.#totalThrough(this.#count - 1)
-    this.#count = 0
+    this.#totalBeforeFirstRow = this.#totalBytesThrough(this.#rowCount - 1)
+    this.#rowCount = 0
   }
 
-  #totalThrough(row: number): number {
+  #totalBytesThrough(row: number): number {
     return row < 0 ? this.#totalBeforeFirstRow : (this.#runningTotals[row] ?? 0)
   }
 
@@ -248,10 +248,10 @@ export class BatchIndex {
 }
 
 function withDoubledCapacity<Column extends Float64Array | Uint32Array>(
-  old: Column,
-  Type: new (length: number) => Column,
+  column: Column,
+  ColumnArray: new (length: number) => Column,
 ): Column {
-  const largerColumn = new Type(2 * old.length)
-  largerColumn.set(old)
+  const largerColumn = new ColumnArray(2 * column.length)
+  largerColumn.set(column)
   return largerColumn
 }

@@ -67,11 +67,11 @@ export class SegmentWriter {
   static async create(
     { disk, directory, segmentBytes = defaultSegmentBytes }: WalDirectory,
     header: SegmentHeader,
-    prepare?: (address: BatchAddress) => Buffer,
+    encodeInitialBatches?: (address: BatchAddress) => Buffer,
   ): Promise<SegmentWriter> {
     const { segment, salt } = header
     const encodedHeader = encodeHeader(header)
-    const initialBatches = prepare?.({ segment, salt, offset: encodedHeader.length }) ?? Buffer.alloc(0)
+    const initialBatches = encodeInitialBatches?.({ segment, salt, offset: encodedHeader.length }) ?? Buffer.alloc(0)
     assert(
       initialBatches.length === header.preparedBytes,
       'the header must have the size of the prepared bytes',

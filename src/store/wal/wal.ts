@@ -86,7 +86,7 @@ type LogStartPlan = {
 
 type OpenedLog = Pick<LogStartPlan, 'options' | 'state' | 'salts'> & {
   /** Segments that are still on disk but no longer belong to the log. */
-  readonly unneeded: readonly number[]
+  readonly unneededSegments: readonly number[]
   readonly recovered: LogContent
   readonly encoder: BatchEncoder
   readonly writer: SegmentWriter
@@ -135,7 +135,7 @@ export class Wal {
     this.#appendedEnd = this.#confirmedEnd
     this.#nextBase = opened.state.base
     this.#collector = new SegmentCollector(opened.options)
-    this.#collector.collect(opened.unneeded, [])
+    this.#collector.collect(opened.unneededSegments, [])
   }
 
   /**
@@ -288,7 +288,7 @@ export class Wal {
       salts,
       encoder,
       writer,
-      unneeded: unneededSegments,
+      unneededSegments: unneededSegments,
     })
   }
 
@@ -306,7 +306,7 @@ export class Wal {
       await (this.#internalWrite ?? this.#writeInProgress)
     const identityAndIncarnation = { incarnation, identity: nextIdentity(this.#options, undefined) }
     await this.#runInternalWrite(async () => {
-      await retryWithSpace(this.#options, () => this.#rollToNewSegment({ startIds: identityAndIncarnation }))
+      await retryWithSpace(this.#options, () => this.#rollToNewSegment({ identityAndIncarnation: identityAndIncarnation }))
       this.#recovered = { ...this.#recovered, ...identityAndIncarnation }
     })
   }
@@ -491,14 +491,14 @@ export class Wal {
       if (isLogFullError(error)) return
       throw error
     }
-    await this.#write()
+    await this.#writeEncodedBatches()
   }
 
   async #append({ hardState, entries }: WalAppend): Promise<void> {
     const bytes = this.#encoder.encode(hardState, entries)
     if (this.#writer.isFullFor(bytes)) await retryWithSpace(this.#options, () => this.#rollToNewSegment())
     await retryWithSpace(this.#options, () => this.#writer.reserveSpace(bytes))
-    const batches = await this.#write()
+    const batches = await this.#writeEncodedBatches()
     this.#appendedEnd = this.#writer.address.offset
     addToState(this.#state, { hardState, entries, batches })
   }
@@ -507,7 +507,7 @@ export class Wal {
    * Writes the encoded batches. Their headers record that all earlier bytes are durable, which is true
    * because the previous append has finished.
    */
-  async #write(): Promise<readonly BatchLocation[]> {
+  async #writeEncodedBatches(): Promise<readonly BatchLocation[]> {
     const address = this.#writer.address
     const { bytes, batches } = this.#encoder.seal(address)
     const startedAt = this.#options.clock.monotonic()
@@ -526,7 +526,7 @@ export class Wal {
   async #rollToNewSegment({
     base = this.#nextBase,
     keepsEntries = true,
-    startIds: identityAndIncarnation = this.#recovered as IdentityAndIncarnation,
+    identityAndIncarnation: identityAndIncarnation = this.#recovered as IdentityAndIncarnation,
   } = {}): Promise<void> {
     const { index, term, configuration } = base
     const latestConfiguration = this.#state.configuration

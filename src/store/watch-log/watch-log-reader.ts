@@ -155,9 +155,9 @@ function lastCompleteRevisionOf({ revision, last }: WatchLogEvent): number {
  */
 function* groupsByValueSize(
   events: readonly WatchLogEvent[],
-  values: boolean,
+  includesValues: boolean,
 ): Generator<readonly WatchLogEvent[], void> {
-  const totalValueBytes = values ? events.reduce((sum, { record }) => sum + (record?.size ?? 0), 0) : 0
+  const totalValueBytes = includesValues ? events.reduce((sum, { record }) => sum + (record?.size ?? 0), 0) : 0
   if (totalValueBytes <= maxGroupBytes) {
     yield events
     return
@@ -196,19 +196,19 @@ type ValuesByEvent = Map<WatchLogEvent, Uint8Array>
  * replaced, in the watch log or the store's history. The history is searched last, after the read lock is
  * released. No value is missed, because values move only into the history, never out of it.
  */
-async function valuesOf(source: WatchLogSource, sets: readonly WatchLogEvent[]): Promise<ValuesByEvent> {
+async function valuesOf(source: WatchLogSource, setEvents: readonly WatchLogEvent[]): Promise<ValuesByEvent> {
   const { level, loss } = source
   const valuesByEvent: ValuesByEvent = new Map()
-  const [first] = sets
-  if (first === undefined) return valuesByEvent
-  const eventsWithoutValue = () => sets.filter((event) => !valuesByEvent.has(event))
+  const [firstEvent] = setEvents
+  if (firstEvent === undefined) return valuesByEvent
+  const eventsWithoutValue = () => setEvents.filter((event) => !valuesByEvent.has(event))
   await level.lock.read(async () => {
-    await requireEventsAfter(level, first.revision - 1)
-    await findValuesInReplacedRecords(source, sets, valuesByEvent)
+    await requireEventsAfter(level, firstEvent.revision - 1)
+    await findValuesInReplacedRecords(source, setEvents, valuesByEvent)
     await findValuesInCurrentRecords(level, eventsWithoutValue(), valuesByEvent)
   })
   const remainingEvents = eventsWithoutValue()
-  const values = await source.historyValues(first.store, remainingEvents)
+  const values = await source.historyValues(firstEvent.store, remainingEvents)
   for (const [at, event] of remainingEvents.entries()) {
     const value = values[at]
     if (value !== undefined) valuesByEvent.set(event, value)
@@ -227,15 +227,15 @@ async function valuesOf(source: WatchLogSource, sets: readonly WatchLogEvent[]):
 
 async function findValuesInReplacedRecords(
   { level, loss }: WatchLogSource,
-  sets: readonly WatchLogEvent[],
+  setEvents: readonly WatchLogEvent[],
   valuesByEvent: ValuesByEvent,
 ): Promise<void> {
   try {
-    const rows = await level.getMany(sets.map((event) => replacedKey(event.revision, recordKeyOf(event))))
-    for (const [at, event] of sets.entries()) addValueIfMatching(event, rows[at], valuesByEvent)
+    const rows = await level.getMany(setEvents.map((event) => replacedKey(event.revision, recordKeyOf(event))))
+    for (const [at, event] of setEvents.entries()) addValueIfMatching(event, rows[at], valuesByEvent)
   } catch (error) {
     if (!(error instanceof StateCorruptError)) throw error
-    loss.through = Math.max(loss.through, sets.at(-1)?.revision ?? 0)
+    loss.through = Math.max(loss.through, setEvents.at(-1)?.revision ?? 0)
     throw new WatchLogGoneError(`The changes up to revision ${loss.through} cannot be read any more.`)
   }
 }
@@ -246,12 +246,12 @@ async function findValuesInReplacedRecords(
  */
 async function findValuesInCurrentRecords(
   level: StateLevel,
-  sets: readonly WatchLogEvent[],
+  setEvents: readonly WatchLogEvent[],
   valuesByEvent: ValuesByEvent,
 ): Promise<void> {
-  const rowsOrPointers = await (level.stored ?? level).getMany(sets.map(recordKeyOf))
+  const rowsOrPointers = await (level.stored ?? level).getMany(setEvents.map(recordKeyOf))
   const eventsWithLargeValues: WatchLogEvent[] = []
-  for (const [at, event] of sets.entries()) {
+  for (const [at, event] of setEvents.entries()) {
     const row = rowsOrPointers[at]
     if (row === undefined || !isPointer(row)) addValueIfMatching(event, row, valuesByEvent)
     else if (revisionInPointer(recordKeyOf(event), row) === event.revision) eventsWithLargeValues.push(event)

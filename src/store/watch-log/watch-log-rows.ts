@@ -44,8 +44,8 @@ export const headerKey = Buffer.from(watchLogTables.header)
 
 const replacedKeyPrefixSize = 2 + 6
 
-function revisionKey(table: readonly [number, number], revision: number, tail = 0): Buffer {
-  const key = Buffer.allocUnsafe(2 + 6 + tail)
+function revisionKey(table: readonly [number, number], revision: number, suffixBytes = 0): Buffer {
+  const key = Buffer.allocUnsafe(2 + 6 + suffixBytes)
   key[0] = table[0]
   key[1] = table[1]
   key.writeUIntBE(revision, 2, 6)

@@ -135,7 +135,7 @@ export class WatchLog {
   /** Whether rows were removed since the last `takeCleared`. */
   #hasRemovedRows = false
   /** The time and the state of the disk from the last call of `updateAge`. */
-  #time = 0
+  #currentTime = 0
   #isSpaceLow = false
   readonly #blocks: Block[]
   /** The total size of the closed blocks. */
@@ -208,7 +208,7 @@ export class WatchLog {
     )
       this.#closeBlock()
     this.#openBlockStartTime ??= time
-    this.#add(change, hasInlineValue(change.mayOmitValue, change.after?.size ?? 0))
+    this.#addEvent(change, hasInlineValue(change.mayOmitValue, change.after?.size ?? 0))
     this.#revisionKeyBytes = (n === 1 ? 0 : this.#revisionKeyBytes) + keySizeOfRecord(change.rowKey)
     this.#lastEvent.revision = revision
     this.#lastEvent.time = time
@@ -277,7 +277,7 @@ export class WatchLog {
    * whether the next batch would drop events.
    */
   updateAge({ time, isSpaceLow }: { readonly time: number; readonly isSpaceLow: boolean }): boolean {
-    this.#time = time
+    this.#currentTime = time
     this.#isSpaceLow = isSpaceLow
     const oldestBlock =
       this.#blocks[0] ?? (this.#openBlockStartTime === undefined ? undefined : this.#lastEvent)
@@ -294,7 +294,7 @@ export class WatchLog {
   /** Returns the rows for the next batch. `revision` and `time` describe the state after that batch. */
   takeDirtyRows(revision: number, time: number): readonly Row[] {
     this.#closeChunk()
-    this.#dropOldBlocks(Math.max(time, this.#time))
+    this.#dropOldBlocks(Math.max(time, this.#currentTime))
     this.#flushingRange = { since: this.#keptAfterRevision, through: revision }
     const header = encodeHeader({
       ...this.#flushingRange,
@@ -354,7 +354,7 @@ export class WatchLog {
     })
   }
 
-  #add(change: RecordChange, withValue: boolean): void {
+  #addEvent(change: RecordChange, withValue: boolean): void {
     let size = 0
     if (this.#chunk === undefined) {
       this.#chunk = new EventChunk()
