@@ -4,7 +4,7 @@ import { createReadStream, type Stats } from 'node:fs'
 import { stat } from 'node:fs/promises'
 import { buffer } from 'node:stream/consumers'
 
-import { textOf } from '../node/config/text-bytes.ts'
+import { decodeText } from '../node/config/text-bytes.ts'
 import { hasCode } from '../store/disk/disk.ts'
 
 export type Input = {
@@ -48,7 +48,7 @@ export async function readIfExists(path: string): Promise<string | undefined> {
     throw error
   })
   if (bytes === undefined) return undefined
-  const text = textOf(bytes)
+  const text = decodeText(bytes)
   if (text === undefined) throw new Error(`${path} is not valid UTF-8: save it as UTF-8.`)
   return text
 }

@@ -22,7 +22,7 @@ import type { NodeState } from './node-state.ts'
 import type { NodeParts } from './parts.ts'
 import { StateSupervisor } from './repair/state-supervisor.ts'
 import { Replica } from './replica/replica.ts'
-import { encodeRebuilding, type Rebuilding } from './storage/lost-log.ts'
+import { encodeRebuilding, type LogReplacement } from './storage/lost-log.ts'
 import type { LogAndState, LogOnly } from './storage/opening.ts'
 import { emptyDirectoryReason } from './storage/storage.ts'
 import type { PeerRequest } from './transport.ts'
@@ -95,7 +95,7 @@ export class ActiveNode {
     this.#leaderTasks = [
       this.#expiryProposer,
       new DeletedRowCollector(parts),
-      new HistoryTrimmer({ ...parts, isFull: () => space.refusal(true) !== undefined }),
+      new HistoryTrimmer({ ...parts, areDisksFull: () => space.storageFullError(true) !== undefined }),
       new HistoryBudget({ ...parts, freeBytes: () => space.quorumFreeBytes }),
     ]
   }
@@ -186,7 +186,7 @@ export class ActiveNode {
     this.#logRepairs()
     return new Replica({
       ...this.#options,
-      onApplied: (commands) => this.#options.audit.applied(commands, this.#recoveredIndex),
+      onApplied: (commands) => this.#options.audit.logAppliedCommands(commands, this.#recoveredIndex),
       wal,
       machine: storage.opened?.machine,
       hardState,
@@ -204,19 +204,19 @@ export class ActiveNode {
       heartbeatMs: settings.heartbeatMs,
       send: (to, message) => transport.send(to, message),
       announce: (request) => this.#broadcastRequest(request),
-      clusterTime: (min) => view.time(members.present, min),
+      clusterTime: (min) => view.nextEntryTime(members.present, min),
       onStatus: (status) => {
         this.#options.onStatus(status)
         void this.#expiryProposer.tick()
       },
       onConfiguration: () => {
-        view.retain(members.present)
+        view.forgetNonMembers(members.present)
         members.configurationChanged()
         this.#options.onConfiguration()
         void this.#expiryProposer.tick()
       },
       rebuilding: storage.rebuilding && (storage.rebuilding.incarnation ?? identifiedByLogId),
-      isFull: () => space.refusal(true) !== undefined,
+      isFull: () => space.storageFullError(true) !== undefined,
       onSnapshotNeeded: (index) => this.supervisor.fetchSnapshot(index),
       install: (base) => this.supervisor.install(base),
       onRebuilt: () => void this.#onLogAdmitted(),
@@ -280,7 +280,7 @@ export class ActiveNode {
     }
   }
 
-  async #renewLogIdentity(cause: Rebuilding): Promise<void> {
+  async #renewLogIdentity(cause: LogReplacement): Promise<void> {
     const { storage, router } = this.#options
     await storage.renewLogIdentity(cause)
     this.replica.renewed()

@@ -52,7 +52,7 @@ export class Bootstrap {
       clock,
       storeRecord: (bootstrapRecord) => this.#storeRecord(bootstrapRecord),
       join: (membership) => this.#join(membership),
-      begin: () => this.#stopOnFailure(storage.begin()),
+      begin: () => this.#stopOnFailure(storage.finishBootstrap()),
       request: (peer, request) =>
         transport.request(peer, request, { signal: clock.timeout(requestTimeoutMs) }),
       withNewKey: (peer) =>

@@ -56,7 +56,7 @@ export class MessageRouter {
     this.#deps = deps
     const { view, members, participant, clock, logger } = deps
     const offsets = () => {
-      const { clock, time } = view.offsets(members.present)
+      const { clock, time } = view.clockOffsets(members.present)
       // Only the leader reports an offset of the cluster time, because only the leader writes that time into
       // log entries.
       return { clock, time: participant()?.replica.raft.role === 'leader' ? time : undefined }
@@ -123,7 +123,7 @@ export class MessageRouter {
     const rebuilding = storage.rebuilding && (storage.rebuilding.incarnation ?? identifiedByLogId)
     const machine = storage.opened?.machine
     const digest = machine?.periodicDigest
-    const time = view.countedTime
+    const time = view.clusterTime
     const leader = this.#deps.leader()
     const { redis } = this.#deps.settings
     const isSoleVoter = replica.raft.log.voters.every((voter) => voter === own.peer)
@@ -170,7 +170,7 @@ export class MessageRouter {
       ...(aheadOf === undefined ? {} : { aheadOfTerm: aheadOf.term }),
       ...(digest === undefined ? {} : { digest }),
       ...(machine === undefined ? {} : { writtenDigest: machine.digest }),
-      ...(storage.copied.isSet && { isCopy: true }),
+      ...(storage.unconfirmedCopyMarker.isSet && { isCopy: true }),
       ...(time === undefined ? {} : { time }),
       ...(redis === undefined ? {} : { redis }),
     }
@@ -268,7 +268,7 @@ export class MessageRouter {
         replica.forwardRefused({ from, ...message })
         return
       case 'status':
-        view.heard(from, message, replica.status)
+        view.onStatus(from, message, replica.status)
         members.onStatus(from, message, hello.incarnation)
         supervisor.onStatus(from, message)
         diskMonitor.onStatus(from, message)

@@ -80,7 +80,7 @@ export function gatherMetrics(
     ],
     freeBytes: space.freeBytes,
     isDiskSlow: diskMonitor?.report.isSick ?? false,
-    clocks: view.offsets(members),
+    clocks: view.clockOffsets(members),
   }
 }
 

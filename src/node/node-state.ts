@@ -35,7 +35,7 @@ export type LeaderClock = {
    * Resolves when this node has applied an entry with a timestamp of at least `time`. Also resolves if no
    * such entry can be committed now.
    */
-  reach(time: number): Promise<void>
+  advanceLogTimeTo(time: number): Promise<void>
 }
 
 /**
@@ -56,7 +56,7 @@ export class NodeState implements LocalState {
    * replaces the state machine.
    */
   #changeCountOffset = 0
-  #leaderClock: LeaderClock = { leaderTime: 0, reach: () => Promise.resolve() }
+  #leaderClock: LeaderClock = { leaderTime: 0, advanceLogTimeTo: () => Promise.resolve() }
 
   /** `read` is called with the number of keys of each read, for the load metrics. */
   constructor(read: (keys: number) => void = () => undefined) {
@@ -184,13 +184,13 @@ export class NodeState implements LocalState {
   ): Promise<Found> {
     try {
       const { leaderTime } = this.#leaderClock
-      if (this.#hasDueLease) await this.#leaderClock.reach(leaderTime)
+      if (this.#hasDueLease) await this.#leaderClock.advanceLogTimeTo(leaderTime)
       let result: Found | undefined = await read(this.#requireMachine().reads)
       if (!itemsOf(result).some((item) => item !== undefined && isExpired(item, leaderTime))) return result
       // Drop the first result before reading again, because memory is reserved for the values of only one
       // read.
       result = undefined
-      await this.#leaderClock.reach(leaderTime)
+      await this.#leaderClock.advanceLogTimeTo(leaderTime)
       return await read(this.#requireMachine().reads)
     } catch (error) {
       throw toClientError(error)
@@ -224,7 +224,7 @@ export class NodeState implements LocalState {
       // such an entry exists, new writes could still get timestamps before that point.
       const time = latestTimeOf(query) ?? 0
       const { leaderTime } = this.#leaderClock
-      await this.#leaderClock.reach(time + 1)
+      await this.#leaderClock.advanceLogTimeTo(time + 1)
       if (time < leaderTime && time >= this.#requireMachine().time)
         throw new TrivetError('not-ready', 'The log of this node has not reached that time: try again')
       return await this.#requireMachine().reads.readHistory(query, options)
@@ -238,15 +238,15 @@ export class NodeState implements LocalState {
    */
   async settle(): Promise<void> {
     const { leaderTime } = this.#leaderClock
-    if (this.#hasDueLease) await this.#leaderClock.reach(leaderTime)
+    if (this.#hasDueLease) await this.#leaderClock.advanceLogTimeTo(leaderTime)
     const machine = this.#requireMachine()
     if (machine.time >= leaderTime) return
     const { records } = await machine.garbage.due(leaderTime, 1)
-    if (records.length > 0) await this.#leaderClock.reach(leaderTime)
+    if (records.length > 0) await this.#leaderClock.advanceLogTimeTo(leaderTime)
   }
 
   async leases(query: LeaseQuery): Promise<readonly LeaseStatus[]> {
-    if (this.#hasDueLease) await this.#leaderClock.reach(this.#leaderClock.leaderTime)
+    if (this.#hasDueLease) await this.#leaderClock.advanceLogTimeTo(this.#leaderClock.leaderTime)
     return this.#requireMachine().catalog.leases(query)
   }
 

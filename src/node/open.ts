@@ -38,7 +38,7 @@ export async function openNode(options: OpenOptions): Promise<Node> {
     isLocked,
     restored,
     checkFiles: (directory, how) => checkLevelFiles(realDisk, directory, how),
-    transport: new Libp2pTransport({ key, listen, hello, firstKeys: settings.firstKeys }),
+    transport: new Libp2pTransport({ key, listen, hello, initialPeerKeys: settings.initialPeerKeys }),
     environment: {
       random: Math.random,
       worked: () => performance.eventLoopUtilization().active,

@@ -19,7 +19,7 @@ type OwnDiagnosisOptions = NodeParts & {
   readonly bootstrap: () => BootstrapWait | undefined
   /** Returns this node's status message; undefined until the node has bootstrapped or joined a cluster. */
   readonly ownStatus: () => StatusMessage | undefined
-  readonly progress: () => Pick<Facts, 'leader' | 'isAdmitted' | 'repair' | 'receiving' | 'hasCaughtUp'>
+  readonly progress: () => Pick<Facts, 'leader' | 'isAdmitted' | 'repairReason' | 'snapshotProgress' | 'hasCaughtUp'>
 }
 
 /**
@@ -148,17 +148,17 @@ export class OwnDiagnosis {
       own: { ...own, data: resolve(data) },
       host: this.#host,
       members: diagnosedMembers.map((member) => this.#memberFacts(member)),
-      unknown: this.#unknownNodes(diagnosedMembers),
+      nonMemberNodes: this.#unknownNodes(diagnosedMembers),
       bootstrap,
       exclusion: members.exclusion,
-      isSettled:
+      hadTimeForElection:
         clock.monotonic() - this.#electionGraceStartedAt >=
         Math.max(electionGracePeriod.minMs, electionGracePeriod.elections * electionMs),
       ...progress(),
     }
   }
 
-  #unknownNodes(members: readonly Member[]): Facts['unknown'] {
+  #unknownNodes(members: readonly Member[]): Facts['nonMemberNodes'] {
     const { settings, clock } = this.#options
     return settings.nodes.flatMap((node) => {
       const contact = this.#contacts.get(node.peer)

@@ -32,7 +32,7 @@ export class Readiness {
   get hasCaughtUp(): boolean {
     const { members, storage, active } = this.#options
     if (members.isClosed) return false
-    return this.#hasCaughtUpSinceStart || (active() !== undefined && !storage.catchUp.isSet)
+    return this.#hasCaughtUpSinceStart || (active() !== undefined && !storage.catchingUpMarker.isSet)
   }
 
   /**
@@ -126,11 +126,11 @@ export class Readiness {
    * the only harm is that the next start must catch up first.
    */
   async #removeCatchUpMarker(): Promise<void> {
-    const { catchUp, opened } = this.#options.storage
-    if (!catchUp.isSet || opened === undefined) return
+    const { catchingUpMarker: catchingUpMarker, opened } = this.#options.storage
+    if (!catchingUpMarker.isSet || opened === undefined) return
     try {
       await opened.machine.flush()
-      await catchUp.remove()
+      await catchingUpMarker.remove()
     } catch (error) {
       this.#options.logger.warn({ err: error }, 'could not record that this node has caught up')
     }

@@ -217,7 +217,7 @@ export class CommandCosts {
   #mayVisitManyTokens(command: TokenChange): boolean {
     const { tokens } = this.#options.applied
     const sender = tokens.get(command.token)
-    const targetToken = tokens.named(command.name)
+    const targetToken = tokens.byName(command.name)
     if (targetToken !== undefined && sender?.principal.type === 'component') {
       if (hasMoreSteps(tokens.isMintedBy(targetToken, sender.name), maxTokenVisitsOfCheapCommand)) return true
     }

@@ -57,7 +57,7 @@ export class GarbageFinder {
 
   /** Whether an entry with this log time would end a lease. */
   hasDueLease(time: number): boolean {
-    return this.#options.applied.leases.hasDue(time)
+    return this.#options.applied.leases.hasExpiredLease(time)
   }
 
   /**
@@ -75,7 +75,7 @@ export class GarbageFinder {
 
   /** The numbers of dropped stores whose records must still be removed. */
   dropped(): readonly number[] {
-    return this.#options.applied.stores.dropped()
+    return this.#options.applied.stores.droppedNumbers()
   }
 
   /**

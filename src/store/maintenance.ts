@@ -191,19 +191,19 @@ export class StateMaintenance {
 
   /** Called when a batch is durable. */
   onBatchWritten(): void {
-    this.#options.watchLog.settled()
+    this.#options.watchLog.markDurable()
     this.#startClearingWatchLog()
   }
 
   #startClearingWatchLog(): void {
-    if (this.#options.watchLog.clearable) this.#runningWatchLogCleanup ??= this.#clearWatchLog()
+    if (this.#options.watchLog.hasRowsToRemove) this.#runningWatchLogCleanup ??= this.#clearWatchLog()
   }
 
   /** Never rejects: an error ends the state machine. */
   async #clearWatchLog(): Promise<void> {
     const { watchLog, level, clock, isStopped, onError } = this.#options
     try {
-      while (watchLog.clearable && !isStopped()) await watchLog.clear(level, clock)
+      while (watchLog.hasRowsToRemove && !isStopped()) await watchLog.removeOldRows(level, clock)
     } catch (error) {
       onError(error)
     } finally {
@@ -228,7 +228,7 @@ export class StateMaintenance {
       const isWorthCompacting = deadRows.bytes >= requiredDeadFraction * (await tables.bytesIn(deadRows.span))
       if (isWorthCompacting) await this.#compact(tables, deadRows.takeSpan())
     }
-    for (const span of watchLog.takeCleared()) await this.#compact(tables, span)
+    for (const span of watchLog.takeEmptiedRanges()) await this.#compact(tables, span)
     if (!isLow || this.#hasCompactedWholeDatabase) return
     // Compact the whole database once per process, because `deadRows` counts neither overwritten rows nor
     // rows that were deleted before this process started.

@@ -53,18 +53,18 @@ const situations: Readonly<Record<string, Write>> = {
     await mkdir(join(data.directory, 'log'))
     await writeFile(join(data.directory, 'log/segment-0000000001.wal'), '')
     const lost = await LostLog.open({ ...data, self })
-    await lost.begin('why')
+    await lost.markLogLost('why')
   },
   'a log with a new identity': async ({ LostLog }, data) => {
     const lost = await LostLog.open({ ...data, self })
-    await lost.replace({ incarnation: 7, why: 'why', hasEntries: true })
+    await lost.writeMarker({ incarnation: 7, why: 'why', hasEntries: true })
   },
   'a log that is an older copy': async ({ LostLog }, data) => {
     const lost = await LostLog.open({ ...data, self })
-    await lost.replace({ incarnation: 7, why: 'why', hasEntries: true, memberAhead: 'r1' })
+    await lost.writeMarker({ incarnation: 7, why: 'why', hasEntries: true, memberAhead: 'r1' })
   },
-  'a restored copy': ({ onceRestored }, data) =>
-    onceRestored({ ...data, restored: '2026-12-29' }, () => Promise.resolve()),
+  'a restored copy': ({ applyRestoredFlag }, data) =>
+    applyRestoredFlag({ ...data, restored: '2026-12-29' }, () => Promise.resolve()),
   'a marker file': ({ MarkerFile }, data) => new MarkerFile('copied', data).set(),
   'a corrupt state': quarantine('confirmed'),
   'a diverged state': quarantine('diverged'),
@@ -83,8 +83,8 @@ const situations: Readonly<Record<string, Write>> = {
       salvage: { damaged: 'state-1', copy: 'state.salvaged', usesLog: true },
     }),
   'a start after a kill': async ({ UncleanStops }, data) => {
-    await (await UncleanStops.open(data)).opened()
-    await (await UncleanStops.open(data)).opened()
+    await (await UncleanStops.open(data)).recordOpened()
+    await (await UncleanStops.open(data)).recordOpened()
   },
 }
 

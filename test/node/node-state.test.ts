@@ -86,7 +86,7 @@ async function setUpExpiringKeys(testStates: TestStates) {
   const reached: number[] = []
   const time = {
     leaderTime: bootstrappedAt,
-    reach: async (wanted: number) => {
+    advanceLogTimeTo: async (wanted: number) => {
       reached.push(wanted)
       await machine.runAt(wanted, { type: 'expire', records: [], tokens: [] })
     },

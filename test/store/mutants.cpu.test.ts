@@ -99,8 +99,8 @@ const leaseMutants: readonly (readonly [name: string, edit: Edit])[] = [
     'ends a lease one entry late',
     {
       file: 'store/tables/leases.ts',
-      find: 'first.expires <= time',
-      replace: 'first.expires < time',
+      find: 'soonestExpiring.expires <= time',
+      replace: 'soonestExpiring.expires < time',
     },
   ],
 ]

@@ -104,7 +104,7 @@ export class FakeNode implements LocalNode {
   readonly usage = new UsageMeter({
     id: this.id,
     members: () => [],
-    ask: async () => undefined,
+    requestUsage: async () => undefined,
     clock: realClock,
   })
   /** The faults of the node, set by tests. */
@@ -149,7 +149,7 @@ export class FakeNode implements LocalNode {
   readonly #waiters = new Set<() => void>()
   readonly hub = new WatchHub({
     clock: realClock,
-    settle: () => this.state.settle(),
+    removeExpiredRows: () => this.state.settle(),
   })
 
   readonly #logins: Logins = new Logins(this, { clock: realClock, logger: { warn: () => undefined } })
@@ -170,7 +170,7 @@ export class FakeNode implements LocalNode {
       get leaderTime() {
         return node.#leaderTime
       },
-      reach: async () => {
+      advanceLogTimeTo: async () => {
         await this.apply({ type: 'expire', records: [], tokens: [] })
       },
     })

@@ -10,7 +10,7 @@ import { expect } from 'vitest'
 import { Libp2pTransport } from '../../src/node/libp2p/libp2p.ts'
 import type { PeerKey } from '../../src/node/libp2p/peer-key.ts'
 import { Node } from '../../src/node/node.ts'
-import type { RecoveryDirectory } from '../../src/node/storage/recovery.ts'
+import type { RecoveryOptions } from '../../src/node/storage/recovery.ts'
 import { realClock } from '../../src/runtime/clock.ts'
 import { openLevel } from '../../src/store/apply/open.ts'
 import { realDisk } from '../../src/store/disk/real-disk.ts'
@@ -77,7 +77,7 @@ export class InProcessCluster implements AsyncDisposable {
   }
 
   /** The data directory of a stopped node, in the form that a recovery needs. */
-  dataDirectory(id: string): RecoveryDirectory {
+  dataDirectory(id: string): RecoveryOptions {
     return {
       disk: realDisk,
       directory: this.data(id),

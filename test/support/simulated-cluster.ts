@@ -6,7 +6,7 @@ import type { NodeAddress, NodeSettings } from '../../src/node/config/settings.t
 import type { NodeDependencies } from '../../src/node/dependencies.ts'
 import type { Node } from '../../src/node/node.ts'
 import type { CommandResult } from '../../src/node/node-api.ts'
-import type { RecoveryDirectory } from '../../src/node/storage/recovery.ts'
+import type { RecoveryOptions } from '../../src/node/storage/recovery.ts'
 import type { Item } from '../../src/store/model/items.ts'
 import { eventually } from '../../src/testing/eventually.ts'
 import { Machine } from '../../src/testing/simulator/machine.ts'
@@ -273,7 +273,7 @@ export class SimulatedCluster implements AsyncDisposable {
   }
 
   /** The data directory of a stopped node, in the form that a recovery needs. */
-  dataDirectory(id: string): RecoveryDirectory {
+  dataDirectory(id: string): RecoveryOptions {
     const machine = this.machine(id)
     const { disk, data, openLevel, clock } = machine.offlineDependencies()
     const random = this.#world.random()

@@ -3,7 +3,7 @@
 import { isUtf8 } from 'node:buffer'
 import { stat } from 'node:fs/promises'
 import { basename } from 'node:path'
-import { textOf } from '../../node/config/text-bytes.ts'
+import { decodeText } from '../../node/config/text-bytes.ts'
 import { defaultContentType } from '../../protocol/rest.ts'
 import { jsonType } from '../../sdk/operations.ts'
 import { warn } from '../ignored-flags.ts'
@@ -92,7 +92,7 @@ export function parseFile<Result>(
   { path, bytes, hideValues }: TextFile,
   parse: (text: string) => Result,
 ): Result {
-  const text = textOf(bytes)
+  const text = decodeText(bytes)
   if (text === undefined || text.includes('\0'))
     throw new Error(`${path} is not valid UTF-8 text: save it as UTF-8.`)
   // Normalize line endings, so that a checkout on Windows gives the same values.

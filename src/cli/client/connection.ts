@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import tls from 'node:tls'
 import { parse } from 'yaml'
 
-import { textOf } from '../../node/config/text-bytes.ts'
+import { decodeText } from '../../node/config/text-bytes.ts'
 import { secretDescription, secretOf } from '../../protocol/secret.ts'
 import { defaultDataDirectory } from '../flags.ts'
 import { warn } from '../ignored-flags.ts'
@@ -122,7 +122,7 @@ async function reloadingToken(path: string, missing?: string): Promise<Token> {
   if (await isStream(path)) return lastSecret
   return () => {
     try {
-      lastSecret = secretOf(textOf(readFileSync(path))?.trim() ?? '') ?? lastSecret
+      lastSecret = secretOf(decodeText(readFileSync(path))?.trim() ?? '') ?? lastSecret
     } catch {
       // Keep the last secret, because the file is briefly missing while some tools replace it. If that secret
       // has expired, the cluster reports it.

@@ -2,7 +2,7 @@
 
 import { appendFile } from 'node:fs/promises'
 import type { Command } from 'commander'
-import { textOf } from '../../node/config/text-bytes.ts'
+import { decodeText } from '../../node/config/text-bytes.ts'
 import { checkedSecret } from '../../protocol/secret.ts'
 import type { TokenDescription } from '../../protocol/tokens.ts'
 import type { MintedToken, NewGrant, NewPrincipal } from '../../sdk/administration.ts'
@@ -268,7 +268,7 @@ async function warnOfMissingStores(api: ApiClient, stores: readonly string[]): P
 }
 
 async function secretFromInput(): Promise<string> {
-  const text = textOf(await readBytes('-'))?.trim()
+  const text = decodeText(await readBytes('-'))?.trim()
   if (text === '') throw new Error('Standard input must contain the secret, but it is empty.')
   return checkedSecret(text ?? '', 'secret on standard input')
 }

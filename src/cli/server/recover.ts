@@ -4,12 +4,12 @@
 import { randomBytes } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { resolve } from 'node:path'
-import { type Answer, decideRecovery } from '../../node/diagnosis/recovery-decision.ts'
+import { type ReadinessResponse, decideRecovery } from '../../node/diagnosis/recovery-decision.ts'
 import { peerKeyPath, readPeerKey } from '../../node/libp2p/peer-key.ts'
 import {
-  type Findings,
+  type InspectionResult,
   inspect,
-  type RecoveryDirectory,
+  type RecoveryOptions,
   type RecoveryResult,
   recover,
 } from '../../node/storage/recovery.ts'
@@ -43,7 +43,7 @@ export async function recoverNode({ data, force, salvage }: RecoverOptions): Pro
   const answers = await probeOtherNodes(findings, launchRecord)
   const isPod = (process.env['TRIVET_STATEFUL_SET'] ?? '') !== ''
   const host = launchRecord?.host ?? { type: isPod ? 'kubernetes' : 'shell' }
-  const decision = decideRecovery({ stopped: findings, data: resolve(data), host, answers })
+  const decision = decideRecovery({ stopped: findings, data: resolve(data), host, responses: answers })
   printLines(process.stdout, describeNode(findings, answers))
   if (decision.type === 'refused') {
     printLines(process.stderr, [findingText(decision.finding), '', 'Nothing was changed.'])
@@ -73,7 +73,7 @@ export async function recoverNode({ data, force, salvage }: RecoverOptions): Pro
     'If you follow the steps of trivet status, go on with that list, and ignore the one below.',
     '',
     'Otherwise:',
-    ...stepLines(decision.next),
+    ...stepLines(decision.nextSteps),
   ])
   return 0
 }
@@ -83,7 +83,7 @@ function printLines(stream: NodeJS.WriteStream, lines: readonly string[]): void 
   stream.write(`${escapeControls(lines.join('\n'))}\n`)
 }
 
-async function recoveryDirectoryOf(data: string): Promise<RecoveryDirectory> {
+async function recoveryDirectoryOf(data: string): Promise<RecoveryOptions> {
   if (!existsSync(data)) throw new Error(`There is no directory ${data}.`)
   const key = await readPeerKey(peerKeyPath(data))
   if (key === undefined) {
@@ -108,9 +108,9 @@ async function recoveryDirectoryOf(data: string): Promise<RecoveryDirectory> {
  * Probes the members that the node's data lists, and the nodes in the configuration file of its last start.
  */
 async function probeOtherNodes(
-  { self, configuration }: Findings,
+  { self, configuration }: InspectionResult,
   launchRecord: LaunchRecord | undefined,
-): Promise<ReadonlyMap<string, Answer>> {
+): Promise<ReadonlyMap<string, ReadinessResponse>> {
   const ownMember = configuration.members.find(({ peer }) => peer === self)
   const otherNodes = [...configuration.members, ...(launchRecord?.nodes ?? [])].filter(
     ({ id }) => id !== ownMember?.id,
@@ -121,7 +121,7 @@ async function probeOtherNodes(
   const probes = new Map(
     addresses.map((http) => [http, probeReadiness(http, { timeoutMs: probeTimeoutMs, verifies: false })]),
   )
-  const answers = new Map<string, Answer>()
+  const answers = new Map<string, ReadinessResponse>()
   for (const { id, http } of otherNodes) {
     const answer = await probes.get(http)
     if (answer === undefined || answers.get(id)?.isReady) continue
@@ -132,7 +132,7 @@ async function probeOtherNodes(
 
 // ── output ───────────────────────────────────────────────────────────────────────────────────────────────────
 
-function describeNode(findings: Findings, answers: ReadonlyMap<string, Answer>): readonly string[] {
+function describeNode(findings: InspectionResult, answers: ReadonlyMap<string, ReadinessResponse>): readonly string[] {
   const { self, cluster, clusterId, configuration, log, state } = findings
   const ownMember = configuration.members.find(({ peer }) => peer === self)
   const meta = state.type === 'readable' ? state.meta : undefined
@@ -158,7 +158,7 @@ function describeNode(findings: Findings, answers: ReadonlyMap<string, Answer>):
   ]
 }
 
-function describeAnswer(answer: Answer | undefined): string {
+function describeAnswer(answer: ReadinessResponse | undefined): string {
   if (answer === undefined) return 'down'
   if (answer.isReady) return 'serves'
   const lastEntry = answer.report?.last
@@ -166,7 +166,7 @@ function describeAnswer(answer: Answer | undefined): string {
 }
 
 /** Describes what a recovery from this node does to the data. */
-function describeConsequences(findings: Findings, force: boolean): readonly string[] {
+function describeConsequences(findings: InspectionResult, force: boolean): readonly string[] {
   return [
     ...(findings.salvage === undefined ? [] : describeSalvage(findings.salvage)),
     ...describeLoss(findings),
@@ -174,7 +174,7 @@ function describeConsequences(findings: Findings, force: boolean): readonly stri
   ]
 }
 
-function describeLoss({ log, state }: Findings): readonly string[] {
+function describeLoss({ log, state }: InspectionResult): readonly string[] {
   const lastAppliedIndex = state.type === 'readable' ? state.meta.lastApplied : 0
   if (log.type === 'lost') {
     return [`Writes acknowledged after entry ${lastAppliedIndex} are lost, and no other node may have them.`]
@@ -191,7 +191,7 @@ function describeLoss({ log, state }: Findings): readonly string[] {
   ]
 }
 
-function describeOutcome(findings: Findings, recoveryResult: RecoveryResult): readonly string[] {
+function describeOutcome(findings: InspectionResult, recoveryResult: RecoveryResult): readonly string[] {
   const { clusterId, formerId, last, revision } = recoveryResult
   const ownMember = findings.configuration.members.find(({ peer }) => peer === findings.self)
   return [

@@ -119,7 +119,7 @@ function checkReachable(reader: ConfigReader, node: ParsedNode, nodes: readonly 
     const { id, [field]: address } = node.config
     if (isReachableFrom(otherAddresses, address)) continue
     const text = `expected an address where the other nodes reach ${id}, found ${address}; to listen there, set listen.${field}`
-    reader.bootstrapError(node.fields[field], text)
+    reader.addBootstrapError(node.fields[field], text)
   }
 }
 

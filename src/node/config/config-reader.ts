@@ -122,7 +122,7 @@ export class ConfigReader {
   /**
    * Whether the file is valid YAML. If it is not, reading its values would only produce misleading errors.
    */
-  get isYaml(): boolean {
+  get isValidYaml(): boolean {
     return this.#document.errors.every(({ code }) => code === 'DUPLICATE_KEY')
   }
 
@@ -131,11 +131,11 @@ export class ConfigReader {
    * an existing cluster ignores these sections.
    */
   addError(field: ConfigValue, text: string): void {
-    if (/^(stores|tokens)([.[]|$)/.test(field.path)) this.bootstrapError(field, text)
+    if (/^(stores|tokens)([.[]|$)/.test(field.path)) this.addBootstrapError(field, text)
     else this.#recordError(field, text)
   }
 
-  bootstrapError(field: ConfigValue, text: string): void {
+  addBootstrapError(field: ConfigValue, text: string): void {
     this.bootstrapErrors.push(this.#recordError(field, text))
   }
 

@@ -15,7 +15,7 @@ import { type MattermostConfig, readMattermost } from './config-mattermost.ts'
 import { type NodeConfig, readNodes } from './config-nodes.ts'
 import { ConfigReader, type ConfigValue, type Environment } from './config-reader.ts'
 import { readClusterSecret, readStores, readTokens } from './config-stores.ts'
-import { textOf } from './text-bytes.ts'
+import { decodeText } from './text-bytes.ts'
 
 /**
  * The content of `cluster.yml`, validated and with all defaults filled in. Durations are in milliseconds. It
@@ -109,7 +109,7 @@ const heartbeatsPerElection = 5
  */
 export function loadConfig(path: string, env: Environment): ClusterConfig {
   const reader = new ConfigReader(path, readSource(path), env)
-  if (!reader.isYaml) throw new ConfigError([...reader.hints, ...reader.errors])
+  if (!reader.isValidYaml) throw new ConfigError([...reader.hints, ...reader.errors])
   if (!reader.isPresent(reader.root)) throw new ConfigError([`${path} is empty`])
   const config = readConfig(reader, resolve(path), env)
   const { errors, bootstrapErrors } = reader
@@ -124,7 +124,7 @@ export function loadConfig(path: string, env: Environment): ClusterConfig {
  */
 export function loadLogins(path: string, env: Environment): readonly LoginRule[] {
   const reader = new ConfigReader(path, readSource(path), env)
-  const entries = reader.isYaml ? reader.entries(reader.root) : undefined
+  const entries = reader.isValidYaml ? reader.entries(reader.root) : undefined
   const field = new Map(entries).get('logins')
   const rules = field === undefined ? [] : readLogins(reader, field, env)
   if (reader.errors.length > 0) throw new ConfigError([...reader.hints, ...reader.errors])
@@ -135,7 +135,7 @@ function readSource(path: string): string {
   try {
     const bytes = readAtMost(path, maxFileBytes + 1)
     if (bytes.length > maxFileBytes) throw new ConfigError([`${path} is larger than ${maxFileBytes} bytes`])
-    const text = textOf(bytes)
+    const text = decodeText(bytes)
     if (text === undefined) throw new ConfigError([`${path} must be UTF-8 text`])
     return text
   } catch (error) {

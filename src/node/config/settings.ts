@@ -8,7 +8,7 @@ import { commandVersion, defaultBootstrapVersion, supports } from '../../store/m
 import type { LocalState } from '../../store/model/reads.ts'
 import type { StoreDefinition } from '../../store/model/stores.ts'
 import type { Token } from '../../store/model/tokens.ts'
-import type { FirstKey } from '../libp2p/key-proof.ts'
+import type { InitialPeerKey } from '../libp2p/key-proof.ts'
 import { initialLog } from '../model/membership.ts'
 import type { ClusterConfig } from './config.ts'
 import type { NodeConfig } from './config-nodes.ts'
@@ -49,7 +49,7 @@ export type NodeSettings = {
    * The initial keys of the nodes, which are derived from the cluster's secret. This node uses them to prove
    * to a peer that it knows the secret (`libp2p/key-proof.ts`).
    */
-  readonly firstKeys?: readonly FirstKey[]
+  readonly initialPeerKeys?: readonly InitialPeerKey[]
   /** All nodes of the configuration file, in order. */
   readonly nodes: readonly NodeAddress[]
   /** The host and port where Redis clients reach this node; undefined if it does not serve them. */
@@ -107,7 +107,7 @@ export function settingsOf(
     id,
     cluster: config.cluster,
     firstSeed: ownConfig.firstSeed,
-    firstKeys: config.nodes.flatMap(({ id, peer, p2p, firstSeed: seed }) =>
+    initialPeerKeys: config.nodes.flatMap(({ id, peer, p2p, firstSeed: seed }) =>
       seed ? [{ id, peer, p2p, seed }] : [],
     ),
     nodes: config.nodes.map(({ id, peer, http, p2p, firstSeed }) => {

@@ -15,7 +15,7 @@ function byteOrderMarkOf(firstBytes: Uint8Array): { readonly encoding: Encoding;
 }
 
 /** The text of a file without its byte order mark. Undefined if the bytes are not valid text. */
-export function textOf(bytes: Buffer): string | undefined {
+export function decodeText(bytes: Buffer): string | undefined {
   const { encoding, bytes: byteOrderMarkBytes } = byteOrderMarkOf(bytes)
   const body = bytes.subarray(byteOrderMarkBytes)
   if (encoding === 'utf-8') return isUtf8(body) ? body.toString() : undefined

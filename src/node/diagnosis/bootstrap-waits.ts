@@ -88,7 +88,7 @@ export function bootstrapFinding(facts: BootstrapFacts, waiting: BootstrapWait):
     case 'too-old':
       return finding(
         'wrong-version',
-        `${id} cannot join, because the cluster uses command version ${waiting.needed}, which this release does not understand.`,
+        `${id} cannot join, because the cluster uses command version ${waiting.requiredVersion}, which this release does not understand.`,
         [
           {
             action: 'upgrade',
@@ -210,7 +210,7 @@ function lostLogFinding(
 ): Finding {
   const { own, members } = facts
   const summary = `${own.id} has lost its log, and waits for a member to name its cluster. ${waiting.why}`
-  if (waiting.withoutLog === undefined) {
+  if (waiting.nodesWithoutLog === undefined) {
     return {
       problem: 'not-admitted',
       members: [own.id],
@@ -218,11 +218,11 @@ function lostLogFinding(
       steps: [waitStep('Wait for the other members.')],
     }
   }
-  const respondingIds = new Set([own.id, ...waiting.withoutLog])
+  const respondingIds = new Set([own.id, ...waiting.nodesWithoutLog])
   const report = { admitted: false, committed: 0, hasState: false }
   const finding = noQuorumFinding({
     ...facts,
-    unknown: [],
+    nonMemberNodes: [],
     members: members.map((member) => (respondingIds.has(member.id) ? { ...member, report } : member)),
   })
   return { ...finding, members: [own.id], summary: `${summary} ${finding.summary}` }

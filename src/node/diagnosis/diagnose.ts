@@ -14,18 +14,18 @@ import { checkStep, emptyDirectoryStep, replaceMemberSteps, startSteps, startOrR
  * finding says why.
  */
 export function diagnose(facts: Facts): readonly Finding[] {
-  const { own, members, bootstrap, exclusion, leader, repair } = facts
+  const { own, members, bootstrap, exclusion, leader, repairReason: repairReason } = facts
   if (bootstrap !== undefined) return [bootstrapFinding(facts, bootstrap)]
   if (exclusion !== undefined) return [exclusionFinding(facts, exclusion)]
   const alarms = members.flatMap(({ id, alarms = [] }) =>
-    alarms.filter((alarm) => id !== own.id || alarm !== repair).map((alarm) => alarmFinding(id, alarm)),
+    alarms.filter((alarm) => id !== own.id || alarm !== repairReason).map((alarm) => alarmFinding(id, alarm)),
   )
   // Without a leader, add no finding for each unavailable member, because the finding about the missing
   // leader already names them.
   if (leader === undefined) {
     return [
       diagnoseNoLeader(facts),
-      ...(repair === undefined ? [] : [repairFinding(facts, repair)]),
+      ...(repairReason === undefined ? [] : [repairFinding(facts, repairReason)]),
       ...alarms,
     ]
   }
@@ -46,29 +46,29 @@ export function diagnose(facts: Facts): readonly Finding[] {
 }
 
 function ownFindings(facts: Facts): Finding[] {
-  const { own, isAdmitted, repair, receiving, hasCaughtUp } = facts
-  if (!isAdmitted) return [notAdmittedFinding(own.id, receiving)]
-  if (repair !== undefined) return [repairFinding(facts, repair)]
+  const { own, isAdmitted, repairReason: repairReason, snapshotProgress: snapshotProgress, hasCaughtUp } = facts
+  if (!isAdmitted) return [notAdmittedFinding(own.id, snapshotProgress)]
+  if (repairReason !== undefined) return [repairFinding(facts, repairReason)]
   if (hasCaughtUp) return []
   return [
     {
       problem: 'catching-up',
       members: [own.id],
-      summary: `${own.id} is catching up with the cluster${snapshotProgressSuffix(receiving)}`,
+      summary: `${own.id} is catching up with the cluster${snapshotProgressSuffix(snapshotProgress)}`,
       steps: [waitStep('Wait.')],
     },
   ]
 }
 
-function snapshotProgressSuffix(receiving: string | undefined): string {
-  return receiving === undefined ? '.' : `: ${withFullStop(receiving)}`
+function snapshotProgressSuffix(snapshotProgress: string | undefined): string {
+  return snapshotProgress === undefined ? '.' : `: ${withFullStop(snapshotProgress)}`
 }
 
-function notAdmittedFinding(id: string, receiving?: string): Finding {
+function notAdmittedFinding(id: string, snapshotProgress?: string): Finding {
   return {
     problem: 'not-admitted',
     members: [id],
-    summary: `The log of ${id} is new or a copy, and is not admitted yet${snapshotProgressSuffix(receiving)}`,
+    summary: `The log of ${id} is new or a copy, and is not admitted yet${snapshotProgressSuffix(snapshotProgress)}`,
     steps: [waitStep(`Wait until ${id} has caught up, and stop no voter before that.`)],
   }
 }

@@ -17,7 +17,7 @@ export type BootstrapWait =
   | { readonly type: 'empty-voter' }
   /** The node has lost its disk during a bootstrap that no node has finished. */
   | { readonly type: 'interrupted' }
-  | { readonly type: 'too-old'; readonly needed: number }
+  | { readonly type: 'too-old'; readonly requiredVersion: number }
   | {
       readonly type: 'unanswered' | 'absent' | 'other-initiator' | 'files-differ' | 'silent' | 'older-members'
       readonly nodes: readonly string[]
@@ -32,7 +32,7 @@ export type BootstrapWait =
    * The node has lost its Raft log. `withoutLog` lists the other nodes that have no log either. It is
    * undefined until all nodes have been probed.
    */
-  | { readonly type: 'lost-log'; readonly why: string; readonly withoutLog: readonly string[] | undefined }
+  | { readonly type: 'lost-log'; readonly why: string; readonly nodesWithoutLog: readonly string[] | undefined }
 
 /** Why a running node does not count as a member of its cluster. */
 export type Exclusion =
@@ -72,22 +72,22 @@ export type Facts = {
    * The nodes of the configuration file that are not among `members`. `wasRefused` is true if such a node has
    * tried to connect to this node and was refused.
    */
-  readonly unknown: readonly (NodeFacts & { readonly wasRefused: boolean })[]
+  readonly nonMemberNodes: readonly (NodeFacts & { readonly wasRefused: boolean })[]
   /** Why this node has not bootstrapped or joined a cluster yet; undefined once it has. */
   readonly bootstrap?: BootstrapWait | undefined
   readonly exclusion?: Exclusion | undefined
   readonly leader?: string | undefined
   /** Whether enough time for several elections has passed, so that a missing leader is a real problem. */
-  readonly isSettled: boolean
+  readonly hadTimeForElection: boolean
   /**
    * Whether the cluster has accepted this node's Raft log. The node cannot vote with a new or restored log
    * before that.
    */
   readonly isAdmitted: boolean
   /** Why the state of this node cannot be read; undefined if it can. */
-  readonly repair?: string | undefined
+  readonly repairReason?: string | undefined
   /** Describes the progress of the snapshot that this node is receiving, if there is one. */
-  readonly receiving?: string | undefined
+  readonly snapshotProgress?: string | undefined
   /**
    * Whether the node has applied everything that was committed before its start. A node that is meant to vote
    * must also have been promoted to a voter.

@@ -17,11 +17,11 @@ import {
 } from './steps.ts'
 
 /** `stopped` is true if this node is not running, as when `trivet recover` examines its directory. */
-type QuorumFacts = Pick<Facts, 'own' | 'host' | 'members' | 'unknown'> & { readonly stopped?: boolean }
+type QuorumFacts = Pick<Facts, 'own' | 'host' | 'members' | 'nonMemberNodes'> & { readonly stopped?: boolean }
 
 export function diagnoseNoLeader(facts: Facts): Finding {
-  const { members, isSettled } = facts
-  if (!isSettled)
+  const { members, hadTimeForElection: hadTimeForElection } = facts
+  if (!hadTimeForElection)
     return noLeaderFinding('No leader is known yet.', [waitStep('Wait a few seconds for an election.')])
   const memberWithLeader = members.find(({ report }) => report?.leader !== undefined)
   const leader = memberWithLeader?.report?.leader
@@ -31,7 +31,7 @@ export function diagnoseNoLeader(facts: Facts): Finding {
   if (memberWithLeader !== undefined) return cutOffFromLeaderFinding(facts, memberWithLeader)
   const refusingMember = members.find(({ refusal }) => refusal?.serves === true)
   if (refusingMember !== undefined) return clusterRunsWithoutNodeFinding(facts, refusingMember)
-  const refusedIds = idsOf(facts.unknown.filter(({ wasRefused }) => wasRefused))
+  const refusedIds = idsOf(facts.nonMemberNodes.filter(({ wasRefused }) => wasRefused))
   if (refusedIds.length > 0 && facts.isAdmitted) return unknownMembersFinding(facts, refusedIds)
   if (members.filter(canVote).length < quorumOf(members)) return noQuorumFinding(facts)
   return noLeaderFinding('Enough voters run, but they have elected no leader.', [
@@ -49,13 +49,13 @@ export function quorumOf(members: readonly MemberFacts[]): number {
 
 /** Describes a missing quorum: too few voters are running and able to vote. */
 export function noQuorumFinding(facts: QuorumFacts): Finding {
-  const { own, host, members, unknown, stopped: isStopped } = facts
+  const { own, host, members, nonMemberNodes: nonMemberNodes, stopped: isStopped } = facts
   // If this node runs on restored data, its list of members may be out of date. So the nodes in the
   // configuration file must respond too.
   const runsOnRestoredCopy = members.some(({ id, report }) => id === own.id && report?.admitted === false)
   const downMembers = [
     ...members.filter((member) => !isMemberReachable(member)),
-    ...(runsOnRestoredCopy ? unknown : []),
+    ...(runsOnRestoredCopy ? nonMemberNodes : []),
   ]
   const unadmittedVoters = members.filter(
     (member) => member.voter && isMemberReachable(member) && !canVote(member),
@@ -90,7 +90,7 @@ export function noQuorumFinding(facts: QuorumFacts): Finding {
       ...(isStopped
         ? startSteps(host, [own], 'The running nodes compare their data, and trivet status shows the next step.')
         : []),
-      ...(unknown.length === 0 ? [] : [checkUnknownNodesStep(own.id, idsOf(unknown))]),
+      ...(nonMemberNodes.length === 0 ? [] : [checkUnknownNodesStep(own.id, idsOf(nonMemberNodes))]),
     ],
     ...(recovery && { ifLost: { members: idsOf(downMembers), ...recovery } }),
   }
@@ -107,9 +107,9 @@ function adviseStartingDownMembers(downMembers: readonly Pick<MemberFacts, 'id' 
   return [`First start ${joinNames(ids)}: ${pronoun} may have the latest data. Then run trivet status again.`]
 }
 
-function checkUnknownNodesStep(id: string, unknown: readonly string[]): Step {
-  const text = `The data of ${id} does not know ${joinNames(unknown)} of cluster.yml. Run trivet status there, and recover nothing if it names a leader.`
-  return checkStep(unknown, text)
+function checkUnknownNodesStep(id: string, nonMemberIds: readonly string[]): Step {
+  const text = `The data of ${id} does not know ${joinNames(nonMemberIds)} of cluster.yml. Run trivet status there, and recover nothing if it names a leader.`
+  return checkStep(nonMemberIds, text)
 }
 
 /**

@@ -17,7 +17,7 @@ import {
 import { checkStep, emptyAndRestartSteps, startSteps, stopSteps } from './steps.ts'
 
 /** The response of a running node at `/readyz`. Nodes of 0.4.0 and earlier send no `report`. */
-export type Answer = { readonly isReady: boolean; readonly report?: MemberReport | undefined }
+export type ReadinessResponse = { readonly isReady: boolean; readonly report?: MemberReport | undefined }
 
 export type RecoveryFacts = {
   /** The result of inspecting the stopped node's data directory. */
@@ -34,7 +34,7 @@ export type RecoveryFacts = {
    * The responses of the running nodes, by node id. All members and all nodes in the configuration file were
    * asked. A node that is down has no entry.
    */
-  readonly answers: ReadonlyMap<string, Answer>
+  readonly responses: ReadonlyMap<string, ReadinessResponse>
 }
 
 export type RecoveryDecision =
@@ -44,7 +44,7 @@ export type RecoveryDecision =
    * The recovery may run if the operator passes `--force`. `finding` is the advice to print without that
    * flag. `next` are the steps to take after the recovery.
    */
-  | { readonly type: 'allowed'; readonly finding: Finding; readonly next: readonly Step[] }
+  | { readonly type: 'allowed'; readonly finding: Finding; readonly nextSteps: readonly Step[] }
 
 /**
  * Nodes of release 0.4.0 or earlier send no report about their data. This report is used instead: it assumes
@@ -53,11 +53,11 @@ export type RecoveryDecision =
 const reportAssumedForOldRelease: MemberReport = { admitted: true, committed: 0, hasState: true }
 
 export function decideRecovery(facts: RecoveryFacts): RecoveryDecision {
-  const { stopped, data, host, answers } = facts
+  const { stopped, data, host, responses: responses } = facts
   const members = stopped.configuration.members.map((member): MemberFacts => {
     if (member.peer === stopped.self) return { ...member, data, report: stopped.report }
-    const answer = answers.get(member.id)
-    const report = answer && (answer.report ?? reportAssumedForOldRelease)
+    const response = responses.get(member.id)
+    const report = response && (response.report ?? reportAssumedForOldRelease)
     return { ...member, data: report?.data ?? host.directories?.[member.id], report }
   })
   const own = members.filter(isMemberReachable).find(({ peer }) => peer === stopped.self)
@@ -74,7 +74,7 @@ export function decideRecovery(facts: RecoveryFacts): RecoveryDecision {
   return {
     type: 'allowed',
     finding: recoveryAdvice(host, own, members),
-    next:
+    nextSteps:
       host.type === 'kubernetes'
         ? [kubernetesStep]
         : [
@@ -87,7 +87,7 @@ export function decideRecovery(facts: RecoveryFacts): RecoveryDecision {
 
 function recoveryAdvice(host: Host, own: ReachableMember, members: readonly MemberFacts[]): Finding {
   const isOnlyMember = members.length === 1
-  if (!isOnlyMember) return noQuorumFinding({ own, host, members, unknown: [], stopped: true })
+  if (!isOnlyMember) return noQuorumFinding({ own, host, members, nonMemberNodes: [], stopped: true })
   return {
     problem: 'quorum-lost',
     members: [own.id],
@@ -101,9 +101,9 @@ function recoveryRefusalOf(
   own: ReachableMember,
   members: readonly MemberFacts[],
 ): Finding | undefined {
-  const { stopped, host, answers } = facts
-  const idsWhere = (predicate: (answer: Answer, id: string) => boolean): string[] =>
-    [...answers].flatMap(([id, answer]) => (id !== own.id && predicate(answer, id) ? [id] : []))
+  const { stopped, host, responses: responses } = facts
+  const idsWhere = (predicate: (response: ReadinessResponse, id: string) => boolean): string[] =>
+    [...responses].flatMap(([id, response]) => (id !== own.id && predicate(response, id) ? [id] : []))
   const isMember = (id: string): boolean => members.some((member) => member.id === id)
   const commonFields = { members: [own.id] }
 

@@ -64,7 +64,7 @@ export class ClusterTime {
    * Adopts the cluster time that a peer has sent. The leader's time always applies. Another peer's time
    * applies only if this process has no time yet.
    */
-  heard(time: number, isFromLeader: boolean): void {
+  adoptPeerTime(time: number, isFromLeader: boolean): void {
     if (!isFromLeader && this.now !== undefined) return
     const uptimeMs = this.#clock.sinceBoot()
     this.#lastReading = { time, uptimeMs }

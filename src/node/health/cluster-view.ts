@@ -61,7 +61,7 @@ export class ClusterView {
    * Records a status message from a peer. The arguments `commitIndex`, `term` and `role` describe this node,
    * not the peer.
    */
-  heard(
+  onStatus(
     peer: MemberId,
     status: StatusMessage,
     { commitIndex, term, role }: Pick<RaftStatus, 'commitIndex' | 'term' | 'role'>,
@@ -79,11 +79,11 @@ export class ClusterView {
     // leader's time after it has stepped down, because the timestamps of its own entries must neither jump
     // nor go back.
     if (isLeader && role === 'leader') this.#newerLeader = { peer, sinceBoot: this.#clock.sinceBoot() }
-    this.#clusterTime.heard(status.time, isLeader && role !== 'leader')
+    this.#clusterTime.adoptPeerTime(status.time, isLeader && role !== 'leader')
   }
 
   /** Call this when the role or term of this node changes. A deposed leader then takes the time of its successor. */
-  follow({ term, role }: Pick<RaftStatus, 'term' | 'role'>): void {
+  onRoleChange({ term, role }: Pick<RaftStatus, 'term' | 'role'>): void {
     if (this.#newerLeader === undefined || role === 'leader') return
     const receivedStatus = this.#recentStatus(this.#newerLeader.peer)
     // Measure the elapsed time with `sinceBoot`, because the monotonic clock stops while the machine is
@@ -96,7 +96,7 @@ export class ClusterView {
       receivedStatus.status.term < term
     )
       return
-    this.#clusterTime.heard(receivedStatus.status.time + elapsedMs, true)
+    this.#clusterTime.adoptPeerTime(receivedStatus.status.time + elapsedMs, true)
   }
 
   /** Returns the latest status of a member; undefined if the member has sent none recently. */
@@ -132,7 +132,7 @@ export class ClusterView {
   }
 
   /** Forgets the statuses of all peers that are not among `members`. */
-  retain(members: readonly Member[]): void {
+  forgetNonMembers(members: readonly Member[]): void {
     const peers = new Set(members.map((member) => member.peer))
     for (const peer of this.#statusByPeer.keys()) if (!peers.has(peer)) this.#statusByPeer.delete(peer)
   }
@@ -141,7 +141,7 @@ export class ClusterView {
    * Returns the timestamp for the leader's next log entry, which is never below `min` (`safety.md`, rule 23).
    * Returns undefined if no cluster time is known yet and too few voters have reported their clocks.
    */
-  time(members: readonly Member[], minTime: number): number | undefined {
+  nextEntryTime(members: readonly Member[], minTime: number): number | undefined {
     return this.#clusterTime.advance(this.#medianClock(members), minTime)
   }
 
@@ -149,7 +149,7 @@ export class ClusterView {
    * The current cluster time. Undefined while it is unknown, and while it may still jump after a restart of
    * all nodes.
    */
-  get countedTime(): number | undefined {
+  get clusterTime(): number | undefined {
     return this.#clusterTime.now
   }
 
@@ -157,7 +157,7 @@ export class ClusterView {
    * Returns the best known time: the cluster time, or else the median of the voters' clocks, or else this
    * node's clock.
    */
-  estimate(members: readonly Member[]): number {
+  estimateTime(members: readonly Member[]): number {
     return this.#clusterTime.now ?? this.#medianClock(members) ?? this.#clock.wall()
   }
 
@@ -189,7 +189,7 @@ export class ClusterView {
   }
 
   /** Returns how far this node's clock and the cluster time are ahead of the median of the voters' clocks. */
-  offsets(members: readonly Member[]): ClockOffsets {
+  clockOffsets(members: readonly Member[]): ClockOffsets {
     const median = this.#medianClock(members)
     const offsetFromMedian = (time: number | undefined) =>
       median === undefined || time === undefined ? undefined : time - median

@@ -49,7 +49,7 @@ export class DuplicateProcessDetector {
   }
 
   /** Call this when a peer has connected. */
-  connected(peer: MemberId): void {
+  onConnected(peer: MemberId): void {
     if (this.#nonVoters.has(peer)) this.#nonVoters.set(peer, 'reconnected')
   }
 

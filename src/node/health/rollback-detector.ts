@@ -55,7 +55,7 @@ export class RollbackDetector {
   }
 
   /** Forgets all peers that are not among `members`. */
-  retain(members: readonly Member[]): void {
+  forgetNonMembers(members: readonly Member[]): void {
     for (const peer of this.#processes.keys()) {
       if (!members.some((member) => member.peer === peer)) this.#processes.delete(peer)
     }

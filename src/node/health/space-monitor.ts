@@ -107,7 +107,7 @@ export class SpaceMonitor {
    * while a quorum has enough space. The leader does not count silent voters, because they store nothing. A
    * follower assumes that they have space, because the leader may still reach them.
    */
-  refusal(isLeader: boolean): TrivetError | undefined {
+  storageFullError(isLeader: boolean): TrivetError | undefined {
     const { withSpace, lowOnSpace, voters } = this.#voterSpace
     if (lowOnSpace.length === 0) return undefined
     const usableVoterCount = isLeader ? withSpace.length : voters - lowOnSpace.length

@@ -137,7 +137,7 @@ export class BulkThrottle {
     // the probe measures.
     if (typeof probeChannel !== 'object' || !probeChannel.stream.ready) return false
     const now = performance.now()
-    const availableBytes = probeChannel.window.available(now)
+    const availableBytes = probeChannel.window.availableBytes(now)
     if (availableBytes === 0) return false
     const { stream, unsentBytes } = writer
     const size = Math.min(unsentBytes.byteLength, maxFrameBytes, Math.max(availableBytes, windowBytes.min / 2))
@@ -147,7 +147,7 @@ export class BulkThrottle {
     if (isLastSlice) this.#waitingWriters[kind].shift()
     this.#lastSentKind = kind
     stream.write(slice)
-    probeChannel.window.sent(size, now)
+    probeChannel.window.recordSent(size, now)
     if (isLastSlice) writer.onFlushed()
     return true
   }
@@ -163,7 +163,7 @@ export class BulkThrottle {
       bytes: (chunk) => {
         receivedAcks.append(chunk)
         while (receivedAcks.byteLength >= ackBytes) {
-          if (!window.acknowledged({ peerTime: receivedAcks.getFloat64(0, true), now: performance.now() }))
+          if (!window.onAcknowledgement({ peerTime: receivedAcks.getFloat64(0, true), now: performance.now() }))
             return this.#deps.abort(new Error('the peer sent an invalid acknowledgement'))
           receivedAcks.consume(ackBytes)
         }

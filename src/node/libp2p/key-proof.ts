@@ -23,7 +23,7 @@ import { sendRequest } from './peer-requests.ts'
  * A node of `cluster.yml`, with the peer key that it gets at its first start. That key derives from the
  * cluster's secret.
  */
-export type FirstKey = {
+export type InitialPeerKey = {
   readonly id: string
   readonly peer: string
   readonly p2p: string
@@ -32,7 +32,7 @@ export type FirstKey = {
 }
 
 export function keyProof(
-  { seed }: FirstKey,
+  { seed }: InitialPeerKey,
   peers: { readonly prover: string; readonly verifier: string },
 ): Buffer {
   return createHmac('sha256', seed())
@@ -94,5 +94,5 @@ export async function requestAfterProof(
   await orAborted(promise, signal)
   if (proof.length !== expectedProof.length || !timingSafeEqual(proof, expectedProof))
     throw new Error('The peer did not prove that it has the secret of the cluster.')
-  return sendRequest(connection, { type: 'whoAreYou' }, { signal, heard: () => undefined })
+  return sendRequest(connection, { type: 'whoAreYou' }, { signal, onBytesReceived: () => undefined })
 }

@@ -26,7 +26,7 @@ import { type ByteStream, type Lane, laneOf, lanes } from '../wire/lanes.ts'
 import { encodeGreeting, minBytes, PeerEncoder, type PeerRefusal, RefusalError } from '../wire/wire.ts'
 import { acknowledgeProbes } from './bulk-throttle.ts'
 import { frameCrypto } from './cipher.ts'
-import { type FirstKey, keyProof, readHelloWithKeyProof, requestAfterProof } from './key-proof.ts'
+import { type InitialPeerKey, keyProof, readHelloWithKeyProof, requestAfterProof } from './key-proof.ts'
 import {
   type AdaptedConnection,
   adaptConnection,
@@ -42,7 +42,7 @@ import {
   withMuxerNegotiationCheck,
   withStreamNegotiationCheck,
 } from './patches/negotiation.ts'
-import { PeerGate, Refusals } from './peer-gate.ts'
+import { PeerGate, RefusalReporter } from './peer-gate.ts'
 import type { PeerKey } from './peer-key.ts'
 import { PeerLink } from './peer-link.ts'
 import { sendRequest, serveRequest } from './peer-requests.ts'
@@ -80,7 +80,7 @@ export type Libp2pOptions = {
    * Default: 4.
    */
   readonly maxNonMembers?: number | undefined
-  readonly firstKeys?: readonly FirstKey[] | undefined
+  readonly initialPeerKeys?: readonly InitialPeerKey[] | undefined
 }
 
 export class Libp2pTransport implements Transport {
@@ -94,9 +94,9 @@ export class Libp2pTransport implements Transport {
   /** The address at which each peer was last reached, by peer id. */
   readonly #lastGoodAddress = new Map<string, string>()
   readonly #connections = new Map<Connection, AdaptedConnection>()
-  readonly #refusals = new Refusals((peer, reason) => this.#handlers?.refused(peer, reason))
+  readonly #refusals = new RefusalReporter((peer, reason) => this.#handlers?.refused(peer, reason))
   readonly #gate: PeerGate
-  readonly #keysFromClusterSecret: readonly FirstKey[]
+  readonly #keysFromClusterSecret: readonly InitialPeerKey[]
   /**
    * The number of running dials to peers whose current key this node does not know. Such a dial accepts any
    * key, and the peer must then prove that it knows the cluster's secret (`key-proof.ts`).
@@ -121,7 +121,7 @@ export class Libp2pTransport implements Transport {
     this.#handshakeTimeout = options.handshakeTimeout ?? defaultHandshakeTimeoutMs
     this.#addressTimeout = options.addressTimeout ?? defaultAddressTimeoutMs
     this.#hello = options.hello
-    this.#keysFromClusterSecret = options.firstKeys ?? []
+    this.#keysFromClusterSecret = options.initialPeerKeys ?? []
     this.#gate = new PeerGate((peer) => this.#peers.has(peer), this.#refusals, options.maxNonMembers)
   }
 
@@ -162,7 +162,7 @@ export class Libp2pTransport implements Transport {
 
   introduce(hello: Hello): void {
     this.#hello = hello
-    for (const link of this.#links.values()) link.reopen()
+    for (const link of this.#links.values()) link.reopenStreams()
   }
 
   setPeers(peers: readonly Peer[]): void {
@@ -179,7 +179,7 @@ export class Libp2pTransport implements Transport {
     for (const [id, peer] of wantedPeers) {
       this.#peers.set(id, peer)
       const link = this.#links.get(id)
-      if (link !== undefined) link.update(peer)
+      if (link !== undefined) link.updateAddresses(peer)
       else if (this.#libp2p !== undefined) this.#addLink(peer)
     }
   }
@@ -221,7 +221,7 @@ export class Libp2pTransport implements Transport {
    * Asks a node of `cluster.yml` for its identity, although that node may have replaced the key that derives
    * from the cluster's secret. The connection is used for nothing else (`key-proof.ts`).
    */
-  async #askNodeWithReplacedKey(firstKey: FirstKey, signal: AbortSignal): Promise<PeerResponse> {
+  async #askNodeWithReplacedKey(firstKey: InitialPeerKey, signal: AbortSignal): Promise<PeerResponse> {
     let connection: Connection | undefined
     this.#runningDialsToUnknownKeys += 1
     try {
@@ -254,11 +254,11 @@ export class Libp2pTransport implements Transport {
     const connection = await link.connection(signal)
     const requestSentAt = performance.now()
     try {
-      return await sendRequest(connection, request, { signal, heard: () => link.heard() })
+      return await sendRequest(connection, request, { signal, onBytesReceived: () => link.noteBytesReceived() })
     } catch (error) {
       // The peer has sent nothing since the request, so the connection may be dead. Close it, so that the
       // next request uses a new one.
-      if (signal.aborted && link.heardAt < requestSentAt) connection.close('at once')
+      if (signal.aborted && link.lastReceivedAt < requestSentAt) connection.close('at once')
       throw error
     }
   }
@@ -269,7 +269,7 @@ export class Libp2pTransport implements Transport {
 
   counters(): TransportCounters {
     return {
-      refusedConnections: this.#gate.refused,
+      refusedConnections: this.#gate.refusedCount,
       refusedStreams: this.#refusedStreamCount,
       droppedMessages: this.#droppedMessageCount,
       ...this.#traffic,
@@ -289,7 +289,7 @@ export class Libp2pTransport implements Transport {
     // Wait briefly for the send queues to empty, so that a stopping leader's last messages still reach its
     // followers.
     await this.#waitWhileClosing(() =>
-      [...this.#links.values()].every((link) => link.empty || !link.isConnected),
+      [...this.#links.values()].every((link) => link.hasNoQueuedMessages || !link.isConnected),
     )
     for (const link of this.#links.values()) link.close('gently')
     this.#links.clear()
@@ -344,7 +344,7 @@ export class Libp2pTransport implements Transport {
         },
         denyInboundEncryptedConnection: (peer, rawConnection) => {
           this.#links.get(peer.toString())?.markReachable()
-          return this.#gate.denies(peer.toString(), rawConnection)
+          return this.#gate.deniesConnection(peer.toString(), rawConnection)
         },
         denyOutboundEncryptedConnection: (peer, rawConnection) => {
           this.#socketCorker.add(rawConnection)
@@ -361,11 +361,11 @@ export class Libp2pTransport implements Transport {
     const proof = firstKey && keyProof(firstKey, { prover: this.self, verifier: id }).toString('hex')
     const link = new PeerLink(this.self, peer, {
       hello: () => ({ ...this.#hello, proof }),
-      addressTimeout: this.#addressTimeout,
+      addressTimeoutMs: this.#addressTimeout,
       dial: (target, signal) => this.#dial(target, signal),
-      connected: () => this.#handlers?.connected(id),
-      disconnected: (why) => this.#handlers?.disconnected(id, why),
-      refused: (refusal) => {
+      onConnected: () => this.#handlers?.connected(id),
+      onDisconnected: (why) => this.#handlers?.disconnected(id, why),
+      onRefused: (refusal) => {
         const { cause, reason, serves = false } = refusal
         // Ignore a refusal by a peer that has no data yet. That peer is still waiting for the bootstrap of
         // its cluster.
@@ -376,7 +376,7 @@ export class Libp2pTransport implements Transport {
     })
     this.#links.set(id, link)
     for (const [connection, adaptedConnection] of this.#connections) {
-      if (connection.remotePeer.toString() === id && adaptedConnection.isOpen) link.add(adaptedConnection)
+      if (connection.remotePeer.toString() === id && adaptedConnection.isOpen) link.addConnection(adaptedConnection)
     }
   }
 
@@ -412,7 +412,7 @@ export class Libp2pTransport implements Transport {
     this.#connections.set(connection, adaptedConnection)
     const link = this.#links.get(peer)
     const mayAwaitKeyProof = adaptedConnection.dialledByUs && this.#runningDialsToUnknownKeys > 0
-    if (link !== undefined) link.add(adaptedConnection)
+    if (link !== undefined) link.addConnection(adaptedConnection)
     else if (!mayAwaitKeyProof && !this.#gate.isBeingRefused(peer) && !this.#peers.has(peer))
       adaptedConnection.close('at once')
   }
@@ -421,7 +421,7 @@ export class Libp2pTransport implements Transport {
     const adaptedConnection = this.#connections.get(connection)
     const peer = connection.remotePeer.toString()
     this.#connections.delete(connection)
-    if (adaptedConnection !== undefined) this.#links.get(peer)?.remove(adaptedConnection)
+    if (adaptedConnection !== undefined) this.#links.get(peer)?.removeConnection(adaptedConnection)
     // Remove a non-member from libp2p's peer store. libp2p would otherwise remember every peer that has ever
     // connected, which could fill the memory.
     if (!this.#peers.has(peer)) this.#removeFromPeerStore(connection.remotePeer)
@@ -446,8 +446,8 @@ export class Libp2pTransport implements Transport {
       {
         hello: () => this.#hello,
         serves: () => this.#handlers?.serves?.() === true,
-        heard: () => link.heard(),
-        greeted: (hello) => link.greeted(adaptedConnection, hello),
+        heard: () => link.noteBytesReceived(),
+        greeted: (hello) => link.onHello(adaptedConnection, hello),
         message: (message, hello) => {
           if (this.#links.get(from) === link) this.#handlers?.message(from, message, hello)
         },
@@ -472,12 +472,12 @@ export class Libp2pTransport implements Transport {
     }
     const adaptedConnection = this.#connections.get(connection) ?? adaptConnection(connection, this.#traffic)
     serveRequest((events) => adaptedConnection.acceptRequest(stream, events), {
-      heard: () => link.heard(),
+      onBytesReceived: () => link.noteBytesReceived(),
       request: async (request) => {
         if (this.#handlers === undefined) throw new Error('this node is not running')
         return this.#handlers.request(from, request)
       },
-      broken: (error) => this.#reportBrokenStream(from, error),
+      onBroken: (error) => this.#reportBrokenStream(from, error),
     })
   }
 
@@ -535,7 +535,7 @@ export class Libp2pTransport implements Transport {
     const now = performance.now()
     const isTickLate = now - this.#lastTickAt > 3 * tickIntervalMs
     this.#lastTickAt = now
-    this.#refusals.forget(now)
+    this.#refusals.forgetOldRefusals(now)
     // Skip a late tick. After a pause of this process, timers run before sockets are read, so healthy peers
     // would look silent.
     if (isTickLate) return

@@ -18,7 +18,7 @@ export type RawConnection = {
 }
 
 /** Reports refusals, at most once a minute for each peer and cause. */
-export class Refusals {
+export class RefusalReporter {
   readonly #report: (peer: string, reason: string) => void
   readonly #loggedAt = new Map<string, number>()
 
@@ -34,7 +34,7 @@ export class Refusals {
   }
 
   /** Forgets old refusals, so that they can be reported again. Call this periodically. */
-  forget(now: number): void {
+  forgetOldRefusals(now: number): void {
     for (const [key, at] of this.#loggedAt) if (now - at > logAgainAfterMs) this.#loggedAt.delete(key)
   }
 }
@@ -44,7 +44,7 @@ export class Refusals {
  */
 export class PeerGate {
   readonly #isMember: (peer: string) => boolean
-  readonly #refusals: Refusals
+  readonly #refusals: RefusalReporter
   /** The connections that have not finished the handshake. */
   readonly #pendingHandshakes = new WeakSet<RawConnection>()
   /** The non-members that are currently connected in order to learn why they are refused. */
@@ -55,7 +55,7 @@ export class PeerGate {
 
   constructor(
     isMember: (peer: string) => boolean,
-    refusals: Refusals,
+    refusals: RefusalReporter,
     maxNonMembers: number = defaultMaxNonMembers,
   ) {
     this.#isMember = isMember
@@ -67,7 +67,7 @@ export class PeerGate {
    * The number of connections that were refused because the peer is not a member, or never finished the
    * handshake.
    */
-  get refused(): number {
+  get refusedCount(): number {
     return this.#refusedCount
   }
 
@@ -92,7 +92,7 @@ export class PeerGate {
    * may stay for a second, in which each stream that it opens gets a refusal. Its connection is closed
    * without a response if too many non-members are connected, or if it already has a connection.
    */
-  denies(peer: string, rawConnection: RawConnection): boolean {
+  deniesConnection(peer: string, rawConnection: RawConnection): boolean {
     this.#pendingHandshakes.delete(rawConnection)
     if (this.#isClosed) return true
     if (this.#isMember(peer)) return false

@@ -35,13 +35,13 @@ export type PeerConnection = {
 export type LinkDependencies = {
   readonly hello: () => Hello
   /** How long one address of a peer is tried, in milliseconds. */
-  readonly addressTimeout: number
+  readonly addressTimeoutMs: number
   /** Dials the peer. Resolves when a connection is open and has been passed to `add`. */
   readonly dial: (peer: Peer, signal: AbortSignal) => Promise<void>
-  readonly connected: () => void
-  readonly disconnected: (why: { readonly byUs: boolean }) => void
+  readonly onConnected: () => void
+  readonly onDisconnected: (why: { readonly byUs: boolean }) => void
   /** Called when the peer has refused this node. */
-  readonly refused: (refusal: PeerRefusal) => void
+  readonly onRefused: (refusal: PeerRefusal) => void
 }
 
 /**
@@ -97,8 +97,8 @@ export class PeerLink {
     this.#redial = new Redial({
       dial: (signal) => this.#dial(signal),
       // Allow enough time to try every address.
-      dialTimeout: () => deps.addressTimeout * this.#peer.addresses.length,
-      isNeeded: () =>
+      dialTimeoutMs: () => deps.addressTimeoutMs * this.#peer.addresses.length,
+      needsConnection: () =>
         !this.#isClosed && this.#peer.addresses.length > 0 && this.#preferredConnection() === undefined,
       letsPeerDialFirst: self > peer.peer,
     })
@@ -115,7 +115,7 @@ export class PeerLink {
   }
 
   /** Whether no message waits to be sent to the peer, on either of the two streams. */
-  get empty(): boolean {
+  get hasNoQueuedMessages(): boolean {
     return lanes.every((lane) => this.#lanes[lane].empty)
   }
 
@@ -127,7 +127,7 @@ export class PeerLink {
   }
 
   /** Changes the addresses for the next dial. */
-  update(peer: Peer): void {
+  updateAddresses(peer: Peer): void {
     this.#peer = peer
     this.#redial.dialSoon()
   }
@@ -145,7 +145,7 @@ export class PeerLink {
     return this.#isReportedConnected && this.#lanes[lane].offer(encodedMessage)
   }
 
-  heard(): void {
+  noteBytesReceived(): void {
     this.#lastReceivedAt = performance.now()
   }
 
@@ -176,18 +176,18 @@ export class PeerLink {
     return openConnection
   }
 
-  add(connection: PeerConnection): void {
+  addConnection(connection: PeerConnection): void {
     if (this.#isClosed) {
       connection.close('at once')
       return
     }
     this.#connections.set(connection, { since: performance.now(), closedByUs: false })
-    this.#redial.connected()
+    this.#redial.onConnected()
     this.#chooseConnection()
   }
 
   /** Removes a connection that has closed, and switches to another one or redials. */
-  remove(connection: PeerConnection): void {
+  removeConnection(connection: PeerConnection): void {
     const connectionRecord = this.#connections.get(connection)
     if (connectionRecord === undefined) return
     this.#connections.delete(connection)
@@ -211,8 +211,8 @@ export class PeerLink {
    * number of the peer's process start) proves that the peer has restarted. All older connections are then
    * dead, even if they still look open.
    */
-  greeted(connection: PeerConnection, hello: Hello): void {
-    this.heard()
+  onHello(connection: PeerConnection, hello: Hello): void {
+    this.noteBytesReceived()
     const hasRestarted = this.#peerIncarnation !== 0 && hello.incarnation > this.#peerIncarnation
     this.#peerIncarnation = Math.max(this.#peerIncarnation, hello.incarnation)
     if (hasRestarted) {
@@ -231,7 +231,7 @@ export class PeerLink {
   }
 
   /** Opens both streams again, because the hello of this node has changed. */
-  reopen(): void {
+  reopenStreams(): void {
     this.#failedStreamOpenings = 0
     this.#openLanes()
   }
@@ -310,7 +310,7 @@ export class PeerLink {
     for (const lane of lanes) this.#lanes[lane].clear()
     if (!this.#isReportedConnected) return
     this.#isReportedConnected = false
-    this.#deps.disconnected({ byUs })
+    this.#deps.onDisconnected({ byUs })
   }
 
   #detachLanes(): void {
@@ -345,7 +345,7 @@ export class PeerLink {
     }
     if (this.#isReportedConnected) return
     this.#isReportedConnected = true
-    this.#deps.connected()
+    this.#deps.onConnected()
   }
 
   #onOpeningFailed(generation: number, error: unknown): void {
@@ -356,7 +356,7 @@ export class PeerLink {
     if (error instanceof RefusalError) {
       this.#reportDisconnected(true)
       if (error.refusal.cause === 'stranger') this.#redial.useLongBackoff()
-      this.#deps.refused(error.refusal)
+      this.#deps.onRefused(error.refusal)
     }
     this.#failedStreamOpenings += 1
     // A connection on which streams repeatedly fail to open is useless, even if it looks alive.
@@ -397,7 +397,7 @@ export class PeerLink {
     let hasFailed = false
     const events: ByteStreamEvents = {
       bytes: (chunk) => {
-        this.heard()
+        this.noteBytesReceived()
         if (hasFailed) return
         try {
           reader.push(chunk, { message: onGreeting })

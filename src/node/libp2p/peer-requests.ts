@@ -24,16 +24,16 @@ const requestTimeoutMs = 5_000
 export async function sendRequest(
   connection: PeerConnection,
   request: PeerRequest,
-  options: { readonly signal: AbortSignal; readonly heard: () => void },
+  options: { readonly signal: AbortSignal; readonly onBytesReceived: () => void },
 ): Promise<PeerResponse> {
   const { promise, resolve, reject } = Promise.withResolvers<PeerResponse>()
   promise.catch(() => undefined)
   const events = readSingleMessage(
     {
       message: (bytes) => resolve(decodeResponse(bytes)),
-      failed: reject,
+      onFailure: reject,
     },
-    options.heard,
+    options.onBytesReceived,
   )
   const stream = await connection.openStream('ask', events, options.signal)
   try {
@@ -51,9 +51,9 @@ export async function sendRequest(
 export function serveRequest(
   attach: (events: ByteStreamEvents) => ByteStream,
   deps: {
-    readonly heard: () => void
+    readonly onBytesReceived: () => void
     readonly request: (request: PeerRequest) => Promise<PeerResponse>
-    readonly broken: (error: Error) => void
+    readonly onBroken: (error: Error) => void
   },
 ): void {
   let hasRequest = false
@@ -62,7 +62,7 @@ export function serveRequest(
     if (hasRequest) return
     hasRequest = true
     stream.reset(error)
-    deps.broken(error)
+    deps.onBroken(error)
   }
   const requestTimer = setTimeout(() => fail(new Error('no request arrived')), requestTimeoutMs)
   const onRequest = (bytes: Buffer) => {
@@ -78,7 +78,7 @@ export function serveRequest(
       (error: unknown) => stream.reset(asError(error)),
     )
   }
-  const stream = attach(readSingleMessage({ message: onRequest, failed: fail }, deps.heard))
+  const stream = attach(readSingleMessage({ message: onRequest, onFailure: fail }, deps.onBytesReceived))
 }
 
 /**
@@ -86,7 +86,7 @@ export function serveRequest(
  * follows.
  */
 function readSingleMessage(
-  sink: { readonly message: (bytes: Buffer) => void; readonly failed: (error: Error) => void },
+  sink: { readonly message: (bytes: Buffer) => void; readonly onFailure: (error: Error) => void },
   onBytesReceived: () => void,
 ): ByteStreamEvents {
   const reader = new FrameReader({ maxMessageBytes })
@@ -106,13 +106,13 @@ function readSingleMessage(
         })
       } catch (error) {
         isClosed = true
-        sink.failed(asError(error))
+        sink.onFailure(asError(error))
       }
     },
     drained: () => undefined,
     closed: () => {
       isClosed = true
-      sink.failed(new Error('the peer ended the stream without a response'))
+      sink.onFailure(new Error('the peer ended the stream without a response'))
     },
   }
 }

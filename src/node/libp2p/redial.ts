@@ -21,9 +21,9 @@ export type RedialDependencies = {
   /** Resolves when a connection is open. */
   readonly dial: (signal: AbortSignal) => Promise<void>
   /** How long a dial may take, in milliseconds. */
-  readonly dialTimeout: () => number
+  readonly dialTimeoutMs: () => number
   /** Whether the link lacks a connection, so that a dial is needed. */
-  readonly isNeeded: () => boolean
+  readonly needsConnection: () => boolean
   /** Whether the peer should make the first attempt. */
   readonly letsPeerDialFirst: boolean
 }
@@ -61,7 +61,7 @@ export class Redial {
   }
 
   /** Cancels the scheduled dial. Call this when a connection is open, whichever side has dialled it. */
-  connected(): void {
+  onConnected(): void {
     clearTimeout(this.#timer)
     this.#timer = undefined
     for (const waiter of this.#waiters) waiter.resolve()
@@ -88,7 +88,7 @@ export class Redial {
   }
 
   #isNeeded(): boolean {
-    return !this.#stopController.signal.aborted && this.#deps.isNeeded()
+    return !this.#stopController.signal.aborted && this.#deps.needsConnection()
   }
 
   #nextDelayMs(): number {
@@ -114,7 +114,7 @@ export class Redial {
     this.#dialAttempts += 1
     try {
       await this.#deps.dial(
-        AbortSignal.any([this.#stopController.signal, AbortSignal.timeout(this.#deps.dialTimeout())]),
+        AbortSignal.any([this.#stopController.signal, AbortSignal.timeout(this.#deps.dialTimeoutMs())]),
       )
       for (const waiter of this.#waiters) waiter.resolve()
     } catch (error) {

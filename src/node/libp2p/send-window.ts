@@ -65,7 +65,7 @@ export class SendWindow {
    * Returns how many bytes may be sent now. Call this only if there are bytes to send. A result of 0 means
    * that an acknowledgement is outstanding.
    */
-  available(now: number): number {
+  availableBytes(now: number): number {
     if (this.#pendingProbes.length === 0) {
       if (now - this.#lastUsedAt > unusedWindowTtlMs)
         this.#sizeBytes = Math.min(this.#sizeBytes, windowBytes.local)
@@ -89,7 +89,7 @@ export class SendWindow {
     return 0
   }
 
-  sent(bytes: number, now: number): void {
+  recordSent(bytes: number, now: number): void {
     this.#inFlightBytes += bytes
     this.#bytesSinceProbe += bytes
     if (this.#inFlightBytes > this.#sizeBytes / 2) this.#lastUsedAt = now
@@ -100,7 +100,7 @@ export class SendWindow {
    * Handles the acknowledgement of the oldest probe, which reached the peer at `peerTime` by the peer's
    * clock. Returns false if the acknowledgement is invalid.
    */
-  acknowledged({ peerTime, now }: { readonly peerTime: number; readonly now: number }): boolean {
+  onAcknowledgement({ peerTime, now }: { readonly peerTime: number; readonly now: number }): boolean {
     const probe = this.#pendingProbes.shift()
     if (probe === undefined || !Number.isFinite(peerTime)) return false
     this.#inFlightBytes -= probe.bytes

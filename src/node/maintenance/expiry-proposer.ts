@@ -35,7 +35,7 @@ type ExpiryOptions = LeaderTaskOptions & { readonly replica: ReplicaForExpiry }
 /** Call `tick` periodically, and also when this node becomes the leader or the members change. */
 export class ExpiryProposer extends LeaderTask<ExpiryOptions> {
   /** Proposes `expire` commands until nothing is due. */
-  protected async round(): Promise<void> {
+  protected async runRound(): Promise<void> {
     for (let hasMore = true; hasMore; ) {
       const pendingProposals: Promise<unknown>[] = []
       hasMore = false

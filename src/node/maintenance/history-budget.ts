@@ -62,7 +62,7 @@ export class HistoryBudget extends LeaderTask<HistoryBudgetOptions> {
     return 'could not update the budget of the histories'
   }
 
-  protected async round(): Promise<void> {
+  protected async runRound(): Promise<void> {
     const { replica, freeBytes, clock } = this.options
     const { machine } = replica
     if (!this.isLeader || machine === undefined) return

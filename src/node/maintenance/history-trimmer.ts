@@ -19,7 +19,7 @@ type TrimmerOptions = LeaderTaskOptions & {
     logTime(): number
   }
   /** Whether writes are refused because no quorum has disk space. */
-  readonly isFull: () => boolean
+  readonly areDisksFull: () => boolean
 }
 
 /**
@@ -50,7 +50,7 @@ export class HistoryTrimmer extends LeaderTask<TrimmerOptions> {
     return 'could not trim the history'
   }
 
-  protected async round(): Promise<void> {
+  protected async runRound(): Promise<void> {
     const { replica, clock } = this.options
     const startedAt = clock.monotonic()
     // Read and reset how much each history has grown. Followers reset it too, so that a new leader sees only
@@ -97,8 +97,8 @@ export class HistoryTrimmer extends LeaderTask<TrimmerOptions> {
    * such limit unless the disks are full.
    */
   #nextSizeLimit(): number {
-    const { replica, isFull, clock, logger } = this.options
-    if (!isFull() || clock.monotonic() < this.#nextHistoryShrinkAt) return Number.MAX_SAFE_INTEGER
+    const { replica, areDisksFull: areDisksFull, clock, logger } = this.options
+    if (!areDisksFull() || clock.monotonic() < this.#nextHistoryShrinkAt) return Number.MAX_SAFE_INTEGER
     const { bytes, pauseMs } = historyShrinkOnFullDisk
     this.#nextHistoryShrinkAt = clock.monotonic() + pauseMs
     const largestHistoryBytes = replica.machine?.garbage.histories.largestBytes ?? 0

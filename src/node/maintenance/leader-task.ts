@@ -26,7 +26,7 @@ export abstract class LeaderTask<Options extends LeaderTaskOptions> {
   }
 
   /** Does one round of the task's work. It is called on followers too, so it must check `isLeader`. */
-  protected abstract round(): Promise<void>
+  protected abstract runRound(): Promise<void>
 
   /**
    * Returns the log message for a round that has failed. `isRefusal` is true if the cluster refused a
@@ -40,7 +40,7 @@ export abstract class LeaderTask<Options extends LeaderTaskOptions> {
    */
   async tick(): Promise<void> {
     if (this.#runningRound !== undefined) return
-    this.#runningRound = this.round().catch((err: unknown) => {
+    this.#runningRound = this.runRound().catch((err: unknown) => {
       const isRefusal = err instanceof TrivetError
       this.options.logger[isRefusal ? 'debug' : 'warn']({ err }, this.failureMessage(isRefusal))
     })

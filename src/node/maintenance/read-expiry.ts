@@ -56,7 +56,7 @@ export class ExpiryBeforeReads {
    * Resolves when this node has applied an entry with a timestamp of at least `time`. Also resolves if no
    * such entry can be committed now.
    */
-  async reach(time: number): Promise<void> {
+  async advanceLogTimeTo(time: number): Promise<void> {
     const { replica, clock } = this.#options
     // Check for expired leases too. While an entry is being applied, its timestamp may already be visible
     // although the leases that it expires have not ended yet.
@@ -79,11 +79,11 @@ export class ExpiryBeforeReads {
    * Removes the rows of all expired records. Resolves when they are removed, or when they cannot be removed
    * now. Rejects like a read of the state.
    */
-  async clear({ deadline, signal }: WaitOptions): Promise<void> {
+  async removeExpiredRows({ deadline, signal }: WaitOptions): Promise<void> {
     const { replica, clock } = this.#options
     const { leaderTime, machine } = replica
     if (machine === undefined) return
-    if (machine.garbage.hasDueLease(leaderTime)) await this.reach(leaderTime)
+    if (machine.garbage.hasDueLease(leaderTime)) await this.advanceLogTimeTo(leaderTime)
     for (
       const giveUpAt = Math.min(deadline, clock.monotonic() + timeoutMs);
       clock.monotonic() < giveUpAt && signal?.aborted !== true;

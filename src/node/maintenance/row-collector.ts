@@ -40,7 +40,7 @@ export class DeletedRowCollector extends LeaderTask<DeletedRowCollectorOptions> 
    * Proposes steps until no rows are left. A step that finds no rows changes nothing, so a few extra steps do
    * no harm.
    */
-  protected async round(): Promise<void> {
+  protected async runRound(): Promise<void> {
     const pendingSteps: Promise<CommandResult>[] = []
     // The shortest commit time so far, as an estimate of the network round trip. Slower commits have also
     // waited for other writes.

@@ -388,7 +388,7 @@ async function joinAsMember(
     return options.hasFirstKey ? requireNewPeerKey(options) : { type: 'empty-voter' }
   }
   const neededVersion = commonCommandVersion(configuration)
-  if (commandVersion < neededVersion) return { type: 'too-old', needed: neededVersion }
+  if (commandVersion < neededVersion) return { type: 'too-old', requiredVersion: neededVersion }
   await options.join(membership)
   return undefined
 }
@@ -419,7 +419,7 @@ async function rejoinAfterLostLog(
       (peerResult) =>
         peerResult.type === 'empty' || (peerResult.type === 'refuses' && peerResult.hasLostLog === true),
     )
-    return { type: 'lost-log', why, withoutLog: isProbingUnfinished ? undefined : idsWithoutLog }
+    return { type: 'lost-log', why, nodesWithoutLog: isProbingUnfinished ? undefined : idsWithoutLog }
   }
   await options.join(membership)
   return undefined

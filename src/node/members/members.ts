@@ -244,7 +244,7 @@ export class Members {
    * committed.
    */
   configurationChanged(): void {
-    this.#rollbackDetector?.retain(this.present)
+    this.#rollbackDetector?.forgetNonMembers(this.present)
     this.#peerConfigurations.retain(
       this.#committedMembers,
       new Set(this.#allowedMembers.map(({ peer }) => peer)),
@@ -348,7 +348,7 @@ export class Members {
 
   connected(peer: MemberId): void {
     this.#peerConfigurations.clearRefusal(peer)
-    this.#duplicateDetector?.connected(peer)
+    this.#duplicateDetector?.onConnected(peer)
   }
 
   // ── whether this node is a member ────────────────────────────────────────────────────────────────────────

@@ -90,7 +90,7 @@ export class AuditLog implements AuditApi {
    * Writes the audit lines of applied commands. `recoveredIndex` is the last index of the Raft log at the
    * start. Lines up to that index are marked as a replay, because an earlier process may have written them.
    */
-  applied(commands: readonly AppliedCommand[], recoveredIndex: number): void {
+  logAppliedCommands(commands: readonly AppliedCommand[], recoveredIndex: number): void {
     for (const { index, audit } of commands) {
       if (audit === undefined || index <= this.#lastLoggedIndex) continue
       for (const record of audit) this.#writeLine(record, index, index <= recoveredIndex)

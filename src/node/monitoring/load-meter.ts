@@ -56,7 +56,7 @@ export class LoadMeter {
   }
 
   /** Counts keys that were read. */
-  read(keys: number): void {
+  countKeysRead(keys: number): void {
     this.keysRead += keys
     if (this.#currentInterval !== undefined) this.#currentInterval.reads += keys
   }
@@ -65,12 +65,12 @@ export class LoadMeter {
    * Records the latency of reads that the leader has confirmed together. `milliseconds` is how long the first
    * of them waited.
    */
-  confirmed(reads: number, milliseconds: number): void {
+  recordReadLatency(reads: number, milliseconds: number): void {
     addToHistogram(this.#currentInterval?.readLatencies, milliseconds, reads)
   }
 
   /** Counts a write, with the time from its arrival to its outcome. */
-  wrote(milliseconds: number): void {
+  recordWrite(milliseconds: number): void {
     if (this.#currentInterval === undefined) return
     this.#currentInterval.writes += 1
     addToHistogram(this.#currentInterval.writeLatencies, milliseconds, 1)

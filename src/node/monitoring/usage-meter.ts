@@ -28,7 +28,7 @@ type UsageMeterOptions = {
   readonly id: string
   readonly members: () => readonly Member[]
   /** Asks a member for its usage. Resolves with undefined if the member does not respond in time. */
-  readonly ask: (member: Member) => Promise<UsageByToken | undefined>
+  readonly requestUsage: (member: Member) => Promise<UsageByToken | undefined>
   readonly clock: Clock
 }
 
@@ -54,7 +54,7 @@ export class UsageMeter implements UsageApi {
   }
 
   /** The usage by token on this node alone. */
-  get local(): UsageByToken {
+  get localUsage(): UsageByToken {
     const tokens = Array.from(this.#tallies, ([token, tally]) => ({ token, ...this.#usageOf(tally) }))
     return keepBusiestTokens({ tokens, other: this.#usageOf(this.#tallyOfOtherTokens) }, usageLimits.tokens)
   }
@@ -79,14 +79,14 @@ export class UsageMeter implements UsageApi {
   }
 
   async #gather(): Promise<ClusterUsage> {
-    const { id, members, ask } = this.#options
+    const { id, members, requestUsage: requestUsage } = this.#options
     const peers = members().filter((member) => member.id !== id)
     // Skip members of earlier versions, which would treat the unknown request as a protocol error and end the
     // stream.
     const responses = await Promise.all(
-      peers.map((member) => (supports(member.commandVersion, 'tokenUsage') ? ask(member) : undefined)),
+      peers.map((member) => (supports(member.commandVersion, 'tokenUsage') ? requestUsage(member) : undefined)),
     )
-    const reports = [this.local, ...responses.filter((response) => response !== undefined)]
+    const reports = [this.localUsage, ...responses.filter((response) => response !== undefined)]
     const usageByToken = Map.groupBy(
       reports.flatMap(({ tokens }) => tokens),
       ({ token }) => token,
@@ -130,7 +130,7 @@ export class UsageMeter implements UsageApi {
   }
 
   #keepBusiest(): void {
-    const busiestTokens = new Set(this.local.tokens.map(({ token }) => token))
+    const busiestTokens = new Set(this.localUsage.tokens.map(({ token }) => token))
     for (const [token, { total, countsByInterval }] of this.#tallies) {
       if (busiestTokens.has(token)) continue
       this.#addTo(this.#tallyOfOtherTokens, total, countsByInterval)

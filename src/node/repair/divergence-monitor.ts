@@ -17,7 +17,7 @@ import { DigestComparison, resultToActOn } from './digest-comparison.ts'
 const digestConflictTimeoutMs = 60_000
 
 type DivergenceMonitorOptions = Pick<NodeContext, 'self' | 'name' | 'clock' | 'logger'> & {
-  readonly storage: Pick<Storage, 'copied'>
+  readonly storage: Pick<Storage, 'unconfirmedCopyMarker'>
   readonly replica: Pick<Replica, 'raft'>
   /** Whether a snapshot is being received. */
   readonly isReceiving: () => boolean
@@ -93,7 +93,7 @@ export class DivergenceMonitor {
     const { periodic, batches } = this.#digests
     if (machine.periodicDigest !== undefined) periodic.recordOwn(machine.periodicDigest)
     batches.recordOwn(machine.digest)
-    if (storage.copied.isSet) this.#membersWithUnconfirmedSnapshot.add(self)
+    if (storage.unconfirmedCopyMarker.isSet) this.#membersWithUnconfirmedSnapshot.add(self)
     else this.#membersWithUnconfirmedSnapshot.delete(self)
     const result = resultToActOn(
       periodic.compare(voters, this.#membersWithUnconfirmedSnapshot),
@@ -142,8 +142,8 @@ export class DivergenceMonitor {
    */
   #removeSnapshotCopyMarker(): void {
     const { storage, logger } = this.#options
-    if (!storage.copied.isSet || this.#options.isReceiving()) return
-    storage.copied
+    if (!storage.unconfirmedCopyMarker.isSet || this.#options.isReceiving()) return
+    storage.unconfirmedCopyMarker
       .remove()
       .catch((err: unknown) =>
         logger.warn({ err }, 'could not record that other members have confirmed the state'),

@@ -12,7 +12,7 @@ import type { NodeContext } from '../context.ts'
 import { logEvents } from '../model/log-events.ts'
 import type { Replica } from '../replica/replica.ts'
 import type { Evidence } from '../storage/quarantine-record.ts'
-import type { FoundState, IntactState } from '../storage/state-directories.ts'
+import type { StateOpenResult, IntactState } from '../storage/state-directories.ts'
 import type { Storage } from '../storage/storage.ts'
 
 type StateRepairOptions = NodeContext & {
@@ -179,7 +179,7 @@ export class StateRepair {
    * Rechecks the state, and retries after disk errors without a limit, because an operator may free disk
    * space or fix the hardware.
    */
-  async #recheck(knownCorruption: string | undefined): Promise<FoundState> {
+  async #recheck(knownCorruption: string | undefined): Promise<StateOpenResult> {
     const { storage, clock, logger } = this.#options
     const { signal } = this.#abort
     for (let waitMs: number = reopenPauseMs.min; ; waitMs = Math.min(2 * waitMs, reopenPauseMs.max)) {
@@ -201,7 +201,7 @@ export class StateRepair {
   async #quarantine(why: string, evidence: Evidence): Promise<void> {
     const { storage, offer, onClosed, logger } = this.#options
     onClosed(`its state is being repaired: ${why}`)
-    await storage.loseState(why, evidence)
+    await storage.quarantineState(why, evidence)
     logger.error({ event: logEvents.stateCorrupt, why }, 'the state is corrupt and being replaced')
     const logBase = storage.logOnly?.wal.base
     assert(logBase !== undefined, 'the log stays open when the state is lost')

@@ -102,7 +102,7 @@ export class StateSupervisor {
       discard: (directory, level) => storage.discard(directory, level),
       offer: async ({ directory, level }) => {
         const loadedState = await storage.prepare(directory, level)
-        await storage.copied.set()
+        await storage.unconfirmedCopyMarker.set()
         return this.#offerToRaft(loadedState)
       },
       needed: () => this.#minSnapshotIndex(),
@@ -255,7 +255,7 @@ export class StateSupervisor {
     // Do not compact the log while the state is being checked, because the state may have to be replayed from
     // the log.
     if (this.#closedReason === undefined) this.#compactLog()
-    if (this.#options.storage.quarantine.isKept) this.#removeQuarantineAfterReplay(machine)
+    if (this.#options.storage.quarantine.keepsCorruptState) this.#removeQuarantineAfterReplay(machine)
     if (this.#options.clock.monotonic() >= this.#nextValueFileCheckAt) void this.#restoreValueFiles()
     this.#divergence.compare(machine)
     this.#scrubber.tick(machine)
@@ -272,13 +272,13 @@ export class StateSupervisor {
     if (this.#closedReason !== undefined || machine.durableIndex < (this.#replayTargetIndex ?? Infinity))
       return
     this.#replayTargetIndex = undefined
-    void storage.quarantine.removeKept()
+    void storage.quarantine.removeCorruptState()
   }
 
   async #restoreValueFiles(): Promise<void> {
     const { storage, clock } = this.#options
     this.#nextValueFileCheckAt = Infinity
-    const wereFilesRestored = await storage.restoreFiles()
+    const wereFilesRestored = await storage.restoreValueFiles()
     this.#valueFileAlarm = wereFilesRestored
       ? undefined
       : 'its value files could not be checked or written again: see its log'

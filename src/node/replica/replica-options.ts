@@ -28,7 +28,7 @@ export type ReplicaOptions = {
    */
   readonly onTick: () => void
   /** Records every client read and write of this node. */
-  readonly load?: Pick<LoadMeter, 'confirmed' | 'wrote'> | undefined
+  readonly load?: Pick<LoadMeter, 'recordReadLatency' | 'recordWrite'> | undefined
   /**
    * Whether the node waits for the next `onTick` call. If so, the replica keeps ticking even while it is
    * idle.

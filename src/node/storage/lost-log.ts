@@ -17,7 +17,7 @@ import type { DataDirectory, DataPath } from './data-directory.ts'
  * start, which only members of older versions need (`raft/legacy/incarnations.ts`). `hasEntries` is true if
  * the log has kept its entries, and only got a new id.
  */
-export type Rebuilding = {
+export type LogReplacement = {
   readonly incarnation?: number | undefined
   readonly why: string
   readonly hasEntries?: boolean | undefined
@@ -32,7 +32,7 @@ export type Rebuilding = {
  * The content of the file `rebuilding`. `aside` is the directory to which the lost log is moved, and is
  * undefined if there was no log to move.
  */
-type RebuildingMarker = Rebuilding & { readonly aside?: string }
+type RebuildingMarker = LogReplacement & { readonly aside?: string }
 
 /**
  * The content of the file `rebuilding` as it is stored and logged, with the field names of released versions.
@@ -67,7 +67,7 @@ export class LostLog {
     return lostLog
   }
 
-  get marker(): Rebuilding | undefined {
+  get marker(): LogReplacement | undefined {
     if (this.#marker === undefined) return undefined
     const { aside: _, ...marker } = this.#marker
     return marker
@@ -76,15 +76,15 @@ export class LostLog {
   /**
    * Whether the lost log has yet to be replaced: there is no log, or the lost log has not been moved aside.
    */
-  async isPending(): Promise<boolean> {
+  async isReplacementPending(): Promise<boolean> {
     if (this.#marker === undefined) return false
     if (!(await this.#hasLog())) return true
     const { aside } = this.#marker
-    return aside !== undefined && !(await this.names()).includes(aside)
+    return aside !== undefined && !(await this.movedLogNames()).includes(aside)
   }
 
   /** The directories of lost logs, newest first. */
-  async names(): Promise<readonly string[]> {
+  async movedLogNames(): Promise<readonly string[]> {
     const names = await this.#options.disk.list(this.#options.directory)
     const directoryNumbers = names.flatMap((name) => (/^log\.damaged-\d+$/.test(name) ? [lostLogNumberOf(name)] : []))
     return directoryNumbers.sort((a, b) => b - a).map((directoryNumber) => lostLogPrefix + directoryNumber)
@@ -94,17 +94,17 @@ export class LostLog {
    * Returns the readable parts of the lost log's segment headers, whether or not that log has been moved
    * aside.
    */
-  async salvage(): Promise<SalvagedHeader | undefined> {
+  async salvageHeader(): Promise<SalvagedHeader | undefined> {
     const { disk, directory, self: node } = this.#options
-    const movedLogNames = (await this.isPending()) ? (await this.names()).slice(0, 1) : []
+    const movedLogNames = (await this.isReplacementPending()) ? (await this.movedLogNames()).slice(0, 1) : []
     const fromCurrentLog = await salvageLog({ disk, directory: this.#logDirectory, node })
     if (fromCurrentLog !== undefined || movedLogNames[0] === undefined) return fromCurrentLog
     return salvageLog({ disk, directory: join(directory, movedLogNames[0]), node })
   }
 
   /** Records durably that the log is lost. */
-  async begin(why: string): Promise<void> {
-    const [newestName] = await this.names()
+  async markLogLost(why: string): Promise<void> {
+    const [newestName] = await this.movedLogNames()
     const directoryNumber = newestName === undefined ? 1 : lostLogNumberOf(newestName) + 1
     await this.#recordLoss(why, (await this.#hasLog()) ? lostLogPrefix + directoryNumber : undefined)
   }
@@ -113,7 +113,7 @@ export class LostLog {
    * Writes the file `rebuilding` durably. The file says that this node's Raft log is new, and that the
    * cluster must accept it before the node votes.
    */
-  async replace(marker: Rebuilding): Promise<void> {
+  async writeMarker(marker: LogReplacement): Promise<void> {
     await writeSmallFile(this.#options.disk, this.#markerPath, encodeRebuilding(marker))
     this.#marker = marker
   }
@@ -128,12 +128,12 @@ export class LostLog {
     if (aside === undefined || !(await this.#hasLog())) return
     await disk.rename(this.#logDirectory, join(directory, aside))
     await disk.syncDirectory(directory)
-    for (const name of (await this.names()).slice(2)) await disk.removeDirectory(join(directory, name))
+    for (const name of (await this.movedLogNames()).slice(2)) await disk.removeDirectory(join(directory, name))
     await disk.syncDirectory(directory)
   }
 
   /** Removes the file `rebuilding` durably. Call this when the cluster has accepted the new log. */
-  async end(): Promise<void> {
+  async removeMarker(): Promise<void> {
     await removeSmallFile(this.#options.disk, this.#markerPath)
     this.#marker = undefined
   }
@@ -147,7 +147,7 @@ export class LostLog {
       why,
       ...(aside && { aside }),
     }
-    await this.replace(marker)
+    await this.writeMarker(marker)
   }
 
   async #hasLog(): Promise<boolean> {
@@ -158,7 +158,7 @@ export class LostLog {
 /**
  * Reads the file `rebuilding`, which marks a lost log, from the directory of a stopped node. Changes nothing.
  */
-export async function readRebuildingMarker({ disk, directory }: DataPath): Promise<Rebuilding | undefined> {
+export async function readRebuildingMarker({ disk, directory }: DataPath): Promise<LogReplacement | undefined> {
   const path = join(directory, 'rebuilding')
   const fileContent = await readSmallFile(disk, path)
   if (fileContent === 'absent') return undefined

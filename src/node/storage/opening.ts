@@ -23,7 +23,7 @@ import {
   removeQuarantineRecord,
 } from './quarantine-record.ts'
 import type { Repairs } from './repairs.ts'
-import type { FoundState, IntactState, StateDirectories } from './state-directories.ts'
+import type { StateOpenResult, IntactState, StateDirectories } from './state-directories.ts'
 import { recheckState } from './state-recheck.ts'
 import type { UncleanStops } from './unclean-stops.ts'
 
@@ -108,7 +108,7 @@ export class StorageOpener {
     const { disk, directory, log } = this.#options
     const { lostLog } = this.#options.incidentFiles
     // A log that was declared lost stays lost, even if it can be read now.
-    if (lostLog.marker !== undefined && (await lostLog.isPending()))
+    if (lostLog.marker !== undefined && (await lostLog.isReplacementPending()))
       return { type: 'corrupt', why: lostLog.marker.why }
     try {
       const logHeader = await Wal.peek({ disk, directory: log.directory })
@@ -119,7 +119,7 @@ export class StorageOpener {
     }
     // A node creates its Raft log before its LevelDB directory. So if such a directory exists, the log was
     // lost and the node is not new.
-    const leftoverDirectories = [...(await lostLog.names()), ...(await this.#options.states.list())]
+    const leftoverDirectories = [...(await lostLog.movedLogNames()), ...(await this.#options.states.list())]
     if (leftoverDirectories.length === 0) return { type: 'absent' }
     const why = `The log in ${log.directory} is missing, though ${leftoverDirectories.join(', ')} in ${directory} came from one.`
     return { type: 'corrupt', why }
@@ -135,7 +135,7 @@ export class StorageOpener {
       // directory may be an old copy, taken before the cluster accepted the log's id. With that id, the
       // outdated copy could vote.
       const needsNewLogId = this.#options.incidentFiles.lostLog.marker !== undefined
-      wal = await Wal.open({ ...this.#options.log, applied: appliedPosition, renews: needsNewLogId })
+      wal = await Wal.open({ ...this.#options.log, applied: appliedPosition, needsNewLogId })
     } catch (error) {
       try {
         if (!isCorruptLog(error)) throw error
@@ -158,7 +158,7 @@ export class StorageOpener {
    * Opens the LevelDB directory that the Raft log refers to. If LevelDB cannot use the files, this copies the
    * readable rows to a new directory and opens that.
    */
-  async #openState(base: LogBase, quarantineRecord: QuarantineRecord | undefined): Promise<FoundState> {
+  async #openState(base: LogBase, quarantineRecord: QuarantineRecord | undefined): Promise<StateOpenResult> {
     const name = base.directory
     if (quarantineRecord !== undefined && quarantineRecord.evidence !== 'unconfirmed')
       return { type: 'corrupt', name, why: quarantineRecord.why }
@@ -174,7 +174,7 @@ export class StorageOpener {
     }
     const state = await recheckState({ ...this.#options, base })
     if (quarantineRecord !== undefined && state.type === 'intact') {
-      await repairs.withdraw(quarantineRecord.why)
+      await repairs.removeFalseAlarm(quarantineRecord.why)
       await removeQuarantineRecord(this.#options)
       this.#options.onNotice(
         new Error(`An earlier version quarantined ${name} as corrupt, but all its rows are intact.`),
@@ -188,15 +188,15 @@ export class StorageOpener {
    */
   async #replaceLostLog(
     why: string,
-    foundState: FoundState | undefined,
+    foundState: StateOpenResult | undefined,
   ): Promise<StorageWithoutLog | LogAndState> {
     const { lostLog, repairs } = this.#options.incidentFiles
-    const salvagedHeader = await lostLog.salvage()
-    if (!(await lostLog.isPending())) await repairs.begin({ what: 'log', why }, () => lostLog.begin(why))
+    const salvagedHeader = await lostLog.salvageHeader()
+    if (!(await lostLog.isReplacementPending())) await repairs.begin({ what: 'log', why }, () => lostLog.markLogLost(why))
     await lostLog.moveAside()
     if (salvagedHeader === undefined) {
       if (foundState?.type === 'intact') await foundState.machine.close()
-      const meta = (await this.#options.states.salvage())?.meta
+      const meta = (await this.#options.states.readNewestMeta())?.meta
       return { type: 'logless', clusterId: meta?.clusterId, configuration: meta?.configuration }
     }
     const { base, configuration, hardState } = salvagedHeader.header
@@ -205,7 +205,7 @@ export class StorageOpener {
       configuration: configuration.configuration,
       hardState,
     }
-    return this.makeLog(knownClusterFacts, foundState)
+    return this.createReplacementLog(knownClusterFacts, foundState)
   }
 
   /**
@@ -231,7 +231,7 @@ export class StorageOpener {
    * Creates a log that begins after the newest intact state in the directory. Without such a state, the log
    * begins at index 0 with the latest known configuration.
    */
-  async makeLog(
+  async createReplacementLog(
     knownClusterFacts: {
       readonly bootstrapRecord: BootstrapRecord
       readonly configuration: Configuration
@@ -239,7 +239,7 @@ export class StorageOpener {
       /** The highest start number (incarnation) that another member knows for this node. */
       readonly incarnation?: number
     },
-    foundState: FoundState | undefined,
+    foundState: StateOpenResult | undefined,
   ): Promise<LogAndState> {
     const { bootstrapRecord } = knownClusterFacts
     const { machine, name } = await this.#newestIntactOrNewState(bootstrapRecord, foundState)
@@ -269,7 +269,7 @@ export class StorageOpener {
 
   async #newestIntactOrNewState(
     bootstrapRecord: BootstrapRecord,
-    foundState: FoundState | undefined,
+    foundState: StateOpenResult | undefined,
   ): Promise<IntactState> {
     if (foundState?.type === 'intact') return foundState
     const quarantineRecord = await readQuarantineRecord(this.#options)
@@ -281,7 +281,7 @@ export class StorageOpener {
       if (state.type === 'intact') return state
     }
     const newState = await this.#options.states.open(
-      await this.#options.states.next(undefined),
+      await this.#options.states.nextUnusedName(undefined),
       bootstrapRecord,
     )
     if (newState.type === 'corrupt') throw new Error(newState.why)

@@ -23,7 +23,7 @@ import { copySalvage, findSalvage, type Salvage } from './salvage.ts'
 import { forgetVerification, verifyStateFiles } from './state-verification.ts'
 import { Storage, type StorageOptions } from './storage.ts'
 
-export type RecoveryDirectory = Omit<StorageOptions, 'onNotice' | 'onFailure'> & {
+export type RecoveryOptions = Omit<StorageOptions, 'onNotice' | 'onFailure'> & {
   readonly drawClusterId: () => string
 }
 
@@ -47,7 +47,7 @@ type InspectedState =
  * What `trivet recover` has found in the directory of a stopped node. The rows in LevelDB have not been
  * verified against their digest yet.
  */
-export type Findings = {
+export type InspectionResult = {
   readonly self: MemberId
   readonly cluster: string
   readonly clusterId: string
@@ -73,7 +73,7 @@ export type RecoveryResult = {
  * files when it is opened. Rejects with a message for the operator if there is nothing to recover from, or if
  * a node is running on the directory. With `salvage`, the operator accepts the loss of unreadable rows.
  */
-export async function inspect(options: RecoveryDirectory, { salvage = false } = {}): Promise<Findings> {
+export async function inspect(options: RecoveryOptions, { salvage = false } = {}): Promise<InspectionResult> {
   const { disk, directory } = options
   const names = await disk.list(directory)
   const stateDirectoryNames = names
@@ -91,10 +91,10 @@ export async function inspect(options: RecoveryDirectory, { salvage = false } = 
 }
 
 async function inspectLocked(
-  options: RecoveryDirectory,
+  options: RecoveryOptions,
   stateDirectoryNames: readonly string[],
   acceptsLoss: boolean,
-): Promise<Findings> {
+): Promise<InspectionResult> {
   const { disk, directory, self } = options
   const salvagedHeader = await salvageLog({ disk, directory: join(directory, 'log'), node: self })
   const { state, salvage } = await findState(options, { stateDirectoryNames, salvagedHeader: salvagedHeader, acceptsLoss })
@@ -130,7 +130,7 @@ const salvageHint =
   'If no node has an intact state, --salvage keeps every key that can be read, and lists the others.'
 
 async function findState(
-  options: RecoveryDirectory,
+  options: RecoveryOptions,
   {
     stateDirectoryNames,
     salvagedHeader: salvagedHeader,
@@ -140,7 +140,7 @@ async function findState(
     readonly salvagedHeader: SalvagedHeader | undefined
     readonly acceptsLoss: boolean
   },
-): Promise<Pick<Findings, 'state' | 'salvage'>> {
+): Promise<Pick<InspectionResult, 'state' | 'salvage'>> {
   const base = salvagedHeader?.header.base
   // An unfinished recovery may have renamed the state directory.
   const hasUnfinishedRecovery = await hasPlan(options.disk, options.directory)
@@ -172,7 +172,7 @@ function reasonIfLost(logOrState: InspectedLog | InspectedState): string {
 
 /** Throws if a recovery would not help. */
 function requireRecoverable(
-  { self, configuration, log, state, salvage }: Findings,
+  { self, configuration, log, state, salvage }: InspectionResult,
   {
     directory,
     salvagedHeader: salvagedHeader,
@@ -211,7 +211,7 @@ function requireRecoverable(
 }
 
 /** Returns the first of these states whose metadata row can be read, and which is not known to be corrupt. */
-async function readState(options: RecoveryDirectory, names: readonly string[]): Promise<InspectedState> {
+async function readState(options: RecoveryOptions, names: readonly string[]): Promise<InspectedState> {
   const { disk, directory, openLevel } = options
   await forgetVerification(disk, directory)
   let why = `There is no state in ${directory}.`
@@ -240,7 +240,7 @@ async function readState(options: RecoveryDirectory, names: readonly string[]): 
   return { type: 'lost', why }
 }
 
-async function findLog(options: RecoveryDirectory, meta: Meta | undefined): Promise<InspectedLog> {
+async function findLog(options: RecoveryOptions, meta: Meta | undefined): Promise<InspectedLog> {
   const { disk, directory, self: node } = options
   const rebuildingMarker = await readRebuildingMarker(options)
   if (rebuildingMarker !== undefined && rebuildingMarker.hasEntries !== true)
@@ -260,7 +260,7 @@ async function findLog(options: RecoveryDirectory, meta: Meta | undefined): Prom
         why: `It begins after entry ${state.base.index}, and the state ends before that.`,
       }
     }
-    const lastEntry = tail.entries.at(-1) ?? state.last
+    const lastEntry = tail.entries.at(-1) ?? state.lastEntry
     const lastConfigurationEntry = tail.entries.findLast((entry) => entry.type === 'configuration')
     return {
       type: 'intact',
@@ -275,7 +275,7 @@ async function findLog(options: RecoveryDirectory, meta: Meta | undefined): Prom
   }
 }
 
-async function openLock({ directory, openLevel }: RecoveryDirectory): Promise<StateLevel | undefined> {
+async function openLock({ directory, openLevel }: RecoveryOptions): Promise<StateLevel | undefined> {
   try {
     return await openLevel(join(directory, 'lock'))
   } catch (error) {
@@ -290,7 +290,7 @@ async function openLock({ directory, openLevel }: RecoveryDirectory): Promise<St
  * crash does not undo it. Rejects if the state turns out to be incomplete, and the node then stays a member
  * of the old cluster.
  */
-export async function recover(target: RecoveryDirectory, findings: Findings): Promise<RecoveryResult> {
+export async function recover(target: RecoveryOptions, findings: InspectionResult): Promise<RecoveryResult> {
   // No failure handler is needed, because a failure also rejects the awaited calls.
   const options: StorageOptions = { ...target, onNotice: () => {}, onFailure: () => {} }
   if (findings.salvage === undefined) await planFromState(options, target, findings)
@@ -314,8 +314,8 @@ export async function recover(target: RecoveryDirectory, findings: Findings): Pr
 
 async function planFromState(
   options: StorageOptions,
-  target: RecoveryDirectory,
-  findings: Findings,
+  target: RecoveryOptions,
+  findings: InspectionResult,
 ): Promise<void> {
   const storage = await Storage.open(options)
   try {
@@ -334,8 +334,8 @@ async function planFromState(
  * corrupt data there would start a repair.
  */
 async function planFromSalvage(
-  options: RecoveryDirectory,
-  { log, configuration }: Findings,
+  options: RecoveryOptions,
+  { log, configuration }: InspectionResult,
   salvage: Salvage,
 ): Promise<void> {
   const { disk, directory, self } = options
@@ -371,8 +371,8 @@ async function planFromSalvage(
 
 async function createPlan(
   storage: Storage,
-  options: RecoveryDirectory,
-  findings: Findings,
+  options: RecoveryOptions,
+  findings: InspectionResult,
 ): Promise<RecoveryPlan> {
   const { state } = findings
   if (storage.bootstrapState.type === 'rebuilding' && state.type === 'readable') {
@@ -427,7 +427,7 @@ async function createPlan(
 
 /** Verifies a LevelDB directory whose Raft log is lost. Rejects if any of its rows are corrupt or missing. */
 async function verifyState(
-  options: RecoveryDirectory,
+  options: RecoveryOptions,
   name: string,
   bootstrapRecord: BootstrapRecord,
 ): Promise<void> {

@@ -43,7 +43,7 @@ export class Repairs {
   }
 
   /** The repairs since this process started. */
-  get recent(): readonly Repair[] {
+  get sinceStart(): readonly Repair[] {
     return this.#recentRepairs
   }
 
@@ -58,7 +58,7 @@ export class Repairs {
   }
 
   /** The last repair of the log or the state, if it was less than an hour ago by the wall clock. */
-  get withinHour(): Repair | undefined {
+  get lastRepairWithinHour(): Repair | undefined {
     const lastRepair = this.#repairs.findLast(({ what }) => what !== 'values')
     if (
       lastRepair === undefined ||
@@ -70,7 +70,7 @@ export class Repairs {
 
   /** Throws the error that stops the node if the last repair was less than an hour ago. */
   #refuseSecondRepair(why: string): void {
-    const lastRepair = this.withinHour
+    const lastRepair = this.lastRepairWithinHour
     if (lastRepair === undefined) return
     throw new Error(
       `ALARM: ${why} The last repair of this node was at ${lastRepair.at} (${lastRepair.why}), less than an hour ago, so its disk is ` +
@@ -83,7 +83,7 @@ export class Repairs {
    * Durably removes the repairs with this reason, because the suspected corruption was a false alarm. They no
    * longer count towards the limit of one repair an hour.
    */
-  async withdraw(why: string): Promise<void> {
+  async removeFalseAlarm(why: string): Promise<void> {
     this.#repairs = this.#repairs.filter((repair) => repair.why !== why)
     await writeSmallFile(this.#options.disk, this.#path, { repairs: this.#repairs })
   }

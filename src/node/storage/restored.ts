@@ -10,11 +10,11 @@ import type { DataDirectory } from './data-directory.ts'
  * The value of `--restored`. `true` takes effect at every start, and a label only at the first start with
  * that label.
  */
-export type Restored = boolean | string
+export type RestoredFlag = boolean | string
 
 /** Calls `declare` if `--restored` is given, unless an earlier start has used the same label. */
-export async function onceRestored(
-  options: DataDirectory & { readonly restored?: Restored | undefined },
+export async function applyRestoredFlag(
+  options: DataDirectory & { readonly restored?: RestoredFlag | undefined },
   declareRestored: () => Promise<void>,
 ): Promise<void> {
   const { disk, directory, clock, onNotice, restored = false } = options

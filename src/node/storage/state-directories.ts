@@ -50,7 +50,7 @@ type OpenOptions = {
 }
 
 /** The result of opening a state. */
-export type FoundState =
+export type StateOpenResult =
   IntactState | { readonly type: 'corrupt'; readonly name: string; readonly why: string }
 
 export class StateDirectories {
@@ -79,7 +79,7 @@ export class StateDirectories {
   /**
    * Returns a directory name that has never been used. `named` is the state directory that the log refers to.
    */
-  async next(directoryInLog?: string): Promise<string> {
+  async nextUnusedName(directoryInLog?: string): Promise<string> {
     await this.list()
     if (directoryInLog !== undefined)
       this.#highestDirectoryNumber = Math.max(this.#highestDirectoryNumber, stateDirectoryNumberOf(directoryInLog))
@@ -144,7 +144,7 @@ export class StateDirectories {
     name: string,
     bootstrapRecord: BootstrapRecord,
     { wasLeftOpen = false, minIndex = 0, verify }: OpenOptions = {},
-  ): Promise<FoundState> {
+  ): Promise<StateOpenResult> {
     let machine: StateMachine | undefined
     let isOpeningFinished = false
     try {
@@ -174,7 +174,7 @@ export class StateDirectories {
    * Opens a state that was loaded into the directory `name`, with the same checks as at a start. If the state
    * is corrupt, this closes `level` and rejects.
    */
-  async adopt(name: string, level: StateLevel, bootstrapRecord: BootstrapRecord): Promise<IntactState> {
+  async openLoadedState(name: string, level: StateLevel, bootstrapRecord: BootstrapRecord): Promise<IntactState> {
     const { disk, directory } = this.#options
     // LevelDB syncs the contents of its files, but not all their directory entries.
     await disk.syncDirectory(join(directory, name))
@@ -231,7 +231,7 @@ export class StateDirectories {
   }
 
   /** Reads the metadata row of the newest readable state, for a node that has lost its log. */
-  async salvage(): Promise<{ readonly name: string; readonly meta: Meta } | undefined> {
+  async readNewestMeta(): Promise<{ readonly name: string; readonly meta: Meta } | undefined> {
     const { disk, directory } = this.#options
     for (const name of await this.list()) {
       try {
@@ -253,7 +253,7 @@ export class StateDirectories {
   /**
    * Removes the state directories for which `isNeeded` is false, and reports those that cannot be removed.
    */
-  async sweep(isNeeded: (name: string) => boolean): Promise<void> {
+  async removeUnneeded(isNeeded: (name: string) => boolean): Promise<void> {
     const { disk, directory, onNotice } = this.#options
     for (const name of await this.list()) {
       if (isNeeded(name)) continue

@@ -46,7 +46,7 @@ export class StateQuarantine {
    * Ends the quarantine if the Raft log now refers to another LevelDB directory. Call this before unused
    * directories are removed.
    */
-  async replaceBy(log: Pick<Wal, 'base'>): Promise<void> {
+  async endIfReplaced(log: Pick<Wal, 'base'>): Promise<void> {
     const directoryInUse = log.base.directory
     const { disk, directory } = this.#options
     const record = await readQuarantineRecord(this.#options)
@@ -63,7 +63,7 @@ export class StateQuarantine {
   }
 
   /** Removes the quarantined state that was kept. Call this when the replay has caught up. Never rejects. */
-  async removeKept(): Promise<void> {
+  async removeCorruptState(): Promise<void> {
     this.#keepsCorruptState = false
     try {
       await this.#options.disk.removeDirectory(this.#keptCorruptStatePath)

@@ -11,7 +11,7 @@ import { copyState, surveyState } from '../../store/snapshots/salvage.ts'
 import type { LogBase } from '../../store/wal/wal.ts'
 import { logEvents } from '../model/log-events.ts'
 import type { DataDirectory } from './data-directory.ts'
-import type { FoundState, IntactState, StateDirectories } from './state-directories.ts'
+import type { StateOpenResult, IntactState, StateDirectories } from './state-directories.ts'
 
 export type RecheckOptions = {
   readonly signal?: AbortSignal | undefined
@@ -38,10 +38,10 @@ type RecheckTarget = DataDirectory & {
  * Checks suspect data again from its files. If the data is intact, the result may be a copy in another
  * directory. Rejects after a disk error, because that does not prove corruption.
  */
-export async function recheckState(target: RecheckTarget, options: RecheckOptions = {}): Promise<FoundState> {
+export async function recheckState(target: RecheckTarget, options: RecheckOptions = {}): Promise<StateOpenResult> {
   const { states, base, onNotice } = target
   const { signal, knownCorruption } = options
-  const reopenedState: FoundState =
+  const reopenedState: StateOpenResult =
     knownCorruption === undefined
       ? await states.open(base.directory, base.bootstrapRecord, { minIndex: base.index, verify: { signal } })
       : { type: 'corrupt', name: base.directory, why: knownCorruption }
@@ -74,12 +74,12 @@ async function copyRowsIfComplete(
   })
   if (survey?.isComplete !== true || survey.meta.lastApplied < base.index) return undefined
   if (corruptionMayHaveHiddenRows && !isLastResort) return undefined
-  const name = await states.next(base.directory)
+  const name = await states.nextUnusedName(base.directory)
   let level: StateLevel | undefined
   try {
     level = await states.openLevel(name)
     await copyState(source, survey, level)
-    return await states.adopt(name, level, base.bootstrapRecord)
+    return await states.openLoadedState(name, level, base.bootstrapRecord)
   } catch (error) {
     await level?.close()
     await disk.removeDirectory(join(directory, name))

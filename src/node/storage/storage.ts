@@ -27,7 +27,7 @@ import {
 import type { BootstrapState } from '../members/bootstrap-protocol.ts'
 import type { Membership } from '../transport.ts'
 import { type DirectoryLock, lockDirectory } from './directory-lock.ts'
-import { LostLog, type Rebuilding } from './lost-log.ts'
+import { LostLog, type LogReplacement } from './lost-log.ts'
 import { MarkerFile } from './marker-file.ts'
 import {
   phaseOfEmptyNode,
@@ -40,9 +40,9 @@ import {
 import { type Evidence, isDivergence, removeQuarantineRecord } from './quarantine-record.ts'
 import { finishRecovery } from './recovery-plan.ts'
 import { type Repair, Repairs } from './repairs.ts'
-import { onceRestored, type Restored } from './restored.ts'
+import { applyRestoredFlag, type RestoredFlag } from './restored.ts'
 import {
-  type FoundState,
+  type StateOpenResult,
   type IntactState,
   stateDirectoryNumberOf,
   StateDirectories,
@@ -63,9 +63,9 @@ export type StorageOptions = StateDirectoriesOptions & {
   readonly isLocked?: boolean | undefined
   /** How the operator runs the nodes, so that an error message can suggest commands that work there. */
   readonly host?: Host | undefined
-  readonly restored?: Restored | undefined
+  readonly restored?: RestoredFlag | undefined
   /** The peer ids of the nodes in the configuration file. */
-  readonly listed?: readonly MemberId[] | undefined
+  readonly configuredPeers?: readonly MemberId[] | undefined
   /**
    * Generates the random numbers for the salts of the log's segments and for the log's identity. See
    * `Wal.open`.
@@ -88,12 +88,12 @@ export class Storage {
    * Set until the state has caught up with the cluster for the first time. Until then the state may lack keys
    * that existed long before this node joined. So the node serves no reads, not even stale ones.
    */
-  readonly catchUp: MarkerFile
+  readonly catchingUpMarker: MarkerFile
   /**
    * Set if this node's data came as a snapshot from one member, until other members have confirmed its digest
    * (rule 9).
    */
-  readonly copied: MarkerFile
+  readonly unconfirmedCopyMarker: MarkerFile
   /** The state directories. Get the name for a newly loaded state from `nextStateDirectory`. */
   readonly states: StateDirectories
   readonly quarantine: StateQuarantine
@@ -125,8 +125,8 @@ export class Storage {
   private constructor(options: StorageOptions) {
     const { disk, directory, onNotice } = options
     this.#options = options
-    this.catchUp = new MarkerFile('catching-up', options)
-    this.copied = new MarkerFile('copied', options)
+    this.catchingUpMarker = new MarkerFile('catching-up', options)
+    this.unconfirmedCopyMarker = new MarkerFile('copied', options)
     this.reserve = new Reserve({
       disk,
       path: join(directory, 'reserve'),
@@ -206,7 +206,7 @@ export class Storage {
    * The content of the file `rebuilding`. It is defined from the creation of a new Raft log until the cluster
    * has accepted that log.
    */
-  get rebuilding(): Rebuilding | undefined {
+  get rebuilding(): LogReplacement | undefined {
     return this.#incidentFiles?.lostLog.marker
   }
 
@@ -217,7 +217,7 @@ export class Storage {
 
   /** The repairs that were begun since the directory was opened. */
   get recentRepairs(): readonly Repair[] {
-    return this.#incidentFiles?.repairs.recent ?? []
+    return this.#incidentFiles?.repairs.sinceStart ?? []
   }
 
   // ── opening ──────────────────────────────────────────────────────────────────────────────────────────────
@@ -235,14 +235,14 @@ export class Storage {
     this.#phase = phase
     if (phase.type === 'logOnly') await this.#beginWithoutState(phase)
     else if (newBase !== undefined) await this.#openLog.wal.install(newBase)
-    await onceRestored(this.#options, () => this.#declareRestored())
+    await applyRestoredFlag(this.#options, () => this.#declareRestored())
     await this.#removeUnusedStates()
-    await this.catchUp.read()
-    await this.copied.read()
+    await this.catchingUpMarker.read()
+    await this.unconfirmedCopyMarker.read()
     // If the data is empty or is being rebuilt from the Raft log, the node must catch up before it serves any
     // read.
-    if (this.opened?.machine.lastApplied === 0 || this.quarantine.isKept) await this.catchUp.set()
-    if (this.opened !== undefined) await this.#incidentFiles.uncleanStops.opened()
+    if (this.opened?.machine.lastApplied === 0 || this.quarantine.keepsCorruptState) await this.catchingUpMarker.set()
+    if (this.opened !== undefined) await this.#incidentFiles.uncleanStops.recordOpened()
   }
 
   #createOpener(): StorageOpener {
@@ -298,11 +298,11 @@ export class Storage {
    * quorum of the other voters has accepted its log.
    */
   #refuseRestoreWithoutQuorum(members: readonly Member[]): void {
-    const { self, directory, listed = [], host = { type: 'shell' } } = this.#options
+    const { self, directory, configuredPeers: configuredPeers = [], host = { type: 'shell' } } = this.#options
     const ownMember = members.find(({ peer }) => peer === self)
     if (ownMember === undefined) return
     const restoredCopy = { host, own: { ...ownMember, data: resolve(directory) } }
-    const hasUnknownNodes = listed.some((peer) => !members.some((member) => member.peer === peer))
+    const hasUnknownNodes = configuredPeers.some((peer) => !members.some((member) => member.peer === peer))
     if (members.every((member) => !member.voter || member === ownMember)) {
       const replicas = members.filter((member) => member !== ownMember).map(({ id }) => id)
       throw new FindingError(
@@ -331,12 +331,12 @@ export class Storage {
    * written before the file `rebuilding`, so that the old id is never reported as new. After a crash between
    * the two writes, the node notices its unknown id and renews it again.
    */
-  renewLogIdentity({ why, incarnation, memberAhead }: Omit<Rebuilding, 'hasEntries'>): Promise<void> {
+  renewLogIdentity({ why, incarnation, memberAhead }: Omit<LogReplacement, 'hasEntries'>): Promise<void> {
     return this.#logIdentityMutex.run(async () => {
       const { lostLog } = this.#openIncidentFiles
       const hasEntries = lostLog.marker === undefined || lostLog.marker.hasEntries
-      await this.#openLog.wal.renew(incarnation)
-      await lostLog.replace({
+      await this.#openLog.wal.renewIdentity(incarnation)
+      await lostLog.writeMarker({
         incarnation,
         why,
         hasEntries,
@@ -351,11 +351,11 @@ export class Storage {
    */
   recordLogAdmitted(): Promise<void> {
     return this.#logIdentityMutex.run(async () => {
-      await this.#openIncidentFiles.lostLog.end()
+      await this.#openIncidentFiles.lostLog.removeMarker()
       // Remove only older states. A newer directory may hold a snapshot that is about to be installed.
       const directoryInUse = this.#replacedDirectory ?? this.log?.wal.base.directory
       if (directoryInUse !== undefined)
-        await this.states.sweep((name) => stateDirectoryNumberOf(name) >= stateDirectoryNumberOf(directoryInUse))
+        await this.states.removeUnneeded((name) => stateDirectoryNumberOf(name) >= stateDirectoryNumberOf(directoryInUse))
     })
   }
 
@@ -363,7 +363,7 @@ export class Storage {
 
   /** Returns the name of a new directory for a state that will be loaded. */
   nextStateDirectory(): Promise<string> {
-    return this.states.next(this.log?.wal.base.directory)
+    return this.states.nextUnusedName(this.log?.wal.base.directory)
   }
 
   /**
@@ -371,7 +371,7 @@ export class Storage {
    * after a restart too. Rejects with the error that stops the node if the node has already repaired itself
    * within the last hour.
    */
-  async loseState(why: string, evidence: Evidence = 'confirmed'): Promise<void> {
+  async quarantineState(why: string, evidence: Evidence = 'confirmed'): Promise<void> {
     await this.#valueFileRestorer.idle
     const logAndState = this.opened
     assert(logAndState !== undefined, 'only an open state can be lost')
@@ -389,7 +389,7 @@ export class Storage {
    */
   #refuseSecondReplay({ wal, machine }: LogAndState): void {
     const { self, directory, host = { type: 'shell' } } = this.#options
-    const lastRepair = this.#openIncidentFiles.repairs.withinHour
+    const lastRepair = this.#openIncidentFiles.repairs.lastRepairWithinHour
     const ownMember = machine.configuration.members.find(({ peer }) => peer === self)
     if (
       wal.base.index > 0 ||
@@ -405,7 +405,7 @@ export class Storage {
    * Closes the state, and verifies it again from its files. Pass an intact result to `resume`, `install` or
    * `decline`. Rejects after a disk error.
    */
-  async recheckState(options: RecheckOptions): Promise<FoundState> {
+  async recheckState(options: RecheckOptions): Promise<StateOpenResult> {
     assert(this.logOnly?.evidence !== 'diverged', 'no check clears a state that has diverged')
     await this.#closeState()
     return recheckState({ ...this.#options, states: this.states, base: this.#openLog.wal.base }, options)
@@ -421,13 +421,13 @@ export class Storage {
    * Rewrites files with large values that were deleted while this process had them open. Returns false if
    * that failed. Never rejects.
    */
-  restoreFiles(): Promise<boolean> {
+  restoreValueFiles(): Promise<boolean> {
     return this.#valueFileRestorer.restore()
   }
 
   async #closeState(): Promise<void> {
     // Restore deleted value files first, because their bytes are gone once they are closed.
-    await this.restoreFiles()
+    await this.restoreValueFiles()
     await this.opened?.machine.close()
   }
 
@@ -442,7 +442,7 @@ export class Storage {
    * an install cannot be undone (rule 6).
    */
   prepare(directory: string, level: StateLevel): Promise<IntactState> {
-    return this.states.adopt(directory, level, this.#openLog.wal.base.bootstrapRecord)
+    return this.states.openLoadedState(directory, level, this.#openLog.wal.base.bootstrapRecord)
   }
 
   /** Closes a state that will not be installed, and removes it unless the log refers to it. */
@@ -478,10 +478,10 @@ export class Storage {
     const wal = this.log?.wal
     if (wal === undefined) return
     const directoryInLog = wal.base.directory
-    await this.quarantine.replaceBy(wal)
+    await this.quarantine.endIfReplaced(wal)
     const mayHaveUniqueData = (name: string) =>
       this.rebuilding !== undefined && stateDirectoryNumberOf(name) < stateDirectoryNumberOf(directoryInLog)
-    await this.states.sweep((name) => name === directoryInLog || mayHaveUniqueData(name))
+    await this.states.removeUnneeded((name) => name === directoryInLog || mayHaveUniqueData(name))
   }
 
   // ── bootstrapping and joining ────────────────────────────────────────────────────────────────────────────
@@ -497,7 +497,7 @@ export class Storage {
 
   async #bootstrap(bootstrapRecord: BootstrapRecord): Promise<void> {
     assert(this.bootstrapState.type === 'empty', 'only an empty node stores a bootstrap record')
-    await this.catchUp.set()
+    await this.catchingUpMarker.set()
     this.#phase = await this.#createOpener().create({
       bootstrapRecord,
       configuration: bootstrapRecord.configuration,
@@ -517,14 +517,14 @@ export class Storage {
   async #join({ bootstrapRecord, configuration, incarnation }: JoinData): Promise<void> {
     const { bootstrapState } = this
     assert(bootstrapState.type !== 'bootstrapped', 'a node joins one cluster')
-    await this.catchUp.set()
+    await this.catchingUpMarker.set()
     if (bootstrapState.type === 'empty') {
       // Always write the file `rebuilding`, so that the node cannot vote before the cluster has accepted its
       // log. The received configuration may be too old to show whether that is needed.
       const newIncarnation = recordsLogIds(configuration)
         ? undefined
         : incarnationAfterLogLoss(incarnation, this.#options.clock.wall())
-      await this.#openIncidentFiles.lostLog.replace({ incarnation: newIncarnation, why: emptyDirectoryReason })
+      await this.#openIncidentFiles.lostLog.writeMarker({ incarnation: newIncarnation, why: emptyDirectoryReason })
       // Start in term 1, because term 0 means an unfinished bootstrap, and this cluster is already running.
       const initialRaftState = {
         hardState: { term: 1, votedFor: undefined },
@@ -539,7 +539,7 @@ export class Storage {
         `The state in ${this.#options.directory} belongs to cluster ${clusterId}, but the members that answer belong to cluster ${bootstrapRecord.clusterId}.`,
       )
     }
-    this.#phase = await this.#createOpener().makeLog(
+    this.#phase = await this.#createOpener().createReplacementLog(
       { bootstrapRecord, configuration, hardState: undefined, incarnation },
       undefined,
     )
@@ -547,7 +547,7 @@ export class Storage {
   }
 
   /** Ends the bootstrap by writing term 1 durably. From then on this node may vote. */
-  begin(): Promise<void> {
+  finishBootstrap(): Promise<void> {
     this.#pendingFirstTerm ??= this.#writeFirstTerm()
     return this.#pendingFirstTerm
   }
@@ -568,7 +568,7 @@ export class Storage {
     await this.#logIdentityMutex.idle
     await this.#closeState()
     await this.log?.wal.close()
-    await this.#incidentFiles?.uncleanStops.closed()
+    await this.#incidentFiles?.uncleanStops.recordClosed()
     await this.#lock?.close()
   }
 

@@ -75,12 +75,12 @@ export class UncleanStops {
   }
 
   /** Records that the data is open, until `closed` is called. */
-  opened(): Promise<void> {
+  recordOpened(): Promise<void> {
     return this.#write(true)
   }
 
   /** Records that the data was closed cleanly. */
-  async closed(): Promise<void> {
+  async recordClosed(): Promise<void> {
     if (this.#isRecordedAsOpen) await this.#write(false)
   }
 

@@ -20,7 +20,7 @@ import {
 } from '../../store/watch-log/watch-log-reader.ts'
 import type { WatchEnd, WatchEvent } from '../node-api.ts'
 import type { CatchUpScheduler } from './catch-up-scheduler.ts'
-import { nameOf, type WatchedRange } from './watch-filter.ts'
+import { keyAsLatin1, type WatchedRange } from './watch-filter.ts'
 import type { WatchIndex } from './watch-index.ts'
 import { progressMs, type Watcher } from './watcher.ts'
 
@@ -49,7 +49,7 @@ export const pageSize = { limit: 1000, maxBytes: 1024 * 1024 } as const
  * The changes that one round of a catch-up reads: from the position `after` (exclusive) to the revision
  * `last`.
  */
-type ChangeSpan = { readonly after: ChangePosition; readonly last: number }
+type ChangeSpan = { readonly after: ChangePosition; readonly lastRevision: number }
 
 /** Thrown inside a catch-up to end the stream with the reason `end`. */
 class StreamEndedError extends Error {
@@ -74,9 +74,9 @@ type CatchUpReaderOptions = {
   readonly clock: Clock
   readonly scheduler: CatchUpScheduler
   /** The watchers that receive live changes. Adding a watcher to this index subscribes it. */
-  readonly index: WatchIndex<Watcher>
+  readonly liveWatchers: WatchIndex<Watcher>
   /** Resolves when the rows of expired keys have been removed, so that a snapshot contains no expired key. */
-  readonly settle: () => Promise<void>
+  readonly removeExpiredRows: () => Promise<void>
   /** Spreads the streams that wake up together over several turns of the event loop. */
   readonly staggerWakeUp: () => Promise<void>
   /** Returns the team (the tenant) of the token with this hash. */
@@ -107,10 +107,10 @@ export class CatchUpReader {
         state,
         from ?? (yield* this.#readSnapshot(watcher, state)),
       )
-      if (watcher.ended === undefined && watcher.fellBehindAt === undefined) {
-        watcher.skipThrough(position.revision)
+      if (watcher.endReason === undefined && watcher.fellBehindAt === undefined) {
+        watcher.dropEventsThrough(position.revision)
         watcher.isLive = true
-        watcher.progressAt = this.#options.clock.monotonic() + progressMs
+        watcher.nextProgressAt = this.#options.clock.monotonic() + progressMs
         yield [progressEventOf(position.revision)]
         return
       }
@@ -120,11 +120,11 @@ export class CatchUpReader {
       // The watch log existed when the read began, but was trimmed because the client read too slowly.
       else if (error instanceof WatchLogGoneError) watcher.end({ type: 'lagged' })
       // The state was closed during a read. The code that closed it has also ended the stream.
-      else if (watcher.ended === undefined) throw error
+      else if (watcher.endReason === undefined) throw error
     }
     // Drop the queued live events. The stream has ended before it caught up, so the client would miss the
     // changes before them.
-    watcher.take()
+    watcher.takeEvents()
   }
 
   async *#readSnapshot(
@@ -132,7 +132,7 @@ export class CatchUpReader {
     state: ReadableState,
   ): AsyncGenerator<readonly WatchEvent[], ChangePosition> {
     yield* pageReservationEvents(watcher)
-    await this.#options.settle()
+    await this.#options.removeExpiredRows()
     const store = watchedNamespace(state, watcher)
     const ranges = watcher.filter.ranges.map((range) => rangeOf(store, range))
     const snapshotRead = await state.reads.openRead(ranges, {
@@ -142,7 +142,7 @@ export class CatchUpReader {
     const deadline = this.#options.clock.monotonic() + maxReadMs
     try {
       for await (const items of snapshotRead.pages()) {
-        if (watcher.ended !== undefined) return { revision: snapshotRead.revision }
+        if (watcher.endReason !== undefined) return { revision: snapshotRead.revision }
         if (this.#options.clock.monotonic() >= deadline) throw new StreamEndedError({ type: 'lagged' })
         yield mapAndClear(items, (item) => snapshotEvent(item, watcher.query.values))
         yield* pageReservationEvents(watcher)
@@ -168,20 +168,20 @@ export class CatchUpReader {
     // because the watch log has the same changes.
     for (
       let isLive = false;
-      (!isLive || watcher.fellBehindAt !== undefined) && watcher.ended === undefined;
+      (!isLive || watcher.fellBehindAt !== undefined) && watcher.endReason === undefined;
     ) {
-      watcher.take()
+      watcher.takeEvents()
       watcher.fellBehindAt = undefined
       // Do not subscribe to live changes while a large revision is still being applied, because the watcher
       // would only fall behind again.
       isLive = state.isPublished && state.revision - position.revision <= maxRevisionsBehindToSubscribe
-      if (isLive) this.#options.index.add(watcher)
+      if (isLive) this.#options.liveWatchers.add(watcher)
       if (position.n === undefined && position.revision >= state.revision && state.isPublished) break
       // Opening the watch log waits until all applied changes are written to disk, which takes seconds after
       // a large revision.
       const watchLogOpening = state.reads.openWatchLog(watcher.store)
-      this.#scheduler.yieldTo(watchLogOpening)
-      yield* watcher.waitFor(watchLogOpening)
+      this.#scheduler.pauseForFlush(watchLogOpening)
+      yield* watcher.yieldKeepAlivesUntil(watchLogOpening)
       const watchLog = await watchLogOpening
       await this.#options.staggerWakeUp()
       const { revision, n } = position
@@ -198,7 +198,7 @@ export class CatchUpReader {
         const pages = isInWatchLog
           ? watchLog.pages(query)
           : state.reads.historyEvents(query, watchLog.through)
-        yield* this.#readEventPages(watcher, pages, { after: position, last: watchLog.through })
+        yield* this.#readEventPages(watcher, pages, { after: position, lastRevision: watchLog.through })
       } catch (error) {
         if (!(error instanceof TrivetError) || error.code !== 'compacted') throw error
         const { revision: compactedRevision = watchLog.since } = error
@@ -227,7 +227,7 @@ export class CatchUpReader {
     try {
       for (;;) {
         const page = yield* this.#readPage(watcher, iterator, span)
-        if (page === undefined || watcher.ended !== undefined) return
+        if (page === undefined || watcher.endReason !== undefined) return
         const { events, through } = page
         const now = this.#options.clock.monotonic()
         if (now >= deadline) throw new StreamEndedError({ type: 'lagged' })
@@ -245,7 +245,7 @@ export class CatchUpReader {
           yield [{ type: 'reserve', bytes: 0, plusValue: false }]
         // Stop after the last page. Asking the iterator whether it is done would make the stream wait in the
         // scheduler's queues once more.
-        if (through >= span.last) return
+        if (through >= span.lastRevision) return
       }
     } finally {
       await iterator.return?.()
@@ -259,27 +259,27 @@ export class CatchUpReader {
   async *#readPage(
     watcher: Watcher,
     pages: AsyncIterator<WatchLogPage>,
-    { after, last }: ChangeSpan,
+    { after, lastRevision: lastRevision }: ChangeSpan,
   ): AsyncGenerator<readonly WatchEvent[], WatchLogPage | undefined> {
     const firstRevision = after.n === undefined ? after.revision + 1 : after.revision
     const { token } = watcher.query
-    const ticket = this.#scheduler.enter({ team: this.#options.teamOf(token), token }, firstRevision)
+    const ticket = this.#scheduler.requestSlot({ team: this.#options.teamOf(token), token }, firstRevision)
     try {
-      yield* watcher.waitFor(ticket.granted.promise)
-      if (watcher.ended !== undefined) return undefined
+      yield* watcher.yieldKeepAlivesUntil(ticket.slotGranted.promise)
+      if (watcher.endReason !== undefined) return undefined
       yield* pageReservationEvents(watcher)
       const pageRead = this.#scheduler.read(
         ticket,
         () => pages.next(),
         ({ done, value }) =>
-          done === true || (value.through >= last && value.events.length < smallPageEventLimit),
+          done === true || (value.through >= lastRevision && value.events.length < smallPageEventLimit),
       )
-      yield* watcher.waitFor(pageRead)
-      if (watcher.ended !== undefined) return undefined
+      yield* watcher.yieldKeepAlivesUntil(pageRead)
+      if (watcher.endReason !== undefined) return undefined
       const pageResult = await pageRead
       return pageResult.done === true ? undefined : pageResult.value
     } finally {
-      this.#scheduler.leave(ticket)
+      this.#scheduler.releaseTicket(ticket)
     }
   }
 }
@@ -304,7 +304,7 @@ function mapAndClear<From, To>(items: From[], map: (item: From) => To): To[] {
 
 function watchLogQueryOf(watcher: Watcher, after: ChangePosition): WatchLogQuery {
   const { filter, store, query } = watcher
-  return { after, store, values: query.values, matches: (key: Uint8Array) => filter.matches(nameOf(key)) }
+  return { after, store, values: query.values, matches: (key: Uint8Array) => filter.matches(keyAsLatin1(key)) }
 }
 
 function watchedNamespace(state: ReadableState, { query }: Watcher): Namespace {

@@ -41,7 +41,7 @@ export type Ticket = {
    * Resolves when the stream has got one of its team's slots. The stream then reserves memory, and calls
    * `read`.
    */
-  readonly granted: PromiseWithResolvers<void>
+  readonly slotGranted: PromiseWithResolvers<void>
 }
 
 type TeamQueue = {
@@ -107,7 +107,7 @@ export class CatchUpScheduler {
    * flush before it can read. Without the pause, each step of the flush would wait for a page of another
    * stream.
    */
-  yieldTo(flush: Promise<unknown>): void {
+  pauseForFlush(flush: Promise<unknown>): void {
     this.#pendingFlushes.set(flush, this.#options.clock.monotonic())
     // Ignore a failed flush here, because the waiting stream gets the error.
     this.#latestFlush = Promise.allSettled([flush]).then(() => this.#pendingFlushes.delete(flush))
@@ -117,8 +117,8 @@ export class CatchUpScheduler {
    * Queues a stream for one of its team's slots, which allows it to prepare a page. `revision` is the first
    * revision that the stream needs. The caller must call `leave` afterwards.
    */
-  enter({ team, token }: Pick<Ticket, 'team' | 'token'>, revision: number): Ticket {
-    const ticket = { team, token, granted: Promise.withResolvers<void>() }
+  requestSlot({ team, token }: Pick<Ticket, 'team' | 'token'>, revision: number): Ticket {
+    const ticket = { team, token, slotGranted: Promise.withResolvers<void>() }
     const teamQueue = this.#teams.get(team) ?? { waitingTickets: new FairQueue<Ticket>(), slots: new Map() }
     this.#teams.set(team, teamQueue)
     teamQueue.waitingTickets.push(String(revision), ticket)
@@ -145,7 +145,7 @@ export class CatchUpScheduler {
   }
 
   /** Removes a ticket from the queues, and frees its slot. It may be called more than once. */
-  leave(ticket: Ticket): void {
+  releaseTicket(ticket: Ticket): void {
     if (ticket !== this.#currentTicket) this.#readQueue.delete(ticket)
     this.#pageReaders.delete(ticket)
     const teamQueue = this.#teams.get(ticket.team)
@@ -165,7 +165,7 @@ export class CatchUpScheduler {
     for (const [ticket, slotGrantedAt] of slots) {
       if (this.#pageReaders.has(ticket) || now - slotGrantedAt < maxMemoryWaitInSlotMs) continue
       this.#grantWithoutSlots(ticket)
-      this.leave(ticket)
+      this.releaseTicket(ticket)
     }
   }
 
@@ -178,7 +178,7 @@ export class CatchUpScheduler {
     for (const ticket of waitingTickets ?? []) {
       if (ticket.token !== token) continue
       waitingTickets?.delete(ticket)
-      ticket.granted.resolve()
+      ticket.slotGranted.resolve()
     }
   }
 
@@ -187,7 +187,7 @@ export class CatchUpScheduler {
       const ticket = waitingTickets.shift()
       if (ticket === undefined) break
       slots.set(ticket, this.#options.clock.monotonic())
-      ticket.granted.resolve()
+      ticket.slotGranted.resolve()
     }
     if (slots.size === 0) this.#teams.delete(team)
   }
@@ -203,7 +203,7 @@ export class CatchUpScheduler {
       this.#readingSince = this.#options.clock.monotonic()
       const wasSmallPage = await read()
       this.#readingSince = undefined
-      this.leave(ticket)
+      this.releaseTicket(ticket)
       // A single stream needs no pause, because other work runs while it waits for the disk and for its
       // client.
       if (this.#teams.size > 0 || this.#pageReaders.size > 0) await this.#pause(wasSmallPage)

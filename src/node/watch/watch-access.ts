@@ -7,7 +7,7 @@ import { namespaceOf } from '../../store/model/namespaces.ts'
 import type { Principal } from '../../store/model/tokens.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
 import type { WatchEnd, WatchQuery } from '../node-api.ts'
-import { nameOf, WatchFilter } from './watch-filter.ts'
+import { keyAsLatin1, WatchFilter } from './watch-filter.ts'
 import type { Watcher } from './watcher.ts'
 
 type CatalogState = { readonly catalog: Pick<StateMachine['catalog'], 'token' | 'store'> }
@@ -51,7 +51,7 @@ export function reauthorize(state: CatalogState, { query, store }: Watcher): Wat
 function mayReadUnwatchedKeys(principal: Principal, { store, prefixes }: WatchQuery): boolean {
   const readablePrefixes =
     principal.type === 'component' ? grantedPrefixes(principal, { store, access: 'read' }) : ['']
-  const watchedPrefixes = prefixes.map(nameOf)
+  const watchedPrefixes = prefixes.map(keyAsLatin1)
   return readablePrefixes.some(
     (prefix) => !watchedPrefixes.some((watchedPrefix) => prefix.startsWith(watchedPrefix)),
   )

@@ -39,7 +39,7 @@ export class WatchFilter {
 }
 
 /** Converts a key to the form that `matches` expects: a string with one character per byte. */
-export function nameOf(key: Uint8Array): string {
+export function keyAsLatin1(key: Uint8Array): string {
   return Buffer.from(key.buffer, key.byteOffset, key.byteLength).toString('latin1')
 }
 

@@ -19,8 +19,8 @@ import { CatchUpReader, pageSize, type ReadableState } from './catch-up-reader.t
 import { CatchUpScheduler } from './catch-up-scheduler.ts'
 import { WaitingEvents } from './waiting-events.ts'
 import { authorize, reauthorize } from './watch-access.ts'
-import { nameOf } from './watch-filter.ts'
-import { Groups, WatchIndex } from './watch-index.ts'
+import { keyAsLatin1 } from './watch-filter.ts'
+import { Multimap, WatchIndex } from './watch-index.ts'
 import { progressMs, Watcher } from './watcher.ts'
 
 /** The parts of the state machine that the hub needs. */
@@ -28,7 +28,7 @@ export type WatchedState = ReadableState & Pick<StateMachine, 'follow'>
 
 const defaults = {
   /** Resolves when the rows of expired keys have been removed, so that a snapshot contains no expired key. */
-  settle: () => Promise.resolve(),
+  removeExpiredRows: () => Promise.resolve(),
   /** How many bytes of events may wait in the outbox of one slow watcher. */
   outboxBytes: 4 * 1024 * 1024,
   /** How many bytes of events may wait in all outboxes together. The largest possible value fits. */
@@ -73,10 +73,10 @@ export class WatchHub {
    * The streams grouped by token hash, by logged-in user and by store, and the streams that want values.
    * Streams that are still catching up are included.
    */
-  readonly #watchersByToken = new Groups<string, Watcher>()
-  readonly #watchersBySubject = new Groups<string, Watcher>()
-  readonly #watchersByStore = new Groups<number, Watcher>()
-  readonly #valueWatchersByStore = new Groups<number, Watcher>()
+  readonly #watchersByToken = new Multimap<string, Watcher>()
+  readonly #watchersBySubject = new Multimap<string, Watcher>()
+  readonly #watchersByStore = new Multimap<number, Watcher>()
+  readonly #valueWatchersByStore = new Multimap<number, Watcher>()
   readonly #liveWatchers = new WatchIndex<Watcher>()
   /** The watchers that have received changes of the current revision, but not its last change. */
   readonly #watchersAwaitingRevisionEnd = new Set<Watcher>()
@@ -103,8 +103,8 @@ export class WatchHub {
     this.#catchUpReader = new CatchUpReader({
       clock: options.clock,
       scheduler: this.#scheduler,
-      index: this.#liveWatchers,
-      settle: this.#options.settle,
+      liveWatchers: this.#liveWatchers,
+      removeExpiredRows: this.#options.removeExpiredRows,
       staggerWakeUp: () => this.#staggerWakeUp(),
       teamOf: (token) => this.#teamOf(token),
     })
@@ -169,7 +169,7 @@ export class WatchHub {
     }
     const { outboxBytes } = this.#options
     const subject = this.#checkSubjectLimit(state.catalog.token(query.token))
-    const watcher = new Watcher(query, { ...storeAndFilter, subject, outboxBytes, all: this.#waitingEvents })
+    const watcher = new Watcher(query, { ...storeAndFilter, subject, outboxBytes, waitingEvents: this.#waitingEvents })
     // If only part of the latest revision has been delivered to watchers so far, start before that revision.
     // The new stream then reads all its changes from the watch log.
     const publishedRevision = state.isPublished ? state.revision : state.revision - 1
@@ -195,12 +195,12 @@ export class WatchHub {
     const revision = this.#state?.isPublished === true ? this.#state.revision : undefined
     const { isStalled } = this.#scheduler
     for (const watcher of this.#watchers) {
-      if (watcher.progressAt > now) continue
-      if (watcher.isLive && revision !== undefined) watcher.progress(revision)
+      if (watcher.nextProgressAt > now) continue
+      if (watcher.isLive && revision !== undefined) watcher.enqueueProgress(revision)
       // A node whose disk hangs sends no keep-alives, so that its clients switch to another node.
-      else if (!watcher.isLive && !isStalled) watcher.keepAlive()
+      else if (!watcher.isLive && !isStalled) watcher.requestKeepAlive()
       else continue
-      watcher.progressAt = now + progressMs
+      watcher.nextProgressAt = now + progressMs
     }
   }
 
@@ -290,7 +290,7 @@ export class WatchHub {
       if (!event.last || this.#watchersAwaitingRevisionEnd.size === 0) continue
       // Send a progress event now. Otherwise these watchers would learn only seconds later that the revision
       // is complete.
-      for (const watcher of this.#watchersAwaitingRevisionEnd) watcher.progress(event.revision)
+      for (const watcher of this.#watchersAwaitingRevisionEnd) watcher.enqueueProgress(event.revision)
       this.#watchersAwaitingRevisionEnd.clear()
     }
   }
@@ -301,7 +301,7 @@ export class WatchHub {
     const deliveryLimit =
       this.#options.maxDeliveries *
       Math.min(1, Math.max(minDeliveryFractionPerRevision, event.n / expectedChanges))
-    this.#liveWatchers.find(event.store, nameOf(event.key), (watcher) => {
+    this.#liveWatchers.forEachWatcherOf(event.store, keyAsLatin1(event.key), (watcher) => {
       const mustReadRestFromDisk =
         event.n > 1 && (this.#eventsQueuedForRevision >= deliveryLimit || watcher.isHalfFull)
       if (mustReadRestFromDisk) {
@@ -347,7 +347,7 @@ export class WatchHub {
       // End streams until the backlog is well below the limit, so that the next event does not cause another
       // sort of all streams.
       if (this.#waitingEvents.bytes <= this.#options.totalBytes * 0.875) return
-      watcher.shed()
+      watcher.endAsLagged()
     }
   }
 
@@ -366,7 +366,7 @@ export class WatchHub {
     const abort = () => watcher.end('gone')
     signal?.addEventListener('abort', abort, { once: true })
     if (signal?.aborted === true) abort()
-    watcher.progressAt = this.#options.clock.monotonic() + progressMs
+    watcher.nextProgressAt = this.#options.clock.monotonic() + progressMs
     this.#updateGroups(watcher, 'add')
     // The state, the tokens and the stores may all have changed between the request and the first read of the
     // stream.
@@ -387,9 +387,9 @@ export class WatchHub {
         state,
         watcher.query.start.type === 'snapshot' ? undefined : from,
       )
-      while (watcher.ended === undefined || watcher.waitingBytes > 0) {
-        await watcher.ready()
-        if (watcher.fellBehindAt !== undefined) yield* watcher.waitFor(state.reads.waitForLargeCommand())
+      while (watcher.endReason === undefined || watcher.waitingBytes > 0) {
+        await watcher.waitForEvents()
+        if (watcher.fellBehindAt !== undefined) yield* watcher.yieldKeepAlivesUntil(state.reads.waitForLargeCommand())
         await this.#staggerWakeUp()
         if (watcher.waitingBytes === 0 && watcher.fellBehindAt !== undefined)
           yield* this.#catchUpReader.catchUpToPresent(watcher, state, watcher.fellBehindAt)
@@ -399,13 +399,13 @@ export class WatchHub {
         // no extra memory, because all watchers share them.
         if (isFlowControlled && bytes > maxUnreservedBytes)
           yield [{ type: 'reserve', bytes, plusValue: false }]
-        if (watcher.waitingBytes > 0) yield watcher.take(bytes)
+        if (watcher.waitingBytes > 0) yield watcher.takeEvents(bytes)
       }
-      if (watcher.ended !== 'gone') yield [watcher.ended]
+      if (watcher.endReason !== 'gone') yield [watcher.endReason]
     } finally {
       signal?.removeEventListener('abort', abort)
       watcher.end('gone')
-      watcher.take()
+      watcher.takeEvents()
       this.#updateGroups(watcher, 'delete')
       this.#liveWatchers.remove(watcher)
     }

@@ -8,7 +8,7 @@ type IndexedWatcher = { readonly store: number; readonly filter: WatchFilter }
 const emptySet: ReadonlySet<never> = new Set()
 
 /** A multimap: one set of items per key. Empty sets are removed. */
-export class Groups<Key, Item> {
+export class Multimap<Key, Item> {
   readonly #sets = new Map<Key, Set<Item>>()
 
   get isEmpty(): boolean {
@@ -34,20 +34,20 @@ export class Groups<Key, Item> {
 }
 
 type StoreIndex<Watcher> = {
-  readonly keys: Groups<string, Watcher>
+  readonly keys: Multimap<string, Watcher>
   /** The prefix watchers, grouped by prefix length, because a key has exactly one prefix of each length. */
-  readonly prefixes: Map<number, Groups<string, Watcher>>
+  readonly prefixes: Map<number, Multimap<string, Watcher>>
 }
 
 export class WatchIndex<Watcher extends IndexedWatcher> {
   readonly #stores = new Map<number, StoreIndex<Watcher>>()
 
   add(watcher: Watcher): void {
-    const index = this.#stores.get(watcher.store) ?? { keys: new Groups(), prefixes: new Map() }
+    const index = this.#stores.get(watcher.store) ?? { keys: new Multimap(), prefixes: new Map() }
     this.#stores.set(watcher.store, index)
     for (const key of watcher.filter.keys) index.keys.add(key, watcher)
     for (const prefix of watcher.filter.prefixes) {
-      const watchersByPrefix = index.prefixes.get(prefix.length) ?? new Groups()
+      const watchersByPrefix = index.prefixes.get(prefix.length) ?? new Multimap()
       index.prefixes.set(prefix.length, watchersByPrefix)
       watchersByPrefix.add(prefix, watcher)
     }
@@ -75,7 +75,7 @@ export class WatchIndex<Watcher extends IndexedWatcher> {
    * Calls `publish` once for each watcher of a key. `name` is the key as a string with one character per
    * byte.
    */
-  find(store: number, name: string, publish: (watcher: Watcher) => void): void {
+  forEachWatcherOf(store: number, name: string, publish: (watcher: Watcher) => void): void {
     const index = this.#stores.get(store)
     if (index === undefined) return
     // The ranges of a watcher do not overlap, so no watcher is found twice.

@@ -46,7 +46,7 @@ export class Watcher {
   /** True once the stream has caught up, and gets live changes from its outbox. */
   isLive = false
   /** The time of the next `progress` event, or of the next keep-alive while the stream is not live. */
-  progressAt = Number.POSITIVE_INFINITY
+  nextProgressAt = Number.POSITIVE_INFINITY
   /**
    * Set if the watcher has fallen behind. It has received no change after this position, and must read the
    * rest from the watch log.
@@ -60,9 +60,9 @@ export class Watcher {
       filter,
       subject,
       outboxBytes,
-      all,
+      waitingEvents: waitingEvents,
     }: {
-      all: WaitingEvents
+      waitingEvents: WaitingEvents
       store: number
       filter: WatchFilter
       subject?: string | undefined
@@ -74,11 +74,11 @@ export class Watcher {
     this.filter = filter
     this.subject = subject
     this.#maxOutboxBytes = outboxBytes
-    this.#waitingEvents = all
+    this.#waitingEvents = waitingEvents
   }
 
   /** Why the stream has ended, or undefined while it runs. `gone` means that the client has left. */
-  get ended(): WatchEnd | 'gone' | undefined {
+  get endReason(): WatchEnd | 'gone' | undefined {
     return this.#endReason
   }
 
@@ -107,7 +107,7 @@ export class Watcher {
     this.#wakeStream?.()
   }
 
-  progress(revision: number): void {
+  enqueueProgress(revision: number): void {
     if (this.#endReason === undefined) this.#enqueue({ type: 'progress', id: { revision }, revision })
   }
 
@@ -115,7 +115,7 @@ export class Watcher {
    * Makes `waitFor` yield a keep-alive event. Only streams with flow control get the event, because only
    * their clients connect over a network.
    */
-  keepAlive(): void {
+  requestKeepAlive(): void {
     this.#isKeepAliveDue = this.query.isFlowControlled === true
     this.#wakeStream?.()
   }
@@ -124,7 +124,7 @@ export class Watcher {
    * Waits until `work` has settled or the stream has ended, and yields keep-alives meanwhile. The caller
    * awaits the result of `work`.
    */
-  async *waitFor(work: Promise<unknown> | undefined): AsyncGenerator<readonly WatchEvent[], void> {
+  async *yieldKeepAlivesUntil(work: Promise<unknown> | undefined): AsyncGenerator<readonly WatchEvent[], void> {
     let isSettled = work === undefined
     const onSettled = (): void => {
       isSettled = true
@@ -142,9 +142,9 @@ export class Watcher {
   }
 
   /** Drops the outbox's events up to this revision, because the catch-up has already sent them. */
-  skipThrough(revision: number): void {
+  dropEventsThrough(revision: number): void {
     const isLater = (event: WatchEvent): boolean => !('revision' in event) || event.revision > revision
-    for (const event of this.take().filter(isLater)) this.#enqueue(event)
+    for (const event of this.takeEvents().filter(isLater)) this.#enqueue(event)
   }
 
   /**
@@ -154,7 +154,7 @@ export class Watcher {
   end(end: WatchEnd | 'gone'): void {
     if (this.#endReason !== undefined) return
     this.#endReason = end
-    if (end === 'gone' || end.type === 'lagged' || end.type === 'revoked') this.take()
+    if (end === 'gone' || end.type === 'lagged' || end.type === 'revoked') this.takeEvents()
     this.#wakeStream?.()
   }
 
@@ -162,13 +162,13 @@ export class Watcher {
    * Drops the outbox's events to free their memory. The stream ends with `lagged`, even if it was already
    * ending for another reason.
    */
-  shed(): void {
+  endAsLagged(): void {
     this.#endReason = undefined
     this.end({ type: 'lagged' })
   }
 
   /** Resolves when the outbox has events, the watcher has fallen behind, or the stream has ended. */
-  async ready(): Promise<void> {
+  async waitForEvents(): Promise<void> {
     while (this.#outbox.length === 0 && this.#endReason === undefined && this.fellBehindAt === undefined) {
       await this.#waitForWake()
     }
@@ -187,7 +187,7 @@ export class Watcher {
    * Removes and returns the oldest events of the outbox: as many as fit into `maxBytes`, but at least one if
    * there is any.
    */
-  take(maxBytes = Number.POSITIVE_INFINITY): WatchEvent[] {
+  takeEvents(maxBytes = Number.POSITIVE_INFINITY): WatchEvent[] {
     let takenCount = 0
     let takenBytes = 0
     for (const event of this.#outbox) {

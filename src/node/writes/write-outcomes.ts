@@ -18,7 +18,7 @@ type WriteOutcomesOptions = {
   readonly proposals: PendingProposals
   readonly stopwatch: Stopwatch
   readonly traced: TracedWrites
-  readonly load: Pick<LoadMeter, 'wrote'> | undefined
+  readonly load: Pick<LoadMeter, 'recordWrite'> | undefined
 }
 
 export class WriteOutcomes {
@@ -58,7 +58,7 @@ export class WriteOutcomes {
       if (cachedTiming?.sent !== sendTimes || cachedTiming.index !== index)
         cachedTiming = { index, sent: sendTimes, timing: stopwatch.timing(index, sendTimes) }
       const { timing } = cachedTiming
-      load?.wrote(timing.forward + timing.queue + timing.quorum + timing.apply)
+      load?.recordWrite(timing.forward + timing.queue + timing.quorum + timing.apply)
       proposals.decided(id.number, { outcome, revision, timing })
     }
   }

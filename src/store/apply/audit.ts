@@ -90,7 +90,7 @@ function auditAccountOf(action: AuditAction, token: Token, tokens: TokenTable): 
   let account = identityOf(token)
   for (let depth = 0, { mintedBy } = token; mintedBy !== undefined; depth++) {
     if (depth === maxMinterChainLength) return 'nested'
-    const minter = tokens.named(mintedBy)
+    const minter = tokens.byName(mintedBy)
     account = minter === undefined ? mintedBy : identityOf(minter)
     mintedBy = minter?.mintedBy
   }

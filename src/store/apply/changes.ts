@@ -121,11 +121,11 @@ export class RecordChanges {
   execute(mutations: readonly Mutation[], rows?: FetchedRows['rows']): void {
     this.#chargeHistoryBudget(mutations)
     for (const mutation of mutations) {
-      this.#state.stores.count(mutation.store, countDeltaOf(mutation))
+      this.#state.stores.addToCounts(mutation.store, countDeltaOf(mutation))
       if (mutation.before === undefined) this.removeHidden(mutation.location)
       this.#executeMutation(mutation, rows, 'delete')
     }
-    this.#state.feed.done()
+    this.#state.feed.finishRevision()
   }
 
   /**
@@ -141,7 +141,7 @@ export class RecordChanges {
     const { overlay } = this.#rowWriter
     this.#chargeHistoryBudget(mutations)
     for (const range of ranges) this.#chargeHistoryBudgetForRange(range)
-    for (const [store, count] of counts) this.#state.stores.count(store, count)
+    for (const [store, count] of counts) this.#state.stores.addToCounts(store, count)
     const rowRemovalSteps = this.#hideRangesWithTombstone(ranges)
     const endAtomicView = overlay.cover((name) => {
       const mutation = byName.get(name)
@@ -149,7 +149,7 @@ export class RecordChanges {
     })
     const stores = [...counts.keys(), ...ranges.map(({ store }) => store)]
     this.#changingStores = stores
-    feed.expected = mutations.length + sumOverRanges(ranges, ({ names }) => names.length)
+    feed.expectedChangeCount = mutations.length + sumOverRanges(ranges, ({ names }) => names.length)
     const isRecordedInHistory = stores.length > 0 && stores.every((store) => histories.keeps(store, revision))
     const keyBytes = sumOverRanges(ranges, (range) => range.keyBytes)
     if (isRecordedInHistory) feed.watchLog.skipIfLarge(revision, keyBytes)
@@ -166,7 +166,7 @@ export class RecordChanges {
       feed.publishChangesSoFar()
       yield
     }
-    feed.done()
+    feed.finishRevision()
     if (isRecordedInHistory) feed.watchLog.restartIfLarge(revision, logTime)
     endAtomicView()
     this.#changingStores = []
@@ -181,7 +181,7 @@ export class RecordChanges {
     if (ranges.length === 0) return undefined
     const { stores, tombstones, limits, thresholds, commandVersion, revision, logTime, expiryCutoff } =
       this.#state
-    for (const { store, names, bytes } of ranges) stores.count(store, { keys: -names.length, bytes: -bytes })
+    for (const { store, names, bytes } of ranges) stores.addToCounts(store, { keys: -names.length, bytes: -bytes })
     const deletion = { type: 'delete', revision, time: logTime, by: this.#state.feed.author } as const
     const tombstone = {
       deletion,
@@ -223,7 +223,7 @@ export class RecordChanges {
     const record = this.#values.record(location)
     const deletion = record && findHidingTombstone(tombstones.all, location.name, record)?.deletion
     if (record === undefined || deletion === undefined) return 0
-    const store = stores.numbered(storeOfRecord(location.key))
+    const store = stores.byNumber(storeOfRecord(location.key))
     // The store's history records the delete only if the history was already on when the range was deleted. A
     // history row from before the start of the history would never be trimmed.
     const isRecordedInHistory = store !== undefined && this.#state.histories.keeps(store, deletion.revision)
@@ -239,7 +239,7 @@ export class RecordChanges {
     const storeNumber = storeOfRecord(location.key)
     // The store may no longer exist. A dropped store is forgotten once its key count is 0, and that count
     // does not include the deleted rows that still await removal.
-    const store = this.#state.stores.numbered(storeNumber)
+    const store = this.#state.stores.byNumber(storeNumber)
     const removal = { location, before, after: undefined }
     if (store !== undefined) this.#moveToWatchLog({ store, ...removal })
     const replacedRecord = this.#writeRow(removal, undefined, deletion !== undefined)
@@ -274,7 +274,7 @@ export class RecordChanges {
     const { leases, feed, thresholds } = this.#state
     let count = 0
     for (const name of names) {
-      if (leases.total.keys > 0) leases.track(name, undefined)
+      if (leases.totalUsage.keys > 0) leases.updateAttachment(name, undefined)
       feed.add(this.#newChange('delete', store, Buffer.from(name, 'latin1')))
       if (++count % thresholds.recordsPerStep !== 0) continue
       feed.publishChangesSoFar()
@@ -301,7 +301,7 @@ export class RecordChanges {
     const isVisibleChange = isOpen(store) && after?.revision !== before?.revision
     const isRecordedInHistory = isVisibleChange && histories.keeps(store, revision)
     this.#moveToWatchLog(mutation)
-    leases.track(name, after)
+    leases.updateAttachment(name, after)
     if (after !== undefined) tombstones.recordWrite(name)
     const renewedRow = before && after?.keepsValue ? this.#values.renewed(location, before, after) : undefined
     const row = renewedRow?.rest ?? newRowOf(mutation)
@@ -360,7 +360,7 @@ export class RecordChanges {
 
   #moveToWatchLog({ store, location, before, after }: Mutation): void {
     if (before === undefined || after?.revision === before.revision) return
-    if (!isOpen(store) || !this.#state.feed.watchLog.wants(before)) return
+    if (!isOpen(store) || !this.#state.feed.watchLog.needsCopyOf(before)) return
     if (this.#mayRelyOnHistoryForValues(store) || (keepsHistory(store) && needsSeparateRow(before))) return
     this.#state.feed.watchLog.addReplaced(
       before.revision,

@@ -39,7 +39,7 @@ export type RecordSource = {
    * Tells which records the watch log will copy when they are removed. The fetch keeps the rows of these
    * records in memory if they fit.
    */
-  readonly watchLog: Pick<WatchLog, 'wants'>
+  readonly watchLog: Pick<WatchLog, 'needsCopyOf'>
   readonly values: StoredValues
   readonly readAhead: Pick<ReadAhead, 'take'>
   readonly clock: Clock
@@ -479,7 +479,7 @@ export class RecordFetch {
   /** Keeps the row in memory if it may be needed and fits. Otherwise keeps only the row's hash. */
   #keepRowOrHash(record: FetchedRecord, key: Buffer, row: Uint8Array, mayBeRead = record.isReadable): void {
     const { watchLog, values } = this.#source
-    const isRetained = (mayBeRead || watchLog.wants(record)) && values.fits(row.length, this.#retainedBytes)
+    const isRetained = (mayBeRead || watchLog.needsCopyOf(record)) && values.fits(row.length, this.#retainedBytes)
     if (isRetained) this.#retainedBytes += row.length
     record.rowOrHash = isRetained ? row : hashRow(key, row)
   }

@@ -18,7 +18,7 @@ import { rowName } from '../rows/record.ts'
 import { recordKey } from '../rows/rows.ts'
 import { idempotencyKeyRow } from '../tables/idempotency.ts'
 import type { LeaseTable, OpenLease } from '../tables/leases.ts'
-import type { Client } from '../tables/shares.ts'
+import type { WriteSender } from '../tables/shares.ts'
 import type { OpenStore, StoreTable } from '../tables/stores.ts'
 import type { TokenTable } from '../tables/tokens.ts'
 import type { TombstoneTable } from '../tables/tombstones.ts'
@@ -122,9 +122,9 @@ export type ReadContext = {
  * Describes the sender of a write for the limits on sessions and idempotency keys. Admins are exempt from the
  * team and cluster limits, because an admin must be able to revoke the tokens that have filled a table.
  */
-export function clientOf(token: Token, { commandVersion }: ReadContext): Client {
+export function clientOf(token: Token, { commandVersion }: ReadContext): WriteSender {
   const isSubjectToTeamLimits = supports(commandVersion, 'identities') && token.principal.type !== 'admin'
-  return { owner: ownerOf(token, commandVersion), hasShare: isSubjectToTeamLimits, subjectShare: token.share }
+  return { owner: ownerOf(token, commandVersion), hasTeamLimits: isSubjectToTeamLimits, subjectShare: token.share }
 }
 
 /**
@@ -186,7 +186,7 @@ export function* commandGroups(
     steps.push({ type: 'begin', entry, time: reader?.time })
     // The pending group is applied before expired leases are ended, because a renewal in that group may still
     // save a lease.
-    if (readContext.leases.hasDue(reader?.time ?? 0)) {
+    if (readContext.leases.hasExpiredLease(reader?.time ?? 0)) {
       yield takeGroup()
       yield* groupsForExpiredLeases(entry, readContext)
     }
@@ -225,7 +225,7 @@ function* groupsForExpiredLeases(
   { index }: Entry,
   { leases, expiryCutoff }: ReadContext,
 ): Generator<readonly Step[], void> {
-  for (const lease of leases.due(expiryCutoff)) {
+  for (const lease of leases.expiredLeases(expiryCutoff)) {
     const command = { type: 'expire', records: leases.recordsOf(lease), tokens: [] } as const
     yield [{ ...leaseExpiryStepDefaults, index, command, endsLease: lease }]
   }
@@ -284,7 +284,7 @@ export function locate(
 ): LocatedKey | undefined {
   const principal = tokens.get(token)?.principal
   const namespace = principal === undefined ? store : namespaceOf(principal, store)
-  const openStore = stores.at(namespace)
+  const openStore = stores.byNamespace(namespace)
   if (openStore === undefined) return undefined
   const rowKey = recordKey(openStore.number, storedKeyOf(namespace, key))
   return { key: rowKey, name: rowName(rowKey), store: openStore }

@@ -21,7 +21,7 @@ export interface DiskFile {
    */
   read(position: number, into: Uint8Array): Promise<number>
   /** Like `read`, but blocks the event loop. Use it for bytes that are probably in the page cache. */
-  readNow(position: number, into: Uint8Array): number
+  readBlocking(position: number, into: Uint8Array): number
   /**
    * Writes all of `bytes` at `position`. A gap before `position` reads as zeros. A failed write may have
    * written any part of the bytes. The caller must not change the bytes before the promise settles.

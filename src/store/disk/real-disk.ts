@@ -112,7 +112,7 @@ class RealFile implements DiskFile {
     return filledBytes
   }
 
-  readNow(position: number, into: Uint8Array): number {
+  readBlocking(position: number, into: Uint8Array): number {
     let filledBytes = 0
     while (filledBytes < into.length) {
       const bytesRead = fs.readSync(

@@ -10,7 +10,7 @@ import { realDisk } from '../disk/real-disk.ts'
 import { compactionSteps, type KeySpan } from '../leveldb/compaction-steps.ts'
 import { keysSplitAcrossTables } from '../leveldb/legacy/torn-keys.ts'
 import { LevelFormatError } from '../leveldb/level-bytes.ts'
-import { manifestOf } from '../leveldb/level-files.ts'
+import { loadManifest } from '../leveldb/level-files.ts'
 import { hasChangesInLogs, type RowCallback, scanTables } from '../leveldb/level-scan.ts'
 import { linkLevel } from '../leveldb/link-level.ts'
 import { PointReads } from '../leveldb/point-reads.ts'
@@ -236,7 +236,7 @@ export class LevelOnDisk extends Level<Uint8Array, Uint8Array> implements StateL
    * slow, the thread pool reads the remaining rows.
    */
   override async getMany(keys: Uint8Array[]): Promise<Uint8Array[]> {
-    if (!this.#pointReads.isUsed) return super.getMany(keys)
+    if (!this.#pointReads.isEnabled) return super.getMany(keys)
     const rows: Uint8Array[] = []
     const slice = new TimeSlice(realClock)
     for (const key of keys) {
@@ -251,7 +251,7 @@ export class LevelOnDisk extends Level<Uint8Array, Uint8Array> implements StateL
 
   override async close(): Promise<void> {
     await super.close()
-    await this.#pointReads.settled()
+    await this.#pointReads.closeFiles()
   }
 
   write(rows: readonly Row[], clock: Clock): Promise<void> {
@@ -313,7 +313,7 @@ export class LevelOnDisk extends Level<Uint8Array, Uint8Array> implements StateL
 
   async #compactionSteps(span: KeySpan): Promise<readonly KeySpan[]> {
     try {
-      return compactionSteps((await manifestOf(realDisk, this.location)).tables, span, compactionStepBytes)
+      return compactionSteps((await loadManifest(realDisk, this.location)).tables, span, compactionStepBytes)
     } catch (error) {
       // The MANIFEST is unreadable because LevelDB is appending to it. Without the table list the span cannot
       // be split, so compact it in one step.

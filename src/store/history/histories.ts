@@ -196,7 +196,7 @@ export class Histories {
     for (const { store, clusterId } of this.#headers.values()) {
       // Skip a store that the restore has replaced, because `syncWithStores` handles it next. A restore may
       // replace every store.
-      const openStore = this.#options.stores.numbered(store)
+      const openStore = this.#options.stores.byNumber(store)
       if (clusterId === undefined || (openStore !== undefined && keepsHistory(openStore)))
         this.#restartHistory(store, clusterId)
     }
@@ -367,7 +367,7 @@ export class Histories {
 
   #limitsOf(store: number, maxBytes: number): { readonly ms: number; readonly bytes: number } {
     const { history = 0, historyBytes = defaultHistoryBytes } =
-      this.#options.stores.numbered(store)?.definition ?? {}
+      this.#options.stores.byNumber(store)?.definition ?? {}
     return { ms: history, bytes: Math.min(historyBytes, maxBytes) }
   }
 

@@ -22,10 +22,10 @@ export class BlockCursor {
   keySize: number = -keyTagBytes
   /** The block. The current value is the range from `valueFrom` to `valueTo` in it. */
   bytes: Buffer = Buffer.alloc(0)
-  valueFrom = 0
-  valueTo = 0
+  valueStart = 0
+  valueEnd = 0
   /** Whether this entry is an old version of a row, which a newer version hides. */
-  isOld = false
+  isOlderVersion = false
   /**
    * The offset of the next entry, and the end of the entries. The block's restart points and their count
    * follow that end.
@@ -39,7 +39,7 @@ export class BlockCursor {
 
   /** The current value, as a view into the block. */
   get value(): Buffer {
-    return this.bytes.subarray(this.valueFrom, this.valueTo)
+    return this.bytes.subarray(this.valueStart, this.valueEnd)
   }
 
   /**
@@ -47,14 +47,14 @@ export class BlockCursor {
    * block.
    */
   get handle(): BlockHandle {
-    this.#nextEntryOffset = this.valueFrom
+    this.#nextEntryOffset = this.valueStart
     const handle = { offset: this.#readVarint(), size: this.#readVarint() }
-    if (this.#nextEntryOffset !== this.valueTo) throw new LevelFormatError('a block handle is invalid')
+    if (this.#nextEntryOffset !== this.valueEnd) throw new LevelFormatError('a block handle is invalid')
     return handle
   }
 
   /** Positions the cursor before the first entry of an uncompressed block. */
-  enter(block: Buffer): void {
+  startBlock(block: Buffer): void {
     this.bytes = block
     this.#nextEntryOffset = 0
     this.#entriesEnd = block.length < 4 ? -1 : block.length - 4 - 4 * block.readUInt32LE(block.length - 4)
@@ -87,10 +87,10 @@ export class BlockCursor {
       key[keyOffset] = byte
     }
     this.keySize = keySize
-    this.isOld = isSameKey
-    this.valueFrom = at
-    this.valueTo = at + valueSize
-    this.#nextEntryOffset = this.valueTo
+    this.isOlderVersion = isSameKey
+    this.valueStart = at
+    this.valueEnd = at + valueSize
+    this.#nextEntryOffset = this.valueEnd
     return true
   }
 
@@ -99,7 +99,7 @@ export class BlockCursor {
    * search is linear, because a data block has few entries.
    */
   seek(block: Buffer, key: Uint8Array): boolean {
-    this.enter(block)
+    this.startBlock(block)
     while (this.step()) if (compareKeys(this.key, this.keySize, key) >= 0) return true
     return false
   }
@@ -127,6 +127,6 @@ export function* blockEntries<T>(
   mapEntry: (key: Buffer, entry: BlockCursor) => T,
 ): Generator<T, void> {
   const cursor = new BlockCursor()
-  for (cursor.enter(block); cursor.step(); )
+  for (cursor.startBlock(block); cursor.step(); )
     yield mapEntry(Buffer.from(cursor.key.subarray(0, cursor.keySize + keyTagBytes)), cursor)
 }

@@ -6,10 +6,10 @@
 
 import { BlockCursor, type BlockHandle } from './block-cursor.ts'
 import { compareKeys, type LiveTable, userKey } from './level-records.ts'
-import { endOf, trailerSize } from './level-table.ts'
+import { blockEndOffset, trailerSize } from './level-table.ts'
 
 export class BlockIndex {
-  readonly bytes: number
+  readonly memoryBytes: number
   readonly #table: Pick<LiveTable, 'smallest' | 'largest'>
   /**
    * The upper bound (limit key) of each block, concatenated. No key in a block is above the block's limit.
@@ -28,21 +28,21 @@ export class BlockIndex {
     const blockFields = [0, 0, 0]
     const upperBounds = Buffer.allocUnsafe(index.length)
     let usedBytes = 0
-    for (cursor.enter(index); cursor.step(); ) {
+    for (cursor.startBlock(index); cursor.step(); ) {
       for (let at = 0; at < cursor.keySize; at++) upperBounds[usedBytes++] = cursor.key[at] ?? 0
-      blockFields.push(endOf(cursor.handle), usedBytes, 0)
+      blockFields.push(blockEndOffset(cursor.handle), usedBytes, 0)
     }
     this.#table = table
     this.#upperBounds = new Uint8Array(upperBounds.subarray(0, usedBytes))
     this.#blockFields = new Uint32Array(blockFields)
-    this.bytes = usedBytes + this.#blockFields.byteLength
+    this.memoryBytes = usedBytes + this.#blockFields.byteLength
   }
 
   /**
    * Returns the block that may contain the key: the first block whose upper bound is not below the key. The
    * key must lie in the table's key range.
    */
-  blockWith(key: Uint8Array): BlockHandle {
+  findBlock(key: Uint8Array): BlockHandle {
     const blockFields = this.#blockFields
     let low = 0
     for (let high = blockFields.length / 3 - 2; low < high; ) {

@@ -94,7 +94,7 @@ export async function checkLevelFiles(
 export async function findCorruptLog(disk: Disk, directory: string): Promise<string | undefined> {
   for (const name of await disk.list(directory)) {
     if (!name.endsWith('.log')) continue
-    const batches = salvageBatches(await readFrom(disk, join(directory, name)))
+    const batches = salvageBatches(await readFileFrom(disk, join(directory, name)))
     if (batches.some(({ isIntact }) => !isIntact)) return name
   }
   return undefined
@@ -111,10 +111,10 @@ async function readCurrentManifest(
   if (name === undefined || manifests.length > 1) {
     throw new LevelFormatError(`there are ${manifests.length} MANIFESTs`)
   }
-  const currentFileContent = await readFrom(disk, join(directory, 'CURRENT'))
+  const currentFileContent = await readFileFrom(disk, join(directory, 'CURRENT'))
   if (currentFileContent.toString() !== `${name}\n`)
     throw new LevelFormatError(`CURRENT does not name ${name}`)
-  const bytes = await readFrom(disk, join(directory, name))
+  const bytes = await readFileFrom(disk, join(directory, name))
   const { comparator, logNumber, tables } = parseManifest(name, bytes)
   if (comparator !== 'leveldb.BytewiseComparator' || logNumber === undefined) {
     throw new LevelFormatError(`${name} is incomplete`)
@@ -141,7 +141,7 @@ async function findGapInLogs(
   let previousSequences: SequenceRange
   for (const { name } of logs) {
     try {
-      const sequenceRange = sequenceRangeOfLog(await readFrom(disk, join(directory, name)))
+      const sequenceRange = sequenceRangeOfLog(await readFileFrom(disk, join(directory, name)))
       if (sequenceRange === undefined) continue
       if (previousSequences !== undefined && previousSequences.to !== sequenceRange.from)
         return `batches are missing before ${name}`
@@ -164,7 +164,7 @@ async function checkTables(
   const reusedBuffers = [{ buffer: Buffer.alloc(0) }, { buffer: Buffer.alloc(0) }]
   async function* readTables(): AsyncGenerator<TableReadResult, void> {
     for (const [at, table] of tables.entries()) {
-      const pendingRead = readFrom(disk, join(directory, tableFile(table)), 0, reusedBuffers[at % 2])
+      const pendingRead = readFileFrom(disk, join(directory, tableFile(table)), 0, reusedBuffers[at % 2])
       yield { table, read: (await Promise.allSettled([pendingRead]))[0] }
     }
   }
@@ -186,7 +186,7 @@ async function checkTables(
  * Reads a file from the offset `from` to its end into `into.buffer`, which is replaced if it is too small.
  * Returns a view of the bytes read.
  */
-export function readFrom(
+export function readFileFrom(
   disk: Disk,
   path: string,
   from = 0,
@@ -210,9 +210,9 @@ export async function withFile<T>(disk: Disk, path: string, use: (file: DiskFile
 }
 
 /** Reads the MANIFEST that CURRENT names. Throws `LevelFormatError` if it is malformed. */
-export async function manifestOf(disk: Disk, directory: string): Promise<Manifest> {
-  const name = (await readFrom(disk, join(directory, 'CURRENT'))).toString().trimEnd()
-  return readManifest(await readFrom(disk, join(directory, name)))
+export async function loadManifest(disk: Disk, directory: string): Promise<Manifest> {
+  const name = (await readFileFrom(disk, join(directory, 'CURRENT'))).toString().trimEnd()
+  return readManifest(await readFileFrom(disk, join(directory, name)))
 }
 
 /** Returns the message of a disk error or a format error, for use at the end of a sentence. */

@@ -4,7 +4,7 @@
 import { join } from 'node:path'
 import { type Disk, hasCode, isUnreadable } from '../disk/disk.ts'
 import { catchFormatError, LevelFormatError, levelReader } from './level-bytes.ts'
-import { manifestOf } from './level-files.ts'
+import { loadManifest } from './level-files.ts'
 import { selectLogFiles, tableFile, userKey } from './level-records.ts'
 import { salvageBatches } from './log-salvage.ts'
 import { compareByKeyThenNewest, type CorruptRange, type RowVersion, salvageTable } from './table-salvage.ts'
@@ -80,7 +80,7 @@ async function listFiles(
   const names = await disk.list(directory)
   const logsFrom = (number: number) => selectLogFiles(names, number).map(({ name }) => name)
   try {
-    const { tables, logNumber = 0 } = await manifestOf(disk, directory)
+    const { tables, logNumber = 0 } = await loadManifest(disk, directory)
     const nameOf = (key: Buffer) => userKey(key).toString('latin1')
     return {
       tables: tables.map((table) => ({

@@ -3,7 +3,7 @@
 
 import { join } from 'node:path'
 import type { Disk } from '../disk/disk.ts'
-import { manifestOf, withFile } from './level-files.ts'
+import { loadManifest, withFile } from './level-files.ts'
 import { selectLogFiles, sortedRuns } from './level-records.ts'
 import { TableRun } from './table-run.ts'
 
@@ -28,7 +28,7 @@ export async function* scanTables(
   directory: string,
   { from, onRow }: { readonly from: Uint8Array; readonly onRow: RowCallback },
 ): AsyncGenerator<void, void> {
-  const { tables } = await manifestOf(disk, directory)
+  const { tables } = await loadManifest(disk, directory)
   const runs = sortedRuns(tables).map((run) => new TableRun(disk, directory, run, from))
   try {
     yield* mergeRuns(runs, onRow)
@@ -42,7 +42,7 @@ export async function* scanTables(
  * opens the directory.
  */
 export async function hasChangesInLogs(disk: Disk, directory: string): Promise<boolean> {
-  const { logNumber = 0 } = await manifestOf(disk, directory)
+  const { logNumber = 0 } = await loadManifest(disk, directory)
   for (const { name } of selectLogFiles(await disk.list(directory), logNumber)) {
     if ((await withFile(disk, join(directory, name), (file) => file.size())) > 0) return true
   }
@@ -52,22 +52,22 @@ export async function hasChangesInLogs(disk: Disk, directory: string): Promise<b
 async function* mergeRuns(allRuns: readonly TableRun[], onRow: RowCallback): AsyncGenerator<void, void> {
   /** The runs that have rows left, sorted by their current row. */
   const runs: TableRun[] = []
-  for (const run of allRuns) if (await run.start()) insertSorted(runs, run)
+  for (const run of allRuns) if (await run.seekToStart()) insertSorted(runs, run)
   let bytesSinceYield = 0
   for (let run = runs.shift(); run !== undefined; run = runs.shift()) {
     const [nextRun] = runs
     let order = nextRun === undefined ? -1 : run.compare(nextRun)
     let hasMoreRows = true
     do {
-      if (order === 0 && nextRun !== undefined) nextRun.isOld = true
-      const { keySize, valueFrom, valueTo } = run
-      if (!run.isOld && !run.isDeletion) onRow(run.key.subarray(0, keySize), run.value)
-      bytesSinceYield += keySize + valueTo - valueFrom + rowOverheadBytes
+      if (order === 0 && nextRun !== undefined) nextRun.isOlderVersion = true
+      const { keySize, valueStart: valueStart, valueEnd: valueEnd } = run
+      if (!run.isOlderVersion && !run.isDeletion) onRow(run.key.subarray(0, keySize), run.value)
+      bytesSinceYield += keySize + valueEnd - valueStart + rowOverheadBytes
       if (bytesSinceYield >= bytesPerStep) {
         bytesSinceYield = 0
         yield
       }
-      hasMoreRows = run.advance() || (await run.load())
+      hasMoreRows = run.advance() || (await run.loadMoreRows())
       if (nextRun !== undefined) order = hasMoreRows ? run.compare(nextRun) : 1
     } while (hasMoreRows && order <= 0)
     if (hasMoreRows) insertSorted(runs, run)

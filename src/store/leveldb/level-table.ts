@@ -35,7 +35,7 @@ export function checkIndexAndFilter(file: Buffer): readonly IndexedBlock[] {
   if (bytes < footerSize) throw new LevelFormatError('it is too short')
   const { metaindex, index } = readFooter(file.subarray(bytes - footerSize))
   checkContiguous(index, metaindex)
-  if (endOf(index) !== bytes - footerSize) throw new LevelFormatError('its index does not end at its footer')
+  if (blockEndOffset(index) !== bytes - footerSize) throw new LevelFormatError('its index does not end at its footer')
   const filters = [...blockEntries(blockAt(file, metaindex), (key, { handle }) => ({ key, filter: handle }))]
   const dataBlocks = dataBlocksInIndex(blockAt(file, index))
   let previousBlock = dataBlocks.at(-1)?.location
@@ -98,18 +98,18 @@ function checkKeyRange(
 }
 
 /** The position after a block and its trailer. */
-export function endOf({ offset, size }: BlockHandle): number {
+export function blockEndOffset({ offset, size }: BlockHandle): number {
   return offset + size + trailerSize
 }
 
 function checkContiguous(location: BlockHandle, previousBlock: BlockHandle | undefined): void {
-  if (location.offset !== (previousBlock === undefined ? 0 : endOf(previousBlock)))
+  if (location.offset !== (previousBlock === undefined ? 0 : blockEndOffset(previousBlock)))
     throw new LevelFormatError('a block does not follow the one before it')
 }
 
 /** Throws `LevelFormatError` unless the block passes its checksum. */
 export function checkBlock(file: Buffer, block: BlockHandle): void {
-  if (endOf(block) > file.length - footerSize) throw new LevelFormatError('a block reaches past its end')
+  if (blockEndOffset(block) > file.length - footerSize) throw new LevelFormatError('a block reaches past its end')
   checkStoredBlock(file.subarray(block.offset), block)
 }
 
@@ -125,14 +125,14 @@ export function checkStoredBlock(storedBlock: Buffer, { offset, size }: BlockHan
 /** Verifies a block's checksum, and returns its decompressed content. */
 function blockAt(file: Buffer, location: BlockHandle): Buffer {
   checkBlock(file, location)
-  return contentOf(file, location)
+  return decompressBlock(file, location)
 }
 
 /**
  * Returns a block's decompressed content without verifying its checksum. Decompresses into `spare` if that
  * buffer is large enough.
  */
-export function contentOf(file: Buffer, { offset, size }: BlockHandle, reusableBuffer?: Buffer): Buffer {
+export function decompressBlock(file: Buffer, { offset, size }: BlockHandle, reusableBuffer?: Buffer): Buffer {
   const bytes = file.subarray(offset, offset + size)
   return file[offset + size] === 1 ? decompressSnappy(bytes, reusableBuffer) : bytes
 }

@@ -14,7 +14,7 @@ import { join } from 'node:path'
 import { Mutex } from '../../runtime/mutex.ts'
 import { realDisk } from '../disk/real-disk.ts'
 import { LevelFormatError } from './level-bytes.ts'
-import { readFrom } from './level-files.ts'
+import { readFileFrom } from './level-files.ts'
 import {
   blockSize,
   findTableForKey,
@@ -72,7 +72,7 @@ export class PointReads {
     this.#minTableBytes = minTableBytes
   }
 
-  get isUsed(): boolean {
+  get isEnabled(): boolean {
     return this.#sortedRuns.length > 0
   }
 
@@ -101,7 +101,7 @@ export class PointReads {
    * LevelDB does.
    */
   find(key: Uint8Array): { readonly value: Uint8Array | undefined } | undefined {
-    if (!this.isUsed) return undefined
+    if (!this.isEnabled) return undefined
     const hash = hashOfKey(key)
     if (
       this.#logFilters.some(({ bits }) =>
@@ -138,7 +138,7 @@ export class PointReads {
   }
 
   /** Waits for the refresh in progress, and closes the open table files. */
-  async settled(): Promise<void> {
+  async closeFiles(): Promise<void> {
     await this.#refreshMutex.idle
     closeTables()
   }
@@ -188,7 +188,7 @@ export class PointReads {
     // Only the new records are read, because the file grows for as long as LevelDB is open.
     const offsetInBlock = (previousManifest?.bytes ?? 0) % blockSize
     const blockStart = (previousManifest?.bytes ?? 0) - offsetInBlock
-    const manifestTail = await readFrom(realDisk, join(this.#directory, name), blockStart)
+    const manifestTail = await readFileFrom(realDisk, join(this.#directory, name), blockStart)
     if (manifestTail.length > offsetInBlock)
       this.#useManifest({
         ...readManifest(manifestTail, offsetInBlock, previousManifest),

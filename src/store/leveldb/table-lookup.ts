@@ -8,7 +8,7 @@ import { BlockCursor, type BlockHandle, blockEntries } from './block-cursor.ts'
 import { BlockIndex } from './block-index.ts'
 import { LevelFormatError } from './level-bytes.ts'
 import { compareKeys, type LiveTable } from './level-records.ts'
-import { checkStoredBlock, contentOf, footerSize, readFooter, trailerSize } from './level-table.ts'
+import { checkStoredBlock, decompressBlock, footerSize, readFooter, trailerSize } from './level-table.ts'
 
 /** All lookups share this cursor and these buffers, which is safe because a lookup is synchronous. */
 const cursor = new BlockCursor()
@@ -66,7 +66,7 @@ export class TableLookup {
     if (filters === undefined) throw new LevelFormatError('a table has no filter')
     this.#index = new BlockIndex(this.#readVerifiedBlock(index), table)
     this.#filters = this.#readVerifiedBlock(filters)
-    this.bytes = this.#index.bytes + this.#filters.length + this.#verifiedCrcs.byteLength
+    this.bytes = this.#index.memoryBytes + this.#filters.length + this.#verifiedCrcs.byteLength
   }
 
   /**
@@ -74,7 +74,7 @@ export class TableLookup {
    * key must lie in the table's range, and `hash` must be its `hashOfKey`.
    */
   find(key: Uint8Array, hash: number): { readonly value: Buffer | undefined } | undefined {
-    const block = this.#index.blockWith(key)
+    const block = this.#index.findBlock(key)
     if (!this.#mayContain(block, hash) || !cursor.seek(this.#readBlockCached(block), key)) return undefined
     if (compareKeys(cursor.key, cursor.keySize, key) !== 0) return undefined
     return { value: cursor.isDeletion ? undefined : Buffer.from(cursor.value) }
@@ -115,7 +115,7 @@ export class TableLookup {
     const crc = crc32(storedBlock)
     if (crc !== this.#verifiedCrcs[block.offset >>> 11]) checkStoredBlock(storedBlock, block)
     this.#verifiedCrcs[block.offset >>> 11] = crc
-    return contentOf(storedBlock, { offset: 0, size: block.size }, into?.content)
+    return decompressBlock(storedBlock, { offset: 0, size: block.size }, into?.content)
   }
 
   #readBytes(position: number, size: number, into?: Buffer): Buffer {

@@ -5,7 +5,7 @@ import type { Disk, DiskFile } from '../disk/disk.ts'
 import { BlockCursor, type BlockHandle } from './block-cursor.ts'
 import { LevelFormatError } from './level-bytes.ts'
 import { compareKeys, compareToUserKey, type LiveTable, tableFile } from './level-records.ts'
-import { contentOf, dataBlocksInIndex, endOf, footerSize, readFooter } from './level-table.ts'
+import { decompressBlock, dataBlocksInIndex, blockEndOffset, footerSize, readFooter } from './level-table.ts'
 import { readAhead } from './read-ahead.ts'
 
 /** The approximate size of one read from a table file. */
@@ -34,16 +34,16 @@ export class TableRun extends BlockCursor {
     while (!this.step()) {
       const block = this.#blocks.next()
       if (block.done === true) return false
-      this.enter(block.value)
+      this.startBlock(block.value)
     }
     return true
   }
 
   /** Steps to the first row. Returns false if there is none. */
-  async start(): Promise<boolean> {
-    let hasRow = await this.load()
+  async seekToStart(): Promise<boolean> {
+    let hasRow = await this.loadMoreRows()
     while (hasRow && compareKeys(this.key, this.keySize, this.#startKey) < 0) {
-      hasRow = this.advance() || (await this.load())
+      hasRow = this.advance() || (await this.loadMoreRows())
     }
     return hasRow
   }
@@ -60,7 +60,7 @@ export class TableRun extends BlockCursor {
   }
 
   /** Reads more rows and steps to the next one. Returns false at the end. */
-  async load(): Promise<boolean> {
+  async loadMoreRows(): Promise<boolean> {
     for (;;) {
       const nextGroup = await this.#blockGroups.next()
       if (nextGroup.done === true) return false
@@ -92,7 +92,7 @@ async function* blockGroups(
       const allBlocks = await blocksOf(file, table, from)
       for (const blocks of Map.groupBy(allBlocks, ({ offset }) => Math.floor(offset / bytesPerRead)).values()) {
         const start = blocks[0]?.offset ?? 0
-        const size = Math.max(...blocks.map(endOf)) - start
+        const size = Math.max(...blocks.map(blockEndOffset)) - start
         let readBuffer = alternatingBuffers.shift()
         if (readBuffer === undefined || readBuffer.length < size) readBuffer = Buffer.allocUnsafeSlow(size)
         alternatingBuffers.push(readBuffer)
@@ -112,7 +112,7 @@ function* contentsOf(bytes: Buffer, start: number, blocks: readonly BlockHandle[
   for (const { offset, size } of blocks) {
     if ((bytes[offset - start + size] ?? 0) > 1)
       throw new LevelFormatError('a block is compressed in an unknown way')
-    yield contentOf(bytes, { offset: offset - start, size })
+    yield decompressBlock(bytes, { offset: offset - start, size })
   }
 }
 
@@ -120,11 +120,11 @@ function* contentsOf(bytes: Buffer, start: number, blocks: readonly BlockHandle[
 async function blocksOf(file: DiskFile, { bytes }: LiveTable, from: Uint8Array): Promise<BlockHandle[]> {
   if (bytes < footerSize) throw new LevelFormatError('a table is too short')
   const { index } = readFooter(await readPart(file, bytes - footerSize, Buffer.alloc(footerSize)))
-  if (endOf(index) !== bytes - footerSize)
+  if (blockEndOffset(index) !== bytes - footerSize)
     throw new LevelFormatError('the index of a table does not end at its footer')
   const content = await readPart(file, index.offset, Buffer.alloc(index.size + 1))
-  const blocks = dataBlocksInIndex(contentOf(content, { offset: 0, size: index.size }))
-  if (blocks.some(({ location }) => endOf(location) > index.offset))
+  const blocks = dataBlocksInIndex(decompressBlock(content, { offset: 0, size: index.size }))
+  if (blocks.some(({ location }) => blockEndOffset(location) > index.offset))
     throw new LevelFormatError('a block reaches past its end')
   return blocks.filter(({ upperBound }) => compareToUserKey(upperBound, from) >= 0).map(({ location }) => location)
 }

@@ -4,7 +4,7 @@ import { type BlockCursor, type BlockHandle, blockEntries } from './block-cursor
 import { findChecksum } from './crc32c.ts'
 import { catchFormatError } from './level-bytes.ts'
 import { userKey } from './level-records.ts'
-import { checkBlock, checkIndexAndFilter, contentOf, trailerSize } from './level-table.ts'
+import { checkBlock, checkIndexAndFilter, decompressBlock, trailerSize } from './level-table.ts'
 
 /**
  * One version of a row. `name` is the key as a latin1 string, which sorts like the bytes. A deletion has no
@@ -74,7 +74,7 @@ export function compareByKeyThenNewest(one: RowVersion, other: RowVersion): numb
 function versionsIn(file: Buffer, location: BlockHandle): readonly RowVersion[] {
   const versions: RowVersion[] = []
   catchFormatError(() => {
-    for (const version of blockEntries(contentOf(file, location), versionOf)) versions.push(version)
+    for (const version of blockEntries(decompressBlock(file, location), versionOf)) versions.push(version)
   })
   return versions
 }

@@ -23,7 +23,7 @@ export class Catalog {
   }
 
   get storeChanges(): number {
-    return this.#applied.stores.changes
+    return this.#applied.stores.changeCount
   }
 
   changedStores(since: number): readonly string[] | undefined {
@@ -36,7 +36,7 @@ export class Catalog {
 
   get catalogChanges(): number {
     const { tokens, stores } = this.#applied
-    return tokens.changes + stores.changes
+    return tokens.changeCount + stores.changeCount
   }
 
   token(hash: string): Token | undefined {
@@ -44,7 +44,7 @@ export class Catalog {
   }
 
   hashOfToken(name: string): string | undefined {
-    return this.#applied.tokens.named(name)?.hash
+    return this.#applied.tokens.byName(name)?.hash
   }
 
   loginsOf(minter: string): readonly TokenRow[] {
@@ -63,7 +63,7 @@ export class Catalog {
   }
 
   store(namespace: Namespace): StoreStatus | undefined {
-    const store = this.#applied.stores.at(namespace)
+    const store = this.#applied.stores.byNamespace(namespace)
     return store === undefined ? undefined : this.#withHistoryRange(statusOf(store))
   }
 
@@ -91,7 +91,7 @@ export class Catalog {
   }
 
   get leaseUsage(): LeaseUsage {
-    return { ...this.#applied.leases.total }
+    return { ...this.#applied.leases.totalUsage }
   }
 
   audit(query: AuditQuery<number>): AuditPage<number> {

@@ -52,7 +52,7 @@ export class HistoryReads {
     const keyPrefix = keyPrefixOf(stores, query.store)
     if (keyPrefix === undefined)
       throw new TrivetError('no-such-store', `There is no store ${storeNameOf(query.store)}.`)
-    if (stores.numbered(keyPrefix.store)?.definition.history === undefined) throw noHistoryError()
+    if (stores.byNumber(keyPrefix.store)?.definition.history === undefined) throw noHistoryError()
     await orAborted(flush(), signal)
     const inView = this.#createViewRunner(keyPrefix.store, signal)
     switch (query.type) {
@@ -119,7 +119,7 @@ export class HistoryReads {
    */
   #creationRevisionOf(number: number): number | undefined {
     const { stores, audit } = this.#options
-    const store = stores.numbered(number)
+    const store = stores.byNumber(number)
     // The audit log is searched by name, and a newer store may have reused the name of a dropped store.
     if (store === undefined || !isOpen(store)) return undefined
     return audit.page({ action: 'store-create', store: store.definition.name, limit: 1 }).entries[0]?.revision

@@ -119,7 +119,7 @@ export class KeyReads {
         }
       }
       // The store may have been dropped and created again during the read, so start over.
-      if (stores.at(namespace)?.number !== keyPrefix.store) return this.getAll(namespace, keys, budget)
+      if (stores.byNamespace(namespace)?.number !== keyPrefix.store) return this.getAll(namespace, keys, budget)
       const visibility = this.#visibility()
       return items.map((item, at) => visibleItem(item, read.names[at] ?? '', visibility))
     })
@@ -278,7 +278,7 @@ export class KeyReads {
 
 /** Resolves a namespace to its store number and key prefix. Returns undefined if there is no such store. */
 export function keyPrefixOf(stores: StoreTable, namespace: Namespace): KeyPrefix | undefined {
-  const store = stores.at(namespace)
+  const store = stores.byNamespace(namespace)
   return store && { store: store.number, prefix: typeof namespace === 'string' ? noPrefix : namespace.prefix }
 }
 

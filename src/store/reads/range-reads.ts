@@ -223,7 +223,7 @@ export class RangeReads {
         readonly record?: DueRecord
         readonly token?: string
       }[] = [
-        ...tokens.due(now, limit).map(({ expires, hash }) => ({ expires, token: hash })),
+        ...tokens.expiredSecrets(now, limit).map(({ expires, hash }) => ({ expires, token: hash })),
         ...records.map(({ expires, store, key, revision }) => ({
           expires,
           record: { store, key, revision },

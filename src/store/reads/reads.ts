@@ -25,7 +25,7 @@ export type Reads = Pick<LocalState, 'get' | 'getAll' | 'list' | 'openRead' | 'r
 type ReadsOptions = ConstructorParameters<typeof KeyReads>[0] &
   ConstructorParameters<typeof HistoryReads>[0] & {
     readonly ranges: RangeReads
-    readonly watchLog: Pick<WatchLog, 'durable'>
+    readonly watchLog: Pick<WatchLog, 'durableRange'>
     readonly waitForLargeCommand: Reads['waitForLargeCommand']
     /** Throws if the state has failed or is closing. */
     readonly checkUsable: () => void
@@ -35,7 +35,7 @@ export function readsOf(options: ReadsOptions): Reads {
   const { level, reading, flush, ranges, checkUsable } = options
   const keyReads = new KeyReads(options)
   const historyReads = new HistoryReads(options)
-  const lostValues: WatchLogLoss = { through: 0, ofStores: new Map() }
+  const lostValues: WatchLogLoss = { through: 0, trimmedThroughByStore: new Map() }
   const historyValues = historyReads.writtenValues.bind(historyReads)
   return {
     // The cast is safe, because without a limit on bytes every item has its value.
@@ -62,8 +62,8 @@ export function readsOf(options: ReadsOptions): Reads {
       await flush()
       checkUsable()
       return openWatchLog(
-        { level, reading, loss: lostValues, historyValues },
-        options.watchLog.durable,
+        { level, guardRead: reading, loss: lostValues, historyValues },
+        options.watchLog.durableRange,
         store,
       )
     },

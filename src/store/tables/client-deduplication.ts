@@ -8,11 +8,11 @@ import type { Outcome } from '../model/outcomes.ts'
 import { type ExpiredRow, type IdempotencyKeys, isOutcomeKept } from './idempotency.ts'
 import type { LogPoint } from './log-point.ts'
 import type { Sessions } from './sessions.ts'
-import type { Client } from './shares.ts'
+import type { WriteSender } from './shares.ts'
 
 /** A write with a request id, which its client may retry. */
 export type RetryableWrite = {
-  readonly client: Client
+  readonly client: WriteSender
   readonly requestId: RequestId
   /**
    * The location of the idempotency key's row, and the row's current content; undefined for a write in a
@@ -45,12 +45,12 @@ export class ClientOutcomeTable {
     this.#positionInEntry = 0
     this.#sessions.advanceTime(entry.time)
     this.#idempotencyKeys.advanceTime(entry.time)
-    return this.#idempotencyKeys.collect(
-      this.#maxRemovalsPerEntry - this.#sessions.collect(this.#maxRemovalsPerEntry),
+    return this.#idempotencyKeys.takeExpiredRows(
+      this.#maxRemovalsPerEntry - this.#sessions.removeExpired(this.#maxRemovalsPerEntry),
     )
   }
 
-  open(client: Client, session: string): Outcome {
+  openSession(client: WriteSender, session: string): Outcome {
     return this.#sessions.open(client, session, this.#nextLogPoint())
   }
 

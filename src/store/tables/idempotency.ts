@@ -15,7 +15,7 @@ import { rowName } from '../rows/record.ts'
 import { hashRow, type RowHash } from '../rows/row-hash.ts'
 import { tables } from '../rows/rows.ts'
 import { compareLogPoints, type LogPoint, logPointLayout } from './log-point.ts'
-import { type Client, overloaded, Shares } from './shares.ts'
+import { type WriteSender, overloaded, UsageCounter } from './shares.ts'
 
 /**
  * Returns the row key for an idempotency key: 128 bits of a hash over the principal and the key. So every key
@@ -69,9 +69,9 @@ export class IdempotencyKeys {
   #isSorted = true
   /** The expired keys whose rows still exist, by row name, in the order in which they expired. */
   readonly #expiredKeys = new Map<string, TrackedIdempotencyKey>()
-  readonly #keyCountByIdentity = new Shares()
-  readonly #keyCountBySubject = new Shares()
-  readonly #keyCountByTeam = new Shares()
+  readonly #keyCountByIdentity = new UsageCounter()
+  readonly #keyCountBySubject = new UsageCounter()
+  readonly #keyCountByTeam = new UsageCounter()
 
   constructor(limits: Limits) {
     this.#limits = limits
@@ -109,7 +109,7 @@ export class IdempotencyKeys {
   }
 
   /** Forgets at most `limit` expired keys, the oldest first. The caller must delete their rows. */
-  collect(limit: number): readonly ExpiredRow[] {
+  takeExpiredRows(limit: number): readonly ExpiredRow[] {
     const removedKeys: TrackedIdempotencyKey[] = []
     for (const trackedKey of this.#expiredKeys.values()) {
       if (removedKeys.length >= limit) break
@@ -140,19 +140,19 @@ export class IdempotencyKeys {
    * Returns a refusal if one more idempotency key would exceed a limit of this client, and otherwise
    * undefined.
    */
-  refuseIfFull({ owner, hasShare, subjectShare }: Client): Outcome | undefined {
+  refuseIfFull({ owner, hasTeamLimits: hasTeamLimits, subjectShare }: WriteSender): Outcome | undefined {
     const limits = this.#limits
     const limit = limits.tokenIdempotencyKeys
-    if (this.#keyCountByIdentity.of(owner.identity) >= limit)
+    if (this.#keyCountByIdentity.usageOf(owner.identity) >= limit)
       return overloaded('idempotency keys of a principal', limit)
-    if (!hasShare) return undefined
+    if (!hasTeamLimits) return undefined
     const keyLimits = { team: limits.teamIdempotencyKeys, cluster: limits.clusterIdempotencyKeys }
     if (subjectShare !== undefined) {
       const subjectLimit = shareOf(keyLimits.team, subjectShare)
-      if (this.#keyCountBySubject.of(subjectOf(owner) ?? '') >= subjectLimit)
+      if (this.#keyCountBySubject.usageOf(subjectOf(owner) ?? '') >= subjectLimit)
         return overloaded('idempotency keys of a subject', subjectLimit)
     }
-    const exceededScope = this.#keyCountByTeam.exceeded(owner.team, 1, keyLimits)
+    const exceededScope = this.#keyCountByTeam.exceededLimit(owner.team, 1, keyLimits)
     return exceededScope && overloaded(`idempotency keys of a ${exceededScope}`, keyLimits[exceededScope])
   }
 

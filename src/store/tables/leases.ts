@@ -79,7 +79,7 @@ export class LeaseTable {
     this.#attach(name, { lease, revision, size })
   }
 
-  get total(): Readonly<LeaseUsage> {
+  get totalUsage(): Readonly<LeaseUsage> {
     return this.#totalUsage
   }
 
@@ -125,7 +125,7 @@ export class LeaseTable {
    * Updates the attachment of a key. Called for every change of a record, with the new record, or with
    * undefined for a delete.
    */
-  track(
+  updateAttachment(
     name: string,
     record:
       | { readonly lease?: string | undefined; readonly revision: number; readonly value: Uint8Array }
@@ -154,7 +154,7 @@ export class LeaseTable {
   }
 
   /** Whether any lease expires at this time or before. */
-  hasDue(time: number): boolean {
+  hasExpiredLease(time: number): boolean {
     const soonestExpiring = this.#byExpiry.first
     return soonestExpiring !== undefined && soonestExpiring.expires <= time
   }
@@ -163,8 +163,8 @@ export class LeaseTable {
    * Yields the leases that expire at this time or before, by expiry and then by id. The caller must remove
    * each lease before it asks for the next.
    */
-  *due(time: number): Generator<OpenLease, void> {
-    for (let lease = this.#byExpiry.first; lease && this.hasDue(time); lease = this.#byExpiry.first) {
+  *expiredLeases(time: number): Generator<OpenLease, void> {
+    for (let lease = this.#byExpiry.first; lease && this.hasExpiredLease(time); lease = this.#byExpiry.first) {
       yield lease
       assert(!this.#leases.has(lease.id), 'A due lease must be removed before the next lease is taken')
     }
@@ -183,7 +183,7 @@ export class LeaseTable {
    */
   visibleKeys(lease: OpenLease, stores: StoreTable): LeaseStatus['keys'] {
     return this.recordsOf(lease).flatMap(({ store: number, key }) => {
-      const store = stores.numbered(number)
+      const store = stores.byNumber(number)
       return store !== undefined && isOpen(store) ? [{ store: store.definition.name, key }] : []
     })
   }

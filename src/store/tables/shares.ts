@@ -5,10 +5,10 @@ import type { Owner } from '../model/identity.ts'
 import type { Outcome } from '../model/outcomes.ts'
 
 /** The facts about a write's sender that the limits on sessions and idempotency keys need. */
-export type Client = {
+export type WriteSender = {
   readonly owner: Owner
   /** Whether the limits of a team and of the cluster apply. */
-  readonly hasShare: boolean
+  readonly hasTeamLimits: boolean
   /**
    * For a token from a login: the fraction of its team's limits that it may use, in thousandths
    * (`Token.share`).
@@ -18,7 +18,7 @@ export type Client = {
 
 type ShareLimits = { readonly team: number; readonly cluster: number }
 
-export class Shares {
+export class UsageCounter {
   readonly #byTeam = new Map<string, number>()
   #total = 0
 
@@ -26,13 +26,13 @@ export class Shares {
     return this.#total
   }
 
-  of(team: string): number {
+  usageOf(team: string): number {
     return this.#byTeam.get(team) ?? 0
   }
 
   /** Adds an amount to a team's usage. A negative amount releases usage. */
   add(team: string, amount: number): void {
-    const sum = this.of(team) + amount
+    const sum = this.usageOf(team) + amount
     if (sum === 0) this.#byTeam.delete(team)
     else this.#byTeam.set(team, sum)
     this.#total += amount
@@ -42,9 +42,9 @@ export class Shares {
    * Returns which limit, the team's or the cluster's, this additional amount would exceed. Returns undefined
    * if the amount fits.
    */
-  exceeded(team: string, amount: number, limits: ShareLimits): keyof ShareLimits | undefined {
+  exceededLimit(team: string, amount: number, limits: ShareLimits): keyof ShareLimits | undefined {
     if (amount === 0) return undefined
-    if (this.of(team) + amount > limits.team) return 'team'
+    if (this.usageOf(team) + amount > limits.team) return 'team'
     return this.#total + amount > limits.cluster ? 'cluster' : undefined
   }
 }

@@ -36,7 +36,7 @@ export class StoreTable {
   #nextNumber: number
   #bytes = 0
   /** A counter that grows whenever a store is created, updated or dropped. */
-  changes = 0
+  changeCount = 0
   /**
    * A ring buffer with the store name of each recent change, indexed by the counter `changes` modulo
    * `maxTrackedChanges`.
@@ -55,7 +55,7 @@ export class StoreTable {
   }
 
   /** The number that the next store gets. */
-  get next(): number {
+  get nextNumber(): number {
     return this.#nextNumber
   }
 
@@ -74,12 +74,12 @@ export class StoreTable {
     return { named: this.#byName.size, apps: this.#byApp.size }
   }
 
-  at(namespace: Namespace): OpenStore | undefined {
+  byNamespace(namespace: Namespace): OpenStore | undefined {
     return typeof namespace === 'string' ? this.#byName.get(namespace) : this.#byApp.get(namespace.app)
   }
 
   /** Returns the store with this internal number, even if it is dropped or hidden. */
-  numbered(number: number): OpenStore | undefined {
+  byNumber(number: number): OpenStore | undefined {
     return this.#byNumber.get(number)
   }
 
@@ -107,7 +107,7 @@ export class StoreTable {
     return [...this.#byName.values(), ...this.#byApp.values()].map(({ definition }) => definition.name)
   }
 
-  dropped(): readonly number[] {
+  droppedNumbers(): readonly number[] {
     return [...this.#droppedStores.keys()].sort((left, right) => left - right)
   }
 
@@ -194,7 +194,7 @@ export class StoreTable {
   }
 
   /** Adds to the key count and byte count of a store. The amounts may be negative. */
-  count(store: OpenStore, delta: { readonly keys: number; readonly bytes: number }): void {
+  addToCounts(store: OpenStore, delta: { readonly keys: number; readonly bytes: number }): void {
     store.keys += delta.keys
     store.bytes += delta.bytes
     if (isOpen(store)) this.#bytes += delta.bytes
@@ -205,17 +205,17 @@ export class StoreTable {
    * Returns the names of the stores that have changed since the counter `changes` had this value, or
    * undefined if too many changes followed.
    */
-  changedSince(changes: number): readonly string[] | undefined {
-    const changeCount = this.changes - changes
+  changedSince(earlierChangeCount: number): readonly string[] | undefined {
+    const changeCount = this.changeCount - earlierChangeCount
     if (changeCount > maxTrackedChanges) return undefined
     return Array.from(
       { length: changeCount },
-      (_, n) => this.#changedNames[(changes + n) % maxTrackedChanges] ?? '',
+      (_, n) => this.#changedNames[(earlierChangeCount + n) % maxTrackedChanges] ?? '',
     )
   }
 
   #markRedefined(store: OpenStore): void {
-    this.#changedNames[this.changes++ % maxTrackedChanges] = store.definition.name
+    this.#changedNames[this.changeCount++ % maxTrackedChanges] = store.definition.name
     this.#redefinedStores.push(store)
   }
 

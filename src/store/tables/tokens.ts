@@ -10,7 +10,7 @@ import { teamOf } from '../model/identity.ts'
 import { secretsOf, withoutSecrets, withSecrets } from '../model/secrets.ts'
 import type { ExpiringSecret, Principal, Token, TokenPage, TokenRow } from '../model/tokens.ts'
 import { encodeToken, tokenKey } from '../rows/rows.ts'
-import { Shares } from './shares.ts'
+import { UsageCounter } from './shares.ts'
 import { compareText, SortedSet } from './sorted-set.ts'
 
 type ExpiringToken = TokenRow & { readonly expires: number }
@@ -68,10 +68,10 @@ const secretsCache = new WeakMap<TokenRow, readonly Token[]>()
 
 export class TokenTable {
   /** The totals of `weightOf`, by team. */
-  secrets = new Shares()
-  grantBytes = new Shares()
+  secrets = new UsageCounter()
+  grantBytes = new UsageCounter()
   /** The number of login subjects, by team. */
-  logins = new Shares()
+  logins = new UsageCounter()
   /** The rows by the hash of each of their secrets. */
   #byHash = new Map<string, TokenRow>()
   #sortedRows = new SortedSet<TokenRow>(compareTokens)
@@ -98,7 +98,7 @@ export class TokenTable {
   /** The hashes whose row in LevelDB is out of date. */
   #dirtyHashes = new Set<string>()
   /** A counter that grows whenever a token changes. */
-  changes = 0
+  changeCount = 0
 
   constructor(rows: readonly TokenRow[]) {
     for (const row of rows) this.#insertRow(row)
@@ -123,7 +123,7 @@ export class TokenTable {
   }
 
   /** Returns the row of the token with this name, or undefined if there is none. */
-  named(name: string): TokenRow | undefined {
+  byName(name: string): TokenRow | undefined {
     const row = this.#rowAfterStagedChanges(this.#byName.get(name))
     return row?.replaced === true ? undefined : row
   }
@@ -169,7 +169,7 @@ export class TokenTable {
     // The depth is limited, because the minters in a restored backup may form a cycle.
     for (let depth = 0; minterName !== undefined && depth <= this.size; depth++) {
       if (minterName === name) return true
-      minterName = this.named(minterName)?.mintedBy
+      minterName = this.byName(minterName)?.mintedBy
       yield
     }
     return false
@@ -190,7 +190,7 @@ export class TokenTable {
   }
 
   /** Returns the earliest `limit` tokens and secrets that expire at this time or before. */
-  due(time: number, limit: number): readonly ExpiringSecret[] {
+  expiredSecrets(time: number, limit: number): readonly ExpiringSecret[] {
     const expiredSecrets: ExpiringSecret[] = []
     for (const secret of this.#byExpiry.from(() => true)) {
       if (secret.expires > time || expiredSecrets.length === limit) break
@@ -282,7 +282,7 @@ export class TokenTable {
    */
   replaceBy(other: TokenTable): void {
     assert(this.#stagedChanges.size === 0, 'The staged token changes must be applied first')
-    this.changes += 1
+    this.changeCount += 1
     this.secrets = other.secrets
     this.grantBytes = other.grantBytes
     this.logins = other.logins
@@ -335,7 +335,7 @@ export class TokenTable {
    */
   stageChanges(changes: TokenChanges): void {
     assert(this.#stagedChanges.size === 0, 'The staged token changes must be applied first')
-    this.changes += 1
+    this.changeCount += 1
     this.#stagedChanges = changes
     const [[row, successor] = []] = changes
     if (row !== undefined && successor !== undefined) this.#byHash.set(successor.hash, row)
@@ -454,7 +454,7 @@ export class TokenTable {
   }
 
   #updateCounts(row: TokenRow, sign: 1 | -1): void {
-    this.changes += 1
+    this.changeCount += 1
     const team = teamOf(row)
     const { secrets, grantBytes } = weightOf(row)
     this.secrets.add(team, sign * secrets)

@@ -127,7 +127,7 @@ export class TombstoneTable {
    * Records that all hidden rows of the oldest tombstone before the name `next` are removed. If `next` is
    * undefined, no hidden row is left, and the tombstone is deleted.
    */
-  advance(nextRowName: string | undefined): void {
+  recordRemovalProgress(nextRowName: string | undefined): void {
     const [oldestTombstone, ...laterTombstones] = this.#tombstones
     assert(oldestTombstone !== undefined, 'A collectRange can only advance while a tombstone exists')
     this.#collectedTo = nextRowName

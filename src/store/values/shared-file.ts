@@ -31,9 +31,9 @@ export function sharedFile(file: DiskFile): DiskFile {
     read: (position, into) => trackCall(() => file.read(position, into)),
     write: (position, bytes) => trackCall(() => file.write(position, bytes)),
     sync: () => trackCall(() => file.sync()),
-    readNow: (position, into) => {
+    readBlocking: (position, into) => {
       if (closePromise !== undefined) throw closedError()
-      return file.readNow(position, into)
+      return file.readBlocking(position, into)
     },
     close: () => {
       closePromise ??= runningCallCount === 0 ? file.close() : noCallsRunning.promise.then(() => file.close())

@@ -315,7 +315,7 @@ export class ValueFiles {
     const row = Buffer.allocUnsafe(size)
     const handle = this.#getHandle(file)
     try {
-      return requireFullRead(row, handle.readNow(position, row), file)
+      return requireFullRead(row, handle.readBlocking(position, row), file)
     } catch (error) {
       throw readFailure(error, file)
     }

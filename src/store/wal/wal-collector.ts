@@ -30,7 +30,7 @@ export class SegmentCollector {
    * because they may still use these files. The files may be removed in any order, and it is harmless if a
    * power loss undoes a removal.
    */
-  collect(segments: Iterable<number>, reads: Iterable<Promise<unknown>>): void {
+  scheduleRemoval(segments: Iterable<number>, reads: Iterable<Promise<unknown>>): void {
     for (const segment of segments) this.#unneededSegments.add(segment)
     if (this.#unneededSegments.size === 0) return
     const previousRemoval = this.#removalInProgress
@@ -43,7 +43,7 @@ export class SegmentCollector {
   }
 
   /** Resolves when all removals scheduled so far have succeeded or failed. */
-  async settled(): Promise<void> {
+  async waitForRemovals(): Promise<void> {
     await this.#removalInProgress
   }
 

@@ -28,7 +28,7 @@ const maxReusedBufferBytes = 2 * 1024 * 1024
 
 const smallBufferBytes = 64 * 1024
 
-type DraftBatch = { readonly start: number; bodyBytes: number; firstIndex: number; count: number }
+type DraftBatch = { readonly start: number; bodyBytes: number; firstIndex: number; entryCount: number }
 
 /** Encodes one append at a time: call `encode`, and then `seal` once the position in the segment is known. */
 export class BatchEncoder {
@@ -61,8 +61,8 @@ export class BatchEncoder {
         draftBatch = this.#beginBatch(draftBatch)
       const end = writeEntry(this.#ensureCapacity(size), this.#end, entry)
       assert(end === this.#end + size, 'an entry must take exactly its computed size')
-      if (draftBatch.count === 0) draftBatch.firstIndex = entry.index
-      draftBatch.count += 1
+      if (draftBatch.entryCount === 0) draftBatch.firstIndex = entry.index
+      draftBatch.entryCount += 1
       draftBatch.bodyBytes += size
       this.#end = end
     }
@@ -76,15 +76,15 @@ export class BatchEncoder {
    */
   seal(address: BatchAddress): { readonly bytes: Buffer; readonly batches: readonly BatchLocation[] } {
     const batches: BatchLocation[] = []
-    for (const { start, bodyBytes, firstIndex, count } of this.#draftBatches) {
+    for (const { start, bodyBytes, firstIndex, entryCount: entryCount } of this.#draftBatches) {
       const offset = address.offset + start
       sealBatch(
         this.#buffer,
         start,
         { ...address, offset },
-        { bodyBytes, firstIndex, count, durable: address },
+        { bodyBytes, firstIndex, entryCount: entryCount, durablePosition: address },
       )
-      if (count > 0)
+      if (entryCount > 0)
         batches.push({ segment: address.segment, offset, bytes: batchBytes(bodyBytes), firstIndex })
     }
     return { bytes: this.#buffer.subarray(0, this.#end), batches }
@@ -92,7 +92,7 @@ export class BatchEncoder {
 
   #beginBatch(previousBatch?: DraftBatch): DraftBatch {
     if (previousBatch !== undefined) this.#finishBatch(previousBatch)
-    const draftBatch = { start: this.#end, bodyBytes: 0, firstIndex: 0, count: 0 }
+    const draftBatch = { start: this.#end, bodyBytes: 0, firstIndex: 0, entryCount: 0 }
     this.#draftBatches.push(draftBatch)
     this.#end += batchHeaderBytes
     return draftBatch

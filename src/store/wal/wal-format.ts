@@ -182,9 +182,9 @@ export type BatchHeader = {
   readonly bodyBytes: number
   readonly mask: number
   /** The log was known to be durable up to this position when the batch was written. */
-  readonly durable: WalPosition
+  readonly durablePosition: WalPosition
   readonly firstIndex: number
-  readonly count: number
+  readonly entryCount: number
 }
 
 /** Rounds a size in bytes up to a multiple of the sector size. */
@@ -224,9 +224,9 @@ export function sealBatch(
   buffer.writeUInt32LE(mask, start + 16)
   buffer.writeUInt32LE(address.segment, start + 20)
   buffer.writeUInt32LE(address.offset, start + 24)
-  buffer.writeUInt32LE(header.durable.segment, start + 28)
-  buffer.writeUInt32LE(header.durable.offset, start + 32)
-  buffer.writeUInt32LE(header.count, start + 36)
+  buffer.writeUInt32LE(header.durablePosition.segment, start + 28)
+  buffer.writeUInt32LE(header.durablePosition.offset, start + 32)
+  buffer.writeUInt32LE(header.entryCount, start + 36)
   buffer.writeDoubleLE(header.firstIndex, start + 40)
   buffer.writeUInt32LE(crc32(buffer.subarray(start + 8, start + batchHeaderBytes), address.salt), start + 4)
 }
@@ -245,8 +245,8 @@ export function readBatchHeader(
   return {
     bodyBytes: buffer.readUInt32LE(start + 12),
     mask: buffer.readUInt32LE(start + 16),
-    durable: durablePositionAt(buffer, start),
-    count: buffer.readUInt32LE(start + 36),
+    durablePosition: durablePositionAt(buffer, start),
+    entryCount: buffer.readUInt32LE(start + 36),
     firstIndex: buffer.readDoubleLE(start + 40),
   }
 }

@@ -90,7 +90,7 @@ export type LogOptions = WalDirectory & {
 
 export type OpenLogOptions = LogOptions & {
   readonly applied: Position | undefined
-  readonly renews?: boolean
+  readonly needsNewLogId?: boolean
 }
 
 /**

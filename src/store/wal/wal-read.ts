@@ -59,7 +59,7 @@ export async function readEntries(log: ReadableLog, range: EntryRange): Promise<
 function groupAdjacentBatches(batches: BatchIndex, { from, to, maxBytes }: EntryRange): AdjacentBatches[] {
   const batchGroups: AdjacentBatches[] = []
   let bytes = 0
-  for (let row = batches.find(from); bytes <= maxBytes; row++) {
+  for (let row = batches.rowOfEntry(from); bytes <= maxBytes; row++) {
     const location = batches.at(row)
     if (location === undefined || location.firstIndex > to) break
     const { segment, offset } = location

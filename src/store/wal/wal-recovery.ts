@@ -48,7 +48,7 @@ export type Recovery = {
 type SegmentFile = {
   readonly path: string
   readonly header: SegmentHeader
-  readonly start: number
+  readonly firstBatchOffset: number
   readonly size: number
 }
 
@@ -81,7 +81,7 @@ export async function recover(log: {
   const tail = await readTail(log.disk, newestSegment, { from: tailScan.confirmedEnd, to: tailScan.end })
   const errorLocation = { path: newestSegment.path, offset: tailScan.end }
   moveLogStartToBase(errorLocation, state, newestSegment.header)
-  const lastIndex = tail.entries.at(-1)?.index ?? state.last.index
+  const lastIndex = tail.entries.at(-1)?.index ?? state.lastEntry.index
   if (log.applied !== undefined)
     checkContainsAppliedEntry(errorLocation, state, { applied: log.applied, lastIndex })
   const { segment } = newestSegment.header
@@ -108,7 +108,7 @@ async function readHeaders(log: { disk: Disk; directory: string; node: string })
     const path = segmentPath(log.directory, segmentNumber)
     const segment = await withFile(log.disk, path, { access: 'read' }, async (file) => {
       const { header, end } = await readHeader(file, path)
-      return { path, header, start: end, size: await file.size() }
+      return { path, header, firstBatchOffset: end, size: await file.size() }
     })
     checkOwner(segment.header, log)
     if (segment.header.segment !== segmentNumber) {
@@ -146,7 +146,7 @@ function checkSegmentOrder(segment: SegmentFile, laterSegment: SegmentFile): voi
   if (header.previousSalt !== salt) {
     throw corruptLogError(errorLocation, 'the segment does not continue the previous one')
   }
-  if (header.previousEnd < segment.start || header.previousEnd > segment.size) {
+  if (header.previousEnd < segment.firstBatchOffset || header.previousEnd > segment.size) {
     throw corruptLogError({ path: segment.path, offset: segment.size }, 'the file is truncated')
   }
 }
@@ -156,12 +156,12 @@ function checkSegmentOrder(segment: SegmentFile, laterSegment: SegmentFile): voi
  * loss in an earlier segment.
  */
 function checkSegmentStart({ path, header }: SegmentFile, state: LogState): void {
-  const { last, hardState } = state
-  if (header.last.index !== last.index || header.last.term !== last.term) {
+  const { lastEntry: lastEntry, hardState } = state
+  if (header.last.index !== lastEntry.index || header.last.term !== lastEntry.term) {
     const description = `the segment begins after entry ${header.last.index} of term ${header.last.term}`
     throw corruptLogError(
       { path, offset: 0 },
-      `${description}, but the earlier segments end at ${last.index} of term ${last.term}`,
+      `${description}, but the earlier segments end at ${lastEntry.index} of term ${lastEntry.term}`,
     )
   }
   if (!isSameVote(header.hardState, hardState)) {
@@ -185,15 +185,15 @@ function moveLogStartToBase(
   state: LogState,
   { base }: SegmentHeader,
 ): void {
-  if (state.first > base.index + 1) {
+  if (state.firstIndex > base.index + 1) {
     throw corruptLogError(
       errorLocation,
-      `entries ${base.index + 1} to ${state.first - 1} are missing with their segments`,
+      `entries ${base.index + 1} to ${state.firstIndex - 1} are missing with their segments`,
     )
   }
   // If the base entry is no longer on disk, only the header knows its term.
   const term = state.termAt(base.index) ?? base.term
-  if (base.index > state.last.index || term !== base.term) {
+  if (base.index > state.lastEntry.index || term !== base.term) {
     throw corruptLogError(
       errorLocation,
       `the log has no entry ${base.index} of term ${base.term}, after which it should begin`,
@@ -234,17 +234,17 @@ function checkContainsAppliedEntry(
  */
 async function replaySegment(disk: Disk, segment: SegmentFile, state: LogState, to: number): Promise<void> {
   await withReader(disk, segment, async (reader) => {
-    for (let offset = segment.start; offset < to; ) {
-      const batch = await reader.readIntact(offset)
+    for (let offset = segment.firstBatchOffset; offset < to; ) {
+      const batch = await reader.readIntactBatch(offset)
       const errorLocation = { path: segment.path, offset }
       if (batch === undefined || offset + batch.bytes > to) {
         throw corruptLogError(errorLocation, 'a synced batch cannot be read')
       }
-      const { hardState, entries } = decodeBody(batch.open(), errorLocation)
+      const { hardState, entries } = decodeBody(batch.takeBody(), errorLocation)
       if (hardState !== undefined) state.setHardState(hardState)
       for (const entry of entries) {
-        if (!state.accepts(entry))
-          throw corruptLogError(errorLocation, `entry ${entry.index} does not follow ${state.last.index}`)
+        if (!state.canAppend(entry))
+          throw corruptLogError(errorLocation, `entry ${entry.index} does not follow ${state.lastEntry.index}`)
         state.add(entry)
       }
       const firstEntry = entries[0]
@@ -284,17 +284,17 @@ export function decodeBody(body: Buffer, errorLocation: { path: string; offset: 
  */
 async function scanTail(
   reader: SegmentReader,
-  { path, header, start }: SegmentFile,
+  { path, header, firstBatchOffset: firstBatchOffset }: SegmentFile,
   applied: Position | undefined,
 ): Promise<{ readonly confirmedEnd: number; readonly end: number; readonly cutBytes: number }> {
-  let confirmedEnd = start + header.preparedBytes
-  let end = start
-  for (let batch = await reader.readIntact(end); batch !== undefined; batch = await reader.readIntact(end)) {
-    const { durable, firstIndex, count } = batch.header
-    if (durable.segment === header.segment) confirmedEnd = Math.max(confirmedEnd, durable.offset)
+  let confirmedEnd = firstBatchOffset + header.preparedBytes
+  let end = firstBatchOffset
+  for (let batch = await reader.readIntactBatch(end); batch !== undefined; batch = await reader.readIntactBatch(end)) {
+    const { durablePosition: durablePosition, firstIndex, entryCount: entryCount } = batch.header
+    if (durablePosition.segment === header.segment) confirmedEnd = Math.max(confirmedEnd, durablePosition.offset)
     end += batch.bytes
     const containsAppliedEntry =
-      applied !== undefined && firstIndex <= applied.index && applied.index < firstIndex + count
+      applied !== undefined && firstIndex <= applied.index && applied.index < firstIndex + entryCount
     if (containsAppliedEntry) confirmedEnd = Math.max(confirmedEnd, end)
   }
   const trailingSectors = await reader.scanSectorsFrom(end)
@@ -320,11 +320,11 @@ async function readTail(
   let entries: Entry[] = []
   await withReader(disk, segment, async (reader) => {
     for (let offset = offsetRange.from; offset < offsetRange.to; ) {
-      const batch = await reader.readIntact(offset)
+      const batch = await reader.readIntactBatch(offset)
       const errorLocation = { path: segment.path, offset }
       if (batch === undefined)
         throw corruptLogError(errorLocation, 'a batch has become unreadable during the recovery')
-      const body = decodeBody(Buffer.from(batch.open()), errorLocation)
+      const body = decodeBody(Buffer.from(batch.takeBody()), errorLocation)
       const firstEntry = body.entries[0]
       if (firstEntry !== undefined) entries = entries.filter((entry) => entry.index < firstEntry.index)
       for (const entry of body.entries) entries.push(entry)
@@ -339,7 +339,7 @@ async function readTail(
  * A batch that passes its checksums. Call `open` at most once. It returns the body as a view, which the
  * reader's next call overwrites.
  */
-type IntactBatch = { readonly header: BatchHeader; readonly bytes: number; readonly open: () => Buffer }
+type IntactBatch = { readonly header: BatchHeader; readonly bytes: number; readonly takeBody: () => Buffer }
 
 function withReader<T>(
   disk: Disk,
@@ -365,7 +365,7 @@ class SegmentReader {
   }
 
   /** Returns the batch at this offset, or undefined if the batch is incomplete or fails a checksum. */
-  async readIntact(offset: number): Promise<IntactBatch | undefined> {
+  async readIntactBatch(offset: number): Promise<IntactBatch | undefined> {
     if (!this.#contains(offset, sectorBytes) && !(await this.#loadWindow(offset, sectorBytes)))
       return undefined
     const address = this.#address(offset)
@@ -376,7 +376,7 @@ class SegmentReader {
     const buffer = this.#window
     const start = offset - this.#windowStart
     if (!isBodyIntact(buffer, start, address, header)) return undefined
-    return { header, bytes, open: () => unmaskBody(buffer, start, header) }
+    return { header, bytes, takeBody: () => unmaskBody(buffer, start, header) }
   }
 
   /**

@@ -43,11 +43,11 @@ export class LogState {
     return this.#hardState
   }
 
-  get last(): Position {
+  get lastEntry(): Position {
     return this.#lastEntry
   }
 
-  get first(): number {
+  get firstIndex(): number {
     return this.#firstIndex
   }
 
@@ -83,7 +83,7 @@ export class LogState {
   /** The segment of the first entry after an index; undefined when there is none. */
   segmentAfter(index: number): number | undefined {
     if (index >= this.#lastEntry.index) return undefined
-    return this.batches.at(this.batches.find(index + 1))?.segment
+    return this.batches.at(this.batches.rowOfEntry(index + 1))?.segment
   }
 
   /** The term of an entry of the log or of its base; undefined for any other index. */
@@ -103,7 +103,7 @@ export class LogState {
    * Whether the entry may be appended to the log, or may replace its last entries. Terms never decrease (Raft
    * paper, figure 2).
    */
-  accepts(entry: Entry): boolean {
+  canAppend(entry: Entry): boolean {
     const { index, term } = entry
     if (index <= this.#base.index || index > this.#lastEntry.index + 1) return false
     return term >= (this.termAt(index - 1) ?? 0)
@@ -194,7 +194,7 @@ export class BatchIndex {
   /**
    * Returns the row of the batch that contains this entry, or -1 if the first batch begins after the entry.
    */
-  find(index: number): number {
+  rowOfEntry(index: number): number {
     let low = 0
     let high = this.#rowCount
     while (low < high) {
@@ -217,12 +217,12 @@ export class BatchIndex {
 
   /** Total size of the batches that begin after an index. */
   bytesAfter(index: number): number {
-    return this.#totalBytesThrough(this.#rowCount - 1) - this.#totalBytesThrough(this.find(index))
+    return this.#totalBytesThrough(this.#rowCount - 1) - this.#totalBytesThrough(this.rowOfEntry(index))
   }
 
   /** Removes the rows of batches whose entries all lie at or below an index. */
   dropThrough(index: number): void {
-    const droppedRowCount = Math.max(0, this.find(index + 1))
+    const droppedRowCount = Math.max(0, this.rowOfEntry(index + 1))
     this.#totalBeforeFirstRow = this.#totalBytesThrough(droppedRowCount - 1)
     const columns = [this.#firstIndexes, this.#segments, this.#offsets, this.#batchSizes, this.#runningTotals]
     for (const column of columns) column.copyWithin(0, droppedRowCount, this.#rowCount)

@@ -135,7 +135,7 @@ export class Wal {
     this.#appendedEnd = this.#confirmedEnd
     this.#nextBase = opened.state.base
     this.#collector = new SegmentCollector(opened.options)
-    this.#collector.collect(opened.unneededSegments, [])
+    this.#collector.scheduleRemoval(opened.unneededSegments, [])
   }
 
   /**
@@ -225,13 +225,13 @@ export class Wal {
         incarnation: nextIncarnation(header.incarnation, options.clock.wall()),
         identity: nextIdentity(
           options,
-          options.renews ? undefined : identity,
+          options.needsNewLogId ? undefined : identity,
           newestConfiguration.configuration,
         ),
         salt: newSalt(options),
         previousEnd: confirmedEnd.offset,
         previousSalt: header.salt,
-        last: state.last,
+        last: state.lastEntry,
         hardState: state.hardState,
         configuration: state.configuration,
       },
@@ -274,7 +274,7 @@ export class Wal {
       hardState: state.hardState,
       incarnation: header.incarnation,
       identity: header.identity,
-      lastIndex: state.last.index,
+      lastIndex: state.lastEntry.index,
       terms: [...state.terms],
       configurations: [...state.configurations],
       repaired: { cutBytes: plan.cutBytes, rewrittenEntries: tail.entries.length },
@@ -301,7 +301,7 @@ export class Wal {
    * progress, and later appends and installs wait for it. A failure has the same consequences as a failed
    * append.
    */
-  async renew(incarnation = this.#recovered.incarnation): Promise<void> {
+  async renewIdentity(incarnation = this.#recovered.incarnation): Promise<void> {
     while ((this.#internalWrite ?? this.#writeInProgress) !== undefined)
       await (this.#internalWrite ?? this.#writeInProgress)
     const identityAndIncarnation = { incarnation, identity: nextIdentity(this.#options, undefined) }
@@ -333,7 +333,7 @@ export class Wal {
   fileBytesAfter(index: number): number {
     const { batches } = this.#state
     const newestSegment = this.#writer.address.segment
-    const segment = batches.at(Math.max(0, batches.find(index)))?.segment ?? newestSegment
+    const segment = batches.at(Math.max(0, batches.rowOfEntry(index)))?.segment ?? newestSegment
     const overheadPerSegment = (this.#options.segmentBytes ?? defaultSegmentBytes) / 1024
     return batches.bytesAfter(index) + (newestSegment - segment) * overheadPerSegment
   }
@@ -542,7 +542,7 @@ export class Wal {
       previousEnd: oldWriter.address.offset,
       previousSalt: oldWriter.address.salt,
       preparedBytes: 0,
-      last: keepsEntries ? this.#state.last : { index, term },
+      last: keepsEntries ? this.#state.lastEntry : { index, term },
       base,
       hardState: this.#state.hardState,
       configuration:
@@ -566,7 +566,7 @@ export class Wal {
     const oldestSegment = this.#state.segmentAfter(base.index) ?? this.#writer.address.segment
     const unneededSegments = [...this.#salts.keys()].filter((segment) => segment < oldestSegment)
     for (const segment of unneededSegments) this.#salts.delete(segment)
-    this.#collector.collect(unneededSegments, this.#readsInProgress)
+    this.#collector.scheduleRemoval(unneededSegments, this.#readsInProgress)
   }
 
   /**
@@ -575,9 +575,9 @@ export class Wal {
    */
   async read(range: EntryRange): Promise<Entry[]> {
     this.#checkUsable()
-    const { first, last, batches } = this.#state
+    const { firstIndex: firstIndex, lastEntry: lastEntry, batches } = this.#state
     const { from, to } = range
-    assert(first <= from && from <= to && to <= last.index, 'only entries of the log are read')
+    assert(firstIndex <= from && from <= to && to <= lastEntry.index, 'only entries of the log are read')
     const { directory } = this.#options
     const readSegment = this.#readSegment.bind(this)
     const pendingRead = readEntries({ directory, batches, salts: new Map(this.#salts), readSegment }, range)
@@ -616,7 +616,7 @@ export class Wal {
       this.#unusableError = new Error('The log is closed.')
       if (this.#confirmedEnd < this.#appendedEnd) await this.#writeEmptyConfirmingBatch()
     }
-    await this.#collector.settled()
+    await this.#collector.waitForRemovals()
     await this.#writer.close()
   }
 
@@ -635,7 +635,7 @@ export class Wal {
     assert((entries[0]?.index ?? Infinity) > this.#nextBase.index, 'committed entries must not be replaced')
     let previousEntry: Entry | undefined
     for (const entry of entries) {
-      if (previousEntry === undefined) assert(this.#state.accepts(entry), 'entries follow the log')
+      if (previousEntry === undefined) assert(this.#state.canAppend(entry), 'entries follow the log')
       else
         assert(
           entry.index === previousEntry.index + 1 && entry.term >= previousEntry.term,
@@ -653,7 +653,7 @@ function addToState(
 ): void {
   if (hardState !== undefined) state.setHardState(hardState)
   for (const entry of entries) {
-    assert(state.accepts(entry), 'entries follow the log')
+    assert(state.canAppend(entry), 'entries follow the log')
     state.add(entry)
   }
   for (const batch of batches) state.batches.add(batch)

@@ -17,7 +17,7 @@ export class ChangeFeed {
    * The approximate number of changes in the current revision, or 0 if there are few
    * (`ChangeListener.changed`). `done` resets it.
    */
-  expected = 0
+  expectedChangeCount = 0
   readonly watchLog: WatchLog
   #subscribers: readonly Subscriber[] = []
   /** The changes that have not been published yet. The array is reused for every command. */
@@ -54,14 +54,14 @@ export class ChangeFeed {
   }
 
   /** Marks the last change of the current revision, and publishes the remaining changes. */
-  done(): void {
+  finishRevision(): void {
     this.#changeCount = 0
     if (this.#pendingCount > 0) {
       const lastChange = this.#pendingChanges[this.#pendingCount - 1] as RecordChange
       lastChange.last = true
       this.#publish(this.#pendingCount)
     }
-    this.expected = 0
+    this.expectedChangeCount = 0
   }
 
   /**
@@ -98,14 +98,14 @@ export class ChangeFeed {
       pendingChanges[count] = undefined
     }
     if (events !== undefined)
-      for (const subscriber of this.#subscribers) subscriber.changed?.(events, this.expected)
+      for (const subscriber of this.#subscribers) subscriber.changed?.(events, this.expectedChangeCount)
   }
 
   /**
    * Called when a restore replaces the whole state at this revision, so that earlier changes no longer lead
    * to the state. `time` is the log time of the entry.
    */
-  restarted(revision: number, time: number): void {
+  notifyRestored(revision: number, time: number): void {
     this.watchLog.restart(revision, time)
     for (const subscriber of this.#subscribers) subscriber.restored?.(revision)
   }
@@ -114,12 +114,12 @@ export class ChangeFeed {
    * Called after a purge. The whole watch log is discarded, because its rows mix the purged values with the
    * values of other keys.
    */
-  purged(purge: Purge, revision: number, time: number): void {
+  notifyPurged(purge: Purge, revision: number, time: number): void {
     this.watchLog.restart(revision, time)
     for (const subscriber of this.#subscribers) subscriber.purged?.(purge)
   }
 
-  accessEnded(ended: EndedAccess): void {
+  notifyAccessEnded(ended: EndedAccess): void {
     for (const subscriber of this.#subscribers) subscriber.accessEnded?.(ended)
   }
 }

@@ -54,7 +54,7 @@ const maxGroupBytes = 1024 * 1024
 export type WatchLogLoss = {
   through: number
   /** For each store number, the last revision whose value was trimmed from that store's history. */
-  readonly ofStores: Map<number, number>
+  readonly trimmedThroughByStore: Map<number, number>
 }
 
 /** Identifies one version of a key: the key as it is stored, and the revision that wrote the version. */
@@ -62,7 +62,7 @@ export type WrittenVersion = { readonly key: Uint8Array; readonly revision: numb
 
 export type WatchLogSource = {
   readonly level: StateLevel
-  readonly reading: GuardedRead
+  readonly guardRead: GuardedRead
   readonly loss: WatchLogLoss
   /**
    * Looks up replaced versions in their store's history. Returns their values in order, with undefined for a
@@ -83,11 +83,11 @@ export function openWatchLog(
   { since, through }: WatchLogRevisionRange,
   store = 0,
 ): WatchLogReader {
-  const { reading, loss } = source
+  const { guardRead: guardRead, loss } = source
   return {
-    since: Math.max(since, loss.through, loss.ofStores.get(store) ?? 0),
+    since: Math.max(since, loss.through, loss.trimmedThroughByStore.get(store) ?? 0),
     through,
-    pages: (query) => guarded(readPages(source, through, query), reading),
+    pages: (query) => guarded(readPages(source, through, query), guardRead),
   }
 }
 
@@ -215,9 +215,9 @@ async function valuesOf(source: WatchLogSource, setEvents: readonly WatchLogEven
   }
   const lastEventWithLostValue = eventsWithoutValue().at(-1)
   if (lastEventWithLostValue === undefined) return valuesByEvent
-  loss.ofStores.set(
+  loss.trimmedThroughByStore.set(
     lastEventWithLostValue.store,
-    Math.max(loss.ofStores.get(lastEventWithLostValue.store) ?? 0, lastEventWithLostValue.revision),
+    Math.max(loss.trimmedThroughByStore.get(lastEventWithLostValue.store) ?? 0, lastEventWithLostValue.revision),
   )
   const { revision } = lastEventWithLostValue
   throw new TrivetError('compacted', `The values up to revision ${revision} are not kept any more.`, {

@@ -177,7 +177,7 @@ export class WatchLog {
   }
 
   /** The range of the watch log that is durable in LevelDB. Rows up to `since` may be removed. */
-  get durable(): WatchLogRevisionRange {
+  get durableRange(): WatchLogRevisionRange {
     return this.#durableRange
   }
 
@@ -219,7 +219,7 @@ export class WatchLog {
    * Whether the watch log needs a copy of this record when the record is replaced or removed. It does if the
    * event that wrote the record is still kept and lacks the value. If so, call `addReplaced`.
    */
-  wants({ revision, createdRevision, size }: RecordSummary): boolean {
+  needsCopyOf({ revision, createdRevision, size }: RecordSummary): boolean {
     return revision > this.#keptAfterRevision && !hasInlineValue(createdRevision === revision, size)
   }
 
@@ -313,12 +313,12 @@ export class WatchLog {
   }
 
   /** Call this when the batch with the rows from `takeDirtyRows` is durable. */
-  settled(): void {
+  markDurable(): void {
     this.#durableRange = this.#flushingRange
   }
 
   /** Whether there is anything for `clear` to remove. */
-  get clearable(): boolean {
+  get hasRowsToRemove(): boolean {
     return this.#removedUpToRevision < this.#durableRange.since
   }
 
@@ -326,7 +326,7 @@ export class WatchLog {
    * Removes one batch of rows that are no longer kept. Call it again while `clearable` is true. Rejects with
    * LevelDB's error.
    */
-  async clear(level: StateLevel, clock: Clock): Promise<void> {
+  async removeOldRows(level: StateLevel, clock: Clock): Promise<void> {
     const lastDroppedRevision = this.#durableRange.since
     for (const table of [watchLogTables.events, watchLogTables.replaced, watchLogTables.blocks]) {
       const range = rangeOf(table, Math.max(0, this.#removedUpToRevision), lastDroppedRevision)
@@ -345,8 +345,8 @@ export class WatchLog {
    * Returns the key ranges that `clear` has emptied, so that the caller can compact them. Returns none if no
    * row was removed since the last call, or if more rows await removal.
    */
-  takeCleared(): readonly KeySpan[] {
-    if (!this.#hasRemovedRows || this.clearable) return []
+  takeEmptiedRanges(): readonly KeySpan[] {
+    if (!this.#hasRemovedRows || this.hasRowsToRemove) return []
     this.#hasRemovedRows = false
     return [watchLogTables.events, watchLogTables.replaced].map((table) => {
       const { gte, lt } = rangeOf(table, 0, this.#removedUpToRevision)

@@ -142,7 +142,7 @@ export class Process {
     const wrapFile = (file: DiskFile): DiskFile => ({
       size: () => callIfAlive(() => file.size()),
       read: (position, into) => callIfAlive(() => file.read(position, into)),
-      readNow: (position, into) => file.readNow(position, into),
+      readBlocking: (position, into) => file.readBlocking(position, into),
       write: (position, bytes) => callIfAlive(() => file.write(position, bytes)),
       sync: () => callIfAlive(() => file.sync()),
       close: () => callIfAlive(() => file.close()),

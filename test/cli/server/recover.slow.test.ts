@@ -34,7 +34,7 @@ async function stoppedNodeDirectory(
   )
   const storage = await open(data, peer)
   await storage.bootstrap({ ...bootstrapRecord, configuration: { members } })
-  await storage.begin()
+  await storage.finishBootstrap()
   const entries = [1, 2, 3].map((index) => ({ type: 'noop', index, term: 2 }) as const)
   await storage.opened?.wal.append({ hardState: { term: 2, votedFor: peer }, entries })
   await storage.close()

@@ -9,8 +9,8 @@ import { describe, expect, it } from 'vitest'
 import { diagnose } from '../../../src/node/diagnosis/diagnose.ts'
 import type { Facts, MemberFacts } from '../../../src/node/diagnosis/facts.ts'
 import { FindingLog } from '../../../src/node/diagnosis/finding-log.ts'
-import { type Answer, decideRecovery } from '../../../src/node/diagnosis/recovery-decision.ts'
-import { empty } from '../../../src/node/diagnosis/steps.ts'
+import { type ReadinessResponse, decideRecovery } from '../../../src/node/diagnosis/recovery-decision.ts'
+import { emptyDirectoryStep } from '../../../src/node/diagnosis/steps.ts'
 import { findingText, type MemberReport, type Step } from '../../../src/protocol/diagnosis.ts'
 import { temporaryDirectory } from '../../support/cli-process.ts'
 
@@ -41,7 +41,7 @@ function factsOf(members: readonly MemberFacts[], more: Partial<Facts> = {}): Fa
   const [own = down('n1')] = members
   const isAdmitted = own.report?.admitted === true
   const host = { type: 'shell', config: '/cluster.yml' } as const
-  return { own, host, members, unknown: [], isSettled: true, isAdmitted, hasCaughtUp: true, ...more }
+  return { own, host, members, nonMemberNodes: [], hadTimeForElection: true, isAdmitted, hasCaughtUp: true, ...more }
 }
 
 /** Summarizes steps as a string. It leaves out the `check` steps, which only give advice to people. */
@@ -69,10 +69,10 @@ describe('the diagnosis', () => {
     ['this node is a restored copy that is catching up', factsOf([copy('n1'), up('n2'), up('n3')], withLeader), 'not-admitted', 'wait'],
     ['another member is a restored copy', factsOf([up('n1'), up('n2'), copy('n3')], withLeader), 'not-admitted', 'wait'],
     ['the node has just started', factsOf([up('n1'), up('n2')], { ...withLeader, hasCaughtUp: false }), 'catching-up', 'wait'],
-    ['the state is being repaired', factsOf([up('n1'), up('n2')], { ...withLeader, repair: 'why' }), 'repairing', 'wait'],
-    ['no member has a state', factsOf([up('n1', { hasState: false })], { leader: 'n1', repair: 'why' }), 'repairing', 'stop n1, recover n1 salvage, start n1'],
+    ['the state is being repaired', factsOf([up('n1'), up('n2')], { ...withLeader, repairReason: 'why' }), 'repairing', 'wait'],
+    ['no member has a state', factsOf([up('n1', { hasState: false })], { leader: 'n1', repairReason: 'why' }), 'repairing', 'stop n1, recover n1 salvage, start n1'],
     ['a disk is full', factsOf([up('n1'), { ...up('n2'), alarms: ['its disk has 1 MiB free'] }], withLeader), 'disk-full', ''],
-    ['the leader was just lost', factsOf([copy('n1'), copy('n2')], { isSettled: false }), 'no-leader', 'wait'],
+    ['the leader was just lost', factsOf([copy('n1'), copy('n2')], { hadTimeForElection: false }), 'no-leader', 'wait'],
     ['a quorum is running without a leader', factsOf([copy('n1'), up('n2'), up('n3')]), 'no-leader', 'wait'],
     ['only this node cannot reach the leader', factsOf([up('r1'), up('r2', { leader: 'n1' }), down('n1')]), 'no-leader', 'start n1'],
     ['most voters are down', factsOf([up('n1'), down('n2'), down('n3')]), 'no-quorum', 'start n2, start n3',
@@ -89,8 +89,8 @@ describe('the diagnosis', () => {
     ['the leader sees a restored copy that is ahead of it', factsOf([up('n2'), copy('n1', { ahead: true }), up('n3')], withLeader), 'older-copy', 'stop n1, empty n1, start n1'],
     ['a member serves without this node', factsOf([up('n1'), refusing({ isOtherCluster: false, serves: true })]), 'left-behind', 'stop n1, empty n1, add n1, start n1'],
     ['a recovered cluster has added this node', factsOf([up('n1'), refusing({ isOtherCluster: true, serves: true })]), 'left-behind', 'stop n1, empty n1, start n1'],
-    ['this node refuses a node of its configuration file', factsOf([up('n1'), down('n2')], { unknown: [{ ...down('n4'), wasRefused: true }] }), 'unknown-members', 'stop n1, start n1 restored'],
-    ['a restored copy cannot reach a node of its configuration file', factsOf([copy('n1')], { unknown: [{ ...down('n4'), wasRefused: false }] }), 'quorum-lost', 'start n4', 'stop n1, recover n1, start n1'],
+    ['this node refuses a node of its configuration file', factsOf([up('n1'), down('n2')], { nonMemberNodes: [{ ...down('n4'), wasRefused: true }] }), 'unknown-members', 'stop n1, start n1 restored'],
+    ['a restored copy cannot reach a node of its configuration file', factsOf([copy('n1')], { nonMemberNodes: [{ ...down('n4'), wasRefused: false }] }), 'quorum-lost', 'start n4', 'stop n1, recover n1, start n1'],
     ['the node was removed', factsOf([up('n1')], { exclusion: { type: 'removed' } }), 'removed', 'stop n1'],
     ['an earlier cluster claims the node', factsOf([up('n1')], { exclusion: { type: 'claimed', by: 'n2', clusterId: 'c' } }), 'second-cluster', 'stop n1, empty n1, start n1'],
     ['a node is missing for the bootstrap', factsOf([down('n1'), down('n2')], { bootstrap: { type: 'absent', nodes: ['n2'] } }), 'bootstrapping', 'start n2', 'restore n1'],
@@ -150,7 +150,7 @@ describe('the diagnosis', () => {
     const data = join(await temporaryDirectory(), `it's $HOME *`)
     mkdirSync(join(data, 'log'), { recursive: true })
     writeFileSync(join(data, 'peer.key'), '')
-    execFileSync('sh', ['-c', empty({ type: 'shell' }, { ...down('n1'), data }).command ?? 'false'])
+    execFileSync('sh', ['-c', emptyDirectoryStep({ type: 'shell' }, { ...down('n1'), data }).command ?? 'false'])
     const names = readdirSync(data, { recursive: true }).map((name) =>
       String(name).replace(/^old\.\w+/, 'old'),
     )
@@ -204,13 +204,13 @@ it('keeps recovery commands out of the log, but logs the command that replaces a
 })
 
 describe('trivet recover', () => {
-  const serving: Answer = { isReady: true }
-  const waiting = (more: Partial<MemberReport> = {}): Answer => ({ isReady: false, report: report(more) })
+  const serving: ReadinessResponse = { isReady: true }
+  const waiting = (more: Partial<MemberReport> = {}): ReadinessResponse => ({ isReady: false, report: report(more) })
   const three = ['n1', 'n2', 'n3']
   const notAdmitted = { admitted: false }
 
   // biome-ignore format: a table
-  it.each<[string, string[], Partial<MemberReport>, Record<string, Answer>, string]>([
+  it.each<[string, string[], Partial<MemberReport>, Record<string, ReadinessResponse>, string]>([
     ['the other members are down', three, {}, {}, 'allowed'],
     ['a member serves', three, notAdmitted, { n2: serving }, 'member-down'],
     ['a member knows a leader', three, notAdmitted, { n2: waiting({ leader: 'n3' }) }, 'member-down'],
@@ -231,7 +231,7 @@ describe('trivet recover', () => {
       stopped: { self: 'peer-n1', clusterId: 'c', configuration: { members }, report: report(own) },
       data: '/data/n1',
       host: { type: 'shell' },
-      answers: new Map(Object.entries(answers)),
+      responses: new Map(Object.entries(answers)),
     })
     expect(decision.type === 'allowed' ? 'allowed' : decision.finding.problem).toBe(outcome)
   })

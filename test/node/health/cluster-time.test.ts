@@ -76,7 +76,7 @@ describe('cluster time', () => {
   it('takes the cluster time from a node that kept running, instead of from the median of the clocks (rule 23)', () => {
     const { clock, time, pass } = setUp()
     time.advance(clock.median, 0)
-    time.heard(9 * week, false)
+    time.adoptPeerTime(9 * week, false)
     pass(second)
     expect(time.advance(clock.median, 0)).toBe(9 * week + 1.1 * second)
   })
@@ -99,10 +99,10 @@ describe('cluster time', () => {
 
   it("always adopts the leader's time, and adopts a follower's time only if it has no time yet", () => {
     const { time, pass } = setUp()
-    time.heard(100, false)
-    time.heard(900, false)
+    time.adoptPeerTime(100, false)
+    time.adoptPeerTime(900, false)
     expect(time.now).toBe(100)
-    time.heard(500, true)
+    time.adoptPeerTime(500, true)
     pass(7)
     expect(time.now).toBe(507)
   })

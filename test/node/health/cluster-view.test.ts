@@ -69,17 +69,17 @@ describe('the cluster view', () => {
 
   it('shows the role of a member as unknown if it claims to be the leader of an earlier term', () => {
     const { view, shown } = setUp()
-    view.heard('b', status({ role: 'leader', term: 2 }), own(10))
+    view.onStatus('b', status({ role: 'leader', term: 2 }), own(10))
     expect(shown()[1]).toMatchObject({ role: 'unknown', term: 2, lastApplied: 10 })
-    view.heard('b', status({ role: 'follower', term: 2 }), own(10))
+    view.onStatus('b', status({ role: 'follower', term: 2 }), own(10))
     expect(shown()[1]).toMatchObject({ role: 'follower' })
   })
 
   it('remembers the applied index of a silent member for a minute', () => {
     const { clock, view, shown } = setUp()
-    view.heard('b', status({ lastApplied: 7 }), own(10))
+    view.onStatus('b', status({ lastApplied: 7 }), own(10))
     clock.now += 59_999
-    view.heard('c', status({ lastApplied: 9 }), own(10))
+    view.onStatus('c', status({ lastApplied: 9 }), own(10))
     expect(shown()[1]).toMatchObject({ role: 'unknown' })
     expect(view.lastApplied()).toEqual([7, 9])
     expect(view.lastApplied(members.filter(({ peer }) => peer === 'b'))).toEqual([9])
@@ -89,20 +89,20 @@ describe('the cluster view', () => {
 
   it("measures a member's lag against the commit index at the time of its status", () => {
     const { view, shown } = setUp()
-    view.heard('b', status({ commitIndex: 8, lastApplied: 7 }), own(9))
+    view.onStatus('b', status({ commitIndex: 8, lastApplied: 7 }), own(9))
     expect(shown()[1]).toMatchObject({ lag: 2, lastApplied: 7 })
   })
 
   it('shows a member as unknown once its status is older than three seconds', () => {
     const { clock, view, shown } = setUp()
-    view.heard('b', status(), own(10))
+    view.onStatus('b', status(), own(10))
     clock.now = 3001
     expect(shown()[1]).toMatchObject({ role: 'unknown', healthy: false })
   })
 
   it('shows a member with alarms as unhealthy', () => {
     const { view, shown } = setUp()
-    view.heard('c', status({ alarms: ['disk'] }), own(10))
+    view.onStatus('c', status({ alarms: ['disk'] }), own(10))
     expect(shown()[2]).toMatchObject({ healthy: false, alarms: ['disk'] })
   })
 
@@ -110,37 +110,37 @@ describe('the cluster view', () => {
     "takes the median of the members' clocks, so that one wrong clock barely moves the cluster time (rule 23): off by %i ms",
     (off) => {
       const { clock, view } = setUp()
-      view.heard('b', status({ clock: 1_000_000 + off }), own(10))
-      view.heard('c', status({ clock: 1_000_010 }), own(10))
+      view.onStatus('b', status({ clock: 1_000_000 + off }), own(10))
+      view.onStatus('c', status({ clock: 1_000_010 }), own(10))
       clock.now = 500
       clock.wall += 500
-      expect(Math.abs((view.time(members, 0) ?? 0) - 1_000_505)).toBeLessThanOrEqual(5)
+      expect(Math.abs((view.nextEntryTime(members, 0) ?? 0) - 1_000_505)).toBeLessThanOrEqual(5)
     },
   )
 
   it('derives no cluster time from its own clock alone, or from outdated statuses', () => {
     const { clock, view } = setUp()
-    expect(view.time(members, 0)).toBeUndefined()
-    view.heard('b', status({ clock: 1_000_000 }), own(10))
-    expect(view.time(members, 0)).toBe(1_000_000)
+    expect(view.nextEntryTime(members, 0)).toBeUndefined()
+    view.onStatus('b', status({ clock: 1_000_000 }), own(10))
+    expect(view.nextEntryTime(members, 0)).toBe(1_000_000)
     // From then on the node counts the time by itself.
     clock.now = 3001
-    expect(view.offsets(members)).toEqual({ clock: undefined, time: undefined })
-    expect(view.time(members, 0)).toBe(1_003_001)
+    expect(view.clockOffsets(members)).toEqual({ clock: undefined, time: undefined })
+    expect(view.nextEntryTime(members, 0)).toBe(1_003_001)
   })
 
   it('reports no clock offsets while no members are known', () => {
     const { view } = setUp()
-    expect(view.offsets([])).toEqual({ clock: undefined, time: undefined })
+    expect(view.clockOffsets([])).toEqual({ clock: undefined, time: undefined })
   })
 
   it("adopts the leader's time, so that the next leader continues from it (rule 23)", () => {
     const { clock, view } = setUp()
-    view.heard('b', status({ role: 'leader', clock: 9_000_000, time: 1_000_000 }), own(10))
-    view.heard('c', status({ clock: 9_000_000, time: 9_000_000 }), own(10))
+    view.onStatus('b', status({ role: 'leader', clock: 9_000_000, time: 1_000_000 }), own(10))
+    view.onStatus('c', status({ clock: 9_000_000, time: 9_000_000 }), own(10))
     clock.now = 1000
-    expect(view.countedTime).toBe(1_001_000)
-    expect(view.offsets(members).time).toBe(1_001_000 - 9_001_000)
+    expect(view.clusterTime).toBe(1_001_000)
+    expect(view.clockOffsets(members).time).toBe(1_001_000 - 9_001_000)
   })
 
   it.each([
@@ -150,35 +150,35 @@ describe('the cluster view', () => {
     "an old leader adopts the new leader's time only after it has stepped down (rule 23): the new time is %s",
     (_, time) => {
       const { clock, view } = setUp()
-      view.heard('b', status({ role: 'leader', time: 1_000_000 }), own(10))
-      view.heard('c', status({ role: 'leader', term: 5, time }), { commitIndex: 10, term: 4, role: 'leader' })
-      expect(view.time(members, 1_000_000)).toBe(1_000_000)
+      view.onStatus('b', status({ role: 'leader', time: 1_000_000 }), own(10))
+      view.onStatus('c', status({ role: 'leader', term: 5, time }), { commitIndex: 10, term: 4, role: 'leader' })
+      expect(view.nextEntryTime(members, 1_000_000)).toBe(1_000_000)
       clock.now = 20
-      view.follow({ role: 'follower', term: 5 })
-      expect(view.countedTime).toBe(time + 20)
+      view.onRoleChange({ role: 'follower', term: 5 })
+      expect(view.clusterTime).toBe(time + 20)
     },
   )
 
   it("includes the time that the machine was suspended when it adopts a new leader's time (rule 23)", () => {
     const { clock, view } = setUp()
-    view.heard('b', status({ role: 'leader', time: 1_000_000 }), own(10))
+    view.onStatus('b', status({ role: 'leader', time: 1_000_000 }), own(10))
     const leading = { commitIndex: 10, term: 4, role: 'leader' } as const
-    view.heard('c', status({ role: 'leader', term: 5, time: 1_005_000 }), leading)
+    view.onStatus('c', status({ role: 'leader', term: 5, time: 1_005_000 }), leading)
     clock.suspendedMs = 3_600_000
-    view.follow({ role: 'follower', term: 5 })
-    expect(view.countedTime).toBe(4_605_000)
+    view.onRoleChange({ role: 'follower', term: 5 })
+    expect(view.clusterTime).toBe(4_605_000)
   })
 
   it("an old leader does not adopt its successor's time if a still later term has begun (rule 23)", () => {
     const { view } = setUp()
-    view.heard('b', status({ role: 'leader', time: 1_000_000 }), own(10))
-    view.heard('c', status({ role: 'leader', term: 5, time: 1_005_000 }), {
+    view.onStatus('b', status({ role: 'leader', time: 1_000_000 }), own(10))
+    view.onStatus('c', status({ role: 'leader', term: 5, time: 1_005_000 }), {
       ...own(10),
       term: 4,
       role: 'leader',
     })
-    view.follow({ role: 'follower', term: 6 })
-    expect(view.countedTime).toBe(1_000_000)
+    view.onRoleChange({ role: 'follower', term: 6 })
+    expect(view.clusterTime).toBe(1_000_000)
   })
 })
 
@@ -196,8 +196,8 @@ describe('a duration after the clocks have jumped forward', () => {
       clock.now += minutes * minute
       const time = start + clock.now
       clock.wall = time
-      view.heard('b', status({ role: 'leader', clock: time + ahead[0] * minute, time }), own(10))
-      view.heard('c', status({ clock: time + ahead[1] * minute }), own(10))
+      view.onStatus('b', status({ role: 'leader', clock: time + ahead[0] * minute, time }), own(10))
+      view.onStatus('c', status({ clock: time + ahead[1] * minute }), own(10))
       view.compareClocks(members)
       return ago.map((one) => (timeAgo({ time, clockJump: view.clockJump }, one * minute) - start) / minute)
     }
@@ -224,9 +224,9 @@ describe('a duration after the clocks have jumped forward', () => {
 
 it("reports the lag of the slowest member until that member's status is outdated", () => {
   const { clock, view } = setUp()
-  view.heard('b', status({ lastApplied: 4 }), own(12))
+  view.onStatus('b', status({ lastApplied: 4 }), own(12))
   clock.now = 1000
-  view.heard('c', status({ lastApplied: 9 }), own(10))
+  view.onStatus('c', status({ lastApplied: 9 }), own(10))
   expect(view.maxLag).toBe(8)
   clock.now = 3001
   expect(view.maxLag).toBe(1)
@@ -253,7 +253,7 @@ describe('real time', () => {
     (_, voters, { a = 0, ...others }, range) => {
       const { clock, view } = setUp()
       clock.wall = a
-      for (const [peer, time] of Object.entries(others)) view.heard(peer, status({ clock: time }), own(10))
+      for (const [peer, time] of Object.entries(others)) view.onStatus(peer, status({ clock: time }), own(10))
       const present = members.map((member) => ({ ...member, voter: voters.includes(member.peer) }))
       expect(view.realTime(present)).toEqual(range && { earliest: range[0], latest: range[1] })
     },
@@ -262,7 +262,7 @@ describe('real time', () => {
 
 it('keeps its time when a leader of an earlier term reports another one (rule 23)', () => {
   const { view } = setUp()
-  view.heard('b', status({ role: 'leader', time: 1_000_000 }), own(10))
-  view.heard('c', status({ role: 'leader', term: 2, time: 1_005_000 }), own(10))
-  expect(view.countedTime).toBe(1_000_000)
+  view.onStatus('b', status({ role: 'leader', time: 1_000_000 }), own(10))
+  view.onStatus('c', status({ role: 'leader', term: 2, time: 1_005_000 }), own(10))
+  expect(view.clusterTime).toBe(1_000_000)
 })

@@ -43,7 +43,7 @@ function stopsAfter(
     if (replicaConnectsEveryMs === undefined) detector.onStatus(report)
     else {
       const replica = `r${Math.floor(now / replicaConnectsEveryMs) % replicas}`
-      if (now % replicaConnectsEveryMs === 0) detector.connected(replica)
+      if (now % replicaConnectsEveryMs === 0) detector.onConnected(replica)
       detector.onNonVoterStatus(replica, report)
     }
   }

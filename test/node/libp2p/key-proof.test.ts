@@ -46,13 +46,13 @@ async function setUp({ secret = 'shared', isBootstrapped = true, allows = true }
     key: await generatePeerKey(),
     listen: p2p,
     hello: { id: 'n1', incarnation: 1, clusterId: isBootstrapped ? cluster : undefined },
-    firstKeys: [firstKeyOf(secret)],
+    initialPeerKeys: [firstKeyOf(secret)],
   })
   const empty = new Libp2pTransport({
     key: await generatePeerKey(),
     listen: '/ip4/127.0.0.1/tcp/0',
     hello: { id: 'n2', incarnation: 0, clusterId: undefined },
-    firstKeys: [known],
+    initialPeerKeys: [known],
   })
   member.setPeers(allows ? [{ id: 'n2', peer: empty.self, addresses: [] }] : [])
   empty.setPeers([{ id: 'n1', peer: known.peer, addresses: [p2p] }])
@@ -96,13 +96,13 @@ it.each([
       key,
       listen: p2p,
       hello: { id: 'n1', incarnation: 1, clusterId: 'f'.repeat(32) },
-      firstKeys: [{ id: 'n1', p2p, peer: key.peer, seed: seedOf('shared') }],
+      initialPeerKeys: [{ id: 'n1', p2p, peer: key.peer, seed: seedOf('shared') }],
     })
     const member = new Libp2pTransport({
       key: await generatePeerKey(),
       listen: '/ip4/127.0.0.1/tcp/0',
       hello: { id: 'n2', incarnation: 1, clusterId: cluster },
-      firstKeys: [{ id: 'n1', p2p, peer: key.peer, seed: seedOf(secret) }],
+      initialPeerKeys: [{ id: 'n1', p2p, peer: key.peer, seed: seedOf(secret) }],
     })
     member.setPeers([{ id: 'n1', peer: key.peer, addresses: [p2p] }])
     const claimed = new Set<string>()

@@ -59,7 +59,7 @@ class FakeConnection implements PeerConnection {
   end(): void {
     if (!this.isOpen) return
     this.isOpen = false
-    this.#link.remove(this)
+    this.#link.removeConnection(this)
   }
 }
 
@@ -75,20 +75,20 @@ function makeLink(addresses = ['/dns4/b/tcp/1']) {
     { peer: 'b', id: 'b', addresses },
     {
       hello: () => ({ clusterId: cluster, id: 'a', incarnation: 1 }),
-      addressTimeout: 3_000,
+      addressTimeoutMs: 3_000,
       dial: async () => {
         dials += 1
         throw new Error('nobody there')
       },
-      connected: () => events.push('connected'),
-      disconnected: ({ byUs }) => events.push(byUs ? 'disconnected by us' : 'disconnected'),
-      refused: ({ cause }) => events.push(`refused: ${cause}`),
+      onConnected: () => events.push('connected'),
+      onDisconnected: ({ byUs }) => events.push(byUs ? 'disconnected by us' : 'disconnected'),
+      onRefused: ({ cause }) => events.push(`refused: ${cause}`),
     },
   )
   const connect = async (dialledByUs: boolean, greeting?: Greeting) => {
     const connection = new FakeConnection(link, dialledByUs)
     if (greeting !== undefined) connection.greeting = greeting
-    link.add(connection)
+    link.addConnection(connection)
     await vi.advanceTimersByTimeAsync(0)
     return connection
   }
@@ -116,11 +116,11 @@ test('keeps the connection dialled by the lower peer id, and drops the duplicate
   // s.
   expect(theirs.isOpen).toBe(true)
   await vi.advanceTimersByTimeAsync(2_900)
-  link.heard()
+  link.noteBytesReceived()
   link.tick()
   expect(theirs.isOpen).toBe(true)
   await vi.advanceTimersByTimeAsync(200)
-  link.heard()
+  link.noteBytesReceived()
   link.tick()
   expect(theirs.isOpen).toBe(false)
   expect(ours.isOpen).toBe(true)
@@ -153,9 +153,9 @@ test('switches to the remaining connection when the active one closes, without r
 test('closes the old connections of a peer that has restarted, and reports that the peer disconnected (rule 12)', async () => {
   const { link, events, connect } = makeLink()
   const dead = await connect(true)
-  link.greeted(dead, hello)
+  link.onHello(dead, hello)
   const alive = await connect(false)
-  link.greeted(alive, { ...hello, incarnation: 2 })
+  link.onHello(alive, { ...hello, incarnation: 2 })
   await vi.advanceTimersByTimeAsync(0)
   expect(dead.isOpen).toBe(false)
   expect(alive.isOpen).toBe(true)
@@ -164,9 +164,9 @@ test('closes the old connections of a peer that has restarted, and reports that 
 
 test('resets the link when the peer announces on the active connection that it has restarted', async () => {
   const { link, events, connect } = makeLink()
-  link.greeted(await connect(false), hello)
+  link.onHello(await connect(false), hello)
   const alive = await connect(true)
-  link.greeted(alive, { ...hello, incarnation: 2 })
+  link.onHello(alive, { ...hello, incarnation: 2 })
   await vi.advanceTimersByTimeAsync(0)
   expect(events).toEqual(['connected', 'disconnected', 'connected'])
   expect(link.isConnected).toBe(true)
@@ -177,7 +177,7 @@ test('closes a silent connection after 5 seconds, and not before', async () => {
   const connection = await connect(true)
   await advance(link, 4_500)
   expect(connection.isOpen).toBe(true)
-  link.heard()
+  link.noteBytesReceived()
   await advance(link, 5_000)
   expect(connection.isOpen).toBe(true)
   await advance(link, 500)
@@ -215,7 +215,7 @@ test('retries a peer that refuses this node with backoff, and at once when that 
   expect(asked).toBeLessThan(25)
   expect(events.every((event) => event === 'refused: empty')).toBe(true)
   connection.greeting = { type: 'hello', hello }
-  link.greeted(connection, hello)
+  link.onHello(connection, hello)
   await vi.advanceTimersByTimeAsync(0)
   expect(events.at(-1)).toBe('connected')
 })
@@ -238,7 +238,7 @@ test('reports a disconnect when this node closes the link, and accepts no more c
   expect(connection.isOpen).toBe(false)
   expect(events).toEqual(['connected', 'disconnected by us'])
   const late = new FakeConnection(link, true)
-  link.add(late)
+  link.addConnection(late)
   expect(late.isOpen).toBe(false)
   expect(link.send('control', Buffer.from('x'))).toBe(false)
 })
@@ -268,7 +268,7 @@ test('accepts connections from a peer without an address, and dials that peer on
   const theirs = await connect(false)
   expect(events).toEqual(['connected'])
   theirs.end()
-  link.update({ peer: 'b', id: 'b', addresses: ['/dns4/b/tcp/1'] })
+  link.updateAddresses({ peer: 'b', id: 'b', addresses: ['/dns4/b/tcp/1'] })
   await advance(link, 1_000)
   expect(dials()).toBeGreaterThan(0)
 })

@@ -29,17 +29,17 @@ class ModelLink {
     let maxQueueMs = 0
     const end = this.now + ms
     while (this.now < end) {
-      const size = bytes < maxBytes ? Math.min(this.window.available(this.now), 65_000, maxBytes - bytes) : 0
+      const size = bytes < maxBytes ? Math.min(this.window.availableBytes(this.now), 65_000, maxBytes - bytes) : 0
       if (size > 0) {
         bytes += size
         this.#busyUntil = Math.max(this.#busyUntil, this.now) + size / this.rate
         maxQueueMs = Math.max(maxQueueMs, this.#busyUntil - this.now)
-        this.window.sent(size, this.now)
+        this.window.recordSent(size, this.now)
         continue
       }
       const ack = (this.#acks[0]?.at ?? end) < end ? this.#acks.shift() : undefined
       this.now = Math.max(this.now, ack?.at ?? end)
-      if (ack !== undefined) this.window.acknowledged({ peerTime: ack.peerTime, now: this.now })
+      if (ack !== undefined) this.window.onAcknowledgement({ peerTime: ack.peerTime, now: this.now })
     }
     return { bytes, maxQueueMs, utilization: bytes / ms / this.rate }
   }

@@ -35,7 +35,7 @@ it('shrinks the largest history first, in steps of 64 MiB, while the disks are f
         if (command.type === 'trimHistory') sizes[command.store] = command.maxBytes
       },
     },
-    isFull: () => isFull,
+    areDisksFull: () => isFull,
     clock: { ...realClock, monotonic: () => now },
     logger: pino({ level: 'silent' }),
   })
@@ -75,7 +75,7 @@ it('trims the history as fast as writers fill it, even if each round needs sever
         return round.applied
       },
     },
-    isFull: () => false,
+    areDisksFull: () => false,
     clock: { ...realClock, monotonic: () => 0 },
     logger: pino({ level: 'silent' }),
   })

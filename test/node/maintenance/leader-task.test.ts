@@ -8,7 +8,7 @@ import { TrivetError } from '../../../src/protocol/errors.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
 
 class Task extends LeaderTask<LeaderTaskOptions> {
-  protected async round(): Promise<void> {
+  protected async runRound(): Promise<void> {
     if (this.isLeader) await this.propose({ type: 'limitHistory', budgetBytes: 1 })
   }
 

@@ -51,13 +51,13 @@ describe('expiry during a read', () => {
     const { machine, replica, reads } = await setUp(testStates)
     replica.entryTime = bootstrappedAt + 10
     await Promise.all([
-      reads.reach(bootstrappedAt + 9),
-      reads.reach(bootstrappedAt + 10),
-      reads.reach(bootstrappedAt + 10),
+      reads.advanceLogTimeTo(bootstrappedAt + 9),
+      reads.advanceLogTimeTo(bootstrappedAt + 10),
+      reads.advanceLogTimeTo(bootstrappedAt + 10),
     ])
     expect(replica.proposed).toHaveLength(1)
     expect(machine.state.time).toBe(bootstrappedAt + 10)
-    await reads.reach(bootstrappedAt + 10)
+    await reads.advanceLogTimeTo(bootstrappedAt + 10)
     expect(replica.proposed).toHaveLength(1)
   })
 
@@ -65,9 +65,9 @@ describe('expiry during a read', () => {
     await using testStates = new TestStates()
     const { machine, replica, reads } = await setUp(testStates)
     replica.entryTime = bootstrappedAt + 10
-    const first = reads.reach(bootstrappedAt + 10)
+    const first = reads.advanceLogTimeTo(bootstrappedAt + 10)
     replica.entryTime = bootstrappedAt + 20
-    await Promise.all([first, reads.reach(bootstrappedAt + 20)])
+    await Promise.all([first, reads.advanceLogTimeTo(bootstrappedAt + 20)])
     expect(replica.proposed).toHaveLength(2)
     expect(machine.state.time).toBe(bootstrappedAt + 20)
   })
@@ -76,17 +76,17 @@ describe('expiry during a read', () => {
     await using testStates = new TestStates()
     const { machine, replica, reads } = await setUp(testStates)
     replica.raft.leader = undefined
-    await reads.reach(bootstrappedAt + 10)
+    await reads.advanceLogTimeTo(bootstrappedAt + 10)
     expect(replica.proposed).toEqual([])
     replica.raft.leader = 'n1'
-    await reads.reach(bootstrappedAt + 10)
+    await reads.advanceLogTimeTo(bootstrappedAt + 10)
     expect(replica.proposed).toHaveLength(2)
     replica.failure = new TrivetError('no-leader', 'The leader was lost')
-    await reads.reach(bootstrappedAt + 10)
+    await reads.advanceLogTimeTo(bootstrappedAt + 10)
     expect(replica.proposed).toHaveLength(3)
     expect(machine.state.time).toBe(bootstrappedAt)
     replica.failure = new Error('a bug')
-    await expect(reads.reach(bootstrappedAt + 10)).rejects.toThrow('a bug')
+    await expect(reads.advanceLogTimeTo(bootstrappedAt + 10)).rejects.toThrow('a bug')
   })
 })
 
@@ -97,11 +97,11 @@ describe('a key count', () => {
     const setsWithTtl = Array.from({ length: 1500 }, (_, n) => ({ ...set(`k${n}`, 'v'), ttl: 10 }) as Command)
     await machine.runAt(bootstrappedAt, set('stays', 'v'), ...setsWithTtl)
     const deadline = performance.now() + 60_000
-    await reads.clear({ deadline })
+    await reads.removeExpiredRows({ deadline })
     expect(replica.proposed).toEqual([])
     replica.leaderTime = bootstrappedAt + 10
     replica.entryTime = bootstrappedAt + 10
-    await reads.clear({ deadline })
+    await reads.removeExpiredRows({ deadline })
     expect(replica.proposed).toHaveLength(2)
     expect(machine.state.catalog.store('default')).toMatchObject({ keys: 1 })
   })

@@ -42,17 +42,17 @@ function applied(index: number, fields: Partial<AuditRecord> = {}): AppliedComma
 
 it('marks audit lines as replayed if an earlier process may already have written them (rule 35)', () => {
   const { log, lines } = open()
-  log.applied([applied(1), applied(2)], 1)
-  log.applied([applied(1), applied(2), applied(3)], 1)
+  log.logAppliedCommands([applied(1), applied(2)], 1)
+  log.logAppliedCommands([applied(1), applied(2), applied(3)], 1)
   expect(lines.map(({ msg, index }) => `${msg} ${index}`)).toEqual(['audit replay 1', 'audit 2', 'audit 3'])
   expect(lines[0]).toMatchObject({ at: '1970-01-01T00:00:00.000Z', token: 'ann' })
 })
 
 it('rate-limits the audit lines of only the account that floods the log', () => {
   const { log, lines } = open()
-  log.applied(Array(300).fill(applied(1, { pool: 'other' })), 0)
+  log.logAppliedCommands(Array(300).fill(applied(1, { pool: 'other' })), 0)
   expect(lines).toHaveLength(101)
-  log.applied(
+  log.logAppliedCommands(
     [applied(2), applied(3, { pool: 'other', account: 'bob' }), applied(4, { pool: 'other', time: 1000 })],
     0,
   )

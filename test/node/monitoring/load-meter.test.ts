@@ -13,10 +13,10 @@ it('reports the rates and latencies of reads and writes for the last two seconds
   }
   expect(meter.loads).toEqual({ reads: { perSecond: 0 }, writes: { perSecond: 0 } })
   meter.rotate()
-  for (let at = 0; at < 98; at += 1) meter.wrote(2)
-  for (let at = 0; at < 2; at += 1) meter.wrote(300)
-  meter.read(256)
-  meter.confirmed(1, 0.4)
+  for (let at = 0; at < 98; at += 1) meter.recordWrite(2)
+  for (let at = 0; at < 2; at += 1) meter.recordWrite(300)
+  meter.countKeysRead(256)
+  meter.recordReadLatency(1, 0.4)
   pass(4)
   const { reads, writes } = meter.loads
   expect(writes.perSecond).toBe(50)

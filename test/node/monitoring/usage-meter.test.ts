@@ -16,7 +16,7 @@ function open() {
     meter: new UsageMeter({
       id: 'n1',
       members: () => bootstrapRecord.configuration.members,
-      ask,
+      requestUsage: ask,
       clock: { ...realClock, monotonic: () => clock.now },
     }),
   }
@@ -30,13 +30,13 @@ it("reports a token's rate over the last minute, and its total since the start",
     missing: ['n2', 'n3'],
   })
   clock.now += 60_000
-  expect(meter.local.tokens).toMatchObject([{ perSecond: { reads: 0 }, total: { reads: 6195 } }])
+  expect(meter.localUsage.tokens).toMatchObject([{ perSecond: { reads: 0 }, total: { reads: 6195 } }])
 })
 
 it('keeps the usage of the 1,000 busiest tokens, and sums up the other tokens', async () => {
   const { meter } = open()
   for (let n = 0; n < 5000; n++) meter.add([reading(`user ${n}`, n === 2500 ? 50 : 1)])
-  expect(meter.local.tokens).toHaveLength(1000)
+  expect(meter.localUsage.tokens).toHaveLength(1000)
   expect(await meter.gather(1)).toMatchObject({
     tokens: [{ token: 'user 2500' }],
     other: { total: { reads: 4999 } },

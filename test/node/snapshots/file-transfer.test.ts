@@ -33,7 +33,7 @@ async function transfer({ bytesPerMs = 1e9, responseBytes = chunkBytes, failAt =
     create: async () => ({
       size: async () => copy.length,
       read: async (position, into) => copy.copy(into, 0, position),
-      readNow: (position, into) => copy.copy(into, 0, position),
+      readBlocking: (position, into) => copy.copy(into, 0, position),
       write: async (position, bytes) => {
         calls.push('write')
         copy.set(bytes, position)

@@ -2,7 +2,7 @@
 // the old cluster can never interfere (rule 7).
 
 import { describe, expect, it } from 'vitest'
-import { inspect, type RecoveryDirectory, recover } from '../../../src/node/storage/recovery.ts'
+import { inspect, type RecoveryOptions, recover } from '../../../src/node/storage/recovery.ts'
 import { Storage } from '../../../src/node/storage/storage.ts'
 import type { Entry } from '../../../src/raft/types.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
@@ -129,7 +129,7 @@ class StoppedMember {
   #states = new Map<object, MemoryState>()
   now = 1_800_000_000_000
 
-  get asRecovery(): RecoveryDirectory {
+  get asRecovery(): RecoveryOptions {
     return {
       disk: this.disk,
       directory: '/data',
@@ -180,7 +180,7 @@ async function createStoppedMember(
   const configuration =
     options.members === undefined ? bootstrapRecord.configuration : configurationOf(...options.members)
   await storage.bootstrap({ ...bootstrapRecord, configuration })
-  await storage.begin()
+  await storage.finishBootstrap()
   const { opened } = storage
   if (opened === undefined) throw new Error('bootstrapped and not open')
   const { wal, machine } = opened

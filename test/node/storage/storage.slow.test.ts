@@ -115,7 +115,7 @@ async function stoppedNode(
   const host = await Host.make()
   const storage = await host.open()
   await storage.bootstrap(bootstrapRecord)
-  await storage.begin()
+  await storage.finishBootstrap()
   const { wal, machine } = open(storage)
   await wal.append({ hardState: { term: 2, votedFor: self }, entries: [] })
   for (const entry of noops(1, 12)) await wal.append({ entries: [entry] })
@@ -391,8 +391,8 @@ describe('a corrupt state', () => {
       'state-1',
       'state.condemned',
     ])
-    expect(again.quarantine.isKept).toBe(true)
-    await again.quarantine.removeKept()
+    expect(again.quarantine.keepsCorruptState).toBe(true)
+    await again.quarantine.removeCorruptState()
     expect(await host.names()).toEqual(['catching-up', 'lock', 'log', 'open', 'repairs.json', 'state-1'])
   })
 
@@ -534,7 +534,7 @@ describe('a corrupt state', () => {
     const storage = await host.open()
     const { wal } = open(storage)
     wal.compact({ index: 8, term: 2 })
-    await storage.loseState('The digest of n2 is another than that of n1 and n3.')
+    await storage.quarantineState('The digest of n2 is another than that of n1 and n3.')
     for (const entry of noops(13, 20)) await wal.append({ entries: [entry] })
     expect(wal.base.index).toBe(0)
   })
@@ -546,7 +546,7 @@ describe('a corrupt state', () => {
     wal.compact({ index: 8, term: 2 })
     const release = host.disk.hang('write', { path: log })
     // Renewing the identity starts a new segment, which makes the compaction take effect.
-    const renewed = wal.renew()
+    const renewed = wal.renewIdentity()
     const base = wal.cancelCompaction().then(() => wal.base.index)
     await new Promise(setImmediate)
     release()
@@ -558,7 +558,7 @@ describe('a corrupt state', () => {
     const { host } = await stoppedNode()
     const storage = await host.open()
     await storage.renewLogIdentity({ why: 'first' })
-    open(storage).wal.renew = () => Promise.reject(new Error('EIO'))
+    open(storage).wal.renewIdentity = () => Promise.reject(new Error('EIO'))
     const results = await Promise.allSettled([
       storage.renewLogIdentity({ why: 'second' }),
       storage.recordLogAdmitted(),
@@ -571,7 +571,7 @@ describe('a corrupt state', () => {
   it('does not open a state again at the next start if it was found corrupt at run time', async () => {
     const { host } = await stoppedNode()
     const storage = await host.open()
-    await storage.loseState('The digest of n2 is another than that of n1 and n3.')
+    await storage.quarantineState('The digest of n2 is another than that of n1 and n3.')
     await storage.close()
     expect(open(await host.open()).wal.base.directory).toBe('state-1')
   })
@@ -623,7 +623,7 @@ describe('a state whose files are intact', () => {
     host.files = intactFiles
     const storage = await host.open()
     await storage.recordRowsVerified()
-    await storage.loseState('The digest of n2 is another than that of n1 and n3.')
+    await storage.quarantineState('The digest of n2 is another than that of n1 and n3.')
     await storage.close()
     const replayed = await host.open()
     expect(open(replayed).wal.base.directory).toBe('state-1')

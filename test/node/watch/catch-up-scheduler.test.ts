@@ -211,8 +211,8 @@ describe('the scheduler', () => {
     const scheduler = new CatchUpScheduler({ clock, waitForApply: () => undefined })
     const readPages = async (team: string): Promise<void> => {
       for (let pages = 0; pages < 3; pages++) {
-        const ticket = scheduler.enter({ team, token: team }, 1)
-        await ticket.granted.promise
+        const ticket = scheduler.requestSlot({ team, token: team }, 1)
+        await ticket.slotGranted.promise
         await scheduler.read(ticket, turn, () => false)
         await turn()
       }
@@ -230,9 +230,9 @@ describe('the scheduler', () => {
     let now = 0
     const clock = { ...realClock, monotonic: () => now }
     const scheduler = new CatchUpScheduler({ clock, waitForApply: () => undefined })
-    for (let n = 0; n < 100; n++) scheduler.enter({ team: 'a', token: 'without memory' }, n)
+    for (let n = 0; n < 100; n++) scheduler.requestSlot({ team: 'a', token: 'without memory' }, n)
     const granted = vi.fn()
-    void scheduler.enter({ team: 'a', token: 'other' }, 100).granted.promise.then(granted)
+    void scheduler.requestSlot({ team: 'a', token: 'other' }, 100).slotGranted.promise.then(granted)
     await turn()
     expect(granted).not.toHaveBeenCalled()
     now = 1000
@@ -245,8 +245,8 @@ describe('the scheduler', () => {
     const scheduler = new CatchUpScheduler({ clock: realClock, waitForApply: () => undefined })
     const served: string[] = []
     const readPage = async (team: string): Promise<void> => {
-      const ticket = scheduler.enter({ team, token: team }, 1)
-      await ticket.granted.promise
+      const ticket = scheduler.requestSlot({ team, token: team }, 1)
+      await ticket.slotGranted.promise
       await scheduler.read(
         ticket,
         async () => served.push(team),
@@ -254,7 +254,7 @@ describe('the scheduler', () => {
       )
     }
     const flush = passTurns(50)
-    scheduler.yieldTo(flush)
+    scheduler.pauseForFlush(flush)
     await Promise.all([readPage('crowd'), readPage('crowd'), flush.then(() => readPage('new'))])
     expect(served).toEqual(['crowd', 'new', 'crowd'])
   })

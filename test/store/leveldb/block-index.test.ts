@@ -40,7 +40,7 @@ it('finds the first block whose upper bound is not below the key, even if severa
       const index = new BlockIndex(indexOf(limits), { smallest, largest })
       for (const [one] of [...drawn, ...drawn]) {
         const offset = limits.findIndex((limit) => limit.compare(one) >= 0) * (blockBytes + trailerSize)
-        expect(index.blockWith(one)).toEqual({ offset, size: blockBytes })
+        expect(index.findBlock(one)).toEqual({ offset, size: blockBytes })
       }
     }),
     { seed: 1, numRuns: 60 },

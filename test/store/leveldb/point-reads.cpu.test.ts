@@ -12,9 +12,9 @@ import { classifyLevelError, failureOf } from '../../../src/store/engine/failure
 import { LevelOnDisk, writeRows } from '../../../src/store/engine/level.ts'
 import type { Row } from '../../../src/store/engine/overlay.ts'
 import type { BlockHandle } from '../../../src/store/leveldb/block-cursor.ts'
-import { manifestOf } from '../../../src/store/leveldb/level-files.ts'
+import { loadManifest } from '../../../src/store/leveldb/level-files.ts'
 import { blockSize } from '../../../src/store/leveldb/level-records.ts'
-import { checkIndexAndFilter, endOf } from '../../../src/store/leveldb/level-table.ts'
+import { checkIndexAndFilter, blockEndOffset } from '../../../src/store/leveldb/level-table.ts'
 import { PointReads } from '../../../src/store/leveldb/point-reads.ts'
 import { seeded } from '../../../src/testing/simulator/storage/memory-disk.ts'
 import { clearFilters } from './table-corruption.ts'
@@ -112,12 +112,12 @@ describe(`point reads (seed ${seed})`, () => {
       check(some())
       await written
       latest = [...rows.map(({ key }) => key), ...latest].slice(0, 300)
-      if (randomBelow(2) === 0) await points.settled()
+      if (randomBelow(2) === 0) await points.closeFiles()
       if (randomBelow(40) === 0)
         await level.tables.compact({ first: allRows.first, last: Buffer.of(1, randomBelow(64)) }, () => true)
       check([...latest, ...some()])
     }
-    await points.settled()
+    await points.closeFiles()
     return answered
   }
 
@@ -173,7 +173,7 @@ describe(`point reads (seed ${seed})`, () => {
     await open(pointReadsFrom, 2 ** 24)
     const trackBatch = vi.spyOn(PointReads.prototype, 'trackBatch')
     await level.write([{ key: Buffer.of(0), value: undefined }], realClock)
-    await (trackBatch.mock.contexts[0] as PointReads).settled()
+    await (trackBatch.mock.contexts[0] as PointReads).closeFiles()
   }
 
   /** Compacts an empty range. That makes LevelDB start a new log, and waits for a compaction in progress. */
@@ -186,7 +186,7 @@ describe(`point reads (seed ${seed})`, () => {
 
   it("reads rows from the table files without triggering the compactions that LevelDB's own reads trigger", async () => {
     await fillThreeTables(numbered)
-    const tables = async () => (await manifestOf(realDisk, directory)).tables.map(({ number }) => number)
+    const tables = async () => (await loadManifest(realDisk, directory)).tables.map(({ number }) => number)
     const before = await tables()
 
     expect(numbered.map((key) => hex(level.getSync(key)))).toEqual(numbered.map(hex))
@@ -218,7 +218,7 @@ describe(`point reads (seed ${seed})`, () => {
     const points = new PointReads(directory, 0)
     const refresh = async () => {
       await points.trackBatch(async () => {})
-      await points.settled()
+      await points.closeFiles()
     }
     await refresh()
     const row = { key: numbered[0] as Buffer, value: noise(9) }
@@ -229,7 +229,7 @@ describe(`point reads (seed ${seed})`, () => {
       await refresh()
       await writeRows(level, [row], realClock)
     })
-    await points.settled()
+    await points.closeFiles()
 
     expect(points.find(numbered[1] as Buffer)).toBeDefined()
     expect(points.find(row.key)).toBeUndefined()
@@ -240,7 +240,7 @@ describe(`point reads (seed ${seed})`, () => {
     const points = new PointReads(directory, 0)
     const write = async (...rows: Row[]) => {
       await points.trackBatch((onKey) => writeRows(level, rows, realClock, onKey))
-      await points.settled()
+      await points.closeFiles()
     }
     await write()
     await compactNothing()
@@ -280,7 +280,7 @@ describe(`point reads (seed ${seed})`, () => {
     ['is overwritten', inPlace((file) => noise(file.length))],
     [
       'has a block of zeros',
-      inPlace((file) => file.fill(0, 0, endOf(checkIndexAndFilter(file)[0]?.location as BlockHandle))),
+      inPlace((file) => file.fill(0, 0, blockEndOffset(checkIndexAndFilter(file)[0]?.location as BlockHandle))),
     ],
     ['has filters that hide its keys', clearFilters],
     ['has a corrupt index', inPlace((file) => file.fill(1, file.length - 90, file.length - 88))],

@@ -7,12 +7,12 @@ import { realClock } from '../../../src/runtime/clock.ts'
 import { realDisk } from '../../../src/store/disk/real-disk.ts'
 import { LevelOnDisk, writeRows } from '../../../src/store/engine/level.ts'
 import { catchFormatError } from '../../../src/store/leveldb/level-bytes.ts'
-import { manifestOf } from '../../../src/store/leveldb/level-files.ts'
+import { loadManifest } from '../../../src/store/leveldb/level-files.ts'
 import { keyTagBytes, type LiveTable, tableFile } from '../../../src/store/leveldb/level-records.ts'
 import {
   checkIndexAndFilter,
   dataBlocksInIndex,
-  endOf,
+  blockEndOffset,
   footerSize,
   readFooter,
   trailerSize,
@@ -40,7 +40,7 @@ async function writeTable(testStates: TestStates, written = [large, empty, delet
     await writeRows(level, rows, realClock)
     await level.close()
   }
-  const table = (await manifestOf(realDisk, directory)).tables[0] as LiveTable
+  const table = (await loadManifest(realDisk, directory)).tables[0] as LiveTable
   const path = join(directory, tableFile(table))
   return { table, path, file: await readFile(path) }
 }
@@ -52,7 +52,7 @@ it("detects a flipped bit in a block that was verified before, including in the 
   const lookup = new TableLookup(path, table)
   const find = () => lookup.find(large.key, hashOfKey(large.key))?.value
   expect(find()).toEqual(large.value)
-  const end = endOf(checkIndexAndFilter(file)[0]?.location ?? expect.fail('The table has a block'))
+  const end = blockEndOffset(checkIndexAndFilter(file)[0]?.location ?? expect.fail('The table has a block'))
   for (const at of [0, end >>> 1, end - 100, end - trailerSize, end - 1]) {
     await writeFile(path, file.with(at, file.readUInt8(at) ^ 2))
     closeTables()
@@ -73,7 +73,7 @@ it('finds the newest version of a row whose versions fill several blocks', async
   const key = Buffer.of(2)
   const versions = Array.from({ length: 2000 }, (_, n) => ({ key, value: Buffer.from(`${n}`) }))
   const { table, path, file } = await writeTable(testStates, [large, ...versions, deleted])
-  const blocks = checkIndexAndFilter(file).filter(({ limit }) => limit[0] === key[0])
+  const blocks = checkIndexAndFilter(file).filter(({ upperBound }) => upperBound[0] === key[0])
   expect(blocks.length).toBeGreaterThan(2)
   const lookup = new TableLookup(path, table)
   expect(lookup.find(key, hashOfKey(key))).toEqual({ value: Buffer.from('1999') })
@@ -90,7 +90,7 @@ it("refuses to scan a data block that overlaps the table's index", async () => {
   await writeFile(path, file.with(sizeAt, index.offset - trailerSize + 1))
   const run = new TableRun(realDisk, dirname(path), [table], empty.key)
   onTestFinished(() => run.close())
-  await expect(run.start()).rejects.toThrow('reaches past its end')
+  await expect(run.seekToStart()).rejects.toThrow('reaches past its end')
 })
 
 // A scan verifies no checksums, so only these checks keep it from skipping a block.

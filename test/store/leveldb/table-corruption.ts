@@ -3,7 +3,7 @@
 import { readFile, writeFile } from 'node:fs/promises'
 import {
   checkIndexAndFilter,
-  endOf,
+  blockEndOffset,
   footerSize,
   readFooter,
   trailerSize,
@@ -15,7 +15,7 @@ import {
  */
 export async function clearFilters(path: string): Promise<void> {
   const file = await readFile(path)
-  const from = Math.max(...checkIndexAndFilter(file).map(({ location }) => endOf(location)))
+  const from = Math.max(...checkIndexAndFilter(file).map(({ location }) => blockEndOffset(location)))
   const to = readFooter(file.subarray(-footerSize)).metaindex.offset - trailerSize
   const starts = from + file.readUInt32LE(to - 5)
   for (let at = starts; at < to - 5; at += 4) {

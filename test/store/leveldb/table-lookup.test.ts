@@ -9,7 +9,7 @@ import { realClock } from '../../../src/runtime/clock.ts'
 import { realDisk } from '../../../src/store/disk/real-disk.ts'
 import { LevelOnDisk } from '../../../src/store/engine/level.ts'
 import { LevelFormatError } from '../../../src/store/leveldb/level-bytes.ts'
-import { manifestOf } from '../../../src/store/leveldb/level-files.ts'
+import { loadManifest } from '../../../src/store/leveldb/level-files.ts'
 import type { LiveTable } from '../../../src/store/leveldb/level-records.ts'
 import { closeTables, hashOfKey, TableLookup } from '../../../src/store/leveldb/table-lookup.ts'
 import { TestStates } from '../../support/state-fixtures.ts'
@@ -29,7 +29,7 @@ it('detects corruption of a block that was read before, and still finds the rows
     await level.close()
   }
   const path = join(directory, (await readdir(directory)).find((name) => name.endsWith('.ldb')) ?? '')
-  const table = new TableLookup(path, (await manifestOf(realDisk, directory)).tables[0] as LiveTable)
+  const table = new TableLookup(path, (await loadManifest(realDisk, directory)).tables[0] as LiveTable)
   const find = ({ key }: typeof good) => table.find(key, hashOfKey(key))?.value
   expect(find(bad)).toEqual(bad.value)
   expect(find(good)).toEqual(good.value)

@@ -7,7 +7,7 @@ import { formatLimits } from '../../../src/store/model/limits.ts'
 import type { Outcome } from '../../../src/store/model/outcomes.ts'
 import { Sessions } from '../../../src/store/tables/sessions.ts'
 
-const client = { owner: { identity: 'app', team: 'team' }, hasShare: true }
+const client = { owner: { identity: 'app', team: 'team' }, hasTeamLimits: true }
 const outcome: Outcome = { type: 'set', revision: 1, created: true, changed: true }
 const idle = 'i'.repeat(22)
 const busy = 'b'.repeat(22)

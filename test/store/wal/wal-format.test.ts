@@ -104,7 +104,7 @@ describe('batches', () => {
   function batchOf(body: Uint8Array): Buffer {
     const buffer = Buffer.alloc(batchBytes(body.length))
     buffer.set(body, batchHeaderBytes)
-    sealBatch(buffer, 0, position, { bodyBytes: body.length, durable, firstIndex: 7, count: 2 })
+    sealBatch(buffer, 0, position, { bodyBytes: body.length, durablePosition: durable, firstIndex: 7, entryCount: 2 })
     return buffer
   }
 
@@ -137,7 +137,7 @@ describe('batches', () => {
     for (let sector = 1; sector <= 40; sector++) {
       const forged = Buffer.alloc(sectorBytes)
       const place = { ...position, offset: position.offset + sector * sectorBytes }
-      sealBatch(forged, 0, place, { bodyBytes: 0, durable: place, firstIndex: 0, count: 0 })
+      sealBatch(forged, 0, place, { bodyBytes: 0, durablePosition: place, firstIndex: 0, entryCount: 0 })
       forged.copy(body, sector * sectorBytes - batchHeaderBytes)
     }
     const buffer = batchOf(body)

@@ -109,7 +109,7 @@ it("a read of a key in a corrupt LevelDB table never returns the key's older val
     await cluster.write(other, 'another', '')
     await eventually(
       'point reads',
-      () => batches.mock.contexts.some((points) => (points as PointReads).isUsed) || undefined,
+      () => batches.mock.contexts.some((points) => (points as PointReads).isEnabled) || undefined,
     )
     finds.mockClear()
     const read = (key: string) =>

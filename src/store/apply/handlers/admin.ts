@@ -48,7 +48,7 @@ export function createStore(
     return refused('invalid-request', { limit: maxSettings[invalidSettingName] })
   if (maxValueBytes < 1 || maxValueBytes > valueBytes)
     return refused('invalid-request', { limit: valueBytes })
-  if (stores.at(name) !== undefined) return refused('store-exists')
+  if (stores.byNamespace(name) !== undefined) return refused('store-exists')
   const limit = limits.stores
   if (stores.counts.named >= limit) return refused('overloaded', { limit, field: 'stores' })
   return { outcome: { type: 'storeCreated' }, execute: () => stores.create(definition) }
@@ -60,7 +60,7 @@ export function updateStore(
   { token, stores, commandVersion }: AdminState,
 ): AdminDecision {
   if (!isAdmin(token)) return refused('access-denied')
-  const store = stores.at(namespace)
+  const store = stores.byNamespace(namespace)
   if (store === undefined) return refused(typeof namespace === 'string' ? 'no-such-store' : 'not-found')
   const invalidSettingName = invalidSetting(changes)
   if (invalidSettingName !== undefined)
@@ -74,7 +74,7 @@ export function updateStore(
 
 export function dropStore(name: string, { token, stores }: AdminState): AdminDecision {
   if (!isAdmin(token)) return refused('access-denied')
-  const store = stores.at(name)
+  const store = stores.byNamespace(name)
   if (store === undefined) return refused('no-such-store')
   if (name === undroppableStoreName) return refused('store-protected')
   return {
@@ -89,7 +89,7 @@ export function* removeApp(
   { token, stores, tokens }: AdminState,
 ): Generator<void, AdminDecision> {
   if (!isAdmin(token)) return refused('access-denied')
-  const store = stores.at({ app, prefix: new Uint8Array() })
+  const store = stores.byNamespace({ app, prefix: new Uint8Array() })
   if (store === undefined) return refused('not-found')
   const tokenRevocations = yield* tokens.ofApp(app)
   const execute = (): void => {

@@ -217,7 +217,7 @@ function asAdminHandler<C>(
     const execute = (): void => {
       applyChange()
       state.writeTokens()
-      if (endedAccess !== undefined) state.feed.accessEnded(endedAccess)
+      if (endedAccess !== undefined) state.feed.notifyAccessEnded(endedAccess)
     }
     return { outcome, revision, execute }
   }
@@ -229,7 +229,7 @@ function asAdminHandler<C>(
  */
 function openSession({ session }: CommandOf<'openSession'>, { state, token }: HandlerContext): Decision {
   if (token.principal.type === 'monitor') return refused('access-denied')
-  return { outcome: state.clientOutcomes.open(clientOf(token, state), session) }
+  return { outcome: state.clientOutcomes.openSession(clientOf(token, state), session) }
 }
 
 function decidePurge(
@@ -243,7 +243,7 @@ function decidePurge(
   const execute = (): void => {
     state.histories.execute(historyEdit)
     const purgedRowNames = removed.map(({ name }) => name)
-    state.feed.purged({ store, key: purge.key, rows: purgedRowNames }, state.revision, state.logTime)
+    state.feed.notifyPurged({ store, key: purge.key, rows: purgedRowNames }, state.revision, state.logTime)
   }
   return { outcome: { type: 'purged', purged: purge.count, revision: purge.next }, execute }
 }

@@ -60,7 +60,7 @@ export function refuseNewLease(owner: Owner, { state, token: { share } }: Sender
   return (
     (isLimitedToShare ? checkSubjectShare({ subject, share, added: growth }, state) : undefined) ??
     checkLeaseUsage(limits, 'a token', leases.usageOf(owner.team), growth) ??
-    checkLeaseUsage(limits, 'the cluster', leases.total, growth)
+    checkLeaseUsage(limits, 'the cluster', leases.totalUsage, growth)
   )
 }
 
@@ -178,7 +178,7 @@ function checkLeaseLimits(
   for (const growth of growthBySubject.values()) refusal ??= checkSubjectShare(growth, readContext)
   for (const [team, added] of growthByTeam)
     refusal ??= checkLeaseUsage(limits, 'a token', leases.usageOf(team), added)
-  return refusal ?? checkLeaseUsage(limits, 'the cluster', leases.total, totalGrowth)
+  return refusal ?? checkLeaseUsage(limits, 'the cluster', leases.totalUsage, totalGrowth)
 }
 
 /**
@@ -190,7 +190,7 @@ function checkLeaseLimits(
  */
 function shareOfLease({ owner }: OpenLease, sender: Token, { tokens }: ReadContext): number | undefined {
   if (owner === identityOf(sender)) return sender.share
-  const token = tokens.named(nameOfIdentity(owner))
+  const token = tokens.byName(nameOfIdentity(owner))
   return token === undefined || token.login === true ? (token?.share ?? sender.share) : undefined
 }
 

@@ -56,7 +56,7 @@ export function decideRange(
   const { store: name, prefix } = command
   if (!permits(token.principal, { store: name, access: 'read-write', within: prefix }))
     return refused('access-denied')
-  const store = state.stores.at(namespaceOf(token.principal, name))
+  const store = state.stores.byNamespace(namespaceOf(token.principal, name))
   if (store === undefined) return refused('no-such-store')
   const range = fetched.ranges.get(command)
   assert(range?.bounds !== undefined, 'The range of a command must be fetched before the command is decided')
@@ -81,7 +81,7 @@ export function* decideExpire(
   const removals = new Map<string, Mutation>()
   let hasVisibleChange = false
   for (const { store: number, key, revision } of records) {
-    const store = state.stores.numbered(number)
+    const store = state.stores.byNumber(number)
     const location = rowLocation(number, key)
     const before = fetched.records.get(location.name)
     if (store === undefined) continue
@@ -98,7 +98,7 @@ export function* decideExpire(
   const execute = (): void => {
     if (lease !== undefined) state.leases.remove(lease)
     const expiredTokens = tokens.flatMap((hash) => state.tokens.expire(hash, state.logTime) ?? [])
-    if (expiredTokens.length > 0) state.feed.accessEnded({ tokens: expiredTokens })
+    if (expiredTokens.length > 0) state.feed.notifyAccessEnded({ tokens: expiredTokens })
   }
   const steps = [{ mutations: [...removals.values()], removalType: 'expire' as const }]
   return { ...done, revision: hasVisibleChange ? state.revision + 1 : undefined, steps, execute }
@@ -108,7 +108,7 @@ export function decideCollect(
   command: CommandOf<'collect'>,
   { state, fetched }: GarbageCollectionContext,
 ): Decision {
-  const store = state.stores.numbered(command.store)
+  const store = state.stores.byNumber(command.store)
   const range = fetched.ranges.get(command)
   assert(range !== undefined, 'The range of a command must be fetched before the command is decided')
   if (store?.dropped !== true) return done
@@ -128,6 +128,6 @@ export function decideCollectRange(
   if (hidden === undefined) return done
   return {
     ...done,
-    followUpWork: state.changes.removeRows([hidden], () => state.tombstones.advance(hidden.next)),
+    followUpWork: state.changes.removeRows([hidden], () => state.tombstones.recordRemovalProgress(hidden.next)),
   }
 }

@@ -72,7 +72,7 @@ export class Restore {
       row,
       header: { ...header, tokens: [] },
       stores: row.stores.map((number) => {
-        const store = stores.numbered(number)
+        const store = stores.byNumber(number)
         assert(store !== undefined, 'The stores of a running restore must exist')
         return store
       }),
@@ -261,7 +261,7 @@ export class Restore {
       }
       tokens.replaceBy(mergedTokens)
       this.#clearRunningRestore()
-      feed.restarted(restoredRevision, logTime)
+      feed.notifyRestored(restoredRevision, logTime)
     }
     return { outcome: { type: 'restored', revision: restoredRevision }, revision: restoredRevision, execute }
   }

@@ -40,7 +40,7 @@ export function* mergeTokens(
   const replacementMinterNames = new Map<string, string>()
   yield* visitInSteps(revision === undefined ? [] : nonLoginTokens, ({ name, hash }) => {
     const successor = backupTokensWithKnownSecret.get(hash)
-    if (successor !== undefined && present.named(name)?.hash === hash)
+    if (successor !== undefined && present.byName(name)?.hash === hash)
       replacementMinterNames.set(name, successor.name)
   })
   const mergedTokens = new TokenTable([])
@@ -81,10 +81,10 @@ function* revokeTokensExceedingMinter(
   mergedTokens: TokenTable,
   { present, successors }: { readonly present: TokenTable; readonly successors: ReadonlyMap<string, Token> },
 ): Generator<void, void> {
-  const minter = mergedTokens.named(name)
+  const minter = mergedTokens.byName(name)
   const namesExceedingMinter: string[] = []
   yield* visitInSteps(mergedTokens.mintedBy(name), (mintedName) => {
-    const token = mergedTokens.named(mintedName)
+    const token = mergedTokens.byName(mintedName)
     const wasMintedAfterBackup =
       token !== undefined && present.get(token.hash) !== undefined && !successors.has(token.hash)
     if (wasMintedAfterBackup && minter !== undefined && createMinterRestrictor(minter)(token) !== token)

@@ -67,7 +67,7 @@ export function logIn(command: CommandOf<'logIn'>, state: AdminState): AdminDeci
   if (!isWithinMinter(principal, minter.principal)) return exceedsMinterRefusal('grants', state)
   if (!isDisplayName(name) || !tokenHashPattern.test(hash) || !isValidTtl(ttl) || !isValidTtl(forget))
     return refused('invalid-request')
-  const existingToken = tokens.named(name)
+  const existingToken = tokens.byName(name)
   const isLoginTokenOfSameMinter = existingToken?.login === true && existingToken.mintedBy === minter.name
   if (
     (tokens.hasName(name) && !isLoginTokenOfSameMinter) ||
@@ -128,7 +128,7 @@ export function* expireLogins(
   const expires = expiryAfter(forget, state)
   const changes: TokenChanges = new Map()
   yield* visitInSteps(names, (name) => {
-    const existingToken = tokens.named(name)
+    const existingToken = tokens.byName(name)
     if (
       existingToken?.login === true &&
       existingToken.mintedBy === minter.name &&
@@ -161,7 +161,7 @@ export function* revokeToken(
 ): Generator<void, AdminDecision> {
   if (!(yield* mayChangeToken(state, name))) return refused('access-denied')
   const { tokens } = state
-  const existingToken = tokens.named(name)
+  const existingToken = tokens.byName(name)
   // The token itself may have expired and been removed, while its replaced secrets still have separate rows.
   // These secrets can still be revoked.
   if (existingToken === undefined && !tokens.hasName(name)) return refused('not-found')
@@ -176,7 +176,7 @@ export function* rotateToken(
   const { name, hash, overlap, ttl } = command
   if (!(yield* mayChangeToken(state, name))) return refused('access-denied')
   const { tokens, time, limits, commandVersion } = state
-  const existingToken = tokens.named(name)
+  const existingToken = tokens.byName(name)
   if (existingToken === undefined) return refused('not-found')
   if (!tokenHashPattern.test(hash) || overlap > maxTtlMs) return refused('invalid-request')
   if (tokens.get(hash) !== undefined) return refused('token-exists')
@@ -289,8 +289,8 @@ function refuseUpdate(
   // alone is not enough: before the feature `identities`, a token could have more permissions than its
   // minter.
   const minters = [
-    before.mintedBy === undefined ? undefined : tokens.named(before.mintedBy),
-    isAdmin(sender) ? undefined : (tokens.named(sender.name) ?? sender),
+    before.mintedBy === undefined ? undefined : tokens.byName(before.mintedBy),
+    isAdmin(sender) ? undefined : (tokens.byName(sender.name) ?? sender),
   ]
   for (const minter of minters) {
     if (minter === undefined) continue
@@ -346,7 +346,7 @@ function decisionWithTokenChanges(
  */
 function* mayChangeToken({ token, tokens }: AdminState, name: string): Generator<void, boolean> {
   if (isAdmin(token)) return true
-  const existingToken = tokens.named(name)
+  const existingToken = tokens.byName(name)
   return (
     mayMint(token.principal) &&
     existingToken !== undefined &&
@@ -381,7 +381,7 @@ function minterIdentityAndTeamOf(
  * used.
  */
 function expiryOfSender({ token, tokens }: AdminState): number | undefined {
-  return (tokens.named(token.name) ?? token).expires
+  return (tokens.byName(token.name) ?? token).expires
 }
 
 function expiryAfter(ttl: Ttl | undefined, { time }: AdminState): number | undefined {

@@ -56,10 +56,10 @@ export function* decideWriteSet(
   const { principal } = token
   const mayWriteAll = permits(principal, { store: command.store, access: 'read-write', within: emptyPrefix })
   if (!mayWriteAll && !(yield* mayAccessAllKeys(command, principal))) return refused('access-denied')
-  const store = state.stores.at(namespaceOf(principal, command.store))
+  const store = state.stores.byNamespace(namespaceOf(principal, command.store))
   if (store === undefined) return refused('no-such-store')
   const context = { state, step, fetched, token, rows: step.rows ?? fetched.named }
-  const keptLeases: LeaseIdByRowName | undefined = state.leases.total.keys === 0 ? undefined : new Map()
+  const keptLeases: LeaseIdByRowName | undefined = state.leases.totalUsage.keys === 0 ? undefined : new Map()
   const conflict = yield* findConflict(command, context, keptLeases)
   return conflict === undefined
     ? yield* decideWrites(command, context, store, keptLeases)

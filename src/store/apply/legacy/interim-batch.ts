@@ -23,7 +23,7 @@ export async function finishInterimBatch(
   for (const removal of unfinished?.removals ?? []) {
     const tombstone = tombstoneOfRemoval(removal)
     for (const range of removal.ranges) {
-      const store = stores.numbered(range.store)
+      const store = stores.byNumber(range.store)
       if (store === undefined)
         throw new StateCorruptError(
           `The state on this disk is corrupt: the store ${range.store} of a deleted range is missing.`,
@@ -36,7 +36,7 @@ export async function finishInterimBatch(
           changes.removeRow({ key, name }, record, range.isKept ? tombstone.deletion : undefined)
           // Only the bytes are subtracted. Release 0.3.0 subtracted all keys with the command, and the bytes
           // as it removed each row.
-          stores.count(store, { keys: 0, bytes: -keySizeOfRecord(key) - record.size })
+          stores.addToCounts(store, { keys: 0, bytes: -keySizeOfRecord(key) - record.size })
           if (slice.isOverAfter(value.length)) await slice.yield()
         }
       }

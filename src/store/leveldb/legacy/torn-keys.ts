@@ -2,7 +2,7 @@
 // 320 causes that.
 
 import { realDisk } from '../../disk/real-disk.ts'
-import { manifestOf } from '../level-files.ts'
+import { loadManifest } from '../level-files.ts'
 import { sortedRuns, userKey } from '../level-records.ts'
 
 /**
@@ -11,7 +11,7 @@ import { sortedRuns, userKey } from '../level-records.ts'
  * but must be idle.
  */
 export async function keysSplitAcrossTables(directory: string): Promise<Buffer[]> {
-  const { tables } = await manifestOf(realDisk, directory)
+  const { tables } = await loadManifest(realDisk, directory)
   return sortedRuns(tables).flatMap((run) =>
     run.flatMap(({ largest }, at) => {
       const nextTable = run[at + 1]

@@ -376,7 +376,7 @@ export class MemoryDisk implements Disk {
           into.set(bytes)
           return bytes.length
         }),
-      readNow: (position, into) => {
+      readBlocking: (position, into) => {
         const bytes = node.contents.subarray(position, position + into.length)
         into.set(bytes)
         return bytes.length

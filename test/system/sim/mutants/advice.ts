@@ -52,8 +52,8 @@ export const advice: readonly Mutant[] = [
       },
       {
         file: 'node/diagnosis/recovery-decision.ts',
-        find: 'id !== own.id && wanted(answer, id)',
-        replace: 'id !== own.id && isMember(id) && wanted(answer, id)',
+        find: 'id !== own.id && predicate(response, id)',
+        replace: 'id !== own.id && isMember(id) && predicate(response, id)',
       },
     ],
     focus: inIncident('a copy older than all members', { voters: 3, replicas: 0 }),

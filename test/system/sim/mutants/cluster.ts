@@ -33,7 +33,7 @@ export const cluster: readonly Mutant[] = [
   mutantOf(
     'follows the clocks wherever they are set',
     'node/health/cluster-time.ts',
-    'const maxCorrectionMs = at < this.#settlesAt ? Number.POSITIVE_INFINITY : elapsedMs * maxRateCorrection',
+    'const maxCorrectionMs = uptimeMs < this.#jumpsAllowedUntil ? Number.POSITIVE_INFINITY : elapsedMs * maxRateCorrection',
     'const maxCorrectionMs = Number.POSITIVE_INFINITY',
   ),
   mutantOf(

@@ -35,7 +35,7 @@ export const identity: readonly Mutant[] = [
   mutantOf(
     'ignores that its directory is declared restored',
     'node/storage/storage.ts',
-    'await onceRestored(this.#options, () => this.#declareRestored())',
+    'await applyRestoredFlag(this.#options, () => this.#declareRestored())',
     '',
     withFaults(['declared restore'], calm),
   ),

@@ -42,8 +42,8 @@ export const storage: readonly Mutant[] = [
     edits: [
       {
         file: 'store/wal/wal-recovery.ts',
-        find: 'if (Math.max(confirmedEnd, trailingSectors.claimed) > end) {',
-        replace: 'if (trailingSectors.claimed < 0) {',
+        find: 'if (Math.max(confirmedEnd, trailingSectors.highestDurableOffset) > end) {',
+        replace: 'if (trailingSectors.highestDurableOffset < 0) {',
       },
       {
         file: 'store/wal/wal-recovery.ts',
@@ -64,8 +64,8 @@ export const storage: readonly Mutant[] = [
   mutantOf(
     'takes a torn tail for damage',
     'store/wal/wal-recovery.ts',
-    'if (Math.max(confirmedEnd, trailingSectors.claimed) > end) {',
-    'if (Math.max(confirmedEnd, trailingSectors.claimed) > end || trailingSectors.usedBytes > 0) {',
+    'if (Math.max(confirmedEnd, trailingSectors.highestDurableOffset) > end) {',
+    'if (Math.max(confirmedEnd, trailingSectors.highestDurableOffset) > end || trailingSectors.usedBytes > 0) {',
     withFaults(['failed write', 'crash within a disk call']),
   ),
   mutantOf(
@@ -108,7 +108,7 @@ export const storage: readonly Mutant[] = [
     await this.opened?.machine.close()
 `,
     `    await this.opened?.machine.close()
-    await this.states.sweep((name) => name === newBase.directory)
+    await this.states.removeUnneeded((name) => name === newBase.directory)
     await wal.install(newBase)
 `,
   ),

@@ -1,11 +1,11 @@
 // Runs the code of `trivet recover` on the disk of a simulated machine.
 
 import {
-  type Answer,
+  type ReadinessResponse,
   decideRecovery,
   type RecoveryDecision,
 } from '../../../../src/node/diagnosis/recovery-decision.ts'
-import { inspect, type RecoveryDirectory, recover } from '../../../../src/node/storage/recovery.ts'
+import { inspect, type RecoveryOptions, recover } from '../../../../src/node/storage/recovery.ts'
 import { Storage } from '../../../../src/node/storage/storage.ts'
 import type { DirectoryCopy, Machine } from '../../../../src/testing/simulator/machine.ts'
 import { isDefect } from '../checks/node-reports.ts'
@@ -33,7 +33,7 @@ export async function runRecover(
     const place = placeOf(machine)
     const stopped = await inspect(place, { salvage })
     const answers = answersOf(cluster, [...stopped.configuration.members, ...machine.settings.nodes])
-    const decision = decideRecovery({ stopped, data: place.directory, host: { type: 'shell' }, answers })
+    const decision = decideRecovery({ stopped, data: place.directory, host: { type: 'shell' }, responses: answers })
     says(`${decision.type}: ${decision.finding.summary}`)
     if (decision.type === 'refused' || beforeChange === undefined) return decision
     await beforeChange()
@@ -50,8 +50,8 @@ export async function runRecover(
 function answersOf(
   { machines }: Cluster,
   asked: readonly { readonly id: string }[],
-): ReadonlyMap<string, Answer> {
-  const answers = new Map<string, Answer>()
+): ReadonlyMap<string, ReadinessResponse> {
+  const answers = new Map<string, ReadinessResponse>()
   for (const { id, node } of machines) {
     if (node === undefined || !asked.some((one) => one.id === id)) continue
     answers.set(id, { isReady: node.notReadyReasons().length === 0, report: node.notReadyReport()?.member })
@@ -86,7 +86,7 @@ export async function keysAfterRecovery(
   return new Set(listed?.items.map(({ key }) => Buffer.from(key).toString())).intersection(new Set(keys))
 }
 
-function placeOf(machine: Machine): RecoveryDirectory {
+function placeOf(machine: Machine): RecoveryOptions {
   const { data, drawClusterId, restored: _, ...dependencies } = machine.offlineDependencies()
   if (drawClusterId === undefined) throw new Error('A simulated machine draws its own cluster ids.')
   return { ...dependencies, directory: data, self: machine.peer, drawClusterId }
