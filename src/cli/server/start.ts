@@ -35,7 +35,7 @@ export type StartOptions = {
   readonly foundWithout: readonly string[]
   /**
    * Set if the operator declares with `--restored` that the data directory was restored from a copy. See
-   * `Restored`.
+   * `RestoredFlag`.
    */
   readonly restored?: true | string | undefined
   /**

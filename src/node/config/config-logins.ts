@@ -30,7 +30,8 @@ type ClaimConditions = readonly (readonly [claim: string, values: readonly strin
 /** A rule that says which JWTs may log in, and which grants they get. Durations are in milliseconds. */
 export type LoginRule = {
   /**
-   * The name of the rule. When a user logs in, the service token with the same name creates the user's token.
+   * The name of the rule. Each rule has a service token with the same name. That service token creates a
+   * token for each user who logs in.
    */
   readonly name: string
   readonly issuer: Issuer
@@ -38,13 +39,14 @@ export type LoginRule = {
   /** The name or path of the claim that must contain the `audience`. */
   readonly audienceClaim: string
   /**
-   * Conditions on top-level JWT claims: each claim must equal one of its listed values. A claim name is taken
-   * literally, never as a path, for compatibility with released versions.
+   * Conditions on top-level JWT claims. Each claim must equal one of the allowed values. A claim name is
+   * never read as a path, because released versions take it literally.
    */
   readonly require: ClaimConditions
   /**
-   * Conditions on JWT claims: each claim must equal one of its listed values, or be a list that contains one.
-   * A claim name that begins with a slash is a path to a nested claim.
+   * Conditions on JWT claims that may be lists, such as a user's groups. Each claim must equal one of the
+   * allowed values, or be a list that contains an allowed value. A claim name that begins with a slash is a
+   * path to a nested claim.
    */
   readonly contains: ClaimConditions
   /**
@@ -118,8 +120,9 @@ export function readLogins(reader: ConfigReader, field: ConfigValue, env: Enviro
     if (rules.has(rule.name)) reader.addError(item, `expected a unique name, found ${rule.name} again`)
     rules.set(rule.name, rule)
   }
-  // Report key prefixes that two users could share. That is an error if a prefix uses `{sub:encoded}`. With
-  // only `{sub}` it is a warning, because released versions accept such rules.
+  // Report key prefixes that would give two users access to the same keys. Only an overlap with a
+  // `{sub:encoded}` prefix is an error. An overlap between `{sub}` prefixes is logged as a warning elsewhere,
+  // because released versions accept such rules.
   for (const overlap of describePrefixOverlaps([...rules.values()], (prefix) =>
     prefix.includes(encodedSubjectPlaceholder),
   ))
@@ -156,8 +159,8 @@ function readRule(reader: ConfigReader, item: ConfigValue, env: Environment): Lo
   const ttl = reader.duration(fields.ttl, { min: 1000, max: 60 * minuteMs }) ?? defaultTtlMs
   const forget = reader.duration(fields.forget, { min: ttl, max: 365 * 24 * 60 * minuteMs })
   const share = reader.optional(fields.share, 'a percentage from 0.1% to 100%, such as 1%', parseShare)
-  // A rule must check more than these claims, because they are the same for all users of the issuer.
-  // Otherwise anybody with an account at a public provider could log in.
+  // These JWT claims are the same for all users of an issuer. A rule that checks only these claims would let
+  // anybody with an account at a public provider log in.
   const claimsSameForAllUsers = ['iss', 'aud', audienceClaim.replace(/^\//, '')]
   const letsEverybodyLogIn =
     require.every(([claim]) => claimsSameForAllUsers.includes(claim)) &&

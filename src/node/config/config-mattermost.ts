@@ -5,8 +5,8 @@ import type { ConfigReader, ConfigValue } from './config-reader.ts'
 
 export type MattermostConfig = {
   /**
-   * If true, the API behaves like Mattermost's implementation wherever that differs from Mattermost's
-   * documentation.
+   * If true, the API imitates Mattermost's actual behaviour, even where that behaviour contradicts
+   * Mattermost's documentation.
    */
   readonly strict: boolean
   /** The largest value, in bytes. */

@@ -35,8 +35,9 @@ export type NodeConfig = {
    */
   readonly peer: string
   /**
-   * Returns the seed of the node's private key, derived from the cluster's secret. Undefined if the file
-   * gives a peer id. It is a function so that no log line prints the seed.
+   * Returns the seed of the node's initial private key, which is derived from the cluster's secret. Undefined
+   * if the file gives a peer id. The seed is wrapped in a function so that logging this object cannot reveal
+   * it.
    */
   readonly firstSeed: (() => Uint8Array) | undefined
   /** The absolute path of the node's data directory. */
@@ -171,8 +172,8 @@ function readNode(
 }
 
 /**
- * Returns the node's peer id from the file, or else derives it from the cluster's secret. The file takes
- * precedence, because a replaced node no longer has the derived key.
+ * Returns the peer id that the configuration file gives for the node. Without one, derives the peer id from
+ * the cluster's secret. The file takes precedence, because a node that was replaced has a new, random key.
  */
 function readPeer(
   reader: ConfigReader,

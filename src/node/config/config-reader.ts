@@ -56,8 +56,8 @@ export class ConfigReader {
   /** All errors, in the order in which they were found. */
   readonly errors: string[] = []
   /**
-   * The errors that matter only for the bootstrap of a new cluster. An existing cluster uses its replicated
-   * state instead of these settings.
+   * The errors that matter only for the bootstrap of a new cluster, such as an invalid initial token. An
+   * existing cluster has its own stores, tokens and members, and does not take them from the file.
    */
   readonly bootstrapErrors: string[] = []
   /** Likely causes of the errors, which are shown first. A hint alone does not make the file invalid. */
@@ -160,8 +160,8 @@ export class ConfigReader {
   }
 
   /**
-   * Returns the fields of a map, and records an error for each key that is not in `known`. Undefined if the
-   * value is not a map.
+   * Returns the fields of a map, and records an error for each key that is not in `knownKeys`. Undefined if
+   * the value is not a map.
    */
   fields<K extends string>(field: ConfigValue, knownKeys: readonly K[]): Fields<K> | undefined {
     const entries = this.entries(field)
@@ -300,7 +300,8 @@ export class ConfigReader {
     if (isSeq(node)) return 'a list'
     const text = this.#scalarText(field, { silent: true })
     if (text.type !== 'text') return 'nothing'
-    // Do not print a misplaced string in the list of tokens, because it may be a secret.
+    // An item of `tokens` must be a map. A string in its place may be a misplaced secret, so show only its
+    // length.
     if (/^tokens(\[\d+\])?$/.test(field.path)) return `a text of ${[...text.text].length} characters`
     const sourceText = isScalar(node) ? (node.source ?? '') : ''
     const shownValue = field.path.startsWith('tokens[') && sourceText.includes('${') ? sourceText : text.text
@@ -324,7 +325,8 @@ export class ConfigReader {
     let hasUnsetVariable = false
     const text = sourceText.replace(/\$\{([^}]*)\}/g, (reference, name: string) => {
       const variable = this.#env[name] ?? this.#variableFromFile(field, name)
-      // An environment file that was written on Windows leaves a carriage return in each value.
+      // Strip trailing line breaks. An environment file that was written on Windows leaves a carriage return
+      // in each value.
       if (variable !== undefined) return variable.replace(/[\r\n]+$/, '')
       hasUnsetVariable = true
       if (options.silent !== true)
@@ -334,7 +336,10 @@ export class ConfigReader {
     return hasUnsetVariable ? { type: 'invalid' } : { type: 'text', text }
   }
 
-  /** Containers get secrets as files: `NAME_FILE` is the path of a file with the value of `NAME`. */
+  /**
+   * Reads the variable `NAME` from the file whose path is in `NAME_FILE`, because containers get their
+   * secrets as files.
+   */
   #variableFromFile(field: ConfigValue, name: string): string | undefined {
     const path = this.#env[`${name}_FILE`]
     if (path === undefined || path === '') return undefined
@@ -371,7 +376,7 @@ export function valueIfWithinBounds(value: number | undefined, { min, max }: Bou
 
 /**
  * Detects duplicates. If `value` was seen before, this returns the path where it was seen. Otherwise it
- * remembers the value in `paths`.
+ * remembers the value in `pathsByValue`.
  */
 export function pathOfEarlierDuplicate(
   pathsByValue: Map<string, string>,
@@ -391,7 +396,8 @@ function describeSecret(text: string): string {
 function syntaxMessage({ code, message }: YAMLParseError, line: string): string {
   if (code === 'MULTIPLE_DOCS') return 'expected one YAML document, found another after it'
   const variable = /[{,[].*?[^"'](\$\{\w+\})/.exec(line)?.[1]
-  // Within a flow map, YAML reads the closing brace of `${...}` as the end of the map.
+  // Suggest quotes for an unquoted `${...}`. Within an inline map, YAML reads its closing brace as the end of
+  // the map.
   const hint = variable === undefined ? '' : `; within { } and [ ], put quotes around "${variable}"`
   return `invalid YAML: ${message.split('\n')[0] ?? message}${hint}`
 }

@@ -48,8 +48,8 @@ export type ClusterConfig = {
    */
   readonly foundingErrors: readonly string[]
   /**
-   * The paths of the configuration keys that the previous release of Trivet would reject, by name or by
-   * value.
+   * The paths of the configuration keys whose name or value the previous release of Trivet would reject. An
+   * operator must change them before a downgrade.
    */
   readonly newKeys: readonly string[]
   readonly limits: {
@@ -274,8 +274,8 @@ const originRule = {
 }
 
 /**
- * The allowed range of `limits.atomicKeys`. The minimum lets the largest transaction through, because
- * imports, adapters and Redis pipelines send transactions of that size.
+ * The allowed range of `limits.atomicKeys`. The limit cannot be set below the number of operations in the
+ * largest transaction, because imports, adapters and Redis pipelines send transactions of that size.
  */
 const atomicKeyBounds = { min: operationLimits.operations, max: formatLimits.rangeKeys } as const
 
@@ -283,8 +283,8 @@ function readLimits(reader: ConfigReader, field: ConfigValue): ClusterConfig['li
   const fields = reader.section(field, ['keyBytes', 'valueBytes', 'bodyBytes', 'atomicKeys'])
   reader.recordNewKey(fields.atomicKeys)
   const valueBytes = reader.integer(fields.valueBytes, { min: 1, max: maxValueBytes }) ?? defaults.valueBytes
-  // The default limit on request bodies must fit the largest value. If a key is too long for a URL, clients
-  // send its value in the body of a batch request.
+  // The default limit on the body of a batch request must have space for the largest value. Clients need a
+  // batch request even for a single value if its key is too long for a URL.
   const bodyBytes = Math.max(defaults.bodyBytes, Math.min(valueBytes + valueOverheadBytes, maxBodyBytes))
   return {
     keyBytes: reader.integer(fields.keyBytes, { min: 1, max: maxKeyBytes }) ?? maxKeyBytes,

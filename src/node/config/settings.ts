@@ -156,8 +156,9 @@ export function composeBootstrapRecord(
           p2p,
           voter: true,
           since: 0,
-          // The other nodes start with the default command version. The leader raises it once they report a
-          // newer version (`members/automatic-membership-changer.ts`).
+          // Record the newest command version (log format) that each member supports. This node knows only
+          // its own, so it assumes the default for the others. The leader corrects that once they report
+          // their versions (`members/automatic-membership-changer.ts`).
           commandVersion: id === settings.id && settings.holdUpgrade !== true ? commandVersion : version,
           ...(supports(version, 'namedLogs') && { log: initialLog(clusterId) }),
         })),
@@ -171,8 +172,8 @@ export function composeBootstrapRecord(
 }
 
 /**
- * Returns the sections of the configuration file that differ from the cluster's replicated state. The state
- * takes precedence.
+ * Returns the names of the sections of the configuration file that differ from the running cluster's members,
+ * stores or tokens. The cluster ignores such differences.
  */
 export function configDifferences(
   { nodes, stores, tokens, bootstrapWithout }: NodeSettings,

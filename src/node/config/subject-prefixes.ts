@@ -38,17 +38,18 @@ type PrefixTemplate = {
 }
 
 /**
- * Finds pairs of grants that could give two different users access to the same keys, and returns at most one
- * message for each rule. `concerns` filters the pairs: it must return true for at least one of the two
- * prefixes.
+ * Finds pairs of grants that could give two different users access to the same keys. Returns at most one
+ * message for each rule. A pair is reported only if `isRelevantPrefix` is true for at least one of its two
+ * key prefixes.
  */
 export function describePrefixOverlaps(
   rules: readonly LoginRuleGrants[],
   isRelevantPrefix: (prefix: string) => boolean = () => true,
 ): readonly string[] {
   const overlaps = new Map<string, string>()
-  // The earlier key prefixes that may overlap with the current one, because its text before the placeholder
-  // begins with theirs. One pass finds them all, because the prefixes are sorted.
+  // Two key prefixes can overlap only if the fixed text of one, before its placeholder, begins with the fixed
+  // text of the other. This list has the earlier prefixes for which that holds with the current prefix. One
+  // pass finds them all, because the prefixes are sorted.
   let enclosingTemplates: readonly PrefixTemplate[] = []
   for (const template of templatesOf(rules)) {
     enclosingTemplates = enclosingTemplates.filter(({ textBeforePlaceholder }) =>
@@ -67,8 +68,9 @@ export function describePrefixOverlaps(
 }
 
 /**
- * Returns the grants that have placeholders, sorted by the text before the placeholder. Grants that agree in
- * that text, the placeholder and the issuer are merged, because they never give two users the same prefix.
+ * Returns the key prefixes that have a placeholder, sorted by the text before the placeholder. Prefixes with
+ * the same text, placeholder and issuer are listed only once, because they cannot give two users the same
+ * keys.
  */
 function templatesOf(rules: readonly LoginRuleGrants[]): readonly PrefixTemplate[] {
   const templates = new Map<string, PrefixTemplate>()

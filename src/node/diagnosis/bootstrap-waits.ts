@@ -15,7 +15,10 @@ import {
   waitStep,
 } from './steps.ts'
 
-/** Until the node has bootstrapped or joined a cluster, `members` are the nodes that it polls. */
+/**
+ * The facts about a node that has not bootstrapped or joined a cluster yet. There are no real members yet, so
+ * `members` lists the nodes that this node polls.
+ */
 type BootstrapFacts = Pick<Facts, 'own' | 'host' | 'members'>
 
 export function bootstrapFinding(facts: BootstrapFacts, waiting: BootstrapWait): Finding {
@@ -39,8 +42,9 @@ export function bootstrapFinding(facts: BootstrapFacts, waiting: BootstrapWait):
         waitStep(`Wait. The /readyz of ${nodeNames} says what the bootstrap needs.`),
       ])
     case 'files-differ':
-      // Do not advise adding this node with its current key. The key is derived from the cluster's secret, so
-      // the node may have voted with it before it lost its disk.
+      // Do not advise the operator to add this empty node to the cluster with its current key. That key is
+      // derived from the cluster's secret, so the node may have voted with it before it lost its disk. It
+      // could then vote twice in one term.
       return finding(
         'bootstrapping',
         `${id} is waiting for ${nodeNames} to answer, though the address accepts connections.`,
@@ -134,8 +138,8 @@ export function bootstrapFinding(facts: BootstrapFacts, waiting: BootstrapWait):
 }
 
 /**
- * Builds the message for a node that stops because it had to replace its initial key. `own` has the peer id
- * of the new key.
+ * Builds the message for a node that has found its disk empty although its cluster exists. Such a node
+ * replaces its initial key by a random key, and stops. `own` has the peer id of the new key.
  */
 export function initialKeyReplacedFinding(host: Host, own: NodeFacts): Finding {
   return {
@@ -164,8 +168,8 @@ function joinSteps(host: Host, own: NodeFacts): Step[] {
 }
 
 /**
- * Extends the advice to replace this empty node with a note for a cluster without a quorum. In that case the
- * other members advise starting this node, because they cannot know that its data is gone.
+ * Adds a note to the step that replaces this empty node, for the case that the cluster has no quorum. The
+ * other members then wrongly advise starting this node, because they cannot know that its data is gone.
  */
 function withNoQuorumAdvice(step: Step, { id }: NodeFacts): Step {
   if (step.action !== 'replace') return step
@@ -184,8 +188,8 @@ function absentNodesFinding({ own, host, members }: BootstrapFacts, ids: readonl
       members.filter(({ id }) => ids.includes(id)),
     ),
   }
-  // In Kubernetes, never advise a bootstrap without the absent nodes, because Kubernetes will restart their
-  // pods.
+  // Outside Kubernetes, also explain how to bootstrap without nodes that are lost for good. Kubernetes needs
+  // no such advice, because it restarts the pods of the absent nodes.
   if (host.type === 'kubernetes') return finding
   return {
     ...finding,

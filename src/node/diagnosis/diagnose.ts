@@ -77,8 +77,8 @@ function repairFinding({ own, host, members }: Facts, why: string): Finding {
   const commonFields = { problem: 'repairing', members: [own.id] } as const
   const summary = `${own.id} does not serve: ${withFullStop(why)}`
   const reachableMembers = members.filter(isMemberReachable)
-  // Check whether any member can send a snapshot. Assume that a member of release 0.4.0 or earlier can,
-  // because its report does not tell. Such a report has no field `last`.
+  // Check whether any member has intact data, and so can send a snapshot. Members of release 0.4.0 or earlier
+  // do not report that, so assume that they can. Their reports are recognized by the missing field `last`.
   const hasSnapshotSource = reachableMembers.some(
     ({ report }) => report.hasState || report.last === undefined,
   )

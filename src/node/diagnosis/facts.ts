@@ -29,7 +29,7 @@ export type BootstrapWait =
   | { readonly type: 'not-member'; readonly nodes: readonly string[]; readonly isCertain: boolean }
   | { readonly type: 'refused'; readonly nodes: readonly string[]; readonly reason: string }
   /**
-   * The node has lost its Raft log. `withoutLog` lists the other nodes that have no log either. It is
+   * The node has lost its Raft log. `nodesWithoutLog` lists the other nodes that have no log either. It is
    * undefined until all nodes have been probed.
    */
   | { readonly type: 'lost-log'; readonly why: string; readonly nodesWithoutLog: readonly string[] | undefined }
@@ -84,7 +84,10 @@ export type Facts = {
    * before that.
    */
   readonly isAdmitted: boolean
-  /** Why the state of this node cannot be read; undefined if it can. */
+  /**
+   * Why this node cannot read its key-value data, for example because the data is being repaired. Undefined
+   * if it can.
+   */
   readonly repairReason?: string | undefined
   /** Describes the progress of the snapshot that this node is receiving, if there is one. */
   readonly snapshotProgress?: string | undefined

@@ -44,9 +44,9 @@ type RestoredCopy = { readonly host: Host; readonly own: NodeFacts }
 const omitRestoredFlagAdvice = 'Leave out --restored, TRIVET_RESTORED and restoredVolumes.'
 
 /**
- * Explains why the only voter of a cluster cannot start with `--restored`. `hasGrown` is true if the
- * configuration file has nodes that the restored data does not know. `replicas` are the other members that
- * the restored data knows.
+ * Explains why the only voter of a cluster cannot start from a copy of its data with `--restored`. `hasGrown`
+ * is true if the configuration file lists nodes that are not members in that copy. `replicas` are the read
+ * replicas that the copy lists.
  */
 export function cannotRestoreSoleVoterFinding(
   { host, own }: RestoredCopy,

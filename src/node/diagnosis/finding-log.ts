@@ -6,8 +6,8 @@ import { type Finding, findingLine, joinNames } from '../../protocol/diagnosis.t
 import { logEvents } from '../model/log-events.ts'
 
 /**
- * A problem that has existed since the time `since`. `logged` identifies the advice that was last logged for
- * it.
+ * A problem that has existed since the monotonic time `since`. `loggedAdvice` identifies the advice that was
+ * last logged for the problem.
  */
 type ActiveFinding = {
   readonly since: number
@@ -86,8 +86,9 @@ function logDelayMs(problem: Finding['problem'], { isNewPod }: { readonly isNewP
 }
 
 /**
- * Formats a finding as a log line. The line leaves out long advice and all advice to recover the cluster,
- * because an operator may read it when that advice is out of date.
+ * Formats a finding as a log line. The line points to `trivet status` instead of listing many steps. It also
+ * does so instead of advising `trivet recover`, because that advice may be out of date when an operator reads
+ * the log.
  */
 function logLine({ ifLost, ...finding }: Finding): string {
   const { steps } = finding
@@ -100,8 +101,8 @@ function logLine({ ifLost, ...finding }: Finding): string {
 }
 
 /**
- * Returns a key by which a finding is recognized in later diagnoses. A missing quorum keeps the same key even
- * if other members are affected by then.
+ * Returns a key by which later diagnoses recognize the same finding. The key of a missing quorum names no
+ * members, so it stays the same when the set of unavailable members changes.
  */
 function findingKeyOf({ problem, members }: Finding): string {
   const isClusterWide = problem === 'no-quorum' || problem === 'quorum-lost' || members.length === 0

@@ -16,7 +16,10 @@ import {
   waitStep,
 } from './steps.ts'
 
-/** `stopped` is true if this node is not running, as when `trivet recover` examines its directory. */
+/**
+ * The facts that explain a missing quorum. `stopped` is true if this node is not running, as when
+ * `trivet recover` examines its directory.
+ */
 type QuorumFacts = Pick<Facts, 'own' | 'host' | 'members' | 'nonMemberNodes'> & { readonly stopped?: boolean }
 
 export function diagnoseNoLeader(facts: Facts): Finding {
@@ -50,8 +53,8 @@ export function quorumOf(members: readonly MemberFacts[]): number {
 /** Describes a missing quorum: too few voters are running and able to vote. */
 export function noQuorumFinding(facts: QuorumFacts): Finding {
   const { own, host, members, nonMemberNodes: nonMemberNodes, stopped: isStopped } = facts
-  // If this node runs on restored data, its list of members may be out of date. So the nodes in the
-  // configuration file must respond too.
+  // A node that runs on a restored copy of its data may not know members that joined after the copy was made.
+  // So the other nodes of the configuration file count as members that are down.
   const runsOnRestoredCopy = members.some(({ id, report }) => id === own.id && report?.admitted === false)
   const downMembers = [
     ...members.filter((member) => !isMemberReachable(member)),
@@ -145,9 +148,9 @@ export function memberAheadOfLeaderFinding({ host }: Facts, member: MemberFacts,
 }
 
 /**
- * Describes a member that has more committed entries than the leader, but was itself restored from a copy.
- * That member may have elected itself and committed those entries alone, so the leader's data may be the
- * right data.
+ * Describes a member that was restored from a copy of its data, and has committed entries that the leader
+ * lacks. That member may have elected itself and committed those entries alone. So being ahead does not prove
+ * that its data is better than the leader's.
  */
 function restoredMemberAheadOfLeaderFinding(
   host: Facts['host'],

@@ -42,7 +42,7 @@ export type RecoveryDecision =
   | { readonly type: 'refused'; readonly finding: Finding }
   /**
    * The recovery may run if the operator passes `--force`. `finding` is the advice to print without that
-   * flag. `next` are the steps to take after the recovery.
+   * flag. `nextSteps` are the steps to take after the recovery.
    */
   | { readonly type: 'allowed'; readonly finding: Finding; readonly nextSteps: readonly Step[] }
 
@@ -146,8 +146,8 @@ function recoveryRefusalOf(
     ]
     return { ...commonFields, problem: 'unknown-members', summary, steps }
   }
-  // Count only voters that also have their key-value data. Other voters can elect a leader, but cannot serve
-  // clients.
+  // Refuse the recovery if enough voters are left for a quorum. Count only voters whose key-value data is
+  // intact, because the others can elect a leader but cannot serve clients.
   const usableVoters = members.filter((member) => canVote(member) && member.report?.hasState === true)
   if (usableVoters.length >= quorumOf(members)) {
     const summary =

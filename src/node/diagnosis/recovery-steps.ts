@@ -26,15 +26,15 @@ export function canVote({ voter, report }: MemberFacts): boolean {
 }
 
 /**
- * Returns the member with the latest data. Members with a restored or rebuilt log count too: they may have
- * forgotten votes, but their entries are real. The order of the members breaks a tie, so that all nodes
- * choose the same member.
+ * Returns the member with the latest data. A member with a restored or rebuilt Raft log is a candidate too,
+ * because it may have forgotten its votes but its entries are still valid. The order of `members` breaks a
+ * tie, so that all nodes choose the same member.
  */
 export function memberWithLatestData(members: readonly ReachableMember[]): ReachableMember | undefined {
   const intactMembers = members.filter((member) => member.report.hasState && lastIndexOf(member) > 0)
   const candidates = withoutForkedLogs(intactMembers.length > 0 ? intactMembers : members)
-  // Consider only members that have every entry known to be committed. A log with a later term may still lack
-  // some of them.
+  // Consider only members that have every entry known to be committed. Comparing terms alone is not enough,
+  // because a log that was restored from a copy can have a later term and still lack such entries.
   const highestCommitIndex = Math.max(...candidates.map(({ report }) => report.committed))
   const upToDateMembers = candidates.filter((member) => lastIndexOf(member) >= highestCommitIndex)
   const areAllTermsKnown = upToDateMembers.every(({ report }) => report.last !== undefined)
@@ -53,8 +53,9 @@ export function memberWithLatestData(members: readonly ReachableMember[]): Reach
  */
 function withoutForkedLogs(members: readonly ReachableMember[]): readonly ReachableMember[] {
   const idsReportedAhead = members.map(({ report }) => report.witness)
-  // A leader that was restored from an old copy lacks some committed entries. Find the members that have
-  // those entries. Ignore a member that was restored itself, because it may have committed its entries alone.
+  // Find the members that have committed entries which the leader lacks, because the leader was restored from
+  // an old copy. Ignore such a claim by a member that was restored too, because that member may have
+  // committed its entries alone.
   const membersAheadOfLeader = members.filter(
     ({ id, report }) => (report.ahead && report.admitted) || idsReportedAhead.includes(id),
   )

@@ -90,7 +90,7 @@ export function emptyDirectoryStep(host: Host, { id, data }: NodeFacts): Step {
 }
 
 /**
- * Returns the steps that stop a node, empty its data directory and start it again. The steps in `between`
+ * Returns the steps that stop a node, empty its data directory and start it again. `stepsBeforeStart`
  * come before the start.
  */
 export function emptyAndRestartSteps(host: Host, node: NodeFacts, stepsBeforeStart: readonly Step[] = []): Step[] {
@@ -131,7 +131,10 @@ type MemberChange = {
   readonly newKey?: boolean
   /** The running member to which the operator sends the `trivet member` command. */
   readonly endpoint?: NodeFacts | undefined
-  /** True if an earlier step has just started the member `at`, which may not be listening yet. */
+  /**
+   * True if an earlier step has just started the member `endpoint`. The command then gets a long timeout,
+   * because that member may not be listening yet.
+   */
   readonly isEndpointStarting?: boolean
   /** Replaces the usual opening words of the step's text. */
   readonly openingWords?: string
@@ -172,7 +175,10 @@ export function addOrReplaceMemberStep(host: Host, node: NodeFacts, change: Memb
   }
 }
 
-/** Returns the steps that replace a member by a node with a new key. `at` is a member that is serving. */
+/**
+ * Returns the steps that replace a member by a node with a new key. `endpoint` is a running member, to which
+ * the operator sends the command.
+ */
 export function replaceMemberSteps(host: Host, node: NodeFacts, endpoint?: NodeFacts): Step[] {
   if (host.type === 'kubernetes') return [emptyDirectoryStep(host, node)]
   return [addOrReplaceMemberStep(host, node, { action: 'replace', newKey: true, endpoint }), ...startSteps(host, [node])]

@@ -5,8 +5,9 @@ import type { NodeContext } from '../context.ts'
 import type { ClockOffsets } from '../node-api.ts'
 
 /**
- * The largest offsets from the voters' median clock that raise no alarm, in milliseconds. `clock` is for this
- * machine's clock. `time` is for the cluster time, which needs a while to follow a clock that was set.
+ * The largest offsets from the voters' median clock that raise no alarm, in milliseconds. `clock` is the
+ * limit for this machine's clock. `time` is the limit for the cluster time. It is higher, because the cluster
+ * time follows a corrected clock only gradually.
  */
 const maxOffsetMs = { clock: 1_000, time: 60_000 } as const
 

@@ -7,8 +7,8 @@
 //
 // While all nodes are down, no process counts, perhaps for a week. So the first leader after that takes the
 // median as it is. It also follows forward steps of the median for another minute, because machines may start
-// before they have synchronized their clocks. If a process has kept counting, its time is better, and it
-// sends that time to the others.
+// before they have synchronized their clocks. If any process has kept running, the others adopt its time
+// instead of the median.
 
 import type { Clock } from '../../runtime/clock.ts'
 

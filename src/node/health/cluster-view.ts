@@ -29,7 +29,8 @@ const maxStatusAgeMs = 3000
 const logRetentionMs = 60_000
 
 /**
- * One measurement: at the cluster time `time`, the median of the voters' clocks was `aheadMs` ahead of it.
+ * One comparison of the voters' clocks with the cluster time. At the cluster time `time`, the median of the
+ * clocks was `aheadMs` milliseconds ahead.
  */
 type ClockComparison = { readonly time: number; readonly aheadMs: number }
 
@@ -71,18 +72,21 @@ export class ClusterView {
       receivedAt: this.#clock.monotonic(),
       commitIndex: Math.max(commitIndex, status.commitIndex),
     })
-    // Trust the time of a leader only if its term is current. A paused and deposed leader has missed the
-    // corrections of the cluster time since then (rule 23).
+    // Trust the cluster time in a leader's status only if that leader's term is current. A leader that was
+    // paused and deposed has missed later corrections of the cluster time (rule 23).
     const isLeader = status.role === 'leader' && status.term >= term
     if (status.time === undefined) return
-    // A node that has not noticed yet that it was deposed only remembers the new leader. It adopts that
-    // leader's time after it has stepped down, because the timestamps of its own entries must neither jump
-    // nor go back.
+    // This node may still act as the leader although the sender has replaced it. Then it must not adopt the
+    // sender's time yet, because the timestamps of its own log entries must neither jump nor go back. It
+    // remembers the new leader, and adopts that leader's time after it has stepped down.
     if (isLeader && role === 'leader') this.#newerLeader = { peer, sinceBoot: this.#clock.sinceBoot() }
     this.#clusterTime.adoptPeerTime(status.time, isLeader && role !== 'leader')
   }
 
-  /** Call this when the role or term of this node changes. A deposed leader then takes the time of its successor. */
+  /**
+   * Call this when the role or term of this node changes. If this node has just stepped down as the leader,
+   * it adopts the cluster time of the new leader.
+   */
   onRoleChange({ term, role }: Pick<RaftStatus, 'term' | 'role'>): void {
     if (this.#newerLeader === undefined || role === 'leader') return
     const receivedStatus = this.#recentStatus(this.#newerLeader.peer)
@@ -167,7 +171,8 @@ export class ClusterView {
     const median = this.#medianClock(members)
     const lastComparison = this.#lastComparison
     if (time === undefined || median === undefined) return
-    // Clamp the offset at 0, so that late clocks that are corrected do not count as a forward jump.
+    // Record only how far the clocks are ahead of the cluster time, never how far they are behind. Otherwise
+    // the correction of clocks that were behind would count as a forward jump.
     this.#lastComparison = { time, aheadMs: Math.max(0, median - time) }
     if (
       lastComparison !== undefined &&
@@ -177,9 +182,9 @@ export class ClusterView {
   }
 
   /**
-   * The last time that the voters' clocks were set forward, as far as this process has seen. The reported
-   * jump is how far the cluster time still lags because of it. So it shrinks as the cluster time catches up,
-   * or if the clocks are set back.
+   * The last forward jump of the voters' clocks that this process has seen. Its size is the part of the jump
+   * that the cluster time has not made up yet. So the size shrinks as the cluster time catches up, or if the
+   * clocks are set back.
    */
   get clockJump(): ClockJump | undefined {
     const comparisonBeforeJump = this.#comparisonBeforeJump
@@ -196,7 +201,10 @@ export class ClusterView {
     return { clock: offsetFromMedian(this.#clock.wall()), time: offsetFromMedian(this.#clusterTime.now) }
   }
 
-  /** See `NodeApi.realTime`. */
+  /**
+   * Returns the range in which the real time lies according to the voters' clocks, between the two middle
+   * clocks. See `NodeApi.realTime`.
+   */
   realTime(members: readonly Member[]): TimeRange | undefined {
     const voters = members.filter(({ voter }) => voter)
     const clocks = this.#clocksOf(voters).sort((a, b) => a - b)

@@ -21,12 +21,12 @@ type DiskMonitorOptions = NodeContext & { readonly replica: Replica }
  */
 type SlowDiskSymptom = DiskWait & { readonly part: DiskPart; readonly isStalled: boolean }
 
-/** A disk is much faster than another if it is faster by this factor. */
+/** One disk counts as much faster than another disk if its writes are at least this many times as fast. */
 const minSpeedRatio = 4
 
 /**
- * Disk writes that are faster than these milliseconds never cause a leadership transfer. The limit for
- * LevelDB (`state`) is higher than for the Raft log, because clients seldom wait for LevelDB's writes.
+ * A disk counts as slow only if its writes take at least this many milliseconds. The limit for LevelDB
+ * (`state`) is higher than the limit for the Raft log, because clients seldom wait for LevelDB's writes.
  */
 const slowWriteMs = { log: 50, state: 250 } as const
 
@@ -46,9 +46,9 @@ const hungWriteMs = 10_000
 const transferRetryMs = 5000
 
 /**
- * Keeps leadership from moving back and forth, since a disk may be slow only under a leader's load. A member
- * that led with a slow disk is remembered for `rememberMs`. In that time it becomes the leader again only if
- * the current leader's disk has been slow for `delayMs`.
+ * Keeps leadership from moving back and forth, because a disk may be slow only under a leader's load. A
+ * member whose disk was slow while it led is remembered for `rememberMs`. During that time, leadership
+ * returns to that member only after the current leader's disk has been slow for `delayMs`.
  */
 const leadershipReturnTimes = { rememberMs: 600_000, delayMs: 60_000 } as const
 
@@ -177,9 +177,9 @@ export class DiskMonitor implements PeerDisks {
   }
 
   /**
-   * Whether a peer's disk is much faster than this node's disk. Writes to the Raft log and to LevelDB are
-   * compared separately. The peer must be much faster at the kind that is slow here, and not much slower at
-   * the other kind.
+   * Whether a peer's disk is much faster than this node's disk. There are two kinds of writes: to the Raft
+   * log and to LevelDB. The peer must be much faster at the kind of write that is slow on this node, and not
+   * much slower at the other kind.
    */
   #hasFasterDisk(peer: MemberId, { part, ms, unitMs, isStalled }: SlowDiskSymptom): boolean {
     const { replica, status } = this.#options
@@ -198,23 +198,24 @@ export class DiskMonitor implements PeerDisks {
   }
 
   /**
-   * Whether a majority of the voters can write their votes to disk in time for an election. If not, a slow
-   * leader is better than none.
+   * Whether a majority of the voters can write their votes to disk within the election timeout. Otherwise a
+   * leadership transfer would leave the cluster without a leader, which is worse than a slow leader.
    */
   #canVotersSaveVotesInTime({ ms, isStalled }: SlowDiskSymptom): boolean {
     const { self, replica, status, electionMs } = this.#options
     const { voters } = replica.raft.log
-    // If the leader's disk hangs, even a slow election is an improvement.
+    // If this leader's disk hangs, allow the voters any time to save their votes, because a slow election is
+    // better than a hung leader.
     const timeoutMs = ms >= hungWriteMs ? Number.POSITIVE_INFINITY : electionMs
-    // While this node's disk is stalled, count only peers whose disks are much faster. A peer's disk may have
-    // stalled at the same moment, but seem slightly faster because the peer's status is up to half a second
-    // old.
+    // While this node's disk is stalled, count only peers whose disks are much faster. All disks may have
+    // stalled at the same moment. A peer would then still seem slightly faster, because its last status
+    // message is up to half a second old.
     const maxMs = isStalled ? Math.min(timeoutMs, ms / minSpeedRatio) : timeoutMs
     const fastVoters = voters.filter((peer) => {
       if (peer === self) return (replica.disk.reportedMs('log') ?? 0) < maxMs
       const peerStatus = status(peer)
-      // During a stall, count a voter that sends no status to this node, because that voter may still reach
-      // the next leader.
+      // This node has no recent status from this voter. While this node's disk is stalled, assume that the
+      // voter can vote, because it may still reach the next leader.
       return peerStatus === undefined ? isStalled : (peerStatus.disk?.writeMs.log ?? 0) < maxMs
     })
     return fastVoters.length >= majority(voters.length)

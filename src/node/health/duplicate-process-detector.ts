@@ -1,6 +1,7 @@
-// Detects that a second process runs with this node's private key, and is the leader of the cluster. The
-// leader cannot detect this itself, because no node connects to its own key. Undetected, the two processes
-// would take the followers' connections from each other for ever.
+// Detects that a second process runs with this node's private key, and is the leader of the cluster. The two
+// processes never see each other, because no node connects to its own key. So this process relies on members
+// that wrongly name it as their leader. Without this check, the two processes would take the followers'
+// connections from each other for ever.
 
 import { FindingError } from '../../protocol/diagnosis.ts'
 import type { MemberId, RaftStatus } from '../../raft/types.ts'
@@ -18,10 +19,10 @@ type DuplicateProcessDetectorOptions = Pick<
 type LeaderReport = Pick<StatusMessage, 'leader' | 'term'>
 
 /**
- * If members call this node their leader although it is a follower, a second process may be using its key.
- * This many such reports, each an election timeout apart, count as proof. One report is not enough, because
- * members still name a restarted leader for up to one and a half election timeouts, and a paused member even
- * later.
+ * How many reports prove that a second process is using this node's key. A report is a status message that
+ * names this node as the leader, although it is not. Reports count only if they are an election timeout
+ * apart. One report is not enough, because members still name a restarted leader for up to one and a half
+ * election timeouts, and a paused member does so even longer.
  */
 const reportsToProveDuplicate = 5
 
@@ -61,10 +62,10 @@ export class DuplicateProcessDetector {
   /**
    * Handles a status message from a non-voter, which may wrongly name this node as its leader.
    *
-   * A non-voter forgets a restarted leader only after a timeout, which can take long on an overloaded
-   * machine. So its report counts only once per connection. A restart causes one new connection, but
-   * duplicate processes keep causing new ones. The first reports of all non-voters together count once,
-   * because one restart must not reach `reportsToProveDuplicate`.
+   * Such a report may be harmless: after a restart of the leader, an overloaded non-voter can take long to
+   * forget that leader. So each non-voter's report counts only once per connection. A restart causes one new
+   * connection, but duplicate processes keep causing new ones. The first reports of all non-voters together
+   * count once, so that one restart cannot reach `reportsToProveDuplicate`.
    */
   onNonVoterStatus(peer: MemberId, report: LeaderReport): void {
     const reportState = this.#nonVoters.get(peer)

@@ -1,6 +1,6 @@
 // Lets the leader warn if a member has lost entries that it had acknowledged. That happens when an operator
-// restores a recent copy of the member's data directory. No other check notices a copy that was made since
-// the member's last start (`safety.md`, rule 7).
+// restores a recent copy of the member's data directory. Other checks detect only copies from before the
+// member's last start (`safety.md`, rule 7).
 
 import type { Raft } from '../../raft/raft.ts'
 import type { LogIdentity, Member, MemberId } from '../../raft/types.ts'
@@ -13,8 +13,8 @@ type RollbackDetectorOptions = Pick<NodeContext, 'name' | 'logger'> & {
 }
 
 /**
- * What the leader knows about a member since the member's last start. Both indexes refer to committed entries
- * that the member has had on its disk.
+ * What the leader knows about the running process of a member. The member has had all entries up to either
+ * index on its disk, so a shorter log means that it has lost entries.
  */
 type MemberProcess = {
   readonly log: LogIdentity

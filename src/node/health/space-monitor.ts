@@ -103,9 +103,11 @@ export class SpaceMonitor {
   }
 
   /**
-   * Returns the error for writes that add data, if too few voters have free disk space. Returns undefined
-   * while a quorum has enough space. The leader does not count silent voters, because they store nothing. A
-   * follower assumes that they have space, because the leader may still reach them.
+   * Returns the error that refuses writes which add data, if fewer than a quorum of the voters have free disk
+   * space. Otherwise returns undefined.
+   *
+   * A voter without a recent status is a special case. The leader does not count it, because the leader
+   * cannot store entries there. A follower assumes that it has space, because the leader may still reach it.
    */
   storageFullError(isLeader: boolean): TrivetError | undefined {
     const { withSpace, lowOnSpace, voters } = this.#voterSpace
@@ -117,8 +119,8 @@ export class SpaceMonitor {
     const spaceDescriptions = lowOnSpace.map(
       (peer, at) => `${name(peer)} has ${mebibytes(freeBytesByVoter[at] ?? 0)} free`,
     )
-    // Choose the threshold to name in the error. A node that was low on space must pass the higher threshold,
-    // `clear`, to recover.
+    // Choose the threshold to name in the error. A voter that has fallen below `low` counts as full until it
+    // is above the higher threshold `clear`. So name `clear` if a voter is between the two.
     const thresholdBytes =
       Math.max(...freeBytesByVoter) < spaceThresholds.low ? spaceThresholds.low : spaceThresholds.clear
     return new TrivetError(

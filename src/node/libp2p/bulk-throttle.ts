@@ -1,9 +1,9 @@
-// Limits the bulk traffic of one connection (the bulk lane and large responses) to one send window, so that
-// heartbeats are not queued behind it.
+// Limits how much bulk traffic (log entries and large responses) is in flight on one connection, so that
+// heartbeats are not queued behind it. The limit is called the send window.
 //
-// The window is measured with probes on a separate stream. A probe is one byte, and its acknowledgement is
-// the peer's clock in eight bytes. All streams share one TCP connection, so an acknowledgement covers
-// everything that was written before its probe.
+// The size of the window is measured with probes on a separate stream. A probe is one byte, and its
+// acknowledgement is the peer's clock in eight bytes. All streams share one TCP connection, so an
+// acknowledgement covers everything that was written before its probe.
 
 import { Uint8ArrayList } from 'uint8arraylist'
 import { maxFrameBytes } from '../wire/framing.ts'
@@ -25,7 +25,7 @@ export type AttachStreamListeners = (events: ByteStreamEvents) => ByteStream
 type ThrottledWriter = {
   readonly stream: ByteStream
   readonly unsentBytes: Uint8ArrayList
-  /** Called when `unsent` has become empty. */
+  /** Called when all bytes in `unsentBytes` have been sent. */
   readonly onFlushed: () => void
 }
 
@@ -82,8 +82,8 @@ export class BulkThrottle {
         if (state === 'ending' || state === 'closed') return
         const chunks = bytes instanceof Uint8Array ? [bytes] : bytes
         const size = chunks.reduce((sum, { length }) => sum + length, 0)
-        // Exempt a short first write. It is a greeting or a short response, which has a timeout and must not
-        // wait behind a snapshot.
+        // A short first write on a stream skips the send window. Such a write is a greeting or a short
+        // response. It has a timeout, so it must not wait behind a snapshot.
         const bypassesSendWindow = state === 'new' && size <= windowBytes.min
         state = 'open'
         if (bypassesSendWindow) return stream.write(bytes)
@@ -100,8 +100,9 @@ export class BulkThrottle {
   }
 
   /**
-   * Resumes sending two microtasks later. After a drain, libp2p flushes each stream in a microtask, and bulk
-   * data must not fill the socket again before that.
+   * Resumes sending bulk data two microtasks later. When a full socket drains, libp2p flushes the waiting
+   * bytes of each stream in a microtask. The delay lets those bytes, such as heartbeats, go before bulk data
+   * fills the socket again.
    */
   #sendWaitingBytesSoon(): void {
     if (this.#isSendScheduled) return
@@ -127,14 +128,17 @@ export class BulkThrottle {
     }
   }
 
-  /** Sends the next slice of one kind. Returns false if nothing of this kind can be sent now. */
+  /**
+   * Sends the next slice of the waiting log entries or responses, as `kind` says. Returns false if nothing of
+   * this kind can be sent now.
+   */
   #sendSlice(kind: BulkTrafficKind): boolean {
     const [writer] = this.#waitingWriters[kind]
     if (writer === undefined || !writer.stream.ready) return false
     this.#openProbeStream()
     const probeChannel = this.#probeChannel
-    // Wait while the probe stream has unsent bytes. Data that overtook a probe would distort the delay that
-    // the probe measures.
+    // Wait while a probe has not been sent yet. Probes measure the connection's delay, and bulk data that
+    // overtook a probe would distort that measurement.
     if (typeof probeChannel !== 'object' || !probeChannel.stream.ready) return false
     const now = performance.now()
     const availableBytes = probeChannel.window.availableBytes(now)

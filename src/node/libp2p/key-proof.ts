@@ -2,14 +2,14 @@
 // with a shared secret.
 //
 // The secret yields only each node's first key. If all other members have new keys, an empty node knows none
-// of them. So a member proves on request that it has the secret, with an HMAC of both peer ids that is keyed
-// by the seed of its first key. Noise has authenticated these ids, so the proof is useless to any other peer.
-// The proof only lets the empty node ask which cluster exists. It grants no access: members still accept only
-// the keys in their configuration (`safety.md`, rules 10 and 15).
+// of them. So a member proves on request that it has the secret. The proof is an HMAC of both peer ids, keyed
+// by the seed of the member's first key. Noise has authenticated these ids, so the proof is useless to any
+// other peer. The proof only lets the empty node ask which cluster exists. It grants no access: members still
+// accept only the keys in their configuration (`safety.md`, rules 10 and 15).
 //
-// A member's hello contains such a proof too, keyed by the receiver's first key. It tells an emptied node
-// that has bootstrapped a new cluster that its key belongs to an earlier cluster, even though the node knows
-// none of that cluster's members.
+// A member's hello contains such a proof too, keyed by the receiver's first key. That proof helps a node that
+// has lost its disk and then bootstrapped a new cluster by mistake. The node learns that its key belongs to
+// an earlier cluster, even though it knows none of that cluster's members.
 
 import { createHmac, timingSafeEqual } from 'node:crypto'
 import { orAborted } from '../../runtime/abort.ts'

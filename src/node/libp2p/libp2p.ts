@@ -76,8 +76,8 @@ export type Libp2pOptions = {
   /** How long one address of a peer is tried before the next one, in milliseconds. Default: 3,000. */
   readonly addressTimeout?: number
   /**
-   * How many non-members may be connected at once. Each stays connected only to be told why it is refused.
-   * Default: 4.
+   * How many non-members may be connected at once. A non-member stays connected only until it has been told
+   * why it is refused. Default: 4.
    */
   readonly maxNonMembers?: number | undefined
   readonly initialPeerKeys?: readonly InitialPeerKey[] | undefined
@@ -238,9 +238,9 @@ export class Libp2pTransport implements Transport {
   }
 
   /**
-   * Proves to a peer that this node knows the cluster's secret. A node that belongs to no cluster sends no
-   * proof. The peer would otherwise bootstrap a cluster with this node, and list it under its initial key,
-   * which this node has replaced.
+   * Proves to a peer that this node knows the cluster's secret, although this node may have a new key. A node
+   * that belongs to no cluster sends no proof. Otherwise the peer would bootstrap a cluster that lists this
+   * node under its initial key, which this node no longer has.
    */
   #sendKeyProof(stream: Stream, { remotePeer }: Connection): void {
     const ownFirstKey = this.#keysFromClusterSecret.find(({ id }) => id === this.#hello.id)
@@ -392,8 +392,8 @@ export class Libp2pTransport implements Transport {
         this.#lastGoodAddress.set(peer.peer, address)
     } catch (error) {
       if (isPeerKeyMismatch(error)) {
-        // A node responds at that address, so it counts as reachable, and the cluster must not be
-        // bootstrapped without it.
+        // A node with an unexpected key responds at that address. Mark it as reachable, so that the bootstrap
+        // does not treat the node as absent and leave it out.
         this.#links.get(peer.peer)?.markReachable()
         const addressList = peer.addresses.join(', ')
         this.#refusals.report(
@@ -487,10 +487,12 @@ export class Libp2pTransport implements Transport {
   }
 
   /**
-   * Reads the hello of a non-member, and then refuses its stream. A hello with a valid key proof shows that
-   * this node belonged to the sender's cluster before its disk was emptied. That can happen only to a node
-   * with the key that derives from the cluster's secret, so other nodes refuse at once. The hello is read
-   * first, because the non-member would not send it after a refusal.
+   * Reads the hello of a non-member, and then refuses its stream.
+   *
+   * The hello may prove that the sender knows the cluster's secret. Then this node was a member of the
+   * sender's cluster before this node's disk was emptied. The proof works only while this node has the key
+   * that derives from the secret, so a node with another key refuses at once. The hello is read first,
+   * because the sender would not send it after a refusal.
    */
   #readNonMemberHello(stream: Stream, from: string): void {
     const ownFirstKey = this.#keysFromClusterSecret.find(({ peer }) => peer === this.self)

@@ -9,8 +9,8 @@ import type { StreamMuxerFactory } from '@libp2p/interface'
 import { yamux } from '@libp2p/yamux'
 
 /**
- * With this muxer the sender limits the bytes in flight (`bulk-throttle.ts`), and never fills yamux's own
- * window.
+ * The protocol name of the stream multiplexer for nodes that throttle their own bulk traffic
+ * (`bulk-throttle.ts`). Its yamux window is so large that it never fills.
  */
 export const throttledMuxer = '/trivet/1/yamux'
 
@@ -23,8 +23,9 @@ const plainMuxer = '/yamux/1.0.0'
 export const muxerNames = [throttledMuxer, plainMuxer] as const
 
 export function createMuxer(protocol: (typeof muxerNames)[number]): StreamMuxerFactory {
-  // The window sizes are part of the protocols. 32 MiB is twice the largest send window, because yamux
-  // reopens a window when half of it is used.
+  // Both ends must assume the same yamux window, so these sizes must not change. 32 MiB is twice the most
+  // bytes that the sender keeps in flight, because the receiver reopens the window only after half of it is
+  // used.
   const windowBytes = protocol === throttledMuxer ? 32 * 2 ** 20 : 256 * 1_024
   const factory = yamux({
     maxInboundStreams: 64,

@@ -136,8 +136,8 @@ async function makePrivate(path: string): Promise<void> {
   if ((mode & 0o077) === 0) return
   const octalMode = (mode & 0o777).toString(8).padStart(4, '0')
   const problemText = `The peer key ${path} is open to other users (mode ${octalMode})`
-  // Access for all users is an error. Kubernetes never grants it, and the operator must learn that anybody
-  // could have read the key.
+  // Do not silently fix a key file that all users can access. Kubernetes never sets such a mode, and the
+  // operator must learn that anybody could have read the key.
   if ((mode & 0o007) !== 0) throw new Error(`${problemText}. Run: chmod 600 ${path}`)
   if (uid !== process.geteuid?.())
     throw new Error(`${problemText} and has another owner. Run as its owner: chmod 600 ${path}`)

@@ -1,11 +1,13 @@
 // The link to one peer. Connections come and go, but the link uses only one at a time, and reports only
 // whether the peer is connected.
 //
-// Each side opens two streams for sending, one per lane. Both sides may dial at the same time. In that case
-// the connection that the lower peer id has dialled is kept, and of two connections from the same side the
-// newer is kept. The side that dialled the surplus connection closes it. A link is connected when the peer
-// has responded on both streams with a hello of the same cluster. It is disconnected when the last connection
-// closes.
+// Each side opens two streams for sending, called lanes: `control` for small, urgent messages, and `bulk` for
+// log entries. A link is connected when the peer has responded on both streams with a hello of the same
+// cluster. It is disconnected when the last connection closes.
+//
+// Both sides may dial at the same time. They then keep the connection that the node with the lower peer id
+// has dialled. Of two connections from the same side they keep the newer one. The side that dialled the
+// surplus connection closes it.
 
 import assert from 'node:assert/strict'
 import { orAborted } from '../../runtime/abort.ts'
@@ -36,7 +38,7 @@ export type LinkDependencies = {
   readonly hello: () => Hello
   /** How long one address of a peer is tried, in milliseconds. */
   readonly addressTimeoutMs: number
-  /** Dials the peer. Resolves when a connection is open and has been passed to `add`. */
+  /** Dials the peer. Resolves when a connection is open and has been passed to `addConnection`. */
   readonly dial: (peer: Peer, signal: AbortSignal) => Promise<void>
   readonly onConnected: () => void
   readonly onDisconnected: (why: { readonly byUs: boolean }) => void
@@ -200,8 +202,8 @@ export class PeerLink {
       return
     }
     this.#reportDisconnected(connectionRecord.closedByUs)
-    // Forget the peer's incarnation (the number of its process start). The link needs it only to detect
-    // connections to an earlier process, and no connection is left.
+    // Forget the peer's incarnation, the number of its current process. The link uses that number only to
+    // recognize connections to an earlier process of the peer, and no connection is left.
     this.#peerIncarnation = 0
     this.#redial.dialSoon()
   }
@@ -411,8 +413,8 @@ export class PeerLink {
       closed: () => {
         const error = new Error('the peer closed the stream')
         greetingAccepted.reject(error)
-        // Report the failure only if the stream was already established. Before that, `greetingAccepted`
-        // passes the error to the caller, possibly with the peer's reason for refusing.
+        // Handle the closed stream here only if the peer had accepted it. Otherwise the rejected
+        // `greetingAccepted` reports the failure, and may carry the peer's reason for refusing this node.
         if (isAccepted) this.#onOpeningFailed(attempt.generation, error)
       },
     }

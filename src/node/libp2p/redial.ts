@@ -6,13 +6,14 @@ import { orAborted } from '../../runtime/abort.ts'
 /** The bounds of the delay between two dials, in milliseconds. */
 const backoffMs = { min: 50, max: 1_000 }
 /**
- * The bounds of the delay between dials after the peer has refused this node as a non-member. An occasional
- * dial is enough, because the peer dials this node once it has become a member.
+ * The bounds of the delay between dials after the peer has refused this node as a non-member, in
+ * milliseconds. An occasional dial is enough, because the peer dials this node as soon as this node becomes a
+ * member.
  */
 const refusedBackoffMs = { min: 5_000, max: 30_000 }
 /**
- * The delay before the first dial at the node with the higher peer id. It lets the other node dial first, so
- * that they seldom dial at the same time.
+ * When two nodes need a connection, the node with the higher peer id waits this many milliseconds before its
+ * first dial. The other node then dials first, so they seldom dial at the same time.
  */
 const firstDialDelayOfHigherIdMs = { min: 60, max: 120 }
 const firstDelayMs = { min: 0, max: 20 }

@@ -10,23 +10,23 @@ const KiB = 1024
 
 /**
  * The sizes of the send window, in bytes. `local` is enough to fill a link within a data centre. A larger
- * window there would only delay the messages that confirm reads.
+ * window on such a link would only make urgent messages wait longer behind the bulk data.
  */
 export const windowBytes = { min: 16 * KiB, initial: 128 * KiB, local: 256 * KiB, max: 16_384 * KiB } as const
 
-/** The target queueing delay is two round trips, but at most this many milliseconds. */
+/** The send window aims at a queueing delay of two round trips, but of at most this many milliseconds. */
 const maxQueueingDelayMs = 150
 /** The largest factor by which the window grows in one round trip. */
 const maxGrowthFactor = 3
 /**
- * How long a measurement of the base delay (the delay of an empty link) stays valid, because routes change.
- * An idle link is measured again after `idle` milliseconds. A busy link is drained for a new measurement
- * after `busy` milliseconds.
+ * How long a measurement of the base delay (the delay of an empty link) stays valid, because network routes
+ * change. An idle link is measured again after `idle` milliseconds. On a busy link, sending pauses for a new
+ * measurement after `busy` milliseconds.
  */
 const baseDelayTtlMs = { idle: 1_000, busy: 5_000 } as const
 /**
- * A large window shrinks to `windowBytes.local` after it was unused for this long, because it may no longer
- * fit the link.
+ * A large send window shrinks to `windowBytes.local` after it was unused for this many milliseconds, because
+ * the link may have become slower meanwhile.
  */
 const unusedWindowTtlMs = 60_000
 
@@ -50,8 +50,8 @@ export class SendWindow {
   #baseDelay = { oneWay: 0, roundTrip: 0 }
   #baseMeasuredAt = Number.NEGATIVE_INFINITY
   /**
-   * When a probe last showed a short queueing delay. If that is long ago, the route may have become longer,
-   * and the base delay must be measured again.
+   * When a probe last showed a short queueing delay. If all probes since then were slow, the cause may be a
+   * longer route instead of a queue. The delay of the empty link is then measured again.
    */
   #lastShortQueueingDelayAt = 0
   #windowLastFullAt = Number.NEGATIVE_INFINITY
@@ -73,9 +73,8 @@ export class SendWindow {
         this.#baseMeasuredAt = now
         this.#startProbe(now, { measuresBaseDelay: true })
       }
-      // Send a probe, a marker that the peer acknowledges, if one is due. Only a probe's acknowledgement
-      // frees the bytes that were sent before it. Without one, a window that has shrunk could stay full for
-      // ever.
+      // Send a probe if one is due. Sent bytes count as in flight until the peer acknowledges a later probe.
+      // No probe is pending here, so without a new one a full window would stay full for ever.
       this.#probeIfDue(now)
     } else if (now - Math.max(this.#baseMeasuredAt, this.#lastShortQueueingDelayAt) > baseDelayTtlMs.busy) {
       if (this.#bytesSinceProbe > 0) this.#startProbe(now, { measuresBaseDelay: false })
@@ -117,8 +116,8 @@ export class SendWindow {
     const queueingDelayMs = Math.min(oneWayMs - this.#baseDelay.oneWay, roundTripMs)
     const targetDelayMs = Math.min(2 * this.#baseDelay.roundTrip, maxQueueingDelayMs)
     if (queueingDelayMs < targetDelayMs / 2) this.#lastShortQueueingDelayAt = now
-    // The factor by which the bytes in flight must change so that the queueing delay becomes `ms`. It assumes
-    // that the link delivers the bytes in flight in one round trip.
+    // Returns the factor by which the bytes in flight must change so that the queueing delay becomes `ms`.
+    // The formula assumes that the link delivers the bytes in flight in one round trip.
     const windowFactorForDelay = (ms: number) =>
       Math.min((roundTripMs - queueingDelayMs + ms) / roundTripMs, maxGrowthFactor)
     const scaleWindow = (bytes: number) =>
@@ -128,7 +127,8 @@ export class SendWindow {
       )
     let newSize = this.#sizeBytes
     if (queueingDelayMs > targetDelayMs) newSize = Math.min(newSize, scaleWindow(probe.windowSizeBytes))
-    // Grow the window only if it was full, because only then does the delay show what the link can carry.
+    // Grow the send window only if it was full. A low delay with a half-empty window does not show that the
+    // link can carry more.
     if (this.#windowLastFullAt >= probe.sentAt) newSize = Math.max(newSize, scaleWindow(probe.inFlightBytes))
     this.#sizeBytes = Math.round(Math.min(Math.max(newSize, windowBytes.min), windowBytes.max))
     return true

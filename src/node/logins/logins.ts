@@ -50,12 +50,13 @@ export class Logins {
 
   /** See `NodeApi.logIn`. */
   async logIn(request: LoginRequest, wait: WaitOptions): Promise<LoggedIn> {
-    // Catch up with the leader first. This node may not know yet that the rule's service token exists, or
-    // that the user's last secret was revoked.
+    // Catch up with the leader first. Otherwise this node may not know yet that the login rule's service
+    // token exists, or that the user's last secret was revoked.
     await this.#node.barrier(wait)
     const minterHash = this.#serviceTokenHashOfRule(request.minter)
-    // Start the background check of the login rule's existing tokens, even if this login is refused below.
-    // That check expires old tokens, which frees places if the rule has reached its limit of users.
+    // Start the background review of the tokens that this login rule has issued, even if this login is
+    // refused below. The rule may have reached its limit of users, and the review makes space by expiring old
+    // tokens.
     this.#ruleReviewer.start(request, minterHash)
     this.#requireShareSupport(request)
     const lastSecret = this.#reusableSecret(request)
@@ -93,9 +94,9 @@ export class Logins {
   }
 
   /**
-   * Returns the hash of the service token that creates the rule's user tokens. Throws if that token may not
-   * create tokens. The state machine checks this too, but checking early covers cached secrets and keeps
-   * invalid commands out of the Raft log.
+   * Returns the hash of the service token that creates the login rule's user tokens. Throws if that token may
+   * not create tokens. The state machine checks this too, but it never sees a login that gets a cached
+   * secret. The early check also keeps invalid commands out of the Raft log.
    */
   #serviceTokenHashOfRule(name: string): string {
     const { state } = this.#node
@@ -171,8 +172,9 @@ function loginErrorOf(outcome: Outcome, { minter, name }: LoginRequest, commandV
     case 'token-exists':
       return error(`The name ${name} belongs to a token that is no login of ${minter}: revoke that token`)
     case 'quota-exceeded': {
-      // Advise finishing the cluster's upgrade if necessary, because the setting `forget` cannot expire the
-      // rule's existing tokens before that.
+      // The error advises a shorter `forget`, the setting that expires the tokens of inactive users. That
+      // setting affects existing tokens only after the cluster's upgrade, so advise finishing the upgrade
+      // too.
       const upgradeAdvice = supports(commandVersion, 'subjectShares') ? '' : "finish the cluster's upgrade, "
       return error(
         field === 'logins of a rule'

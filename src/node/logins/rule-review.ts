@@ -1,6 +1,6 @@
-// Brings the tokens that a login rule has already issued in line with the rule's current settings. It
-// shortens their expiry to the setting `forget`, and warns of other differences. A login starts this review,
-// because the node's thread learns of a rule only through logins.
+// Applies a login rule's current settings to the tokens that the rule has already issued. The review shortens
+// their expiry to the setting `forget`, and warns of other differences. A login starts the review, because
+// the node's thread learns of a rule only through logins.
 
 import type { Logger } from 'pino'
 import { TrivetError } from '../../protocol/errors.ts'
@@ -35,8 +35,8 @@ const reviewIntervalMs = 10_000
 const commandTimeoutMs = 10_000
 
 /**
- * Limits the size of one `expireLogins` command: the grants of its tokens total about this many bytes.
- * Applying the command rewrites each token with its grants.
+ * Limits the work of one `expireLogins` command: the grants of its tokens total about this many bytes. The
+ * grants matter because applying the command rewrites each token's row, which contains them.
  */
 const maxBatchGrantBytes = 1024 * 1024
 

@@ -24,8 +24,8 @@ type ReplicaForExpiry = {
 const maxExpiredPerCommand = 1000
 
 /**
- * Limits the total size of the extra `expire` commands that are proposed at once. Each expired record counts
- * as its key plus `bytesPerRecord`.
+ * Under heavy writes, a round proposes extra `expire` commands after the first. This limits their total size
+ * in bytes. Each expired record counts as its key plus `bytesPerRecord`.
  */
 const maxExtraCommandBytes = 8 * 1024 * 1024
 const bytesPerRecord = 16
@@ -58,18 +58,19 @@ export class ExpiryProposer extends LeaderTask<ExpiryOptions> {
   async *#expireCommands(): AsyncGenerator<CommandOf<'expire'>, void> {
     const { replica } = this.options
     const { machine } = replica
-    // Read and reset the count of recent writes with a TTL. Followers reset it too, so that a new leader does
-    // not start with a count of many hours.
+    // Read and reset the count of recent writes with a TTL, which decides how many commands this round
+    // proposes. Followers reset it too. Otherwise a new leader would start with the writes of many hours.
     const ttlWriteCount = machine?.garbage.takeTtlWriteCount() ?? 0
     if (machine === undefined || !this.isLeader) return
     const logTime = replica.logTime()
     const { records, tokens } = await machine.garbage.due(logTime, maxExpiredPerCommand)
-    // Check whether a backup restore has timed out. Any new log entry ends such a restore, so even an empty
-    // `expire` command is worth proposing.
+    // Check whether a running restore of a backup has timed out. The state machine notices that only when it
+    // applies a later log entry, so even an empty `expire` command is worth proposing.
     const isRestoreExpired =
       machine.garbage.restoreExpiresAt !== undefined && machine.garbage.restoreExpiresAt <= logTime
-    // After an upgrade, propose an `expire` command even if nothing has expired. The rules of a new command
-    // version take effect only with the first command of that version.
+    // After an upgrade, propose an `expire` command even if nothing has expired. The state machine switches
+    // to the rules of a new command version only when it applies a command of that version, and an idle
+    // cluster would send none.
     const version = versionForExpireCommand(replica.commandVersion)
     const isNewVersion = supports(version, 'exactExpiry') && version > machine.commandVersion
     if (

@@ -31,27 +31,27 @@ const MiB = 1024 * 1024
 const minFreeBytes = 160 * MiB
 
 /**
- * The fraction of the usable disk space that the stores' histories may grow by. It is small because LevelDB
- * writes each row twice, and because reports of free space may be out of date.
+ * The stores' histories may grow by this fraction of the usable free disk space. The fraction is small
+ * because LevelDB writes each row twice, and because reports of free space may be out of date.
  */
 const historyFractionOfFreeSpace = 1 / 3
 
 /**
- * The stores' histories may always grow by at least this many bytes. A delete that needs more than the
- * allowed growth clears its store's whole history, and a few small deletes should never cause that. Trimming
- * frees more than this between two refills of the budget.
+ * The smallest budget for the growth of the stores' histories, in bytes. A delete that exceeds the budget
+ * clears its store's whole history, and a few small deletes should never cause that. This minimum cannot fill
+ * the disk, because trimming frees more than this between two refills of the budget.
  */
 const minBudgetBytes = 4 * MiB
 
 /**
- * The history budget is refilled at most once in this many milliseconds. The delay lets the voters' reports
- * of free space catch up with the bytes already written.
+ * The leader raises the histories' growth budget at most once in this many milliseconds. The delay lets the
+ * voters' reports of free space catch up with the bytes already written.
  */
 const refillIntervalMs = 10_000
 
 /**
- * A budget that is within this fraction of the target is left alone, so that an idle cluster proposes
- * nothing.
+ * The histories' growth budget is not updated while it is within this fraction of its target, so that an idle
+ * cluster proposes no commands.
  */
 const budgetTolerance = 1 / 4
 

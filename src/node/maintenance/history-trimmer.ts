@@ -2,8 +2,8 @@
 // store's limits (`safety.md`, rule 32).
 //
 // Each `trimHistory` command queues behind all pending writes. To keep up, a round proposes several commands
-// at once, in proportion to the writes since the last round. An older backlog gets only one command a round,
-// so that it delays no client.
+// at once, in proportion to the writes since the last round. Changes that were already over the limit earlier
+// get only one more command a round, so that trimming them delays no client.
 
 import type { GarbageFinder } from '../../store/garbage-finder.ts'
 import { LeaderTask, type LeaderTaskOptions, proposalTimeoutMs } from './leader-task.ts'
@@ -24,8 +24,8 @@ type TrimmerOptions = LeaderTaskOptions & {
 
 /**
  * While the disks are full, the largest history is shrunk in steps of `bytes`, down to a size of `bytes`.
- * Otherwise deletes would free no space, because the history keeps deleted values (rule 27). `pauseMs` lets
- * the disk reclaim the space between two steps.
+ * Otherwise deletes would free no space, because the history keeps deleted values (rule 27). The pause of
+ * `pauseMs` between two steps gives LevelDB time to free the space.
  */
 const historyShrinkOnFullDisk = { bytes: 64 * 1024 * 1024, pauseMs: 5000 } as const
 
@@ -33,16 +33,17 @@ const historyShrinkOnFullDisk = { bytes: 64 * 1024 * 1024, pauseMs: 5000 } as co
 const maxTrimsAtOnce = 1024
 
 /**
- * Extra `trimHistory` commands for pending writes, which will grow the history before the trim runs. A round
- * adds one command for every `bytes` of unapplied log entries, but at most `max` commands.
+ * Writes that are in the Raft log but not applied yet will grow the history before a new trim command runs.
+ * To cover them, a round proposes one extra `trimHistory` command for every `bytes` of such entries, but at
+ * most `max` commands.
  */
 const extraTrimsForUnappliedLog = { bytes: 1024 * 1024, max: 8 } as const
 
 export class HistoryTrimmer extends LeaderTask<TrimmerOptions> {
   #nextHistoryShrinkAt = 0
   /**
-   * The number of trimming rounds so far. Each round gives one store an extra trim command for its older
-   * changes, and this counter rotates among the stores.
+   * The number of trimming rounds so far. In each round one store gets an extra trim command for its backlog.
+   * This counter selects that store, round-robin.
    */
   #roundCount = 0
 
@@ -57,8 +58,8 @@ export class HistoryTrimmer extends LeaderTask<TrimmerOptions> {
     // recent growth.
     let growthByStore = replica.machine?.garbage.histories.takeGrowth()
     if (!this.isLeader) return
-    // Use one fixed time for the whole round, because under steady writes a later time would always find
-    // something to trim.
+    // Decide what is too old by one fixed time for the whole round. With a moving time, steady writes would
+    // always leave something to trim, and the round would not end.
     const time = replica.logTime()
     const maxBytes = this.#nextSizeLimit()
     while (this.isLeader && clock.monotonic() - startedAt < proposalTimeoutMs) {
@@ -93,8 +94,8 @@ export class HistoryTrimmer extends LeaderTask<TrimmerOptions> {
   }
 
   /**
-   * Returns a size limit for all histories in this round, which overrides the stores' own limits. There is no
-   * such limit unless the disks are full.
+   * Returns a size limit in bytes for every store's history in this round, in addition to the store's own
+   * limits. The limit is practically infinite unless the disks are full.
    */
   #nextSizeLimit(): number {
     const { replica, areDisksFull: areDisksFull, clock, logger } = this.options

@@ -58,8 +58,8 @@ export class ExpiryBeforeReads {
    */
   async advanceLogTimeTo(time: number): Promise<void> {
     const { replica, clock } = this.#options
-    // Check for expired leases too. While an entry is being applied, its timestamp may already be visible
-    // although the leases that it expires have not ended yet.
+    // The state is also behind while a lease that has expired by `time` still exists. The timestamp of an
+    // entry becomes visible first, and the leases that it expires end later in the same entry.
     const isLogTimeBehind = ({ machine }: ReplicaForReads) =>
       machine !== undefined && (machine.time < time || machine.garbage.hasDueLease(time))
     // Try twice. The first try may wait for an entry that another read has proposed earlier, and that entry's

@@ -20,15 +20,16 @@ type DeletedRowCollectorOptions = LeaderTaskOptions<CommandResult> & {
   readonly view: Pick<ClusterView, 'maxLag'>
 }
 
-/** About how long one step takes to apply, in milliseconds. */
+/** About how long it takes to apply one command that removes deleted rows, in milliseconds. */
 const removalStepApplyMs = 10
 
 /**
- * At most this many steps are in the log at once, because a client's write may have to wait for all of them.
+ * At most this many commands that remove deleted rows are pending at once, because a client's write may have
+ * to wait for all of them.
  */
 const maxRemovalStepsInLog = 32
 
-/** The longest pause between steps while a member lags, in milliseconds. */
+/** The longest pause between two commands that remove deleted rows while a member lags, in milliseconds. */
 const maxThrottleMs = 500
 
 export class DeletedRowCollector extends LeaderTask<DeletedRowCollectorOptions> {
@@ -37,13 +38,13 @@ export class DeletedRowCollector extends LeaderTask<DeletedRowCollectorOptions> 
   }
 
   /**
-   * Proposes steps until no rows are left. A step that finds no rows changes nothing, so a few extra steps do
-   * no harm.
+   * Proposes commands that each remove some deleted rows, until no such rows are left. A command that finds
+   * no rows changes nothing, so a few extra commands do no harm.
    */
   protected async runRound(): Promise<void> {
     const pendingSteps: Promise<CommandResult>[] = []
-    // The shortest commit time so far, as an estimate of the network round trip. Slower commits have also
-    // waited for other writes.
+    // The shortest commit time so far estimates the network round trip. A slower commit would overestimate
+    // it, because that commit has also waited for other writes.
     let fastestCommitMs = Number.POSITIVE_INFINITY
     let maxPendingSteps = 1
     for (;;) {

@@ -38,8 +38,8 @@ type AuditLogOptions = {
 }
 
 /**
- * The timeout for committing an audit entry, in milliseconds. It is long enough for the election after the
- * leader was removed.
+ * The timeout for committing an audit entry, in milliseconds. The audited action may be the removal of the
+ * leader, so the timeout allows for an election.
  */
 const recordTimeoutMs = 30_000
 
@@ -87,8 +87,9 @@ export class AuditLog implements AuditApi {
   }
 
   /**
-   * Writes the audit lines of applied commands. `recoveredIndex` is the last index of the Raft log at the
-   * start. Lines up to that index are marked as a replay, because an earlier process may have written them.
+   * Writes the audit lines of applied commands. `recoveredIndex` is the last index that the Raft log had when
+   * this process started. Lines up to that index are marked as a replay, because an earlier process may have
+   * written them already.
    */
   logAppliedCommands(commands: readonly AppliedCommand[], recoveredIndex: number): void {
     for (const { index, audit } of commands) {

@@ -62,8 +62,8 @@ export class LoadMeter {
   }
 
   /**
-   * Records the latency of reads that the leader has confirmed together. `milliseconds` is how long the first
-   * of them waited.
+   * Records the latency of a group of reads that shared one confirmation by the leader. `milliseconds` is how
+   * long the first read of the group waited.
    */
   recordReadLatency(reads: number, milliseconds: number): void {
     addToHistogram(this.#currentInterval?.readLatencies, milliseconds, reads)

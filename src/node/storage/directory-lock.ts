@@ -37,9 +37,9 @@ export async function lockDirectory(
 }
 
 /**
- * Frees a few blocks on a full disk, so that the directory can be locked. It removes only files without data:
- * the file that reserves disk space, LevelDB's diagnostic logs, and the files in `lock`. The file `LOCK`
- * stays, because another process may lock it meanwhile.
+ * Frees a few blocks on a full disk, because locking the directory has to write small files. Only files
+ * without user data are removed: the file that reserves disk space, LevelDB's diagnostic logs, and the files
+ * in `lock`. The file `LOCK` stays, because another process may lock it meanwhile.
  */
 async function removeSpareFiles(disk: Disk, directory: string): Promise<void> {
   const names = await disk.list(directory)

@@ -13,9 +13,9 @@ import { listSegments, type SalvagedHeader, salvageLog } from '../../store/wal/w
 import type { DataDirectory, DataPath } from './data-directory.ts'
 
 /**
- * Says that this node's Raft log replaces an earlier log, and why. `incarnation` is the number of the node's
- * start, which only members of older versions need (`raft/legacy/incarnations.ts`). `hasEntries` is true if
- * the log has kept its entries, and only got a new id.
+ * Records that this node's Raft log replaces an earlier log, and why. `hasEntries` is true if the log has
+ * kept its entries, and only got a new id. `incarnation` is the number of the node's start. It is set only
+ * for members of older versions, which know no log ids (`raft/legacy/incarnations.ts`).
  */
 export type LogReplacement = {
   readonly incarnation?: number | undefined
@@ -74,7 +74,8 @@ export class LostLog {
   }
 
   /**
-   * Whether the lost log has yet to be replaced: there is no log, or the lost log has not been moved aside.
+   * Whether the replacement of a lost Raft log is unfinished: the lost log has not been moved aside, or no
+   * new log exists yet.
    */
   async isReplacementPending(): Promise<boolean> {
     if (this.#marker === undefined) return false

@@ -1,4 +1,4 @@
-// A flag about the state that survives a restart. The flag is set if a file of its name exists in the data
+// A boolean flag that survives a restart. The flag is set if a file with the flag's name exists in the data
 // directory.
 
 import { join } from 'node:path'

@@ -131,9 +131,10 @@ export class StorageOpener {
     let wal: Wal
     try {
       const appliedPosition = state.type === 'intact' ? positionOf(state.machine) : undefined
-      // A log that replaces a lost log gets a new id at each start, until the cluster has accepted it. This
-      // directory may be an old copy, taken before the cluster accepted the log's id. With that id, the
-      // outdated copy could vote.
+      // The cluster lets a node vote only with a log whose id it has accepted. While the marker file says
+      // that the id is not accepted yet, give the log a new id at each start. This directory may be an old
+      // copy, and the cluster may have accepted the id after the copy was made. The outdated copy could then
+      // vote.
       const needsNewLogId = this.#options.incidentFiles.lostLog.marker !== undefined
       wal = await Wal.open({ ...this.#options.log, applied: appliedPosition, needsNewLogId })
     } catch (error) {
@@ -184,7 +185,8 @@ export class StorageOpener {
   }
 
   /**
-   * Moves the lost log aside. It creates a new log if the lost log's headers still have the bootstrap record.
+   * Moves the lost Raft log aside. If that log's segment headers still have the cluster's bootstrap record,
+   * this creates a new log from them. Otherwise the node has no log until it rejoins its cluster.
    */
   async #replaceLostLog(
     why: string,
@@ -209,8 +211,8 @@ export class StorageOpener {
   }
 
   /**
-   * Creates the first log and the first state of an empty node. `begun` is given if the node joins an
-   * existing cluster.
+   * Creates the first log and the first state of an empty node. `initialRaftState` is given if the node joins
+   * an existing cluster.
    */
   async create(
     { bootstrapRecord, configuration }: Pick<LogBase, 'bootstrapRecord' | 'configuration'>,
@@ -246,8 +248,8 @@ export class StorageOpener {
     const position = positionOf(machine)
     const configuration = position.index > 0 ? machine.configuration : knownClusterFacts.configuration
     const { term, votedFor } = knownClusterFacts.hardState ?? { term: 0, votedFor: undefined }
-    // Use at least term 1. Term 0 would mean that the bootstrap is unfinished, but this node may already have
-    // voted before it lost its log.
+    // Start the new log in term 1 at least. Term 0 would mark the node as one that has not finished its
+    // bootstrap and has never voted. But this node may have voted before it lost its log.
     const newTerm = Math.max(term, position.term, 1)
     const hardState: HardState = { term: newTerm, votedFor: newTerm === term ? votedFor : undefined }
     try {

@@ -9,8 +9,8 @@ export type Evidence =
   /** A recheck of the reopened state has found that rows are lost. */
   | 'confirmed'
   /**
-   * The data's digest differed from the majority's digest. The data is consistent in itself, so no local
-   * check can show that it is right.
+   * The digest of this node's data differed from the majority's digest. Such data passes every local check,
+   * so no local check may clear it.
    */
   | 'diverged'
   /**

@@ -155,9 +155,10 @@ async function renameIfPresent(
 }
 
 /**
- * Applies every entry of the log as if it were committed, because this node may have the only copy of an
- * acknowledged write. An unacknowledged write may take effect late, like any write with an unknown outcome.
- * The plan must be durable first, because applying uncommitted entries would be wrong in the old cluster.
+ * Applies every entry of the old log as if it were committed, because this node may have the only copy of an
+ * acknowledged write. A write that was never acknowledged may thus take effect, which is allowed because its
+ * client does not know the outcome. The recovery plan must be durable first, because the node cannot return
+ * to the old cluster after it has applied uncommitted entries.
  */
 async function applyAllLogEntries(
   { directory, openLevel, clock, log }: FinishOptions,

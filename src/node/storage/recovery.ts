@@ -142,7 +142,8 @@ async function findState(
   },
 ): Promise<Pick<InspectionResult, 'state' | 'salvage'>> {
   const base = salvagedHeader?.header.base
-  // An unfinished recovery may have renamed the state directory.
+  // Normally the log's header names the LevelDB directory to use. An unfinished recovery may have renamed
+  // that directory, so then search all of them.
   const hasUnfinishedRecovery = await hasPlan(options.disk, options.directory)
   const names = base === undefined || hasUnfinishedRecovery ? stateDirectoryNames : [base.directory]
   const resultOfSalvage = (salvage: Salvage) => ({
@@ -150,8 +151,8 @@ async function findState(
     salvage,
   })
   if (acceptsLoss) {
-    // Without a Raft log, search all LevelDB directories. A node that has lost its log creates an empty
-    // directory next to the corrupt one.
+    // If the Raft log is lost, search all LevelDB directories for data. The newest directory may be useless,
+    // because a node that has lost its log creates an empty directory next to the corrupt one.
     const hasLog = (await findLog(options, undefined)).type === 'intact'
     const salvage = await findSalvage(options, hasLog ? names : [...stateDirectoryNames, quarantineDirectoryName])
     if (salvage !== undefined) return resultOfSalvage(salvage)
@@ -344,7 +345,8 @@ async function planFromSalvage(
   try {
     if (await hasPlan(disk, directory)) return
     const bootstrapRecord = bootstrapRecordOf(meta, options.clock.wall())
-    // This call throws if the clock is wrong, which must happen before the plan is written.
+    // Check the clock before the plan is written, because a written plan cannot be undone. The new cluster's
+    // first revision is computed from the time, and this call throws if that time is implausible.
     revisionAfterLoss({ known: meta.revision, time: bootstrapRecord.bootstrappedAt })
     const { copy, name, incarnation } = await copySalvage(options, salvage, bootstrapRecord)
     const salvagedHeader = await salvageLog({ disk, directory: join(directory, 'log'), node: self })
@@ -401,11 +403,12 @@ async function createPlan(
     )
   }
   const bootstrappedAt = options.clock.wall()
-  // This call throws if the clock is wrong. That must happen now, because a written plan cannot be undone.
+  // Check the clock before the plan is written, because a written plan cannot be undone. The new cluster's
+  // first revision is computed from the time, and this call throws if that time is implausible.
   revisionAfterLoss({ known: machine.revision, time: bootstrappedAt })
   return {
-    // The new cluster's bootstrap record lists no stores or tokens. A joining node gets the current ones in a
-    // snapshot, and must not create the original ones again.
+    // The new cluster's bootstrap record lists no stores or tokens, because the original ones may have been
+    // deleted since. A joining node gets the current stores and tokens in a snapshot.
     bootstrapRecord: {
       ...base.bootstrapRecord,
       clusterId,

@@ -6,8 +6,8 @@ import { readSmallFile, writeSmallFile } from '../../store/disk/small-file.ts'
 import type { DataDirectory } from './data-directory.ts'
 
 /**
- * One repair of this node's data, at the time `at` in ISO 8601. `what` is `values` if deleted files with
- * large values were written again, which loses no data.
+ * One repair of this node's data, at the time `at` in ISO 8601. `what` names the repaired part: the Raft log,
+ * LevelDB (`state`), or files with large values that were deleted and written again (`values`).
  */
 export type Repair = { readonly at: string; readonly what: 'log' | 'state' | 'values'; readonly why: string }
 

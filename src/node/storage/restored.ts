@@ -12,7 +12,7 @@ import type { DataDirectory } from './data-directory.ts'
  */
 export type RestoredFlag = boolean | string
 
-/** Calls `declare` if `--restored` is given, unless an earlier start has used the same label. */
+/** Calls `declareRestored` if `--restored` is given, unless an earlier start has used the same label. */
 export async function applyRestoredFlag(
   options: DataDirectory & { readonly restored?: RestoredFlag | undefined },
   declareRestored: () => Promise<void>,

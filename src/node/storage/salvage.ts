@@ -10,7 +10,10 @@ import type { StorageOptions } from './storage.ts'
 
 type SalvageOptions = Pick<StorageOptions, 'disk' | 'directory' | 'self' | 'openLevel' | 'clock'>
 
-/** The readable part of the state in the directory `name`. `losses` is empty if the state is complete. */
+/**
+ * The readable part of the corrupt LevelDB in the directory `name`. `losses` lists the unreadable parts, and
+ * is empty if no row is lost.
+ */
 export type Salvage = Survey & { readonly name: string; readonly losses: readonly Loss[] }
 
 /**
@@ -37,7 +40,8 @@ export async function findSalvage(
 /**
  * Copies the readable rows of a corrupt LevelDB into a new directory, and checks that a node can open the
  * copy. Returns the directory's temporary name (`copy`), its final `name`, and this node's last known start
- * number. The directory is renamed only later, so that the old cluster never uses it.
+ * number. The recovery renames the directory only after its plan is durable, so that the node never serves
+ * the incomplete copy in the old cluster.
  */
 export async function copySalvage(
   { disk, directory, self, openLevel, clock }: SalvageOptions,

@@ -77,7 +77,8 @@ export class StateDirectories {
   }
 
   /**
-   * Returns a directory name that has never been used. `named` is the state directory that the log refers to.
+   * Returns a directory name that has never been used. `directoryInLog` is the LevelDB directory that the
+   * Raft log refers to, which may no longer exist.
    */
   async nextUnusedName(directoryInLog?: string): Promise<string> {
     await this.list()
@@ -185,9 +186,9 @@ export class StateDirectories {
   }
 
   /**
-   * Opens the state machine. Its failures are reported to the node only once `isOpeningFinished` returns
-   * true. Before that they only reject this call, because the node would blame the state machine that it is
-   * still using.
+   * Opens the state machine. While it is being opened, a failure only rejects this call. Failures go to the
+   * node's `onFailure` only once `isOpeningFinished` returns true. Otherwise the node would take the failure
+   * for one of the previous state machine, which it is still using.
    */
   #openMachine(
     level: StateLevel,

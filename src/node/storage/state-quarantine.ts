@@ -27,7 +27,7 @@ export class StateQuarantine {
 
   /**
    * Whether a corrupt LevelDB directory is being kept while the Raft log is replayed to replace it. Valid
-   * after the first call of `replaceBy`.
+   * after the first call of `endIfReplaced`.
    */
   get keepsCorruptState(): boolean {
     return this.#keepsCorruptState
@@ -53,8 +53,8 @@ export class StateQuarantine {
     const names = await disk.list(directory)
     this.#keepsCorruptState = names.includes(quarantineDirectoryName)
     if (record === undefined || record === 'corrupt' || record.directory === directoryInUse) return
-    // Keep the quarantined state while the new state is empty, because it may have the only copy of its keys
-    // until the log is replayed.
+    // A Raft log that begins at index 0 is about to be replayed into an empty LevelDB. Keep the corrupt
+    // directory until that replay is done, because it may have the only other copy of the keys.
     if (log.base.index === 0 && !this.#keepsCorruptState && names.includes(record.directory)) {
       await disk.rename(join(directory, record.directory), this.#keptCorruptStatePath)
       this.#keepsCorruptState = true

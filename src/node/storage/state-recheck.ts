@@ -21,9 +21,9 @@ export type RecheckOptions = {
    */
   readonly knownCorruption?: string | undefined
   /**
-   * True if no member can send intact data. The check then accepts complete rows even if a LevelDB index or
-   * filter is corrupt. Otherwise a snapshot is safer, because that corruption may have hidden a row from an
-   * earlier command.
+   * True if no member can send a snapshot. A LevelDB whose rows are complete is then accepted even if one of
+   * its index or filter blocks is corrupt. A snapshot is preferred otherwise: a corrupt index may have made
+   * an earlier command miss a row, and so write a wrong result.
    */
   readonly isLastResort?: boolean
 }

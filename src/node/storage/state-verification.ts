@@ -59,13 +59,13 @@ export async function verifyStateFiles(
     return { type: 'unverified', why: 'its files cannot be inspected' }
   }
   const path = join(directory, name)
-  // Check the files even if all rows are verified later, because LevelDB aborts the process if it compacts a
-  // table whose keys are out of order.
+  // Check the files even if all rows will be verified after opening. That would be too late for a table whose
+  // keys are out of order, because LevelDB aborts the process when it compacts such a table.
   const fileCheck = await checkFiles(path, {})
   if (fileCheck.type === 'corrupt') throw new StateCorruptError(`The state in ${path} is corrupt: ${fileCheck.why}.`)
   if (fileCheck.type === 'unverified') {
-    // The check stops at the first file that it cannot verify, so it may have missed a later file that the
-    // disk cannot read.
+    // The file check has stopped at the first file that it could not verify. So check separately that the
+    // disk can read all the other files.
     await checkFilesReadable(disk, path)
     const corruptLog = await findCorruptLog(disk, path)
     if (corruptLog !== undefined)
@@ -86,8 +86,9 @@ export async function verifyStateFiles(
 }
 
 /**
- * Removes the record that the rows of the state `name` were verified, or of any state if no name is given.
- * Await this before LevelDB opens a state with unverified files.
+ * Removes the record that the rows in the LevelDB directory `name` were verified. Without a name, removes the
+ * record of any directory. Await this before LevelDB opens unverified files, because LevelDB may rewrite them
+ * so that they look intact.
  */
 export async function forgetVerification(disk: Disk, directory: string, name?: string): Promise<void> {
   const path = join(directory, fileName)

@@ -85,8 +85,9 @@ const defaultReserveBytes = 64 * 1024 * 1024
 export class Storage {
   readonly reserve: Reserve
   /**
-   * Set until the state has caught up with the cluster for the first time. Until then the state may lack keys
-   * that existed long before this node joined. So the node serves no reads, not even stale ones.
+   * A flag on disk that is set until this node's data has caught up with the cluster for the first time.
+   * Until then the data may lack keys that existed long before this node joined. So the node serves no reads,
+   * not even stale ones.
    */
   readonly catchingUpMarker: MarkerFile
   /**
@@ -105,15 +106,15 @@ export class Storage {
   #lock: DirectoryLock | undefined
   #phase: StoragePhase = phaseOfEmptyNode
   /**
-   * These promises make `bootstrap`, `join` and `begin` run only once, because this node and its peers may
-   * call for them concurrently.
+   * These promises make `bootstrap`, `join` and `finishBootstrap` run only once, because this node and its
+   * peers may trigger them concurrently.
    */
   #pendingInitialization: Promise<void> | undefined
   #pendingFirstTerm: Promise<void> | undefined
   /**
-   * Runs `renewLogIdentity` and `recordLogAdmitted` one at a time, and runs no further call after one has
-   * failed. After a failure, the log's id may not match the marker file `rebuilding`. `recordLogAdmitted`
-   * would then delete that file, and older data that is still needed.
+   * Runs `renewLogIdentity` and `recordLogAdmitted` one at a time. After one call has failed, all later calls
+   * are rejected, because the log's id may then not match the marker file `rebuilding`. `recordLogAdmitted`
+   * could otherwise delete that file and older LevelDB directories too early.
    */
   readonly #logIdentityMutex = new Mutex({ poisonOnFailure: true })
   /**
@@ -315,9 +316,9 @@ export class Storage {
   }
 
   /**
-   * Returns the other voter if the cluster has exactly two members and both vote. `--restored` is then
-   * needless: the other voter has every committed entry, and every election needs its vote. With a third
-   * member this does not hold, because that member may have become a voter.
+   * Returns the other voter if the cluster has exactly two members and both vote. Such a cluster does not
+   * need `--restored`, because the other voter has every committed entry and every election needs its vote.
+   * That does not hold with a third member, which may have become a voter since the copy was made.
    */
   #otherVoterInClusterOfTwo(members: readonly Member[]): Member | undefined {
     const { self } = this.#options
@@ -328,8 +329,9 @@ export class Storage {
 
   /**
    * Gives the Raft log a new id, which the cluster must accept before this node votes again. The id is
-   * written before the file `rebuilding`, so that the old id is never reported as new. After a crash between
-   * the two writes, the node notices its unknown id and renews it again.
+   * written first, and then the marker file `rebuilding`, which asks the cluster to accept it. In the other
+   * order, a crash could make the node offer its old id as new. After a crash between the two writes, the
+   * node finds that the cluster does not know its id, and renews the id again.
    */
   renewLogIdentity({ why, incarnation, memberAhead }: Omit<LogReplacement, 'hasEntries'>): Promise<void> {
     return this.#logIdentityMutex.run(async () => {
@@ -402,8 +404,8 @@ export class Storage {
   }
 
   /**
-   * Closes the state, and verifies it again from its files. Pass an intact result to `resume`, `install` or
-   * `decline`. Rejects after a disk error.
+   * Closes LevelDB, and verifies its rows again from the files. Pass an intact result to `resume`, `install`
+   * or `decline`. Rejects after a disk error.
    */
   async recheckState(options: RecheckOptions): Promise<StateOpenResult> {
     assert(this.logOnly?.evidence !== 'diverged', 'no check clears a state that has diverged')
@@ -426,7 +428,8 @@ export class Storage {
   }
 
   async #closeState(): Promise<void> {
-    // Restore deleted value files first, because their bytes are gone once they are closed.
+    // Files with large values may have been deleted while this process has them open. Write them again before
+    // closing them, because closing would lose their bytes.
     await this.restoreValueFiles()
     await this.opened?.machine.close()
   }
@@ -452,9 +455,9 @@ export class Storage {
   }
 
   /**
-   * Switches to a state that `prepare` or `recheckState` has returned. The log's new header is the commit
-   * point. The previous state is closed, and its directory is removed. Nothing may be applied or appended
-   * meanwhile.
+   * Switches to a state that `prepare` or `recheckState` has returned. The switch takes effect atomically
+   * when the Raft log's header names the new directory. The previous state is then closed, and its directory
+   * is removed. Nothing may be applied or appended meanwhile.
    */
   async install({ name, machine }: IntactState, base: Snapshot): Promise<LogAndState> {
     const { wal, hardState } = this.#openLog
@@ -519,8 +522,9 @@ export class Storage {
     assert(bootstrapState.type !== 'bootstrapped', 'a node joins one cluster')
     await this.catchingUpMarker.set()
     if (bootstrapState.type === 'empty') {
-      // Always write the file `rebuilding`, so that the node cannot vote before the cluster has accepted its
-      // log. The received configuration may be too old to show whether that is needed.
+      // Always write the marker file `rebuilding`, so that the node cannot vote before the cluster has
+      // accepted its new log. This node may have voted before with a log that is now lost, and the received
+      // configuration may be too old to show that.
       const newIncarnation = recordsLogIds(configuration)
         ? undefined
         : incarnationAfterLogLoss(incarnation, this.#options.clock.wall())

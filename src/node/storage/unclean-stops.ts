@@ -2,10 +2,10 @@
 // whether its disk is the cause.
 //
 // LevelDB maps its tables into memory. If the disk cannot read a mapped page, the process dies without a
-// message (`store/engine/level-readable.ts`). A start reads all tables, but cached pages do not come from the
-// disk, so a bad disk may go unnoticed. A `kill -9`, an out-of-memory kill and a power loss all look the same
-// afterwards. So only after several unclean stops does a node read its tables from the disk itself, past the
-// cache. It gives up its state only if the disk cannot read them.
+// message (`store/engine/level-readable.ts`). A start reads all tables, but it may get them from the page
+// cache, so a bad disk may go unnoticed. Afterwards such a crash looks the same as a `kill -9`, an
+// out-of-memory kill or a power loss. So only after several unclean stops does a node read its tables from
+// the disk itself, past the cache. It gives up its state only if the disk cannot read them.
 
 import { basename, dirname, join } from 'node:path'
 import { readSmallFile, removeSmallFile, writeSmallFile } from '../../store/disk/small-file.ts'
@@ -55,8 +55,8 @@ export class UncleanStops {
   async findCorruption(directory: string): Promise<string | undefined> {
     const stopCount = this.#uncleanStopTimes.length
     if (stopCount < uncleanStopsBeforeDiskCheck) return undefined
-    // The directory may be missing because an operator has deleted a wrong state. The node then replaces it
-    // like any missing state.
+    // A missing LevelDB directory is no sign of a bad disk, because an operator may have deleted it on
+    // purpose. The node replaces a missing directory later.
     if (!(await this.#options.disk.list(dirname(directory))).includes(basename(directory))) return undefined
     const stopsText = `This node has ended ${stopCount} times within an hour without closing its data`
     try {
@@ -74,7 +74,7 @@ export class UncleanStops {
     return undefined
   }
 
-  /** Records that the data is open, until `closed` is called. */
+  /** Records that the data is open, until `recordClosed` is called. */
   recordOpened(): Promise<void> {
     return this.#write(true)
   }

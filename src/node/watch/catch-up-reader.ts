@@ -25,8 +25,9 @@ import type { WatchIndex } from './watch-index.ts'
 import { progressMs, type Watcher } from './watcher.ts'
 
 /**
- * If a stream's last page of past changes has fewer events than this, the next stream may read almost without
- * a pause. That speeds up a failover, after which all streams resume and each has missed only a few events.
+ * A stream's last page of past changes counts as small if it has fewer events than this. After a small page
+ * the next stream may read almost without a pause. That speeds up a failover, after which all streams resume
+ * and each has missed only a few events.
  */
 const smallPageEventLimit = 32
 
@@ -47,7 +48,7 @@ export const pageSize = { limit: 1000, maxBytes: 1024 * 1024 } as const
 
 /**
  * The changes that one round of a catch-up reads: from the position `after` (exclusive) to the revision
- * `last`.
+ * `lastRevision`.
  */
 type ChangeSpan = { readonly after: ChangePosition; readonly lastRevision: number }
 
@@ -122,8 +123,8 @@ export class CatchUpReader {
       // The state was closed during a read. The code that closed it has also ended the stream.
       else if (watcher.endReason === undefined) throw error
     }
-    // Drop the queued live events. The stream has ended before it caught up, so the client would miss the
-    // changes before them.
+    // The stream has ended or fallen behind before it caught up. Drop its queued live events, because the
+    // client has not received the changes before them.
     watcher.takeEvents()
   }
 
@@ -155,8 +156,8 @@ export class CatchUpReader {
   }
 
   /**
-   * Reads the watch log, in several rounds if the stream is far behind. Returns the position that it has
-   * reached.
+   * Yields the past changes after `from`, in several rounds if the stream is far behind. Returns the position
+   * that the stream has reached.
    */
   async *#readPastChanges(
     watcher: Watcher,
@@ -177,8 +178,8 @@ export class CatchUpReader {
       isLive = state.isPublished && state.revision - position.revision <= maxRevisionsBehindToSubscribe
       if (isLive) this.#options.liveWatchers.add(watcher)
       if (position.n === undefined && position.revision >= state.revision && state.isPublished) break
-      // Opening the watch log waits until all applied changes are written to disk, which takes seconds after
-      // a large revision.
+      // Opening the watch log (the record of recent changes) waits until all applied changes are written to
+      // disk. That takes seconds after a large revision, so send keep-alives meanwhile.
       const watchLogOpening = state.reads.openWatchLog(watcher.store)
       this.#scheduler.pauseForFlush(watchLogOpening)
       yield* watcher.yieldKeepAlivesUntil(watchLogOpening)
@@ -232,19 +233,19 @@ export class CatchUpReader {
         const now = this.#options.clock.monotonic()
         if (now >= deadline) throw new StreamEndedError({ type: 'lagged' })
         lastSentRevision = events.at(-1)?.revision ?? lastSentRevision
-        // Send no progress event in the middle of a revision, because it would move the client's position
-        // backwards.
+        // A progress event names the last complete revision. Send none after a part of the next revision was
+        // sent, because it would move the client's position backwards.
         const isProgressDue = now >= progressAt && through >= lastSentRevision
         if (isProgressDue) progressAt = now + progressMs
         const watchEvents: WatchEvent[] = mapAndClear(events, (event) => watcher.eventOf(event))
         if (isProgressDue) watchEvents.push(progressEventOf(through))
-        // Tell the reader to release its reserved memory even after an empty page, because the stream may
-        // wait a long time for the next page.
+        // If the page is empty, tell the stream's consumer to release the memory that it has reserved for the
+        // page. The stream may wait a long time for its next page.
         if (watchEvents.length > 0) yield watchEvents.splice(0)
         else if (watcher.query.isFlowControlled === true)
           yield [{ type: 'reserve', bytes: 0, plusValue: false }]
-        // Stop after the last page. Asking the iterator whether it is done would make the stream wait in the
-        // scheduler's queues once more.
+        // Stop right after the last page. Another call of the iterator would only report the end, but the
+        // stream would have to wait in the scheduler's queues for that call.
         if (through >= span.lastRevision) return
       }
     } finally {
@@ -285,8 +286,9 @@ export class CatchUpReader {
 }
 
 /**
- * Returns the event that tells a network stream to reserve memory for a full page. The event precedes each
- * read from disk, because the page's size is unknown until then. Streams without flow control get no event.
+ * Returns the event that tells the consumer of a stream to reserve memory for a full page. The event precedes
+ * each read from disk, because the page's size is known only after the read. Streams without flow control get
+ * no event.
  */
 function pageReservationEvents({ query }: Watcher): (readonly WatchEvent[])[] {
   return query.isFlowControlled === true

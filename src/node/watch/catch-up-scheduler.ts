@@ -13,20 +13,21 @@ import type { Clock } from '../../runtime/clock.ts'
 import { FairQueue } from '../../runtime/fair-queue.ts'
 
 /**
- * Two streams of a team (a tenant) may prepare a page at a time, so that one can reserve memory while the
- * other reads.
+ * How many watch streams of one team (a tenant) may work on a page of past changes at a time. With two, one
+ * stream can reserve memory while the other reads.
  */
 const pageSlotsPerTeam = 2
 
 /**
- * A stream that has waited this many milliseconds for memory gives its slot to the team's next stream, whose
- * token may still have memory left.
+ * A watch stream that has waited this many milliseconds for memory lets the next stream of its team go ahead.
+ * Memory is limited per token, and the next stream's token may still have some.
  */
 const maxMemoryWaitInSlotMs = 1000
 
 /**
- * If more streams wait, the scheduler pauses after each page for this many turns of the event loop or this
- * many milliseconds, whichever ends first. Idle turns take no time.
+ * While more watch streams are waiting, the scheduler pauses after each page so that other work can run. The
+ * pause lasts this many turns of the event loop or this many milliseconds, whichever ends first. On an idle
+ * node the turns take almost no time.
  */
 const pauseAfterPage = { turns: 8, ms: 20 } as const
 
@@ -73,8 +74,8 @@ export class CatchUpScheduler {
   readonly #pageReaders = new Map<Ticket, PageReader>()
   #isRunning = false
   /**
-   * The queue position (ticket) of the stream that is reading a page. It stays at the head of `#readQueue`
-   * until the pause after that page ends. So another team that arrives during the pause is served before this
+   * The ticket of the watch stream that is reading a page. The ticket stays at the head of `#readQueue` until
+   * the pause after that page ends. So another team that arrives during the pause is served before this
    * team's next stream.
    */
   #currentTicket: Ticket | undefined
@@ -95,17 +96,17 @@ export class CatchUpScheduler {
    */
   get isStalled(): boolean {
     const now = this.#options.clock.monotonic()
-    // Ignore flushes while a large command is applied, because they then wait for that command and not for
-    // the disk.
+    // A slow flush normally means that the disk hangs. Ignore flushes while a large command is being applied,
+    // because they then wait for that command and not for the disk.
     const [flushingSince = now] =
       this.#options.waitForApply() === undefined ? this.#pendingFlushes.values() : []
     return now - Math.min(this.#readingSince ?? now, flushingSince) >= diskStallMs
   }
 
   /**
-   * Makes the scheduler pause between pages until a flush of the state has finished. A stream needs that
-   * flush before it can read. Without the pause, each step of the flush would wait for a page of another
-   * stream.
+   * Registers a flush of applied changes to disk, which a watch stream needs before it can read. The
+   * scheduler then pauses between pages until the flush has finished. Otherwise the pages of other streams
+   * would delay each step of the flush.
    */
   pauseForFlush(flush: Promise<unknown>): void {
     this.#pendingFlushes.set(flush, this.#options.clock.monotonic())
@@ -114,8 +115,8 @@ export class CatchUpScheduler {
   }
 
   /**
-   * Queues a stream for one of its team's slots, which allows it to prepare a page. `revision` is the first
-   * revision that the stream needs. The caller must call `leave` afterwards.
+   * Queues a watch stream for one of its team's slots, which allows the stream to reserve memory for a page.
+   * `revision` is the first revision that the stream needs. The caller must call `releaseTicket` afterwards.
    */
   requestSlot({ team, token }: Pick<Ticket, 'team' | 'token'>, revision: number): Ticket {
     const ticket = { team, token, slotGranted: Promise.withResolvers<void>() }
@@ -128,8 +129,8 @@ export class CatchUpScheduler {
 
   /**
    * Calls `readPage` when the ticket's team is next, and settles with its result. The promise never settles
-   * if the ticket leaves before the call. After a page for which `isSmall` is true, the pause is only one
-   * turn of the event loop.
+   * if the ticket is released before that call. After a page for which `isSmall` is true, the scheduler
+   * pauses for only one turn of the event loop.
    */
   read<Page>(ticket: Ticket, readPage: () => Promise<Page>, isSmall: (page: Page) => boolean): Promise<Page> {
     const { promise, resolve } = Promise.withResolvers<Page>()
@@ -170,8 +171,9 @@ export class CatchUpScheduler {
   }
 
   /**
-   * Lets all waiting streams of this token proceed without a slot, because the token has no memory left.
-   * Otherwise each of them would occupy one of the team's slots while it waits for memory.
+   * Lets all waiting streams of this token go on without one of their team's slots. The token has no memory
+   * left, so each of its streams would block a slot while it waits for memory, and delay the team's other
+   * tokens.
    */
   #grantWithoutSlots({ team, token }: Ticket): void {
     const waitingTickets = this.#teams.get(team)?.waitingTickets
@@ -204,8 +206,8 @@ export class CatchUpScheduler {
       const wasSmallPage = await read()
       this.#readingSince = undefined
       this.releaseTicket(ticket)
-      // A single stream needs no pause, because other work runs while it waits for the disk and for its
-      // client.
+      // Pause only if other streams are waiting. A single stream already lets other work run while it waits
+      // for the disk and for its client.
       if (this.#teams.size > 0 || this.#pageReaders.size > 0) await this.#pause(wasSmallPage)
       this.#readQueue.shift()
       this.#currentTicket = undefined

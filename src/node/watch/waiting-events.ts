@@ -17,9 +17,9 @@ export function eventBytes(event: WatchEvent): number {
 
 export class WaitingEvents {
   /**
-   * For each queued event, its size and the number of watchers that have it. An event with a large value is
-   * identified by that value, because the watchers of an app's store get separate events that share the
-   * value.
+   * For each queued event, its size and the number of watchers that have queued it. An event with a large
+   * value is keyed by the value's buffer instead. So the value counts only once, even if watchers get
+   * separate event objects for it.
    */
   readonly #usageByEvent = new Map<object, { watcherCount: number; readonly bytes: number }>()
   #bytes = 0

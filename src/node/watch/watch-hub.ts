@@ -36,8 +36,8 @@ const defaults = {
   /** The maximum number of streams. Tokens that have few streams may exceed it by 5%. */
   maxWatchers: 20_000,
   /**
-   * The most events of one revision that are queued for watchers during apply, for all watchers together.
-   * Watchers read the remaining changes from disk.
+   * The most events of one revision that are queued for watchers while the revision is applied, for all
+   * watchers together. The watchers read the revision's remaining changes from disk.
    */
   maxDeliveries: 100_000,
 }
@@ -45,9 +45,9 @@ const defaults = {
 export type WatchHubOptions = Partial<typeof defaults> & { readonly clock: Clock }
 
 /**
- * While a revision is applied, at most `maxDeliveries` of its events are queued for watchers. That limit is
- * released gradually: after half of the revision's changes, half of the limit. This fraction of the limit is
- * available from the start.
+ * A revision may queue at most `maxDeliveries` events for watchers while it is applied. That allowance grows
+ * with the progress of the revision: after half of its changes, half of the events may be queued. This is the
+ * fraction of the allowance that is available from the start.
  */
 const minDeliveryFractionPerRevision = 1 / 20
 
@@ -60,8 +60,8 @@ const streamsPerTurn = 64
 const maxLeaderlessMs = 10_000
 
 /**
- * A stream to a network client may send this many bytes without reserving memory first. The limit is small,
- * because all watchers may do so at once.
+ * A watch stream to a network client may send this many bytes without reserving memory first. The limit is
+ * small, because all streams may do so at once.
  */
 const maxUnreservedBytes = 4096
 
@@ -182,8 +182,8 @@ export class WatchHub {
 
   /**
    * Sends progress events and keep-alives, and ends the streams of a node without a leader. Call this about
-   * every second. `isClosed` is true if the node refuses requests, because it is no longer a member or may
-   * not be one.
+   * every second. `isClosed` is true if the node refuses requests, because it was removed from its cluster or
+   * doubts that it is a member.
    */
   tick({ hasLeader, isClosed = false }: { readonly hasLeader: boolean; readonly isClosed?: boolean }): void {
     const now = this.#options.clock.monotonic()
@@ -215,8 +215,8 @@ export class WatchHub {
     if (this.#state === undefined) throw new TrivetError('not-ready', 'This node has no state to watch yet')
     const limit = this.#options.maxWatchers
     if (this.#watchers.size < limit) return this.#state
-    // Above the limit, only tokens with few streams may open more, so that one token cannot keep all others
-    // from watching.
+    // The node has reached its limit of streams. Allow 5% more, but only for tokens with few streams, so that
+    // one token cannot keep all others from watching.
     const streamsAllowedAboveLimit = Math.floor(limit / 20)
     const tokenStreams = this.#watchersByToken.of(token).size
     // Half of the streams above the limit are reserved for teams with few streams, so that a team with many
@@ -296,8 +296,9 @@ export class WatchHub {
   }
 
   #publish(event: ChangeEvent, expectedChanges: number): void {
-    // If this revision is on course to queue more than `maxDeliveries` events, stop delivering it live now.
-    // Its watchers would have to read it from disk anyway.
+    // Limit the queued events in proportion to the revision's progress. A revision that would exceed
+    // `maxDeliveries` then stops live delivery early, since its watchers would have to read the rest from
+    // disk anyway.
     const deliveryLimit =
       this.#options.maxDeliveries *
       Math.min(1, Math.max(minDeliveryFractionPerRevision, event.n / expectedChanges))
@@ -371,8 +372,8 @@ export class WatchHub {
     // The state, the tokens and the stores may all have changed between the request and the first read of the
     // stream.
     if (this.#state !== state) watcher.end({ type: 'closing' })
-    // Check the logged-in user's limit of streams again. A stream is counted only from here on, so many
-    // simultaneous requests may all have passed the first check.
+    // Check the logged-in user's limit of streams again. Streams are counted only when they are first read,
+    // so many simultaneous requests may all have passed the check in `watch`.
     const subjectStreamCount =
       watcher.subject === undefined ? 0 : this.#watchersBySubject.of(watcher.subject).size
     if (subjectStreamCount > this.#maxWatchersOf(state.catalog.token(watcher.query.token)))
@@ -395,8 +396,9 @@ export class WatchHub {
           yield* this.#catchUpReader.catchUpToPresent(watcher, state, watcher.fellBehindAt)
         const isFlowControlled = watcher.query.isFlowControlled === true
         const bytes = isFlowControlled ? watcher.peekBytes(pageSize.maxBytes) : watcher.waitingBytes
-        // Reserve memory before taking the events from the watcher's queue. While they stay queued they take
-        // no extra memory, because all watchers share them.
+        // Let the stream's consumer reserve memory before the events are taken from the watcher's queue. The
+        // consumer may have to wait for memory, and events that stay queued cost nothing extra, because all
+        // watchers share them.
         if (isFlowControlled && bytes > maxUnreservedBytes)
           yield [{ type: 'reserve', bytes, plusValue: false }]
         if (watcher.waitingBytes > 0) yield watcher.takeEvents(bytes)

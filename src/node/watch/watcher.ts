@@ -8,8 +8,8 @@ import { eventBytes, type WaitingEvents } from './waiting-events.ts'
 import type { WatchFilter } from './watch-filter.ts'
 
 /**
- * How often a stream gets a progress event or a keep-alive, in milliseconds. Clients are promised one every 5
- * s, and the watch hub checks only once a second.
+ * How often a watch stream gets a progress event or a keep-alive, in milliseconds. Clients are promised one
+ * every 5 s. The interval is a second shorter, because the watch hub checks it only once a second.
  */
 export const progressMs = 4000
 
@@ -112,8 +112,8 @@ export class Watcher {
   }
 
   /**
-   * Makes `waitFor` yield a keep-alive event. Only streams with flow control get the event, because only
-   * their clients connect over a network.
+   * Makes `yieldKeepAlivesUntil` yield a keep-alive event. Only streams with flow control get the event,
+   * because only their clients connect over a network.
    */
   requestKeepAlive(): void {
     this.#isKeepAliveDue = this.query.isFlowControlled === true
@@ -174,7 +174,7 @@ export class Watcher {
     }
   }
 
-  /** An upper bound of the bytes that `take(maxBytes)` would return now. */
+  /** An upper bound of the bytes that `takeEvents(maxBytes)` would return now. */
   peekBytes(maxBytes: number): number {
     const [firstEvent] = this.#outbox
     return Math.max(
@@ -231,8 +231,8 @@ export class Watcher {
   }
 
   #cachedEventOf(change: ChangeEvent): KeyEvent {
-    // Create a separate event for a watcher of an app's store. Each user of that store sees the keys without
-    // the user's own prefix, and has few watchers, so sharing would not help.
+    // Do not share the event if the store is divided among the users of an app. Each user sees the keys
+    // without that user's prefix, and has few watchers, so a cache would not help.
     if (this.filter.namespaceBytes > 0) return this.eventOf(change)
     const eventCache = this.query.values ? eventCaches.withValues : eventCaches.withoutValues
     let event = eventCache.get(change)

@@ -129,8 +129,8 @@ class RealFile implements DiskFile {
   }
 
   async write(position: number, bytes: Uint8Array): Promise<void> {
-    // The kernel may write only some of the bytes, for example on a nearly full disk. The next iteration then
-    // gets the error.
+    // Write in a loop, because the kernel may write only some of the bytes, for example on a nearly full
+    // disk. The next write then reports the error.
     let writtenBytes = 0
     while (writtenBytes < bytes.length) {
       writtenBytes += await promisified<number>((done) =>
@@ -141,8 +141,8 @@ class RealFile implements DiskFile {
   }
 
   /**
-   * A blocking sync would save two thread wake-ups, but a hung disk would then stop the node's heartbeats
-   * (rule 14).
+   * Syncs the file in the thread pool. A blocking sync would save two thread wake-ups, but a hung disk would
+   * then block the event loop and stop the node's heartbeats (rule 14).
    */
   sync(): Promise<void> {
     return promisified<void>((done) => fs.fdatasync(this.#fd, done))

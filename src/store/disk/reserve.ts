@@ -51,10 +51,12 @@ export class Reserve {
       // Start at the current size, because a crash or a full disk may have left a shorter file.
       for (let at = await file.size(); at < this.#bytes; at += zeros.length) {
         await file.write(at, zeros.subarray(0, this.#bytes - at))
-        // Sync after each step, because one sync of the whole file would delay the syncs of the log.
+        // Sync after each MiB. A single sync of the whole file would occupy the disk for long, and delay the
+        // syncs of the Raft log.
         await file.sync()
       }
-      // A file that already had its full size may not be durable yet.
+      // Sync even if the loop wrote nothing, because a crashed process may have written the whole file
+      // without syncing it.
       await file.sync()
     } catch (error) {
       if (!isDiskFull(error)) throw error

@@ -10,8 +10,8 @@ export type BlockHandle = { readonly offset: number; readonly size: number }
 const deletionType = 0
 
 /**
- * The public fields describe the current entry, and are valid until the next step. Throws `LevelFormatError`
- * if the block is malformed.
+ * A cursor over the entries of one block. Its public fields describe the current entry, and are valid until
+ * the next step. Its methods throw `LevelFormatError` if the block is malformed.
  */
 export class BlockCursor {
   /**
@@ -20,15 +20,15 @@ export class BlockCursor {
    */
   key: Buffer = Buffer.allocUnsafe(256)
   keySize: number = -keyTagBytes
-  /** The block. The current value is the range from `valueFrom` to `valueTo` in it. */
+  /** The bytes of the block. The current entry's value is the range from `valueStart` to `valueEnd` in it. */
   bytes: Buffer = Buffer.alloc(0)
   valueStart = 0
   valueEnd = 0
   /** Whether this entry is an old version of a row, which a newer version hides. */
   isOlderVersion = false
   /**
-   * The offset of the next entry, and the end of the entries. The block's restart points and their count
-   * follow that end.
+   * The offset of the next entry, and the offset at which the block's entries end. After the entries comes
+   * LevelDB's list of restart points, which this cursor does not use.
    */
   #nextEntryOffset = 0
   #entriesEnd = 0

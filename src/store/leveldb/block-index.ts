@@ -60,8 +60,9 @@ export class BlockIndex {
 
   #upperBoundOf(block: number): Uint8Array {
     if (block < 0) return userKey(this.#table.smallest)
-    // For the last block, use the table's largest key as the upper bound. LevelDB rounds the stored bound up,
-    // and the rounded key would share no prefix with the other bounds.
+    // For the last block, use the table's largest key as the upper bound. The search is fast only if
+    // neighbouring bounds share a prefix. The bound that LevelDB stores for the last block is rounded up to a
+    // short key, which shares none.
     if (3 * block + 6 === this.#blockFields.length) return userKey(this.#table.largest)
     return this.#upperBounds.subarray(this.#blockFields[3 * block + 1], this.#blockFields[3 * block + 4])
   }
@@ -81,8 +82,9 @@ export class BlockIndex {
 }
 
 /**
- * Summarizes a key in a u32 for fast comparison: the length `shared` of the common prefix, and the three key
- * bytes after that prefix. Missing bytes count as zeros. Equal summaries do not imply equal keys.
+ * Packs a part of a key into a u32 for fast comparison: the length of the prefix that all candidate keys
+ * share, and the three key bytes after that prefix. Missing bytes count as zeros. Equal summaries do not
+ * imply equal keys.
  */
 function summarizeKey(key: Uint8Array, sharedPrefixLength: number): number {
   let keySummary = sharedPrefixLength

@@ -1,5 +1,5 @@
-// Splits the compaction of a key range into steps, because LevelDB cannot be closed during a compaction, and
-// a large range would take minutes.
+// Splits the compaction of a key range into steps. LevelDB cannot be closed during a compaction, so
+// compacting a large range at once could delay a shutdown by minutes.
 
 import { type LiveTable, userKey } from './level-records.ts'
 

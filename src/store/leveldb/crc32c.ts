@@ -16,8 +16,9 @@ export function maskedCrc32c(bytes: Uint8Array, from: number, to: number): numbe
 }
 
 /**
- * Finds the end of a block without an index: the first offset after `from` that contains the masked CRC of
- * the bytes in between. Undefined if there is none.
+ * Finds the end of a block in a table whose index is lost. Each block is followed by its checksum. So this
+ * returns the first offset after `from` that holds the masked CRC of the bytes in between, or undefined if
+ * there is none.
  */
 export function findChecksum(bytes: Buffer, from: number): number | undefined {
   const nextByte = new Uint8Array(1)

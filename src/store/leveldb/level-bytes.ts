@@ -28,8 +28,8 @@ export function levelReader(bytes: Buffer): ByteReader {
 }
 
 /**
- * Decompresses a Snappy block (see Snappy's `format_description.txt`). Writes the result into `spare` if that
- * buffer is large enough.
+ * Decompresses a Snappy block (see Snappy's `format_description.txt`). Writes the result into
+ * `reusableBuffer` if that buffer is large enough.
  */
 export function decompressSnappy(bytes: Buffer, reusableBuffer?: Buffer): Buffer {
   const reader = levelReader(bytes)

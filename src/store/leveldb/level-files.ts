@@ -46,9 +46,9 @@ export type LevelFileCheckResult =
   | { readonly type: 'corrupt'; readonly why: string }
 
 /**
- * The file names that may be in the directory. The check ignores obsolete tables and logs, LevelDB's info
- * log, checkpoints (`engine/level.ts`) and value files. Corruption in a value file is found when its row is
- * read.
+ * The file names that may be in a LevelDB directory. The check reads only the live files. It ignores obsolete
+ * tables and logs, LevelDB's info log, checkpoints (`engine/level.ts`) and value files. Corruption in a value
+ * file is found when its row is read.
  */
 const knownFileNamePattern = /^(CURRENT|LOCK|LOG|LOG\.old|MANIFEST-\d+|\d+\.(log|ldb|dbtmp|values)|frozen)$/
 
@@ -87,9 +87,9 @@ export async function checkLevelFiles(
 }
 
 /**
- * Returns the name of a LevelDB log in which an intact batch follows a corrupt batch, which no crash can
- * cause. LevelDB must not open such a log, because it would permanently drop the batches around the
- * corruption.
+ * Returns the name of a LevelDB log file in which an intact batch follows a corrupt batch. A crash can damage
+ * only the end of a log, so this is corruption. LevelDB must not open such a log, because it would
+ * permanently drop the batches around the corruption.
  */
 export async function findCorruptLog(disk: Disk, directory: string): Promise<string | undefined> {
   for (const name of await disk.list(directory)) {
@@ -183,8 +183,8 @@ async function checkTables(
 }
 
 /**
- * Reads a file from the offset `from` to its end into `into.buffer`, which is replaced if it is too small.
- * Returns a view of the bytes read.
+ * Reads a file from the offset `from` to its end into `reusable.buffer`, which is replaced if it is too
+ * small. Returns a view of the bytes read.
  */
 export function readFileFrom(
   disk: Disk,

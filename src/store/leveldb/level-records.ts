@@ -176,7 +176,7 @@ export type Manifest = {
 }
 
 /**
- * Parses a MANIFEST from the offset `from` on. `before` is the result of the earlier records. Throws
+ * Parses a MANIFEST from the offset `from` on. `earlierManifest` is the result of the earlier records. Throws
  * `LevelFormatError` unless the file is intact to its last byte.
  */
 export function readManifest(file: Buffer, from = 0, earlierManifest?: Manifest): Manifest {

@@ -17,7 +17,10 @@ type SalvageSource = {
   readonly onCorruption: (range: CorruptFileRange) => void
 }
 
-/** A table file, and the names of its first and last row. `to` is undefined if the MANIFEST is lost. */
+/**
+ * A LevelDB table file, and the keys of its first and last row as latin1 strings. `to` is undefined if the
+ * MANIFEST is lost.
+ */
 type TableFile = { readonly file: string; readonly from: string; readonly to: string | undefined }
 
 /** A row's key with its surviving values, newest first. An undefined value is a deletion. */
@@ -115,8 +118,8 @@ async function readTable(
 }
 
 /**
- * Returns the last two versions of each row in the logs, sorted by name. They are newer than any version in a
- * table.
+ * Reads LevelDB's log files, and returns the last two versions of each row, sorted by key. These versions are
+ * newer than any version in a table.
  */
 async function readLogs(source: SalvageSource, logs: readonly string[]): Promise<readonly RowVersion[]> {
   const newestVersions = new Map<string, RowVersion>()

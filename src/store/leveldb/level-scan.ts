@@ -11,8 +11,8 @@ import { TableRun } from './table-run.ts'
 export type RowCallback = (key: Buffer, value: Buffer) => void
 
 /**
- * The scan yields after this many bytes of rows, so that the caller can check the clock. Each row counts with
- * a fixed overhead.
+ * The scan yields after this many bytes of rows, so that the caller can pause it. Each row counts as its key
+ * and value plus `rowOverheadBytes`.
  */
 const bytesPerStep = 64 * 1024
 const rowOverheadBytes = 100

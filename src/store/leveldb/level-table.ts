@@ -17,7 +17,10 @@ const magic = Buffer.from('57fb808b247547db', 'hex')
 export const trailerSize = 5
 const filterName = 'filter.leveldb.BuiltinBloomFilter2'
 
-/** A block as the index lists it. `limit` is a LevelDB internal key, and no key in the block is above it. */
+/**
+ * A data block as the table's index lists it. `upperBound` is a LevelDB internal key, and no key in the block
+ * is above it.
+ */
 export type IndexedBlock = { readonly location: BlockHandle; readonly upperBound: Buffer }
 
 /** Throws `LevelFormatError` unless `file` is intact and matches the MANIFEST's description in `table`. */
@@ -79,8 +82,8 @@ export function readFooter(footer: Buffer): { readonly metaindex: BlockHandle; r
 }
 
 /**
- * Compares the file's first and last key with the MANIFEST, to detect an intact file that is a different
- * table.
+ * Compares the table file's first and last key with the MANIFEST. That detects a file that passes all
+ * checksums, but is not the table that the MANIFEST lists under its name.
  */
 function checkKeyRange(
   file: Buffer,
@@ -129,8 +132,8 @@ function blockAt(file: Buffer, location: BlockHandle): Buffer {
 }
 
 /**
- * Returns a block's decompressed content without verifying its checksum. Decompresses into `spare` if that
- * buffer is large enough.
+ * Returns a block's decompressed content without verifying its checksum. Decompresses into `reusableBuffer`
+ * if that buffer is large enough.
  */
 export function decompressBlock(file: Buffer, { offset, size }: BlockHandle, reusableBuffer?: Buffer): Buffer {
   const bytes = file.subarray(offset, offset + size)

@@ -37,8 +37,8 @@ async function linkOnce(from: string, to: string): Promise<void> {
   const manifestBytes = await readFile(join(from, manifestName))
   const { tables, logNumber = 0 } = readManifest(manifestBytes)
   const logs = selectLogFiles(await readdir(from), logNumber)
-  // If this log is gone, LevelDB has flushed its rows to a table that our copy of the MANIFEST does not list
-  // yet.
+  // The MANIFEST that was just read needs this log file. If the file is gone, LevelDB has meanwhile flushed
+  // its rows to a table that this MANIFEST does not list. The error makes the copy start again.
   if (logs[0]?.number !== logNumber) throw new LevelFormatError(`log ${logNumber} is missing`)
   // Copy the logs, because LevelDB keeps writing to the last one, and a link would show later changes.
   for (const log of logs) await copyFile(join(from, log.name), join(to, log.name))

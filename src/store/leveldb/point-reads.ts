@@ -28,8 +28,8 @@ import {
 import { bloomBit, bloomMayContain, closeTables, hashOfKey, TableLookup } from './table-lookup.ts'
 
 /**
- * The memory limit for the indexes and filters of tables, which take about 1.5 % of the tables' size. LevelDB
- * reads the tables beyond this limit.
+ * The memory limit for the cached indexes and Bloom filters of LevelDB's tables, which take about 1.5 % of
+ * the tables' size. A read that needs a table beyond this limit is left to LevelDB.
  */
 const maxIndexAndFilterBytes = 64 * 1024 * 1024
 
@@ -37,8 +37,8 @@ const maxIndexAndFilterBytes = 64 * 1024 * 1024
 const logBloomFilterSize = { bytes: 1024 * 1024, probes: 3 } as const
 
 /**
- * A Bloom filter of recently written keys. They are in LevelDB's log file number `log`, or in an earlier log
- * file. `log` is undefined until the directory has been listed.
+ * A Bloom filter of recently written keys. These keys are in LevelDB's log file with the number `logNumber`,
+ * or in an earlier log file. `logNumber` is undefined until the directory has been listed.
  */
 type LogKeyFilter = { logNumber: number | undefined; readonly bits: Uint8Array }
 
@@ -48,8 +48,8 @@ export class PointReads {
   /** The parsed MANIFEST, with its file name and the number of bytes parsed so far. */
   #manifest: (Manifest & { readonly name: string; readonly bytes: number }) | undefined
   /**
-   * The MANIFEST's tables as sorted runs, newest first. Empty while the tables have less than `minTableBytes` in
-   * total.
+   * The MANIFEST's tables, grouped into sorted runs of non-overlapping tables, newest first. The list is
+   * empty while the tables total less than `#minTableBytes`, so that LevelDB does all reads.
    */
   #sortedRuns: readonly (readonly LiveTable[])[] = []
   readonly #lookupByTable = new Map<LiveTable, TableLookup>()
@@ -59,14 +59,14 @@ export class PointReads {
     { logNumber: undefined, bits: new Uint8Array(logBloomFilterSize.bytes) },
   ]
   /**
-   * The batches for which it is not yet known which log they went to. LevelDB may start a new log at any
-   * batch.
+   * The recent write batches whose LevelDB log file is not known yet. LevelDB may start a new log file at any
+   * batch, so their keys must be added to that file's Bloom filter too.
    */
   readonly #batchesWithUnknownLogFile = new Set<{ readonly hashes: number[]; isWritten: boolean }>()
   readonly #refreshMutex = new Mutex()
   #isRefreshDue = false
 
-  /** LevelDB reads all rows itself while its tables have less than `minTableBytes`. */
+  /** While LevelDB's tables total less than `minTableBytes`, all reads are left to LevelDB. */
   constructor(directory: string, minTableBytes: number) {
     this.#directory = directory
     this.#minTableBytes = minTableBytes
@@ -112,8 +112,8 @@ export class PointReads {
     const tables = this.#sortedRuns
       .map((run) => findTableForKey(run, key))
       .filter((table) => table !== undefined)
-    // With at most one candidate table, leave the read to LevelDB. Such a read cannot trigger a compaction,
-    // and LevelDB is faster.
+    // If at most one table can contain the key, leave the read to LevelDB, which is faster. Only reads that
+    // probe several tables make LevelDB start the compactions that this class avoids.
     if (tables.length < 2) return undefined
     for (const table of tables) {
       try {
@@ -127,8 +127,9 @@ export class PointReads {
           throw Object.assign(new Error(`${tableFile(table)}: ${error.message}`), {
             code: 'LEVEL_CORRUPTION',
           })
-        // Usually a compaction has removed the table. If the disk has a fault, LevelDB's own read reports it.
-        // That read may need a file descriptor, so close ours.
+        // The table cannot be read, usually because a compaction has removed it. Leave the read to LevelDB,
+        // which also reports any fault of the disk. Close this module's open files first, because the cause
+        // may be a lack of file descriptors.
         closeTables()
         this.#scheduleManifestRefresh()
         return undefined
@@ -166,9 +167,9 @@ export class PointReads {
       this.#isRefreshDue = false
       const writtenBatches = [...this.#batchesWithUnknownLogFile].filter(({ isWritten }) => isWritten)
       await this.#refresh().catch(() => {
-        // The refresh can fail while LevelDB writes its MANIFEST, and the known tables then remain valid. But
-        // LevelDB may have started a new log file unnoticed. So mark the newest Bloom filter's log number as
-        // unknown until the next refresh.
+        // The MANIFEST may be unreadable while LevelDB is writing it. The known tables then remain valid, but
+        // LevelDB may have started a new log file unnoticed. So forget which log file the newest Bloom filter
+        // belongs to, until the next refresh.
         this.#logFilters[0].logNumber = undefined
       })
       for (const batch of writtenBatches) this.#batchesWithUnknownLogFile.delete(batch)

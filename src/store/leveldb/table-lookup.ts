@@ -47,9 +47,9 @@ export class TableLookup {
   readonly #index: BlockIndex
   readonly #filters: Buffer
   /**
-   * Remembers which blocks have passed LevelDB's slow CRC-32C. Each slot covers 2 KiB of the file, and stores
-   * zlib's CRC-32 of the verified block there. Later reads compare with zlib's CRC, which is as strong and
-   * faster.
+   * Speeds up repeated checks of a block. LevelDB's checksum, CRC-32C, is slow here. So once a block has
+   * passed it, the block's faster zlib CRC-32 is stored in this array, and later reads compare with that. The
+   * array has one slot for each 2 KiB of the file.
    */
   readonly #verifiedCrcs: Uint32Array
 

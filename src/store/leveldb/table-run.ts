@@ -12,8 +12,8 @@ import { readAhead } from './read-ahead.ts'
 const bytesPerRead = 256 * 1024
 
 /**
- * A cursor over the rows. `advance` steps to the next row in memory. When it returns false, `load` reads more
- * from the disk.
+ * A cursor over the rows of a list of tables. `advance` steps to the next row in memory. When it returns
+ * false, `loadMoreRows` reads more from the disk.
  */
 export class TableRun extends BlockCursor {
   readonly #startKey: Uint8Array
@@ -28,7 +28,7 @@ export class TableRun extends BlockCursor {
 
   /**
    * Steps to the next row. Returns false if the blocks in memory are exhausted, so that the caller must call
-   * `load`.
+   * `loadMoreRows`.
    */
   advance(): boolean {
     while (!this.step()) {

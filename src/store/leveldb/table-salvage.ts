@@ -55,8 +55,8 @@ export function* salvageTable(
   let lastVersion: RowVersion | undefined
   for (const location of blocksWithoutIndex(file)) {
     const versions = versionsIn(file, location)
-    // Stop at the first block that is empty or out of order: that is the filter, which follows the last data
-    // block.
+    // Stop at the first block that has no rows, or whose keys are out of order. That block is the table's
+    // Bloom filter, which follows the last data block.
     if (versions[0] === undefined || (lastVersion !== undefined && compareByKeyThenNewest(lastVersion, versions[0]) >= 0))
       break
     yield* versions

@@ -11,7 +11,10 @@ import { sealJson, tables, unsealJson } from '../rows/rows.ts'
 type StoredRecord = AuditRecord & { readonly id: number }
 type RecordWithSize = { readonly record: StoredRecord; readonly bytes: number }
 
-/** The entries of one pool or account, oldest first, and their total size in bytes. */
+/**
+ * The audit entries that share one size limit, oldest first, and their total size in bytes. A group is either
+ * an account, or a pool of accounts (admins or others).
+ */
 type EntryGroup = { readonly entries: Set<RecordWithSize>; bytes: number }
 
 /** Decodes a row of the audit log. Throws `StateCorruptError` if the row is corrupt. */
@@ -104,8 +107,8 @@ export class AuditTable {
   #evict(sizedRecord: RecordWithSize): void {
     const { id } = sizedRecord.record
     this.#entries.delete(sizedRecord)
-    // An evicted entry that never reached LevelDB needs no delete there. Its pending write is simply dropped,
-    // which also keeps the map of dirty rows bounded.
+    // If the evicted entry has not been written to LevelDB yet, just drop its pending write. Otherwise queue
+    // a delete. Dropping also keeps the map of pending rows bounded.
     if (!this.#dirtyRows.delete(id)) this.#dirtyRows.set(id, { key: auditRowKeyOf(id), value: undefined })
     for (const [name] of groupsOf(sizedRecord.record)) {
       const group = this.#groups.get(name)

@@ -70,8 +70,8 @@ export class ClientOutcomeTable {
   }
 
   /**
-   * Returns a refusal if there is no capacity to keep the outcome of a new write. For a write in a session,
-   * `recall` has already checked that.
+   * Returns a refusal if the limits on idempotency keys leave no capacity to keep the outcome of a new write.
+   * The limits of a session need no check here, because `recall` has checked them.
    */
   refuseIfFull({ client, requestId }: RetryableWrite, outcome: Outcome): Outcome | undefined {
     return requestId.type === 'key' && isOutcomeKept(outcome)

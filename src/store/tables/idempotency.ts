@@ -27,8 +27,9 @@ export function idempotencyKeyRow(principal: string, key: string): Buffer {
 }
 
 /**
- * Whether a write's outcome is kept under its idempotency key. Refusals other than 409 and 412 are not kept,
- * so that a retry can succeed.
+ * Whether a write's outcome is kept under its idempotency key, so that a retry gets the same outcome.
+ * Successes and failed conditions (HTTP 409 and 412) are kept. Other refusals are not, so that a retry can
+ * succeed.
  */
 export function isOutcomeKept(outcome: Outcome): boolean {
   return outcome.type !== 'refused' || [409, 412].includes(statusOf(outcome.code))
@@ -38,7 +39,10 @@ export function isOutcomeKept(outcome: Outcome): boolean {
 type TrackedIdempotencyKey = {
   /** The name of the key's row. */
   readonly name: string
-  /** The row's hash in the state's digest. With the hash, the row can be deleted without being read. */
+  /**
+   * The hash with which the row counts in the state's digest. Deleting a row must subtract that hash, so
+   * keeping it saves a read.
+   */
   readonly hash: RowHash
   readonly identity: string
   readonly team: string
@@ -159,8 +163,8 @@ export class IdempotencyKeys {
   /** Adds an idempotency key that `recall` found to be new. Returns the row to write. */
   remember(key: Buffer, rowContent: IdempotencyRowContent): Row {
     const name = rowName(key)
-    // An expired key may still have a row under this name. The new row replaces it, so `collect` must not
-    // delete the row later.
+    // An expired idempotency key may still have a row under this name, which awaits deletion. The new row
+    // replaces that row, so cancel the deletion.
     this.#expiredKeys.delete(name)
     const { value } = idempotencyRows.encode(key, rowContent)
     this.#add(name, hashRow(key, value), rowContent)

@@ -40,8 +40,8 @@ export function countKey(usage: LeaseUsage, name: string, valueBytes: number, si
 }
 
 /**
- * The status of a lease lists at most this many keys and key bytes, because no memory is reserved for the
- * response.
+ * The status of a lease lists at most this many attached keys, and this many bytes of keys. The response must
+ * stay small, because the node reserves no memory for it.
  */
 const leaseStatusListLimits = { keys: 1000, bytes: 64 * 1024 } as const
 
@@ -87,7 +87,9 @@ export class LeaseTable {
     return this.#usageByTeam.get(team) ?? emptyLeaseUsage()
   }
 
-  /** Returns the lease usage of one logged-in identity. `subject` is a result of `subjectOf`. */
+  /**
+   * Returns the lease usage of one logged-in user. `subject` identifies that user, as `subjectOf` returns it.
+   */
   usageOfSubject(subject: string): Readonly<LeaseUsage> {
     return this.#usageBySubject.get(subject) ?? emptyLeaseUsage()
   }
@@ -178,8 +180,8 @@ export class LeaseTable {
   }
 
   /**
-   * Returns the attached keys that clients can see. This omits the keys of a dropped store, which stay
-   * attached until they are collected.
+   * Returns the keys attached to this lease that clients can see. It omits the keys of a dropped store, which
+   * stay attached until their rows are removed.
    */
   visibleKeys(lease: OpenLease, stores: StoreTable): LeaseStatus['keys'] {
     return this.recordsOf(lease).flatMap(({ store: number, key }) => {

@@ -49,17 +49,17 @@ type Origin = {
   readonly peer: string
   incarnation: number
   /**
-   * The node has answered every command up to this number. No command at or below it may take effect any
-   * more.
+   * The node has received the outcome of every command up to this number. A late copy of such a command must
+   * not take effect.
    */
   acked: number
   readonly segments: Map<number, OutcomeSegment>
 }
 
 /**
- * The deduplication status of a command. A `new` command has not been applied before. A `decided` command has
- * a stored outcome. A `past` command is acknowledged or comes from an earlier incarnation, so nobody waits
- * for it.
+ * The deduplication status of a command. A `new` command has not been applied before. A `decided` command was
+ * applied, and its outcome is stored. Nobody waits for a `past` command: its node has acknowledged its
+ * outcome, or has restarted since.
  */
 export type CommandStatus =
   | { readonly type: 'new' }
@@ -90,8 +90,8 @@ export class OriginTable {
   loadOutcomes(key: Uint8Array, value: Uint8Array): void {
     const { outcomes, ...id } = outcomeRows.decode(key, value)
     const origin = this.#origins.get(id.peer)
-    // Outcomes without a matching origin row mean corruption, because outcomes are kept only for a node's
-    // current incarnation, and both rows change in one batch.
+    // An outcome row must belong to the latest start (incarnation) of its node, or the data is corrupt. A
+    // restart of the node deletes the older outcomes, in the same LevelDB batch that records the restart.
     if (origin?.incarnation !== id.incarnation) {
       throw corrupt(
         `it has outcomes of incarnation ${id.incarnation} of ${id.peer}, and ${origin === undefined ? 'no row of that origin' : `the origin's row is of incarnation ${origin.incarnation}`}`,
@@ -106,8 +106,8 @@ export class OriginTable {
   }
 
   /**
-   * Called before a batch of an origin's commands. Records the origin's incarnation, and drops the outcomes
-   * that the origin has acknowledged.
+   * Call this before applying a batch of commands from one node (their origin). Records the node's start
+   * number (incarnation), and drops the outcomes that the node has acknowledged.
    */
   beginBatch({ peer, incarnation, acked }: Omit<CommandBatch, 'commands'>): void {
     let origin = this.#origins.get(peer)
@@ -172,8 +172,9 @@ export class OriginTable {
   }
 
   #advanceAcknowledgedNumber(origin: Origin, acked: number): void {
-    // A segment of outcomes is deleted as a whole, once all its commands are acknowledged. If it were
-    // shortened step by step, its bytes would depend on when a member flushed it.
+    // Each row holds the outcomes of 64 commands, and is deleted only once all of them are acknowledged.
+    // Members write rows to disk at different times. If a row were shortened step by step, its bytes would
+    // differ between members.
     for (const [segmentNumber, segment] of origin.segments) {
       if ((segmentNumber + 1) * outcomesPerSegment - 1 <= acked) this.#dropSegment(origin, segment)
     }

@@ -7,7 +7,7 @@ import type { Outcome } from '../model/outcomes.ts'
 /** The facts about a write's sender that the limits on sessions and idempotency keys need. */
 export type WriteSender = {
   readonly owner: Owner
-  /** Whether the limits of a team and of the cluster apply. */
+  /** Whether the write counts against the limits of the sender's team and of the whole cluster. */
   readonly hasTeamLimits: boolean
   /**
    * For a token from a login: the fraction of its team's limits that it may use, in thousandths

@@ -31,14 +31,14 @@ export class StoreTable {
   /** The stores whose row in LevelDB is out of date. */
   readonly #dirtyStores = new Set<OpenStore>()
   readonly #removedStoreNumbers = new Set<number>()
-  /** The stores that were opened, updated or dropped since the last `takeRedefined`. */
+  /** The stores that were created, updated or dropped since the last `takeRedefined`. */
   readonly #redefinedStores: OpenStore[] = []
   #nextNumber: number
   #bytes = 0
   /** A counter that grows whenever a store is created, updated or dropped. */
   changeCount = 0
   /**
-   * A ring buffer with the store name of each recent change, indexed by the counter `changes` modulo
+   * A ring buffer with the store name of each recent change, indexed by `changeCount` modulo
    * `maxTrackedChanges`.
    */
   readonly #changedNames: string[] = []
@@ -122,8 +122,8 @@ export class StoreTable {
   }
 
   /**
-   * Records how far a store exceeds its quotas. Call it after a restore or a change of settings, which can
-   * put a store over quota without a write.
+   * Records how far a store exceeds its quotas. Call this after a restore or a change of settings, because
+   * both can leave a store above its quotas although no write exceeded them.
    */
   recordExcess(store: OpenStore): void {
     const { maxKeys = store.keys, maxBytes = store.bytes } = store.definition
@@ -202,8 +202,8 @@ export class StoreTable {
   }
 
   /**
-   * Returns the names of the stores that have changed since the counter `changes` had this value, or
-   * undefined if too many changes followed.
+   * Returns the names of the stores that have changed since `changeCount` had this value. Returns undefined
+   * if there were too many changes to remember.
    */
   changedSince(earlierChangeCount: number): readonly string[] | undefined {
     const changeCount = this.changeCount - earlierChangeCount

@@ -16,9 +16,9 @@ import { compareText, SortedSet } from './sorted-set.ts'
 type ExpiringToken = TokenRow & { readonly expires: number }
 
 /**
- * Maps each changed token row to the row that replaces it, or to undefined if the row is removed. A token
- * from an older version may have one row for each secret. All rows of one token must map to the same new row,
- * and must be adjacent in the map, in sorted order.
+ * A set of changes to tokens. It maps each old row to the row that replaces it, or to undefined if the row is
+ * removed. Older versions stored one row for each secret of a token. All such rows of one token must map to
+ * the same new row, and must be adjacent in the map, in sorted order.
  */
 export type TokenChanges = Map<TokenRow, TokenRow | undefined>
 
@@ -44,8 +44,9 @@ export function grantBytesOf(principal: Principal): number {
 export type TokenWeight = { readonly secrets: number; readonly grantBytes: number }
 
 /**
- * Returns how much a token row counts against the limits on secrets and grant bytes. The measure is the
- * token's size in a backup, which repeats the grants for each secret and omits the secrets from logins.
+ * Returns how much a token counts against the cluster's limits on secrets and on bytes of grants. The token
+ * counts as it would appear in a backup. A backup repeats the grants for each secret, and omits the secrets
+ * that logins have issued.
  */
 export function weightOf({ principal, secrets, login }: TokenRow): TokenWeight {
   const secretCount = login === true ? 1 : 1 + (secrets?.length ?? 0)
@@ -53,24 +54,24 @@ export function weightOf({ principal, secrets, login }: TokenRow): TokenWeight {
 }
 
 /**
- * If a change affects more than 1/16 of all secrets, `applyStagedChanges` filters the whole sorted sets,
- * which is then faster than deleting each row.
+ * If a change affects more than 1/16 of all secrets, `applyStagedChanges` filters the sorted indexes in one
+ * pass. That is faster than deleting so many rows one by one.
  */
 const bulkDeleteThresholdDivisor = 16
 
 const noStagedChanges: ReadonlyMap<TokenRow, undefined> = new Map()
 
 /**
- * Caches the result of `secretsOf` for each row, so that `get` keeps returning the same objects. Readers take
- * a different object to mean that the token has changed.
+ * Caches the token objects that `secretsOf` creates for each row, so that `get` returns the same object each
+ * time. Callers compare these objects by identity to detect that a token has changed.
  */
 const secretsCache = new WeakMap<TokenRow, readonly Token[]>()
 
 export class TokenTable {
-  /** The totals of `weightOf`, by team. */
+  /** How many secrets and how many bytes of grants each team has, as `weightOf` counts them. */
   secrets = new UsageCounter()
   grantBytes = new UsageCounter()
-  /** The number of login subjects, by team. */
+  /** How many logged-in users each team has. */
   logins = new UsageCounter()
   /** The rows by the hash of each of their secrets. */
   #byHash = new Map<string, TokenRow>()
@@ -78,8 +79,8 @@ export class TokenTable {
   /** The first row of each name in `#sortedRows`. */
   #byName = new Map<string, TokenRow>()
   /**
-   * The token names that may have more than one row. For any other name, `#byName` has the only row, which
-   * saves a search in `#sortedRows`.
+   * The token names that may have more than one row, because older versions stored one row for each secret.
+   * Any other name has only the row in `#byName`, which saves a search in `#sortedRows`.
    */
   #namesWithSeveralRows = new Set<string>()
   /** All expiring rows and secrets, sorted by expiry. */
@@ -132,14 +133,16 @@ export class TokenTable {
     return this.#byName.has(name)
   }
 
-  /** Whether any token has a minter with this name. The minter itself may be gone. */
+  /**
+   * Whether any token was created (minted) by a token with this name. That creating token itself may be gone.
+   */
   hasMinted(name: string): boolean {
     return this.#byMinter.has(name)
   }
 
   /**
-   * Lists the tokens by name. Each token is followed by its replaced secrets, unless it belongs to a login's
-   * subject. Secrets that expire at `expiryCutoff` or before are omitted.
+   * Lists the tokens by name. Each token is followed by its older secrets that are still valid, except for
+   * the token of a logged-in user. Secrets that expire at `expiryCutoff` or before are omitted.
    */
   list(expiryCutoff = Number.NEGATIVE_INFINITY, page?: TokenPage): readonly Token[] {
     const listedTokens: Token[] = []
@@ -161,8 +164,8 @@ export class TokenTable {
   }
 
   /**
-   * Whether the token called `name` minted `token`, directly or indirectly. The generator yields at each
-   * level, because a chain of minters may be long.
+   * Whether the token called `name` has created (minted) `token`, directly or through other tokens. The
+   * generator yields after each link of that chain, so that a long chain does not block other work.
    */
   *isMintedBy(token: Token, name: string): Generator<void, boolean> {
     let minterName = token.mintedBy
@@ -215,7 +218,10 @@ export class TokenTable {
       if (this.#byName.get(mintedToken.name) === mintedToken) yield mintedToken.name
   }
 
-  /** Returns the tokens of this minter's login subjects. The order differs between members. */
+  /**
+   * Returns the tokens that the service token `minter` has created for logged-in users. Their order differs
+   * between members.
+   */
   loginsOf(minter: string): readonly TokenRow[] {
     const logins: TokenRow[] = []
     for (const storedRow of this.#byMinter.get(minter) ?? []) {
@@ -226,8 +232,9 @@ export class TokenTable {
   }
 
   /**
-   * Merges all rows with this name into one row, without changing the table. Rows of earlier versions can
-   * have more than `maxSecrets` secrets, and then the secrets that expire first are dropped.
+   * Returns the token with this name as a single row, without changing the table. Earlier versions stored one
+   * row for each secret, and these rows are merged. If they have more than `maxSecrets` secrets, the secrets
+   * that expire first are dropped.
    */
   *joinRows(name: string, maxSecrets: number): Generator<void, TokenWithMergedRows | undefined> {
     const rows: TokenRow[] = []
@@ -330,8 +337,9 @@ export class TokenTable {
   }
 
   /**
-   * Makes changes visible to readers all at once, before the indexes are updated. Only the first change may
-   * add a new secret. Run `applyStagedChanges` to its end before the next command.
+   * Makes changes to tokens visible to readers all at once. The slow update of the indexes follows in
+   * `applyStagedChanges`, which must run to its end before the next command. Only the first change may add a
+   * new secret.
    */
   stageChanges(changes: TokenChanges): void {
     assert(this.#stagedChanges.size === 0, 'The staged token changes must be applied first')
@@ -431,9 +439,9 @@ export class TokenTable {
   }
 
   /**
-   * Removes a row from the maps and counts. The row must already be gone from the sorted sets, where
-   * `replacement` may have taken its place. Other rows with the same name may remain, and in an edited backup
-   * they may even have another principal.
+   * Removes a token's row from the maps and counts. The row must already be gone from the sorted sets, where
+   * `replacement` may have taken its place. Other rows with the same name may remain. They may even have
+   * other permissions, if they come from an edited backup.
    */
   #removeFromMaps(row: TokenRow, replacement?: TokenRow): void {
     const { name, principal, mintedBy, secrets = [] } = row
@@ -465,8 +473,8 @@ export class TokenTable {
 }
 
 /**
- * Orders by expiry, then by hash. A secret can be in the set twice while it moves from a separate row into
- * its token's row. The separate row then sorts last.
+ * Orders secrets by expiry, then by hash. The same secret can be in the index twice for a moment, while its
+ * separate row from an older version is merged into its token's row. The separate row then sorts last.
  */
 function compareExpiries(left: ExpiringSecret, right: ExpiringSecret): number {
   return (

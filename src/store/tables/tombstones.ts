@@ -26,9 +26,9 @@ export class TombstoneTable {
   #tombstones: readonly Tombstone[] = []
   #collectedTo: string | undefined
   /**
-   * For each tombstone that this process has added: the rows in its ranges that may still be visible, as long
-   * as they are few. Listings and deletes can jump between these rows instead of reading all deleted rows. No
-   * outcome depends on this cache.
+   * A cache that lets listings and deletes skip the rows that a range delete has hidden. For each tombstone
+   * that this process has added, it lists the rows in the deleted ranges that may still be visible. A list is
+   * dropped when it gets too long. The cache affects only speed.
    */
   readonly #visibleRowsByTombstone = new WeakMap<
     Tombstone,
@@ -59,8 +59,8 @@ export class TombstoneTable {
   }
 
   /**
-   * Adds a tombstone. `names` are the rows in its ranges that stay visible. The list must be complete unless
-   * it has more than `max` items, in which case it is ignored.
+   * Adds a tombstone. `visibleRowNames` are the rows in its ranges that stay visible. The list must be
+   * complete, unless it has more than `maxVisibleRows` items. Such a long list is ignored.
    */
   add(tombstone: Tombstone, visibleRowNames: readonly string[], maxVisibleRows: number): void {
     this.#tombstones = [...this.#tombstones, tombstone]
@@ -68,7 +68,10 @@ export class TombstoneTable {
     if (visibleRowNames.length <= maxVisibleRows) this.#visibleRowsByTombstone.set(tombstone, { visibleRowNames: new Set(visibleRowNames), maxVisibleRows })
   }
 
-  /** Called for every record that is written, because a new record in a tombstone's ranges is visible. */
+  /**
+   * Call this for every record that is written. A tombstone hides only older records, so a new record in its
+   * ranges must be added to its list of visible rows.
+   */
   recordWrite(name: string): void {
     if (!isInAnyTombstoneRange(this.#tombstones, name)) return
     for (const tombstone of this.#tombstones) {
@@ -81,8 +84,8 @@ export class TombstoneTable {
   }
 
   /**
-   * Returns the sorted ranges that are known to contain only hidden rows, from the tombstones that overlap
-   * `range`. Skips the tombstones in `visited`, and adds the tombstones that it uses to `visited`.
+   * Returns the sorted key ranges that contain only deleted rows, according to the tombstones that overlap
+   * `range`. Tombstones in `visited` are skipped, and the tombstones that are used are added to it.
    */
   knownHiddenRanges(
     range: RecordRange,
@@ -112,8 +115,8 @@ export class TombstoneTable {
   }
 
   /**
-   * Hides rows with a tombstone that exists only in memory, until the returned function is called. A command
-   * uses it while it removes the rows itself.
+   * Adds a tombstone that exists only in memory, until the returned function is called. A command that
+   * deletes a range row by row uses it, so that readers see the whole range vanish at once.
    */
   addTemporarily(tombstone: Tombstone): () => void {
     const previousTombstones = this.#tombstones
@@ -124,8 +127,9 @@ export class TombstoneTable {
   }
 
   /**
-   * Records that all hidden rows of the oldest tombstone before the name `next` are removed. If `next` is
-   * undefined, no hidden row is left, and the tombstone is deleted.
+   * Records the progress of removing the rows that the oldest tombstone hides: all such rows before
+   * `nextRowName` are gone. If `nextRowName` is undefined, no hidden row is left, and the tombstone is
+   * deleted.
    */
   recordRemovalProgress(nextRowName: string | undefined): void {
     const [oldestTombstone, ...laterTombstones] = this.#tombstones
@@ -138,8 +142,8 @@ export class TombstoneTable {
 }
 
 /**
- * Reads the tombstones that this metadata row lists, oldest first. Tombstones in `loaded` are reused instead
- * of being read.
+ * Reads the tombstones that this metadata row lists, oldest first. Tombstones in `loadedTombstones` are
+ * reused instead of being read.
  */
 export async function readTombstones(
   rows: Pick<Rows, 'get'>,

@@ -7,7 +7,7 @@ import { segmentPath } from './wal-segment.ts'
 type SegmentCollectorOptions = {
   readonly disk: Disk
   readonly directory: string
-  /** Called when a segment could not be removed. The next call of `collect` retries that segment. */
+  /** Called when a segment could not be removed. The next call of `scheduleRemoval` retries that segment. */
   readonly onNotice: (error: Error) => void
 }
 
@@ -27,8 +27,8 @@ export class SegmentCollector {
 
   /**
    * Schedules the removal of segment files that the log no longer needs. The removal waits for `reads`,
-   * because they may still use these files. The files may be removed in any order, and it is harmless if a
-   * power loss undoes a removal.
+   * because they may still use these files. Recovery ignores unneeded segments, so the order of removal does
+   * not matter, and a power loss may undo a removal.
    */
   scheduleRemoval(segments: Iterable<number>, reads: Iterable<Promise<unknown>>): void {
     for (const segment of segments) this.#unneededSegments.add(segment)

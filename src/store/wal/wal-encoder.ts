@@ -16,8 +16,8 @@ import {
 import type { BatchLocation } from './wal-state.ts'
 
 /**
- * Entries share a batch up to this size. A read must load whole batches to verify their checksums, so one
- * large batch would make small reads expensive.
+ * Consecutive entries are packed into one batch with one checksum, up to this many bytes. A read must load
+ * whole batches to verify their checksums, so one large batch would make small reads expensive.
  */
 const maxBatchBytes = 128 * 1024
 
@@ -44,8 +44,8 @@ export class BatchEncoder {
     if (this.#buffer.length > maxReusedBufferBytes) this.#buffer = Buffer.allocUnsafeSlow(smallBufferBytes)
     this.#end = 0
     this.#draftBatches = []
-    // Allocate once, because growing in steps would copy a large append several times. The extra eighth is
-    // for headers and padding.
+    // Allocate the buffer for all entries at once, because growing it in steps would copy a large append
+    // several times. The extra eighth is for headers and padding.
     const entryBytes = entries.reduce((sum, entry) => sum + encodedSize(entry), 0)
     this.#ensureCapacity(entryBytes + Math.ceil(entryBytes / 8))
     let draftBatch = this.#beginBatch()
@@ -71,8 +71,9 @@ export class BatchEncoder {
   }
 
   /**
-   * Writes the batch headers for this address. The headers record that the log is durable up to the address.
-   * The returned bytes are a view of the buffer, and are valid until the next `encode`.
+   * Writes the batch headers, now that the batches' position in the log (`address`) is known. Each header
+   * records that all earlier bytes of the log are durable. The returned bytes are a view of the buffer, and
+   * are valid until the next `encode`.
    */
   seal(address: BatchAddress): { readonly bytes: Buffer; readonly batches: readonly BatchLocation[] } {
     const batches: BatchLocation[] = []

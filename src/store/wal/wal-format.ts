@@ -49,8 +49,8 @@ export const batchHeaderBytes = 48
 const magic = 0xd3747276
 
 /**
- * A position in the log's files. Positions only grow, even when Raft replaces entries and reuses their
- * indexes.
+ * A position in the log's files: a segment's number, and an offset in that file. Positions only grow, even
+ * when Raft replaces entries and reuses their indexes.
  */
 export type WalPosition = { readonly segment: number; readonly offset: number }
 
@@ -252,8 +252,9 @@ export function readBatchHeader(
 }
 
 /**
- * Returns the position up to which the log was durable when the header at `start` was written. The header
- * counts even if the disk wrote the batch to the wrong offset, because its durable position is still true.
+ * Reads from the batch header at `start` how far the log was durable when that batch was written. Returns
+ * undefined if the header is not intact. A header that the disk has written to the wrong offset is accepted,
+ * because its statement is still true.
  */
 export function readDurablePosition(
   buffer: Buffer,
@@ -301,7 +302,10 @@ export function unmaskBody(buffer: Buffer, start: number, header: BatchHeader): 
   return buffer.subarray(bodyOffset, bodyOffset + header.bodyBytes)
 }
 
-/** Returns a mask with which no sector of the body begins with the magic. That is 0 for nearly every body. */
+/**
+ * Chooses the mask that is XORed into the first word of each sector of the body, so that no sector begins
+ * with the magic number of a batch header. The mask is 0 for nearly every body.
+ */
 function chooseMask(buffer: Buffer, start: number, end: number): number {
   let sectorOffset = start + sectorBytes
   while (sectorOffset < end && buffer.readUInt32LE(sectorOffset) !== magic)

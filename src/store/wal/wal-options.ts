@@ -14,13 +14,13 @@ export type LogContent = {
   readonly base: LogBase
   readonly hardState: HardState
   /**
-   * The log's identity, in which the current start of the node is already counted. Only `Wal.renew` changes
-   * the identity and the incarnation later.
+   * The log's identity: its random id, and a random number for each recent start of the node, including this
+   * start. Only `Wal.renewIdentity` changes the identity and the incarnation later.
    */
   readonly identity: LogIdentity
   /**
-   * A number that grows with each start of the node. Older members use it instead of the log's identity,
-   * which they do not know (`raft/legacy/incarnations.ts`).
+   * A number that grows with each start of the node. Members of older versions know no log identities, and
+   * use this number instead (`raft/legacy/incarnations.ts`).
    */
   readonly incarnation: number
   readonly lastIndex: number
@@ -68,8 +68,8 @@ export type LogOptions = WalDirectory & {
   /** The peer id of the node that owns the log. */
   readonly node: string
   /**
-   * The clock that gives a lower bound for the incarnation: the wall time in seconds. So the incarnation
-   * grows even if the node has lost the previous one.
+   * The wall time in seconds is a lower bound for the node's start number (its incarnation). So that number
+   * grows even if the node has lost its log, and with it the previous number.
    */
   readonly clock: Clock
   /**
@@ -117,8 +117,8 @@ export type WalAppend = { readonly hardState?: HardState | undefined; readonly e
 export type NewBase = Position & { readonly directory: string; readonly configuration: Configuration }
 
 /**
- * Returns the identity of a log for this start. `before` is the previous identity, or the id for a new log,
- * or undefined for a random id. `configuration` is the newest configuration in the log.
+ * Returns the identity of a log for this start. `previous` is the identity at the last start. For a new log
+ * it is the id to use, or undefined for a random id. `configuration` is the newest configuration in the log.
  */
 export function nextIdentity(
   options: LogOptions,

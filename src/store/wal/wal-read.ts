@@ -23,7 +23,10 @@ type ReadableLog = {
   readonly readSegment: (segment: number, position: number, into: Buffer) => Promise<number>
 }
 
-/** One batch in a `AdjacentBatches`. Its entries from the index `until` on were replaced by a later batch. */
+/**
+ * One batch of entries to read from the log. Its entries from the index `replacedFromIndex` on are ignored,
+ * because a later batch has replaced them.
+ */
 type BatchToRead = { readonly location: BatchLocation; readonly replacedFromIndex: number }
 
 /** Adjacent batches of one segment, which are read together. */

@@ -37,8 +37,8 @@ export type Recovery = {
   /** The newest segment is known to be durable up to this position. */
   readonly confirmedEnd: WalPosition
   /**
-   * The readable content after `confirmedEnd`. It is kept, because it may have been acknowledged, but it must
-   * be made durable first.
+   * The readable entries and hard state after `confirmedEnd`. They are kept, because they may have been
+   * acknowledged. They may not be durable yet, so the caller must write them again.
    */
   readonly tail: BatchBody
   /** The size of the torn write after the tail: bytes that do not form a complete batch. */
@@ -132,7 +132,10 @@ function oldestNeededSegment(segments: readonly SegmentFile[]): number {
   return segments.at(-1)?.header.oldest ?? 0
 }
 
-/** Throws unless `later` directly continues `segment`. A missing or replaced segment counts as corruption. */
+/**
+ * Throws unless `laterSegment` directly continues `segment`. A missing or replaced segment counts as
+ * corruption.
+ */
 function checkSegmentOrder(segment: SegmentFile, laterSegment: SegmentFile): void {
   const errorLocation = { path: laterSegment.path, offset: 0 }
   const { header } = laterSegment
@@ -152,8 +155,8 @@ function checkSegmentOrder(segment: SegmentFile, laterSegment: SegmentFile): voi
 }
 
 /**
- * Compares the last entry and the vote in a segment's header with the replayed state. A difference reveals a
- * loss in an earlier segment.
+ * Checks that a segment continues where the earlier segments end. Its header records the last entry and the
+ * vote at its creation. If the earlier segments yield other values, they have lost data.
  */
 function checkSegmentStart({ path, header }: SegmentFile, state: LogState): void {
   const { lastEntry: lastEntry, hardState } = state
@@ -203,8 +206,8 @@ function moveLogStartToBase(
 }
 
 /**
- * Checks that the log contains the last entry that LevelDB has applied. It is enough to search `state`, the
- * part of the log that is known to be durable, because an applied entry always counts as durable.
+ * Checks that the log contains the last entry that LevelDB has applied. An applied entry was durable, so it
+ * is enough to search `state`, which has the part of the log that is known to be durable.
  */
 function checkContainsAppliedEntry(
   errorLocation: { path: string; offset: number },
@@ -336,8 +339,8 @@ async function readTail(
 }
 
 /**
- * A batch that passes its checksums. Call `open` at most once. It returns the body as a view, which the
- * reader's next call overwrites.
+ * A batch that passes its checksums. `takeBody` unmasks the body in place, so call it at most once. It
+ * returns a view of the reader's buffer, which the reader's next call overwrites.
  */
 type IntactBatch = { readonly header: BatchHeader; readonly bytes: number; readonly takeBody: () => Buffer }
 
@@ -380,9 +383,9 @@ class SegmentReader {
   }
 
   /**
-   * Scans every sector from `offset` to the end of the file. `claimed` is the highest durable offset in any
-   * batch header found there. `usedBytes` is the distance from `offset` to the end of the last sector that is
-   * not all zeros.
+   * Scans every sector from `offset` to the end of the file. `highestDurableOffset` is the highest offset
+   * that any batch header found there declares durable. `usedBytes` is the distance from `offset` to the end
+   * of the last sector that is not all zeros.
    */
   async scanSectorsFrom(offset: number): Promise<{ readonly highestDurableOffset: number; readonly usedBytes: number }> {
     const { header, size } = this.#segment

@@ -66,8 +66,8 @@ export type SegmentHeader = {
    */
   readonly previousSalt: number
   /**
-   * The number of bytes after the header that were already durable when the file was renamed to its final
-   * name.
+   * The size of the batches that were written together with this header, in bytes. They were durable before
+   * the file got its final name.
    */
   readonly preparedBytes: number
   /** The log's last entry, or the position of the base if the log had no entries. */

@@ -109,7 +109,7 @@ export class LogState {
     return term >= (this.termAt(index - 1) ?? 0)
   }
 
-  /** Appends an entry for which `accepts` is true. Existing entries from its index on are dropped. */
+  /** Appends an entry for which `canAppend` is true. Existing entries from its index on are dropped. */
   add(entry: Entry): void {
     const { index, term } = entry
     if (index <= this.#lastEntry.index) this.#truncate(index)
@@ -173,8 +173,8 @@ export class BatchIndex {
   #offsets = new Uint32Array(64)
   #batchSizes = new Uint32Array(64)
   /**
-   * The running total of the sizes of batches, up to and including this row. Batches that were dropped before
-   * the first row still count.
+   * For each row, the total size of all batches up to and including that row. The totals also include batches
+   * that were dropped from the front, so only their differences have a meaning.
    */
   #runningTotals = new Float64Array(64)
   /** The running total before the first row. */

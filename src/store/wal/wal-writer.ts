@@ -59,8 +59,8 @@ export class SegmentWriter {
   }
 
   /**
-   * Creates a segment file with this header. `prepare` may supply initial batches, and is told the position
-   * at which they will be written. When the promise resolves, the content and the name of the file are
+   * Creates a segment file with this header. `encodeInitialBatches` may supply batches to write with the
+   * header, and is told their position. When the promise resolves, the content and the name of the file are
    * durable, and so are the names of older segments. If the disk is full, rejects with the code `full` and
    * changes nothing.
    */
@@ -98,17 +98,17 @@ export class SegmentWriter {
   }
 
   /**
-   * Once the disk has been full, preallocates the space for each write before the write. Rejects with the
-   * code `full` if there is no space. That failure loses nothing, because no byte of the append has been
-   * written yet.
+   * Makes sure that the file has space for the next write. That is needed only once the disk has been full,
+   * because a write that fails halfway would make the log unusable. Rejects with the code `full` if there is
+   * no space. The log stays usable then, because no byte of the append has been written yet.
    */
   async reserveSpace(bytes: number): Promise<void> {
     const end = this.#end + bytes
     if (end > this.#allocatedEnd) await this.#preallocation
     if (this.#mayPreallocate || this.#failure !== undefined || end <= this.#allocatedEnd) return
     const stepEnd = Math.min(this.#segmentBytes, this.#allocatedEnd + minPreallocationBytes)
-    // First try to allocate a whole step, and otherwise just enough for this write. Space from a partly
-    // failed first attempt stays in the file, so the second attempt can use it.
+    // First try to allocate a whole step of 64 KiB, and otherwise just enough for this write. The space that
+    // a failed first attempt has allocated stays in the file, so the second attempt can use it.
     const isStepAllocated = stepEnd > end && (await this.#tryAllocateTo(stepEnd))
     if (isStepAllocated || (await this.#tryAllocateTo(end))) return
     throw diskFullError(this.path)
@@ -155,8 +155,8 @@ export class SegmentWriter {
   }
 
   /**
-   * Waits for reads and writes in progress, because the system may reuse a closed descriptor for another file
-   * before a read uses it.
+   * Closes the file after the reads and writes in progress. The operating system may reuse a closed
+   * descriptor for another file, so a late read could otherwise read that file.
    */
   async close(): Promise<void> {
     await this.#preallocation
@@ -185,8 +185,8 @@ export class SegmentWriter {
       await this.#file.write(from, zeros.subarray(0, to - from))
       this.#allocatedEnd = to
     } catch (error) {
-      // A full disk is no failure yet, because the first append that does not fit will report it. Any other
-      // error may have corrupted bytes of the log.
+      // If the disk is full, only stop preallocating. The first append that does not fit will report the full
+      // disk. Any other error makes the segment unusable, because it may have corrupted bytes of the log.
       if (isDiskFull(error)) this.#mayPreallocate = false
       else this.#failure = error
     }

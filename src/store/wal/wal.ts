@@ -105,13 +105,16 @@ export class Wal {
   readonly #salts: Map<number, number>
   readonly #encoder: BatchEncoder
   #writer: SegmentWriter
-  /** The segment header or a later batch records that the current segment is durable up to this offset. */
+  /**
+   * The current segment is confirmed up to this offset: its header or a later batch records on disk that the
+   * earlier bytes are durable.
+   */
   #confirmedEnd: number
   /** The last append ends at this offset of the current segment. */
   #appendedEnd: number
   /** The value of `#appendedEnd` at the last call of `confirmTail`. */
   #appendedEndAtLastCheck = 0
-  /** The write in progress that Raft did not ask for: `confirmTail` or `renew`. */
+  /** The write in progress that Raft did not ask for: `confirmTail` or `renewIdentity`. */
   #internalWrite: Promise<void> | undefined
   readonly #collector: SegmentCollector
   readonly #readsInProgress = new Set<Promise<unknown>>()
@@ -199,8 +202,8 @@ export class Wal {
    * Opens a log after a clean stop or a crash.
    *
    * `applied` is the last entry in LevelDB, or undefined if LevelDB is unusable. It must not be before the
-   * base. That entry was durable in this log, so a log without it is corrupt. With `renews` the log gets a
-   * new random id.
+   * base. That entry was durable in this log, so a log without it is corrupt. With `needsNewLogId` the log
+   * gets a new random id.
    *
    * When the promise resolves, everything in `recovered` is durable, because unconfirmed bytes have been
    * written again in a new segment. If it throws `LogError`, it has written nothing.
@@ -239,8 +242,8 @@ export class Wal {
   }
 
   /**
-   * Creates the new segment with which every start begins. That makes the start durable, together with the
-   * unconfirmed tail.
+   * Creates a new segment, as the log does at every start of the node. Its header records the start durably.
+   * The last entries, which may not have been durable, are written again in that segment.
    */
   static async #startInNewSegment(plan: LogStartPlan): Promise<Wal> {
     const { options, state, tail, salts, header } = plan
@@ -259,7 +262,8 @@ export class Wal {
       return sealedBatches.bytes
     }
     const writer = await retryWithSpace(options, () => {
-      // Each attempt encodes again, because `seal` masks the bytes in place.
+      // Encode the entries again for each attempt, because `seal` has changed the buffer's bytes in the
+      // previous attempt.
       const preparedBytes = hasUnconfirmedTail ? encoder.encode(tail.hardState, tail.entries) : 0
       return SegmentWriter.create(
         options,
@@ -297,9 +301,9 @@ export class Wal {
   }
 
   /**
-   * Durably gives the log a new identity and this incarnation, and keeps its entries. Waits for the write in
-   * progress, and later appends and installs wait for it. A failure has the same consequences as a failed
-   * append.
+   * Durably gives the log a new identity and this incarnation, and keeps its entries. The call waits for the
+   * write in progress, and later appends and installs wait for this call. A failure has the same consequences
+   * as a failed append.
    */
   async renewIdentity(incarnation = this.#recovered.incarnation): Promise<void> {
     while ((this.#internalWrite ?? this.#writeInProgress) !== undefined)
@@ -327,8 +331,9 @@ export class Wal {
   }
 
   /**
-   * Like `bytesAfter`, but also counts an overhead for each later segment file: 1/1024 of the segment size.
-   * Each start creates a segment, so a crash loop can fill a disk without adding any entry.
+   * Like `bytesAfter`, but adds 1/1024 of the segment size for each later segment file. Each start of the
+   * node creates a segment file. Without this addition, a crash loop could fill the disk with files while the
+   * log seems too small to be compacted.
    */
   fileBytesAfter(index: number): number {
     const { batches } = this.#state
@@ -351,8 +356,8 @@ export class Wal {
   }
 
   /**
-   * Cancels a compaction that has not taken effect yet, because the state in LevelDB is lost. Afterwards
-   * `base` stays unchanged until an install.
+   * Cancels a compaction that has not taken effect yet. Call this when the state in LevelDB is lost, because
+   * the log's entries may then be needed to rebuild it. Afterwards `base` stays unchanged until an install.
    */
   async cancelCompaction(): Promise<void> {
     while (this.#writeInProgress !== undefined)
@@ -366,8 +371,8 @@ export class Wal {
    * the old or the new state is in effect. If the log contains the entry at this position, it keeps the later
    * entries. Otherwise the log is empty afterwards.
    *
-   * Must not be called during an append. Waits for `confirmTail` and `renew`. If the disk is full, rejects
-   * with the code `full` and changes nothing. After any other failure the log refuses all calls.
+   * Must not be called during an append. Waits for `confirmTail` and `renewIdentity`. If the disk is full,
+   * rejects with the code `full` and changes nothing. After any other failure the log refuses all calls.
    */
   async install({ directory, index, term, configuration }: NewBase): Promise<void> {
     while (this.#internalWrite !== undefined) await this.#internalWrite
@@ -453,8 +458,8 @@ export class Wal {
   }
 
   /**
-   * Whether starting a new segment now would let a pending compaction remove a segment file. Removing the
-   * current segment is only worthwhile if it is at least a quarter full.
+   * Whether to start a new segment now, so that a pending compaction takes effect and removes a segment file.
+   * If the only file to remove is the current segment, that file must be at least a quarter full.
    */
   get #isNewSegmentWorthwhile(): boolean {
     const { base, batches } = this.#state
@@ -481,8 +486,8 @@ export class Wal {
   }
 
   /**
-   * Writes an empty batch that confirms the last append. If the disk is full, that append stays unconfirmed,
-   * as after a crash.
+   * Writes an empty batch whose header records that the last append is durable. If the disk is full, nothing
+   * is written, and the next start treats that append as it would after a crash.
    */
   async #writeEmptyConfirmingBatch(): Promise<void> {
     try {

@@ -15,7 +15,7 @@ export class ChangeFeed {
   author: string | undefined
   /**
    * The approximate number of changes in the current revision, or 0 if there are few
-   * (`ChangeListener.changed`). `done` resets it.
+   * (`ChangeListener.changed`). `finishRevision` resets it.
    */
   expectedChangeCount = 0
   readonly watchLog: WatchLog
@@ -66,7 +66,7 @@ export class ChangeFeed {
 
   /**
    * Publishes the command's changes so far, except for the newest change. That change waits because it may
-   * turn out to be the last of its revision, which only `done` can mark.
+   * turn out to be the last of its revision, which only `finishRevision` can mark.
    */
   publishChangesSoFar(): void {
     if (this.#pendingCount > 1) this.#publish(this.#pendingCount - 1)
@@ -102,8 +102,8 @@ export class ChangeFeed {
   }
 
   /**
-   * Called when a restore replaces the whole state at this revision, so that earlier changes no longer lead
-   * to the state. `time` is the log time of the entry.
+   * Call this when a restore has replaced all data at this revision. Earlier changes no longer describe the
+   * data, so they are discarded. `time` is the log time of the entry.
    */
   notifyRestored(revision: number, time: number): void {
     this.watchLog.restart(revision, time)
@@ -111,8 +111,8 @@ export class ChangeFeed {
   }
 
   /**
-   * Called after a purge. The whole watch log is discarded, because its rows mix the purged values with the
-   * values of other keys.
+   * Call this after a purge, which erases the old values of a key. The whole watch log is discarded, because
+   * its rows mix the purged values with the values of other keys.
    */
   notifyPurged(purge: Purge, revision: number, time: number): void {
     this.watchLog.restart(revision, time)

@@ -1,7 +1,8 @@
 // Reads one store's events from the watch log, in order and page by page, each with the value that it wrote.
 //
-// Batches may be written between two pages. A batch removes only the oldest part of the watch log. All other
-// events read the same at any time, because a replaced record moves into the watch log in the same batch.
+// The reader needs no snapshot, although LevelDB may be written between two pages. A write removes only the
+// oldest part of the watch log. Every other event keeps its value: when a record is replaced, the same
+// LevelDB batch moves the old record into the watch log.
 
 import { TrivetError } from '../../protocol/errors.ts'
 import type { StateLevel } from '../engine/level.ts'
@@ -48,8 +49,9 @@ export class WatchLogGoneError extends Error {
 const maxGroupBytes = 1024 * 1024
 
 /**
- * Tracks which values the watch log has lost. `through` is the last revision whose replaced value was
- * unreadable. No current key needs that value, so the watch log simply begins after that revision.
+ * Tracks which past values the watch log can no longer provide. `through` is the last revision whose replaced
+ * value was unreadable. No current key needs that value, so nothing is repaired, and the watch log simply
+ * begins after that revision.
  */
 export type WatchLogLoss = {
   through: number
@@ -75,8 +77,8 @@ export type WatchLogSource = {
 }
 
 /**
- * Returns a reader without reading anything yet, because thousands of watchers may open the watch log at
- * once.
+ * Returns a reader of the watch log. Opening reads nothing from disk, because thousands of watchers may do so
+ * at once.
  */
 export function openWatchLog(
   source: WatchLogSource,
@@ -132,7 +134,8 @@ async function* readPages(
         ? await withValues(source, group)
         : group.map((event) => withValue(event, undefined))
       const lastEvent = group.at(-1)
-      // A group may end within a revision. That revision then does not count as completely read.
+      // Report the last revision that was read completely. These events may end in the middle of a revision,
+      // which then does not count.
       yield {
         events,
         through:
@@ -194,7 +197,8 @@ type ValuesByEvent = Map<WatchLogEvent, Uint8Array>
 /**
  * Finds the value that each `set` event of one store wrote. The value is in the key's current record or, once
  * replaced, in the watch log or the store's history. The history is searched last, after the read lock is
- * released. No value is missed, because values move only into the history, never out of it.
+ * released. Concurrent writes cannot hide a value from that search, because they only move values into the
+ * history.
  */
 async function valuesOf(source: WatchLogSource, setEvents: readonly WatchLogEvent[]): Promise<ValuesByEvent> {
   const { level, loss } = source
@@ -241,8 +245,9 @@ async function findValuesInReplacedRecords(
 }
 
 /**
- * Finds the values that are still in the keys' current records. Checks a pointer's revision before following
- * it, because a newer record may be far larger than the event's value.
+ * Finds the values that are still in the keys' current records. A large value is in a separate file, and its
+ * row only points to it. Such a value is read only if the row has the event's revision, because a newer value
+ * may be far larger.
  */
 async function findValuesInCurrentRecords(
   level: StateLevel,

@@ -12,8 +12,8 @@ import type { RecordChange } from '../rows/record-change.ts'
 import { keySizeOfRecord, putKeyOfRecord, watchLogTables } from '../rows/rows.ts'
 
 /**
- * A block is a run of consecutive revisions that are removed from the watch log together. A replaced record
- * counts towards the block in which it was replaced.
+ * A block is a run of consecutive revisions whose events are removed from the watch log together. The size of
+ * a replaced record counts towards the block of the revision that replaced it.
  */
 export type Block = {
   /** The last revision of the block. */
@@ -24,15 +24,15 @@ export type Block = {
 }
 
 /**
- * The header that every batch writes. The watch log has all events after the revision `since`, up to
- * `through`.
+ * The watch log's header row, which every LevelDB batch rewrites. The watch log has all events after the
+ * revision `since`, up to `through`.
  */
 export type WatchLogHeader = {
   readonly since: number
   readonly through: number
   /**
-   * The log time of the first event in the open block, undefined if that block is empty, and the block's
-   * size.
+   * These two fields describe the block of events that is still being filled: the log time of its first
+   * event, or undefined if it is empty, and its size in bytes.
    */
   readonly openedAt: number | undefined
   readonly bytes: number
@@ -53,8 +53,9 @@ function revisionKey(table: readonly [number, number], revision: number, suffixB
 }
 
 /**
- * Returns the key under which the watch log keeps a replaced record. It ends with the original `rowKey`,
- * which the row's checksum covers, so the row can be stored unchanged.
+ * Returns the key under which the watch log keeps a replaced record. The key ends with the record's original
+ * `rowKey`. The row's checksum covers that original key, so it can still be verified, and the row is stored
+ * unchanged.
  */
 export function replacedKey(revision: number, rowKey: Uint8Array): Buffer {
   const key = revisionKey(watchLogTables.replaced, revision, rowKey.length)
@@ -88,7 +89,7 @@ const eventHeaderSize = 1 + 6 + 4 + 4 + 2
 const recordHeaderSize = 6 + 4 + 1
 const chunkKeySize = 2 + 6 + 4
 
-/** A chunk is closed once it has this many bytes. */
+/** A chunk, which is a row with many events, takes no more events once it has this many bytes. */
 const chunkBytes = 64 * 1024
 
 /** An event as the watch log keeps it, with or without its value. */
@@ -106,7 +107,7 @@ export class EventChunk {
   static readonly overhead: number = chunkKeySize + sealSize
   #row = Buffer.allocUnsafe(chunkBytes / 32)
   #size = sealSize
-  /** The revision and the number of the last event. */
+  /** The revision of the last event, and that event's number within its revision. */
   #revision = 0
   #lastSequenceNumber = 0
   #currentTime: number | undefined

@@ -46,32 +46,39 @@ export type WatchLogLimits = {
 export const watchLogLimits: WatchLogLimits = { ageMs: 600_000, bytes: 256 * 1024 * 1024 }
 
 /**
- * The size limit of the watch log while disk space is low. It is not 0, because a new watch needs the events
- * since its initial snapshot.
+ * The size limit of the watch log while disk space is low, in bytes. It is not 0, because a new watch first
+ * reads a snapshot of the keys, and then needs the changes that were made meanwhile.
  */
 const maxBytesWhenSpaceIsLow = 4 * 1024 * 1024
 
 /**
- * If the keys of one revision total more than this many bytes, and the stores' histories record the revision
- * anyway, the watch log omits it (see `restartIfLarge`).
+ * The watch log omits a revision whose changed keys total more than this many bytes, if the stores' histories
+ * record that revision anyway (see `restartIfLarge`).
  */
 const maxKeyBytesPerRevision = 16 * 1024 * 1024
 
-/** A block is closed once it covers this fraction of the watch log's size limit or age limit. */
+/**
+ * Events are removed from the watch log in blocks. A block takes no more events once it covers this fraction
+ * of the watch log's size limit or age limit.
+ */
 const blockSizeFraction = 1 / 128
 
-/** One call of `clear` removes at most this many rows. */
+/** One call of `removeOldRows` removes at most this many rows. */
 const maxRowsPerClear = 2000
 
-/** The approximate memory overhead of a row that waits for a batch: two buffers and an object. */
+/**
+ * The approximate memory overhead of a row that waits to be written to LevelDB, in bytes: two buffers and an
+ * object.
+ */
 const rowOverheadBytes = 250
 
 /** The largest value that an event stores inline, in bytes. */
 export const maxInlineValueBytes = 1024
 
 /**
- * Whether an event stores its value inline. The result must be the same when the record is written and when
- * it is later replaced, so it uses only facts that are known at both times.
+ * Whether a change's event in the watch log contains a copy of the new value. The question is asked when a
+ * record is written, and again when it is replaced. Both answers must agree, so this uses only facts that are
+ * known at both times.
  */
 function hasInlineValue(mayOmitValue: boolean, size: number): boolean {
   return !mayOmitValue && size <= maxInlineValueBytes
@@ -132,9 +139,9 @@ export class WatchLog {
    * may have left old rows.
    */
   #removedUpToRevision = -1
-  /** Whether rows were removed since the last `takeCleared`. */
+  /** Whether rows were removed since the last `takeEmptiedRanges`. */
   #hasRemovedRows = false
-  /** The time and the state of the disk from the last call of `updateAge`. */
+  /** The current time, and whether disk space is low, as of the last call of `updateAge`. */
   #currentTime = 0
   #isSpaceLow = false
   readonly #blocks: Block[]
@@ -195,8 +202,8 @@ export class WatchLog {
   }
 
   /**
-   * Adds a change. A block is closed only between two revisions, because the block's key is its last
-   * revision.
+   * Adds a change to the watch log. The current block of events is closed only between two revisions, because
+   * a block is identified by its last revision.
    */
   record(change: RecordChange): void {
     const { ageMs, bytes } = this.#limits
@@ -216,15 +223,17 @@ export class WatchLog {
   }
 
   /**
-   * Whether the watch log needs a copy of this record when the record is replaced or removed. It does if the
-   * event that wrote the record is still kept and lacks the value. If so, call `addReplaced`.
+   * Whether the watch log needs a copy of this record when the record is replaced or removed. It does if it
+   * still has the event that wrote the record, and that event lacks the value. The caller must then call
+   * `addReplaced`.
    */
   needsCopyOf({ revision, createdRevision, size }: RecordSummary): boolean {
     return revision > this.#keptAfterRevision && !hasInlineValue(createdRevision === revision, size)
   }
 
   /**
-   * Keeps a replaced or removed record for which `wants` is true. `row` is the record's row under `rowKey`.
+   * Keeps a replaced or removed record for which `needsCopyOf` is true. `row` is the record's row under
+   * `rowKey`.
    */
   addReplaced(revision: number, rowKey: Uint8Array, row: Uint8Array | DeferredRow): void {
     const key = replacedKey(revision, rowKey)
@@ -238,8 +247,8 @@ export class WatchLog {
   }
 
   /**
-   * Discards all events and restarts the watch log after this revision, because earlier changes no longer
-   * lead to the state.
+   * Discards all events, and restarts the watch log after this revision. Call this when watchers can no
+   * longer resume from an earlier revision, as after a restore.
    */
   restart(revision: number, time: number): void {
     this.#keptAfterRevision = revision
@@ -255,9 +264,9 @@ export class WatchLog {
   }
 
   /**
-   * Empties the watch log if the keys that this revision has changed are very large in total. That keeps
-   * further copies of these keys out of the next batch. Call it only if the stores' histories record the
-   * revision, because watchers must then read its events from the histories.
+   * Empties the watch log if the keys that this revision has changed are very large in total. That saves
+   * writing all these keys to LevelDB once more. Call it only if the stores' histories record the revision,
+   * because watchers must then read its events from there.
    */
   restartIfLarge(revision: number, time: number): void {
     const isLarge = this.#lastEvent.revision === revision && this.#revisionKeyBytes > maxKeyBytesPerRevision
@@ -273,8 +282,8 @@ export class WatchLog {
   }
 
   /**
-   * Updates the current time, which may be after the last log time, and the state of the disk. Returns
-   * whether the next batch would drop events.
+   * Tells the watch log the current time, and whether disk space is low. Returns whether that makes old
+   * events due for removal, so that the next LevelDB batch would drop them.
    */
   updateAge({ time, isSpaceLow }: { readonly time: number; readonly isSpaceLow: boolean }): boolean {
     this.#currentTime = time
@@ -317,20 +326,21 @@ export class WatchLog {
     this.#durableRange = this.#flushingRange
   }
 
-  /** Whether there is anything for `clear` to remove. */
+  /** Whether `removeOldRows` has anything to remove. */
   get hasRowsToRemove(): boolean {
     return this.#removedUpToRevision < this.#durableRange.since
   }
 
   /**
-   * Removes one batch of rows that are no longer kept. Call it again while `clearable` is true. Rejects with
-   * LevelDB's error.
+   * Removes some of the rows that are no longer kept. Call it again while `hasRowsToRemove` is true. Rejects
+   * with LevelDB's error.
    */
   async removeOldRows(level: StateLevel, clock: Clock): Promise<void> {
     const lastDroppedRevision = this.#durableRange.since
     for (const table of [watchLogTables.events, watchLogTables.replaced, watchLogTables.blocks]) {
       const range = rangeOf(table, Math.max(0, this.#removedUpToRevision), lastDroppedRevision)
-      // LevelDB's own `clear` cannot be used, because it deletes while its iterator keeps a snapshot open.
+      // Read the keys first, and then delete them. LevelDB's own `clear` would delete while its iterator
+      // keeps a snapshot open, and LevelDB can then resurrect old rows (google/leveldb issue 320).
       const keys = await level.lock.read(() => level.keys({ ...range, limit: maxRowsPerClear }).all())
       if (keys.length === 0) continue
       const deletes = keys.map((key) => ({ key, value: undefined }))
@@ -342,8 +352,8 @@ export class WatchLog {
   }
 
   /**
-   * Returns the key ranges that `clear` has emptied, so that the caller can compact them. Returns none if no
-   * row was removed since the last call, or if more rows await removal.
+   * Returns the key ranges that `removeOldRows` has emptied, so that the caller can compact them. Returns
+   * none if no row was removed since the last call, or if more rows await removal.
    */
   takeEmptiedRanges(): readonly KeySpan[] {
     if (!this.#hasRemovedRows || this.hasRowsToRemove) return []
@@ -374,7 +384,8 @@ export class WatchLog {
   }
 
   #closeBlock(): void {
-    // A chunk is removed with its block, so all its events must belong to that block.
+    // Finish the current row of events (the chunk) first. A row is removed together with its block, so all
+    // its events must belong to that block.
     this.#closeChunk()
     const block = { last: this.#lastEvent.revision, time: this.#lastEvent.time, bytes: this.#openBlockBytes }
     this.#blocks.push(block)
