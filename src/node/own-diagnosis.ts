@@ -19,7 +19,10 @@ type OwnDiagnosisOptions = NodeParts & {
   readonly bootstrap: () => BootstrapWait | undefined
   /** Returns this node's status message; undefined until the node has bootstrapped or joined a cluster. */
   readonly ownStatus: () => StatusMessage | undefined
-  readonly progress: () => Pick<Facts, 'leader' | 'isAdmitted' | 'repairReason' | 'snapshotProgress' | 'hasCaughtUp'>
+  readonly progress: () => Pick<
+    Facts,
+    'leader' | 'isAdmitted' | 'repairReason' | 'snapshotProgress' | 'hasCaughtUp'
+  >
 }
 
 /**

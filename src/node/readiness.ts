@@ -126,7 +126,7 @@ export class Readiness {
    * the only harm is that the next start must catch up first.
    */
   async #removeCatchUpMarker(): Promise<void> {
-    const { catchingUpMarker: catchingUpMarker, opened } = this.#options.storage
+    const { catchingUpMarker, opened } = this.#options.storage
     if (!catchingUpMarker.isSet || opened === undefined) return
     try {
       await opened.machine.flush()

@@ -222,7 +222,7 @@ export class CommandCosts {
       if (hasMoreSteps(tokens.isMintedBy(targetToken, sender.name), maxTokenVisitsOfCheapCommand)) return true
     }
     if (command.type === 'revokeToken') return false
-    if (hasMoreSteps(tokens.joinRows(command.name, 1), maxTokenVisitsOfCheapCommand)) return true
+    if (hasMoreSteps(tokens.mergeRows(command.name, 1), maxTokenVisitsOfCheapCommand)) return true
     const mayRestrictMintedTokens = command.type === 'updateToken' || command.ttl !== undefined
     return mayRestrictMintedTokens && tokens.hasMinted(command.name)
   }

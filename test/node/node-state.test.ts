@@ -161,7 +161,7 @@ describe("a key that has expired by the leader's clock", () => {
   it('keeps an expired key visible if no entry can be committed to expire it', async () => {
     await using testStates = new TestStates()
     const { state, time } = await setUpExpiringKeys(testStates)
-    time.reach = () => Promise.resolve()
+    time.advanceLogTimeTo = () => Promise.resolve()
     time.leaderTime = bootstrappedAt + 10
     expect(await state.get('default', bytes('a'))).toBeDefined()
     expect((await state.list({ store: 'default', ...page })).items).toHaveLength(4)

@@ -4,11 +4,11 @@
 import { randomBytes } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { resolve } from 'node:path'
-import { type ReadinessResponse, decideRecovery } from '../../node/diagnosis/recovery-decision.ts'
+import { decideRecovery, type ReadinessResponse } from '../../node/diagnosis/recovery-decision.ts'
 import { peerKeyPath, readPeerKey } from '../../node/libp2p/peer-key.ts'
 import {
   type InspectionResult,
-  inspect,
+  inspectStoppedNode,
   type RecoveryOptions,
   type RecoveryResult,
   recover,
@@ -37,13 +37,13 @@ const probeTimeoutMs = 5000
 export async function recoverNode({ data, force, salvage }: RecoverOptions): Promise<number> {
   const recoveryDirectory = await recoveryDirectoryOf(data)
   const findings = await withPidInLockError(data, nodePidPath(data), () =>
-    inspect(recoveryDirectory, { salvage }),
+    inspectStoppedNode(recoveryDirectory, { salvage }),
   )
   const launchRecord = await readLaunchRecord(data)
   const answers = await probeOtherNodes(findings, launchRecord)
   const isPod = (process.env['TRIVET_STATEFUL_SET'] ?? '') !== ''
   const host = launchRecord?.host ?? { type: isPod ? 'kubernetes' : 'shell' }
-  const decision = decideRecovery({ stopped: findings, data: resolve(data), host, responses: answers })
+  const decision = decideRecovery({ stoppedNode: findings, data: resolve(data), host, responses: answers })
   printLines(process.stdout, describeNode(findings, answers))
   if (decision.type === 'refused') {
     printLines(process.stderr, [findingText(decision.finding), '', 'Nothing was changed.'])
@@ -132,7 +132,10 @@ async function probeOtherNodes(
 
 // ── output ───────────────────────────────────────────────────────────────────────────────────────────────────
 
-function describeNode(findings: InspectionResult, answers: ReadonlyMap<string, ReadinessResponse>): readonly string[] {
+function describeNode(
+  findings: InspectionResult,
+  answers: ReadonlyMap<string, ReadinessResponse>,
+): readonly string[] {
   const { self, cluster, clusterId, configuration, log, state } = findings
   const ownMember = configuration.members.find(({ peer }) => peer === self)
   const meta = state.type === 'readable' ? state.meta : undefined

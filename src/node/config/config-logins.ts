@@ -199,7 +199,8 @@ function readIssuer(
 function readConditions(reader: ConfigReader, field: ConfigValue, claimNameRule?: TextRule): ClaimConditions {
   const entries = reader.isPresent(field) ? (reader.entries(field) ?? []) : []
   return entries.map(([claim, entryField]) => {
-    if (claimNameRule?.test(claim) === false) reader.expected(entryField, claimNameRule.expected, JSON.stringify(claim))
+    if (claimNameRule?.test(claim) === false)
+      reader.expected(entryField, claimNameRule.expected, JSON.stringify(claim))
     const items = reader.isList(entryField) ? (reader.items(entryField) ?? []) : [entryField]
     if (items.length === 0) reader.addError(entryField, 'expected at least one value, found none')
     return [claim, items.flatMap((item) => reader.text(item, valueRule) ?? [])]

@@ -17,12 +17,19 @@ export type MattermostConfig = {
 const mattermostValueBytes = 8_192
 
 /** Reads the section `mattermost`. `max` is the largest value that any store accepts, in bytes. */
-export function readMattermost(reader: ConfigReader, field: ConfigValue, maxValueBytes: number): MattermostConfig {
+export function readMattermost(
+  reader: ConfigReader,
+  field: ConfigValue,
+  maxValueBytes: number,
+): MattermostConfig {
   const defaultBytes = Math.min(mattermostValueBytes, maxValueBytes)
   const fields = reader.section(field, ['strict', 'valueBytes'])
   const strict = reader.flag(fields.strict)
   if (!strict)
-    return { strict, valueBytes: reader.integer(fields.valueBytes, { min: 1, max: maxValueBytes }) ?? defaultBytes }
+    return {
+      strict,
+      valueBytes: reader.integer(fields.valueBytes, { min: 1, max: maxValueBytes }) ?? defaultBytes,
+    }
   if (reader.isPresent(fields.valueBytes)) {
     reader.addError(
       fields.valueBytes,

@@ -128,7 +128,10 @@ function readNode(
   reader: ConfigReader,
   id: string,
   field: ConfigValue,
-  input: NodesInput & { readonly parsedListen: ListenAddresses; readonly pathsByUniqueValue: Map<string, string> },
+  input: NodesInput & {
+    readonly parsedListen: ListenAddresses
+    readonly pathsByUniqueValue: Map<string, string>
+  },
 ): ParsedNode | undefined {
   const fields = reader.fields(field, ['http', 'p2p', 'peer', 'data', 'listen'])
   if (fields === undefined) return undefined

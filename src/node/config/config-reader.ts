@@ -116,7 +116,9 @@ export class ConfigReader {
     const [firstError] = this.#document.errors.filter(({ code }) => code !== 'DUPLICATE_KEY')
     if (firstError === undefined) return
     const { line } = this.#lineCounter.linePos(firstError.pos[0])
-    this.errors.push(`${syntaxMessage(firstError, source.split('\n')[line - 1] ?? '')} (${this.#file}:${line})`)
+    this.errors.push(
+      `${syntaxMessage(firstError, source.split('\n')[line - 1] ?? '')} (${this.#file}:${line})`,
+    )
   }
 
   /**
@@ -184,7 +186,10 @@ export class ConfigReader {
    * Like `fields`, for an optional map. If the value is left out or is not a map, all its fields are missing.
    */
   section<K extends string>(field: ConfigValue, knownKeys: readonly K[]): Fields<K> {
-    return (this.isPresent(field) ? this.fields(field, knownKeys) : undefined) ?? this.#fieldsByKey(field, knownKeys)
+    return (
+      (this.isPresent(field) ? this.fields(field, knownKeys) : undefined) ??
+      this.#fieldsByKey(field, knownKeys)
+    )
   }
 
   #fieldsByKey<K extends string>(
@@ -409,7 +414,8 @@ function nearestKey(key: string, knownKeys: readonly string[]): string | undefin
     .sort((a, b) => a.distance - b.distance)
   const [closestMatch] = keysByDistance
   const isSimilarEnough =
-    closestMatch !== undefined && closestMatch.distance <= Math.min(2, Math.floor(closestMatch.candidate.length / 2))
+    closestMatch !== undefined &&
+    closestMatch.distance <= Math.min(2, Math.floor(closestMatch.candidate.length / 2))
   return isSimilarEnough ? closestMatch.candidate : undefined
 }
 

@@ -61,7 +61,8 @@ export function readStores(
   const stores = new Map<string, StoreDefinition>([['default', { name: 'default' }]])
   const entries = reader.isPresent(field) ? reader.entries(field) : []
   for (const [name, entryField] of entries ?? []) {
-    if (!isName(name)) reader.addError(entryField, `expected ${storeRule.expected}, found ${JSON.stringify(name)}`)
+    if (!isName(name))
+      reader.addError(entryField, `expected ${storeRule.expected}, found ${JSON.stringify(name)}`)
     stores.set(name, readStore(reader, name, entryField, valueBytes))
   }
   if (stores.size > maxStoresOrTokens)
@@ -173,7 +174,8 @@ function reportDuplicate(
   valueDescription: string,
   earlierPath: string | undefined,
 ): void {
-  if (earlierPath !== undefined) reader.addError(field, `expected a unique ${valueDescription}, found that of ${earlierPath}`)
+  if (earlierPath !== undefined)
+    reader.addError(field, `expected a unique ${valueDescription}, found that of ${earlierPath}`)
 }
 
 type PrincipalFields = Fields<(typeof tokenFields)[number]>

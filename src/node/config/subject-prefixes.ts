@@ -87,6 +87,8 @@ function templatesOf(rules: readonly LoginRuleGrants[]): readonly PrefixTemplate
     }
   }
   return [...templates.values()].sort(
-    (a, b) => Number(a.textBeforePlaceholder > b.textBeforePlaceholder) - Number(a.textBeforePlaceholder < b.textBeforePlaceholder),
+    (a, b) =>
+      Number(a.textBeforePlaceholder > b.textBeforePlaceholder) -
+      Number(a.textBeforePlaceholder < b.textBeforePlaceholder),
   )
 }

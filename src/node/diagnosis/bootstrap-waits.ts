@@ -9,8 +9,8 @@ import {
   checkStep,
   emptyDirectoryStep,
   replaceMemberSteps,
-  startSteps,
   startOrReconnectSteps,
+  startSteps,
   stopSteps,
   waitStep,
 } from './steps.ts'
@@ -21,14 +21,14 @@ import {
  */
 type BootstrapFacts = Pick<Facts, 'own' | 'host' | 'members'>
 
-export function bootstrapFinding(facts: BootstrapFacts, waiting: BootstrapWait): Finding {
+export function bootstrapFinding(facts: BootstrapFacts, bootstrapWait: BootstrapWait): Finding {
   const { own, host, members } = facts
   const { id } = own
-  const nodeNames = 'nodes' in waiting ? joinNames(waiting.nodes) : ''
+  const nodeNames = 'nodes' in bootstrapWait ? joinNames(bootstrapWait.nodes) : ''
   const finding = (problem: Finding['problem'], summary: string, steps: readonly Step[]): Finding => {
     return { problem, members: [id], summary, steps }
   }
-  switch (waiting.type) {
+  switch (bootstrapWait.type) {
     case 'starting':
       return finding('bootstrapping', `${id} is starting.`, [waitStep('Wait a moment.')])
     case 'unanswered':
@@ -36,7 +36,7 @@ export function bootstrapFinding(facts: BootstrapFacts, waiting: BootstrapWait):
         waitStep('Wait a moment.'),
       ])
     case 'absent':
-      return absentNodesFinding(facts, waiting.nodes)
+      return absentNodesFinding(facts, bootstrapWait.nodes)
     case 'other-initiator':
       return finding('bootstrapping', `${id} is waiting for ${nodeNames} to bootstrap the cluster.`, [
         waitStep(`Wait. The /readyz of ${nodeNames} says what the bootstrap needs.`),
@@ -51,7 +51,7 @@ export function bootstrapFinding(facts: BootstrapFacts, waiting: BootstrapWait):
         [
           waitStep('Wait, because a node that is starting answers soon.'),
           checkStep(
-            waiting.nodes,
+            bootstrapWait.nodes,
             'If this lasts, give all nodes the same cluster.yml and the same secret. The file needs the new peer of each node that was replaced, as trivet member list shows it.',
           ),
         ],
@@ -70,11 +70,11 @@ export function bootstrapFinding(facts: BootstrapFacts, waiting: BootstrapWait):
     case 'not-member':
       return finding('not-a-member', `${id} is empty, and is not a member of the cluster of ${nodeNames}.`, [
         ...joinSteps(host, own),
-        ...(waiting.isCertain
+        ...(bootstrapWait.isCertain
           ? []
           : [
               checkStep(
-                waiting.nodes,
+                bootstrapWait.nodes,
                 `If ${nodeNames} is new too, correct the peer of ${id} in its cluster.yml.`,
               ),
             ]),
@@ -92,7 +92,7 @@ export function bootstrapFinding(facts: BootstrapFacts, waiting: BootstrapWait):
     case 'too-old':
       return finding(
         'wrong-version',
-        `${id} cannot join, because the cluster uses command version ${waiting.requiredVersion}, which this release does not understand.`,
+        `${id} cannot join, because the cluster uses command version ${bootstrapWait.requiredVersion}, which this release does not understand.`,
         [
           {
             action: 'upgrade',
@@ -108,7 +108,7 @@ export function bootstrapFinding(facts: BootstrapFacts, waiting: BootstrapWait):
         [
           {
             action: 'upgrade',
-            members: waiting.nodes,
+            members: bootstrapWait.nodes,
             text: `Upgrade ${nodeNames}, or remove history, historyBytes, maxBytes and maxKeys from the stores in cluster.yml.`,
           },
         ],
@@ -117,23 +117,27 @@ export function bootstrapFinding(facts: BootstrapFacts, waiting: BootstrapWait):
       return finding(
         'bootstrap-failed',
         `${id} lost its disk during the bootstrap, before any write was taken.`,
-        [...stopSteps(host, members), ...members.map((member) => emptyDirectoryStep(host, member)), ...startSteps(host, members)],
+        [
+          ...stopSteps(host, members),
+          ...members.map((member) => emptyDirectoryStep(host, member)),
+          ...startSteps(host, members),
+        ],
       )
     case 'refused':
       return finding(
         'bootstrap-failed',
-        `${nodeNames} does not accept the bootstrap of ${id}: ${waiting.reason}.`,
+        `${nodeNames} does not accept the bootstrap of ${id}: ${bootstrapWait.reason}.`,
         [
           checkStep(
-            waiting.nodes,
+            bootstrapWait.nodes,
             `If this lasts, check that ${nodeNames} has the right data directory and the same cluster.yml.`,
           ),
         ],
       )
     case 'lost-log':
-      return lostLogFinding(facts, waiting)
+      return lostLogFinding(facts, bootstrapWait)
     default:
-      return waiting satisfies never
+      return bootstrapWait satisfies never
   }
 }
 
@@ -157,7 +161,10 @@ export function initialKeyReplacedFinding(host: Host, own: NodeFacts): Finding {
 function joinSteps(host: Host, own: NodeFacts): Step[] {
   const openingWords = `If trivet status lists ${own.id}, replace that member`
   return [
-    withNoQuorumAdvice(addOrReplaceMemberStep(host, own, { action: 'replace', openingWords: openingWords }), own),
+    withNoQuorumAdvice(
+      addOrReplaceMemberStep(host, own, { action: 'replace', openingWords: openingWords }),
+      own,
+    ),
     host.type === 'kubernetes'
       ? waitStep('Otherwise wait, because a new pod adds itself.')
       : addOrReplaceMemberStep(host, own, {
@@ -210,11 +217,11 @@ function absentNodesFinding({ own, host, members }: BootstrapFacts, ids: readonl
 
 function lostLogFinding(
   facts: BootstrapFacts,
-  waiting: Extract<BootstrapWait, { type: 'lost-log' }>,
+  bootstrapWait: Extract<BootstrapWait, { type: 'lost-log' }>,
 ): Finding {
   const { own, members } = facts
-  const summary = `${own.id} has lost its log, and waits for a member to name its cluster. ${waiting.why}`
-  if (waiting.nodesWithoutLog === undefined) {
+  const summary = `${own.id} has lost its log, and waits for a member to name its cluster. ${bootstrapWait.why}`
+  if (bootstrapWait.nodesWithoutLog === undefined) {
     return {
       problem: 'not-admitted',
       members: [own.id],
@@ -222,7 +229,7 @@ function lostLogFinding(
       steps: [waitStep('Wait for the other members.')],
     }
   }
-  const respondingIds = new Set([own.id, ...waiting.nodesWithoutLog])
+  const respondingIds = new Set([own.id, ...bootstrapWait.nodesWithoutLog])
   const report = { admitted: false, committed: 0, hasState: false }
   const finding = noQuorumFinding({
     ...facts,

@@ -7,14 +7,22 @@ import { bootstrapFinding } from './bootstrap-waits.ts'
 import { type Exclusion, type Facts, idsOf, type MemberFacts } from './facts.ts'
 import { diagnoseNoLeader, memberAheadOfLeaderFinding } from './no-leader.ts'
 import { isMemberReachable, memberWithLatestData, planRecoveryFrom } from './recovery-steps.ts'
-import { checkStep, emptyDirectoryStep, replaceMemberSteps, startSteps, startOrReconnectSteps, stopSteps, waitStep } from './steps.ts'
+import {
+  checkStep,
+  emptyDirectoryStep,
+  replaceMemberSteps,
+  startOrReconnectSteps,
+  startSteps,
+  stopSteps,
+  waitStep,
+} from './steps.ts'
 
 /**
  * Returns the findings, the most severe first; empty if all is well. If the node cannot serve, the first
  * finding says why.
  */
 export function diagnose(facts: Facts): readonly Finding[] {
-  const { own, members, bootstrap, exclusion, leader, repairReason: repairReason } = facts
+  const { own, members, bootstrap, exclusion, leader, repairReason } = facts
   if (bootstrap !== undefined) return [bootstrapFinding(facts, bootstrap)]
   if (exclusion !== undefined) return [exclusionFinding(facts, exclusion)]
   const alarms = members.flatMap(({ id, alarms = [] }) =>
@@ -46,7 +54,7 @@ export function diagnose(facts: Facts): readonly Finding[] {
 }
 
 function ownFindings(facts: Facts): Finding[] {
-  const { own, isAdmitted, repairReason: repairReason, snapshotProgress: snapshotProgress, hasCaughtUp } = facts
+  const { own, isAdmitted, repairReason, snapshotProgress, hasCaughtUp } = facts
   if (!isAdmitted) return [notAdmittedFinding(own.id, snapshotProgress)]
   if (repairReason !== undefined) return [repairFinding(facts, repairReason)]
   if (hasCaughtUp) return []

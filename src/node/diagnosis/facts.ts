@@ -32,7 +32,11 @@ export type BootstrapWait =
    * The node has lost its Raft log. `nodesWithoutLog` lists the other nodes that have no log either. It is
    * undefined until all nodes have been probed.
    */
-  | { readonly type: 'lost-log'; readonly why: string; readonly nodesWithoutLog: readonly string[] | undefined }
+  | {
+      readonly type: 'lost-log'
+      readonly why: string
+      readonly nodesWithoutLog: readonly string[] | undefined
+    }
 
 /** Why a running node does not count as a member of its cluster. */
 export type Exclusion =

@@ -3,7 +3,7 @@
 import { type Finding, joinNames } from '../../protocol/diagnosis.ts'
 import type { Host } from '../config/settings.ts'
 import type { NodeFacts } from './facts.ts'
-import { checkStep, emptyDirectoryStep, emptyAndRestartSteps, startSteps } from './steps.ts'
+import { checkStep, emptyAndRestartSteps, emptyDirectoryStep, startSteps } from './steps.ts'
 
 /** Describes the problem that another process is running with this node's private key. */
 export function duplicateProcessFinding(id: string): Finding {
@@ -70,7 +70,10 @@ export function cannotRestoreSoleVoterFinding(
     summary,
     dataAtRisk: 'A start from the copy loses the writes since it was taken.',
     steps: [
-      checkStep([id], 'If members were added since the copy was taken, name them in cluster.yml, and try again.'),
+      checkStep(
+        [id],
+        'If members were added since the copy was taken, name them in cluster.yml, and try again.',
+      ),
       ...(replicas.length === 0 ? [] : [checkStep(replicas, replicaAdvice)]),
       ...startSteps(host, [own], omitRestoredFlagAdvice),
     ],

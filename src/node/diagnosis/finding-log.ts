@@ -6,11 +6,11 @@ import { type Finding, findingLine, joinNames } from '../../protocol/diagnosis.t
 import { logEvents } from '../model/log-events.ts'
 
 /**
- * A problem that has existed since the monotonic time `since`. `loggedAdvice` identifies the advice that was
+ * A problem that has existed since the monotonic time `firstSeenAt`. `loggedAdvice` identifies the advice that was
  * last logged for the problem.
  */
 type ActiveFinding = {
-  readonly since: number
+  readonly firstSeenAt: number
   readonly finding: Finding
   readonly loggedAdvice: string | undefined
 }
@@ -62,17 +62,17 @@ export class FindingLog {
       const { problem, steps } = finding
       const key = findingKeyOf(finding)
       if (this.#activeFindings.has(key)) continue
-      const since = previousFindings.get(key)?.since ?? now
+      const firstSeenAt = previousFindings.get(key)?.firstSeenAt ?? now
       let loggedAdvice = previousFindings.get(key)?.loggedAdvice
       const advice = steps.map((step) => `${step.action} ${step.members}`).join()
-      if (advice !== loggedAdvice && now - since >= logDelayMs(problem, { isNewPod })) {
+      if (advice !== loggedAdvice && now - firstSeenAt >= logDelayMs(problem, { isNewPod })) {
         const level = steps.every(({ action }) => action === 'wait') ? 'info' : 'warn'
         logger[level]({ event: logEvents.finding, problem }, logLine(finding))
         loggedAdvice = advice
       }
-      this.#activeFindings.set(key, { since, finding, loggedAdvice: loggedAdvice })
+      this.#activeFindings.set(key, { firstSeenAt, finding, loggedAdvice: loggedAdvice })
     }
-    for (const [key, { finding, loggedAdvice: loggedAdvice }] of previousFindings) {
+    for (const [key, { finding, loggedAdvice }] of previousFindings) {
       if (loggedAdvice === undefined || this.#activeFindings.has(key)) continue
       logger.info({ event: logEvents.findingEnded, problem: finding.problem }, `the finding ${key} has ended`)
     }

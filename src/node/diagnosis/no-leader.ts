@@ -9,9 +9,9 @@ import {
   addOrReplaceMemberStep,
   checkStep,
   emptyAndRestartSteps,
-  startSteps,
   startOrReconnectSteps,
   startRestoredStep,
+  startSteps,
   stopSteps,
   waitStep,
 } from './steps.ts'
@@ -23,7 +23,7 @@ import {
 type QuorumFacts = Pick<Facts, 'own' | 'host' | 'members' | 'nonMemberNodes'> & { readonly stopped?: boolean }
 
 export function diagnoseNoLeader(facts: Facts): Finding {
-  const { members, hadTimeForElection: hadTimeForElection } = facts
+  const { members, hadTimeForElection } = facts
   if (!hadTimeForElection)
     return noLeaderFinding('No leader is known yet.', [waitStep('Wait a few seconds for an election.')])
   const memberWithLeader = members.find(({ report }) => report?.leader !== undefined)
@@ -52,7 +52,7 @@ export function quorumOf(members: readonly MemberFacts[]): number {
 
 /** Describes a missing quorum: too few voters are running and able to vote. */
 export function noQuorumFinding(facts: QuorumFacts): Finding {
-  const { own, host, members, nonMemberNodes: nonMemberNodes, stopped: isStopped } = facts
+  const { own, host, members, nonMemberNodes, stopped: isStopped } = facts
   // A node that runs on a restored copy of its data may not know members that joined after the copy was made.
   // So the other nodes of the configuration file count as members that are down.
   const runsOnRestoredCopy = members.some(({ id, report }) => id === own.id && report?.admitted === false)
@@ -91,7 +91,11 @@ export function noQuorumFinding(facts: QuorumFacts): Finding {
     steps: [
       ...startOrReconnectSteps(host, downMembers),
       ...(isStopped
-        ? startSteps(host, [own], 'The running nodes compare their data, and trivet status shows the next step.')
+        ? startSteps(
+            host,
+            [own],
+            'The running nodes compare their data, and trivet status shows the next step.',
+          )
         : []),
       ...(nonMemberNodes.length === 0 ? [] : [checkUnknownNodesStep(own.id, idsOf(nonMemberNodes))]),
     ],
@@ -178,9 +182,9 @@ function describeMissingVotes(
   unadmittedVoters: readonly MemberFacts[],
 ): string {
   const voters = members.filter(({ voter }) => voter)
-  const names = joinNames(idsOf(unadmittedVoters))
+  const voterNames = joinNames(idsOf(unadmittedVoters))
   if (unadmittedVoters.length > 0 && runsOnOlderCopy(members)) {
-    return `The only voter ${names} runs on an older copy of its data, so it may not vote: ${voters[0]?.report?.witness} has later writes.`
+    return `The only voter ${voterNames} runs on an older copy of its data, so it may not vote: ${voters[0]?.report?.witness} has later writes.`
   }
   const downIds = idsOf(voters.filter((member) => !isMemberReachable(member)))
   const causes = [
@@ -192,7 +196,9 @@ function describeMissingVotes(
         ? `${id} has no data: its directory was empty, or its log was lost.`
         : `The data of ${id} was lost or put back from a copy.`,
     ),
-    ...(unadmittedVoters.length === 0 ? [] : [`So ${names} may not vote until there is a leader again.`]),
+    ...(unadmittedVoters.length === 0
+      ? []
+      : [`So ${voterNames} may not vote until there is a leader again.`]),
   ]
   const voteCountText = `a leader needs ${quorumOf(members)} of ${voters.length} votes, and can get ${members.filter(canVote).length}`
   return [`The cluster has no quorum: ${voteCountText}.`, ...causes].join(' ')
@@ -204,8 +210,10 @@ function describeMissingVotes(
 function describeRefusals(members: readonly MemberFacts[]): string[] {
   return members.flatMap(({ id, refusal }) => {
     if (refusal === undefined) return []
-    const why = refusal.isOtherCluster ? 'belongs to another cluster' : 'does not know this node as a member'
-    return [`${id} runs, but ${why}: ask its /readyz before any recovery.`]
+    const refusalReason = refusal.isOtherCluster
+      ? 'belongs to another cluster'
+      : 'does not know this node as a member'
+    return [`${id} runs, but ${refusalReason}: ask its /readyz before any recovery.`]
   })
 }
 

@@ -21,7 +21,7 @@ export type ReadinessResponse = { readonly isReady: boolean; readonly report?: M
 
 export type RecoveryFacts = {
   /** The result of inspecting the stopped node's data directory. */
-  readonly stopped: {
+  readonly stoppedNode: {
     readonly self: MemberId
     readonly clusterId: string
     readonly configuration: Configuration
@@ -53,14 +53,14 @@ export type RecoveryDecision =
 const reportAssumedForOldRelease: MemberReport = { admitted: true, committed: 0, hasState: true }
 
 export function decideRecovery(facts: RecoveryFacts): RecoveryDecision {
-  const { stopped, data, host, responses: responses } = facts
-  const members = stopped.configuration.members.map((member): MemberFacts => {
-    if (member.peer === stopped.self) return { ...member, data, report: stopped.report }
+  const { stoppedNode, data, host, responses } = facts
+  const members = stoppedNode.configuration.members.map((member): MemberFacts => {
+    if (member.peer === stoppedNode.self) return { ...member, data, report: stoppedNode.report }
     const response = responses.get(member.id)
     const report = response && (response.report ?? reportAssumedForOldRelease)
     return { ...member, data: report?.data ?? host.directories?.[member.id], report }
   })
-  const own = members.filter(isMemberReachable).find(({ peer }) => peer === stopped.self)
+  const own = members.filter(isMemberReachable).find(({ peer }) => peer === stoppedNode.self)
   if (own === undefined) throw new Error('Only a member can be recovered.')
   const refusal = recoveryRefusalOf(facts, own, members)
   if (refusal !== undefined) return { type: 'refused', finding: refusal }
@@ -101,14 +101,14 @@ function recoveryRefusalOf(
   own: ReachableMember,
   members: readonly MemberFacts[],
 ): Finding | undefined {
-  const { stopped, host, responses: responses } = facts
+  const { stoppedNode, host, responses } = facts
   const idsWhere = (predicate: (response: ReadinessResponse, id: string) => boolean): string[] =>
     [...responses].flatMap(([id, response]) => (id !== own.id && predicate(response, id) ? [id] : []))
   const isMember = (id: string): boolean => members.some((member) => member.id === id)
   const commonFields = { members: [own.id] }
 
   const idsInOtherCluster = idsWhere(
-    ({ report }) => (report?.clusterId ?? stopped.clusterId) !== stopped.clusterId,
+    ({ report }) => (report?.clusterId ?? stoppedNode.clusterId) !== stoppedNode.clusterId,
   )
   if (idsInOtherCluster.length > 0) {
     const summary = `${joinNames(idsInOtherCluster)} runs in another cluster, so a recovery from ${own.id} would make two.`

@@ -106,7 +106,10 @@ export function planRecoveryFrom(
 export function rejoinStepsAfterRecovery(
   host: Host,
   source: MemberFacts,
-  { reachableMembers, lostMembers }: { readonly reachableMembers: readonly MemberFacts[]; readonly lostMembers: readonly MemberFacts[] },
+  {
+    reachableMembers,
+    lostMembers,
+  }: { readonly reachableMembers: readonly MemberFacts[]; readonly lostMembers: readonly MemberFacts[] },
 ): Step[] {
   // In Kubernetes no steps are needed, because pods add themselves to the cluster.
   if (host.type === 'kubernetes') return []

@@ -20,7 +20,9 @@ export function startSteps(host: Host, nodes: readonly NodeFacts[], note?: strin
     text: (names, locationText) => {
       const terminalHint = host.type === 'shell' ? ', in a terminal of its own' : ''
       const actionText =
-        host.type === 'kubernetes' ? `Get ${names} running.` : `Start ${names} ${locationText}${terminalHint}.`
+        host.type === 'kubernetes'
+          ? `Get ${names} running.`
+          : `Start ${names} ${locationText}${terminalHint}.`
       return note === undefined ? actionText : `${actionText} ${note}`
     },
     command: ({ id, data }) => {
@@ -93,9 +95,18 @@ export function emptyDirectoryStep(host: Host, { id, data }: NodeFacts): Step {
  * Returns the steps that stop a node, empty its data directory and start it again. `stepsBeforeStart`
  * come before the start.
  */
-export function emptyAndRestartSteps(host: Host, node: NodeFacts, stepsBeforeStart: readonly Step[] = []): Step[] {
+export function emptyAndRestartSteps(
+  host: Host,
+  node: NodeFacts,
+  stepsBeforeStart: readonly Step[] = [],
+): Step[] {
   if (host.type === 'kubernetes') return [emptyDirectoryStep(host, node)]
-  return [...stopSteps(host, [node]), emptyDirectoryStep(host, node), ...stepsBeforeStart, ...startSteps(host, [node])]
+  return [
+    ...stopSteps(host, [node]),
+    emptyDirectoryStep(host, node),
+    ...stepsBeforeStart,
+    ...startSteps(host, [node]),
+  ]
 }
 
 export function recoverStep(host: Host, node: NodeFacts, { salvage }: { readonly salvage: boolean }): Step {
@@ -181,7 +192,10 @@ export function addOrReplaceMemberStep(host: Host, node: NodeFacts, change: Memb
  */
 export function replaceMemberSteps(host: Host, node: NodeFacts, endpoint?: NodeFacts): Step[] {
   if (host.type === 'kubernetes') return [emptyDirectoryStep(host, node)]
-  return [addOrReplaceMemberStep(host, node, { action: 'replace', newKey: true, endpoint }), ...startSteps(host, [node])]
+  return [
+    addOrReplaceMemberStep(host, node, { action: 'replace', newKey: true, endpoint }),
+    ...startSteps(host, [node]),
+  ]
 }
 
 function commandInPod(pod: string, command: string): string {
@@ -200,7 +214,12 @@ function stepsGroupedByCommand(
   return [...Map.groupBy(nodes, describeStep.command)].map(([command, group]) => {
     const members = idsOf(group)
     const locationText = members.length === 1 ? 'on its machine' : 'on their machines'
-    return { action, members, text: describeStep.text(joinNames(members), locationText), ...commandField(command) }
+    return {
+      action,
+      members,
+      text: describeStep.text(joinNames(members), locationText),
+      ...commandField(command),
+    }
   })
 }
 

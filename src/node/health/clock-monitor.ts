@@ -37,7 +37,11 @@ export class ClockMonitor {
   /** Call this about twice a second. */
   tick(): void {
     const { clock, time } = this.#deps.offsets()
-    this.#checkOffset('clock', clock, (offsetText) => `its clock is ${offsetText} the median of the cluster's clocks`)
+    this.#checkOffset(
+      'clock',
+      clock,
+      (offsetText) => `its clock is ${offsetText} the median of the cluster's clocks`,
+    )
     this.#checkOffset('time', time, (offsetText, isAhead) => {
       const direction = isAhead ? 'slower' : 'faster'
       const hint = isAhead ? '' : ', or at once when all nodes are stopped and started again'
@@ -57,9 +61,9 @@ export class ClockMonitor {
         logger.info(`${source === 'clock' ? 'its clock' : "the cluster's time"} is right again`)
       return
     }
-    const since = this.#offsetTooLargeSince.get(source) ?? clock.monotonic()
-    this.#offsetTooLargeSince.set(source, since)
-    if (clock.monotonic() - since < alarmDelayMs) return
+    const tooLargeSince = this.#offsetTooLargeSince.get(source) ?? clock.monotonic()
+    this.#offsetTooLargeSince.set(source, tooLargeSince)
+    if (clock.monotonic() - tooLargeSince < alarmDelayMs) return
     const isNew = !this.#alarms.has(source)
     const alarm = describeAlarm(
       `${Math.round(Math.abs(offset) / 1_000)} s ${offset > 0 ? 'ahead of' : 'behind'}`,

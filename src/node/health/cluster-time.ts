@@ -87,7 +87,8 @@ export class ClusterTime {
     const elapsedMs = uptimeMs - lastReading.uptimeMs
     const time = lastReading.time + elapsedMs
     const offsetMs = (median ?? time) - time
-    const maxCorrectionMs = uptimeMs < this.#jumpsAllowedUntil ? Number.POSITIVE_INFINITY : elapsedMs * maxRateCorrection
+    const maxCorrectionMs =
+      uptimeMs < this.#jumpsAllowedUntil ? Number.POSITIVE_INFINITY : elapsedMs * maxRateCorrection
     return this.#setTime(
       Math.max(time + Math.max(-elapsedMs * maxRateCorrection, Math.min(maxCorrectionMs, offsetMs)), minTime),
       uptimeMs,

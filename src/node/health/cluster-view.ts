@@ -14,7 +14,11 @@ import { ClusterTime, type ClusterTimeOptions, medianOf } from './cluster-time.t
  * The last status message from a member, and when it arrived. `commitIndex` is the highest commit index that
  * this node knew at that moment. It is used to compute the member's lag.
  */
-type ReceivedStatus = { readonly status: StatusMessage; readonly receivedAt: number; readonly commitIndex: number }
+type ReceivedStatus = {
+  readonly status: StatusMessage
+  readonly receivedAt: number
+  readonly commitIndex: number
+}
 
 /**
  * A status is current for this many milliseconds. After that the member is shown as unknown, and its clock
@@ -288,7 +292,8 @@ export class ClusterView {
 
   #recentStatus(peer: MemberId): ReceivedStatus | undefined {
     const receivedStatus = this.#statusByPeer.get(peer)
-    return receivedStatus !== undefined && this.#clock.monotonic() - receivedStatus.receivedAt <= maxStatusAgeMs
+    return receivedStatus !== undefined &&
+      this.#clock.monotonic() - receivedStatus.receivedAt <= maxStatusAgeMs
       ? receivedStatus
       : undefined
   }

@@ -93,7 +93,9 @@ export class DiskMonitor implements PeerDisks {
 
   /** The alarms for an operator, in addition to `livenessFailures`. */
   get alarms(): readonly string[] {
-    return this.#slowDiskAlarm === undefined || this.livenessFailures.length > 0 ? [] : [this.#slowDiskAlarm.alarm]
+    return this.#slowDiskAlarm === undefined || this.livenessFailures.length > 0
+      ? []
+      : [this.#slowDiskAlarm.alarm]
   }
 
   get report(): DiskReport {

@@ -77,7 +77,7 @@ export class SpaceMonitor {
     if (!this.#ownLowSpaceDetector.isLow) return []
     const { low, clear } = spaceThresholds
     return [
-      `its disk has ${mebibytes(this.#freeBytes)} free, less than ${mebibytes(low)}; the alarm clears above ${mebibytes(clear)}`,
+      `its disk has ${formatMebibytes(this.#freeBytes)} free, less than ${formatMebibytes(low)}; the alarm clears above ${formatMebibytes(clear)}`,
     ]
   }
 
@@ -117,7 +117,7 @@ export class SpaceMonitor {
     const { name } = this.#options
     const freeBytesByVoter = lowOnSpace.map((peer) => this.#freeBytesOf(peer))
     const spaceDescriptions = lowOnSpace.map(
-      (peer, at) => `${name(peer)} has ${mebibytes(freeBytesByVoter[at] ?? 0)} free`,
+      (peer, at) => `${name(peer)} has ${formatMebibytes(freeBytesByVoter[at] ?? 0)} free`,
     )
     // Choose the threshold to name in the error. A voter that has fallen below `low` counts as full until it
     // is above the higher threshold `clear`. So name `clear` if a voter is between the two.
@@ -125,7 +125,7 @@ export class SpaceMonitor {
       Math.max(...freeBytesByVoter) < spaceThresholds.low ? spaceThresholds.low : spaceThresholds.clear
     return new TrivetError(
       'storage-full',
-      `No quorum of voters has enough disk space: ${spaceDescriptions.join(', ')}, less than ${mebibytes(thresholdBytes)}. Deletes are still accepted.`,
+      `No quorum of voters has enough disk space: ${spaceDescriptions.join(', ')}, less than ${formatMebibytes(thresholdBytes)}. Deletes are still accepted.`,
       { field: 'free space', limit: thresholdBytes, actual: Math.min(...freeBytesByVoter) },
     )
   }
@@ -150,10 +150,13 @@ export class SpaceMonitor {
   #updateOwnAlarm(): void {
     const { logger } = this.#options
     const logFields = { freeBytes: this.#freeBytes }
-    const freeText = mebibytes(this.#freeBytes)
+    const freeText = formatMebibytes(this.#freeBytes)
     const change = this.#ownLowSpaceDetector.observe(this.#freeBytes)
     if (change === 'low') {
-      logger.warn(logFields, `the disk has ${freeText} free, less than ${mebibytes(spaceThresholds.low)}`)
+      logger.warn(
+        logFields,
+        `the disk has ${freeText} free, less than ${formatMebibytes(spaceThresholds.low)}`,
+      )
     } else if (change === 'clear') {
       logger.info(logFields, `the disk has enough space again: ${freeText} are free`)
     }
@@ -225,6 +228,6 @@ function matchIndexOf(replica: Replica, peer: MemberId): number {
   return replica.raft.progress?.get(peer)?.matchIndex ?? 0
 }
 
-function mebibytes(bytes: number): string {
+function formatMebibytes(bytes: number): string {
   return `${Math.floor(bytes / (1024 * 1024))} MiB`
 }

@@ -70,7 +70,11 @@ export class BulkThrottle {
         events.closed()
       },
     })
-    const writer = { stream, unsentBytes, onFlushed: () => (state === 'ending' ? stream.end() : events.drained()) }
+    const writer = {
+      stream,
+      unsentBytes,
+      onFlushed: () => (state === 'ending' ? stream.end() : events.drained()),
+    }
     // Open the stream that measures the connection's delay now, during the handshake, so that the first log
     // entries need not wait for it.
     if (kind === 'lane') this.#openProbeStream()
@@ -144,7 +148,11 @@ export class BulkThrottle {
     const availableBytes = probeChannel.window.availableBytes(now)
     if (availableBytes === 0) return false
     const { stream, unsentBytes } = writer
-    const size = Math.min(unsentBytes.byteLength, maxFrameBytes, Math.max(availableBytes, windowBytes.min / 2))
+    const size = Math.min(
+      unsentBytes.byteLength,
+      maxFrameBytes,
+      Math.max(availableBytes, windowBytes.min / 2),
+    )
     const slice = [...unsentBytes.sublist(0, size)]
     unsentBytes.consume(size)
     const isLastSlice = unsentBytes.byteLength === 0
@@ -167,7 +175,9 @@ export class BulkThrottle {
       bytes: (chunk) => {
         receivedAcks.append(chunk)
         while (receivedAcks.byteLength >= ackBytes) {
-          if (!window.onAcknowledgement({ peerTime: receivedAcks.getFloat64(0, true), now: performance.now() }))
+          if (
+            !window.onAcknowledgement({ peerTime: receivedAcks.getFloat64(0, true), now: performance.now() })
+          )
             return this.#deps.abort(new Error('the peer sent an invalid acknowledgement'))
           receivedAcks.consume(ackBytes)
         }

@@ -254,7 +254,10 @@ export class Libp2pTransport implements Transport {
     const connection = await link.connection(signal)
     const requestSentAt = performance.now()
     try {
-      return await sendRequest(connection, request, { signal, onBytesReceived: () => link.noteBytesReceived() })
+      return await sendRequest(connection, request, {
+        signal,
+        onBytesReceived: () => link.noteBytesReceived(),
+      })
     } catch (error) {
       // The peer has sent nothing since the request, so the connection may be dead. Close it, so that the
       // next request uses a new one.
@@ -273,7 +276,9 @@ export class Libp2pTransport implements Transport {
       refusedStreams: this.#refusedStreamCount,
       droppedMessages: this.#droppedMessageCount,
       ...this.#traffic,
-      outboxes: [...this.#links].flatMap(([peer, link]) => link.outboxes.map((outbox) => ({ peer, ...outbox }))),
+      outboxes: [...this.#links].flatMap(([peer, link]) =>
+        link.outboxes.map((outbox) => ({ peer, ...outbox })),
+      ),
     }
   }
 
@@ -376,7 +381,8 @@ export class Libp2pTransport implements Transport {
     })
     this.#links.set(id, link)
     for (const [connection, adaptedConnection] of this.#connections) {
-      if (connection.remotePeer.toString() === id && adaptedConnection.isOpen) link.addConnection(adaptedConnection)
+      if (connection.remotePeer.toString() === id && adaptedConnection.isOpen)
+        link.addConnection(adaptedConnection)
     }
   }
 

@@ -57,14 +57,14 @@ export function serveRequest(
   },
 ): void {
   let hasRequest = false
-  const fail = (error: Error) => {
+  const abortStream = (error: Error) => {
     clearTimeout(requestTimer)
     if (hasRequest) return
     hasRequest = true
     stream.reset(error)
     deps.onBroken(error)
   }
-  const requestTimer = setTimeout(() => fail(new Error('no request arrived')), requestTimeoutMs)
+  const requestTimer = setTimeout(() => abortStream(new Error('no request arrived')), requestTimeoutMs)
   const onRequest = (bytes: Buffer) => {
     const request = decodeRequest(bytes)
     clearTimeout(requestTimer)
@@ -78,7 +78,9 @@ export function serveRequest(
       (error: unknown) => stream.reset(asError(error)),
     )
   }
-  const stream = attach(readSingleMessage({ message: onRequest, onFailure: fail }, deps.onBytesReceived))
+  const stream = attach(
+    readSingleMessage({ message: onRequest, onFailure: abortStream }, deps.onBytesReceived),
+  )
 }
 
 /**
@@ -86,7 +88,7 @@ export function serveRequest(
  * follows.
  */
 function readSingleMessage(
-  sink: { readonly message: (bytes: Buffer) => void; readonly onFailure: (error: Error) => void },
+  callbacks: { readonly message: (bytes: Buffer) => void; readonly onFailure: (error: Error) => void },
   onBytesReceived: () => void,
 ): ByteStreamEvents {
   const reader = new FrameReader({ maxMessageBytes })
@@ -101,18 +103,18 @@ function readSingleMessage(
           message: (bytes) => {
             if (hasMessage) throw new Error('the peer sent a second message')
             hasMessage = true
-            sink.message(bytes)
+            callbacks.message(bytes)
           },
         })
       } catch (error) {
         isClosed = true
-        sink.onFailure(asError(error))
+        callbacks.onFailure(asError(error))
       }
     },
     drained: () => undefined,
     closed: () => {
       isClosed = true
-      sink.onFailure(new Error('the peer ended the stream without a response'))
+      callbacks.onFailure(new Error('the peer ended the stream without a response'))
     },
   }
 }

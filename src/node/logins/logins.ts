@@ -89,8 +89,8 @@ export class Logins {
    */
   #requireShareSupport({ minter, share }: LoginCheck): void {
     if (share === undefined || supports(this.#node.commandVersion, 'subjectShares')) return
-    const holders = describeHolders(this.#node.cluster().upgrade?.holders ?? [])
-    throw new TrivetError('not-ready', [shareNeedsUpgradeWarning(minter), ...holders].join('; '))
+    const upgradeBlockers = describeHolders(this.#node.cluster().upgrade?.holders ?? [])
+    throw new TrivetError('not-ready', [shareNeedsUpgradeWarning(minter), ...upgradeBlockers].join('; '))
   }
 
   /**

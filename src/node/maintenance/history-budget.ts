@@ -84,9 +84,13 @@ export class HistoryBudget extends LeaderTask<HistoryBudgetOptions> {
   }
 
   #needsUpdate(targetBytes: number | undefined, currentBudgetBytes: number | undefined): boolean {
-    if (targetBytes === undefined || currentBudgetBytes === undefined) return targetBytes !== currentBudgetBytes
+    if (targetBytes === undefined || currentBudgetBytes === undefined)
+      return targetBytes !== currentBudgetBytes
     if (currentBudgetBytes > targetBytes * (1 + budgetTolerance)) return true
-    return currentBudgetBytes < targetBytes * (1 - budgetTolerance) && this.options.clock.monotonic() >= this.#nextRefillAt
+    return (
+      currentBudgetBytes < targetBytes * (1 - budgetTolerance) &&
+      this.options.clock.monotonic() >= this.#nextRefillAt
+    )
   }
 }
 

@@ -63,7 +63,10 @@ export class HistoryTrimmer extends LeaderTask<TrimmerOptions> {
     const time = replica.logTime()
     const maxBytes = this.#nextSizeLimit()
     while (this.isLeader && clock.monotonic() - startedAt < proposalTimeoutMs) {
-      const stores = this.#storesToTrim(replica.machine?.garbage.histories.due(time, maxBytes) ?? [], growthByStore)
+      const stores = this.#storesToTrim(
+        replica.machine?.garbage.histories.due(time, maxBytes) ?? [],
+        growthByStore,
+      )
       if (stores.length === 0) return
       await Promise.all(stores.map((store) => this.propose({ type: 'trimHistory', store, maxBytes })))
       if (stores.length === 1) await replica.machine?.garbage.awaitBacklogCapacity()
@@ -72,7 +75,10 @@ export class HistoryTrimmer extends LeaderTask<TrimmerOptions> {
   }
 
   /** Returns the store of each `trimHistory` command to propose at once. A store may appear several times. */
-  #storesToTrim(dueStores: readonly number[], growthByStore: ReadonlyMap<number, number> | undefined): readonly number[] {
+  #storesToTrim(
+    dueStores: readonly number[],
+    growthByStore: ReadonlyMap<number, number> | undefined,
+  ): readonly number[] {
     const { unappliedBytes } = this.options.replica.raft.log
     let extraCommandCount = Math.min(
       extraTrimsForUnappliedLog.max,
@@ -88,7 +94,12 @@ export class HistoryTrimmer extends LeaderTask<TrimmerOptions> {
         (trimCommandsForGrowth > 0 ? extraCommandCount : 0) +
         (isTurnToTrimBacklog ? 1 : 0)
       if (trimCommandsForGrowth > 0) extraCommandCount = 0
-      for (let commandIndex = 0; commandIndex < commandCount && storesToTrim.length < maxTrimsAtOnce; commandIndex++) storesToTrim.push(store)
+      for (
+        let commandIndex = 0;
+        commandIndex < commandCount && storesToTrim.length < maxTrimsAtOnce;
+        commandIndex++
+      )
+        storesToTrim.push(store)
     }
     return storesToTrim
   }
@@ -98,7 +109,7 @@ export class HistoryTrimmer extends LeaderTask<TrimmerOptions> {
    * limits. The limit is practically infinite unless the disks are full.
    */
   #nextSizeLimit(): number {
-    const { replica, areDisksFull: areDisksFull, clock, logger } = this.options
+    const { replica, areDisksFull, clock, logger } = this.options
     if (!areDisksFull() || clock.monotonic() < this.#nextHistoryShrinkAt) return Number.MAX_SAFE_INTEGER
     const { bytes, pauseMs } = historyShrinkOnFullDisk
     this.#nextHistoryShrinkAt = clock.monotonic() + pauseMs

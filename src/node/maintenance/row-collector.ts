@@ -48,7 +48,8 @@ export class DeletedRowCollector extends LeaderTask<DeletedRowCollectorOptions> 
     let fastestCommitMs = Number.POSITIVE_INFINITY
     let maxPendingSteps = 1
     for (;;) {
-      if (this.#nextRemovalCommand() !== undefined) await this.options.replica.machine?.garbage.awaitBacklogCapacity()
+      if (this.#nextRemovalCommand() !== undefined)
+        await this.options.replica.machine?.garbage.awaitBacklogCapacity()
       const step = this.#nextRemovalCommand()
       while (step !== undefined && pendingSteps.length < maxPendingSteps) {
         const stepResult = this.propose(step)

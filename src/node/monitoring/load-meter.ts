@@ -27,8 +27,8 @@ class LoadCounts {
   endedAt = 0
   reads = 0
   writes = 0
-  readonly readLatencies = new Uint32Array(bucketCount)
-  readonly writeLatencies = new Uint32Array(bucketCount)
+  readonly readTimes = new Uint32Array(bucketCount)
+  readonly writeTimes = new Uint32Array(bucketCount)
 
   constructor(startedAt: number) {
     this.startedAt = startedAt
@@ -66,14 +66,14 @@ export class LoadMeter {
    * long the first read of the group waited.
    */
   recordReadLatency(reads: number, milliseconds: number): void {
-    addToHistogram(this.#currentInterval?.readLatencies, milliseconds, reads)
+    addToHistogram(this.#currentInterval?.readTimes, milliseconds, reads)
   }
 
   /** Counts a write, with the time from its arrival to its outcome. */
   recordWrite(milliseconds: number): void {
     if (this.#currentInterval === undefined) return
     this.#currentInterval.writes += 1
-    addToHistogram(this.#currentInterval.writeLatencies, milliseconds, 1)
+    addToHistogram(this.#currentInterval.writeTimes, milliseconds, 1)
   }
 
   /** Starts a new interval and updates `loads`. Call this twice a second. */
@@ -84,13 +84,14 @@ export class LoadMeter {
     if (currentInterval === undefined) return
     currentInterval.endedAt = now
     this.#pastIntervals = [...this.#pastIntervals.slice(1 - intervalCount), currentInterval]
-    const seconds = this.#pastIntervals.reduce((sum, { startedAt, endedAt }) => sum + endedAt - startedAt, 0) / 1000
-    const loadOf = (kind: 'reads' | 'writes', histogram: 'readLatencies' | 'writeLatencies'): Load => {
+    const seconds =
+      this.#pastIntervals.reduce((sum, { startedAt, endedAt }) => sum + endedAt - startedAt, 0) / 1000
+    const loadOf = (kind: 'reads' | 'writes', histogram: 'readTimes' | 'writeTimes'): Load => {
       const totalCount = this.#pastIntervals.reduce((sum, interval) => sum + interval[kind], 0)
       const perSecond = seconds === 0 ? 0 : Math.round((totalCount / seconds) * 10) / 10
       return { perSecond, ...quantiles(this.#pastIntervals.map((interval) => interval[histogram])) }
     }
-    this.#loads = { reads: loadOf('reads', 'readLatencies'), writes: loadOf('writes', 'writeLatencies') }
+    this.#loads = { reads: loadOf('reads', 'readTimes'), writes: loadOf('writes', 'writeTimes') }
   }
 }
 

@@ -79,12 +79,14 @@ export class UsageMeter implements UsageApi {
   }
 
   async #gather(): Promise<ClusterUsage> {
-    const { id, members, requestUsage: requestUsage } = this.#options
+    const { id, members, requestUsage } = this.#options
     const peers = members().filter((member) => member.id !== id)
     // Skip members of earlier versions, which would treat the unknown request as a protocol error and end the
     // stream.
     const responses = await Promise.all(
-      peers.map((member) => (supports(member.commandVersion, 'tokenUsage') ? requestUsage(member) : undefined)),
+      peers.map((member) =>
+        supports(member.commandVersion, 'tokenUsage') ? requestUsage(member) : undefined,
+      ),
     )
     const reports = [this.localUsage, ...responses.filter((response) => response !== undefined)]
     const usageByToken = Map.groupBy(
@@ -117,14 +119,16 @@ export class UsageMeter implements UsageApi {
     for (const [interval, counts] of byInterval)
       countsByInterval.set(interval, addCounts(countsByInterval.get(interval) ?? noUsage(), counts))
     if (countsByInterval.size <= intervalCount) return
-    for (const interval of countsByInterval.keys()) if (interval < this.#oldestRecentInterval) countsByInterval.delete(interval)
+    for (const interval of countsByInterval.keys())
+      if (interval < this.#oldestRecentInterval) countsByInterval.delete(interval)
   }
 
   #usageOf({ total, countsByInterval }: TokenTally): Usage {
     const oldestRecentInterval = this.#oldestRecentInterval
     const seconds = Math.max(1, (this.#elapsedMs - oldestRecentInterval * intervalMs) / 1000)
     const perSecond = noUsage()
-    for (const [interval, counts] of countsByInterval) if (interval >= oldestRecentInterval) addCounts(perSecond, counts)
+    for (const [interval, counts] of countsByInterval)
+      if (interval >= oldestRecentInterval) addCounts(perSecond, counts)
     for (const field of usageFields) perSecond[field] /= seconds
     return { perSecond, total: { ...total } }
   }

@@ -12,7 +12,7 @@ import type { NodeContext } from '../context.ts'
 import { logEvents } from '../model/log-events.ts'
 import type { Replica } from '../replica/replica.ts'
 import type { Evidence } from '../storage/quarantine-record.ts'
-import type { StateOpenResult, IntactState } from '../storage/state-directories.ts'
+import type { IntactState, StateOpenResult } from '../storage/state-directories.ts'
 import type { Storage } from '../storage/storage.ts'
 
 type StateRepairOptions = NodeContext & {
@@ -169,7 +169,7 @@ export class StateRepair {
       await offer(state)
       return
     }
-    storage.resume(machine)
+    storage.resumeWithState(machine)
     replica.regainState(machine)
     onOpen(machine)
     await storage.recordRowsVerified()
@@ -207,7 +207,7 @@ export class StateRepair {
     assert(logBase !== undefined, 'the log stays open when the state is lost')
     if (logBase.index > 0) return
     const directory = await storage.nextStateDirectory()
-    await offer(await storage.prepare(directory, await storage.states.openLevel(directory)))
+    await offer(await storage.openSnapshot(directory, await storage.states.openLevel(directory)))
   }
 
   async #recheckQuarantined(): Promise<void> {

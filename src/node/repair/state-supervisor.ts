@@ -99,9 +99,9 @@ export class StateSupervisor {
       nextDirectory: () => storage.nextStateDirectory(),
       openLevel: (directory) => storage.states.openLevel(directory),
       createFile: (directory, name) => storage.states.createFile(directory, name),
-      discard: (directory, level) => storage.discard(directory, level),
+      discard: (directory, level) => storage.discardLoadedState(directory, level),
       offer: async ({ directory, level }) => {
-        const loadedState = await storage.prepare(directory, level)
+        const loadedState = await storage.openSnapshot(directory, level)
         await storage.unconfirmedCopyMarker.set()
         return this.#offerToRaft(loadedState)
       },
@@ -410,7 +410,7 @@ export class StateSupervisor {
     while (isAccepted && replica.status.installing && !this.#isStopped) await clock.sleep(10)
     if (this.#offeredState !== loadedState) return true
     this.#offeredState = undefined
-    await storage.decline(loadedState)
+    await storage.declineState(loadedState)
     return false
   }
 }

@@ -21,18 +21,18 @@ export async function lockDirectory(
 ): Promise<DirectoryLock> {
   const { disk, directory, openLevel } = options
   const path = join(directory, 'lock')
-  const open = async (): Promise<StateLevel> => {
+  const openLockLevel = async (): Promise<StateLevel> => {
     await disk.makeDirectory(path)
     await disk.syncDirectory(directory)
     return openLevel(path)
   }
   try {
-    return await open()
+    return await openLockLevel()
   } catch (error) {
     if (error instanceof StateCorruptError) await disk.removeDirectory(path)
     else if (isFullDisk(error)) await removeSpareFiles(disk, directory)
     else throw error
-    return open()
+    return openLockLevel()
   }
 }
 

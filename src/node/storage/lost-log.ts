@@ -87,7 +87,9 @@ export class LostLog {
   /** The directories of lost logs, newest first. */
   async movedLogNames(): Promise<readonly string[]> {
     const names = await this.#options.disk.list(this.#options.directory)
-    const directoryNumbers = names.flatMap((name) => (/^log\.damaged-\d+$/.test(name) ? [lostLogNumberOf(name)] : []))
+    const directoryNumbers = names.flatMap((name) =>
+      /^log\.damaged-\d+$/.test(name) ? [lostLogNumberOf(name)] : [],
+    )
     return directoryNumbers.sort((a, b) => b - a).map((directoryNumber) => lostLogPrefix + directoryNumber)
   }
 
@@ -129,7 +131,8 @@ export class LostLog {
     if (aside === undefined || !(await this.#hasLog())) return
     await disk.rename(this.#logDirectory, join(directory, aside))
     await disk.syncDirectory(directory)
-    for (const name of (await this.movedLogNames()).slice(2)) await disk.removeDirectory(join(directory, name))
+    for (const name of (await this.movedLogNames()).slice(2))
+      await disk.removeDirectory(join(directory, name))
     await disk.syncDirectory(directory)
   }
 
@@ -159,7 +162,10 @@ export class LostLog {
 /**
  * Reads the file `rebuilding`, which marks a lost log, from the directory of a stopped node. Changes nothing.
  */
-export async function readRebuildingMarker({ disk, directory }: DataPath): Promise<LogReplacement | undefined> {
+export async function readRebuildingMarker({
+  disk,
+  directory,
+}: DataPath): Promise<LogReplacement | undefined> {
   const path = join(directory, 'rebuilding')
   const fileContent = await readSmallFile(disk, path)
   if (fileContent === 'absent') return undefined

@@ -23,7 +23,7 @@ import {
   removeQuarantineRecord,
 } from './quarantine-record.ts'
 import type { Repairs } from './repairs.ts'
-import type { StateOpenResult, IntactState, StateDirectories } from './state-directories.ts'
+import type { IntactState, StateDirectories, StateOpenResult } from './state-directories.ts'
 import { recheckState } from './state-recheck.ts'
 import type { UncleanStops } from './unclean-stops.ts'
 
@@ -56,7 +56,11 @@ export type StorageWithoutLog = {
   readonly configuration: Configuration | undefined
 }
 
-export const phaseOfEmptyNode: StorageWithoutLog = { type: 'logless', clusterId: undefined, configuration: undefined }
+export const phaseOfEmptyNode: StorageWithoutLog = {
+  type: 'logless',
+  clusterId: undefined,
+  configuration: undefined,
+}
 
 /** The open parts of a data directory. The owner must close them. */
 export type StoragePhase = StorageWithoutLog | LogOnly | LogAndState
@@ -101,7 +105,9 @@ export class StorageOpener {
   async open(): Promise<OpenResult> {
     const log = await this.#findLog()
     if (log.type === 'intact') return this.#openIntactLog(log.base)
-    return { phase: log.type === 'corrupt' ? await this.#replaceLostLog(log.why, undefined) : phaseOfEmptyNode }
+    return {
+      phase: log.type === 'corrupt' ? await this.#replaceLostLog(log.why, undefined) : phaseOfEmptyNode,
+    }
   }
 
   async #findLog(): Promise<LogCheck> {
@@ -194,7 +200,8 @@ export class StorageOpener {
   ): Promise<StorageWithoutLog | LogAndState> {
     const { lostLog, repairs } = this.#options.incidentFiles
     const salvagedHeader = await lostLog.salvageHeader()
-    if (!(await lostLog.isReplacementPending())) await repairs.begin({ what: 'log', why }, () => lostLog.markLogLost(why))
+    if (!(await lostLog.isReplacementPending()))
+      await repairs.begin({ what: 'log', why }, () => lostLog.markLogLost(why))
     await lostLog.moveAside()
     if (salvagedHeader === undefined) {
       if (foundState?.type === 'intact') await foundState.machine.close()

@@ -73,7 +73,10 @@ export type RecoveryResult = {
  * files when it is opened. Rejects with a message for the operator if there is nothing to recover from, or if
  * a node is running on the directory. With `salvage`, the operator accepts the loss of unreadable rows.
  */
-export async function inspect(options: RecoveryOptions, { salvage = false } = {}): Promise<InspectionResult> {
+export async function inspectStoppedNode(
+  options: RecoveryOptions,
+  { salvage = false } = {},
+): Promise<InspectionResult> {
   const { disk, directory } = options
   const names = await disk.list(directory)
   const stateDirectoryNames = names
@@ -97,7 +100,11 @@ async function inspectLocked(
 ): Promise<InspectionResult> {
   const { disk, directory, self } = options
   const salvagedHeader = await salvageLog({ disk, directory: join(directory, 'log'), node: self })
-  const { state, salvage } = await findState(options, { stateDirectoryNames, salvagedHeader: salvagedHeader, acceptsLoss })
+  const { state, salvage } = await findState(options, {
+    stateDirectoryNames,
+    salvagedHeader: salvagedHeader,
+    acceptsLoss,
+  })
   const meta = state.type === 'readable' ? state.meta : undefined
   const log = await findLog(options, meta)
   const knownConfiguration = log.type === 'intact' ? log.configuration : meta?.configuration
@@ -133,7 +140,7 @@ async function findState(
   options: RecoveryOptions,
   {
     stateDirectoryNames,
-    salvagedHeader: salvagedHeader,
+    salvagedHeader,
     acceptsLoss,
   }: {
     readonly stateDirectoryNames: readonly string[]
@@ -154,7 +161,10 @@ async function findState(
     // If the Raft log is lost, search all LevelDB directories for data. The newest directory may be useless,
     // because a node that has lost its log creates an empty directory next to the corrupt one.
     const hasLog = (await findLog(options, undefined)).type === 'intact'
-    const salvage = await findSalvage(options, hasLog ? names : [...stateDirectoryNames, quarantineDirectoryName])
+    const salvage = await findSalvage(
+      options,
+      hasLog ? names : [...stateDirectoryNames, quarantineDirectoryName],
+    )
     if (salvage !== undefined) return resultOfSalvage(salvage)
   }
   const state = await readState(options, names)
@@ -176,7 +186,7 @@ function requireRecoverable(
   { self, configuration, log, state, salvage }: InspectionResult,
   {
     directory,
-    salvagedHeader: salvagedHeader,
+    salvagedHeader,
   }: { readonly directory: string; readonly salvagedHeader: SalvagedHeader | undefined },
 ): void {
   const ownMember = configuration.members.find(({ peer }) => peer === self)

@@ -71,7 +71,9 @@ export class StateDirectories {
   /** The names of the existing directories, newest first. */
   async list(): Promise<readonly string[]> {
     const names = await this.#options.disk.list(this.#options.directory)
-    const directoryNumbers = names.flatMap((name) => (/^state-\d+$/.test(name) ? [stateDirectoryNumberOf(name)] : []))
+    const directoryNumbers = names.flatMap((name) =>
+      /^state-\d+$/.test(name) ? [stateDirectoryNumberOf(name)] : [],
+    )
     this.#highestDirectoryNumber = Math.max(this.#highestDirectoryNumber, ...directoryNumbers)
     return directoryNumbers.sort((a, b) => b - a).map((number) => `state-${number}`)
   }
@@ -83,7 +85,10 @@ export class StateDirectories {
   async nextUnusedName(directoryInLog?: string): Promise<string> {
     await this.list()
     if (directoryInLog !== undefined)
-      this.#highestDirectoryNumber = Math.max(this.#highestDirectoryNumber, stateDirectoryNumberOf(directoryInLog))
+      this.#highestDirectoryNumber = Math.max(
+        this.#highestDirectoryNumber,
+        stateDirectoryNumberOf(directoryInLog),
+      )
     this.#highestDirectoryNumber += 1
     return `state-${this.#highestDirectoryNumber}`
   }
@@ -175,7 +180,11 @@ export class StateDirectories {
    * Opens a state that was loaded into the directory `name`, with the same checks as at a start. If the state
    * is corrupt, this closes `level` and rejects.
    */
-  async openLoadedState(name: string, level: StateLevel, bootstrapRecord: BootstrapRecord): Promise<IntactState> {
+  async openLoadedState(
+    name: string,
+    level: StateLevel,
+    bootstrapRecord: BootstrapRecord,
+  ): Promise<IntactState> {
     const { disk, directory } = this.#options
     // LevelDB syncs the contents of its files, but not all their directory entries.
     await disk.syncDirectory(join(directory, name))

@@ -11,7 +11,7 @@ import { copyState, surveyState } from '../../store/snapshots/salvage.ts'
 import type { LogBase } from '../../store/wal/wal.ts'
 import { logEvents } from '../model/log-events.ts'
 import type { DataDirectory } from './data-directory.ts'
-import type { StateOpenResult, IntactState, StateDirectories } from './state-directories.ts'
+import type { IntactState, StateDirectories, StateOpenResult } from './state-directories.ts'
 
 export type RecheckOptions = {
   readonly signal?: AbortSignal | undefined
@@ -38,7 +38,10 @@ type RecheckTarget = DataDirectory & {
  * Checks suspect data again from its files. If the data is intact, the result may be a copy in another
  * directory. Rejects after a disk error, because that does not prove corruption.
  */
-export async function recheckState(target: RecheckTarget, options: RecheckOptions = {}): Promise<StateOpenResult> {
+export async function recheckState(
+  target: RecheckTarget,
+  options: RecheckOptions = {},
+): Promise<StateOpenResult> {
   const { states, base, onNotice } = target
   const { signal, knownCorruption } = options
   const reopenedState: StateOpenResult =

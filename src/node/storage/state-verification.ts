@@ -62,7 +62,8 @@ export async function verifyStateFiles(
   // Check the files even if all rows will be verified after opening. That would be too late for a table whose
   // keys are out of order, because LevelDB aborts the process when it compacts such a table.
   const fileCheck = await checkFiles(path, {})
-  if (fileCheck.type === 'corrupt') throw new StateCorruptError(`The state in ${path} is corrupt: ${fileCheck.why}.`)
+  if (fileCheck.type === 'corrupt')
+    throw new StateCorruptError(`The state in ${path} is corrupt: ${fileCheck.why}.`)
   if (fileCheck.type === 'unverified') {
     // The file check has stopped at the first file that it could not verify. So check separately that the
     // disk can read all the other files.

@@ -27,13 +27,13 @@ import {
 import type { BootstrapState } from '../members/bootstrap-protocol.ts'
 import type { Membership } from '../transport.ts'
 import { type DirectoryLock, lockDirectory } from './directory-lock.ts'
-import { LostLog, type LogReplacement } from './lost-log.ts'
+import { type LogReplacement, LostLog } from './lost-log.ts'
 import { MarkerFile } from './marker-file.ts'
 import {
-  phaseOfEmptyNode,
   type IncidentFiles,
   type LogAndState,
   type LogOnly,
+  phaseOfEmptyNode,
   StorageOpener,
   type StoragePhase,
 } from './opening.ts'
@@ -42,11 +42,11 @@ import { finishRecovery } from './recovery-plan.ts'
 import { type Repair, Repairs } from './repairs.ts'
 import { applyRestoredFlag, type RestoredFlag } from './restored.ts'
 import {
-  type StateOpenResult,
   type IntactState,
-  stateDirectoryNumberOf,
   StateDirectories,
   type StateDirectoriesOptions,
+  type StateOpenResult,
+  stateDirectoryNumberOf,
 } from './state-directories.ts'
 import { StateQuarantine } from './state-quarantine.ts'
 import { type RecheckOptions, recheckState } from './state-recheck.ts'
@@ -242,7 +242,8 @@ export class Storage {
     await this.unconfirmedCopyMarker.read()
     // If the data is empty or is being rebuilt from the Raft log, the node must catch up before it serves any
     // read.
-    if (this.opened?.machine.lastApplied === 0 || this.quarantine.keepsCorruptState) await this.catchingUpMarker.set()
+    if (this.opened?.machine.lastApplied === 0 || this.quarantine.keepsCorruptState)
+      await this.catchingUpMarker.set()
     if (this.opened !== undefined) await this.#incidentFiles.uncleanStops.recordOpened()
   }
 
@@ -299,7 +300,7 @@ export class Storage {
    * quorum of the other voters has accepted its log.
    */
   #refuseRestoreWithoutQuorum(members: readonly Member[]): void {
-    const { self, directory, configuredPeers: configuredPeers = [], host = { type: 'shell' } } = this.#options
+    const { self, directory, configuredPeers = [], host = { type: 'shell' } } = this.#options
     const ownMember = members.find(({ peer }) => peer === self)
     if (ownMember === undefined) return
     const restoredCopy = { host, own: { ...ownMember, data: resolve(directory) } }
@@ -357,7 +358,9 @@ export class Storage {
       // Remove only older states. A newer directory may hold a snapshot that is about to be installed.
       const directoryInUse = this.#replacedDirectory ?? this.log?.wal.base.directory
       if (directoryInUse !== undefined)
-        await this.states.removeUnneeded((name) => stateDirectoryNumberOf(name) >= stateDirectoryNumberOf(directoryInUse))
+        await this.states.removeUnneeded(
+          (name) => stateDirectoryNumberOf(name) >= stateDirectoryNumberOf(directoryInUse),
+        )
     })
   }
 
@@ -404,8 +407,8 @@ export class Storage {
   }
 
   /**
-   * Closes LevelDB, and verifies its rows again from the files. Pass an intact result to `resume`, `install`
-   * or `decline`. Rejects after a disk error.
+   * Closes LevelDB, and verifies its rows again from the files. Pass an intact result to `resumeWithState`, `install`
+   * or `declineState`. Rejects after a disk error.
    */
   async recheckState(options: RecheckOptions): Promise<StateOpenResult> {
     assert(this.logOnly?.evidence !== 'diverged', 'no check clears a state that has diverged')
@@ -414,7 +417,7 @@ export class Storage {
   }
 
   /** Continues with the state that `recheckState` has reopened in the same directory. */
-  resume(machine: StateMachine): void {
+  resumeWithState(machine: StateMachine): void {
     assert(this.opened !== undefined, 'a state that is opened again was open')
     this.#phase = { ...this.opened, machine }
   }
@@ -435,7 +438,7 @@ export class Storage {
   }
 
   /** Closes and removes a loaded state that is not needed. */
-  async discard(directory: string, level: StateLevel | undefined): Promise<void> {
+  async discardLoadedState(directory: string, level: StateLevel | undefined): Promise<void> {
     await level?.close()
     await this.#options.disk.removeDirectory(this.#path(directory))
   }
@@ -444,18 +447,18 @@ export class Storage {
    * Opens a downloaded snapshot with the same checks as at a start. The checks come before `install`, because
    * an install cannot be undone (rule 6).
    */
-  prepare(directory: string, level: StateLevel): Promise<IntactState> {
+  openSnapshot(directory: string, level: StateLevel): Promise<IntactState> {
     return this.states.openLoadedState(directory, level, this.#openLog.wal.base.bootstrapRecord)
   }
 
   /** Closes a state that will not be installed, and removes it unless the log refers to it. */
-  async decline({ name, machine }: IntactState): Promise<void> {
+  async declineState({ name, machine }: IntactState): Promise<void> {
     await machine.close()
-    if (name !== this.#openLog.wal.base.directory) await this.discard(name, undefined)
+    if (name !== this.#openLog.wal.base.directory) await this.discardLoadedState(name, undefined)
   }
 
   /**
-   * Switches to a state that `prepare` or `recheckState` has returned. The switch takes effect atomically
+   * Switches to a state that `openSnapshot` or `recheckState` has returned. The switch takes effect atomically
    * when the Raft log's header names the new directory. The previous state is then closed, and its directory
    * is removed. Nothing may be applied or appended meanwhile.
    */
@@ -528,7 +531,10 @@ export class Storage {
       const newIncarnation = recordsLogIds(configuration)
         ? undefined
         : incarnationAfterLogLoss(incarnation, this.#options.clock.wall())
-      await this.#openIncidentFiles.lostLog.writeMarker({ incarnation: newIncarnation, why: emptyDirectoryReason })
+      await this.#openIncidentFiles.lostLog.writeMarker({
+        incarnation: newIncarnation,
+        why: emptyDirectoryReason,
+      })
       // Start in term 1, because term 0 means an unfinished bootstrap, and this cluster is already running.
       const initialRaftState = {
         hardState: { term: 1, votedFor: undefined },

@@ -36,9 +36,9 @@ export class ValueFileRestorer {
   async #restore(): Promise<boolean> {
     const { machine, repairs, onNotice } = this.#options
     try {
-      const names = (await machine()?.copies.restoreFiles()) ?? []
-      if (names.length === 0) return true
-      const why = `Value files were missing and have been written again: ${names.join(', ')}. Find out what deleted them.`
+      const restoredFileNames = (await machine()?.copies.restoreFiles()) ?? []
+      if (restoredFileNames.length === 0) return true
+      const why = `Value files were missing and have been written again: ${restoredFileNames.join(', ')}. Find out what deleted them.`
       onNotice(new Error(why))
       await repairs().add({ what: 'values', why })
       return true

@@ -207,7 +207,9 @@ export class CatchUpReader {
           state.catalog.store(watchedNamespace(state, watcher))?.reach?.revision ?? watchLog.through
         throw new StreamEndedError({
           type: 'compacted',
-          oldest: isInWatchLog ? Math.max(compactedRevision, historyStartRevision) : Math.min(watchLog.since, compactedRevision),
+          oldest: isInWatchLog
+            ? Math.max(compactedRevision, historyStartRevision)
+            : Math.min(watchLog.since, compactedRevision),
         })
       }
       position = { revision: watchLog.through }
@@ -260,7 +262,7 @@ export class CatchUpReader {
   async *#readPage(
     watcher: Watcher,
     pages: AsyncIterator<WatchLogPage>,
-    { after, lastRevision: lastRevision }: ChangeSpan,
+    { after, lastRevision }: ChangeSpan,
   ): AsyncGenerator<readonly WatchEvent[], WatchLogPage | undefined> {
     const firstRevision = after.n === undefined ? after.revision + 1 : after.revision
     const { token } = watcher.query
@@ -306,7 +308,12 @@ function mapAndClear<From, To>(items: From[], map: (item: From) => To): To[] {
 
 function watchLogQueryOf(watcher: Watcher, after: ChangePosition): WatchLogQuery {
   const { filter, store, query } = watcher
-  return { after, store, values: query.values, matches: (key: Uint8Array) => filter.matches(keyAsLatin1(key)) }
+  return {
+    after,
+    store,
+    values: query.values,
+    matches: (key: Uint8Array) => filter.matches(keyAsLatin1(key)),
+  }
 }
 
 function watchedNamespace(state: ReadableState, { query }: Watcher): Namespace {

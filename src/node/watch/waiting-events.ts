@@ -29,7 +29,10 @@ export class WaitingEvents {
   }
 
   retain(event: WatchEvent): void {
-    const usage = this.#usageByEvent.get(memoryIdentityOf(event)) ?? { watcherCount: 0, bytes: eventBytes(event) }
+    const usage = this.#usageByEvent.get(memoryIdentityOf(event)) ?? {
+      watcherCount: 0,
+      bytes: eventBytes(event),
+    }
     if (usage.watcherCount === 0) this.#usageByEvent.set(memoryIdentityOf(event), usage)
     this.#bytes += usage.watcherCount === 0 ? usage.bytes : referenceBytes
     usage.watcherCount += 1

@@ -169,7 +169,12 @@ export class WatchHub {
     }
     const { outboxBytes } = this.#options
     const subject = this.#checkSubjectLimit(state.catalog.token(query.token))
-    const watcher = new Watcher(query, { ...storeAndFilter, subject, outboxBytes, waitingEvents: this.#waitingEvents })
+    const watcher = new Watcher(query, {
+      ...storeAndFilter,
+      subject,
+      outboxBytes,
+      waitingEvents: this.#waitingEvents,
+    })
     // If only part of the latest revision has been delivered to watchers so far, start before that revision.
     // The new stream then reads all its changes from the watch log.
     const publishedRevision = state.isPublished ? state.revision : state.revision - 1
@@ -390,7 +395,8 @@ export class WatchHub {
       )
       while (watcher.endReason === undefined || watcher.waitingBytes > 0) {
         await watcher.waitForEvents()
-        if (watcher.fellBehindAt !== undefined) yield* watcher.yieldKeepAlivesUntil(state.reads.waitForLargeCommand())
+        if (watcher.fellBehindAt !== undefined)
+          yield* watcher.yieldKeepAlivesUntil(state.reads.waitForLargeCommand())
         await this.#staggerWakeUp()
         if (watcher.waitingBytes === 0 && watcher.fellBehindAt !== undefined)
           yield* this.#catchUpReader.catchUpToPresent(watcher, state, watcher.fellBehindAt)

@@ -60,7 +60,7 @@ export class Watcher {
       filter,
       subject,
       outboxBytes,
-      waitingEvents: waitingEvents,
+      waitingEvents,
     }: {
       waitingEvents: WaitingEvents
       store: number
@@ -124,7 +124,9 @@ export class Watcher {
    * Waits until `work` has settled or the stream has ended, and yields keep-alives meanwhile. The caller
    * awaits the result of `work`.
    */
-  async *yieldKeepAlivesUntil(work: Promise<unknown> | undefined): AsyncGenerator<readonly WatchEvent[], void> {
+  async *yieldKeepAlivesUntil(
+    work: Promise<unknown> | undefined,
+  ): AsyncGenerator<readonly WatchEvent[], void> {
     let isSettled = work === undefined
     const onSettled = (): void => {
       isSettled = true

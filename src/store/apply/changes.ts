@@ -181,7 +181,8 @@ export class RecordChanges {
     if (ranges.length === 0) return undefined
     const { stores, tombstones, limits, thresholds, commandVersion, revision, logTime, expiryCutoff } =
       this.#state
-    for (const { store, names, bytes } of ranges) stores.addToCounts(store, { keys: -names.length, bytes: -bytes })
+    for (const { store, names, bytes } of ranges)
+      stores.addToCounts(store, { keys: -names.length, bytes: -bytes })
     const deletion = { type: 'delete', revision, time: logTime, by: this.#state.feed.author } as const
     const tombstone = {
       deletion,

@@ -479,7 +479,8 @@ export class RecordFetch {
   /** Keeps the row in memory if it may be needed and fits. Otherwise keeps only the row's hash. */
   #keepRowOrHash(record: FetchedRecord, key: Buffer, row: Uint8Array, mayBeRead = record.isReadable): void {
     const { watchLog, values } = this.#source
-    const isRetained = (mayBeRead || watchLog.needsCopyOf(record)) && values.fits(row.length, this.#retainedBytes)
+    const isRetained =
+      (mayBeRead || watchLog.needsCopyOf(record)) && values.fits(row.length, this.#retainedBytes)
     if (isRetained) this.#retainedBytes += row.length
     record.rowOrHash = isRetained ? row : hashRow(key, row)
   }

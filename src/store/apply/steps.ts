@@ -124,7 +124,11 @@ export type ReadContext = {
  */
 export function clientOf(token: Token, { commandVersion }: ReadContext): WriteSender {
   const isSubjectToTeamLimits = supports(commandVersion, 'identities') && token.principal.type !== 'admin'
-  return { owner: ownerOf(token, commandVersion), hasTeamLimits: isSubjectToTeamLimits, subjectShare: token.share }
+  return {
+    owner: ownerOf(token, commandVersion),
+    hasTeamLimits: isSubjectToTeamLimits,
+    subjectShare: token.share,
+  }
 }
 
 /**

@@ -49,8 +49,8 @@ export class Reserve {
       (await this.#disk.open(this.#path, { access: 'create' }))
     try {
       // Start at the current size, because a crash or a full disk may have left a shorter file.
-      for (let at = await file.size(); at < this.#bytes; at += zeros.length) {
-        await file.write(at, zeros.subarray(0, this.#bytes - at))
+      for (let writeOffset = await file.size(); writeOffset < this.#bytes; writeOffset += zeros.length) {
+        await file.write(writeOffset, zeros.subarray(0, this.#bytes - writeOffset))
         // Sync after each MiB. A single sync of the whole file would occupy the disk for long, and delay the
         // syncs of the Raft log.
         await file.sync()

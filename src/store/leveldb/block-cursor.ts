@@ -69,11 +69,11 @@ export class BlockCursor {
     const valueSize = this.#readVarint()
     const keyEnd = sharedKeyBytes + addedKeyBytes
     const { bytes } = this
-    let at = this.#nextEntryOffset
+    let blockOffset = this.#nextEntryOffset
     if (
       sharedKeyBytes > this.keySize + keyTagBytes ||
       keyEnd < keyTagBytes ||
-      addedKeyBytes + valueSize > this.#entriesEnd - at
+      addedKeyBytes + valueSize > this.#entriesEnd - blockOffset
     ) {
       throw new LevelFormatError('a row in a table is longer than its block')
     }
@@ -81,15 +81,15 @@ export class BlockCursor {
     const { key } = this
     const keySize = keyEnd - keyTagBytes
     let isSameKey = keySize === this.keySize
-    for (let keyOffset = sharedKeyBytes; keyOffset < keyEnd; keyOffset++, at++) {
-      const byte = bytes[at] ?? 0
+    for (let keyOffset = sharedKeyBytes; keyOffset < keyEnd; keyOffset++, blockOffset++) {
+      const byte = bytes[blockOffset] ?? 0
       if (keyOffset < keySize && key[keyOffset] !== byte) isSameKey = false
       key[keyOffset] = byte
     }
     this.keySize = keySize
     this.isOlderVersion = isSameKey
-    this.valueStart = at
-    this.valueEnd = at + valueSize
+    this.valueStart = blockOffset
+    this.valueEnd = blockOffset + valueSize
     this.#nextEntryOffset = this.valueEnd
     return true
   }

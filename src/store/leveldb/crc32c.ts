@@ -23,10 +23,10 @@ export function maskedCrc32c(bytes: Uint8Array, from: number, to: number): numbe
 export function findChecksum(bytes: Buffer, from: number): number | undefined {
   const nextByte = new Uint8Array(1)
   let crc = 0
-  for (let at = from + 1; at + 4 <= bytes.length; at++) {
-    nextByte[0] = bytes[at - 1] ?? 0
+  for (let checksumOffset = from + 1; checksumOffset + 4 <= bytes.length; checksumOffset++) {
+    nextByte[0] = bytes[checksumOffset - 1] ?? 0
     crc = castagnoli.buf(nextByte, crc)
-    if (maskCrc(crc) === bytes.readUInt32LE(at)) return at
+    if (maskCrc(crc) === bytes.readUInt32LE(checksumOffset)) return checksumOffset
   }
   return undefined
 }

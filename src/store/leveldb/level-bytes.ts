@@ -36,7 +36,10 @@ export function decompressSnappy(bytes: Buffer, reusableBuffer?: Buffer): Buffer
   const size = reader.varint()
   // Snappy expands three bytes to at most 64, so a larger declared size is corrupt.
   if (size > bytes.length * 32) throw new LevelFormatError('a block declares an impossible size')
-  const output = reusableBuffer !== undefined && size <= reusableBuffer.length ? reusableBuffer.subarray(0, size) : Buffer.alloc(size)
+  const output =
+    reusableBuffer !== undefined && size <= reusableBuffer.length
+      ? reusableBuffer.subarray(0, size)
+      : Buffer.alloc(size)
   let outputLength = 0
   while (reader.left > 0) {
     const tag = reader.byte()

@@ -7,7 +7,7 @@ import { catchFormatError, LevelFormatError, levelReader } from './level-bytes.t
 import { loadManifest } from './level-files.ts'
 import { selectLogFiles, tableFile, userKey } from './level-records.ts'
 import { salvageBatches } from './log-salvage.ts'
-import { compareByKeyThenNewest, type CorruptRange, type RowVersion, salvageTable } from './table-salvage.ts'
+import { type CorruptRange, compareByKeyThenNewest, type RowVersion, salvageTable } from './table-salvage.ts'
 
 export type CorruptFileRange = CorruptRange & { readonly file: string }
 

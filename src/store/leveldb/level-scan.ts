@@ -60,7 +60,7 @@ async function* mergeRuns(allRuns: readonly TableRun[], onRow: RowCallback): Asy
     let hasMoreRows = true
     do {
       if (order === 0 && nextRun !== undefined) nextRun.isOlderVersion = true
-      const { keySize, valueStart: valueStart, valueEnd: valueEnd } = run
+      const { keySize, valueStart, valueEnd } = run
       if (!run.isOlderVersion && !run.isDeletion) onRow(run.key.subarray(0, keySize), run.value)
       bytesSinceYield += keySize + valueEnd - valueStart + rowOverheadBytes
       if (bytesSinceYield >= bytesPerStep) {

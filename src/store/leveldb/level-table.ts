@@ -38,7 +38,8 @@ export function checkIndexAndFilter(file: Buffer): readonly IndexedBlock[] {
   if (bytes < footerSize) throw new LevelFormatError('it is too short')
   const { metaindex, index } = readFooter(file.subarray(bytes - footerSize))
   checkContiguous(index, metaindex)
-  if (blockEndOffset(index) !== bytes - footerSize) throw new LevelFormatError('its index does not end at its footer')
+  if (blockEndOffset(index) !== bytes - footerSize)
+    throw new LevelFormatError('its index does not end at its footer')
   const filters = [...blockEntries(blockAt(file, metaindex), (key, { handle }) => ({ key, filter: handle }))]
   const dataBlocks = dataBlocksInIndex(blockAt(file, index))
   let previousBlock = dataBlocks.at(-1)?.location
@@ -112,7 +113,8 @@ function checkContiguous(location: BlockHandle, previousBlock: BlockHandle | und
 
 /** Throws `LevelFormatError` unless the block passes its checksum. */
 export function checkBlock(file: Buffer, block: BlockHandle): void {
-  if (blockEndOffset(block) > file.length - footerSize) throw new LevelFormatError('a block reaches past its end')
+  if (blockEndOffset(block) > file.length - footerSize)
+    throw new LevelFormatError('a block reaches past its end')
   checkStoredBlock(file.subarray(block.offset), block)
 }
 
@@ -135,7 +137,11 @@ function blockAt(file: Buffer, location: BlockHandle): Buffer {
  * Returns a block's decompressed content without verifying its checksum. Decompresses into `reusableBuffer`
  * if that buffer is large enough.
  */
-export function decompressBlock(file: Buffer, { offset, size }: BlockHandle, reusableBuffer?: Buffer): Buffer {
+export function decompressBlock(
+  file: Buffer,
+  { offset, size }: BlockHandle,
+  reusableBuffer?: Buffer,
+): Buffer {
   const bytes = file.subarray(offset, offset + size)
   return file[offset + size] === 1 ? decompressSnappy(bytes, reusableBuffer) : bytes
 }

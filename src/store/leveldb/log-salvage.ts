@@ -32,27 +32,29 @@ export function salvageBatches(file: Buffer): readonly LoggedBatch[] {
 function* recordPartsOf(
   file: Buffer,
 ): Generator<{ readonly bytes: Buffer; readonly type: number | undefined }, void> {
-  for (let from = 0; from < file.length; from += blockSize) {
-    const block = file.subarray(from, from + blockSize)
-    for (let at = 0; at + headerSize <= block.length; ) {
-      const type = isIntactPartAt(block, at) ? block[at + 6] : undefined
-      let end = at + headerSize + block.readUInt16LE(at + 4)
+  for (let blockStart = 0; blockStart < file.length; blockStart += blockSize) {
+    const block = file.subarray(blockStart, blockStart + blockSize)
+    for (let partOffset = 0; partOffset + headerSize <= block.length; ) {
+      const type = isIntactPartAt(block, partOffset) ? block[partOffset + 6] : undefined
+      let partEnd = partOffset + headerSize + block.readUInt16LE(partOffset + 4)
       // The file ends within this part.
-      if (end > block.length && end <= blockSize) return
-      if (type === undefined && end !== block.length && !isIntactPartAt(block, end)) {
+      if (partEnd > block.length && partEnd <= blockSize) return
+      if (type === undefined && partEnd !== block.length && !isIntactPartAt(block, partEnd)) {
         // The length field itself may be corrupt, so search for the next intact part.
-        end = at + headerSize
-        while (end < block.length && !isIntactPartAt(block, end)) end++
+        partEnd = partOffset + headerSize
+        while (partEnd < block.length && !isIntactPartAt(block, partEnd)) partEnd++
       }
-      yield { bytes: block.subarray(at + headerSize, end), type }
-      at = end
+      yield { bytes: block.subarray(partOffset + headerSize, partEnd), type }
+      partOffset = partEnd
     }
   }
 }
 
-function isIntactPartAt(block: Buffer, at: number): boolean {
-  const type = block[at + 6] ?? 0
+function isIntactPartAt(block: Buffer, partOffset: number): boolean {
+  const type = block[partOffset + 6] ?? 0
   if (type < partTypes.full || type > partTypes.last) return false
-  const end = at + headerSize + block.readUInt16LE(at + 4)
-  return end <= block.length && maskedCrc32c(block, at + 6, end) === block.readUInt32LE(at)
+  const partEnd = partOffset + headerSize + block.readUInt16LE(partOffset + 4)
+  return (
+    partEnd <= block.length && maskedCrc32c(block, partOffset + 6, partEnd) === block.readUInt32LE(partOffset)
+  )
 }

@@ -184,7 +184,8 @@ export class PointReads {
   async #refresh(): Promise<void> {
     const names = await realDisk.list(this.#directory)
     const [name, secondManifestName] = names.filter((entry) => entry.startsWith('MANIFEST-'))
-    if (name === undefined || secondManifestName !== undefined) throw new Error('LevelDB must have one MANIFEST')
+    if (name === undefined || secondManifestName !== undefined)
+      throw new Error('LevelDB must have one MANIFEST')
     const previousManifest = this.#manifest?.name === name ? this.#manifest : undefined
     // Only the new records are read, because the file grows for as long as LevelDB is open.
     const offsetInBlock = (previousManifest?.bytes ?? 0) % blockSize
@@ -205,7 +206,10 @@ export class PointReads {
         for (const hash of hashes) this.#addToFilter(hash)
     }
     const [newestFilter, ...olderFilters] = this.#logFilters
-    this.#logFilters = [newestFilter, ...olderFilters.filter((logFilter) => (logFilter.logNumber ?? newestLogNumber) >= firstLogNumber)]
+    this.#logFilters = [
+      newestFilter,
+      ...olderFilters.filter((logFilter) => (logFilter.logNumber ?? newestLogNumber) >= firstLogNumber),
+    ]
   }
 
   #useManifest(manifest: Manifest & { readonly name: string; readonly bytes: number }): void {

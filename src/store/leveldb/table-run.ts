@@ -5,7 +5,7 @@ import type { Disk, DiskFile } from '../disk/disk.ts'
 import { BlockCursor, type BlockHandle } from './block-cursor.ts'
 import { LevelFormatError } from './level-bytes.ts'
 import { compareKeys, compareToUserKey, type LiveTable, tableFile } from './level-records.ts'
-import { decompressBlock, dataBlocksInIndex, blockEndOffset, footerSize, readFooter } from './level-table.ts'
+import { blockEndOffset, dataBlocksInIndex, decompressBlock, footerSize, readFooter } from './level-table.ts'
 import { readAhead } from './read-ahead.ts'
 
 /** The approximate size of one read from a table file. */
@@ -90,7 +90,9 @@ async function* blockGroups(
     const file = await disk.open(join(directory, tableFile(table)), { access: 'read' })
     try {
       const allBlocks = await blocksOf(file, table, from)
-      for (const blocks of Map.groupBy(allBlocks, ({ offset }) => Math.floor(offset / bytesPerRead)).values()) {
+      for (const blocks of Map.groupBy(allBlocks, ({ offset }) =>
+        Math.floor(offset / bytesPerRead),
+      ).values()) {
         const start = blocks[0]?.offset ?? 0
         const size = Math.max(...blocks.map(blockEndOffset)) - start
         let readBuffer = alternatingBuffers.shift()
@@ -126,7 +128,9 @@ async function blocksOf(file: DiskFile, { bytes }: LiveTable, from: Uint8Array):
   const blocks = dataBlocksInIndex(decompressBlock(content, { offset: 0, size: index.size }))
   if (blocks.some(({ location }) => blockEndOffset(location) > index.offset))
     throw new LevelFormatError('a block reaches past its end')
-  return blocks.filter(({ upperBound }) => compareToUserKey(upperBound, from) >= 0).map(({ location }) => location)
+  return blocks
+    .filter(({ upperBound }) => compareToUserKey(upperBound, from) >= 0)
+    .map(({ location }) => location)
 }
 
 async function readPart(file: DiskFile, position: number, into: Buffer): Promise<Buffer> {

@@ -47,7 +47,9 @@ export function* salvageTable(
     if (corruptionReason === undefined) yield* versions
     else {
       onCorruption({ why: corruptionReason, from: firstRowName, to: lastRowName })
-      yield* versions.filter(({ name }) => name >= (firstRowName ?? '') && name <= lastRowName).sort(compareByKeyThenNewest)
+      yield* versions
+        .filter(({ name }) => name >= (firstRowName ?? '') && name <= lastRowName)
+        .sort(compareByKeyThenNewest)
     }
     firstRowName = lastRowName
   }
@@ -57,7 +59,10 @@ export function* salvageTable(
     const versions = versionsIn(file, location)
     // Stop at the first block that has no rows, or whose keys are out of order. That block is the table's
     // Bloom filter, which follows the last data block.
-    if (versions[0] === undefined || (lastVersion !== undefined && compareByKeyThenNewest(lastVersion, versions[0]) >= 0))
+    if (
+      versions[0] === undefined ||
+      (lastVersion !== undefined && compareByKeyThenNewest(lastVersion, versions[0]) >= 0)
+    )
       break
     yield* versions
     lastVersion = versions.at(-1)

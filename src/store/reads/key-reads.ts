@@ -119,7 +119,8 @@ export class KeyReads {
         }
       }
       // The store may have been dropped and created again during the read, so start over.
-      if (stores.byNamespace(namespace)?.number !== keyPrefix.store) return this.getAll(namespace, keys, budget)
+      if (stores.byNamespace(namespace)?.number !== keyPrefix.store)
+        return this.getAll(namespace, keys, budget)
       const visibility = this.#visibility()
       return items.map((item, at) => visibleItem(item, read.names[at] ?? '', visibility))
     })

@@ -15,7 +15,7 @@ import { rowName } from '../rows/record.ts'
 import { hashRow, type RowHash } from '../rows/row-hash.ts'
 import { tables } from '../rows/rows.ts'
 import { compareLogPoints, type LogPoint, logPointLayout } from './log-point.ts'
-import { type WriteSender, overloaded, UsageCounter } from './shares.ts'
+import { overloaded, UsageCounter, type WriteSender } from './shares.ts'
 
 /**
  * Returns the row key for an idempotency key: 128 bits of a hash over the principal and the key. So every key
@@ -144,7 +144,7 @@ export class IdempotencyKeys {
    * Returns a refusal if one more idempotency key would exceed a limit of this client, and otherwise
    * undefined.
    */
-  refuseIfFull({ owner, hasTeamLimits: hasTeamLimits, subjectShare }: WriteSender): Outcome | undefined {
+  refuseIfFull({ owner, hasTeamLimits, subjectShare }: WriteSender): Outcome | undefined {
     const limits = this.#limits
     const limit = limits.tokenIdempotencyKeys
     if (this.#keyCountByIdentity.usageOf(owner.identity) >= limit)

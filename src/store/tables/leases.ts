@@ -166,7 +166,11 @@ export class LeaseTable {
    * each lease before it asks for the next.
    */
   *expiredLeases(time: number): Generator<OpenLease, void> {
-    for (let lease = this.#byExpiry.first; lease && this.hasExpiredLease(time); lease = this.#byExpiry.first) {
+    for (
+      let lease = this.#byExpiry.first;
+      lease && this.hasExpiredLease(time);
+      lease = this.#byExpiry.first
+    ) {
       yield lease
       assert(!this.#leases.has(lease.id), 'A due lease must be removed before the next lease is taken')
     }

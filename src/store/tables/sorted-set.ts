@@ -11,7 +11,11 @@ const maxRunLength = 256
  * A position in the set: the index of a run, the run itself, and an index within the run. An empty set has no
  * run.
  */
-type SetPosition<Item> = { readonly runIndex: number; readonly run: Item[] | undefined; readonly indexInRun: number }
+type SetPosition<Item> = {
+  readonly runIndex: number
+  readonly run: Item[] | undefined
+  readonly indexInRun: number
+}
 
 export class SortedSet<Item> {
   readonly #compare: (left: Item, right: Item) => number
@@ -95,7 +99,11 @@ export class SortedSet<Item> {
     )
     const runIndex = Math.min(firstMatchingRunIndex, runs.length - 1)
     const run = runs[runIndex]
-    return { runIndex: runIndex, run, indexInRun: run === undefined ? 0 : countWhile(run, (item) => !isReached(item)) }
+    return {
+      runIndex: runIndex,
+      run,
+      indexInRun: run === undefined ? 0 : countWhile(run, (item) => !isReached(item)),
+    }
   }
 }
 

@@ -69,10 +69,10 @@ const secretsCache = new WeakMap<TokenRow, readonly Token[]>()
 
 export class TokenTable {
   /** How many secrets and how many bytes of grants each team has, as `weightOf` counts them. */
-  secrets = new UsageCounter()
-  grantBytes = new UsageCounter()
+  secretsByTeam = new UsageCounter()
+  grantBytesByTeam = new UsageCounter()
   /** How many logged-in users each team has. */
-  logins = new UsageCounter()
+  loginsByTeam = new UsageCounter()
   /** The rows by the hash of each of their secrets. */
   #byHash = new Map<string, TokenRow>()
   #sortedRows = new SortedSet<TokenRow>(compareTokens)
@@ -107,12 +107,12 @@ export class TokenTable {
 
   /** The number of secrets, as `weightOf` counts them. */
   get size(): number {
-    return this.secrets.total
+    return this.secretsByTeam.total
   }
 
   /** The estimated memory that the result of `list` takes, in bytes. */
   get bytes(): number {
-    return this.size * tokenOverheadBytes + this.grantBytes.total
+    return this.size * tokenOverheadBytes + this.grantBytesByTeam.total
   }
 
   get(hash: string): Token | undefined {
@@ -213,7 +213,7 @@ export class TokenTable {
   }
 
   /** Yields the names of the tokens that the named token has minted. The order differs between members. */
-  *mintedBy(name: string): Generator<string, void> {
+  *namesMintedBy(name: string): Generator<string, void> {
     for (const mintedToken of this.#byMinter.get(name) ?? [])
       if (this.#byName.get(mintedToken.name) === mintedToken) yield mintedToken.name
   }
@@ -236,7 +236,7 @@ export class TokenTable {
    * row for each secret, and these rows are merged. If they have more than `maxSecrets` secrets, the secrets
    * that expire first are dropped.
    */
-  *joinRows(name: string, maxSecrets: number): Generator<void, TokenWithMergedRows | undefined> {
+  *mergeRows(name: string, maxSecrets: number): Generator<void, TokenWithMergedRows | undefined> {
     const rows: TokenRow[] = []
     for (const row of this.#rowsOf(name)) {
       rows.push(row)
@@ -251,16 +251,16 @@ export class TokenTable {
   }
 
   /** Merges the rows of each token, so that every token has exactly one row. */
-  *joinAll(maxSecrets: number): Generator<void, void> {
+  *mergeAllRows(maxSecrets: number): Generator<void, void> {
     for (const name of [...this.#namesWithSeveralRows]) {
-      const { token, rows = [] } = (yield* this.joinRows(name, maxSecrets)) ?? {}
+      const { token, rows = [] } = (yield* this.mergeRows(name, maxSecrets)) ?? {}
       yield* visitInSteps(rows, (row) => this.remove(row))
       if (token !== undefined) this.add(token)
     }
   }
 
   /** Returns the changes that remove this token and all tokens that it has minted, directly or indirectly. */
-  *withDescendants(name: string): Generator<void, TokenChanges> {
+  *removalsWithDescendants(name: string): Generator<void, TokenChanges> {
     const removals: TokenChanges = new Map()
     const names = new Set([name])
     for (const minterName of names) {
@@ -277,7 +277,7 @@ export class TokenTable {
   }
 
   /** Returns the changes that remove all tokens of an app. */
-  *ofApp(app: string): Generator<void, TokenChanges> {
+  *removalsOfApp(app: string): Generator<void, TokenChanges> {
     const removals: TokenChanges = new Map()
     yield* visitInSteps(this.#byApp.get(app) ?? [], (row) => removals.set(row, undefined))
     return removals
@@ -290,9 +290,9 @@ export class TokenTable {
   replaceBy(other: TokenTable): void {
     assert(this.#stagedChanges.size === 0, 'The staged token changes must be applied first')
     this.changeCount += 1
-    this.secrets = other.secrets
-    this.grantBytes = other.grantBytes
-    this.logins = other.logins
+    this.secretsByTeam = other.secretsByTeam
+    this.grantBytesByTeam = other.grantBytesByTeam
+    this.loginsByTeam = other.loginsByTeam
     this.#byHash = other.#byHash
     this.#sortedRows = other.#sortedRows
     this.#byName = other.#byName
@@ -465,9 +465,9 @@ export class TokenTable {
     this.changeCount += 1
     const team = teamOf(row)
     const { secrets, grantBytes } = weightOf(row)
-    this.secrets.add(team, sign * secrets)
-    this.grantBytes.add(team, sign * grantBytes)
-    if (row.login === true) this.logins.add(team, sign)
+    this.secretsByTeam.add(team, sign * secrets)
+    this.grantBytesByTeam.add(team, sign * grantBytes)
+    if (row.login === true) this.loginsByTeam.add(team, sign)
     countAdmin(this.#adminCounts, row, sign)
   }
 }

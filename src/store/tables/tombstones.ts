@@ -65,7 +65,11 @@ export class TombstoneTable {
   add(tombstone: Tombstone, visibleRowNames: readonly string[], maxVisibleRows: number): void {
     this.#tombstones = [...this.#tombstones, tombstone]
     this.#rowWriter.write(encodeTombstone(tombstone))
-    if (visibleRowNames.length <= maxVisibleRows) this.#visibleRowsByTombstone.set(tombstone, { visibleRowNames: new Set(visibleRowNames), maxVisibleRows })
+    if (visibleRowNames.length <= maxVisibleRows)
+      this.#visibleRowsByTombstone.set(tombstone, {
+        visibleRowNames: new Set(visibleRowNames),
+        maxVisibleRows,
+      })
   }
 
   /**
@@ -78,7 +82,10 @@ export class TombstoneTable {
       const trackedRows = contains(tombstone.ranges, name)
         ? this.#visibleRowsByTombstone.get(tombstone)
         : undefined
-      if (trackedRows !== undefined && trackedRows.visibleRowNames.add(name).size > trackedRows.maxVisibleRows)
+      if (
+        trackedRows !== undefined &&
+        trackedRows.visibleRowNames.add(name).size > trackedRows.maxVisibleRows
+      )
         this.#visibleRowsByTombstone.delete(tombstone)
     }
   }
@@ -153,7 +160,8 @@ export async function readTombstones(
   const tombstones: Tombstone[] = []
   for (const revision of meta.tombstones ?? [])
     tombstones.push(
-      loadedTombstones.find(({ deletion }) => deletion.revision === revision) ?? (await readTombstone(rows, revision)),
+      loadedTombstones.find(({ deletion }) => deletion.revision === revision) ??
+        (await readTombstone(rows, revision)),
     )
   return tombstones
 }

@@ -77,7 +77,7 @@ export class BatchEncoder {
    */
   seal(address: BatchAddress): { readonly bytes: Buffer; readonly batches: readonly BatchLocation[] } {
     const batches: BatchLocation[] = []
-    for (const { start, bodyBytes, firstIndex, entryCount: entryCount } of this.#draftBatches) {
+    for (const { start, bodyBytes, firstIndex, entryCount } of this.#draftBatches) {
       const offset = address.offset + start
       sealBatch(
         this.#buffer,

@@ -308,8 +308,7 @@ export function unmaskBody(buffer: Buffer, start: number, header: BatchHeader): 
  */
 function chooseMask(buffer: Buffer, start: number, end: number): number {
   let sectorOffset = start + sectorBytes
-  while (sectorOffset < end && buffer.readUInt32LE(sectorOffset) !== magic)
-    sectorOffset += sectorBytes
+  while (sectorOffset < end && buffer.readUInt32LE(sectorOffset) !== magic) sectorOffset += sectorBytes
   if (sectorOffset >= end) return 0
   const excludedMasks = new Set<number>()
   for (let wordOffset = start + sectorBytes; wordOffset < end; wordOffset += sectorBytes) {

@@ -48,7 +48,10 @@ export async function readEntries(log: ReadableLog, range: EntryRange): Promise<
   for (const batchGroup of groupAdjacentBatches(log.batches, range)) {
     const bytes = await readAdjacentBatches(log, batchGroup)
     for (const { location, replacedFromIndex } of batchGroup.batches) {
-      for (const entry of decodeBatchAt(log, location, { bytes, start: location.offset - batchGroup.offset })) {
+      for (const entry of decodeBatchAt(log, location, {
+        bytes,
+        start: location.offset - batchGroup.offset,
+      })) {
         if (entry.index < range.from || entry.index >= replacedFromIndex || entry.index > range.to) continue
         bytesLeft -= encodedSize(entry)
         if (bytesLeft < 0 && entries.length > 0) return entries
@@ -66,7 +69,10 @@ function groupAdjacentBatches(batches: BatchIndex, { from, to, maxBytes }: Entry
     const location = batches.at(row)
     if (location === undefined || location.firstIndex > to) break
     const { segment, offset } = location
-    const batchToRead = { location, replacedFromIndex: batches.at(row + 1)?.firstIndex ?? Number.POSITIVE_INFINITY }
+    const batchToRead = {
+      location,
+      replacedFromIndex: batches.at(row + 1)?.firstIndex ?? Number.POSITIVE_INFINITY,
+    }
     const batchGroup = batchGroups.at(-1)
     if (batchGroup?.segment === segment && batchGroup.offset + batchGroup.bytes === offset) {
       batchGroup.batches.push(batchToRead)
@@ -83,7 +89,10 @@ async function readAdjacentBatches(log: ReadableLog, batchGroup: AdjacentBatches
   const bytes = Buffer.allocUnsafeSlow(batchGroup.bytes)
   const bytesRead = await log.readSegment(batchGroup.segment, batchGroup.offset, bytes)
   if (bytesRead < bytes.length) {
-    const errorLocation = { path: segmentPath(log.directory, batchGroup.segment), offset: batchGroup.offset + bytesRead }
+    const errorLocation = {
+      path: segmentPath(log.directory, batchGroup.segment),
+      offset: batchGroup.offset + bytesRead,
+    }
     throw corruptLogError(errorLocation, 'the file is truncated')
   }
   return bytes

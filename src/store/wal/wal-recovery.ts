@@ -72,7 +72,8 @@ export async function recover(log: {
   for (const [at, segment] of segments.entries()) {
     checkSegmentStart(segment, state)
     const nextSegment = segments[at + 1]
-    if (nextSegment !== undefined) await replaySegment(log.disk, segment, state, nextSegment.header.previousEnd)
+    if (nextSegment !== undefined)
+      await replaySegment(log.disk, segment, state, nextSegment.header.previousEnd)
   }
   const tailScan = await withReader(log.disk, newestSegment, (reader) =>
     scanTail(reader, newestSegment, log.applied),
@@ -159,7 +160,7 @@ function checkSegmentOrder(segment: SegmentFile, laterSegment: SegmentFile): voi
  * vote at its creation. If the earlier segments yield other values, they have lost data.
  */
 function checkSegmentStart({ path, header }: SegmentFile, state: LogState): void {
-  const { lastEntry: lastEntry, hardState } = state
+  const { lastEntry, hardState } = state
   if (header.last.index !== lastEntry.index || header.last.term !== lastEntry.term) {
     const description = `the segment begins after entry ${header.last.index} of term ${header.last.term}`
     throw corruptLogError(
@@ -247,7 +248,10 @@ async function replaySegment(disk: Disk, segment: SegmentFile, state: LogState, 
       if (hardState !== undefined) state.setHardState(hardState)
       for (const entry of entries) {
         if (!state.canAppend(entry))
-          throw corruptLogError(errorLocation, `entry ${entry.index} does not follow ${state.lastEntry.index}`)
+          throw corruptLogError(
+            errorLocation,
+            `entry ${entry.index} does not follow ${state.lastEntry.index}`,
+          )
         state.add(entry)
       }
       const firstEntry = entries[0]
@@ -287,14 +291,19 @@ export function decodeBody(body: Buffer, errorLocation: { path: string; offset: 
  */
 async function scanTail(
   reader: SegmentReader,
-  { path, header, firstBatchOffset: firstBatchOffset }: SegmentFile,
+  { path, header, firstBatchOffset }: SegmentFile,
   applied: Position | undefined,
 ): Promise<{ readonly confirmedEnd: number; readonly end: number; readonly cutBytes: number }> {
   let confirmedEnd = firstBatchOffset + header.preparedBytes
   let end = firstBatchOffset
-  for (let batch = await reader.readIntactBatch(end); batch !== undefined; batch = await reader.readIntactBatch(end)) {
-    const { durablePosition: durablePosition, firstIndex, entryCount: entryCount } = batch.header
-    if (durablePosition.segment === header.segment) confirmedEnd = Math.max(confirmedEnd, durablePosition.offset)
+  for (
+    let batch = await reader.readIntactBatch(end);
+    batch !== undefined;
+    batch = await reader.readIntactBatch(end)
+  ) {
+    const { durablePosition, firstIndex, entryCount } = batch.header
+    if (durablePosition.segment === header.segment)
+      confirmedEnd = Math.max(confirmedEnd, durablePosition.offset)
     end += batch.bytes
     const containsAppliedEntry =
       applied !== undefined && firstIndex <= applied.index && applied.index < firstIndex + entryCount
@@ -387,16 +396,18 @@ class SegmentReader {
    * that any batch header found there declares durable. `usedBytes` is the distance from `offset` to the end
    * of the last sector that is not all zeros.
    */
-  async scanSectorsFrom(offset: number): Promise<{ readonly highestDurableOffset: number; readonly usedBytes: number }> {
+  async scanSectorsFrom(
+    offset: number,
+  ): Promise<{ readonly highestDurableOffset: number; readonly usedBytes: number }> {
     const { header, size } = this.#segment
     let highestDurableOffset = 0
     let usedEnd = offset
-    for (let at = offset; at < size; at += sectorBytes) {
-      const bytes = Math.min(sectorBytes, size - at)
-      if (!this.#contains(at, bytes) && !(await this.#loadWindow(at, bytes))) break
-      const start = at - this.#windowStart
+    for (let sectorOffset = offset; sectorOffset < size; sectorOffset += sectorBytes) {
+      const bytes = Math.min(sectorBytes, size - sectorOffset)
+      if (!this.#contains(sectorOffset, bytes) && !(await this.#loadWindow(sectorOffset, bytes))) break
+      const start = sectorOffset - this.#windowStart
       if (emptySector.compare(this.#window, start, start + bytes, 0, bytes) === 0) continue
-      usedEnd = at + bytes
+      usedEnd = sectorOffset + bytes
       const durablePosition =
         bytes < sectorBytes ? undefined : readDurablePosition(this.#window, start, header)
       if (durablePosition?.segment === header.segment)

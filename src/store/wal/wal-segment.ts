@@ -216,7 +216,14 @@ type StoredHeader = Omit<SegmentHeader, 'salt' | 'base' | 'hardState' | 'incarna
 
 /** The JSON needs no validation, because its checksum and format number show that `encodeHeader` wrote it. */
 function decodeHeader(json: Buffer, salt: number): SegmentHeader {
-  const { cluster: _, founding, boot, base, hardState, ...otherFields }: StoredHeader = JSON.parse(json.toString())
+  const {
+    cluster: _,
+    founding,
+    boot,
+    base,
+    hardState,
+    ...otherFields
+  }: StoredHeader = JSON.parse(json.toString())
   return {
     ...otherFields,
     incarnation: boot,

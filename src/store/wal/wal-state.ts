@@ -156,7 +156,9 @@ export class LogState {
 
   #truncate(from: number): void {
     this.#terms = this.#terms.filter((termStart) => termStart.index < from)
-    this.#configurations = this.#configurations.filter((configurationEntry, at) => at === 0 || configurationEntry.index < from)
+    this.#configurations = this.#configurations.filter(
+      (configurationEntry, at) => at === 0 || configurationEntry.index < from,
+    )
   }
 }
 
@@ -181,7 +183,8 @@ export class BatchIndex {
   #totalBeforeFirstRow = 0
 
   add(batch: BatchLocation): void {
-    while (this.#rowCount > 0 && (this.#firstIndexes[this.#rowCount - 1] ?? 0) >= batch.firstIndex) this.#rowCount -= 1
+    while (this.#rowCount > 0 && (this.#firstIndexes[this.#rowCount - 1] ?? 0) >= batch.firstIndex)
+      this.#rowCount -= 1
     if (this.#rowCount === this.#firstIndexes.length) this.#grow()
     this.#firstIndexes[this.#rowCount] = batch.firstIndex
     this.#segments[this.#rowCount] = batch.segment

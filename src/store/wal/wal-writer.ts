@@ -71,7 +71,8 @@ export class SegmentWriter {
   ): Promise<SegmentWriter> {
     const { segment, salt } = header
     const encodedHeader = encodeHeader(header)
-    const initialBatches = encodeInitialBatches?.({ segment, salt, offset: encodedHeader.length }) ?? Buffer.alloc(0)
+    const initialBatches =
+      encodeInitialBatches?.({ segment, salt, offset: encodedHeader.length }) ?? Buffer.alloc(0)
     assert(
       initialBatches.length === header.preparedBytes,
       'the header must have the size of the prepared bytes',

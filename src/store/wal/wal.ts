@@ -310,7 +310,9 @@ export class Wal {
       await (this.#internalWrite ?? this.#writeInProgress)
     const identityAndIncarnation = { incarnation, identity: nextIdentity(this.#options, undefined) }
     await this.#runInternalWrite(async () => {
-      await retryWithSpace(this.#options, () => this.#rollToNewSegment({ identityAndIncarnation: identityAndIncarnation }))
+      await retryWithSpace(this.#options, () =>
+        this.#rollToNewSegment({ identityAndIncarnation: identityAndIncarnation }),
+      )
       this.#recovered = { ...this.#recovered, ...identityAndIncarnation }
     })
   }
@@ -531,7 +533,7 @@ export class Wal {
   async #rollToNewSegment({
     base = this.#nextBase,
     keepsEntries = true,
-    identityAndIncarnation: identityAndIncarnation = this.#recovered as IdentityAndIncarnation,
+    identityAndIncarnation = this.#recovered as IdentityAndIncarnation,
   } = {}): Promise<void> {
     const { index, term, configuration } = base
     const latestConfiguration = this.#state.configuration
@@ -580,7 +582,7 @@ export class Wal {
    */
   async read(range: EntryRange): Promise<Entry[]> {
     this.#checkUsable()
-    const { firstIndex: firstIndex, lastEntry: lastEntry, batches } = this.#state
+    const { firstIndex, lastEntry, batches } = this.#state
     const { from, to } = range
     assert(firstIndex <= from && from <= to && to <= lastEntry.index, 'only entries of the log are read')
     const { directory } = this.#options

@@ -79,8 +79,8 @@ export class ChangeFeed {
   #publish(count: number): void {
     const pendingChanges = this.#pendingChanges
     let needsEvents = false
-    for (let at = 0; at < count; at++) {
-      const change = pendingChanges[at] as RecordChange
+    for (let changeIndex = 0; changeIndex < count; changeIndex++) {
+      const change = pendingChanges[changeIndex] as RecordChange
       this.watchLog.record(change)
       for (const { recorded, changed, wants } of this.#subscribers) {
         recorded?.(change)
@@ -88,9 +88,9 @@ export class ChangeFeed {
       }
     }
     const events: ChangeEvent[] | undefined = needsEvents ? new Array(count) : undefined
-    for (let at = 0; at < count; at++) {
-      if (events !== undefined) events[at] = eventOf(pendingChanges[at] as RecordChange)
-      pendingChanges[at] = undefined
+    for (let changeIndex = 0; changeIndex < count; changeIndex++) {
+      if (events !== undefined) events[changeIndex] = eventOf(pendingChanges[changeIndex] as RecordChange)
+      pendingChanges[changeIndex] = undefined
     }
     this.#pendingCount -= count
     if (this.#pendingCount > 0) {

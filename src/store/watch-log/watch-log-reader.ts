@@ -85,7 +85,7 @@ export function openWatchLog(
   { since, through }: WatchLogRevisionRange,
   store = 0,
 ): WatchLogReader {
-  const { guardRead: guardRead, loss } = source
+  const { guardRead, loss } = source
   return {
     since: Math.max(since, loss.through, loss.trimmedThroughByStore.get(store) ?? 0),
     through,
@@ -160,7 +160,9 @@ function* groupsByValueSize(
   events: readonly WatchLogEvent[],
   includesValues: boolean,
 ): Generator<readonly WatchLogEvent[], void> {
-  const totalValueBytes = includesValues ? events.reduce((sum, { record }) => sum + (record?.size ?? 0), 0) : 0
+  const totalValueBytes = includesValues
+    ? events.reduce((sum, { record }) => sum + (record?.size ?? 0), 0)
+    : 0
   if (totalValueBytes <= maxGroupBytes) {
     yield events
     return
@@ -221,7 +223,10 @@ async function valuesOf(source: WatchLogSource, setEvents: readonly WatchLogEven
   if (lastEventWithLostValue === undefined) return valuesByEvent
   loss.trimmedThroughByStore.set(
     lastEventWithLostValue.store,
-    Math.max(loss.trimmedThroughByStore.get(lastEventWithLostValue.store) ?? 0, lastEventWithLostValue.revision),
+    Math.max(
+      loss.trimmedThroughByStore.get(lastEventWithLostValue.store) ?? 0,
+      lastEventWithLostValue.revision,
+    ),
   )
   const { revision } = lastEventWithLostValue
   throw new TrivetError('compacted', `The values up to revision ${revision} are not kept any more.`, {
@@ -235,7 +240,9 @@ async function findValuesInReplacedRecords(
   valuesByEvent: ValuesByEvent,
 ): Promise<void> {
   try {
-    const rows = await level.getMany(setEvents.map((event) => replacedKey(event.revision, recordKeyOf(event))))
+    const rows = await level.getMany(
+      setEvents.map((event) => replacedKey(event.revision, recordKeyOf(event))),
+    )
     for (const [at, event] of setEvents.entries()) addValueIfMatching(event, rows[at], valuesByEvent)
   } catch (error) {
     if (!(error instanceof StateCorruptError)) throw error

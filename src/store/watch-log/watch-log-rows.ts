@@ -135,15 +135,15 @@ export class EventChunk {
     const row = this.#row
     const flags =
       eventTypes.indexOf(type) | (change.last ? lastOfRevisionBit : 0) | (hasValue ? inlineValueBit : 0)
-    let at = putKeyOfRecord(row, this.#putEventHeader(flags, store, keySize), rowKey)
+    let rowOffset = putKeyOfRecord(row, this.#putEventHeader(flags, store, keySize), rowKey)
     if (after !== undefined) {
-      at = putUint32(row, putUint48(row, at, after.expires ?? 0), after.size)
-      row[at] = after.contentType.length
-      at = putLatin1(row, at + 1, after.contentType)
-      if (hasValue) at = putBytes(row, at, after.row, after.row.length - after.size)
+      rowOffset = putUint32(row, putUint48(row, rowOffset, after.expires ?? 0), after.size)
+      row[rowOffset] = after.contentType.length
+      rowOffset = putLatin1(row, rowOffset + 1, after.contentType)
+      if (hasValue) rowOffset = putBytes(row, rowOffset, after.row, after.row.length - after.size)
     }
-    this.#size = at
-    return at - start
+    this.#size = rowOffset
+    return rowOffset - start
   }
 
   #putTimeAndAuthor(time: number, by: string | undefined): void {
@@ -151,20 +151,20 @@ export class EventChunk {
     this.#currentAuthor = by
     const keySize = 6 + Buffer.byteLength(by ?? '')
     this.#ensureCapacity(eventHeaderSize + keySize)
-    const at = putUint48(
+    const rowOffset = putUint48(
       this.#row,
       this.#putEventHeader(eventTypes.indexOf('delete'), pseudoEventStoreNumber, keySize),
       time,
     )
-    this.#size = at + this.#row.write(by ?? '', at)
+    this.#size = rowOffset + this.#row.write(by ?? '', rowOffset)
   }
 
   /** Writes the fields of an event before its key, and returns the offset after them. */
   #putEventHeader(flags: number, store: number, keySize: number): number {
     const row = this.#row
     row[this.#size] = flags
-    const at = putUint32(row, putUint48(row, this.#size + 1, this.#revision), this.#lastSequenceNumber)
-    return putUint16(row, putUint32(row, at, store), keySize)
+    const rowOffset = putUint32(row, putUint48(row, this.#size + 1, this.#revision), this.#lastSequenceNumber)
+    return putUint16(row, putUint32(row, rowOffset, store), keySize)
   }
 
   /** Returns the finished row with its checksum. Call it after the last event. */
@@ -190,21 +190,21 @@ export function decodeChunk(rowKey: Uint8Array, value: Uint8Array): readonly Wat
   const events: WatchLogEvent[] = []
   let time: number | undefined
   let by: string | undefined
-  for (let at = sealSize; at < row.length; ) {
-    const flags = row[at] ?? 0
+  for (let rowOffset = sealSize; rowOffset < row.length; ) {
+    const flags = row[rowOffset] ?? 0
     const type = eventTypes[flags & ~(lastOfRevisionBit | inlineValueBit)]
     assert(type !== undefined, 'An event in a sealed chunk has a type')
-    const keyOffset = at + eventHeaderSize
+    const keyOffset = rowOffset + eventHeaderSize
     const keyEnd = keyOffset + row.readUInt16BE(keyOffset - 2)
     const commonFields = {
-      revision: row.readUIntBE(at + 1, 6),
-      n: row.readUInt32BE(at + 7),
+      revision: row.readUIntBE(rowOffset + 1, 6),
+      n: row.readUInt32BE(rowOffset + 7),
       type,
       last: (flags & lastOfRevisionBit) !== 0,
-      store: row.readUInt32BE(at + 11),
+      store: row.readUInt32BE(rowOffset + 11),
       key: row.subarray(keyOffset, keyEnd),
     }
-    at = keyEnd
+    rowOffset = keyEnd
     if (commonFields.store === pseudoEventStoreNumber) {
       time = row.readUIntBE(keyOffset, 6)
       by = nameOfAuthor(row.toString('utf8', keyOffset + 6, keyEnd) || undefined)
@@ -212,15 +212,15 @@ export function decodeChunk(rowKey: Uint8Array, value: Uint8Array): readonly Wat
     }
     let record: WatchLogEvent['record']
     if (type === 'set') {
-      const expires = row.readUIntBE(at, 6)
-      const size = row.readUInt32BE(at + 6)
-      const contentTypeOffset = at + recordHeaderSize
+      const expires = row.readUIntBE(rowOffset, 6)
+      const size = row.readUInt32BE(rowOffset + 6)
+      const contentTypeOffset = rowOffset + recordHeaderSize
       const valueOffset = contentTypeOffset + (row[contentTypeOffset - 1] ?? 0)
-      at = valueOffset + ((flags & inlineValueBit) === 0 ? 0 : size)
+      rowOffset = valueOffset + ((flags & inlineValueBit) === 0 ? 0 : size)
       record = {
         contentType: row.toString('latin1', contentTypeOffset, valueOffset),
         expires: expires === 0 ? undefined : expires,
-        value: (flags & inlineValueBit) === 0 ? undefined : row.subarray(valueOffset, at),
+        value: (flags & inlineValueBit) === 0 ? undefined : row.subarray(valueOffset, rowOffset),
         size,
       }
     }

@@ -9,7 +9,7 @@ import { describe, expect, it } from 'vitest'
 import { diagnose } from '../../../src/node/diagnosis/diagnose.ts'
 import type { Facts, MemberFacts } from '../../../src/node/diagnosis/facts.ts'
 import { FindingLog } from '../../../src/node/diagnosis/finding-log.ts'
-import { type ReadinessResponse, decideRecovery } from '../../../src/node/diagnosis/recovery-decision.ts'
+import { decideRecovery, type ReadinessResponse } from '../../../src/node/diagnosis/recovery-decision.ts'
 import { emptyDirectoryStep } from '../../../src/node/diagnosis/steps.ts'
 import { findingText, type MemberReport, type Step } from '../../../src/protocol/diagnosis.ts'
 import { temporaryDirectory } from '../../support/cli-process.ts'
@@ -41,7 +41,16 @@ function factsOf(members: readonly MemberFacts[], more: Partial<Facts> = {}): Fa
   const [own = down('n1')] = members
   const isAdmitted = own.report?.admitted === true
   const host = { type: 'shell', config: '/cluster.yml' } as const
-  return { own, host, members, nonMemberNodes: [], hadTimeForElection: true, isAdmitted, hasCaughtUp: true, ...more }
+  return {
+    own,
+    host,
+    members,
+    nonMemberNodes: [],
+    hadTimeForElection: true,
+    isAdmitted,
+    hasCaughtUp: true,
+    ...more,
+  }
 }
 
 /** Summarizes steps as a string. It leaves out the `check` steps, which only give advice to people. */
@@ -150,7 +159,10 @@ describe('the diagnosis', () => {
     const data = join(await temporaryDirectory(), `it's $HOME *`)
     mkdirSync(join(data, 'log'), { recursive: true })
     writeFileSync(join(data, 'peer.key'), '')
-    execFileSync('sh', ['-c', emptyDirectoryStep({ type: 'shell' }, { ...down('n1'), data }).command ?? 'false'])
+    execFileSync('sh', [
+      '-c',
+      emptyDirectoryStep({ type: 'shell' }, { ...down('n1'), data }).command ?? 'false',
+    ])
     const names = readdirSync(data, { recursive: true }).map((name) =>
       String(name).replace(/^old\.\w+/, 'old'),
     )
@@ -205,7 +217,10 @@ it('keeps recovery commands out of the log, but logs the command that replaces a
 
 describe('trivet recover', () => {
   const serving: ReadinessResponse = { isReady: true }
-  const waiting = (more: Partial<MemberReport> = {}): ReadinessResponse => ({ isReady: false, report: report(more) })
+  const waiting = (more: Partial<MemberReport> = {}): ReadinessResponse => ({
+    isReady: false,
+    report: report(more),
+  })
   const three = ['n1', 'n2', 'n3']
   const notAdmitted = { admitted: false }
 
@@ -228,7 +243,7 @@ describe('trivet recover', () => {
   ])('allows trivet recover only if the cluster cannot serve otherwise and no running node has later data: %s', (_, ids, own, answers, outcome) => {
     const members = ids.map((id) => ({ ...down(id), since: 0, commandVersion: 9 }))
     const decision = decideRecovery({
-      stopped: { self: 'peer-n1', clusterId: 'c', configuration: { members }, report: report(own) },
+      stoppedNode: { self: 'peer-n1', clusterId: 'c', configuration: { members }, report: report(own) },
       data: '/data/n1',
       host: { type: 'shell' },
       responses: new Map(Object.entries(answers)),

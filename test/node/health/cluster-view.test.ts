@@ -151,7 +151,11 @@ describe('the cluster view', () => {
     (_, time) => {
       const { clock, view } = setUp()
       view.onStatus('b', status({ role: 'leader', time: 1_000_000 }), own(10))
-      view.onStatus('c', status({ role: 'leader', term: 5, time }), { commitIndex: 10, term: 4, role: 'leader' })
+      view.onStatus('c', status({ role: 'leader', term: 5, time }), {
+        commitIndex: 10,
+        term: 4,
+        role: 'leader',
+      })
       expect(view.nextEntryTime(members, 1_000_000)).toBe(1_000_000)
       clock.now = 20
       view.onRoleChange({ role: 'follower', term: 5 })

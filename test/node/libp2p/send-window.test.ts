@@ -29,7 +29,8 @@ class ModelLink {
     let maxQueueMs = 0
     const end = this.now + ms
     while (this.now < end) {
-      const size = bytes < maxBytes ? Math.min(this.window.availableBytes(this.now), 65_000, maxBytes - bytes) : 0
+      const size =
+        bytes < maxBytes ? Math.min(this.window.availableBytes(this.now), 65_000, maxBytes - bytes) : 0
       if (size > 0) {
         bytes += size
         this.#busyUntil = Math.max(this.#busyUntil, this.now) + size / this.rate

@@ -5,7 +5,7 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { requestChange } from '../../../src/node/members/member-requests.ts'
 import { composeConfiguration, maxReadReplicas } from '../../../src/node/model/membership.ts'
 import { Replica } from '../../../src/node/replica/replica.ts'
-import { inspect, recover } from '../../../src/node/storage/recovery.ts'
+import { inspectStoppedNode, recover } from '../../../src/node/storage/recovery.ts'
 import { TrivetError } from '../../../src/protocol/errors.ts'
 import type { Member } from '../../../src/raft/types.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
@@ -187,7 +187,7 @@ describe('a read replica', () => {
       await using cluster = await withReplica({ seed: 4, nodes: 1 })
       await cluster.set('r1', 'k', 'v', 20_000)
       await cluster.losePower(...cluster.ids)
-      await recover(cluster.dataDirectory('r1'), await inspect(cluster.dataDirectory('r1')))
+      await recover(cluster.dataDirectory('r1'), await inspectStoppedNode(cluster.dataDirectory('r1')))
       await cluster.start('r1')
       await cluster.ready(['r1'])
       expect([

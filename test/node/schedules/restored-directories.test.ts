@@ -2,7 +2,7 @@
 
 import { setTimeout as delay } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
-import { inspect, recover } from '../../../src/node/storage/recovery.ts'
+import { inspectStoppedNode, recover } from '../../../src/node/storage/recovery.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import type { SimulatedCluster } from '../../support/simulated-cluster.ts'
 import { inVirtualTime } from '../../support/virtual-time.ts'
@@ -158,7 +158,7 @@ it(
     await makeLeader(cluster, 'n1')
     await write(cluster, 'n1', 'paid')
     await cluster.losePower(...cluster.ids)
-    const before = await inspect(cluster.dataDirectory('n1'))
+    const before = await inspectStoppedNode(cluster.dataDirectory('n1'))
     for (const id of cluster.ids) await cluster.start(id, { restored: 'a' })
     await delay(5000)
     expect(cluster.node('n1').cluster()).toMatchObject({
@@ -166,7 +166,7 @@ it(
       findings: [{ problem: 'quorum-lost' }],
     })
     await cluster.crash(...cluster.ids)
-    const findings = await inspect(cluster.dataDirectory('n1'))
+    const findings = await inspectStoppedNode(cluster.dataDirectory('n1'))
     expect(findings.log).toEqual(before.log)
     await recover(cluster.dataDirectory('n1'), findings)
     await cluster.start('n1', { restored: 'a' })

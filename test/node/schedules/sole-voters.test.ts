@@ -2,7 +2,7 @@
 
 import { setTimeout as delay } from 'node:timers/promises'
 import { expect, it } from 'vitest'
-import { inspect } from '../../../src/node/storage/recovery.ts'
+import { inspectStoppedNode } from '../../../src/node/storage/recovery.ts'
 import type { SimulatedCluster, SimulatedClusterOptions } from '../../support/simulated-cluster.ts'
 import { inVirtualTime } from '../../support/virtual-time.ts'
 import {
@@ -58,7 +58,7 @@ async function expectWaiting(cluster: SimulatedCluster): Promise<void> {
   await cluster.start('n1')
   expect(await readWithRetries(cluster, 'n1', 'paid', 3000)).toBeUndefined()
   await cluster.crash('n1')
-  expect((await inspect(cluster.dataDirectory('n1'))).report.witness).toBe('n2')
+  expect((await inspectStoppedNode(cluster.dataDirectory('n1'))).report.witness).toBe('n2')
 }
 
 it.each([

@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { setTimeout as delay } from 'node:timers/promises'
 import { expect } from 'vitest'
-import { inspect, recover } from '../../../src/node/storage/recovery.ts'
+import { inspectStoppedNode, recover } from '../../../src/node/storage/recovery.ts'
 import { TrivetError } from '../../../src/protocol/errors.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { SimulatedCluster, type SimulatedClusterOptions } from '../../support/simulated-cluster.ts'
@@ -140,7 +140,7 @@ export async function copyAtRestart(cluster: SimulatedCluster, id: string): Prom
 }
 
 export async function recoverFrom(cluster: SimulatedCluster, id: string): Promise<void> {
-  await recover(cluster.dataDirectory(id), await inspect(cluster.dataDirectory(id)))
+  await recover(cluster.dataDirectory(id), await inspectStoppedNode(cluster.dataDirectory(id)))
 }
 
 /**

@@ -2,7 +2,7 @@
 // the old cluster can never interfere (rule 7).
 
 import { describe, expect, it } from 'vitest'
-import { inspect, type RecoveryOptions, recover } from '../../../src/node/storage/recovery.ts'
+import { inspectStoppedNode, type RecoveryOptions, recover } from '../../../src/node/storage/recovery.ts'
 import { Storage } from '../../../src/node/storage/storage.ts'
 import type { Entry } from '../../../src/raft/types.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
@@ -33,7 +33,7 @@ async function stopped(seed: number): Promise<SimulatedCluster> {
 const session = 'ABCDEFGHIJKLMNOPQRSTUV'
 
 async function recoverFrom(cluster: SimulatedCluster, id: string) {
-  const findings = await inspect(cluster.dataDirectory(id))
+  const findings = await inspectStoppedNode(cluster.dataDirectory(id))
   return { findings, recovered: await recover(cluster.dataDirectory(id), findings) }
 }
 
@@ -199,7 +199,7 @@ async function createStoppedMember(
 describe('the source of a recovery', () => {
   it('recovers all entries of the log, including those that are not known to be committed', async () => {
     const stoppedMember = await createStoppedMember()
-    const findings = await inspect(stoppedMember.asRecovery)
+    const findings = await inspectStoppedNode(stoppedMember.asRecovery)
     expect(findings.log).toMatchObject({ type: 'intact', last: { index: 12, term: 2 }, term: 3 })
     expect(findings.state).toMatchObject({ meta: { lastApplied: 10 } })
     const recovered = await recover(stoppedMember.asRecovery, findings)
@@ -223,7 +223,7 @@ describe('the source of a recovery', () => {
       const stoppedMember = await createStoppedMember()
       await stoppedMember.corruptHeaders()
       if (hasMarker) await (await stoppedMember.open()).close()
-      const findings = await inspect(stoppedMember.asRecovery)
+      const findings = await inspectStoppedNode(stoppedMember.asRecovery)
       expect(findings.log.type).toBe('lost')
       const recovered = await recover(stoppedMember.asRecovery, findings)
       expect(recovered.last.index).toBe(10)
@@ -241,7 +241,7 @@ describe('the source of a recovery', () => {
     const stoppedMember = await createStoppedMember()
     await stoppedMember.disk.removeDirectory('/data/state-0')
     await stoppedMember.disk.syncDirectory('/data')
-    const findings = await inspect(stoppedMember.asRecovery)
+    const findings = await inspectStoppedNode(stoppedMember.asRecovery)
     expect(findings.state.type).toBe('lost')
     expect((await recover(stoppedMember.asRecovery, findings)).last.index).toBe(12)
   })
@@ -251,22 +251,24 @@ describe('a recovery', () => {
   it('refuses a recovery from an empty directory, a removed member, or a corrupt state with a compacted log', async () => {
     const empty = new StoppedMember()
     await empty.disk.makeDirectory('/data')
-    await expect(inspect(empty.asRecovery)).rejects.toThrow('it holds neither a log nor a state')
+    await expect(inspectStoppedNode(empty.asRecovery)).rejects.toThrow('it holds neither a log nor a state')
     expect(await empty.disk.list('/data')).toEqual([])
 
     const removed = await createStoppedMember({ members: ['n2', 'n3'] })
-    await expect(inspect(removed.asRecovery)).rejects.toThrow('was removed from its cluster')
+    await expect(inspectStoppedNode(removed.asRecovery)).rejects.toThrow('was removed from its cluster')
 
     const withoutState = await createStoppedMember({ compacted: true })
     withoutState.corruptPaths.add('/data/state-0')
-    await expect(inspect(withoutState.asRecovery)).rejects.toThrow('There is no intact state in /data')
+    await expect(inspectStoppedNode(withoutState.asRecovery)).rejects.toThrow(
+      'There is no intact state in /data',
+    )
   })
 
   it('keeps a recovery atomic under a power loss at any step, and finishes it at the next start', async () => {
     let begun = 0
     for (let stop = 1; ; stop++) {
       const stoppedMember = await createStoppedMember()
-      const findings = await inspect(stoppedMember.asRecovery)
+      const findings = await inspectStoppedNode(stoppedMember.asRecovery)
       const halted = stoppedMember.disk.stopAfter(stop).then(() => 'stopped' as const)
       const done = await Promise.race([halted, recover(stoppedMember.asRecovery, findings)])
       if (done !== 'stopped') break

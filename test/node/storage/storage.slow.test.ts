@@ -345,7 +345,7 @@ describe('a lost log', () => {
       return close()
     }
     const { configuration } = bootstrapRecord
-    await storage.install(await storage.prepare(directory, level), { index: 15, term: 2, configuration })
+    await storage.install(await storage.openSnapshot(directory, level), { index: 15, term: 2, configuration })
     expect((await host.names()).filter((name) => name.startsWith('state-'))).toEqual([directory])
   })
 
@@ -437,7 +437,7 @@ describe('a corrupt state', () => {
     await builder.apply(noops(1, 15))
     await builder.close()
     await (level as MemoryState).open()
-    const { wal, machine } = await again.install(await again.prepare(directory, level), {
+    const { wal, machine } = await again.install(await again.openSnapshot(directory, level), {
       index: 15,
       term: 2,
       configuration,

@@ -14,7 +14,7 @@ import type { Row } from '../../../src/store/engine/overlay.ts'
 import type { BlockHandle } from '../../../src/store/leveldb/block-cursor.ts'
 import { loadManifest } from '../../../src/store/leveldb/level-files.ts'
 import { blockSize } from '../../../src/store/leveldb/level-records.ts'
-import { checkIndexAndFilter, blockEndOffset } from '../../../src/store/leveldb/level-table.ts'
+import { blockEndOffset, checkIndexAndFilter } from '../../../src/store/leveldb/level-table.ts'
 import { PointReads } from '../../../src/store/leveldb/point-reads.ts'
 import { seeded } from '../../../src/testing/simulator/storage/memory-disk.ts'
 import { clearFilters } from './table-corruption.ts'
@@ -280,7 +280,9 @@ describe(`point reads (seed ${seed})`, () => {
     ['is overwritten', inPlace((file) => noise(file.length))],
     [
       'has a block of zeros',
-      inPlace((file) => file.fill(0, 0, blockEndOffset(checkIndexAndFilter(file)[0]?.location as BlockHandle))),
+      inPlace((file) =>
+        file.fill(0, 0, blockEndOffset(checkIndexAndFilter(file)[0]?.location as BlockHandle)),
+      ),
     ],
     ['has filters that hide its keys', clearFilters],
     ['has a corrupt index', inPlace((file) => file.fill(1, file.length - 90, file.length - 88))],

@@ -10,9 +10,9 @@ import { catchFormatError } from '../../../src/store/leveldb/level-bytes.ts'
 import { loadManifest } from '../../../src/store/leveldb/level-files.ts'
 import { keyTagBytes, type LiveTable, tableFile } from '../../../src/store/leveldb/level-records.ts'
 import {
+  blockEndOffset,
   checkIndexAndFilter,
   dataBlocksInIndex,
-  blockEndOffset,
   footerSize,
   readFooter,
   trailerSize,

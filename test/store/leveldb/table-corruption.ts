@@ -2,8 +2,8 @@
 
 import { readFile, writeFile } from 'node:fs/promises'
 import {
-  checkIndexAndFilter,
   blockEndOffset,
+  checkIndexAndFilter,
   footerSize,
   readFooter,
   trailerSize,

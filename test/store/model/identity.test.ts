@@ -154,7 +154,7 @@ describe('token ownership', () => {
       { name: 'x', hash: 'of the app', principal: app },
       { name: 'x', hash: 'of the admin', principal: { type: 'admin' } },
     ])
-    table.stageChanges(runToCompletion(table.ofApp('a')))
+    table.stageChanges(runToCompletion(table.removalsOfApp('a')))
     runToCompletion(table.applyStagedChanges())
     expect([table.hasName('x'), table.list().map(({ hash }) => hash)]).toEqual([true, ['of the admin']])
   })

@@ -55,7 +55,12 @@ describe('a torn tail', () => {
       const position = { segment: 1, offset: start + sector * 512 }
       const forged = Buffer.alloc(batchBytes(0))
       const durable = { segment: 1, offset: start + 100 * 512 }
-      sealBatch(forged, 0, { ...position, salt }, { bodyBytes: 0, durablePosition: durable, firstIndex: 0, entryCount: 0 })
+      sealBatch(
+        forged,
+        0,
+        { ...position, salt },
+        { bodyBytes: 0, durablePosition: durable, firstIndex: 0, entryCount: 0 },
+      )
       forged.copy(value, sector * 512 - batchHeaderBytes - 6)
     }
     await wal.append({ entries: [command(2, 1, value)] })

@@ -104,7 +104,12 @@ describe('batches', () => {
   function batchOf(body: Uint8Array): Buffer {
     const buffer = Buffer.alloc(batchBytes(body.length))
     buffer.set(body, batchHeaderBytes)
-    sealBatch(buffer, 0, position, { bodyBytes: body.length, durablePosition: durable, firstIndex: 7, entryCount: 2 })
+    sealBatch(buffer, 0, position, {
+      bodyBytes: body.length,
+      durablePosition: durable,
+      firstIndex: 7,
+      entryCount: 2,
+    })
     return buffer
   }
 

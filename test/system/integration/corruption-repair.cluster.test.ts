@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { describeSalvage } from '../../../src/cli/server/recover-losses.ts'
 import { readQuarantineRecord } from '../../../src/node/storage/quarantine-record.ts'
-import { inspect, recover } from '../../../src/node/storage/recovery.ts'
+import { inspectStoppedNode, recover } from '../../../src/node/storage/recovery.ts'
 import { realDisk } from '../../../src/store/disk/real-disk.ts'
 import { readSmallFile, writeSmallFile } from '../../../src/store/disk/small-file.ts'
 import { Wal } from '../../../src/store/wal/wal.ts'
@@ -131,7 +131,7 @@ it.concurrent('a node reuses an intact state that an older release quarantined a
   expect(cluster.node('n1').inside?.machine).toBeUndefined()
   await cluster.stop('n1')
   expect(await readQuarantineRecord(cluster.dataDirectory('n1'))).toMatchObject({ evidence: 'diverged' })
-  await expect(inspect(cluster.dataDirectory('n1'))).rejects.toThrow('not that of a majority')
+  await expect(inspectStoppedNode(cluster.dataDirectory('n1'))).rejects.toThrow('not that of a majority')
 })
 
 it.concurrent('if all nodes have quarantined their states as corrupt, they verify them again and recover from one that passes (rule 9)', async ({
@@ -168,8 +168,8 @@ it.concurrent.each(['sound', 'lost'])(
     await cluster.stop('n1')
     const place = cluster.dataDirectory('n1')
     if (log === 'lost') await rm(join(place.directory, 'log'), { recursive: true })
-    await expect(inspect(place)).rejects.toThrow('--salvage')
-    const findings = await inspect(place, { salvage: true })
+    await expect(inspectStoppedNode(place)).rejects.toThrow('--salvage')
+    const findings = await inspectStoppedNode(place, { salvage: true })
     const lines = findings.salvage === undefined ? [] : describeSalvage(findings.salvage)
     expect(lines.filter((line) => line.startsWith(' '))).toEqual([
       '  unreadable  key "large" of store default',

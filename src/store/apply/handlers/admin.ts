@@ -91,7 +91,7 @@ export function* removeApp(
   if (!isAdmin(token)) return refused('access-denied')
   const store = stores.byNamespace({ app, prefix: new Uint8Array() })
   if (store === undefined) return refused('not-found')
-  const tokenRevocations = yield* tokens.ofApp(app)
+  const tokenRevocations = yield* tokens.removalsOfApp(app)
   const execute = (): void => {
     tokens.stageChanges(tokenRevocations)
     stores.drop(store)

@@ -128,6 +128,8 @@ export function decideCollectRange(
   if (hidden === undefined) return done
   return {
     ...done,
-    followUpWork: state.changes.removeRows([hidden], () => state.tombstones.recordRemovalProgress(hidden.next)),
+    followUpWork: state.changes.removeRows([hidden], () =>
+      state.tombstones.recordRemovalProgress(hidden.next),
+    ),
   }
 }

@@ -63,7 +63,7 @@ export function* mergeTokens(
   })
   yield* visitInSteps(restoredTokens, (token) => mergedTokens.add(token))
   if (!supports(commandVersion, 'tokenSecrets')) return mergedTokens
-  yield* mergedTokens.joinAll(limits.tokenSecrets)
+  yield* mergedTokens.mergeAllRows(limits.tokenSecrets)
   for (const minter of new Set(replacementMinterNames.values()))
     yield* revokeTokensExceedingMinter(minter, mergedTokens, {
       present,
@@ -83,7 +83,7 @@ function* revokeTokensExceedingMinter(
 ): Generator<void, void> {
   const minter = mergedTokens.byName(name)
   const namesExceedingMinter: string[] = []
-  yield* visitInSteps(mergedTokens.mintedBy(name), (mintedName) => {
+  yield* visitInSteps(mergedTokens.namesMintedBy(name), (mintedName) => {
     const token = mergedTokens.byName(mintedName)
     const wasMintedAfterBackup =
       token !== undefined && present.get(token.hash) !== undefined && !successors.has(token.hash)
@@ -91,7 +91,7 @@ function* revokeTokensExceedingMinter(
       namesExceedingMinter.push(mintedName)
   })
   for (const mintedName of namesExceedingMinter) {
-    mergedTokens.stageChanges(yield* mergedTokens.withDescendants(mintedName))
+    mergedTokens.stageChanges(yield* mergedTokens.removalsWithDescendants(mintedName))
     yield* mergedTokens.applyStagedChanges()
   }
 }

@@ -166,7 +166,7 @@ export function* revokeToken(
   // These secrets can still be revoked.
   if (existingToken === undefined && !tokens.hasName(name)) return refused('not-found')
   if (existingToken !== undefined && tokens.isLastAdmin(existingToken)) return refused('access-denied')
-  return decisionWithTokenChanges(yield* tokens.withDescendants(name), { type: 'tokenRevoked' }, state)
+  return decisionWithTokenChanges(yield* tokens.removalsWithDescendants(name), { type: 'tokenRevoked' }, state)
 }
 
 export function* rotateToken(
@@ -219,7 +219,7 @@ function* changeToken(
   finish: (token: TokenRow) => { readonly token: TokenRow; readonly outcome: Outcome },
 ): Generator<void, AdminDecision> {
   const { tokens, limits, time } = state
-  const existingToken = yield* tokens.joinRows(update.name, limits.tokenSecrets)
+  const existingToken = yield* tokens.mergeRows(update.name, limits.tokenSecrets)
   // An expired token cannot be revived, although its row may still exist.
   if (
     existingToken === undefined ||
@@ -254,13 +254,13 @@ function* changeToken(
   const minters = new Map(update.principal === undefined && ttl === undefined ? [] : [[token.name, token]])
   for (const minter of minters.values()) {
     const narrowToken = createMinterRestrictor(minter)
-    for (const name of tokens.mintedBy(minter.name)) {
+    for (const name of tokens.namesMintedBy(minter.name)) {
       yield
       // Stop early once the grants have grown by twice the limit, because the command is then certain to be
       // refused. Restricting tokens can make their grants larger: one wide grant may turn into many narrow
       // grants.
       if (growth.grantBytes > 2 * limits.teamGrantBytes) break
-      const mintedToken = minters.has(name) ? undefined : yield* tokens.joinRows(name, limits.tokenSecrets)
+      const mintedToken = minters.has(name) ? undefined : yield* tokens.mergeRows(name, limits.tokenSecrets)
       if (mintedToken === undefined) continue
       const narrowedToken = narrowToken(mintedToken.token)
       if (tokens.hasMinted(name)) minters.set(name, narrowedToken)

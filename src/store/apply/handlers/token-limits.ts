@@ -45,7 +45,11 @@ export function refuseTokenGrowth(
     team: limitWithMargin(limits.tokens),
     cluster: limitWithMargin(limits.clusterTokens),
   }
-  const scopeOverSecretLimit = tokens.secrets.exceededLimit(team, Math.max(0, growth.secrets), secretLimits)
+  const scopeOverSecretLimit = tokens.secretsByTeam.exceededLimit(
+    team,
+    Math.max(0, growth.secrets),
+    secretLimits,
+  )
   if (scopeOverSecretLimit !== undefined)
     return overloaded(
       scopeOverSecretLimit === 'team' ? 'tokens of a team' : 'tokens',
@@ -55,7 +59,11 @@ export function refuseTokenGrowth(
     team: limitWithMargin(limits.teamGrantBytes),
     cluster: limitWithMargin(limits.clusterGrantBytes),
   }
-  const scopeOverByteLimit = tokens.grantBytes.exceededLimit(team, Math.max(0, growth.grantBytes), grantByteLimits)
+  const scopeOverByteLimit = tokens.grantBytesByTeam.exceededLimit(
+    team,
+    Math.max(0, growth.grantBytes),
+    grantByteLimits,
+  )
   return (
     scopeOverByteLimit &&
     overloaded(`bytes of grants of a ${scopeOverByteLimit}`, grantByteLimits[scopeOverByteLimit])
@@ -68,7 +76,7 @@ export function refuseTokenGrowth(
  */
 export function refuseNewSubject(token: Token, { tokens, limits }: AdminState): Outcome | undefined {
   const loginLimits = { team: limits.ruleLogins, cluster: limits.clusterLogins }
-  const exceededScope = tokens.logins.exceededLimit(teamOf(token), 1, loginLimits)
+  const exceededScope = tokens.loginsByTeam.exceededLimit(teamOf(token), 1, loginLimits)
   const field = exceededScope === 'team' ? 'logins of a rule' : 'logins of a cluster'
   return (
     exceededScope && { type: 'refused', code: 'quota-exceeded', limit: loginLimits[exceededScope], field }

@@ -193,7 +193,7 @@ describe('a token update', () => {
         ),
       ).execute?.()
       runToCompletion(table.applyStagedChanges())
-      const children = [...table.mintedBy('web')].sort().map((name) => table.byName(name))
+      const children = [...table.namesMintedBy('web')].sort().map((name) => table.byName(name))
       const kept = [['a/'], ['a/'], [], [], ['a/1'], ['a/'], ['a/1']]
       expect(children.map((child) => child?.principal)).toEqual(kept.map((own) => minter(...own)))
       expect(table.list().slice(0, 7)).toEqual(children)
@@ -413,7 +413,10 @@ it("a backup and restore keeps a rotated token's old secret, but drops the token
   present.replaceBy(
     runToCompletion(mergeTokens(backedUp, present, { commandVersion: 9, limits: formatLimits, revision: 5 })),
   )
-  expect([present.byName('web')?.secrets?.[0]?.hash, present.byName('bob')]).toEqual([secret('web'), undefined])
+  expect([present.byName('web')?.secrets?.[0]?.hash, present.byName('bob')]).toEqual([
+    secret('web'),
+    undefined,
+  ])
   const rows = [...present.takeDirtyRows()].map(({ key, value }) => [
     Buffer.from(key).toString('utf8', 1),
     value !== undefined,

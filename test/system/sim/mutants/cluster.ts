@@ -30,8 +30,8 @@ export const cluster: readonly Mutant[] = [
     }),
   ),
   // ── time ───────────────────────────────────────────────────────────────────────────────────────────────────────
-  mutantOf(
-    'follows the clocks wherever they are set',
+    'uptimeMs < this.#jumpsAllowedUntil ? Number.POSITIVE_INFINITY : elapsedMs * maxRateCorrection',
+    'Number.POSITIVE_INFINITY',
     'node/health/cluster-time.ts',
     'const maxCorrectionMs = uptimeMs < this.#jumpsAllowedUntil ? Number.POSITIVE_INFINITY : elapsedMs * maxRateCorrection',
     'const maxCorrectionMs = Number.POSITIVE_INFINITY',

@@ -1,11 +1,11 @@
 // Runs the code of `trivet recover` on the disk of a simulated machine.
 
 import {
-  type ReadinessResponse,
   decideRecovery,
+  type ReadinessResponse,
   type RecoveryDecision,
 } from '../../../../src/node/diagnosis/recovery-decision.ts'
-import { inspect, type RecoveryOptions, recover } from '../../../../src/node/storage/recovery.ts'
+import { inspectStoppedNode, type RecoveryOptions, recover } from '../../../../src/node/storage/recovery.ts'
 import { Storage } from '../../../../src/node/storage/storage.ts'
 import type { DirectoryCopy, Machine } from '../../../../src/testing/simulator/machine.ts'
 import { isDefect } from '../checks/node-reports.ts'
@@ -31,9 +31,14 @@ export async function runRecover(
   try {
     if (machine.isRunning) throw new Error(`The directory of ${machine.id} is in use by another process.`)
     const place = placeOf(machine)
-    const stopped = await inspect(place, { salvage })
+    const stopped = await inspectStoppedNode(place, { salvage })
     const answers = answersOf(cluster, [...stopped.configuration.members, ...machine.settings.nodes])
-    const decision = decideRecovery({ stopped, data: place.directory, host: { type: 'shell' }, responses: answers })
+    const decision = decideRecovery({
+      stoppedNode: stopped,
+      data: place.directory,
+      host: { type: 'shell' },
+      responses: answers,
+    })
     says(`${decision.type}: ${decision.finding.summary}`)
     if (decision.type === 'refused' || beforeChange === undefined) return decision
     await beforeChange()
@@ -74,7 +79,7 @@ export async function keysAfterRecovery(
   await scratch.putBack(directory)
   const place = placeOf(scratch)
   try {
-    await recover(place, await inspect(place))
+    await recover(place, await inspectStoppedNode(place))
   } catch (error) {
     if (isDefect(error)) throw error
     // The command refuses this directory, so no key can be recovered from it.
