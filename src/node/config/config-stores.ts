@@ -127,7 +127,7 @@ export function readTokens(
     const principal = readPrincipal(reader, item, {
       ...fields,
       tokenName: name ?? item.path,
-      definedStores: definedStores,
+      definedStores,
     })
     reportDuplicate(reader, fields.name, 'name', pathOfEarlierDuplicate(pathsByName, name, item))
     reportDuplicate(reader, fields.secret, 'secret', pathOfEarlierDuplicate(pathsByHash, hash, item))

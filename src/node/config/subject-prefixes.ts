@@ -28,8 +28,8 @@ export function fillInSubject(prefix: string, subject: string): string {
 type LoginRuleGrants = { readonly name: string; readonly issuer: object; readonly grants: readonly Grant[] }
 
 /**
- * A grant whose key prefix has a placeholder. `textBeforePlaceholder` is the store's name, followed by the prefix up to
- * the first placeholder.
+ * A grant whose key prefix has a placeholder. `textBeforePlaceholder` is the store's name, followed by the
+ * prefix up to the first placeholder.
  */
 type PrefixTemplate = {
   readonly rule: string

@@ -161,10 +161,7 @@ export function initialKeyReplacedFinding(host: Host, own: NodeFacts): Finding {
 function joinSteps(host: Host, own: NodeFacts): Step[] {
   const openingWords = `If trivet status lists ${own.id}, replace that member`
   return [
-    withNoQuorumAdvice(
-      addOrReplaceMemberStep(host, own, { action: 'replace', openingWords: openingWords }),
-      own,
-    ),
+    withNoQuorumAdvice(addOrReplaceMemberStep(host, own, { action: 'replace', openingWords }), own),
     host.type === 'kubernetes'
       ? waitStep('Otherwise wait, because a new pod adds itself.')
       : addOrReplaceMemberStep(host, own, {

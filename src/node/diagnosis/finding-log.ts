@@ -6,8 +6,8 @@ import { type Finding, findingLine, joinNames } from '../../protocol/diagnosis.t
 import { logEvents } from '../model/log-events.ts'
 
 /**
- * A problem that has existed since the monotonic time `firstSeenAt`. `loggedAdvice` identifies the advice that was
- * last logged for the problem.
+ * A problem that has existed since the monotonic time `firstSeenAt`. `loggedAdvice` identifies the advice
+ * that was last logged for the problem.
  */
 type ActiveFinding = {
   readonly firstSeenAt: number
@@ -70,7 +70,7 @@ export class FindingLog {
         logger[level]({ event: logEvents.finding, problem }, logLine(finding))
         loggedAdvice = advice
       }
-      this.#activeFindings.set(key, { firstSeenAt, finding, loggedAdvice: loggedAdvice })
+      this.#activeFindings.set(key, { firstSeenAt, finding, loggedAdvice })
     }
     for (const [key, { finding, loggedAdvice }] of previousFindings) {
       if (loggedAdvice === undefined || this.#activeFindings.has(key)) continue

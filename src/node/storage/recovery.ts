@@ -102,7 +102,7 @@ async function inspectLocked(
   const salvagedHeader = await salvageLog({ disk, directory: join(directory, 'log'), node: self })
   const { state, salvage } = await findState(options, {
     stateDirectoryNames,
-    salvagedHeader: salvagedHeader,
+    salvagedHeader,
     acceptsLoss,
   })
   const meta = state.type === 'readable' ? state.meta : undefined
@@ -129,7 +129,7 @@ async function inspectLocked(
       rebuildingMarker?.memberAhead !== undefined && { witness: rebuildingMarker.memberAhead }),
   }
   const findings = { self, cluster, clusterId, configuration, log, state, salvage, report }
-  requireRecoverable(findings, { directory, salvagedHeader: salvagedHeader })
+  requireRecoverable(findings, { directory, salvagedHeader })
   return findings
 }
 

@@ -407,8 +407,8 @@ export class Storage {
   }
 
   /**
-   * Closes LevelDB, and verifies its rows again from the files. Pass an intact result to `resumeWithState`, `install`
-   * or `declineState`. Rejects after a disk error.
+   * Closes LevelDB, and verifies its rows again from the files. Pass an intact result to `resumeWithState`,
+   * `install` or `declineState`. Rejects after a disk error.
    */
   async recheckState(options: RecheckOptions): Promise<StateOpenResult> {
     assert(this.logOnly?.evidence !== 'diverged', 'no check clears a state that has diverged')
@@ -458,9 +458,9 @@ export class Storage {
   }
 
   /**
-   * Switches to a state that `openSnapshot` or `recheckState` has returned. The switch takes effect atomically
-   * when the Raft log's header names the new directory. The previous state is then closed, and its directory
-   * is removed. Nothing may be applied or appended meanwhile.
+   * Switches to a state that `openSnapshot` or `recheckState` has returned. The switch takes effect
+   * atomically when the Raft log's header names the new directory. The previous state is then closed, and its
+   * directory is removed. Nothing may be applied or appended meanwhile.
    */
   async install({ name, machine }: IntactState, base: Snapshot): Promise<LogAndState> {
     const { wal, hardState } = this.#openLog

@@ -100,7 +100,7 @@ export class SortedSet<Item> {
     const runIndex = Math.min(firstMatchingRunIndex, runs.length - 1)
     const run = runs[runIndex]
     return {
-      runIndex: runIndex,
+      runIndex,
       run,
       indexInRun: run === undefined ? 0 : countWhile(run, (item) => !isReached(item)),
     }

@@ -83,7 +83,7 @@ export class BatchEncoder {
         this.#buffer,
         start,
         { ...address, offset },
-        { bodyBytes, firstIndex, entryCount: entryCount, durablePosition: address },
+        { bodyBytes, firstIndex, entryCount, durablePosition: address },
       )
       if (entryCount > 0)
         batches.push({ segment: address.segment, offset, bytes: batchBytes(bodyBytes), firstIndex })

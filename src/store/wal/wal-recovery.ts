@@ -413,7 +413,7 @@ class SegmentReader {
       if (durablePosition?.segment === header.segment)
         highestDurableOffset = Math.max(highestDurableOffset, durablePosition.offset)
     }
-    return { highestDurableOffset: highestDurableOffset, usedBytes: usedEnd - offset }
+    return { highestDurableOffset, usedBytes: usedEnd - offset }
   }
 
   #address(offset: number): { segment: number; offset: number; salt: number } {

@@ -292,7 +292,7 @@ export class Wal {
       salts,
       encoder,
       writer,
-      unneededSegments: unneededSegments,
+      unneededSegments,
     })
   }
 
@@ -310,9 +310,7 @@ export class Wal {
       await (this.#internalWrite ?? this.#writeInProgress)
     const identityAndIncarnation = { incarnation, identity: nextIdentity(this.#options, undefined) }
     await this.#runInternalWrite(async () => {
-      await retryWithSpace(this.#options, () =>
-        this.#rollToNewSegment({ identityAndIncarnation: identityAndIncarnation }),
-      )
+      await retryWithSpace(this.#options, () => this.#rollToNewSegment({ identityAndIncarnation }))
       this.#recovered = { ...this.#recovered, ...identityAndIncarnation }
     })
   }

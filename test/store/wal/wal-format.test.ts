@@ -117,7 +117,7 @@ describe('batches', () => {
     const body = Buffer.from('hello'.repeat(300))
     const buffer = batchOf(body)
     const header = readBatchHeader(buffer, 0, position)
-    expect(header).toMatchObject({ bodyBytes: 1500, durable, firstIndex: 7, count: 2 })
+    expect(header).toMatchObject({ bodyBytes: 1500, durablePosition: durable, firstIndex: 7, entryCount: 2 })
     if (header === undefined) return
     expect(isBodyIntact(buffer, 0, position, header)).toBe(true)
     expect(unmaskBody(buffer, 0, header)).toEqual(body)

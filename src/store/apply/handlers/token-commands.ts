@@ -166,7 +166,11 @@ export function* revokeToken(
   // These secrets can still be revoked.
   if (existingToken === undefined && !tokens.hasName(name)) return refused('not-found')
   if (existingToken !== undefined && tokens.isLastAdmin(existingToken)) return refused('access-denied')
-  return decisionWithTokenChanges(yield* tokens.removalsWithDescendants(name), { type: 'tokenRevoked' }, state)
+  return decisionWithTokenChanges(
+    yield* tokens.removalsWithDescendants(name),
+    { type: 'tokenRevoked' },
+    state,
+  )
 }
 
 export function* rotateToken(

@@ -30,11 +30,11 @@ export const cluster: readonly Mutant[] = [
     }),
   ),
   // ── time ───────────────────────────────────────────────────────────────────────────────────────────────────────
+  mutantOf(
+    'follows the clocks wherever they are set',
+    'node/health/cluster-time.ts',
     'uptimeMs < this.#jumpsAllowedUntil ? Number.POSITIVE_INFINITY : elapsedMs * maxRateCorrection',
     'Number.POSITIVE_INFINITY',
-    'node/health/cluster-time.ts',
-    'const maxCorrectionMs = uptimeMs < this.#jumpsAllowedUntil ? Number.POSITIVE_INFINITY : elapsedMs * maxRateCorrection',
-    'const maxCorrectionMs = Number.POSITIVE_INFINITY',
   ),
   mutantOf(
     "founds a cluster by the founder's clock alone",
