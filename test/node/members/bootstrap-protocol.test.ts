@@ -484,7 +484,7 @@ describe('the bootstrap of a cluster', () => {
       }
       await cluster.node('n2').run()
       expect(cluster.node('n2').bootstrapState.type).toBe('empty')
-      expect(cluster.node('n2').waiting).toEqual({ type: 'too-old', needed: 99 })
+      expect(cluster.node('n2').waiting).toEqual({ type: 'too-old', requiredVersion: 99 })
     })
   })
 

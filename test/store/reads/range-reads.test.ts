@@ -39,7 +39,7 @@ function countReads(disk: Disk): { count: number } {
     const file = await open(...how)
     return Object.assign(file, {
       read: counted(file.read.bind(file)),
-      readNow: counted(file.readBlocking.bind(file)),
+      readBlocking: counted(file.readBlocking.bind(file)),
     })
   }
   return reads
