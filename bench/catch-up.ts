@@ -129,7 +129,7 @@ async function run(cluster: ProcessCluster): Promise<void> {
   )
   for (const id of cluster.ids) say(`memory of ${id}: ${await memory(cluster.process(id).pid)}`)
   const digests = await eventually('the digests of all members to agree', async () => {
-    const { members } = await cluster.cluster(leader)
+    const { members } = await cluster.fetchClusterStatus(leader)
     const found = new Set(members.map(({ digest }) => JSON.stringify(digest)))
     return found.size === 1 && !found.has('undefined') ? [...found][0] : undefined
   })

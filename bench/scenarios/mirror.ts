@@ -1,7 +1,7 @@
 // What a read of a mirror costs, and how long a write takes to reach 100 mirrors.
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { adminVariable } from '../../src/cli/dev/plan.ts'
+import { adminTokenVariable } from '../../src/cli/dev/plan.ts'
 import { connect, type Entry, type Mirror, type Store } from '../../src/sdk/index.ts'
 import type { Bench, Group } from '../bench.ts'
 import { percentile } from '../statistics.ts'
@@ -55,7 +55,7 @@ async function run({ systems: [trivet], rounds, seconds, record }: Bench): Promi
   if (trivet === undefined) return
   await using cluster = await Cluster.start(trivet)
   await using stack = new AsyncDisposableStack()
-  const token = cluster.layout.nodes[0]?.start.environment?.[adminVariable]
+  const token = cluster.layout.nodes[0]?.start.environment?.[adminTokenVariable]
   const open = (endpoints: readonly string[]) =>
     stack.use(connect({ endpoints, token, timeout: '30s' })).store('default')
   const store = open(cluster.urls)

@@ -1,6 +1,6 @@
 // Read-modify-write of one key with the SDK's `update`: alone, and with 50 callers that share a client or each have their own.
 
-import { adminVariable } from '../../src/cli/dev/plan.ts'
+import { adminTokenVariable } from '../../src/cli/dev/plan.ts'
 import { connect, type Store, TrivetError } from '../../src/sdk/index.ts'
 import type { Bench, Group } from '../bench.ts'
 import { percentile } from '../statistics.ts'
@@ -46,7 +46,7 @@ async function run({ systems: [trivet], rounds, seconds, record }: Bench): Promi
   if (trivet === undefined) return
   await using cluster = await Cluster.start(trivet)
   await using stack = new AsyncDisposableStack()
-  const token = cluster.layout.nodes[0]?.start.environment?.[adminVariable]
+  const token = cluster.layout.nodes[0]?.start.environment?.[adminTokenVariable]
   const open = () => stack.use(connect({ endpoints: cluster.urls, token, timeout: '30s' })).store('default')
   const shared = open()
   const scenarios = Object.entries({

@@ -2,7 +2,7 @@
 
 import { readFile, rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { adminVariable } from '../../src/cli/dev/plan.ts'
+import { adminTokenVariable } from '../../src/cli/dev/plan.ts'
 import { loadConfig } from '../../src/node/config/config.ts'
 import { type Client, connect, type NewMember } from '../../src/sdk/index.ts'
 import { type LinkShape, shapedPort } from '../../test/node/libp2p/shaped-port.ts'
@@ -52,7 +52,7 @@ export async function startGrowing(
     return { ...layout, nodes }
   }
   const cluster = stack.use(await Cluster.start({ ...trivet, layOut }))
-  const token = nodes[0]?.start.environment?.[adminVariable] ?? ''
+  const token = nodes[0]?.start.environment?.[adminTokenVariable] ?? ''
   const client = stack.use(connect({ endpoints: cluster.urls, token, timeout: 120_000, discover: false }))
   const resources = stack.move()
   return {

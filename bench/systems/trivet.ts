@@ -2,7 +2,7 @@
 
 import { appendFile, readdir, stat } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
-import { makeFiles } from '../../src/cli/dev/files.ts'
+import { createMissingFiles } from '../../src/cli/dev/files.ts'
 import { type DevOptions, defaultHistory, environmentOf, planCluster } from '../../src/cli/dev/plan.ts'
 import { version } from '../../src/runtime/version.ts'
 import { freePorts } from '../../test/support/ports.ts'
@@ -71,10 +71,10 @@ async function layOut(
     httpPort: base,
     p2pPort: base + nodes,
     host,
-    given: new Set(),
+    typedFlags: new Set(),
   }
   const plan = planCluster(options)
-  const token = await makeFiles(plan, false, options)
+  const token = await createMissingFiles(plan, false, options)
   const authorization = `Bearer ${token}`
   const get = (path: string): Exchange => ({ method: 'GET', path, headers: { authorization } })
   const bytes = { authorization, 'content-type': 'application/octet-stream' }

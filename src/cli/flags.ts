@@ -17,8 +17,8 @@ export function helpExample(line: string): string {
 }
 
 /** Collects the values of a flag that may be repeated. */
-export function collect(value: string, before: readonly string[] | undefined): readonly string[] {
-  return [...(before ?? []), value]
+export function collectRepeatedFlag(value: string, earlierValues: readonly string[] | undefined): readonly string[] {
+  return [...(earlierValues ?? []), value]
 }
 
 /** Ends the command with success when the reader of standard output closes it, as in `trivet keys | head`. */
@@ -43,10 +43,10 @@ export function failOnClosedPipe(): void {
 /** Returns a parser for a flag that takes a whole number from `min` to `max`. */
 export function wholeNumber(min: number, max: number): (text: string) => number {
   return (text) => {
-    const number = Number(text)
-    if (!/^\d+$/.test(text) || number < min || number > max) {
+    const parsedNumber = Number(text)
+    if (!/^\d+$/.test(text) || parsedNumber < min || parsedNumber > max) {
       throw new InvalidArgumentError(`Must be a whole number from ${min} to ${max}.`)
     }
-    return number
+    return parsedNumber
   }
 }

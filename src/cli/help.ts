@@ -52,12 +52,12 @@ function suggestSynonyms(command: Command): void {
   const { outputError } = command.configureOutput()
   command.configureOutput({
     outputError: (text, write) => {
-      const [unknown, typed = ''] = /^error: unknown command '(.*)'/.exec(text) ?? []
+      const [errorText, typedName = ''] = /^error: unknown command '(.*)'/.exec(text) ?? []
       const suggestedCommand = commandsByForeignName
-        .get(typed)
+        .get(typedName)
         ?.find((name) => command.commands.some((one) => one.name() === name))
       outputError?.(
-        suggestedCommand === undefined ? text : `${unknown} (Did you mean ${suggestedCommand}?)`,
+        suggestedCommand === undefined ? text : `${errorText} (Did you mean ${suggestedCommand}?)`,
         write,
       )
     },

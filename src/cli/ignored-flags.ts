@@ -12,12 +12,12 @@ export function warn(message: string): void {
  * Prints the warning "FLAG is ignored, because WHY" for each of the flags in `names` that the user typed.
  * `names` are keys of `command.opts()`.
  */
-export function warnOfIgnoredFlags(command: Command, names: readonly string[], why: string): void {
+export function warnOfIgnoredFlags(command: Command, names: readonly string[], reason: string): void {
   for (const name of names) {
     if (command.getOptionValueSource(name) !== 'cli') continue
     const isNegated = command.getOptionValue(name) === false
     const flag = command.options.find((one) => one.attributeName() === name && one.negate === isNegated)
-    warn(`${flag?.long} is ignored, because ${why}.`)
+    warn(`${flag?.long} is ignored, because ${reason}.`)
   }
 }
 
@@ -34,9 +34,9 @@ export function warnOfRepeatedFlags(command: Command): void {
       typedFlags.push({ name: option.attributeName(), flag: option.long, value }),
     )
   command.hook('preAction', () => {
-    for (const [name, uses] of Map.groupBy(typedFlags, ({ name }) => name)) {
-      const lastOccurrence = uses.at(-1)
-      const overriddenOccurrence = uses.find(
+    for (const [name, occurrences] of Map.groupBy(typedFlags, ({ name }) => name)) {
+      const lastOccurrence = occurrences.at(-1)
+      const overriddenOccurrence = occurrences.find(
         ({ flag, value }) => flag !== lastOccurrence?.flag || value !== lastOccurrence?.value,
       )
       // The warning omits the values, because they may be secrets.

@@ -60,20 +60,20 @@ export async function readIfExists(path: string): Promise<string | undefined> {
 export async function peek<T>(
   stream: AsyncIterable<T>,
   isEnough: (item: T) => boolean,
-): Promise<{ readonly head: readonly T[]; readonly all: AsyncIterable<T> }> {
+): Promise<{ readonly peekedItems: readonly T[]; readonly wholeStream: AsyncIterable<T> }> {
   const iterator = stream[Symbol.asyncIterator]()
-  const head: T[] = []
+  const peekedItems: T[] = []
   for (let next = await iterator.next(); next.done !== true; next = await iterator.next()) {
-    head.push(next.value)
+    peekedItems.push(next.value)
     if (isEnough(next.value)) break
   }
   async function* allItems(): AsyncGenerator<T> {
     try {
-      yield* head
+      yield* peekedItems
       yield* { [Symbol.asyncIterator]: () => iterator }
     } finally {
       await iterator.return?.()
     }
   }
-  return { head, all: allItems() }
+  return { peekedItems, wholeStream: allItems() }
 }

@@ -7,14 +7,14 @@ import { dirname } from 'node:path'
 import { hasCode } from '../store/disk/disk.ts'
 import { isDescriptorPath } from './input.ts'
 
-const bufferBytes = 1024 * 1024
+const flushThresholdBytes = 1024 * 1024
 
 export function isStdout(path: string): boolean {
   return ['-', '/dev/stdout', '/dev/fd/1', '/proc/self/fd/1'].includes(path)
 }
 
 /** Whether a path names a pipe or a device, which must not be replaced by a rename. */
-export async function isStream(path: string): Promise<boolean> {
+export async function isPipeOrDevice(path: string): Promise<boolean> {
   if (isStdout(path) || isDescriptorPath(path)) return true
   const stats = await stat(path).catch((error: unknown) => {
     if (hasCode(error, 'ENOENT')) return undefined
@@ -55,21 +55,21 @@ export class Output implements AsyncDisposable {
       process.stdout.on('error', () => {})
       return new Output(undefined, undefined)
     }
-    if (await isStream(path)) return new Output(await open(path, 'a'), undefined)
+    if (await isPipeOrDevice(path)) return new Output(await open(path, 'a'), undefined)
     const handle = await open(partialPath(path), keepBytes > 0 ? 'a' : 'w', 0o600)
     if (keepBytes > 0) await handle.truncate(keepBytes)
     return new Output(handle, path)
   }
 
-  private constructor(handle: FileHandle | undefined, target: string | undefined) {
+  private constructor(handle: FileHandle | undefined, finalPath: string | undefined) {
     this.#handle = handle
-    this.#finalPath = target
+    this.#finalPath = finalPath
   }
 
   async write(bytes: Uint8Array): Promise<void> {
     this.#bufferedChunks.push(bytes)
     this.#bufferedBytes += bytes.length
-    if (this.#bufferedBytes >= bufferBytes) await this.#flush()
+    if (this.#bufferedBytes >= flushThresholdBytes) await this.#flush()
   }
 
   /** Flushes the remaining bytes. A regular file is then durable under its final name. */

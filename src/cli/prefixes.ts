@@ -2,15 +2,15 @@
 // the prefixes one after another.
 
 import { type Command, Option } from 'commander'
-import { collect } from './flags.ts'
+import { collectRepeatedFlag } from './flags.ts'
 
 export function prefixOption(description: string): Option {
-  return new Option('--prefix <prefix>', `${description}; may be repeated`).argParser(collect)
+  return new Option('--prefix <prefix>', `${description}; may be repeated`).argParser(collectRepeatedFlag)
 }
 
 /** The `--prefix` flag for a command that needs exactly one prefix. Read its value with `onePrefix`. */
 export function onePrefixOption(description: string): Option {
-  return new Option('--prefix <prefix>', description).argParser(collect).makeOptionMandatory()
+  return new Option('--prefix <prefix>', description).argParser(collectRepeatedFlag).makeOptionMandatory()
 }
 
 /**
@@ -18,8 +18,8 @@ export function onePrefixOption(description: string): Option {
  * keys.
  */
 export function onePrefix(command: Command): string {
-  const [prefix = '', ...others] = distinctPrefixes(command.getOptionValue('prefix'))
-  if (others.length > 0) command.error(`error: ${command.name()} takes only one --prefix`, { exitCode: 2 })
+  const [prefix = '', ...extraPrefixes] = distinctPrefixes(command.getOptionValue('prefix'))
+  if (extraPrefixes.length > 0) command.error(`error: ${command.name()} takes only one --prefix`, { exitCode: 2 })
   return prefix
 }
 

@@ -14,12 +14,12 @@ export type GroupOptions = {
    * Whether the command gets its own process group. If false, it stays in this process's group, and its
    * children get no signals.
    */
-  readonly ownGroup: boolean
+  readonly hasOwnGroup: boolean
 }
 
 export class ProcessGroup {
   /** The exit status of the command itself, as a shell reports it. */
-  readonly status: Promise<number>
+  readonly exitStatus: Promise<number>
   readonly #child: ChildProcess
   /**
    * The id of the process group. It is undefined without a group, and after the group has ended, because
@@ -32,16 +32,16 @@ export class ProcessGroup {
     this.#child = child
     this.#groupId = watchdog && child.pid
     this.#watchdog = watchdog
-    this.status = new Promise((resolve) =>
+    this.exitStatus = new Promise((resolve) =>
       child.once('exit', (status, signal) => resolve(status ?? exitStatusOfSignal(signal))),
     )
   }
 
   /** Rejects with one sentence when the command cannot be started. */
-  static async start(executable: string, { args, env, ownGroup }: GroupOptions): Promise<ProcessGroup> {
-    const watchdog = ownGroup ? startWatchdog() : undefined
+  static async start(executable: string, { args, env, hasOwnGroup }: GroupOptions): Promise<ProcessGroup> {
+    const watchdog = hasOwnGroup ? startWatchdog() : undefined
     try {
-      const child = spawn(executable, args, { stdio: 'inherit', env, detached: ownGroup })
+      const child = spawn(executable, args, { stdio: 'inherit', env, detached: hasOwnGroup })
       if (child.pid !== undefined) watchdog?.stdin?.write(`${child.pid}\n`)
       await once(child, 'spawn')
       return new ProcessGroup(child, watchdog)
@@ -63,8 +63,8 @@ export class ProcessGroup {
   }
 
   /** Resolves when no process of the group runs any more. */
-  async ended(): Promise<void> {
-    await this.status
+  async waitUntilEnded(): Promise<void> {
+    await this.exitStatus
     while (this.#groupId !== undefined && isGroupRunning(this.#groupId)) await delay(25)
     this.#groupId = undefined
     this.#watchdog?.kill('SIGKILL')
@@ -115,9 +115,9 @@ function isGroupRunning(id: number): boolean {
 
 function groupIdUnlessZombie(pid: string): number | undefined {
   try {
-    const stat = readFileSync(`/proc/${pid}/stat`, 'latin1')
-    const [state, , group] = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
-    return state === 'Z' ? undefined : Number(group)
+    const procStat = readFileSync(`/proc/${pid}/stat`, 'latin1')
+    const [processState, , groupId] = procStat.slice(procStat.lastIndexOf(')') + 2).split(' ')
+    return processState === 'Z' ? undefined : Number(groupId)
   } catch {
     // The process has ended since /proc was listed.
     return undefined

@@ -19,7 +19,7 @@ type BarContent = { readonly message: string; readonly percent: number | undefin
 export class ProgressBar {
   readonly #options: ProgressOptions
   #bar: SingleBar | undefined
-  #shownAt = Number.NEGATIVE_INFINITY
+  #lastShownAt = Number.NEGATIVE_INFINITY
   #lastShownText = ''
 
   constructor(options: ProgressOptions) {
@@ -29,17 +29,17 @@ export class ProgressBar {
   /**
    * Shows the current progress. `share` is the completed fraction from 0 to 1, or undefined if it is unknown.
    */
-  show(message: string, share: number | undefined): void {
+  show(message: string, completedFraction: number | undefined): void {
     const { stream, now } = this.#options
-    const percent = share === undefined ? undefined : Math.floor(Math.min(1, Math.max(0, share)) * 100)
+    const percent = completedFraction === undefined ? undefined : Math.floor(Math.min(1, Math.max(0, completedFraction)) * 100)
     if (stream.isTTY === true) {
       this.#updateBar({ message, percent })
       return
     }
     const text = percent === undefined ? message : `${message}, ${percent} %`
-    if (text === this.#lastShownText || now() - this.#shownAt < lineIntervalMs) return
+    if (text === this.#lastShownText || now() - this.#lastShownAt < lineIntervalMs) return
     this.#lastShownText = text
-    this.#shownAt = now()
+    this.#lastShownAt = now()
     stream.write(`${text}\n`)
   }
 
@@ -63,7 +63,7 @@ export class ProgressBar {
     const { stream } = this.#options
     this.#bar = new SingleBar({
       stream,
-      format: (_options, _params, payload: BarContent) => lineOf(payload, stream.columns ?? 80),
+      format: (_options, _params, payload: BarContent) => formatBarLine(payload, stream.columns ?? 80),
       clearOnComplete: true,
       // Turn this off, because the bar would catch the first Ctrl-C, and the command would continue.
       gracefulExit: false,
@@ -74,7 +74,7 @@ export class ProgressBar {
 }
 
 /** Formats the bar to be narrower than the terminal, because a line that wraps could not be erased. */
-function lineOf({ message, percent }: BarContent, columns: number): string {
+function formatBarLine({ message, percent }: BarContent, columns: number): string {
   const filledWidth = Math.round(((percent ?? 0) / 100) * barWidth)
   const bar = `[${'#'.repeat(filledWidth)}${'-'.repeat(barWidth - filledWidth)}]`
   const text = `${bar} ${percent === undefined ? '' : `${percent} % `}${message}`
@@ -95,6 +95,6 @@ export function keysText(count: number): string {
 export function bytesText(bytes: number): string {
   const units = ['bytes', 'KiB', 'MiB', 'GiB', 'TiB'] as const
   const unitIndex = bytes < 1024 ? 0 : Math.min(units.length - 1, Math.floor(Math.log2(bytes) / 10))
-  const amount = bytes / 1024 ** unitIndex
-  return `${unitIndex === 0 ? amount : amount.toFixed(1)} ${units[unitIndex] ?? units[0]}`
+  const sizeInUnits = bytes / 1024 ** unitIndex
+  return `${unitIndex === 0 ? sizeInUnits : sizeInUnits.toFixed(1)} ${units[unitIndex] ?? units[0]}`
 }

@@ -13,7 +13,7 @@ type ProbeOptions = {
    * Whether to verify the node's TLS certificate. Skipping that leaks nothing, because the request carries no
    * secret.
    */
-  readonly verifies: boolean
+  readonly verifiesCertificate: boolean
 }
 
 /** The most bytes of a response that are read. The findings of even the largest cluster are far smaller. */
@@ -25,12 +25,12 @@ const maxBodyBytes = 1024 * 1024
  */
 export function probeReadiness(address: string, options: ProbeOptions): Promise<Readiness | undefined> {
   const url = new URL('/readyz', address)
-  const client = url.protocol === 'https:' ? https : http
+  const httpModule = url.protocol === 'https:' ? https : http
   const signal = AbortSignal.timeout(options.timeoutMs)
   return new Promise((resolve) => {
-    const request = client.get(
+    const request = httpModule.get(
       url,
-      { signal, rejectUnauthorized: options.verifies, agent: false },
+      { signal, rejectUnauthorized: options.verifiesCertificate, agent: false },
       (response) => {
         resolve(readReadiness(response))
       },
@@ -43,10 +43,10 @@ async function readReadiness(response: http.IncomingMessage): Promise<Readiness>
   const isReady = response.statusCode === 200
   try {
     const chunks: Buffer[] = []
-    let bytes = 0
+    let receivedBytes = 0
     for await (const chunk of response) {
-      bytes += chunk.length
-      if (bytes > maxBodyBytes) return { isReady }
+      receivedBytes += chunk.length
+      if (receivedBytes > maxBodyBytes) return { isReady }
       chunks.push(chunk)
     }
     const body: unknown = JSON.parse(Buffer.concat(chunks).toString())

@@ -21,21 +21,21 @@ export type AddCommands = (program: Command, setExitStatus: (status: number) => 
  * condition failed, 5 outcome unknown. `reportError` gets one sentence about what went wrong.
  */
 export async function runProgram(
-  add: AddCommands,
+  addCommands: AddCommands,
   args: readonly string[],
   reportError: (message: string) => void,
 ): Promise<number> {
   try {
     let status = 0
-    const program = newProgram(add, reportError, (ended) => {
-      status = ended
+    const program = newProgram(addCommands, reportError, (commandStatus) => {
+      status = commandStatus
     })
     await program.parseAsync(args, { from: 'user' })
     return status
   } catch (error) {
     // Commander has already printed its own message.
     if (!(error instanceof CommanderError)) reportError(describeError(error))
-    return exitStatus(error)
+    return exitStatusOfError(error)
   }
 }
 
@@ -44,7 +44,7 @@ export async function runProgram(
  * status of a subcommand that has its own, such as a server.
  */
 export function newProgram(
-  add: AddCommands,
+  addCommands: AddCommands,
   reportError: (message: string) => void,
   setExitStatus: (status: number) => void,
 ): Command {
@@ -71,12 +71,12 @@ export function newProgram(
         ),
     })
     .helpCommand(false)
-  add(program, setExitStatus)
+  addCommands(program, setExitStatus)
   warnOfRepeatedFlags(program)
   return program
 }
 
-function exitStatus(error: unknown): number {
+function exitStatusOfError(error: unknown): number {
   if (error instanceof CommanderError) return error.exitCode === 0 ? 0 : 2
   if (!(error instanceof TrivetError)) return 1
   switch (error.code) {
@@ -125,6 +125,6 @@ function describeError(error: unknown): string {
   if (!(error instanceof Error)) return String(error)
   const systemMessage = systemErrorMessage(error)
   if (systemMessage !== undefined) return systemMessage
-  const isBug = bugErrorClasses.some((kind) => error instanceof kind)
+  const isBug = bugErrorClasses.some((errorClass) => error instanceof errorClass)
   return isBug ? withSourceLines(error.stack ?? error.message) : error.message
 }

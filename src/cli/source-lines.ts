@@ -16,20 +16,20 @@ const sourceMaps = new Map<string, SourceMap>()
 /** Replaces each bundle position in a text with its source position, such as `src/raft/raft.ts:12`. */
 export function withSourceLines(text: string): string {
   if (!text.includes(distUrl)) return text
-  const [before = '', ...frames] = text.split(distUrl)
-  return before + frames.map(translateFrame).join('')
+  const [textBeforeFrames = '', ...frames] = text.split(distUrl)
+  return textBeforeFrames + frames.map(translateFrame).join('')
 }
 
 function translateFrame(frame: string): string {
-  const [whole, file, line] = positionPattern.exec(frame) ?? []
-  if (whole === undefined || file === undefined) return distUrl + frame
-  const entry = mapOf(file)?.findEntry(Number(line) - 1, 0)
-  if (entry === undefined || !('originalSource' in entry)) return distUrl + frame
-  const source = entry.originalSource.replace(/^(\.\.\/)+/, '')
-  return `${source}:${entry.originalLine + 1}${frame.slice(whole.length)}`
+  const [positionText, file, line] = positionPattern.exec(frame) ?? []
+  if (positionText === undefined || file === undefined) return distUrl + frame
+  const mapping = sourceMapOf(file)?.findEntry(Number(line) - 1, 0)
+  if (mapping === undefined || !('originalSource' in mapping)) return distUrl + frame
+  const source = mapping.originalSource.replace(/^(\.\.\/)+/, '')
+  return `${source}:${mapping.originalLine + 1}${frame.slice(positionText.length)}`
 }
 
-function mapOf(file: string): SourceMap | undefined {
+function sourceMapOf(file: string): SourceMap | undefined {
   const url = new URL(`${distUrl}${file}.map`)
   try {
     if (!sourceMaps.has(file)) sourceMaps.set(file, new SourceMap(JSON.parse(readFileSync(url, 'utf8'))))

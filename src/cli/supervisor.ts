@@ -18,7 +18,7 @@ export type SupervisorOptions = {
   /** Whether the command stays in this process's group, so that it keeps access to the terminal. */
   readonly foreground: boolean
   /** The time between SIGTERM and SIGKILL for the processes that remain when the command has ended. */
-  readonly remainingGraceMs: number
+  readonly leftoverProcessGraceMs: number
   /**
    * Whether the command is a server, whose worker processes would die of a reload signal. Such signals then
    * go to the command alone.
@@ -29,7 +29,7 @@ export type SupervisorOptions = {
 export type RunOptions = {
   readonly env: NodeJS.ProcessEnv
   /** When this signal aborts, the process group gets SIGTERM, and SIGKILL after `graceMs`. */
-  readonly until: AbortSignal
+  readonly terminationRequest: AbortSignal
   readonly graceMs: number
   /**
    * Called when this process resumes after Ctrl-Z, before any timer has run. If it returns false, the process
@@ -54,9 +54,9 @@ export type RunResult = {
 }
 
 /** The state of one run of the command, from its start to its exit. */
-type Run = {
+type CommandRun = {
   readonly group: ProcessGroup
-  readonly until: AbortSignal
+  readonly terminationRequest: AbortSignal
   readonly mayResume: () => boolean
   /** Whether the supervisor or the user has sent SIGTERM to the command. Undefined if neither has. */
   terminatedBy: 'supervisor' | 'user' | undefined
@@ -72,7 +72,7 @@ export class Supervisor {
   readonly #usesOwnGroup: boolean
   readonly #beganAtTerminal = hasTerminal()
   readonly #stopController = new AbortController()
-  #currentRun: Run | undefined
+  #currentRun: CommandRun | undefined
 
   /** Installs signal handlers for the rest of this process's life. */
   constructor(options: SupervisorOptions) {
@@ -90,50 +90,50 @@ export class Supervisor {
    * Aborts when this process must stop: at any forwarded signal before the command's first start, and
    * afterwards at a request to stop.
    */
-  get stopped(): AbortSignal {
+  get stopRequest(): AbortSignal {
     return this.#stopController.signal
   }
 
   /** The exit status of this process if it was stopped before the first start. */
-  get stoppedStatus(): number {
-    return exitStatusOfSignal(this.stopped.reason)
+  get exitStatusIfStopped(): number {
+    return exitStatusOfSignal(this.stopRequest.reason)
   }
 
   /**
    * Starts the command, and resolves when its whole group has ended. Rejects with one sentence if it cannot
    * be started.
    */
-  async run({ env, until, graceMs, mayResume = () => true }: RunOptions): Promise<RunResult> {
+  async run({ env, terminationRequest, graceMs, mayResume = () => true }: RunOptions): Promise<RunResult> {
     const [executable = '', ...args] = this.#options.command
-    const group = await ProcessGroup.start(executable, { args, env, ownGroup: this.#usesOwnGroup })
-    const run: Run = { group, until, mayResume, terminatedBy: undefined, changeSignal: undefined }
+    const group = await ProcessGroup.start(executable, { args, env, hasOwnGroup: this.#usesOwnGroup })
+    const run: CommandRun = { group, terminationRequest, mayResume, terminatedBy: undefined, changeSignal: undefined }
     this.#currentRun = run
-    const timers: NodeJS.Timeout[] = []
-    const terminate = (ms: number): void => {
+    const killTimers: NodeJS.Timeout[] = []
+    const terminateGroup = (ms: number): void => {
       // Send SIGTERM only once, because many applications skip their cleanup at a second SIGTERM.
       if (run.terminatedBy === undefined) group.signal('SIGTERM')
       run.terminatedBy ??= 'supervisor'
-      timers.push(setTimeout(() => group.signal('SIGKILL'), Math.min(ms, 2 ** 31 - 1)))
+      killTimers.push(setTimeout(() => group.signal('SIGKILL'), Math.min(ms, 2 ** 31 - 1)))
     }
-    const interrupt = () => terminate(graceMs)
-    if (until.aborted) interrupt()
-    else until.addEventListener('abort', interrupt)
+    const onTerminationRequest = () => terminateGroup(graceMs)
+    if (terminationRequest.aborted) onTerminationRequest()
+    else terminationRequest.addEventListener('abort', onTerminationRequest)
 
-    const status = await group.status
-    const wasInterrupted = until.aborted
-    terminate(this.#options.remainingGraceMs)
-    await group.ended()
-    until.removeEventListener('abort', interrupt)
-    for (const timer of timers) clearTimeout(timer)
+    const status = await group.exitStatus
+    const wasInterrupted = terminationRequest.aborted
+    terminateGroup(this.#options.leftoverProcessGraceMs)
+    await group.waitUntilEnded()
+    terminationRequest.removeEventListener('abort', onTerminationRequest)
+    for (const timer of killTimers) clearTimeout(timer)
     // Compare the exit status and not the signal. If a shell or npm wraps the application, a signal that
     // kills the application shows only in the wrapper's exit status.
     const wasKilledByChangeSignal =
       run.changeSignal !== undefined &&
       status === exitStatusOfSignal(run.changeSignal) &&
-      !this.stopped.aborted
+      !this.stopRequest.aborted
     return {
       status,
-      isInterrupted: wasInterrupted && !this.stopped.aborted,
+      isInterrupted: wasInterrupted && !this.stopRequest.aborted,
       fatalChangeSignal: wasKilledByChangeSignal ? run.changeSignal : undefined,
     }
   }
@@ -142,7 +142,7 @@ export class Supervisor {
    * Sends a signal that tells the command that a key has changed. The command's child processes do not get
    * the signal. Does nothing while the command is being terminated.
    */
-  notify(signal: NodeJS.Signals): void {
+  sendChangeSignal(signal: NodeJS.Signals): void {
     const run = this.#currentRun
     if (run === undefined || run.terminatedBy !== undefined) return
     run.changeSignal = signal
@@ -154,7 +154,7 @@ export class Supervisor {
     const isTerminalClosed = signal === 'SIGHUP' && this.#beganAtTerminal && !hasTerminal()
     // SIGQUIT counts as a request to stop only while the command is already being ended. At other times it
     // may not mean that: Java, for example, prints a thread dump and continues.
-    const isQuitRequest = signal === 'SIGQUIT' && run?.until.aborted === true
+    const isQuitRequest = signal === 'SIGQUIT' && run?.terminationRequest.aborted === true
     const isStopRequest = signal === 'SIGINT' || signal === 'SIGTERM' || isTerminalClosed || isQuitRequest
     if (run === undefined || isStopRequest) this.#stopController.abort(signal)
     if (run === undefined) return

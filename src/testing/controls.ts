@@ -19,9 +19,9 @@ const asyncMethods = ['leader', 'ready', 'kill', 'restart', 'fillDisk', 'advance
 
 export type Controls = Pick<Cluster, (typeof syncMethods)[number] | (typeof asyncMethods)[number]>
 
-type Call = (method: keyof Controls, args: readonly unknown[]) => unknown
+type MethodCaller = (method: keyof Controls, args: readonly unknown[]) => unknown
 
-export function createControls(callSync: Call, callAsync: Call = callSync): Controls {
+export function createControls(callSync: MethodCaller, callAsync: MethodCaller = callSync): Controls {
   return Object.fromEntries([
     ...syncMethods.map((method) => [
       method,

@@ -17,7 +17,7 @@ export function eventually(assertion: Assertion, options?: PollOptions): Promise
  * state. If `probe` throws, the wait ends with that error.
  */
 export function eventually<T>(
-  what: Description,
+  description: Description,
   probe: Probe<T>,
   seconds?: number,
   pauseMs?: number,
@@ -53,14 +53,14 @@ async function untilPassing(
 
 async function poll<T>(
   probe: Probe<T>,
-  failure: () => unknown,
+  createTimeoutError: () => unknown,
   { seconds, pauseMs }: Required<PollOptions>,
 ): Promise<T> {
   const deadline = performance.now() + seconds * 1000
   for (;;) {
     const probedValue = await probe()
     if (probedValue !== undefined && probedValue !== false) return probedValue
-    if (performance.now() > deadline) throw failure()
+    if (performance.now() > deadline) throw createTimeoutError()
     await new Promise((resolve) => setTimeout(resolve, pauseMs))
   }
 }

@@ -25,8 +25,8 @@ const integerRule = (min: number, max: number): OptionRule => [
   (value) => typeof value === 'number' && Number.isInteger(value) && value >= min && value <= max,
 ]
 const hasName = (value: unknown) => typeof value === 'object' && value !== null && 'name' in value
-const listOf = (accepts: OptionRule[1]) => (value: unknown) => Array.isArray(value) && value.every(accepts)
-const isFaultKindList = listOf((value) => faultKinds.some((kind) => kind === value))
+const arrayValidatorOf = (accepts: OptionRule[1]) => (value: unknown) => Array.isArray(value) && value.every(accepts)
+const isFaultKindList = arrayValidatorOf((value) => faultKinds.some((kind) => kind === value))
 
 export const durationRule: OptionRule = [
   "a duration such as '5s'",
@@ -38,9 +38,9 @@ export const clusterRules: Readonly<Record<keyof ClusterOptions, OptionRule>> = 
   readReplicas: integerRule(0, 9),
   stores: [
     'an array of names or of objects with a name',
-    listOf((store) => typeof store === 'string' || hasName(store)),
+    arrayValidatorOf((store) => typeof store === 'string' || hasName(store)),
   ],
-  tokens: ['an array of objects with a name', listOf(hasName)],
+  tokens: ['an array of objects with a name', arrayValidatorOf(hasName)],
   faults: [
     `a boolean or an array of ${faultKinds.join(', ')}`,
     (value) => typeof value === 'boolean' || isFaultKindList(value),
@@ -51,7 +51,7 @@ export const clusterRules: Readonly<Record<keyof ClusterOptions, OptionRule>> = 
 export const simulateRules: Readonly<Record<keyof SimulateOptions, OptionRule>> = {
   ...clusterRules,
   seeds: integerRule(1, 1_000_000),
-  only: ['an array of fault numbers', listOf(Number.isInteger)],
+  only: ['an array of fault numbers', arrayValidatorOf(Number.isInteger)],
   timeout: durationRule,
   signal: ['an AbortSignal', (value) => typeof value === 'object' && value !== null && 'aborted' in value],
 }
@@ -81,7 +81,7 @@ const maxDurationMs = 36_500 * 86_400_000
  * Converts a duration to milliseconds. Accepts durations below 1 ms, because tests compute durations from
  * random numbers.
  */
-export function milliseconds(duration: Duration): number {
+export function durationToMs(duration: Duration): number {
   const ms = typeof duration === 'number' ? duration : parseDuration(duration)
   if (ms !== undefined && ms >= 0 && ms <= maxDurationMs) return ms
   throw new TypeError(

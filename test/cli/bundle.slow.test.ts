@@ -32,7 +32,7 @@ it('stops at a SIGTERM that arrives while the node is being loaded', async () =>
       },
     })`
   await using cluster = await createProcessCluster({ nodes: 1 })
-  const { args, env } = cluster.command('n1')
+  const { args, env } = cluster.startCommandOf('n1')
   const { status, stdout, stderr } = await runAfter(preload, args, env)
   // Without a handler, the signal would kill the process, and there would be no exit status.
   expect([status, String(stdout), stderr]).toEqual([0, '', ''])
@@ -46,7 +46,7 @@ it('the bundled executable prints stack traces with source file lines when a nod
     throw error
   }`
   await using cluster = await createProcessCluster({ nodes: 1, threads: 0 })
-  const { args, env } = cluster.command('n1')
+  const { args, env } = cluster.startCommandOf('n1')
   const { status, stderr } = await runAfter(preload, args, env)
   expect(status).toBe(1)
   for (const stack of [stderr, await logOf(cluster, 'n1')]) {
@@ -60,7 +60,7 @@ it('the bundled executable prints stack traces with source file lines when a nod
 it('serves the dashboard and the pages of the API from a client thread', async () => {
   await using cluster = await startProcessCluster({ nodes: 1, threads: 1 })
   const paths = ['/ui', '/ui/app.js', '/openapi.json', '/docs/', '/docs/static/swagger-ui-bundle.js']
-  for (const path of paths) expect(await cluster.status('n1', path), path).toBe(200)
+  for (const path of paths) expect(await cluster.statusCodeOf('n1', path), path).toBe(200)
 })
 
 it('ships the licenses of the bundled packages', async () => {

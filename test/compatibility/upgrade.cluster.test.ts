@@ -315,7 +315,7 @@ async function useAll(client: Client, name: string): Promise<void> {
 /** Returns each node's state digest at the same log index, which comes after all earlier writes. */
 async function digests(cluster: ProcessCluster, client: Client): Promise<readonly unknown[]> {
   const store = await client.open('default')
-  const own = async (id: string) => (await cluster.cluster(id)).members.find(({ self }) => self)
+  const own = async (id: string) => (await cluster.fetchClusterStatus(id)).members.find(({ self }) => self)
   const from = Math.max(
     ...(await Promise.all(cluster.ids.map(own))).map((member) => member?.lastApplied ?? 0),
   )
@@ -392,7 +392,7 @@ it.each(releases)(
     const flags = (id: string) => (hasRedis ? ['--redis', `127.0.0.1:${cluster.node(id).redisPort}`] : [])
     const rollout = new Rollout(cluster, { flags })
     for (const id of cluster.ids) {
-      cluster.install(id, { main, threads: hasThreads ? defaultThreads : undefined })
+      cluster.useExecutable(id, { main, threads: hasThreads ? defaultThreads : undefined })
       rollout.start(id)
     }
     await cluster.ready(cluster.ids, seconds)
@@ -480,7 +480,7 @@ it.each(withHistory)(
       stopWhen: stopsDuringRanges ? undefined : usage.betweenRanges,
     })
     for (const id of cluster.ids) {
-      cluster.install(id, { main, threads: defaultThreads })
+      cluster.useExecutable(id, { main, threads: defaultThreads })
       rollout.start(id)
     }
     await cluster.ready(cluster.ids, seconds)

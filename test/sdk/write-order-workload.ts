@@ -19,7 +19,7 @@ export async function writeUnderFaults(seed: number): Promise<number> {
       const client = cluster.client(name)
       const random = new Random(2 * seed + at)
       for (let burst = 0; burst < 6; burst++) {
-        const options = { random, prefix: `${name}/`, calls: 20, maxPauseMs: 400 }
+        const options = { random, prefix: `${name}/`, callCount: 20, maxPauseMs: 400 }
         const count = await checkOrder(client, client.store('default'), options)
         succeeded += count
       }

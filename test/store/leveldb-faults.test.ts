@@ -65,7 +65,7 @@ describe('power loss', () => {
       // The loop waits for no flush, so that some batches are being written when the power fails.
       for (const one of entries.slice(0, stop)) await state.apply([one])
       const durable = state.durableIndex
-      const survivor = await level.powerLoss(seed)
+      const survivor = await level.afterPowerLoss(seed)
       const found = await catchUp(survivor, entries)
       expect(found.lastApplied, `seed ${seed}`).toBe(entries.length)
       expect(found.durableIndex, `seed ${seed}`).toBeGreaterThanOrEqual(durable)
@@ -79,7 +79,7 @@ describe('power loss', () => {
     for (const one of log(5)) {
       await state.apply([one])
       await state.flush()
-      const { state: found } = await testStates.open(await level.powerLoss(one.index))
+      const { state: found } = await testStates.open(await level.afterPowerLoss(one.index))
       expect(found.lastApplied).toBe(one.index)
     }
   })
@@ -95,7 +95,7 @@ describe('power loss', () => {
         await state.apply([one])
         await state.flush()
       }
-      const survivor = await level.powerLoss(seed)
+      const survivor = await level.afterPowerLoss(seed)
       try {
         await catchUp(survivor, entries)
         expect(await dump(survivor), `seed ${seed}`).toEqual(expected)
@@ -229,12 +229,12 @@ describe('a lost batch', () => {
     }
     // The bootstrap state is batch 1, and the entries are batches 2 to 7.
     for (let lost = 0; lost < 6; lost++) {
-      const survivor = await level.without((index) => index !== lost)
+      const survivor = await level.restartWithBatches((index) => index !== lost)
       await expect(testStates.open(survivor), `batch ${lost + 1}`).rejects.toThrow(
         `The state on this disk is corrupt: batch ${lost + 1} is missing below batch 7.`,
       )
     }
-    const { state: shorter } = await testStates.open(await level.without((index) => index !== 6))
+    const { state: shorter } = await testStates.open(await level.restartWithBatches((index) => index !== 6))
     expect(shorter.lastApplied).toBe(5)
   })
 
@@ -313,7 +313,7 @@ describe('a failed write to LevelDB', () => {
       await state.apply(log(3).slice(2))
       release()
       await expect(flush).rejects.toThrow('can no longer be written')
-      const { writes } = level
+      const { writtenBatchCount: writes } = level
       await expect(state.apply(log(4).slice(3))).rejects.toThrow('can no longer be written')
       await expect(state.flush()).rejects.toThrow('can no longer be written')
       await expect(state.reads.get('default', bytes('shared'))).rejects.toThrow('can no longer be written')
@@ -328,10 +328,10 @@ describe('a failed write to LevelDB', () => {
       // Timers with the same delay fire in the order in which they were set, so any pending batch starts
       // before this timer fires.
       await new Promise((resolve) => setTimeout(resolve))
-      expect(level.writes).toBe(writes)
+      expect(level.writtenBatchCount).toBe(writes)
       await state.close()
-      expect(level.writes).toBe(writes)
-      const { state: found } = await testStates.open(await level.powerLoss(1))
+      expect(level.writtenBatchCount).toBe(writes)
+      const { state: found } = await testStates.open(await level.afterPowerLoss(1))
       // The failed batch contained the second entry, and may have reached the disk.
       expect([1, 2]).toContain(found.lastApplied)
     },
@@ -357,11 +357,11 @@ describe('a failed write to LevelDB', () => {
           await applying.catch((error: unknown) => expect(error).toBe(state.failure?.error))
         }
         expect(failures.map(({ type }) => type)).toEqual(['disk'])
-        const { writes } = level
+        const { writtenBatchCount: writes } = level
         const durable = state.durableIndex
         await state.close()
-        expect(level.writes).toBe(writes)
-        const survivor = await level.reopened(seed)
+        expect(level.writtenBatchCount).toBe(writes)
+        const survivor = await level.restartAfterFailedWrite(seed)
         const found = await catchUp(survivor, entries, durable)
         expect(found.verified, `seed ${seed}`).toBe(false)
         expect(await found.verifyRows(), `seed ${seed}`).toMatchObject(found.digest)
@@ -468,7 +468,7 @@ describe('a disk that hangs', () => {
     const release = level.hang()
     const entries = log(200)
     const applying = state.apply(entries)
-    await eventually(() => expect(level.volatile).toBe(1), { pauseMs: 1 })
+    await eventually(() => expect(level.unsyncedBatchCount).toBe(1), { pauseMs: 1 })
     let stopped = 0
     for (let still = 0; still < 100; still++) {
       await turn()

@@ -162,9 +162,9 @@ export class SimulatedCluster implements AsyncDisposable {
         slot.node = node
         slot.started.resolve()
       },
-      onEnd: (_, error) => {
+      onExit: (_, error) => {
         slot.failure = error
-        machine.process.end()
+        machine.process.kill()
         this.network.kill(peer)
         slot.started.reject(error)
       },
@@ -173,11 +173,11 @@ export class SimulatedCluster implements AsyncDisposable {
         this.#options.onLog?.(id, message)
         if (process.env['TRIVET_TEST_LOG'] !== undefined) process.stdout.write(`${id}: ${message}\n`)
       },
-      count: () => {},
+      countEvent: () => {},
     })
     // Turns off the disk's latency, because a real timer takes at least a millisecond, which is far more than
     // most disk calls.
-    if (this.#world instanceof ProcessWorld) machine.slowness = 0
+    if (this.#world instanceof ProcessWorld) machine.diskLatencyFactor = 0
     const slot: Slot = {
       machine,
       host: id,
@@ -404,7 +404,7 @@ export class SimulatedCluster implements AsyncDisposable {
     await Promise.all(
       [...this.#slots.values()].map(async ({ machine, node, failure }) => {
         if (failure === undefined) await node?.stop()
-        machine.process.end()
+        machine.process.kill()
       }),
     )
     if (this.#world instanceof ProcessWorld) this.#world[Symbol.dispose]()

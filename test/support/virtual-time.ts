@@ -44,14 +44,14 @@ function run(test: () => Promise<void>): Promise<void> {
   }
   current = world
   try {
-    return Overrides.during(
+    return Overrides.runWith(
       (overrides) => clock.install(overrides),
       () => {
         const result = test()
         result.then(finish, finish)
         // Waits for pending `setImmediate` callbacks too, because a module that queues work behind one would
         // otherwise block later tests.
-        const done = () => isDone && !clock.hasImmediates
+        const done = () => isDone && !clock.hasPendingImmediates
         world.run({ until: limitMs, done, afterEvent: () => {} })
         if (!isDone)
           throw new Error('The test waits for something real, or for over ten minutes of virtual time.')

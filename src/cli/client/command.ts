@@ -4,7 +4,7 @@ import { type Command, InvalidArgumentError, Option } from 'commander'
 
 import { parseDuration, withOneUnit } from '../../protocol/duration.ts'
 import { connectRemote, type RemoteClient } from '../../sdk/client.ts'
-import { collect, exitOnClosedPipe } from '../flags.ts'
+import { collectRepeatedFlag, exitOnClosedPipe } from '../flags.ts'
 import { connectionHeading } from '../help.ts'
 import { escapeControls, jsonLine, oneLine } from '../terminal-text.ts'
 import { type ClusterAccess, type ConnectionOptions, findConnection } from './connection.ts'
@@ -28,7 +28,7 @@ export function withEndpointFlags(command: Command, timeout = '5s', tokenOption?
     .option(
       '--endpoint <url>',
       'node to connect to; may be repeated (default: TRIVET_ENDPOINTS, else ./data)',
-      collect,
+      collectRepeatedFlag,
     )
   if (tokenOption !== undefined) command.addOption(tokenOption)
   return command

@@ -12,7 +12,7 @@ import { secretDescription, secretOf } from '../../protocol/secret.ts'
 import { defaultDataDirectory } from '../flags.ts'
 import { warn } from '../ignored-flags.ts'
 import { readIfExists } from '../input.ts'
-import { isStream } from '../output.ts'
+import { isPipeOrDevice } from '../output.ts'
 import { isReachable } from '../server/ports.ts'
 
 export type ConnectionOptions = {
@@ -119,7 +119,7 @@ export async function readTokenFile(
  */
 async function reloadingToken(path: string, missing?: string): Promise<Token> {
   let lastSecret = await readTokenFile(path, missing)
-  if (await isStream(path)) return lastSecret
+  if (await isPipeOrDevice(path)) return lastSecret
   return () => {
     try {
       lastSecret = secretOf(decodeText(readFileSync(path))?.trim() ?? '') ?? lastSecret

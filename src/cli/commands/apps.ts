@@ -6,7 +6,7 @@ import { connectionOf, print, withConnectionFlags } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
 import { helpExample } from '../flags.ts'
 import { bytesText } from '../progress-bar.ts'
-import { changesOf, confirmChanges, tableWithSettings, withSettingFlags } from './settings.ts'
+import { settingChangesOf, confirmTurningOffHistory, tableWithSettings, withSettingFlags } from './settings.ts'
 
 type AppOptions = ConnectionOptions & { readonly json?: true }
 
@@ -39,8 +39,8 @@ export function addAppCommands(program: Command): void {
     .description('Changes the given settings and keeps the others. The value none removes a setting.')
     .addHelpText('after', helpExample('app update com.example.todo --max-bytes 100MiB'))
     .action(async (id: string, options: AppOptions, command: Command) => {
-      const changes = changesOf(command)
-      await confirmChanges(command, id)
+      const changes = settingChangesOf(command)
+      await confirmTurningOffHistory(command, id)
       using api = new ApiClient(await connectionOf(options))
       const { body } = await api.administer((admin) => admin.updateApp(id, changes, {}))
       print(options, body, `${id} is updated`)

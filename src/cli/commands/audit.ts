@@ -15,7 +15,7 @@ import { print, table, withClientOf, withConnectionFlags } from '../client/comma
 import type { ConnectionOptions } from '../client/connection.ts'
 import { helpExample, wholeNumber } from '../flags.ts'
 
-type Options = ConnectionOptions &
+type AuditOptions = ConnectionOptions &
   AuditQuery<string> & {
     readonly limit: number
     readonly consistency?: 'linearizable' | 'stale'
@@ -43,20 +43,20 @@ export function addAuditCommand(program: Command): void {
       'Lists who changed tokens, stores and members, took backups or deleted ranges, the newest first.',
     )
     .addHelpText('after', helpExample('audit --action range-delete --since 1h'))
-    .action((options: Options) => withClientOf(options, (client) => printAuditLog(client, options)))
+    .action((options: AuditOptions) => withClientOf(options, (client) => printAuditLog(client, options)))
 }
 
-async function printAuditLog(client: Client, options: Options): Promise<void> {
+async function printAuditLog(client: Client, options: AuditOptions): Promise<void> {
   const { by, action, store, since, consistency } = options
   const entries: AuditEntry[] = []
   let nextPageBefore = options.before
-  let recording = true
+  let isRecording = true
   do {
     const limit = Math.min(options.limit - entries.length, auditPageLimits.entries)
     const page = await client.audit({ by, action, store, since, consistency, before: nextPageBefore, limit })
     entries.push(...page.entries)
     nextPageBefore = page.next
-    recording = page.recording
+    isRecording = page.recording
   } while (nextPageBefore !== undefined && entries.length < options.limit)
   const rows = entries.map(({ id, time, revision, token, action, store, details }) => [
     id,
@@ -69,9 +69,9 @@ async function printAuditLog(client: Client, options: Options): Promise<void> {
   ])
   const lines = [table(['ID', 'TIME', 'REVISION', 'TOKEN', 'ACTION', 'STORE', 'DETAILS'], rows)]
   if (nextPageBefore !== undefined) lines.push(`For older entries add --before ${nextPageBefore}.`)
-  if (!recording)
+  if (!isRecording)
     lines.push(
       'Recording begins when every member is upgraded. Until then, search the log of each node for "audit".',
     )
-  print(options, { entries, next: nextPageBefore, recording }, lines.join('\n'))
+  print(options, { entries, next: nextPageBefore, recording: isRecording }, lines.join('\n'))
 }

@@ -17,8 +17,8 @@ type ChaosFlags = {
   readonly history?: string
 }
 
-const defaults = {
-  alone: { seconds: 60, nodes: 5, rate: 150, clients: 16 },
+const defaultsByMode = {
+  withoutCommand: { seconds: 60, nodes: 5, rate: 150, clients: 16 },
   // The defaults if the user gives a command to run. The built-in clients then create little load, so that
   // the command has most of the machine.
   withCommand: { seconds: 86_400, nodes: 3, rate: 20, clients: 4 },
@@ -63,7 +63,7 @@ export function addChaosCommand(program: Command, setExitStatus: (status: number
     .action(async (command: readonly string[], { report, history, ...flags }: ChaosFlags) => {
       requireSupportedPlatform()
       const faults = await parseFaults(flags.faults, chaosCommand)
-      const modeDefaults = command.length === 0 ? defaults.alone : { ...defaults.withCommand, command }
+      const modeDefaults = command.length === 0 ? defaultsByMode.withoutCommand : { ...defaultsByMode.withCommand, command }
       const { runInTerminal } = await import('../../testing/chaos/terminal.ts')
       setExitStatus(
         await runInTerminal(

@@ -10,7 +10,7 @@ import {
   bestViewOf,
   checkQuorum,
   fetchNotReadyFindings,
-  findingsOf,
+  findingsToShow,
   looksHealthy,
   queryEndpoints,
   quorumCheckError,
@@ -37,27 +37,27 @@ export function addClusterCommands(program: Command): void {
       if (options.check) failOnClosedPipe()
       const connection = await connectionOf(options)
       const quorumError = options.check ? await checkQuorum(connection) : undefined
-      const views = await queryEndpoints(connection).catch(async (error: unknown) => {
+      const endpointViews = await queryEndpoints(connection).catch(async (error: unknown) => {
         for (const finding of await fetchNotReadyFindings(connection.endpoints))
           printNote(`${findingText(finding)}\n`)
         throw error
       })
-      const bestView = bestViewOf(views)
-      const clusters = views.flatMap((view) => ('cluster' in view ? [view.cluster] : []))
-      const notes = statusNotes(bestView, views)
-      const failedEndpoints = views.filter((view) => 'error' in view).map(({ endpoint }) => endpoint)
+      const bestView = bestViewOf(endpointViews)
+      const clusterDescriptions = endpointViews.flatMap((view) => ('cluster' in view ? [view.cluster] : []))
+      const notes = statusNotes(bestView, endpointViews)
+      const failedEndpoints = endpointViews.filter((view) => 'error' in view).map(({ endpoint }) => endpoint)
       const otherFindings = [
-        ...clusters.flatMap(({ findings = [] }) => findings),
+        ...clusterDescriptions.flatMap(({ findings = [] }) => findings),
         ...(await fetchNotReadyFindings(failedEndpoints)),
       ]
-      const findings = findingsOf(bestView, otherFindings)
+      const findings = findingsToShow(bestView, otherFindings)
       const isAllHealthy =
         quorumError === undefined &&
         notes.length === 0 &&
         otherFindings.length === 0 &&
         looksHealthy(bestView)
       const paragraphs = [
-        [...notes, ...upgradeNotes(bestView, clusters, { hasFindings: findings.length > 0 })].join('\n'),
+        [...notes, ...upgradeNotes(bestView, clusterDescriptions, { hasFindings: findings.length > 0 })].join('\n'),
         ...findings.map(findingText),
         ...(isAllHealthy ? ['All is well.'] : []),
       ]

@@ -55,50 +55,50 @@ function completionsOf(command: Command, path = ''): readonly CommandCompletions
         ],
   )
   const helpFlag = { text: '--help', description: 'display help for command', takesValue: false, choices: [] }
-  const entry: CommandCompletions = {
+  const commandCompletions: CommandCompletions = {
     path,
-    commands: command.commands.map((one) => ({ text: one.name(), description: one.summary() })),
+    commands: command.commands.map((subcommand) => ({ text: subcommand.name(), description: subcommand.summary() })),
     flags: [...flags, helpFlag],
     choices: command.registeredArguments.flatMap((argument) => argument.argChoices ?? []),
   }
-  return [entry, ...command.commands.flatMap((one) => completionsOf(one, `${path}/${one.name()}`))]
+  return [commandCompletions, ...command.commands.flatMap((subcommand) => completionsOf(subcommand, `${path}/${subcommand.name()}`))]
 }
 
-const scriptBuilders: Readonly<Record<Shell, (entries: readonly CommandCompletions[]) => string>> = {
+const scriptBuilders: Readonly<Record<Shell, (completions: readonly CommandCompletions[]) => string>> = {
   bash: bashScript,
   zsh: zshScript,
   fish: fishScript,
 }
 
 /** Returns the flags that have a fixed set of values, with those values. */
-function choicesByFlag(entries: readonly CommandCompletions[]): ReadonlyMap<string, readonly string[]> {
-  const flags = entries.flatMap((entry) => entry.flags)
+function choicesByFlag(completions: readonly CommandCompletions[]): ReadonlyMap<string, readonly string[]> {
+  const flags = completions.flatMap((commandCompletions) => commandCompletions.flags)
   return new Map(
     flags.filter(({ choices }) => choices.length > 0).map(({ text, choices }) => [text, choices]),
   )
 }
 
 /** Returns the flags that accept any value. The shell completes file names for them. */
-function flagsTakingAnyValue(entries: readonly CommandCompletions[]): readonly string[] {
-  const flags = entries.flatMap((entry) => entry.flags)
+function flagsTakingAnyValue(completions: readonly CommandCompletions[]): readonly string[] {
+  const flags = completions.flatMap((commandCompletions) => commandCompletions.flags)
   const flagsWithoutChoices = flags.filter(({ takesValue, choices }) => takesValue && choices.length === 0)
   return [...new Set(flagsWithoutChoices.map(({ text }) => text))]
 }
 
-function commandPaths(entries: readonly CommandCompletions[]): readonly string[] {
-  return entries.map(({ path }) => path).filter((path) => path !== '')
+function commandPaths(completions: readonly CommandCompletions[]): readonly string[] {
+  return completions.map(({ path }) => path).filter((path) => path !== '')
 }
 
 // Each completion script walks through the words typed so far to find the current subcommand. Commands and
 // flags consist of letters, digits and dashes, so they need no quotes. Their descriptions may contain any
 // character.
 
-function bashScript(entries: readonly CommandCompletions[]): string {
-  const cases = entries.map(({ path, commands, flags, choices }) => {
+function bashScript(completions: readonly CommandCompletions[]): string {
+  const caseBranches = completions.map(({ path, commands, flags, choices }) => {
     const words = [...commands, ...flags].map(({ text }) => text)
     return `    '${path}') words='${[...words, ...choices].join(' ')}' ;;`
   })
-  const choices = [...choicesByFlag(entries)].map(
+  const flagValueBranches = [...choicesByFlag(completions)].map(
     ([flag, values]) =>
       `    ${flag}) COMPREPLY=($(compgen -W '${values.join(' ')}' -- "$current")); return ;;`,
   )
@@ -107,16 +107,16 @@ _trivet() {
   local current=\${COMP_WORDS[COMP_CWORD]} previous=\${COMP_WORDS[COMP_CWORD-1]} path='' words='' word
   for word in "\${COMP_WORDS[@]:1:COMP_CWORD-1}"; do
     case "$path/$word" in
-    ${commandPaths(entries).join('|')}) path="$path/$word" ;;
+    ${commandPaths(completions).join('|')}) path="$path/$word" ;;
     esac
   done
   COMPREPLY=()
   case "$previous" in
-${choices.join('\n')}
-    ${flagsTakingAnyValue(entries).join('|')}) return ;;
+${flagValueBranches.join('\n')}
+    ${flagsTakingAnyValue(completions).join('|')}) return ;;
   esac
   case "$path" in
-${cases.join('\n')}
+${caseBranches.join('\n')}
   esac
   COMPREPLY=($(compgen -W "$words" -- "$current"))
 }
@@ -124,16 +124,16 @@ complete -o default -F _trivet trivet
 `
 }
 
-function zshScript(entries: readonly CommandCompletions[]): string {
+function zshScript(completions: readonly CommandCompletions[]): string {
   const formatDescribedWords = (words: readonly CompletionWord[]): string =>
     words
       .map(({ text, description }) => quoteForShell(`${text}:${description.replaceAll(':', '\\:')}`))
       .join(' ')
-  const cases = entries.map(
+  const caseBranches = completions.map(
     ({ path, commands, flags, choices }) =>
       `    '${path}') commands=(${formatDescribedWords(commands)}${choices.join(' ')}) flags=(${formatDescribedWords(flags)}) ;;`,
   )
-  const choices = [...choicesByFlag(entries)].map(
+  const flagValueBranches = [...choicesByFlag(completions)].map(
     ([flag, values]) => `    ${flag}) compadd -- ${values.join(' ')}; return ;;`,
   )
   return `#compdef trivet
@@ -142,15 +142,15 @@ _trivet() {
   local -a commands flags
   for word in "\${(@)words[2,CURRENT-1]}"; do
     case "$curpath/$word" in
-    ${commandPaths(entries).join('|')}) curpath="$curpath/$word" ;;
+    ${commandPaths(completions).join('|')}) curpath="$curpath/$word" ;;
     esac
   done
   case "$words[CURRENT-1]" in
-${choices.join('\n')}
-    ${flagsTakingAnyValue(entries).join('|')}) _files; return ;;
+${flagValueBranches.join('\n')}
+    ${flagsTakingAnyValue(completions).join('|')}) _files; return ;;
   esac
   case "$curpath" in
-${cases.join('\n')}
+${caseBranches.join('\n')}
   esac
   if [[ "$PREFIX" == -* ]]; then
     _describe -o flag flags
@@ -164,8 +164,8 @@ compdef _trivet trivet
 `
 }
 
-function fishScript(entries: readonly CommandCompletions[]): string {
-  const lines = entries.flatMap(({ path, commands, flags, choices }) => {
+function fishScript(completions: readonly CommandCompletions[]): string {
+  const lines = completions.flatMap(({ path, commands, flags, choices }) => {
     const completeCommandStart = `complete -c trivet -n '__trivet_at "${path}"'`
     const hasFixedArguments = commands.length > 0 || choices.length > 0
     return [
@@ -185,7 +185,7 @@ function __trivet_at
   set -l path ''
   for word in (commandline -opc)[2..-1]
     switch "$path/$word"
-      case ${commandPaths(entries).join(' ')}
+      case ${commandPaths(completions).join(' ')}
         set path "$path/$word"
     end
   end

@@ -40,7 +40,7 @@ export function addDataCommands(program: Command): void {
     .description('Writes the bytes of a value to standard output, with a newline only to a terminal.')
     .addHelpText('after', helpExample('get greeting --store default'))
     .action((key: string, options: ReadingOptions) =>
-      withReaderOf(options, (store, resolved) => getKey(store, key, resolved)),
+      withStoreForReading(options, (store, resolvedOptions) => getKey(store, key, resolvedOptions)),
     )
 
   hideValuesInErrors(withRevisionFlag(withStoreFlags(program.command('set'))))
@@ -124,22 +124,22 @@ async function deletePrefixes(
   }
   let prefixesToDelete = prefixes
   if (!options.yes) {
-    const counts = await Promise.all(prefixes.map((prefix) => store.count({ prefix })))
-    const totalKeys = counts.reduce((sum, { count }) => sum + count, 0)
-    deletedSoFar.revision = Math.max(...counts.map(({ revision }) => revision))
+    const countResults = await Promise.all(prefixes.map((prefix) => store.count({ prefix })))
+    const totalKeys = countResults.reduce((sum, { count }) => sum + count, 0)
+    deletedSoFar.revision = Math.max(...countResults.map(({ revision }) => revision))
     // Delete only the prefixes that had keys when they were counted. The user has not agreed to delete a key
     // that appears under another prefix afterwards.
-    prefixesToDelete = prefixes.filter((_, at) => counts[at]?.count !== 0)
+    prefixesToDelete = prefixes.filter((_, prefixIndex) => countResults[prefixIndex]?.count !== 0)
     if (totalKeys > 0)
       await confirm(
         `Delete ${keysText(totalKeys)} with the prefix ${prefixesToDelete.map(printable).join(' or ')} in ${store.name}?`,
       )
   }
-  for (const [at, prefix] of prefixesToDelete.entries()) {
+  for (const [prefixIndex, prefix] of prefixesToDelete.entries()) {
     const { revision, deleted } = await store
       .deleteRange({ prefix }, { atomic: false })
       .catch((error: unknown) => {
-        if (at > 0)
+        if (prefixIndex > 0)
           warn(
             `The command stopped at the prefix ${printable(prefix)}, after deleting ${keysText(deletedSoFar.deleted)}.`,
           )
@@ -200,7 +200,7 @@ function parseMaxStale(text: string): number {
  * Runs `use` with the store that the flags name, for a command that reads. If `--at` is a duration such as
  * `30m`, it is first converted to a point in time.
  */
-export function withReaderOf<Options extends ReadingOptions>(
+export function withStoreForReading<Options extends ReadingOptions>(
   options: Options,
   use: (store: RemoteStore, options: Options) => Promise<void>,
 ): Promise<void> {
@@ -251,16 +251,16 @@ async function setKey(
   options: SetOptions,
 ): Promise<void> {
   const { ifRevision, ifAbsent, contentType, ttl, lease } = options
-  const bytes = await readValueFile(value === '-' ? value : options.file)
-  const setResult = await store.set(key, bytes ?? value ?? '', {
+  const fileBytes = await readValueFile(value === '-' ? value : options.file)
+  const setResult = await store.set(key, fileBytes ?? value ?? '', {
     ifRevision,
     ifAbsent,
     contentType,
     ttl,
     lease,
   })
-  const outcome = setResult.created ? 'created' : setResult.changed ? 'changed' : 'unchanged'
-  print(options, setResult, `${outcome}, revision ${setResult.revision}`)
+  const outcomeText = setResult.created ? 'created' : setResult.changed ? 'changed' : 'unchanged'
+  print(options, setResult, `${outcomeText}, revision ${setResult.revision}`)
 }
 
 async function readValueFile(path: string | undefined): Promise<Buffer | undefined> {

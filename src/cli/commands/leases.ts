@@ -92,12 +92,12 @@ function addReadSubcommands(leaseCommand: Command): void {
     .addHelpText('after', helpExample(`lease show ${exampleLeaseId}`))
     .action((lease: string, options: LeaseOptions) =>
       withClientOf(options, async (client) => {
-        const details = await client.inspectLease(lease)
+        const leaseDetails = await client.inspectLease(lease)
         const keyTable = table(
           ['STORE', 'KEY'],
-          details.keys.map(({ store, key }) => [store, key]),
+          leaseDetails.keys.map(({ store, key }) => [store, key]),
         )
-        print(options, details, `${leaseTable([details])}\n\n${keyTable}`)
+        print(options, leaseDetails, `${leaseTable([leaseDetails])}\n\n${keyTable}`)
       }),
     )
 }
@@ -107,13 +107,13 @@ async function renewUntilLost(
   id: string,
   times: { readonly ttlMs: number; readonly sentAt: number },
 ): Promise<never> {
-  const lost = new KeepAlive({
+  const leaseLostSignal = new KeepAlive({
     ...times,
     subject: `The lease ${id}`,
     renew: (renewal) => leases.renew(id, renewal),
   }).signal
-  if (!lost.aborted) await once(lost, 'abort')
-  throw lost.reason
+  if (!leaseLostSignal.aborted) await once(leaseLostSignal, 'abort')
+  throw leaseLostSignal.reason
 }
 
 function leaseTable(leases: readonly LeaseDescription[]): string {

@@ -5,10 +5,10 @@ import type { KeyPage } from '../../protocol/keys.ts'
 import { compileGlob, literalPrefix } from '../../redis/commands/glob.ts'
 import type { RemoteStore } from '../../sdk/store.ts'
 import { print } from '../client/command.ts'
-import { collect, helpExample, wholeNumber } from '../flags.ts'
+import { collectRepeatedFlag, helpExample, wholeNumber } from '../flags.ts'
 import { disjointPrefixes, distinctPrefixes, prefixOption } from '../prefixes.ts'
 import { jsonLine, printable } from '../terminal-text.ts'
-import { type ReadingOptions, readOptionsOf, withReaderOf, withReadFlags, withStoreFlags } from './data.ts'
+import { type ReadingOptions, readOptionsOf, withStoreForReading, withReadFlags, withStoreFlags } from './data.ts'
 
 type ListingOptions = ReadingOptions & {
   readonly prefix?: readonly string[]
@@ -36,7 +36,7 @@ export function addListingCommand(program: Command): void {
     .option(
       '--delimiter <text>',
       'list one level, with deeper keys as their prefixes; may be repeated',
-      collect,
+      collectRepeatedFlag,
     )
     .addOption(
       new Option('--count', 'print only the number of keys').conflicts([
@@ -55,7 +55,7 @@ export function addListingCommand(program: Command): void {
     )
     .addHelpText('after', helpExample('keys --prefix cart/'))
     .action((options: ListingOptions) =>
-      withReaderOf(options, (store, resolved) => (options.count ? countKeys : listKeys)(store, resolved)),
+      withStoreForReading(options, (store, resolvedOptions) => (options.count ? countKeys : listKeys)(store, resolvedOptions)),
     )
 }
 
@@ -82,7 +82,7 @@ async function countKeys(store: RemoteStore, options: ListingOptions): Promise<v
 async function listKeys(store: RemoteStore, options: ListingOptions): Promise<void> {
   let remainingCount = options.limit ?? Number.POSITIVE_INFINITY
   for await (const fullPage of allPages(store, options)) {
-    const pageNames = namesOf(fullPage, options)
+    const pageNames = keysAndPrefixesOf(fullPage, options)
     const names = pageNames.slice(0, remainingCount)
     const shownNames = new Set(names)
     // If `--limit` cuts a page short, omit the page's cursor. Continuing from that cursor would skip the keys
@@ -92,7 +92,7 @@ async function listKeys(store: RemoteStore, options: ListingOptions): Promise<vo
         ? fullPage
         : { ...filterPage(fullPage, (name) => shownNames.has(name)), cursor: undefined }
     process.stdout.write(
-      options.json ? `${jsonLine(page)}\n` : names.map((name) => lineOf(name, options)).join(''),
+      options.json ? `${jsonLine(page)}\n` : names.map((name) => formatKeyLine(name, options)).join(''),
     )
     remainingCount -= names.length
     if (remainingCount === 0) return
@@ -127,7 +127,7 @@ async function* matchingPages(
     delimiter === undefined && patternPrefix.startsWith(givenPrefix) ? patternPrefix : givenPrefix
   for await (const fullPage of store.pages({ ...query, prefix })) {
     const page = filterPage(fullPage, (name) => matchesPattern(Buffer.from(name).toString('latin1')))
-    if (page.cursor === undefined || namesOf(page, options).length > 0) yield page
+    if (page.cursor === undefined || keysAndPrefixesOf(page, options).length > 0) yield page
   }
 }
 
@@ -141,7 +141,7 @@ function filterPage(page: KeyPage, shouldKeep: (name: string) => boolean): KeyPa
 }
 
 /** The keys and prefixes of a page, in the order of the listing. */
-function namesOf({ keys, prefixes }: KeyPage, { reverse }: ListingOptions): string[] {
+function keysAndPrefixesOf({ keys, prefixes }: KeyPage, { reverse }: ListingOptions): string[] {
   const names = keys.map(({ key }) => key)
   if (prefixes === undefined) return names
   const sortedNames = [...names, ...prefixes]
@@ -155,7 +155,7 @@ function namesOf({ keys, prefixes }: KeyPage, { reverse }: ListingOptions): stri
  * Formats one key for output. Control characters are escaped only on a terminal, because a program that reads
  * a pipe needs the exact key.
  */
-function lineOf(key: string, { null: isEndedByNull }: ListingOptions): string {
+function formatKeyLine(key: string, { null: isEndedByNull }: ListingOptions): string {
   if (isEndedByNull === true) return `${key}\0`
   return `${process.stdout.isTTY ? printable(key) : key}\n`
 }

@@ -30,7 +30,7 @@ const graceFractionOfTtl = 0.1
  * The time between SIGTERM and SIGKILL for processes that remain after the command has ended, in
  * milliseconds. The lock is still held during this time.
  */
-const remainingGraceMs = 10_000
+const leftoverProcessGraceMs = 10_000
 
 /** Adds `trivet lock`. Calls `setExitStatus` with the exit status of the user's command. */
 export function addLockCommand(program: Command, setExitStatus: (status: number) => void): void {
@@ -69,26 +69,26 @@ async function runWithLock(
 ): Promise<number> {
   const { store, ttl, wait } = options
   const foreground = options.foreground === true
-  const supervisor = new Supervisor({ command, foreground, remainingGraceMs, isServer: false })
-  const { stopped } = supervisor
+  const supervisor = new Supervisor({ command, foreground, leftoverProcessGraceMs, isServer: false })
+  const { stopRequest } = supervisor
   await using client = connectRemote(await findConnection(options, process.env), { fewWrites: false })
   const holderDescription = `${hostname()}, process ${process.pid}`
   const waitAborter = new AbortController()
   if (wait !== '0s') client.open(store, { signal: waitAborter.signal }).catch(reportOutage)
   await using lock = await client
     .store(store)
-    .lock(name, { ttl, wait, value: holderDescription, signal: stopped })
+    .lock(name, { ttl, wait, value: holderDescription, signal: stopRequest })
     .finally(() => waitAborter.abort())
     .catch((error: unknown) => {
-      if (stopped.aborted) return undefined
+      if (stopRequest.aborted) return undefined
       throw error
     })
-  if (lock === undefined || stopped.aborted) return supervisor.stoppedStatus
+  if (lock === undefined || stopRequest.aborted) return supervisor.exitStatusIfStopped
 
   const env = { ...process.env, TRIVET_LOCK_TOKEN: String(lock.token) }
   const graceMs = toMilliseconds(ttl, 'ttl') * graceFractionOfTtl
   const mayResume = () => !lock.signal.aborted
-  const { status } = await supervisor.run({ env, until: lock.signal, graceMs, mayResume })
+  const { status } = await supervisor.run({ env, terminationRequest: lock.signal, graceMs, mayResume })
   lock.signal.throwIfAborted()
   return status
 }

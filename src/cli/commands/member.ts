@@ -108,8 +108,8 @@ export function addMemberCommands(program: Command): void {
     )
 }
 
-function addPromoteCommand(member: Command): void {
-  withConnectionFlags(member.command('promote'))
+function addPromoteCommand(memberCommand: Command): void {
+  withConnectionFlags(memberCommand.command('promote'))
     .argument('<id>', 'read replica that is to vote')
     .option('--no-wait', 'do not wait until the node is a voter')
     .summary('make a read replica a voter')
@@ -162,8 +162,8 @@ async function waitUntilCaughtUp(
       progress.end()
       return print(options, target, `${id} is a ${member.voter ? 'voter' : 'read replica'}`)
     }
-    const { message, share } = learnerProgress(cluster, member)
-    progress.show(message, share)
+    const { message, completedFraction } = learnerProgress(cluster, member)
+    progress.show(message, completedFraction)
   }
 }
 
@@ -188,12 +188,12 @@ async function clusterIfAvailable(client: RemoteClient): Promise<ClusterDescript
 export function learnerProgress(
   { members }: { readonly members: readonly Pick<MemberDescription, 'commitIndex'>[] },
   { id, lastApplied, role }: Pick<MemberDescription, 'id' | 'lastApplied' | 'role'>,
-): { readonly message: string; readonly share: number | undefined } {
+): { readonly message: string; readonly completedFraction: number | undefined } {
   if (lastApplied === undefined || role === 'unknown') {
-    return { message: `waiting for ${id} to connect: is it running?`, share: undefined }
+    return { message: `waiting for ${id} to connect: is it running?`, completedFraction: undefined }
   }
   const targetIndex = highestCommitIndex(members)
   const lagEntries = Math.max(0, targetIndex - lastApplied)
   const message = lagEntries === 0 ? `${id} has caught up` : `${id} is ${lagEntries} entries behind`
-  return { message, share: targetIndex === 0 ? 1 : lastApplied / targetIndex }
+  return { message, completedFraction: targetIndex === 0 ? 1 : lastApplied / targetIndex }
 }

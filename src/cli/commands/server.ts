@@ -4,7 +4,7 @@ import { type Command, InvalidArgumentError, Option } from 'commander'
 import type { LogLevel } from '../../node/config/config.ts'
 import type { HostAndPort } from '../../node/model/addresses.ts'
 import { requireSupportedPlatform } from '../../runtime/platform.ts'
-import { collect, defaultDataDirectory, helpExample, wholeNumber } from '../flags.ts'
+import { collectRepeatedFlag, defaultDataDirectory, helpExample, wholeNumber } from '../flags.ts'
 import { warnOfIgnoredFlags } from '../ignored-flags.ts'
 import type { InitOptions } from '../server/init.ts'
 import type { LogOutput } from '../server/log.ts'
@@ -75,7 +75,7 @@ type InitFlags = Omit<InitOptions, 'nodes'> & { readonly join?: true; readonly r
  * status when a server has stopped.
  */
 export function addServerCommands(program: Command, setExitStatus: (status: number) => void): void {
-  serverCommand(program, 'dev')
+  addNodeCommand(program, 'dev')
     .summary('run a cluster on this machine')
     .description(
       'Runs a cluster of real node processes on this machine until Ctrl-C. Data is kept between runs.',
@@ -116,14 +116,14 @@ export function addServerCommands(program: Command, setExitStatus: (status: numb
         await dev({
           ...flags,
           data: flags.data ?? environmentVariable('TRIVET_DATA') ?? defaultDataDirectory,
-          given: givenFlags,
+          typedFlags: givenFlags,
         }),
       )
     })
 
   addInitCommand(program)
 
-  serverCommand(program, 'start')
+  addNodeCommand(program, 'start')
     .summary('run one node')
     .description(
       'Runs one node of the cluster that the configuration file describes, until SIGTERM or SIGINT.',
@@ -131,7 +131,7 @@ export function addServerCommands(program: Command, setExitStatus: (status: numb
     .option('--config <path>', 'the configuration file, the same for every node (default: TRIVET_CONFIG)')
     .option('--node <id>', 'id of this node in the file (default: TRIVET_NODE)')
     .option('--data <directory>', 'data directory (default: TRIVET_DATA, else from the file)')
-    .option('--found-without <id>', 'bootstrap the cluster without this node; may be repeated', collect, [])
+    .option('--found-without <id>', 'bootstrap the cluster without this node; may be repeated', collectRepeatedFlag, [])
     .option(
       '--restored [label]',
       'the data directory was put back from a copy: do not vote before catching up; a label counts only once (default: TRIVET_RESTORED)',
@@ -189,7 +189,7 @@ export function addServerCommands(program: Command, setExitStatus: (status: numb
       )
     })
 
-  serverCommand(program, 'keygen')
+  addNodeCommand(program, 'keygen')
     .summary("create a node's key, and print its peer id")
     .description(
       "Prints the peer id of the key in a data directory, for the configuration file's nodes. Creates the key if there is none.",
@@ -205,12 +205,12 @@ export function addServerCommands(program: Command, setExitStatus: (status: numb
   addRecoverCommand(program, setExitStatus)
 }
 
-function serverCommand(program: Command, name: string): Command {
+function addNodeCommand(program: Command, name: string): Command {
   return program.command(name).hook('preAction', requireSupportedPlatform)
 }
 
 function addInitCommand(program: Command): void {
-  serverCommand(program, 'init')
+  addNodeCommand(program, 'init')
     .summary('create the files for a cluster on several machines')
     .description(
       'Creates a directory with the configuration file, a key for each node and the admin token, and prints what to copy where and how ' +
@@ -259,7 +259,7 @@ function addInitCommand(program: Command): void {
 }
 
 function addRecoverCommand(program: Command, setExitStatus: (status: number) => void): void {
-  serverCommand(program, 'recover')
+  addNodeCommand(program, 'recover')
     .summary('recover from one node after losing the quorum')
     .description(
       'Starts a new cluster from the data of a stopped node. Use it only when a majority of the members is ' +
@@ -289,20 +289,20 @@ function addRecoverCommand(program: Command, setExitStatus: (status: number) => 
 }
 
 /** Validates a `--cors` origin, and adds it to the list of the earlier `--cors` flags. */
-function collectOrigin(text: string, before: readonly string[] | undefined): readonly string[] {
+function collectOrigin(text: string, earlierValues: readonly string[] | undefined): readonly string[] {
   const url = /^https?:\/\/[^*]+$/.test(text) ? URL.parse(text) : null
   if (url === null || url.href !== `${url.origin}/`)
     throw new InvalidArgumentError('It must be an origin without a path, such as http://localhost:5173.')
-  return collect(url.origin, before)
+  return collectRepeatedFlag(url.origin, earlierValues)
 }
 
 /**
  * Parses `KEY=VALUE` at the first `=`, so the value may contain further `=` characters, but the key cannot.
  */
-function collectKeyValue(text: string, before: readonly KeyValue[]): readonly KeyValue[] {
+function collectKeyValue(text: string, earlierValues: readonly KeyValue[]): readonly KeyValue[] {
   const equalsIndex = text.indexOf('=')
   if (equalsIndex < 1) throw new InvalidArgumentError('Expected KEY=VALUE.')
-  return [...before, [text.slice(0, equalsIndex), text.slice(equalsIndex + 1)]]
+  return [...earlierValues, [text.slice(0, equalsIndex), text.slice(equalsIndex + 1)]]
 }
 
 function parseHostAndPort(text: string): HostAndPort {

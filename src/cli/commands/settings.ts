@@ -28,7 +28,7 @@ export function withSettingFlags(command: Command, { isUpdate }: { readonly isUp
  * Asks for confirmation before the history is turned off. It asks only on a terminal, so that shell scripts
  * need no flag.
  */
-export async function confirmChanges(command: Command, owner: string): Promise<void> {
+export async function confirmTurningOffHistory(command: Command, owner: string): Promise<void> {
   const { history, yes } = command.opts()
   if (history === 'none' && yes !== true && process.stdin.isTTY)
     await confirm(`Turn off the history of ${owner}, and permanently remove its earlier values?`)
@@ -38,7 +38,7 @@ export async function confirmChanges(command: Command, owner: string): Promise<v
  * Returns the settings that the flags of an `update` command change. Ends the command with a usage error if
  * no such flag was given.
  */
-export function changesOf(command: Command): StoreChanges {
+export function settingChangesOf(command: Command): StoreChanges {
   const options = command.opts()
   const changedSettingNames = settingNames.filter((name) => options[name] !== undefined)
   if (changedSettingNames.length === 0)

@@ -6,7 +6,7 @@ import { parse, TomlError } from 'smol-toml'
 import { readIfExists } from '../input.ts'
 
 /** A table of the manifest whose fields are not checked yet. */
-type Table = Readonly<Record<string, unknown>>
+type TomlTable = Readonly<Record<string, unknown>>
 
 /**
  * Returns the `key_value_stores` of a Spin component. Rejects if the manifest names no store for the
@@ -49,7 +49,7 @@ export function spinUrlsText(stores: readonly string[]): string {
   return `${[heading, ...lines].join('\n')}\n`
 }
 
-function parseManifest(text: string, path: string): Table {
+function parseManifest(text: string, path: string): TomlTable {
   try {
     return parse(text)
   } catch (error) {
@@ -64,11 +64,11 @@ function parseManifest(text: string, path: string): Table {
  * Returns a manifest's components by name. Manifest version 2 has one table per component, and version 1 has
  * a list of tables with an `id`.
  */
-function componentsOf(manifest: Table, path: string): ReadonlyMap<string, Table> {
+function componentsOf(manifest: TomlTable, path: string): ReadonlyMap<string, TomlTable> {
   const version = manifest['spin_manifest_version'] ?? manifest['spin_version']
   const components = manifest['component'] ?? {}
   if (version === 2 && isTable(components)) {
-    return new Map(Object.entries(components).filter((entry): entry is [string, Table] => isTable(entry[1])))
+    return new Map(Object.entries(components).filter((entry): entry is [string, TomlTable] => isTable(entry[1])))
   }
   if (version === '1' && Array.isArray(components)) {
     return new Map(components.filter(isTable).map((component) => [String(component['id']), component]))
@@ -76,6 +76,6 @@ function componentsOf(manifest: Table, path: string): ReadonlyMap<string, Table>
   throw new Error(`${path} is not a Spin manifest, which must have spin_manifest_version = 2, or "1".`)
 }
 
-function isTable(value: unknown): value is Table {
+function isTable(value: unknown): value is TomlTable {
   return typeof value === 'object' && value !== null && !Array.isArray(value)
 }

@@ -28,12 +28,12 @@ const downgradeStatePrecedence: readonly UpgradeDescription['wayBack'][] = [
  * would look like the problem's cause. It is also omitted for a cluster that was never upgraded.
  */
 export function upgradeNotes(
-  best: ClusterDescription,
+  bestView: ClusterDescription,
   views: readonly ClusterDescription[],
   { hasFindings = false } = {},
 ): string[] {
-  const [upgrade] = [best, ...views]
-    .flatMap((view) => (view.id === best.id && view.upgrade !== undefined ? [view.upgrade] : []))
+  const [upgrade] = [bestView, ...views]
+    .flatMap((view) => (view.id === bestView.id && view.upgrade !== undefined ? [view.upgrade] : []))
     .sort(
       (one, other) =>
         downgradeStatePrecedence.indexOf(one.wayBack) - downgradeStatePrecedence.indexOf(other.wayBack),

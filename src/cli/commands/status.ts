@@ -31,8 +31,8 @@ export async function queryEndpoints(connection: ClusterAccess): Promise<readonl
       queryEndpoint({ ...connection, endpoints: [endpoint] }, endpoint, timeout),
     )
   const views = await Promise.all(queryAll(Math.min(slowNodeWaitMs, connectionTimeoutMs)))
-  const refusal = views.find((view) => 'error' in view && !view.error.retryable)
-  if (refusal === undefined && !views.some(hasResponded) && connectionTimeoutMs > slowNodeWaitMs) {
+  const nonRetryableFailure = views.find((view) => 'error' in view && !view.error.retryable)
+  if (nonRetryableFailure === undefined && !views.some(hasResponded) && connectionTimeoutMs > slowNodeWaitMs) {
     const firstLateResponse = await firstResponse(queryAll(connectionTimeoutMs - slowNodeWaitMs))
     if (firstLateResponse !== undefined)
       return views.map((view) => (view.endpoint === firstLateResponse.endpoint ? firstLateResponse : view))
@@ -79,10 +79,10 @@ export function quorumCheckError(
 export async function fetchNotReadyFindings(
   endpoints: readonly string[],
 ): Promise<readonly ReceivedFinding[]> {
-  const answers = await Promise.all(
-    endpoints.map((url) => probeReadiness(url, { timeoutMs: slowNodeWaitMs, verifies: true })),
+  const readinessReports = await Promise.all(
+    endpoints.map((url) => probeReadiness(url, { timeoutMs: slowNodeWaitMs, verifiesCertificate: true })),
   )
-  return answers.flatMap((answer) => answer?.findings ?? [])
+  return readinessReports.flatMap((readiness) => readiness?.findings ?? [])
 }
 
 /**
@@ -105,11 +105,11 @@ const selfReportedProblems: ReadonlySet<string> = new Set<ProblemCode>([
  * the problems that other nodes report about themselves. The other nodes' claims about the quorum are
  * omitted, because a partitioned node may suggest a recovery while the rest of the cluster still serves.
  */
-export function findingsOf(
+export function findingsToShow(
   bestView: ClusterDescription,
-  others: readonly ReceivedFinding[],
+  otherFindings: readonly ReceivedFinding[],
 ): readonly ReceivedFinding[] {
-  const selfReportedFindings = others.filter(({ problem }) => selfReportedProblems.has(problem))
+  const selfReportedFindings = otherFindings.filter(({ problem }) => selfReportedProblems.has(problem))
   const membersWithOwnFinding = new Set(selfReportedFindings.flatMap(({ members }) => members))
   const bestViewFindings = (bestView.findings ?? []).filter(
     ({ problem, members }) =>
@@ -176,7 +176,7 @@ function usefulnessOfView({ leader, members }: ClusterDescription): number {
     : Number.MAX_SAFE_INTEGER
 }
 
-const columns: readonly (readonly [
+const memberColumns: readonly (readonly [
   title: string,
   cell: (member: MemberDescription) => string | number | undefined,
 ])[] = [
@@ -186,17 +186,17 @@ const columns: readonly (readonly [
   ['COMMIT', (member) => member.commitIndex],
   ['APPLIED', (member) => member.lastApplied],
   ['LAG', (member) => member.lag],
-  ['DIGEST', digestOf],
-  ['HEALTH', healthOf],
+  ['DIGEST', digestText],
+  ['HEALTH', healthText],
   ['HTTP', (member) => member.http],
   ['P2P', (member) => member.p2p],
 ]
 
 /** Formats the human-readable status: one summary line and a table of the members. */
 export function statusText(cluster: ClusterDescription): string {
-  const rows = cluster.members.map((member) => columns.map(([, cell]) => cell(member)))
+  const rows = cluster.members.map((member) => memberColumns.map(([, cell]) => cell(member)))
   const memberTable = table(
-    columns.map(([title]) => title),
+    memberColumns.map(([title]) => title),
     rows,
   )
   return `${cluster.cluster}: ${leaderText(cluster)}, revision ${cluster.revision}\n\n${memberTable}\n* the node that gave this view`
@@ -207,7 +207,7 @@ export function statusText(cluster: ClusterDescription): string {
  * nodes report none.
  */
 export function looksHealthy({ leader, members }: ClusterDescription): boolean {
-  return leader !== undefined && members.every((member) => healthOf(member) === 'ok')
+  return leader !== undefined && members.every((member) => healthText(member) === 'ok')
 }
 
 /**
@@ -229,7 +229,7 @@ export function statusNotes(bestView: ClusterDescription, views: readonly Endpoi
       if ('error' in view) {
         const { code, detail } = view.error
         if (code !== 'deadline-exceeded') return [`${nodeLabel} refuses: ${detail}`]
-        const isConnected = bestView.members.some((member) => member.id === id && healthOf(member) !== 'down')
+        const isConnected = bestView.members.some((member) => member.id === id && healthText(member) !== 'down')
         const isSlow = isConnected && detail.includes('did not respond within')
         return [
           `${nodeLabel} ${isSlow ? 'is slow to answer' : 'does not answer'}: ${withoutAddress(detail, view.endpoint)}`,
@@ -268,11 +268,11 @@ function isSameUrl(one: string, other: string): boolean {
 }
 
 /** Formats a member's state digest with its log index. All members have the same digest at the same index. */
-function digestOf({ digest }: MemberDescription): string | undefined {
+function digestText({ digest }: MemberDescription): string | undefined {
   return digest === undefined ? undefined : `${digest.digest.slice(0, 8)}@${digest.index}`
 }
 
-function healthOf(member: MemberDescription): string {
+function healthText(member: MemberDescription): string {
   const { alarms, healthy, admitted } = member
   if (!healthy && alarms.length === 0) return 'down'
   return [...(admitted === false ? ['log not admitted'] : []), ...alarms].join(',') || 'ok'

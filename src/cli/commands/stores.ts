@@ -8,7 +8,7 @@ import { connectionOf, print, withConnectionFlags } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
 import { helpExample } from '../flags.ts'
 import { bytesText } from '../progress-bar.ts'
-import { changesOf, confirmChanges, parseCount, tableWithSettings, withSettingFlags } from './settings.ts'
+import { settingChangesOf, confirmTurningOffHistory, parseCount, tableWithSettings, withSettingFlags } from './settings.ts'
 
 type StoreOptions = ConnectionOptions & { readonly json?: true }
 type CreateOptions = StoreOptions & Omit<NewStore, 'name'>
@@ -49,8 +49,8 @@ export function addStoreCommands(program: Command): void {
     .description('Changes the given settings and keeps the others. The value none removes a setting.')
     .addHelpText('after', helpExample('store update default --history 7d --max-bytes 10GiB'))
     .action(async (name: string, options: StoreOptions, command: Command) => {
-      const changes = changesOf(command)
-      await confirmChanges(command, name)
+      const changes = settingChangesOf(command)
+      await confirmTurningOffHistory(command, name)
       using api = new ApiClient(await connectionOf(options))
       const { body } = await api.administer((admin) => admin.updateStore(name, changes, {}))
       print(options, body, `${name} is updated`)

@@ -9,10 +9,10 @@ import type { MintedToken, NewGrant, NewPrincipal } from '../../sdk/administrati
 import { ApiClient, type Body } from '../client/api-requests.ts'
 import { connectionOf, durationArgument, print, table, withConnectionFlags } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
-import { collect, helpExample } from '../flags.ts'
+import { collectRepeatedFlag, helpExample } from '../flags.ts'
 import { warn, warnOfIgnoredFlags } from '../ignored-flags.ts'
 import { readBytes } from '../input.ts'
-import { isStdout, isStream } from '../output.ts'
+import { isStdout, isPipeOrDevice } from '../output.ts'
 import { distinctPrefixes, prefixOption } from '../prefixes.ts'
 import { writeDurably } from '../server/new-files.ts'
 import { spinUrlsText, storesOfComponent } from './spin-manifest.ts'
@@ -63,7 +63,7 @@ export function addTokenCommands(program: Command): void {
     .action(async (options: TokenOptions) => {
       using api = new ApiClient(await connectionOf(options))
       const { result, body } = await api.administer((admin) => admin.tokens({}))
-      const rows = result.map(rowOf)
+      const rows = result.map(tokenTableRowOf)
       print(options, body, table(['NAME', 'PRINCIPAL', 'GRANTS', 'EXPIRES'], rows))
     })
 
@@ -84,8 +84,8 @@ export function addTokenCommands(program: Command): void {
   addRotateCommand(tokenCommand)
 }
 
-function addRotateCommand(token: Command): void {
-  withConnectionFlags(token.command('rotate'))
+function addRotateCommand(tokenCommand: Command): void {
+  withConnectionFlags(tokenCommand.command('rotate'))
     .argument('[name]', 'token to rotate')
     .option('--self', 'rotate the token that makes this call, whatever its name')
     .option(
@@ -93,7 +93,7 @@ function addRotateCommand(token: Command): void {
       'how long earlier secrets stay valid at most, such as 1h (default: not at all)',
       durationArgument,
     )
-    .option('--ttl <duration>', newTtlHelp, ttlOrNone)
+    .option('--ttl <duration>', newTtlHelp, parseTtlOrNone)
     .option('--secret-file <path>', secretFileHelp)
     .summary('give a token a new secret')
     .description('Generates a new secret for a token and writes it to standard output, or to --secret-file.')
@@ -107,7 +107,7 @@ function addRotateCommand(token: Command): void {
       using api = new ApiClient(await connectionOf(options))
       const name = givenName ?? (await api.me()).principal.name
       const { result, body } = await api.administer((admin) => admin.rotateToken(name, { overlap, ttl }))
-      await showSecret(options, body, result)
+      await outputSecret(options, body, result)
       // The expiry goes to standard error, because shell scripts read the secret from standard output.
       if (options.json !== true && (result.tokenExpires ?? ttl) !== undefined)
         process.stderr.write(`${expiryText(name, result.tokenExpires)}\n`)
@@ -122,7 +122,7 @@ function withGrantFlags(command: Command): Command {
     .option(
       '--store <name[:read]>',
       'grant access to this store, read-only with :read; may be repeated',
-      collect,
+      collectRepeatedFlag,
     )
     .option('--manifest <path>', 'grant the key_value_stores of a --component in this spin.toml')
     .option('--component <name>', 'the component of --manifest')
@@ -130,10 +130,10 @@ function withGrantFlags(command: Command): Command {
     .option('--mint', 'allow creating and revoking tokens within its own grants')
 }
 
-function addUpdateCommand(token: Command): void {
-  withGrantFlags(withConnectionFlags(token.command('update')))
+function addUpdateCommand(tokenCommand: Command): void {
+  withGrantFlags(withConnectionFlags(tokenCommand.command('update')))
     .argument('<name>', 'token to update')
-    .option('--ttl <duration>', newTtlHelp, ttlOrNone)
+    .option('--ttl <duration>', newTtlHelp, parseTtlOrNone)
     .summary('change the grants or the TTL of a token')
     .description(
       'Changes a token, and keeps its secrets. Grant flags replace all that it has, including --mint. The tokens that it has minted lose what it loses.',
@@ -146,10 +146,10 @@ function addUpdateCommand(token: Command): void {
       )
       const missingFlagsError =
         ttl === undefined ? 'an update needs --ttl, or the flags of the new grants' : undefined
-      const error = hasGrants
+      const flagError = hasGrants
         ? flagErrorOf(options, '--admin, --monitor, --backup, --store or --manifest')
         : missingFlagsError
-      if (error !== undefined) command.error(`error: ${error}`, { exitCode: 2 })
+      if (flagError !== undefined) command.error(`error: ${flagError}`, { exitCode: 2 })
       const store = await storesOf(options)
       using api = new ApiClient(await connectionOf(options))
       const changes = hasGrants ? { ...permissionsOf({ ...options, store }), ttl } : { ttl: ttl ?? 'none' }
@@ -158,7 +158,7 @@ function addUpdateCommand(token: Command): void {
     })
 }
 
-function ttlOrNone(text: string): string {
+function parseTtlOrNone(text: string): string {
   return text === 'none' ? text : durationArgument(text)
 }
 
@@ -174,8 +174,8 @@ async function storesOf({
   return manifest !== undefined && component !== undefined ? storesOfComponent(manifest, component) : store
 }
 
-function addCreateCommand(token: Command): void {
-  withGrantFlags(withConnectionFlags(token.command('create')))
+function addCreateCommand(tokenCommand: Command): void {
+  withGrantFlags(withConnectionFlags(tokenCommand.command('create')))
     .argument('[name]', 'name of the token (default: the name of --component)')
     .option('--app <id>', 'act as a user or bot of this Mattermost app')
     .option('--user <id>', 'the user of --app')
@@ -192,8 +192,8 @@ function addCreateCommand(token: Command): void {
     .action(async (givenName: string | undefined, options: CreateOptions, command: Command) => {
       const { manifest, component, ttl } = options
       const name = givenName ?? component
-      const error = flagErrorOf(options, '--admin, --monitor, --backup, --store, --manifest or --app')
-      if (error !== undefined) command.error(`error: ${error}`, { exitCode: 2 })
+      const flagError = flagErrorOf(options, '--admin, --monitor, --backup, --store, --manifest or --app')
+      if (flagError !== undefined) command.error(`error: ${flagError}`, { exitCode: 2 })
       if (name === undefined) command.error("error: missing required argument 'name'", { exitCode: 2 })
       const store = await storesOf(options)
       if (options.secretStdin)
@@ -205,7 +205,7 @@ function addCreateCommand(token: Command): void {
       const { result, body } = await api.administer((admin) => admin.mintToken(request, {}))
       // Take the secret from the SDK's result. If the request was retried, the response body has no secret,
       // but the SDK still knows it.
-      if (secret === undefined) await showSecret(options, { ...body, ...result }, result)
+      if (secret === undefined) await outputSecret(options, { ...body, ...result }, result)
       else print(options, body, `${name} is created`)
       // The URLs go to standard error, because shell scripts read the secret from standard output.
       if (manifest !== undefined && options.json !== true) process.stderr.write(spinUrlsText(store ?? []))
@@ -215,12 +215,12 @@ function addCreateCommand(token: Command): void {
 /** Returns the error message for an invalid combination of flags, or undefined if the flags are valid. */
 function flagErrorOf(
   { admin, monitor, backup, store, manifest, component, prefix, mint, app, user, bot }: CreateOptions,
-  flags: string,
+  tokenTypeFlagsText: string,
 ): string | undefined {
   if ((manifest === undefined) !== (component === undefined))
     return '--manifest and --component must be used together'
   const tokenTypeFlags = [admin, monitor, backup, store, manifest, app].filter((one) => one !== undefined)
-  if (tokenTypeFlags.length !== 1) return `a token must have exactly one of ${flags}`
+  if (tokenTypeFlags.length !== 1) return `a token must have exactly one of ${tokenTypeFlagsText}`
   if ((store ?? manifest) === undefined && (prefix !== undefined || mint === true))
     return '--prefix and --mint need --store or --manifest'
   if (app !== undefined && (user === undefined) === (bot === undefined)) return '--app needs --user or --bot'
@@ -277,7 +277,7 @@ async function secretFromInput(): Promise<string> {
  * Writes a secret to standard output or to `--secret-file`. An existing file is replaced atomically, because
  * it may contain the only copy of the caller's own token.
  */
-async function showSecret(
+async function outputSecret(
   options: SecretOptions,
   response: Body,
   { name, secret }: MintedToken,
@@ -285,10 +285,10 @@ async function showSecret(
   const { secretFile } = options
   if (secretFile === undefined || isStdout(secretFile)) return print(options, response, secret)
   try {
-    if (await isStream(secretFile)) await appendFile(secretFile, `${secret}\n`)
+    if (await isPipeOrDevice(secretFile)) await appendFile(secretFile, `${secret}\n`)
     else await writeDurably(secretFile, `${secret}\n`, 0o600)
-    const { secret: _, ...rest } = response
-    print(options, rest, `the secret of ${name} is in ${secretFile}`)
+    const { secret: _, ...responseWithoutSecret } = response
+    print(options, responseWithoutSecret, `the secret of ${name} is in ${secretFile}`)
   } catch (error) {
     // Fall back to standard output, because the secret is shown only once and must not be lost.
     print(options, response, secret)
@@ -302,7 +302,7 @@ function messageOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error)
 }
 
-function rowOf({
+function tokenTableRowOf({
   name,
   principal,
   grants,
@@ -310,8 +310,8 @@ function rowOf({
   replaced,
   login,
 }: TokenDescription): readonly (string | undefined)[] {
-  const kind = replaced === true ? 'earlier secret' : login === true ? 'login' : principalText(principal)
-  return [name, kind, grants.map(grantText).join(' ') || undefined, expires]
+  const principalLabel = replaced === true ? 'earlier secret' : login === true ? 'login' : principalText(principal)
+  return [name, principalLabel, grants.map(grantText).join(' ') || undefined, expires]
 }
 
 function principalText({ type, app, holder, mint, backup }: TokenDescription['principal']): string {

@@ -8,13 +8,13 @@ import { type ClusterUsage, usageRows } from '../../protocol/usage.ts'
 import type { RemoteClient } from '../../sdk/client.ts'
 import { print, table, withClientOf, withConnectionFlags } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
-import { collect, helpExample, wholeNumber } from '../flags.ts'
+import { collectRepeatedFlag, helpExample, wholeNumber } from '../flags.ts'
 import { warnOfIgnoredFlags } from '../ignored-flags.ts'
 import { disjointPrefixes, distinctPrefixes, prefixOption } from '../prefixes.ts'
 import { bytesText } from '../progress-bar.ts'
 import { printable } from '../terminal-text.ts'
 
-type Options = ConnectionOptions & {
+type UsageOptions = ConnectionOptions & {
   readonly store?: string
   readonly prefix?: readonly string[]
   readonly delimiter?: string[]
@@ -29,7 +29,7 @@ export function addUsageCommand(program: Command): void {
   withConnectionFlags(program.command('usage'))
     .option('--store <name>', 'measure only this store (default: all that the token may read)')
     .addOption(prefixOption('measure the level below this prefix'))
-    .option('--delimiter <text>', 'what ends a prefix; may be repeated (default: / and :)', collect)
+    .option('--delimiter <text>', 'what ends a prefix; may be repeated (default: / and :)', collectRepeatedFlag)
     .option(
       '--limit <number>',
       'maximum number of prefixes of each store, and of tokens',
@@ -42,15 +42,15 @@ export function addUsageCommand(program: Command): void {
       'Shows the largest prefixes, for which it scans the keys. An admin or monitor token also gets the load of the last minute by token.',
     )
     .addHelpText('after', helpExample('usage --store default --prefix cart/'))
-    .action((options: Options, command: Command) =>
+    .action((options: UsageOptions, command: Command) =>
       withClientOf(options, (client) => printUsage(client, options, command)),
     )
 }
 
-async function printUsage(client: RemoteClient, options: Options, command: Command): Promise<void> {
+async function printUsage(client: RemoteClient, options: UsageOptions, command: Command): Promise<void> {
   const { only, limit, delimiter = ['/', ':'] } = options
-  const me = await client.me({ isStale: true })
-  const { type } = me.principal
+  const ownToken = await client.me({ isStale: true })
+  const { type } = ownToken.principal
   const showsLoad = only === undefined ? type === 'admin' || type === 'monitor' : only === 'load'
   const showsSize = only === undefined ? type !== 'monitor' : only === 'size'
   if (!showsSize)
@@ -58,7 +58,7 @@ async function printUsage(client: RemoteClient, options: Options, command: Comma
   // Fetch the load statistics before measuring the sizes, because the measuring scans would show up as load.
   const load = showsLoad ? await client.usage({ limit }) : undefined
   const sizes: (StorePrefix & KeyCount)[] = []
-  for (const { store, prefix } of showsSize ? await rangesOf(client, me, options) : [])
+  for (const { store, prefix } of showsSize ? await prefixesToMeasure(client, ownToken, options) : [])
     sizes.push({ store, prefix, ...(await client.store(store).count({ prefix, delimiter, limit })) })
   const tables = [...(showsSize ? [sizeTable(sizes)] : []), ...(load === undefined ? [] : [loadTable(load)])]
   print(options, { sizes: showsSize ? sizes : undefined, load }, tables.join('\n\n'))
@@ -68,7 +68,7 @@ async function printUsage(client: RemoteClient, options: Options, command: Comma
  * Returns the stores and prefixes to measure. Without `--prefix`, a token that is restricted to prefixes
  * measures those prefixes.
  */
-async function rangesOf(client: RemoteClient, { grants }: Me, options: Options): Promise<StorePrefix[]> {
+async function prefixesToMeasure(client: RemoteClient, { grants }: Me, options: UsageOptions): Promise<StorePrefix[]> {
   const stores =
     options.store === undefined ? (await client.stores()).map(({ name }) => name) : [options.store]
   return stores.flatMap((store) => {
@@ -85,14 +85,14 @@ function sizeTable(sizes: readonly (StorePrefix & KeyCount)[]): string {
   const rows = sizes.flatMap((size) => {
     const { store, prefixes = [] } = size
     const unlistedSize = unlistedSizeOf(size)
-    const parts = [
+    const prefixSizes = [
       { ...size, prefix: size.prefix === '' ? '(all keys)' : printable(size.prefix) },
       ...prefixes.map((one) => ({ ...one, prefix: `  ${printable(one.prefix)}` })),
       ...(prefixes.length > 0 && unlistedSize.count > 0
         ? [{ ...unlistedSize, prefix: '  (other keys)' }]
         : []),
     ]
-    return parts.map(({ prefix, count, bytes }) => [store, prefix, count, bytesText(bytes)])
+    return prefixSizes.map(({ prefix, count, bytes }) => [store, prefix, count, bytesText(bytes)])
   })
   return table(['STORE', 'PREFIX', 'KEYS', 'SIZE'], rows)
 }

@@ -5,7 +5,7 @@ import { type Command, Option } from 'commander'
 import type { WatchEvent } from '../../sdk/types.ts'
 import { withClientOf } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
-import { collect, helpExample } from '../flags.ts'
+import { collectRepeatedFlag, helpExample } from '../flags.ts'
 import { indentedValue } from '../history/change-text.ts'
 import { writeLines } from '../history/report.ts'
 import { warnOfIgnoredFlags } from '../ignored-flags.ts'
@@ -26,8 +26,8 @@ type WatchingOptions = ConnectionOptions & {
 /** Adds the command `trivet watch`. */
 export function addWatchCommand(program: Command): void {
   withStoreFlags(program.command('watch'))
-    .option('--prefix <prefix>', 'only keys with this prefix; may be repeated', collect)
-    .option('--key <key>', 'only this key; may be repeated', collect)
+    .option('--prefix <prefix>', 'only keys with this prefix; may be repeated', collectRepeatedFlag)
+    .option('--key <key>', 'only this key; may be repeated', collectRepeatedFlag)
     .option('--from <id>', 'begin after this revision, or after the event with this id')
     .addOption(new Option('--snapshot', 'first print all existing keys').conflicts('from'))
     .option('--long', 'also print the time and the token of each change (default on a terminal)')
@@ -53,7 +53,7 @@ export function addWatchCommand(program: Command): void {
         for await (const event of client.store(options.store).watch({ prefix, key, from, snapshot })) {
           const line =
             options.json === true
-              ? jsonOf(event)
+              ? eventAsJsonLine(event)
               : usesLongFormat
                 ? formatLongEvent(event)
                 : formatEvent(event, showsValues ? printable : String)
@@ -64,7 +64,7 @@ export function addWatchCommand(program: Command): void {
     )
 }
 
-function jsonOf(event: WatchEvent): string {
+function eventAsJsonLine(event: WatchEvent): string {
   if (event.type !== 'set') return jsonLine(event)
   return jsonLine({ ...event, value: Buffer.from(event.value).toString('base64') })
 }
@@ -80,12 +80,12 @@ export function formatLongEvent(event: WatchEvent): string | undefined {
 }
 
 /** Formats an event as one line, or returns undefined for a progress event. `show` formats the key. */
-export function formatEvent(event: WatchEvent, show: (key: string) => string): string | undefined {
+export function formatEvent(event: WatchEvent, formatKey: (key: string) => string): string | undefined {
   switch (event.type) {
     case 'set':
     case 'delete':
     case 'expire':
-      return `${event.type} ${event.revision} ${show(event.key)}`
+      return `${event.type} ${event.revision} ${formatKey(event.key)}`
     case 'reset':
       return 'reset'
     case 'progress':

@@ -7,15 +7,15 @@ import { TrivetError } from '../../protocol/errors.ts'
 import { shellWord } from '../../protocol/shell-word.ts'
 import type { ExitStatus, NodeProcess } from '../../runtime/node-process.ts'
 import { connect } from '../../sdk/client.ts'
-import { isRoutineLine, lastError, logPath } from '../server/log.ts'
+import { isRoutineLine, readLastError, logPath } from '../server/log.ts'
 import { claimDirectory, nodePidPath, refuseIfClaimed } from '../server/pid-file.ts'
 import { isReachable } from '../server/ports.ts'
-import { ignoreOutputErrors, untilStopped } from '../server/signals.ts'
+import { ignoreOutputErrors, waitForStopRequest } from '../server/signals.ts'
 import { defaultThreadCount } from '../server/thread-count.ts'
 import { curlLines, shortPath, tokenReadingExpression } from '../shell.ts'
-import { allowOrigins, checkPorts, type DevFiles, filesIn, findPlan, makeFiles } from './files.ts'
+import { allowOrigins, checkPorts, type DevFiles, devFilesIn, findPlan, createMissingFiles } from './files.ts'
 import {
-  adminVariable,
+  adminTokenVariable,
   type DevNode,
   type DevOptions,
   type DevPlan,
@@ -58,10 +58,10 @@ type SupervisedNode = {
  * Runs a cluster until a signal stops it. Resolves with the exit status. Rejects if the cluster cannot start.
  */
 export async function dev(options: RunOptions): Promise<number> {
-  const files = filesIn(options.data)
-  const { plan, exists } = await findPlan(options)
+  const files = devFilesIn(options.data)
+  const { plan, hasClusterFile } = await findPlan(options)
   try {
-    await checkPorts(plan, exists, options)
+    await checkPorts(plan, hasClusterFile, options)
   } catch (error) {
     // Check for another `trivet dev` in this directory before checking the ports. It would occupy the same
     // ports, and an error that names its process is more helpful.
@@ -72,7 +72,7 @@ export async function dev(options: RunOptions): Promise<number> {
   }
   const releaseDirectory = await claimDirectory(options.data, files.pidPath)
   try {
-    const secret = await makeFiles(plan, exists, { ...options, history: defaultHistory })
+    const secret = await createMissingFiles(plan, hasClusterFile, { ...options, history: defaultHistory })
     await allowOrigins(files.configPath, options.cors ?? [])
     return await new DevCluster(plan, files, options, secret).run()
   } finally {
@@ -106,7 +106,7 @@ class DevCluster {
 
   async run(): Promise<number> {
     ignoreOutputErrors()
-    const stopRequest = untilStopped({
+    const stopRequest = waitForStopRequest({
       onSecondInterrupt: () => {
         for (const { process } of this.#nodes) void process?.end('SIGKILL')
       },
@@ -122,7 +122,7 @@ class DevCluster {
     for (const supervised of this.#nodes) this.#startNode(supervised)
     let status = 0
     try {
-      const startup = this.#untilReady().then((ready) => (ready ? this.#finishStartup() : undefined))
+      const startup = this.#waitUntilReady().then((ready) => (ready ? this.#finishStartup() : undefined))
       await Promise.race([stopRequest, Promise.all([startup, this.#monitorRestarts()])])
     } catch (error) {
       await this.#stop()
@@ -158,12 +158,12 @@ class DevCluster {
       threads: this.#threads,
       redis: this.#redisAddressOf(node),
       environment: environmentOf(this.#plan, node, this.#options.host, this.#secret),
-      printLine: (line, to) => {
-        if (to === 'stderr') supervised.lastStderrLine = line
+      printLine: (line, streamName) => {
+        if (streamName === 'stderr') supervised.lastStderrLine = line
         // Hide a node's routine lines while the cluster starts or stops, because `trivet dev` reports these
         // phases itself. In between, every line is shown.
         else if (isRoutineLine(line) && (this.#isStopping || !this.#hasBeenReady)) return
-        printLine(`${node.id} | ${line}`, to)
+        printLine(`${node.id} | ${line}`, streamName)
       },
     })
     supervised.process = process
@@ -189,7 +189,7 @@ class DevCluster {
    */
   async #lastErrorText({ node, lastStderrLine }: SupervisedNode, pid: number): Promise<string> {
     try {
-      const error = await lastError(node.data, pid)
+      const error = await readLastError(node.data, pid)
       if (error === undefined || (lastStderrLine !== '' && error.endsWith(lastStderrLine))) return ''
       return ` The last error there: ${error.replace(/\.$/, '')}.`
     } catch (error) {
@@ -203,7 +203,7 @@ class DevCluster {
     const { configPath, tokenPath } = this.#files
     const environment = environmentOf(this.#plan, node, this.#options.host, '')
     const assignments = Object.entries(environment).map(([name, value]) =>
-      name === adminVariable
+      name === adminTokenVariable
         ? `${name}="${tokenReadingExpression(tokenPath)}"`
         : `${name}=${shellWord(value)}`,
     )
@@ -225,7 +225,7 @@ class DevCluster {
    * Resolves with true when every running node is ready, and with false when no node is running. Periodically
    * prints why nodes are not ready.
    */
-  async #untilReady(): Promise<boolean> {
+  async #waitUntilReady(): Promise<boolean> {
     let reportAt = performance.now() + reportIntervalMs
     const lastReasonByNode = new Map<string, string>()
     while (!this.#isStopping && this.#runningNodes().length > 0) {
@@ -275,17 +275,17 @@ class DevCluster {
     this.#printReadyBanner(readyNodes, leader)
   }
 
-  #printReadyBanner(ready: readonly DevNode[], leader: string | undefined): void {
+  #printReadyBanner(readyNodes: readonly DevNode[], leader: string | undefined): void {
     const { tokenPath } = this.#files
-    const urls = ready.map((node) => node.http)
-    const idWidth = Math.max(...ready.map(({ id }) => id.length))
+    const urls = readyNodes.map((node) => node.http)
+    const idWidth = Math.max(...readyNodes.map(({ id }) => id.length))
     printLine('', 'stdout')
     printLine(
-      `${ready.length === 1 ? 'One node is' : `${ready.length} nodes are`} ready, ${leader ?? 'nobody'} leads.`,
+      `${readyNodes.length === 1 ? 'One node is' : `${readyNodes.length} nodes are`} ready, ${leader ?? 'nobody'} leads.`,
       'stdout',
     )
     printLine('', 'stdout')
-    for (const { id, http, data } of ready)
+    for (const { id, http, data } of readyNodes)
       printLine(`  ${id.padEnd(idWidth)}  ${http}  log: ${logPath(data)}`, 'stdout')
     printLine('', 'stdout')
     printLine('Dashboard, logged in as admin:', 'stdout')
@@ -296,7 +296,7 @@ class DevCluster {
     printLine('', 'stdout')
     for (const line of curlLines(urls, tokenPath)) printLine(`  ${line}`, 'stdout')
     printLine('', 'stdout')
-    const redisAddresses = ready.flatMap((node) => this.#redisAddressOf(node) ?? [])
+    const redisAddresses = readyNodes.flatMap((node) => this.#redisAddressOf(node) ?? [])
     if (redisAddresses.length > 0) {
       printLine('Redis clients connect with:', 'stdout')
       printLine('', 'stdout')
@@ -346,19 +346,19 @@ class DevCluster {
 
   async #stop(): Promise<number> {
     this.#isStopping = true
-    const children = this.#nodes.flatMap(({ node, process }) =>
+    const runningChildren = this.#nodes.flatMap(({ node, process }) =>
       process === undefined || process.exitStatus !== undefined ? [] : [{ id: node.id, process }],
     )
-    if (children.length > 0) printLine('Stopping.', 'stdout')
+    if (runningChildren.length > 0) printLine('Stopping.', 'stdout')
     const timer = setTimeout(() => {
-      for (const { id, process } of children) {
+      for (const { id, process } of runningChildren) {
         if (process.exitStatus === undefined)
           printLine(`${id} has not stopped within ${stopTimeoutMs / 1000} s and is killed.`, 'stderr')
         void process.end('SIGKILL')
       }
     }, stopTimeoutMs)
     const exits = await Promise.all(
-      children.map(async ({ id, process }) => ({ id, exit: await process.end('SIGTERM') })),
+      runningChildren.map(async ({ id, process }) => ({ id, exit: await process.end('SIGTERM') })),
     )
     clearTimeout(timer)
     const failedExits = exits.filter(({ exit }) => exit.code !== 0)
@@ -367,7 +367,7 @@ class DevCluster {
       if (state === 'restartedByHand')
         printLine(`${node.id} was started by hand and keeps running.`, 'stdout')
     }
-    if (children.length > 0 && failedExits.length === 0) printLine('Stopped.', 'stdout')
+    if (runningChildren.length > 0 && failedExits.length === 0) printLine('Stopped.', 'stdout')
     return failedExits.length === 0 ? 0 : 1
   }
 }
@@ -389,6 +389,6 @@ async function notReadyReason(node: DevNode): Promise<string | undefined> {
   }
 }
 
-function printLine(line: string, to: 'stdout' | 'stderr'): void {
-  process[to].write(`${line}\n`)
+function printLine(line: string, streamName: 'stdout' | 'stderr'): void {
+  process[streamName].write(`${line}\n`)
 }

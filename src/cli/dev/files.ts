@@ -12,12 +12,12 @@ import { readIfExists } from '../input.ts'
 import { newSecret, writeDurably } from '../server/new-files.ts'
 import { checkCanListen } from '../server/ports.ts'
 import {
-  adminVariable,
+  adminTokenVariable,
   checkRedisPorts,
   clusterFile,
   type DevOptions,
   type DevPlan,
-  listenVariable,
+  httpListenVariable,
   planCluster,
   portsOf,
   readPlan,
@@ -30,7 +30,7 @@ export type DevFiles = {
   readonly pidPath: string
 }
 
-export function filesIn(data: string): DevFiles {
+export function devFilesIn(data: string): DevFiles {
   return {
     configPath: join(data, 'cluster.yml'),
     tokenPath: join(data, 'admin.token'),
@@ -39,7 +39,7 @@ export function filesIn(data: string): DevFiles {
 }
 
 /** Placeholders for the variables that the nodes will get in their environment. */
-const placeholderEnvironment = { [adminVariable]: '-'.repeat(43), [listenVariable]: '127.0.0.1:1' }
+const placeholderEnvironment = { [adminTokenVariable]: '-'.repeat(43), [httpListenVariable]: '127.0.0.1:1' }
 
 /**
  * Returns the plan of the cluster to run, and whether its files exist already. Changes nothing. Rejects with
@@ -47,26 +47,26 @@ const placeholderEnvironment = { [adminVariable]: '-'.repeat(43), [listenVariabl
  */
 export async function findPlan(
   options: DevOptions,
-): Promise<{ readonly plan: DevPlan; readonly exists: boolean }> {
-  const { configPath } = filesIn(options.data)
+): Promise<{ readonly plan: DevPlan; readonly hasClusterFile: boolean }> {
+  const { configPath } = devFilesIn(options.data)
   const text = await readIfExists(configPath)
-  if (text === undefined) return { plan: planCluster(options), exists: false }
+  if (text === undefined) return { plan: planCluster(options), hasClusterFile: false }
   // Validate the file now, because the user may have edited it, and otherwise every node would report the
   // same mistake.
   loadConfig(configPath, { ...process.env, ...placeholderEnvironment })
-  return { plan: readPlan(text, configPath, options), exists: true }
+  return { plan: readPlan(text, configPath, options), hasClusterFile: true }
 }
 
 /** Rejects when one of the plan's ports is not available. Changes nothing. */
-export async function checkPorts(plan: DevPlan, exists: boolean, options: DevOptions): Promise<void> {
-  const { configPath } = filesIn(options.data)
+export async function checkPorts(plan: DevPlan, hasClusterFile: boolean, options: DevOptions): Promise<void> {
+  const { configPath } = devFilesIn(options.data)
   checkRedisPorts(plan, options)
   const changeHint = `change it in ${configPath}`
-  for (const { what, host, port, flag } of portsOf(plan, options.host)) {
-    const hints = exists
+  for (const { listenerName, host, port, flag } of portsOf(plan, options.host)) {
+    const hints = hasClusterFile
       ? { port: changeHint, host: changeHint }
       : { port: `choose others with ${flag}`, host: 'choose another with --host' }
-    await checkCanListen({ host, port }, what, hints)
+    await checkCanListen({ host, port }, listenerName, hints)
   }
 }
 
@@ -74,12 +74,12 @@ export async function checkPorts(plan: DevPlan, exists: boolean, options: DevOpt
  * Creates the missing files: the admin token, the nodes' peer keys, and finally `cluster.yml`, which is
  * written atomically. So an interrupted first start can simply be repeated. Returns the admin's secret.
  */
-export async function makeFiles(plan: DevPlan, exists: boolean, options: DevOptions): Promise<string> {
-  const { configPath, tokenPath } = filesIn(options.data)
+export async function createMissingFiles(plan: DevPlan, hasClusterFile: boolean, options: DevOptions): Promise<string> {
+  const { configPath, tokenPath } = devFilesIn(options.data)
   await mkdir(options.data, { recursive: true, mode: 0o700 })
   const text = (await readIfExists(tokenPath))?.trim() ?? ''
   const existingSecret = text === '' ? undefined : parseToken(text, `The token file ${tokenPath}`)
-  if (exists) {
+  if (hasClusterFile) {
     if (existingSecret !== undefined) return existingSecret
     throw new Error(
       `${tokenPath} is missing, and with it the only copy of the admin's secret of this cluster: put it back, or choose another --data.`,

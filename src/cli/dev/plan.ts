@@ -22,7 +22,7 @@ export type DevOptions = {
   readonly redisPort?: number
   readonly host: string
   /** The names of the flags that the user has typed, as opposed to flags that have their default. */
-  readonly given: ReadonlySet<string>
+  readonly typedFlags: ReadonlySet<string>
 }
 
 export type DevNode = {
@@ -45,13 +45,13 @@ export type DevPlan = {
 /**
  * The environment variable with a node's HTTP listen address, if that differs from the address for clients.
  */
-export const listenVariable = 'TRIVET_HTTP_LISTEN'
+export const httpListenVariable = 'TRIVET_HTTP_LISTEN'
 
 /**
  * The environment variable that passes the admin's secret to the nodes, so that no configuration file
  * contains it.
  */
-export const adminVariable = 'TRIVET_ADMIN_TOKEN'
+export const adminTokenVariable = 'TRIVET_ADMIN_TOKEN'
 
 export function isLoopback(host: string): boolean {
   return host === 'localhost' || host === '::1' || /^127(\.\d{1,3}){3}$/.test(host)
@@ -67,22 +67,22 @@ function hostInUrl(host: string): string {
 
 /** The plan for a first start. Throws for flags that contradict each other. */
 export function planCluster(options: DevOptions): DevPlan {
-  const { nodes: count, httpPort, p2pPort, host } = options
-  const highestPort = Math.max(httpPort, p2pPort) + count - 1
+  const { nodes: nodeCount, httpPort, p2pPort, host } = options
+  const highestPort = Math.max(httpPort, p2pPort) + nodeCount - 1
   if (highestPort > 65_535) {
     throw new Error(
-      `${count} nodes need ports up to ${highestPort}, but there are only 65535: lower --http-port or --p2p-port.`,
+      `${nodeCount} nodes need ports up to ${highestPort}, but there are only 65535: lower --http-port or --p2p-port.`,
     )
   }
-  if (Math.abs(httpPort - p2pPort) < count) {
+  if (Math.abs(httpPort - p2pPort) < nodeCount) {
     throw new Error(
-      `--http-port ${httpPort} and --p2p-port ${p2pPort} overlap: ${count} nodes need ${count} consecutive ports for each.`,
+      `--http-port ${httpPort} and --p2p-port ${p2pPort} overlap: ${nodeCount} nodes need ${nodeCount} consecutive ports for each.`,
     )
   }
-  const address = isWildcard(host) ? '127.0.0.1' : hostInUrl(host)
-  const nodes = Array.from({ length: count }, (_, index) => ({
+  const clientHost = isWildcard(host) ? '127.0.0.1' : hostInUrl(host)
+  const nodes = Array.from({ length: nodeCount }, (_, index) => ({
     id: `n${index + 1}`,
-    http: `http://${address}:${httpPort + index}`,
+    http: `http://${clientHost}:${httpPort + index}`,
     // Peers listen on loopback only, because all nodes run on this machine.
     p2p: `/ip4/127.0.0.1/tcp/${p2pPort + index}`,
     data: join(options.data, `n${index + 1}`),
@@ -94,21 +94,21 @@ export function planCluster(options: DevOptions): DevPlan {
  * Returns the text of `cluster.yml` for a plan. Its paths are relative to the file, so that the directory can
  * be moved. `peers` has the nodes' peer ids, in the plan's order.
  */
-export function clusterFile(plan: DevPlan, options: DevOptions, peers: readonly string[]): string {
+export function clusterFile(plan: DevPlan, options: DevOptions, peerIds: readonly string[]): string {
   const nodes = plan.nodes.map(({ id, http, p2p, data }, index) => [
     id,
-    { http, p2p, peer: peers[index], data: `./${basename(data)}` },
+    { http, p2p, peer: peerIds[index], data: `./${basename(data)}` },
   ])
   const document = new Document({
     cluster: 'dev',
     nodes: Object.fromEntries(nodes),
-    ...(plan.hasSeparateListenAddress ? { listen: { http: `\${${listenVariable}}` } } : {}),
+    ...(plan.hasSeparateListenAddress ? { listen: { http: `\${${httpListenVariable}}` } } : {}),
     http: {
       ...(isLoopback(options.host) ? {} : { insecureBeyondLoopback: true }),
       openToLoopback: true,
     },
     stores: { default: { history: options.history } },
-    tokens: [{ name: 'admin', admin: true, secret: `\${${adminVariable}}` }],
+    tokens: [{ name: 'admin', admin: true, secret: `\${${adminTokenVariable}}` }],
   })
   document.commentBefore = ' Made by `trivet dev`, which uses it as it is when it is started again.'
   const nodesSection = document.get('nodes')
@@ -121,9 +121,9 @@ export function clusterFile(plan: DevPlan, options: DevOptions, peers: readonly 
  * given flag contradicts the file, because flags cannot change a cluster that exists.
  */
 export function readPlan(text: string, path: string, options: DevOptions): DevPlan {
-  const file: unknown = parse(text)
-  const entries = Object.entries(fieldOf(file, 'nodes') ?? {})
-  const nodes = entries.map(([id, node]) => {
+  const fileContent: unknown = parse(text)
+  const nodeEntries = Object.entries(fieldOf(fileContent, 'nodes') ?? {})
+  const nodes = nodeEntries.map(([id, node]) => {
     const http = fieldOf(node, 'http')
     const p2p = fieldOf(node, 'p2p')
     if (typeof http !== 'string' || typeof p2p !== 'string') {
@@ -131,7 +131,7 @@ export function readPlan(text: string, path: string, options: DevOptions): DevPl
     }
     return { id, http, p2p, data: join(options.data, id) }
   })
-  const hasSeparateListenAddress = fieldOf(fieldOf(file, 'listen'), 'http') === `\${${listenVariable}}`
+  const hasSeparateListenAddress = fieldOf(fieldOf(fileContent, 'listen'), 'http') === `\${${httpListenVariable}}`
   if (nodes.length === 0) throw new Error(`${path} names no nodes: trivet dev cannot run it.`)
   refuseConflictingFlags(nodes, hasSeparateListenAddress, path, options)
   return { nodes, hasSeparateListenAddress }
@@ -143,25 +143,25 @@ function refuseConflictingFlags(
   path: string,
   options: DevOptions,
 ): void {
-  const mismatchError = (flag: string, has: string): Error =>
+  const mismatchError = (flag: string, existingSettingText: string): Error =>
     new Error(
-      `${path} was made ${has}, so --${flag} cannot change it: leave the flag out, or choose another --data.`,
+      `${path} was made ${existingSettingText}, so --${flag} cannot change it: leave the flag out, or choose another --data.`,
     )
-  const { given } = options
-  const [first] = nodes
-  if (given.has('nodes') && options.nodes !== nodes.length)
+  const { typedFlags } = options
+  const [firstNode] = nodes
+  if (typedFlags.has('nodes') && options.nodes !== nodes.length)
     throw mismatchError('nodes', `for ${nodes.length} nodes`)
-  const { port: httpPort, hostname } = URL.parse(first?.http ?? '') ?? { port: '', hostname: '' }
-  if (given.has('httpPort') && Number(httpPort) !== options.httpPort) {
+  const { port: httpPort, hostname } = URL.parse(firstNode?.http ?? '') ?? { port: '', hostname: '' }
+  if (typedFlags.has('httpPort') && Number(httpPort) !== options.httpPort) {
     throw mismatchError('http-port', `with HTTP ports from ${httpPort} on`)
   }
-  const p2pPort = tcpAddress(first?.p2p ?? '')?.port ?? 0
-  if (given.has('p2pPort') && p2pPort !== options.p2pPort)
+  const p2pPort = tcpAddress(firstNode?.p2p ?? '')?.port ?? 0
+  if (typedFlags.has('p2pPort') && p2pPort !== options.p2pPort)
     throw mismatchError('p2p-port', `with libp2p ports from ${p2pPort} on`)
   const isSameHost = hostname === hostInUrl(options.host)
   const canListenOnGivenHost =
     hasSeparateListenAddress && (isWildcard(options.host) || isLoopback(options.host))
-  if (given.has('host') && !isSameHost && !canListenOnGivenHost)
+  if (typedFlags.has('host') && !isSameHost && !canListenOnGivenHost)
     throw mismatchError('host', `for the host ${hostname}`)
 }
 
@@ -169,14 +169,14 @@ function refuseConflictingFlags(
 export function portsOf(
   plan: DevPlan,
   host: string,
-): readonly { readonly what: string; readonly host: string; readonly port: number; readonly flag: string }[] {
+): readonly { readonly listenerName: string; readonly host: string; readonly port: number; readonly flag: string }[] {
   return plan.nodes.flatMap((node) => {
     const url = URL.parse(node.http)
     const p2p = tcpAddress(node.p2p)
     const listenHost = plan.hasSeparateListenAddress ? host : (url?.hostname ?? '').replace(/^\[|\]$/g, '')
     return [
-      { what: `HTTP of ${node.id}`, host: listenHost, port: Number(url?.port), flag: '--http-port' },
-      ...(p2p === undefined ? [] : [{ what: `libp2p of ${node.id}`, ...p2p, flag: '--p2p-port' }]),
+      { listenerName: `HTTP of ${node.id}`, host: listenHost, port: Number(url?.port), flag: '--http-port' },
+      ...(p2p === undefined ? [] : [{ listenerName: `libp2p of ${node.id}`, ...p2p, flag: '--p2p-port' }]),
     ]
   })
 }
@@ -191,7 +191,7 @@ export function checkRedisPorts(plan: DevPlan, { redisPort, host }: DevOptions):
     const node = plan.nodes[usedPort.port - redisPort]
     if (node === undefined || (usedPort.host !== host && !isWildcard(host))) continue
     throw new Error(
-      `--redis-port ${redisPort} gives ${node.id} the port ${usedPort.port}, but the ${usedPort.what} needs it: choose another.`,
+      `--redis-port ${redisPort} gives ${node.id} the port ${usedPort.port}, but the ${usedPort.listenerName} needs it: choose another.`,
     )
   }
 }
@@ -205,11 +205,11 @@ export function environmentOf(
 ): Readonly<Record<string, string>> {
   const port = URL.parse(node.http)?.port ?? ''
   return {
-    [adminVariable]: secret,
-    ...(plan.hasSeparateListenAddress ? { [listenVariable]: `${hostInUrl(host)}:${port}` } : {}),
+    [adminTokenVariable]: secret,
+    ...(plan.hasSeparateListenAddress ? { [httpListenVariable]: `${hostInUrl(host)}:${port}` } : {}),
   }
 }
 
-function fieldOf(from: unknown, name: string): unknown {
-  return typeof from === 'object' && from !== null ? Reflect.get(from, name) : undefined
+function fieldOf(container: unknown, name: string): unknown {
+  return typeof container === 'object' && container !== null ? Reflect.get(container, name) : undefined
 }

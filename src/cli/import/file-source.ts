@@ -91,7 +91,7 @@ async function peekAtStart(
     bytes += chunk.length
     return bytes >= headBytes
   })
-  return { head: Buffer.concat(peekedStream.head), chunks: peekedStream.all }
+  return { head: Buffer.concat(peekedStream.peekedItems), chunks: peekedStream.wholeStream }
 }
 
 /** Removes the UTF-8 byte order mark. `convertToUtf8` never splits the mark over two chunks. */

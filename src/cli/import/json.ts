@@ -20,16 +20,16 @@ export async function jsonSource(
   now: Clock,
 ): Promise<Source> {
   let bytes = 0
-  const { head, all } = await peek(jsonRecords(chunks), (records) => {
+  const { peekedItems, wholeStream } = await peek(jsonRecords(chunks), (records) => {
     for (const record of records) bytes += record.bytes.length
     return bytes >= sampleBytes
   })
-  const format = givenFormat ?? detectFormat(head.flat())
+  const format = givenFormat ?? detectFormat(peekedItems.flat())
   const reader = recordReaders[format](losses, now)
   async function* rows(): AsyncGenerator<readonly Row[]> {
     let plainValueCount = 0
     let firstOrigin: JsonRecord['origin'] | undefined
-    for await (const records of all) {
+    for await (const records of wholeStream) {
       yield records.flatMap((record) => {
         const { origin, location } = record
         firstOrigin ??= origin

@@ -34,7 +34,7 @@ export async function readResource(
   path: (namespace: string) => string,
   access: ApiServerAccess = kubernetesIssuerOf(process.env),
 ): Promise<Resource | undefined> {
-  return resourceFromResponse(await send(access, path))
+  return resourceFromResponse(await sendApiRequest(access, path))
 }
 
 /** Creates a Secret in the namespace of this pod. Resolves with false, and changes nothing, if it exists. */
@@ -46,7 +46,7 @@ export async function createSecret(name: string, values: Readonly<Record<string,
     stringData: values,
   }
   const secretsPath = (namespace: string): string => `/api/v1/namespaces/${namespace}/secrets`
-  const { status, body } = await send(kubernetesIssuerOf(process.env), secretsPath, secret)
+  const { status, body } = await sendApiRequest(kubernetesIssuerOf(process.env), secretsPath, secret)
   const { reason, message } = Object(body)
   if (status === 201) return true
   if (reason === 'AlreadyExists') return false
@@ -83,10 +83,10 @@ function expiryOf(token: string): number {
 }
 
 /** Sends a POST request if `created` is given, and otherwise a GET request. */
-async function send(
+async function sendApiRequest(
   { apiServer, account }: ApiServerAccess,
   path: (namespace: string) => string,
-  created?: object,
+  resourceToCreate?: object,
 ): Promise<ApiResponse> {
   // Read the files for each request, because the kubelet renews the token.
   const readAccountFile = (name: string) => readFile(join(account, name), 'utf8')
@@ -97,7 +97,7 @@ async function send(
   ])
   const url = new URL(path(namespace), apiServer)
   const options = {
-    method: created === undefined ? 'GET' : 'POST',
+    method: resourceToCreate === undefined ? 'GET' : 'POST',
     ca,
     // Accept a partial chain as kubectl does, because ca.crt may contain only an intermediate CA.
     allowPartialTrustChain: true,
@@ -105,7 +105,7 @@ async function send(
     signal: AbortSignal.timeout(requestTimeoutMs),
   }
   const response = await new Promise<IncomingMessage>((resolve, reject) => {
-    https.request(url, options, resolve).on('error', reject).end(JSON.stringify(created))
+    https.request(url, options, resolve).on('error', reject).end(JSON.stringify(resourceToCreate))
   })
   return { path: url.pathname, status: response.statusCode, body: await json(response), token }
 }

@@ -17,7 +17,7 @@ import { verifyBackup } from '../transfer/verify-backup.ts'
 
 export type BackupStorage = {
   /** Lists the files at this path. Returns undefined if the path is itself a file. */
-  names(path: string): Promise<readonly string[] | undefined>
+  listFileNames(path: string): Promise<readonly string[] | undefined>
   pathOf(path: string, name: string): string
   /** Takes a backup of the cluster. The file gets the name `path` only after it has been verified. */
   write(path: string, options: ConnectionOptions, progress: ProgressBar): Promise<void>
@@ -26,7 +26,7 @@ export type BackupStorage = {
 }
 
 export const directoryStorage: BackupStorage = {
-  names: async (path) => ((await stat(path)).isDirectory() ? readdir(path) : undefined),
+  listFileNames: async (path) => ((await stat(path)).isDirectory() ? readdir(path) : undefined),
   pathOf: join,
   write: backup,
   open: openInput,
@@ -34,8 +34,8 @@ export const directoryStorage: BackupStorage = {
 }
 
 export const rcloneStorage: BackupStorage = {
-  async names(path) {
-    const listing = await text(rclone(['lsf', '--files-only'], [path]))
+  async listFileNames(path) {
+    const listing = await text(runRclone(['lsf', '--files-only'], [path]))
     const names = listing.split('\n').filter((name) => name !== '')
     // rclone lists a path that is a file like a directory that contains only this file.
     return names.length === 1 && path.split(/[:/]/).at(-1) === names[0] ? undefined : names
@@ -46,18 +46,18 @@ export const rcloneStorage: BackupStorage = {
     const response = await openStream(connection, { method: 'GET', path: '/v1/backup', effect: 'none' })
     // Upload under a temporary name, because rclone cannot tell a broken stream from a complete one.
     const temporaryPath = partialPath(path)
-    await buffer(rclone(['rcat'], [temporaryPath], chunksOf(response)))
-    const { header, keys, digest } = await verifyBackup(rclone(['cat'], [temporaryPath]), {
+    await buffer(runRclone(['rcat'], [temporaryPath], chunksOf(response)))
+    const { header, keys, digest } = await verifyBackup(runRclone(['cat'], [temporaryPath]), {
       verb: 'read back',
       progress,
     })
-    await buffer(rclone(['moveto'], [temporaryPath, path]))
+    await buffer(runRclone(['moveto'], [temporaryPath, path]))
     progress.end()
     process.stdout.write(`${keysText(keys)} as of revision ${header.revision}, digest ${digest}\n`)
   },
-  open: async (path) => ({ path, stats: undefined, read: () => rclone(['cat'], [path]) }),
+  open: async (path) => ({ path, stats: undefined, read: () => runRclone(['cat'], [path]) }),
   async remove(path) {
-    await buffer(rclone(['deletefile'], [path]))
+    await buffer(runRclone(['deletefile'], [path]))
   },
 }
 
@@ -65,7 +65,7 @@ export const rcloneStorage: BackupStorage = {
  * Runs rclone, and yields its output. Its error messages go to this process's standard error. Throws if
  * rclone or `input` fails.
  */
-async function* rclone(
+async function* runRclone(
   command: readonly string[],
   paths: readonly string[],
   input: AsyncIterable<Uint8Array> | readonly [] = [],
@@ -89,8 +89,8 @@ async function* rclone(
       throw new Error(
         `rclone ${command[0]} ${paths[0]} ended with ${signal ?? `status ${status}`}: see its messages above.`,
       )
-    const [feeding] = await inputWritten
-    if (feeding.status === 'rejected' && Symbol.asyncIterator in input) throw feeding.reason
+    const [inputResult] = await inputWritten
+    if (inputResult.status === 'rejected' && Symbol.asyncIterator in input) throw inputResult.reason
   } finally {
     child.kill()
   }

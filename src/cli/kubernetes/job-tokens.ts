@@ -19,7 +19,7 @@ export type JobToken = { readonly name: 'monitor' | 'backup'; readonly secret: s
  * Makes `secret` valid for the token. Resolves with a message for the operator if the secret must stay
  * invalid. It is idempotent.
  */
-export async function provideToken(
+export async function activateTokenSecret(
   admin: RemoteClient,
   connection: ClusterAccess,
   { name, secret }: JobToken,
@@ -38,8 +38,8 @@ export async function provideToken(
     const hasEarlierSecrets =
       existingPrincipal !== undefined || tokens.some((token) => token.name.startsWith(markerPrefix(name)))
     if (hasMarker || (await mayHaveUnrecordedRevocation(admin, name, hasEarlierSecrets))) {
-      const command = existingPrincipal === undefined ? `create ${name} --${name}` : `rotate ${name}`
-      return `The key "${name}" of the Secret may hold a rotated or revoked secret, so it stays invalid: put the new secret there, which "trivet token ${command}" prints.`
+      const tokenSubcommand = existingPrincipal === undefined ? `create ${name} --${name}` : `rotate ${name}`
+      return `The key "${name}" of the Secret may hold a rotated or revoked secret, so it stays invalid: put the new secret there, which "trivet token ${tokenSubcommand}" prints.`
     }
     if (existingPrincipal !== undefined) await admin.revokeToken(name)
     await admin.mintToken({ name, secret, ...(name === 'backup' ? { backup: true } : { monitor: true }) })

@@ -12,7 +12,7 @@ import { readIfExists } from '../input.ts'
 import { restore, withProgress } from '../transfer/backup.ts'
 import { createSecret } from './api-server.ts'
 import { directoryStorage, rcloneStorage } from './backup-storage.ts'
-import { provideToken } from './job-tokens.ts'
+import { activateTokenSecret } from './job-tokens.ts'
 
 type JobOptions = ConnectionOptions & { readonly rclone?: true }
 
@@ -46,11 +46,11 @@ export function addKubernetesCommands(program: Command): void {
     .description('Creates the Secret of the chart with random values. An existing Secret stays as it is.')
     .addHelpText('after', helpExample('kubernetes secret trivet'))
     .action(async (name: string) => {
-      const values = ['secret', 'admin', 'monitor', 'backup'].map((key) => [
+      const secretEntries = ['secret', 'admin', 'monitor', 'backup'].map((key) => [
         key,
         randomBytes(32).toString('hex'),
       ])
-      const wasCreated = await createSecret(name, Object.fromEntries(values))
+      const wasCreated = await createSecret(name, Object.fromEntries(secretEntries))
       process.stdout.write(wasCreated ? `created the Secret ${name}\n` : `the Secret ${name} exists\n`)
     })
 
@@ -65,7 +65,7 @@ export function addKubernetesCommands(program: Command): void {
         'twice, and fails rather than make a rotated or revoked secret valid again.',
     )
     .addHelpText('after', helpExample('kubernetes setup --restore /backups'))
-    .action(setUp)
+    .action(runSetupJob)
 
   withClusterFlags(kubernetesCommand.command('backup'), '60s')
     .argument('<directory>', 'directory of the scheduled backups')
@@ -76,14 +76,14 @@ export function addKubernetesCommands(program: Command): void {
       'Writes a backup named after the time, and verifies it. Then deletes the oldest such backups.',
     )
     .addHelpText('after', helpExample('kubernetes backup /backups --keep 30'))
-    .action(backUp)
+    .action(runBackupJob)
 }
 
-async function backUp(directory: string, options: JobOptions & { readonly keep: number }): Promise<void> {
+async function runBackupJob(directory: string, options: JobOptions & { readonly keep: number }): Promise<void> {
   const storage = options.rclone ? rcloneStorage : directoryStorage
   const name = `trivet-${new Date().toISOString().replace(/[-:]|\.\d+/g, '')}.backup`
   await withProgress((progress) => storage.write(storage.pathOf(directory, name), options, progress))
-  const otherFiles = ((await storage.names(directory)) ?? []).filter((fileName) => fileName !== name).sort()
+  const otherFiles = ((await storage.listFileNames(directory)) ?? []).filter((fileName) => fileName !== name).sort()
   const oldBackups = otherFiles
     .filter((fileName) => backupNamePattern.test(fileName))
     .reverse()
@@ -97,7 +97,7 @@ async function backUp(directory: string, options: JobOptions & { readonly keep: 
   process.stdout.write(`wrote ${name}, deleted ${oldBackups.length} older\n`)
 }
 
-async function setUp(options: SetupOptions): Promise<void> {
+async function runSetupJob(options: SetupOptions): Promise<void> {
   const connection = await connectionOf(options)
   await using admin = connectRemote(connection, { fewWrites: true })
   const revision = await revisionOnceServing(admin)
@@ -112,7 +112,7 @@ async function setUp(options: SetupOptions): Promise<void> {
     const path = options[`${name}TokenFile`]
     if (path === undefined) continue
     const secret = parseToken((await readIfExists(path)) ?? '', `The token file ${path}`)
-    const refusal = await provideToken(admin, connection, { name, secret })
+    const refusal = await activateTokenSecret(admin, connection, { name, secret })
     if (refusal !== undefined) refusals.push(refusal)
   }
   if (refusals.length > 0) throw new Error(refusals.join(' '))
@@ -120,7 +120,7 @@ async function setUp(options: SetupOptions): Promise<void> {
 
 async function restoreFrom(path: string, options: JobOptions): Promise<void> {
   const storage = options.rclone ? rcloneStorage : directoryStorage
-  const names = await storage.names(path)
+  const names = await storage.listFileNames(path)
   const newestBackup = names
     ?.filter((name) => backupNamePattern.test(name))
     .sort()

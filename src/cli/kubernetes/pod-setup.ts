@@ -8,9 +8,9 @@ import type { NodeConfig } from '../../node/config/config-nodes.ts'
 import { loadPeerKey, peerKeyPath, readPeerKey } from '../../node/libp2p/peer-key.ts'
 import { realClock } from '../../runtime/clock.ts'
 import { readResource } from './api-server.ts'
-import { type Admin, ordinalOf, Pod, type PodDependencies, readReplicaStatefulSetOf } from './pod.ts'
+import { type AdminClient, ordinalOf, Pod, type PodDependencies, readReplicaStatefulSetOf } from './pod.ts'
 
-type PodOptions = { readonly statefulSet: string; readonly own: NodeConfig; readonly data: string }
+type PodOptions = { readonly statefulSet: string; readonly ownNode: NodeConfig; readonly data: string }
 
 type RunningNode = Pick<PodDependencies, 'node' | 'drain'> & { readonly logger: Logger }
 
@@ -18,7 +18,7 @@ type RunningNode = Pick<PodDependencies, 'node' | 'drain'> & { readonly logger: 
  * Starts adding and removing cluster members to match the pods of the StatefulSets. Resolves with a function
  * that waits until the node may stop.
  */
-type StartPod = (running: RunningNode) => Promise<() => Promise<void>>
+type StartPod = (runningNode: RunningNode) => Promise<() => Promise<void>>
 
 const requestTimeoutMs = 3000
 
@@ -33,31 +33,31 @@ const stopTimeoutMs = 60_000
  * node listens.
  */
 export async function preparePod(options: PodOptions): Promise<StartPod> {
-  const { statefulSet, own, data } = options
-  const isVoter = ordinalOf(own.id, statefulSet) !== undefined
-  if (!isVoter && ordinalOf(own.id, readReplicaStatefulSetOf(statefulSet)) === undefined)
-    throw new Error(`${own.id} is not a pod of the StatefulSet ${statefulSet}: correct TRIVET_STATEFUL_SET.`)
+  const { statefulSet, ownNode, data } = options
+  const isVoter = ordinalOf(ownNode.id, statefulSet) !== undefined
+  if (!isVoter && ordinalOf(ownNode.id, readReplicaStatefulSetOf(statefulSet)) === undefined)
+    throw new Error(`${ownNode.id} is not a pod of the StatefulSet ${statefulSet}: correct TRIVET_STATEFUL_SET.`)
   const hasNoPeerKey = (await readPeerKey(peerKeyPath(data))) === undefined
   // A new node that joins an existing cluster gets a random peer key now. Otherwise it would start with the
   // bootstrap key that is derived from the cluster's secret, and would have to exit to replace that key.
   if (hasNoPeerKey && (!isVoter || (await isReady(serviceUrlOf(options))))) await loadPeerKey(data)
-  return (running) => startPod({ ...options, ...running })
+  return (runningNode) => startPod({ ...options, ...runningNode })
 }
 
 async function startPod(options: PodOptions & RunningNode): Promise<() => Promise<void>> {
-  const { own, data, logger } = options
+  const { ownNode, data, logger } = options
   const { peer } = await loadPeerKey(data)
-  let admin: Admin | undefined
+  let adminClient: AdminClient | undefined
   const pod = new Pod({
     ...options,
-    own: { ...own, peer, isFirstKey: own.firstSeed !== undefined && peer === own.peer },
-    replicasOf,
+    ownNode: { ...ownNode, peer, isFirstKey: ownNode.firstSeed !== undefined && peer === ownNode.peer },
+    desiredPodCountOf,
     hasPod,
     isNamespaceDeleted,
     isReady,
-    admin: async () => {
-      admin ??= await connectAdmin(serviceUrlOf(options))
-      return admin
+    getAdminClient: async () => {
+      adminClient ??= await connectAdmin(serviceUrlOf(options))
+      return adminClient
     },
     clock: realClock,
   })
@@ -71,13 +71,13 @@ async function startPod(options: PodOptions & RunningNode): Promise<() => Promis
   }
 }
 
-function serviceUrlOf({ statefulSet, own }: PodOptions): string {
-  const url = new URL(own.http)
+function serviceUrlOf({ statefulSet, ownNode }: PodOptions): string {
+  const url = new URL(ownNode.http)
   url.hostname = `${statefulSet}-client`
   return url.origin
 }
 
-async function connectAdmin(endpoint: string): Promise<Admin> {
+async function connectAdmin(endpoint: string): Promise<AdminClient> {
   const token = process.env['TRIVET_ADMIN_TOKEN']?.trim() ?? ''
   if (token === '')
     throw new Error('TRIVET_ADMIN_TOKEN is not set, so use "trivet member" to change the members.')
@@ -91,14 +91,14 @@ async function connectAdmin(endpoint: string): Promise<Admin> {
  * while TLS is being switched on.
  */
 async function isReady(address: string): Promise<boolean> {
-  const response = await get(new URL('/readyz', address), { rejectUnauthorized: false }).catch(
+  const response = await httpGet(new URL('/readyz', address), { rejectUnauthorized: false }).catch(
     () => undefined,
   )
   response?.destroy()
   return response?.statusCode === 200
 }
 
-async function replicasOf(name: string): Promise<number | undefined> {
+async function desiredPodCountOf(name: string): Promise<number | undefined> {
   const statefulSetResource = await readResource(
     (namespace) => `/apis/apps/v1/namespaces/${namespace}/statefulsets/${name}`,
   )
@@ -116,10 +116,10 @@ async function isNamespaceDeleted(): Promise<boolean> {
   return (await readResource((namespace) => `/api/v1/namespaces/${namespace}`)) === undefined
 }
 
-function get(url: URL, options: https.RequestOptions): Promise<IncomingMessage> {
-  const client = url.protocol === 'https:' ? https : http
+function httpGet(url: URL, options: https.RequestOptions): Promise<IncomingMessage> {
+  const httpModule = url.protocol === 'https:' ? https : http
   return new Promise((resolve, reject) => {
-    client
+    httpModule
       .get(url, { ...options, signal: AbortSignal.timeout(requestTimeoutMs) }, resolve)
       .on('error', reject)
   })

@@ -17,7 +17,7 @@ import type { Clock } from '../../runtime/clock.ts'
 type Member = Pick<MemberStatus, 'id' | 'http' | 'role' | 'voter' | 'readOnly' | 'self'>
 
 /** An admin client of the cluster: changes the members, and lists them as a ready node sees them. */
-export type Admin = {
+export type AdminClient = {
   cluster(): Promise<{ readonly members: readonly { readonly id: string }[] }>
   addMember(member: NewMember): Promise<void>
   removeMember(id: string): Promise<void>
@@ -30,13 +30,13 @@ export type PodDependencies = {
    */
   readonly statefulSet: string
   /** This node's id and addresses. `peer` is the peer id of the key that the node has now. */
-  readonly own: NodeAddress
+  readonly ownNode: NodeAddress
   readonly node: {
     cluster(): { readonly members: readonly Member[] }
     notReadyReasons(): readonly string[]
   }
   /** Returns a StatefulSet's desired number of pods, or undefined if it does not exist. */
-  readonly replicasOf: (statefulSet: string) => Promise<number | undefined>
+  readonly desiredPodCountOf: (statefulSet: string) => Promise<number | undefined>
   /** Whether the pod with this name exists, and is not being deleted. */
   readonly hasPod: (name: string) => Promise<boolean>
   /**
@@ -46,7 +46,7 @@ export type PodDependencies = {
   readonly isNamespaceDeleted: () => Promise<boolean>
   /** Whether the node at this address is ready. Never rejects. */
   readonly isReady: (http: string) => Promise<boolean>
-  readonly admin: () => Promise<Admin>
+  readonly getAdminClient: () => Promise<AdminClient>
   /** Tells clients to go to other nodes. */
   readonly drain: () => void
   readonly clock: Pick<Clock, 'monotonic' | 'sleep'>
@@ -89,7 +89,7 @@ export function ordinalOf(id: string, statefulSet: string): number | undefined {
 }
 
 export class Pod {
-  readonly #deps: PodDependencies
+  readonly #dependencies: PodDependencies
   /**
    * A pod joins the cluster at most once after its start, so that a member which an operator removes stays
    * removed.
@@ -102,14 +102,14 @@ export class Pod {
   /** While this pod waits to stop: the time since which the API server has denied all its requests. */
   #deniedSince: number | undefined
 
-  constructor(deps: PodDependencies) {
-    this.#deps = deps
+  constructor(dependencies: PodDependencies) {
+    this.#dependencies = dependencies
   }
 
   /** Adds and removes members until the node stops. Never rejects. */
   async reconcile(): Promise<void> {
     while (!this.#isStopped) {
-      await this.#deps.clock.sleep(reconcileIntervalMs)
+      await this.#dependencies.clock.sleep(reconcileIntervalMs)
       try {
         if (this.#mayJoin) await this.#join()
         await this.#removeLeavingMember()
@@ -125,7 +125,7 @@ export class Pod {
    * meanwhile.
    */
   async untilSafeToStop(): Promise<void> {
-    const { node, clock, logger } = this.#deps
+    const { node, clock, logger } = this.#dependencies
     this.#mayJoin = false
     let lastReadyAt = clock.monotonic()
     let lastReason = ''
@@ -141,7 +141,7 @@ export class Pod {
   }
 
   async #join(): Promise<void> {
-    const { own, node, statefulSet, logger } = this.#deps
+    const { ownNode, node, statefulSet, logger } = this.#dependencies
     if (node.notReadyReasons().length === 0) {
       this.#mayJoin = false
       return
@@ -149,12 +149,12 @@ export class Pod {
     // Do not join yet if the node has no log and still uses its bootstrap key. That peer key is derived from
     // the cluster's secret, so an earlier pod with this name had the same key, and may have voted with it.
     // Once the node hears from the cluster, it either joins with that key or discards the key (rule 10).
-    if (own.isFirstKey === true && this.#members.length === 0) return
-    const admin = await this.#deps.admin()
-    const { id, http, p2p, peer } = own
-    if ((await admin.cluster()).members.some((member) => member.id === id)) return
+    if (ownNode.isFirstKey === true && this.#members.length === 0) return
+    const adminClient = await this.#dependencies.getAdminClient()
+    const { id, http, p2p, peer } = ownNode
+    if ((await adminClient.cluster()).members.some((member) => member.id === id)) return
     const readOnly = ordinalOf(id, readReplicaStatefulSetOf(statefulSet)) !== undefined
-    await admin.addMember({ id, http, p2p, peer, ...(readOnly && { readOnly }) })
+    await adminClient.addMember({ id, http, p2p, peer, ...(readOnly && { readOnly }) })
     this.#mayJoin = false
     logger.info(`added ${id} to the cluster`)
   }
@@ -172,7 +172,7 @@ export class Pod {
       removableMembers.find(({ role }) => role === 'unknown') ??
       removableMembers.find(({ self }) => !self) ??
       removableMembers[0]
-    if (memberToRemove !== undefined) await (await this.#deps.admin()).removeMember(memberToRemove.id)
+    if (memberToRemove !== undefined) await (await this.#dependencies.getAdminClient()).removeMember(memberToRemove.id)
   }
 
   /**
@@ -180,8 +180,8 @@ export class Pod {
    * scaled to zero, which stops the cluster but keeps its members.
    */
   async #scaledAwayMembers(): Promise<readonly Member[] | undefined> {
-    const { statefulSet, replicasOf } = this.#deps
-    const voterPodCount = (await replicasOf(statefulSet)) ?? 0
+    const { statefulSet, desiredPodCountOf } = this.#dependencies
+    const voterPodCount = (await desiredPodCountOf(statefulSet)) ?? 0
     if (voterPodCount === 0) return undefined
     return [
       ...this.#membersWithOrdinalAtLeast(statefulSet, voterPodCount),
@@ -190,35 +190,35 @@ export class Pod {
   }
 
   async #scaledAwayReadReplicas(): Promise<readonly Member[]> {
-    const { statefulSet, replicasOf, hasPod } = this.#deps
+    const { statefulSet, desiredPodCountOf, hasPod } = this.#dependencies
     const readReplicaStatefulSet = readReplicaStatefulSetOf(statefulSet)
     const readReplicas = this.#membersWithOrdinalAtLeast(readReplicaStatefulSet, 0)
     if (readReplicas.length === 0) return []
-    const desiredPodCount = await replicasOf(readReplicaStatefulSet)
+    const desiredPodCount = await desiredPodCountOf(readReplicaStatefulSet)
     if (desiredPodCount !== undefined)
       return this.#membersWithOrdinalAtLeast(readReplicaStatefulSet, desiredPodCount)
     // The StatefulSet is missing, but its pods may outlive it while it is replaced, as with
     // `--cascade=orphan`. So check each pod.
-    const isGone = await Promise.all(
+    const isGoneByIndex = await Promise.all(
       readReplicas.map(async ({ id, role }) => role === 'unknown' && !(await hasPod(id))),
     )
-    return readReplicas.filter((_, at) => isGone[at])
+    return readReplicas.filter((_, index) => isGoneByIndex[index])
   }
 
   /** Returns the members of a StatefulSet that it would no longer have with only `replicas` pods. */
-  #membersWithOrdinalAtLeast(statefulSet: string, replicas: number): readonly Member[] {
-    return this.#members.filter(({ id }) => (ordinalOf(id, statefulSet) ?? -1) >= replicas)
+  #membersWithOrdinalAtLeast(statefulSet: string, podCount: number): readonly Member[] {
+    return this.#members.filter(({ id }) => (ordinalOf(id, statefulSet) ?? -1) >= podCount)
   }
 
   async #reasonToDelayStop(): Promise<string | undefined> {
     if (!this.#members.some(({ self, voter }) => self && voter)) return undefined
-    const now = this.#deps.clock.monotonic()
+    const now = this.#dependencies.clock.monotonic()
     const deniedSince = this.#deniedSince ?? now
     this.#deniedSince = undefined
     try {
       const leavingMembers = (await this.#scaledAwayMembers())?.filter(({ voter }) => voter)
-      if (leavingMembers === undefined || (await this.#deps.isNamespaceDeleted())) return undefined
-      if (leavingMembers.some(({ self }) => self)) this.#deps.drain()
+      if (leavingMembers === undefined || (await this.#dependencies.isNamespaceDeleted())) return undefined
+      if (leavingMembers.some(({ self }) => self)) this.#dependencies.drain()
       // Every pod delays its stop until the voters whose pods were scaled away have been removed from the
       // cluster. Otherwise this pod could count those voters toward the quorum, stop, and leave too few
       // voters once they are gone.
@@ -241,10 +241,10 @@ export class Pod {
     if (otherMembers.length < 2) return undefined
     // Ask `/readyz` instead of using the members' statuses, because only `/readyz` shows that a node is
     // catching up or about to stop.
-    const readiness = await Promise.all(
-      otherMembers.map(({ voter, http }) => voter && this.#deps.isReady(http)),
+    const isReadyByIndex = await Promise.all(
+      otherMembers.map(({ voter, http }) => voter && this.#dependencies.isReady(http)),
     )
-    const notReadyMembers = otherMembers.filter((_, at) => !readiness[at])
+    const notReadyMembers = otherMembers.filter((_, index) => !isReadyByIndex[index])
     const quorumSize = majority(otherMembers.filter(({ voter }) => voter).length + 1)
     if (otherMembers.length - notReadyMembers.length >= quorumSize) return undefined
     return `the cluster would lose its quorum while ${idsOf(notReadyMembers)} is not ready`
@@ -253,7 +253,7 @@ export class Pod {
   /** The members as this node knows them. The list is empty while the node is not part of a cluster. */
   get #members(): readonly Member[] {
     try {
-      return this.#deps.node.cluster().members
+      return this.#dependencies.node.cluster().members
     } catch (error) {
       if (error instanceof TrivetError && error.code === 'not-ready') return []
       throw error
@@ -261,9 +261,9 @@ export class Pod {
   }
 
   #warn(context: string, error: unknown): void {
-    const sentence = `${context}: ${error instanceof Error ? error.message : String(error)}`
-    if (sentence !== this.#lastWarning) this.#deps.logger.warn(sentence)
-    this.#lastWarning = sentence
+    const warning = `${context}: ${error instanceof Error ? error.message : String(error)}`
+    if (warning !== this.#lastWarning) this.#dependencies.logger.warn(warning)
+    this.#lastWarning = warning
   }
 }
 

@@ -11,7 +11,7 @@ import type { Mirror, MirrorChange } from '../../sdk/mirror/types.ts'
 import type { Entry } from '../../sdk/types.ts'
 import { durationArgument, withClusterFlags } from '../client/command.ts'
 import { type ConnectionOptions, findConnection } from '../client/connection.ts'
-import { collect, helpExample } from '../flags.ts'
+import { collectRepeatedFlag, helpExample } from '../flags.ts'
 import { warn, warnOfIgnoredFlags } from '../ignored-flags.ts'
 import { onePrefix, onePrefixOption } from '../prefixes.ts'
 import { Supervisor, withSeparatorHint } from '../supervisor.ts'
@@ -97,25 +97,25 @@ export function addRunCommand(program: Command, setExitStatus: (status: number) 
 async function run(command: readonly string[], flags: Flags): Promise<number> {
   const graceMs = toMilliseconds(flags.grace, 'grace')
   const foreground = flags.foreground === true
-  const supervisor = new Supervisor({ command, foreground, remainingGraceMs: graceMs, isServer: true })
+  const supervisor = new Supervisor({ command, foreground, leftoverProcessGraceMs: graceMs, isServer: true })
   await using client = connectRemote(await findConnection(flags, process.env), { fewWrites: true })
   const mirror = await client
     .store(flags.store)
-    .mirror({ prefix: flags.prefix, signal: supervisor.stopped, onError: reportMirrorError })
+    .mirror({ prefix: flags.prefix, signal: supervisor.stopRequest, onError: reportMirrorError })
     .catch((error: unknown) => {
-      if (supervisor.stopped.aborted) return undefined
+      if (supervisor.stopRequest.aborted) return undefined
       throw error
     })
   const reactsToChanges = flags.restart || flags.signal !== undefined
   if (!reactsToChanges) await client.close()
-  if (mirror === undefined || supervisor.stopped.aborted) return supervisor.stoppedStatus
+  if (mirror === undefined || supervisor.stopRequest.aborted) return supervisor.exitStatusIfStopped
 
   const readVariables = variableReader(mirror, flags)
   let { values, refusals } = readVariables()
   if (refusals.length > 0) throw new Error(`The command was not started: ${refusalsText(refusals)}.`)
   let restartController = new AbortController()
   const reactToChange = (): void => {
-    if (supervisor.stopped.aborted) return
+    if (supervisor.stopRequest.aborted) return
     const nextVariables = readVariables()
     const hasUsableChange =
       nextVariables.refusals.length === 0 && !isDeepStrictEqual(nextVariables.values, values)
@@ -124,7 +124,7 @@ async function run(command: readonly string[], flags: Flags): Promise<number> {
       warn(
         `The command cannot start with the keys of revision ${mirror.revision}, and keeps its variables: ${refusalsText(nextVariables.refusals)}.`,
       )
-    if (flags.signal !== undefined) supervisor.notify(flags.signal)
+    if (flags.signal !== undefined) supervisor.sendChangeSignal(flags.signal)
     else if (hasUsableChange && !restartController.signal.aborted) {
       warn(`Restarting the command, because its keys changed at revision ${mirror.revision}.`)
       restartController.abort()
@@ -144,7 +144,7 @@ async function run(command: readonly string[], flags: Flags): Promise<number> {
     const env = { ...inherited, ...Object.fromEntries(values) }
     const { status, isInterrupted, fatalChangeSignal } = await supervisor.run({
       env,
-      until: restartController.signal,
+      terminationRequest: restartController.signal,
       graceMs,
     })
     if (fatalChangeSignal !== undefined && reloadSignals.includes(fatalChangeSignal))
@@ -208,7 +208,7 @@ function reportMirrorError(error: unknown): void {
 
 function collectVariableName(name: string, before: readonly string[] | undefined): readonly string[] {
   if (!isVariableName(name)) throw new InvalidArgumentError('Must be the whole name of one variable.')
-  return collect(name, before)
+  return collectRepeatedFlag(name, before)
 }
 
 function parseSignalName(text: string): NodeJS.Signals {

@@ -22,11 +22,11 @@ type JoinOptions = {
   readonly p2pPort: number | undefined
 }
 
-type FileNode = { readonly http?: unknown; readonly p2p?: unknown; readonly peer?: unknown }
+type ListedNode = { readonly http?: unknown; readonly p2p?: unknown; readonly peer?: unknown }
 
 /** The parts of `cluster.yml` that `--join` reads. */
-type FileContent = {
-  readonly nodes: Readonly<Record<string, FileNode>>
+type ClusterFileContent = {
+  readonly nodes: Readonly<Record<string, ListedNode>>
   readonly tls?: unknown
   readonly listen?: { readonly p2p?: unknown }
   readonly http?: { readonly insecureBeyondLoopback?: unknown }
@@ -49,38 +49,38 @@ export async function joinNodes(options: JoinOptions): Promise<string> {
   const document = parseDocument(text)
   if (document.errors.length > 0 || !isMap(document.get('nodes')))
     throw new Error(`${shortPath(path)} names no nodes: it must be the file that trivet init created.`)
-  const content: FileContent = document.toJS()
+  const fileContent: ClusterFileContent = document.toJS()
   const plannedNodes = planNodes({
     nodes: options.nodes,
-    tls: content.tls !== undefined,
-    insecureBeyondLoopback: content.http?.insecureBeyondLoopback === true,
-    ...portsOf(content, options),
+    tls: fileContent.tls !== undefined,
+    insecureBeyondLoopback: fileContent.http?.insecureBeyondLoopback === true,
+    ...portsOf(fileContent, options),
   })
-  for (const node of plannedNodes) await refuseExistingNode(node, content, directory)
+  for (const node of plannedNodes) await refuseExistingNode(node, fileContent, directory)
 
-  const commands: string[] = []
-  const listensOnWildcard = String(content.listen?.p2p).startsWith('/ip4/0.0.0.0/')
+  const memberCommands: string[] = []
+  const listensOnWildcard = String(fileContent.listen?.p2p).startsWith('/ip4/0.0.0.0/')
   for (const node of plannedNodes) {
     const { id, http, p2p } = node
     const { peer } = await loadPeerKey(join(directory, id))
-    const memberSubcommand = content.nodes[id] === undefined ? 'add' : 'replace'
+    const memberSubcommand = fileContent.nodes[id] === undefined ? 'add' : 'replace'
     document.setIn(['nodes', id], document.createNode(nodeEntry(node, peer, listensOnWildcard)))
-    commands.push(
+    memberCommands.push(
       `  trivet member ${memberSubcommand} ${id}${options.readOnly ? ' --read-only' : ''} --http ${http} --p2p ${p2p} --peer ${peer}`,
     )
   }
   await writeDurably(path, document.toString({ lineWidth: 0 }), 0o644)
-  return instructions(plannedNodes, { directory, tls: content.tls !== undefined, commands })
+  return nextStepsText(plannedNodes, { directory, tls: fileContent.tls !== undefined, memberCommands })
 }
 
 function portsOf(
-  { nodes }: FileContent,
+  { nodes }: ClusterFileContent,
   { httpPort, p2pPort }: JoinOptions,
 ): { readonly httpPort: number; readonly p2pPort: number } {
-  const [first] = Object.values(nodes)
+  const [firstNode] = Object.values(nodes)
   return {
-    httpPort: httpPort ?? parseAddress(String(first?.http))?.port ?? 7001,
-    p2pPort: p2pPort ?? (Number(multiaddrTarget(String(first?.p2p)).split(':').at(-1)) || 7101),
+    httpPort: httpPort ?? parseAddress(String(firstNode?.http))?.port ?? 7001,
+    p2pPort: p2pPort ?? (Number(multiaddrTarget(String(firstNode?.p2p)).split(':').at(-1)) || 7101),
   }
 }
 
@@ -90,7 +90,7 @@ function portsOf(
  */
 async function refuseExistingNode(
   { id, host, http }: PlannedNode,
-  { nodes }: FileContent,
+  { nodes }: ClusterFileContent,
   directory: string,
 ): Promise<void> {
   const idWithSameAddress = Object.keys(nodes).find((one) => one !== id && nodes[one]?.http === http)
@@ -104,18 +104,18 @@ async function refuseExistingNode(
   )
 }
 
-function instructions(
+function nextStepsText(
   nodes: readonly PlannedNode[],
   {
     directory,
     tls,
-    commands,
-  }: { readonly directory: string; readonly tls: boolean; readonly commands: readonly string[] },
+    memberCommands,
+  }: { readonly directory: string; readonly tls: boolean; readonly memberCommands: readonly string[] },
 ): string {
   const copyCommands = copyCommandLines(nodes, { directory, files: ['cluster.yml'] })
-  const names = nodes.map(({ id }) => id).join(' and ')
+  const nodeIdsText = nodes.map(({ id }) => id).join(' and ')
   return [
-    `${shortPath(join(directory, 'cluster.yml'))} has ${names} with a new key.`,
+    `${shortPath(join(directory, 'cluster.yml'))} has ${nodeIdsText} with a new key.`,
     ...(copyCommands.length > 0
       ? ['', 'Copy the file and the folder of its node to each new machine:', ...copyCommands]
       : []),
@@ -125,7 +125,7 @@ function instructions(
     ...nodes.map(({ id, host }) => `  ${host}: trivet start --config cluster.yml --node ${id}`),
     '',
     'Add them to the cluster with:',
-    ...commands,
+    ...memberCommands,
     '',
     'Finally, copy the new cluster.yml to the other machines. With the old file, a node that loses its disk could bootstrap a second cluster.',
   ].join('\n')

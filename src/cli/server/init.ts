@@ -10,7 +10,7 @@ import { isLoopback, isReachableFrom, multiaddrHost } from '../../node/model/add
 import { shellWord } from '../../protocol/shell-word.ts'
 import { hasCode } from '../../store/disk/disk.ts'
 import { isDisplayName, isName } from '../../store/model/names.ts'
-import { adminVariable, defaultHistory } from '../dev/plan.ts'
+import { adminTokenVariable, defaultHistory } from '../dev/plan.ts'
 import { shortPath } from '../shell.ts'
 import { newSecret, writeDurably } from './new-files.ts'
 
@@ -49,7 +49,7 @@ export async function init(options: InitOptions): Promise<string> {
     const peerIds: string[] = []
     for (const { id } of nodes) peerIds.push((await loadPeerKey(join(draftDirectory, id))).peer)
     await writeDurably(join(draftDirectory, 'admin.token'), `${newSecret()}\n`, 0o600)
-    await writeDurably(join(draftDirectory, 'cluster.yml'), clusterFile(nodes, peerIds, options), 0o644)
+    await writeDurably(join(draftDirectory, 'cluster.yml'), clusterFileText(nodes, peerIds, options), 0o644)
     await chmod(draftDirectory, 0o700)
     // The rename fails if the target directory is no longer empty, so no file is overwritten.
     await rename(draftDirectory, directory)
@@ -57,18 +57,18 @@ export async function init(options: InitOptions): Promise<string> {
     await rm(draftDirectory, { recursive: true, force: true })
     throw error
   }
-  return instructions(nodes, options)
+  return nextStepsText(nodes, options)
 }
 
 /** Rejects when the directory exists and is not empty. */
-async function refuseNonEmptyDirectory(directory: string, shown: string): Promise<void> {
+async function refuseNonEmptyDirectory(directory: string, displayPath: string): Promise<void> {
   const existingFiles = await readdir(directory).catch((error: unknown) => {
     if (hasCode(error, 'ENOENT')) return []
     throw error
   })
   if (existingFiles.length > 0)
     throw new Error(
-      `${shown} is not empty, and trivet init never overwrites files: choose another --directory.`,
+      `${displayPath} is not empty, and trivet init never overwrites files: choose another --directory.`,
     )
 }
 
@@ -125,8 +125,8 @@ function planNode(text: string, { httpPort, p2pPort, tls }: PortOptions): Planne
       `A node must be NAME=HOST, such as n1=host1, with only lower-case ASCII letters, digits, - and _ in its name; found ${JSON.stringify(text)}.`,
     )
   }
-  const protocol = isIPv4(host) ? 'ip4' : isIPv6(host) ? 'ip6' : 'dns4'
-  const p2p = `/${protocol}/${host}/tcp/${p2pPort}`
+  const multiaddrProtocol = isIPv4(host) ? 'ip4' : isIPv6(host) ? 'ip6' : 'dns4'
+  const p2p = `/${multiaddrProtocol}/${host}/tcp/${p2pPort}`
   if (multiaddrHost(p2p) === undefined) {
     throw new Error(
       `${JSON.stringify(host)} is neither a host name nor an IP address; ports are given with --http-port and --p2p-port.`,
@@ -153,42 +153,42 @@ export function nodeEntry(
   peer: string | undefined,
   hasWildcard: boolean,
 ): object {
-  const listen =
+  const listenOverride =
     hasWildcard && isIPv6(host) ? { listen: { http: http.replace(/^https?:\/\//, ''), p2p } } : {}
-  return { http, p2p, peer, data: `./${id}`, ...listen }
+  return { http, p2p, peer, data: `./${id}`, ...listenOverride }
 }
 
-function clusterFile(
+function clusterFileText(
   nodes: readonly PlannedNode[],
   peerIds: readonly string[],
   options: InitOptions,
 ): string {
   const { cluster, httpPort, p2pPort, tls, insecureBeyondLoopback } = options
-  const entries = nodes.map((node, index) => [
+  const nodeEntries = nodes.map((node, index) => [
     node.id,
     nodeEntry(node, peerIds[index], needsWildcardAddress(nodes)),
   ])
   const document = new Document({
     cluster,
-    nodes: Object.fromEntries(entries),
+    nodes: Object.fromEntries(nodeEntries),
     ...(needsWildcardAddress(nodes)
       ? { listen: { http: `0.0.0.0:${httpPort}`, p2p: `/ip4/0.0.0.0/tcp/${p2pPort}` } }
       : {}),
     ...(tls ? { tls: { cert: './tls.crt', key: './tls.key' } } : {}),
     ...(insecureBeyondLoopback ? { http: { insecureBeyondLoopback } } : {}),
     stores: { default: { history: defaultHistory } },
-    tokens: [{ name: 'admin', admin: true, secret: `\${${adminVariable}}` }],
+    tokens: [{ name: 'admin', admin: true, secret: `\${${adminTokenVariable}}` }],
   })
   document.commentBefore =
     ' Made by `trivet init`: the same file on every machine, with paths relative to it. The package has a cluster.yml with every setting.'
   return document.toString({ lineWidth: 0 })
 }
 
-function instructions(nodes: readonly PlannedNode[], { directory, tls }: InitOptions): string {
+function nextStepsText(nodes: readonly PlannedNode[], { directory, tls }: InitOptions): string {
   const copyCommands = copyCommandLines(nodes, { directory, files: ['cluster.yml', 'admin.token'] })
   const startCommands = nodes.map(
     ({ id, host }) =>
-      `  ${host}: ${adminVariable}="$(cat admin.token)" trivet start --config cluster.yml --node ${id}`,
+      `  ${host}: ${adminTokenVariable}="$(cat admin.token)" trivet start --config cluster.yml --node ${id}`,
   )
   return [
     `${shortPath(directory)} has cluster.yml, admin.token and a folder with its key for each node.`,

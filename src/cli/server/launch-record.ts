@@ -13,31 +13,31 @@ export type LaunchRecord = {
   readonly nodes: readonly { readonly id: string; readonly http: string }[]
 }
 
-type Launch = {
+type LaunchDetails = {
   readonly config: ClusterConfig
   /** Whether the configuration came from a regular file, and not from a pipe. */
-  readonly isFile: boolean
+  readonly isConfigRegularFile: boolean
   /** Whether the data directory is the one that the configuration file names. */
-  readonly usesListedData: boolean
+  readonly usesConfiguredDataDirectory: boolean
   readonly statefulSet: string | undefined
 }
 
-export function launchRecordOf({ config, isFile, usesListedData, statefulSet }: Launch): LaunchRecord {
+export function launchRecordOf({ config, isConfigRegularFile, usesConfiguredDataDirectory, statefulSet }: LaunchDetails): LaunchRecord {
   // systemd sets both environment variables when it runs the unit deploy/trivet.service.
   const isSystemdService = process.env['INVOCATION_ID'] !== undefined && process.env['USER'] === 'trivet'
-  const directories = Object.fromEntries(config.nodes.map(({ id, data }) => [id, resolve(data)]))
+  const dataDirectoryByNode = Object.fromEntries(config.nodes.map(({ id, data }) => [id, resolve(data)]))
   return {
     host: {
       type: statefulSet !== undefined ? 'kubernetes' : isSystemdService ? 'systemd' : 'shell',
-      config: isFile ? resolve(config.path) : undefined,
-      directories: usesListedData ? directories : undefined,
+      config: isConfigRegularFile ? resolve(config.path) : undefined,
+      directories: usesConfiguredDataDirectory ? dataDirectoryByNode : undefined,
     },
     nodes: config.nodes.map(({ id, http }) => ({ id, http })),
   }
 }
 
 export async function writeLaunchRecord(data: string, record: LaunchRecord): Promise<void> {
-  await writeFile(pathOf(data), `${JSON.stringify(record)}\n`)
+  await writeFile(launchRecordPath(data), `${JSON.stringify(record)}\n`)
 }
 
 /**
@@ -46,13 +46,13 @@ export async function writeLaunchRecord(data: string, record: LaunchRecord): Pro
  */
 export async function readLaunchRecord(data: string): Promise<LaunchRecord | undefined> {
   try {
-    return JSON.parse(await readFile(pathOf(data), 'utf8'))
+    return JSON.parse(await readFile(launchRecordPath(data), 'utf8'))
   } catch (error) {
     if (error instanceof SyntaxError || hasCode(error, 'ENOENT')) return undefined
     throw error
   }
 }
 
-function pathOf(data: string): string {
+function launchRecordPath(data: string): string {
   return join(data, 'launch.json')
 }

@@ -14,7 +14,7 @@ type LogFileOptions = {
   readonly logError: (error: unknown, message: string) => void
 }
 
-type OpenFile = { readonly stream: ReturnType<typeof destination>; bytes: number }
+type OpenFile = { readonly stream: ReturnType<typeof destination>; fileSizeBytes: number }
 
 export class LogFile {
   readonly #path: string
@@ -48,8 +48,8 @@ export class LogFile {
 
   write(line: string): void {
     this.#file.stream.write(line)
-    this.#file.bytes += Buffer.byteLength(line)
-    if (this.#file.bytes < this.#maxBytes || this.#isRotating) return
+    this.#file.fileSizeBytes += Buffer.byteLength(line)
+    if (this.#file.fileSizeBytes < this.#maxBytes || this.#isRotating) return
     this.#isRotating = true
     void this.#mutex.run(() => this.#rotate())
   }
@@ -86,7 +86,7 @@ export class LogFile {
   async #rotate(): Promise<void> {
     // Reset the byte count before rotating. If the rotation fails, the next attempt then comes after another
     // `maxBytes`, and not with every line.
-    this.#file.bytes = 0
+    this.#file.fileSizeBytes = 0
     try {
       const stats = await lstat(this.#path)
       // Do not rotate a symbolic link, because the operator manages the log at the link's target.
@@ -113,19 +113,19 @@ export class LogFile {
 }
 
 async function openFile(path: string): Promise<OpenFile> {
-  let bytes: number
+  let fileSizeBytes: number
   try {
     // Open the file directly first, because a pino destination that never opened throws when the process
     // exits.
     await using file = await open(path, 'a')
-    bytes = (await file.stat()).size
+    fileSizeBytes = (await file.stat()).size
   } catch (cause) {
     throw new Error(`The log ${path} cannot be opened: ${messageOf(cause)}`, { cause })
   }
   // Write asynchronously, because a hanging disk must not block the node.
   const stream = destination({ dest: path, append: true, sync: false })
   await once(stream, 'ready')
-  return { stream, bytes }
+  return { stream, fileSizeBytes }
 }
 
 function messageOf(error: unknown): string {

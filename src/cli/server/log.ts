@@ -29,7 +29,7 @@ export function logPath(directory: string): string {
  * The log level of a node. A flag has precedence over the environment, and the environment over the file.
  * Throws a message for the user.
  */
-export function levelOf({
+export function chooseLogLevel({
   flag,
   environment,
   file,
@@ -106,14 +106,14 @@ export function toReadableLine(line: string): string {
   if (record === undefined) return line.trimEnd()
   const time = new Date(Number(record['time'])).toISOString().slice(11, 23)
   const level = levelNames[Number(record['level'])] ?? 'log'
-  const fields = Object.entries(record)
+  const fieldTexts = Object.entries(record)
     .filter(([name]) => !omittedFields.has(name))
     .map(
       ([name, value]) =>
         ` ${name}=${typeof value === 'string' && needsNoQuotes(value) ? value : JSON.stringify(value)}`,
     )
   // Escape the line, so that text from users cannot end it and forge another line.
-  return oneLine(`${time} ${level.padEnd(5)} ${messageOf(record)}${fields.join('')}`)
+  return oneLine(`${time} ${level.padEnd(5)} ${messageOf(record)}${fieldTexts.join('')}`)
 }
 
 /** Whether a text can be printed without quotes and still be read as one field. */
@@ -130,7 +130,7 @@ export function isRoutineLine(line: string): boolean {
  * Returns the last message of level error or above that the process `pid` has logged, or undefined if there
  * is none.
  */
-export async function lastError(directory: string, pid: number): Promise<string | undefined> {
+export async function readLastError(directory: string, pid: number): Promise<string | undefined> {
   const records = (await readFileTail(logPath(directory), 65_536)).split('\n').map(parseRecord)
   const lastErrorRecord = records.findLast(
     (record) => record?.['pid'] === pid && Number(record['level']) >= 50,
@@ -140,9 +140,9 @@ export async function lastError(directory: string, pid: number): Promise<string 
 
 function messageOf(record: Readonly<Record<string, unknown>>): string {
   const { msg, err } = record
-  const cause = typeof err === 'object' && err !== null ? Reflect.get(err, 'message') : undefined
-  const parts = [msg, cause].filter((part): part is string => typeof part === 'string' && part !== '')
-  return [...new Set(parts)].join(': ')
+  const errorMessage = typeof err === 'object' && err !== null ? Reflect.get(err, 'message') : undefined
+  const messageParts = [msg, errorMessage].filter((part): part is string => typeof part === 'string' && part !== '')
+  return [...new Set(messageParts)].join(': ')
 }
 
 function isFatal(line: string): boolean {

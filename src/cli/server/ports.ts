@@ -16,23 +16,23 @@ export type PortHints = { readonly port: string; readonly host: string }
  */
 export async function checkCanListen(
   { host, port }: { readonly host: string; readonly port: number },
-  what: string,
+  listenerName: string,
   hints: PortHints,
 ): Promise<void> {
   const failureReason = await whyCannotListen(host, port)
   if (failureReason === undefined) return
   if (failureReason === 'EADDRINUSE') {
     throw new Error(
-      `Port ${port} on ${host} is in use, and the ${what} needs it: stop the process that uses it, or ${hints.port}.`,
+      `Port ${port} on ${host} is in use, and the ${listenerName} needs it: stop the process that uses it, or ${hints.port}.`,
     )
   }
   if (failureReason === 'EADDRNOTAVAIL' || failureReason === 'ENOTFOUND') {
     throw new Error(
-      `${host} is not an address of this machine, so the ${what} cannot listen on it: ${hints.host}.`,
+      `${host} is not an address of this machine, so the ${listenerName} cannot listen on it: ${hints.host}.`,
     )
   }
   throw new Error(
-    `Port ${port} on ${host}, which the ${what} needs, cannot be opened (${failureReason}): ${hints.port}.`,
+    `Port ${port} on ${host}, which the ${listenerName} needs, cannot be opened (${failureReason}): ${hints.port}.`,
   )
 }
 

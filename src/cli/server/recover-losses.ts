@@ -26,15 +26,15 @@ export function describeSalvage({ name, keys, isComplete, losses, stores }: Salv
 function describeLoss(loss: Loss, stores: Salvage['stores']): string {
   if (loss.type === 'row') return describeRow(loss.key, stores)
   const { file, why, from, to } = loss
-  const describeBound = (name: string | undefined, unknown: string) =>
-    name ? describeRow(Buffer.from(name, 'latin1'), stores) : unknown
+  const describeBound = (name: string | undefined, fallbackText: string) =>
+    name ? describeRow(Buffer.from(name, 'latin1'), stores) : fallbackText
   return `${file} (${why}): its rows from ${describeBound(from, 'the first')} to ${describeBound(to, 'the last')}`
 }
 
 function describeRow(rowKey: Buffer, stores: Salvage['stores']): string {
   if (!isRecord(rowKey) || keySizeOfRecord(rowKey) < 0) {
-    const side = rowKey.compare(recordKey(0, Buffer.alloc(0))) < 0 ? 'before' : 'after'
-    return `internal row 0x${rowKey.toString('hex')} (${side} all keys)`
+    const beforeOrAfter = rowKey.compare(recordKey(0, Buffer.alloc(0))) < 0 ? 'before' : 'after'
+    return `internal row 0x${rowKey.toString('hex')} (${beforeOrAfter} all keys)`
   }
   const storeNumber = rowKey.readUInt32BE(1)
   const key = Buffer.from(keyOfRecord(rowKey))

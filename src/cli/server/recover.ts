@@ -40,11 +40,11 @@ export async function recoverNode({ data, force, salvage }: RecoverOptions): Pro
     inspectStoppedNode(recoveryDirectory, { salvage }),
   )
   const launchRecord = await readLaunchRecord(data)
-  const answers = await probeOtherNodes(findings, launchRecord)
+  const answerByNode = await probeOtherNodes(findings, launchRecord)
   const isPod = (process.env['TRIVET_STATEFUL_SET'] ?? '') !== ''
   const host = launchRecord?.host ?? { type: isPod ? 'kubernetes' : 'shell' }
-  const decision = decideRecovery({ stoppedNode: findings, data: resolve(data), host, responses: answers })
-  printLines(process.stdout, describeNode(findings, answers))
+  const decision = decideRecovery({ stoppedNode: findings, data: resolve(data), host, responses: answers: answerByNode })
+  printLines(process.stdout, describeNode(findings, answerByNode))
   if (decision.type === 'refused') {
     printLines(process.stderr, [findingText(decision.finding), '', 'Nothing was changed.'])
     return 1
@@ -118,28 +118,28 @@ async function probeOtherNodes(
   const addresses = [...new Set(otherNodes.map(({ http }) => http))]
   // Certificates are not verified, because a node with an unknown certificate must not be mistaken for a node
   // that is down.
-  const probes = new Map(
-    addresses.map((http) => [http, probeReadiness(http, { timeoutMs: probeTimeoutMs, verifies: false })]),
+  const probeByAddress = new Map(
+    addresses.map((http) => [http, probeReadiness(http, { timeoutMs: probeTimeoutMs, verifiesCertificate: false })]),
   )
-  const answers = new Map<string, ReadinessResponse>()
+  const answerByNode = new Map<string, ReadinessResponse>()
   for (const { id, http } of otherNodes) {
-    const answer = await probes.get(http)
-    if (answer === undefined || answers.get(id)?.isReady) continue
-    answers.set(id, { isReady: answer.isReady, report: answer.member })
+    const answer = await probeByAddress.get(http)
+    if (answer === undefined || answerByNode.get(id)?.isReady) continue
+    answerByNode.set(id, { isReady: answer.isReady, report: answer.member })
   }
-  return answers
+  return answerByNode
 }
 
 // ── output ───────────────────────────────────────────────────────────────────────────────────────────────────
 
 function describeNode(
   findings: InspectionResult,
-  answers: ReadonlyMap<string, ReadinessResponse>,
+  answerByNode: ReadonlyMap<string, ReadinessResponse>,
 ): readonly string[] {
   const { self, cluster, clusterId, configuration, log, state } = findings
   const ownMember = configuration.members.find(({ peer }) => peer === self)
-  const meta = state.type === 'readable' ? state.meta : undefined
-  const nonMemberAnswers = [...answers].filter(
+  const stateMetadata = state.type === 'readable' ? state.meta : undefined
+  const nonMemberAnswers = [...answerByNode].filter(
     ([id]) => !configuration.members.some((member) => member.id === id),
   )
   return [
@@ -147,12 +147,12 @@ function describeNode(
     log.type === 'intact'
       ? `  log      intact, up to entry ${log.last.index} of term ${log.last.term}; the last term it knows is ${log.term}`
       : `  log      lost. ${log.why}`,
-    meta === undefined
+    stateMetadata === undefined
       ? `  state    lost; it will be rebuilt from the log. ${state.type === 'lost' ? state.why : ''}`
-      : `  state    up to entry ${meta.lastApplied} of term ${meta.lastAppliedTerm}, revision ${meta.revision}`,
+      : `  state    up to entry ${stateMetadata.lastApplied} of term ${stateMetadata.lastAppliedTerm}, revision ${stateMetadata.revision}`,
     ...configuration.members.map((member) => {
-      const kind = member.voter ? 'voter' : member.readOnly ? 'read replica' : 'learner'
-      return `  member   ${member.id}, ${kind}, ${member.http}: ${member === ownMember ? 'this node' : describeAnswer(answers.get(member.id))}`
+      const memberType = member.voter ? 'voter' : member.readOnly ? 'read replica' : 'learner'
+      return `  member   ${member.id}, ${memberType}, ${member.http}: ${member === ownMember ? 'this node' : describeAnswer(answerByNode.get(member.id))}`
     }),
     ...nonMemberAnswers.map(
       ([id, answer]) => `  node     ${id}, only in cluster.yml: ${describeAnswer(answer)}`,

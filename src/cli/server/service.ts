@@ -7,10 +7,10 @@ import type { Logger } from 'pino'
 import type { LogLevel } from '../../node/config/config.ts'
 import { createLog, type LogOutput, type NodeLog } from './log.ts'
 import { claimDirectory, nodePidPath } from './pid-file.ts'
-import { ignoreOutputErrors, untilStopped } from './signals.ts'
+import { ignoreOutputErrors, waitForStopRequest } from './signals.ts'
 
 /** The running node, as the process controls it. */
-export type Service = {
+export type RunningNode = {
   /**
    * Resolves when the cluster no longer needs the node for its quorum. Without this function, the node stops
    * immediately.
@@ -38,10 +38,10 @@ export type ServiceOptions = {
    * Starts the service. The service calls `onFatal` if continuing would break a safety guarantee, which ends
    * the process with the error's message.
    */
-  readonly begin: (parts: {
+  readonly startNode: (parts: {
     readonly logger: Logger
     readonly onFatal: (error: Error) => void
-  }) => Promise<Service>
+  }) => Promise<RunningNode>
 }
 
 /**
@@ -49,20 +49,20 @@ export type ServiceOptions = {
  * cannot start. Handles all signals itself, as the first process of a container must.
  */
 export async function runService(options: ServiceOptions): Promise<number> {
-  const { id, data, logLevel, logOutput, shutdownDelayMs, begin } = options
-  const serviceStarted = Promise.withResolvers<Service>()
-  const running: { log?: NodeLog; readonly service: Promise<Service> } = { service: serviceStarted.promise }
-  const stopRequest = untilStopped({
+  const { id, data, logLevel, logOutput, shutdownDelayMs, startNode } = options
+  const serviceStarted = Promise.withResolvers<RunningNode>()
+  const reloadTargets: { log?: NodeLog; readonly service: Promise<RunningNode> } = { service: serviceStarted.promise }
+  const stopRequest = waitForStopRequest({
     onSecondInterrupt: () => {
-      running.log?.logger.warn('second interrupt: stopping immediately')
+      reloadTargets.log?.logger.warn('second interrupt: stopping immediately')
       process.exit(1)
     },
-    reload: () => void reload(running),
+    reload: () => void reload(reloadTargets),
   })
   const releaseDirectory = await claimDirectory(data, nodePidPath(data))
   try {
     const log = await createLog(data, { id, level: logLevel, output: logOutput })
-    running.log = log
+    reloadTargets.log = log
     const { logger } = log
     process.once('exit', () => log.file?.flush())
     ignoreOutputErrors()
@@ -73,7 +73,7 @@ export async function runService(options: ServiceOptions): Promise<number> {
       process.stderr.write(`${error.message}\n`)
       process.exit(1)
     }
-    const service = await startOrLogFailure(logger, () => begin({ logger, onFatal }))
+    const service = await startOrLogFailure(logger, () => startNode({ logger, onFatal }))
     serviceStarted.resolve(service)
     const stopReason = await stopRequest
     logger.info(`stopping, because of ${stopReason}`)
@@ -93,7 +93,7 @@ async function reload({
   service,
 }: {
   readonly log?: NodeLog
-  readonly service: Promise<Service>
+  readonly service: Promise<RunningNode>
 }): Promise<void> {
   await log?.file?.reopen()
   log?.logger.info('SIGHUP: log reopened; reloading the log level, logins and TLS files')
@@ -106,9 +106,9 @@ async function reload({
   }
 }
 
-async function startOrLogFailure<T>(logger: Logger, begin: () => Promise<T>): Promise<T> {
+async function startOrLogFailure<T>(logger: Logger, startNode: () => Promise<T>): Promise<T> {
   try {
-    return await begin()
+    return await startNode()
   } catch (error) {
     logger.fatal({ err: error }, 'the node could not start')
     throw error

@@ -22,25 +22,25 @@ type SignalHandlers = {
  * Resolves with the reason of the first request to stop: SIGINT, SIGTERM, or a closed terminal (SIGHUP). If
  * the parent process has opened an IPC channel, its closing counts too.
  */
-export function untilStopped({ onSecondInterrupt, reload }: SignalHandlers): Promise<string> {
+export function waitForStopRequest({ onSecondInterrupt, reload }: SignalHandlers): Promise<string> {
   return new Promise((resolve) => {
     const beganAtTerminal = hasTerminal()
     let firstSignalAt: number | undefined
-    const stop = (why: string): void => {
+    const requestStop = (reason: string): void => {
       const now = performance.now()
       firstSignalAt ??= now
-      if (why === 'SIGINT' && now - firstSignalAt > duplicateSignalWindowMs) onSecondInterrupt()
-      resolve(why)
+      if (reason === 'SIGINT' && now - firstSignalAt > duplicateSignalWindowMs) onSecondInterrupt()
+      resolve(reason)
     }
-    for (const signal of ['SIGINT', 'SIGTERM'] as const) process.on(signal, () => stop(signal))
+    for (const signal of ['SIGINT', 'SIGTERM'] as const) process.on(signal, () => requestStop(signal))
     process.on('SIGHUP', () => {
       // A closed terminal window also sends SIGHUP. In that case the process has lost its terminal, and stops
       // instead of reloading.
-      if (reload === undefined || (beganAtTerminal && !hasTerminal())) stop('SIGHUP')
+      if (reload === undefined || (beganAtTerminal && !hasTerminal())) requestStop('SIGHUP')
       else reload()
     })
     if (process.channel !== undefined) {
-      process.once('disconnect', () => stop('the end of the parent process'))
+      process.once('disconnect', () => requestStop('the end of the parent process'))
       // The IPC channel alone must not keep a process alive that has failed to start.
       process.channel.unref()
     }
@@ -61,8 +61,8 @@ export function hasTerminal(): boolean {
  */
 export function ignoreOutputErrors(): void {
   for (const stream of [process.stdout, process.stderr]) {
-    if (!stream.listeners('error').includes(ignore)) stream.on('error', ignore)
+    if (!stream.listeners('error').includes(ignoreError)) stream.on('error', ignoreError)
   }
 }
 
-function ignore(): void {}
+function ignoreError(): void {}

@@ -20,10 +20,10 @@ import { ClientThreads } from '../../threads/threads.ts'
 import { openInput } from '../input.ts'
 import { adaptHeapToLoad, exposeGarbageCollector, stepwiseCollector } from './heap.ts'
 import { launchRecordOf, writeLaunchRecord } from './launch-record.ts'
-import { type LogOutput, levelOf } from './log.ts'
+import { type LogOutput, chooseLogLevel } from './log.ts'
 import { nodePidPath, refuseIfClaimed } from './pid-file.ts'
 import { checkCanListen, tcpAddress } from './ports.ts'
-import { runService, type Service } from './service.ts'
+import { runService, type RunningNode } from './service.ts'
 import { defaultThreadCount } from './thread-count.ts'
 import { trimUnderPressure } from './trim.ts'
 
@@ -63,61 +63,61 @@ export async function start(options: StartOptions): Promise<number> {
   const { node: id, foundWithout, holdUpgrade } = options
   const configuredSettings = settingsOf(config, { id, bootstrapWithout: foundWithout, holdUpgrade })
   let { newKeys } = config
-  const { own } = configuredSettings
-  const data = options.data ?? own.data
-  const redis = options.redis ?? own.listen.redis
+  const { own: ownNode } = configuredSettings
+  const data = options.data ?? ownNode.data
+  const redis = options.redis ?? ownNode.listen.redis
   const canReload = (await openInput(options.config)).stats !== undefined
   const launchRecord = launchRecordOf({
     config,
-    isFile: canReload,
-    usesListedData: resolve(data) === resolve(own.data),
+    isConfigRegularFile: canReload,
+    usesConfiguredDataDirectory: resolve(data) === resolve(ownNode.data),
     statefulSet: options.statefulSet,
   })
   const settings: NodeSettings = {
     ...configuredSettings.settings,
     host: launchRecord.host,
     newKeys: () => newKeys,
-    redis: redis === undefined ? undefined : hostAndPortText(clientAddressOf(own.http, redis)),
+    redis: redis === undefined ? undefined : hostAndPortText(clientAddressOf(ownNode.http, redis)),
   }
   const threads = options.threads ?? config.threads ?? defaultThreadCount()
   if (threads > 1 && process.platform === 'darwin')
     throw new Error('On macOS the setting threads must be 0 or 1, because threads cannot share a port there.')
-  await checkStartPreconditions(config, own, { data, configPath: options.config, redis })
+  await checkStartPreconditions(config, ownNode, { data, configPath: options.config, redis })
   return runService({
-    id: own.id,
+    id: ownNode.id,
     data,
     logLevel: logLevelOf(options, config),
     logOutput: options.logOutput,
     shutdownDelayMs: config.http.shutdownDelay,
-    begin: async (parts) => {
+    startNode: async (loggerAndFatalHandler) => {
       // A failure to write the launch record is only a warning, because a full disk must not prevent the
       // start.
       await writeLaunchRecord(data, launchRecord).catch((error: unknown) =>
-        parts.logger.warn(
+        loggerAndFatalHandler.logger.warn(
           { err: error },
           'could not record the nodes of the configuration file for trivet recover',
         ),
       )
       const { service, api, reloadTls, setLogins } = await startNodeAndServers({
         config,
-        own,
+        own: ownNode,
         settings,
         data,
         threads,
         redis,
         statefulSet: options.statefulSet,
         restored: options.restored,
-        ...parts,
+        ...loggerAndFatalHandler,
       })
-      await warnOfLogins(config, parts.logger)
+      await warnOfLogins(config, loggerAndFatalHandler.logger)
       const reload = async (): Promise<void> => {
         const currentConfig = canReload ? loadConfig(options.config, process.env) : config
         newKeys = currentConfig.newKeys
         const level = logLevelOf(options, currentConfig)
-        parts.logger.level = level
+        loggerAndFatalHandler.logger.level = level
         if (api instanceof ClientThreads) api.logRequests(level === 'debug')
         await setLogins(currentConfig.logins)
-        await warnOfLogins(currentConfig, parts.logger)
+        await warnOfLogins(currentConfig, loggerAndFatalHandler.logger)
         if (config.tls !== undefined) await reloadTls()
       }
       return { ...service, reload }
@@ -130,7 +130,7 @@ async function warnOfLogins({ logins }: ClusterConfig, logger: Logger): Promise<
 }
 
 function logLevelOf({ logLevel: flag }: StartOptions, { log }: ClusterConfig): LogLevel {
-  return levelOf({ flag, environment: process.env['TRIVET_LOG_LEVEL'], file: log.level })
+  return chooseLogLevel({ flag, environment: process.env['TRIVET_LOG_LEVEL'], file: log.level })
 }
 
 /**
@@ -139,34 +139,34 @@ function logLevelOf({ logLevel: flag }: StartOptions, { log }: ClusterConfig): L
  */
 async function checkStartPreconditions(
   config: ClusterConfig,
-  own: NodeConfig,
+  ownNode: NodeConfig,
   {
     data,
     configPath,
     redis,
   }: { readonly data: string; readonly configPath: string; readonly redis: HostAndPort | undefined },
 ): Promise<void> {
-  await checkPorts(own, { data, configPath, redis })
+  await checkPorts(ownNode, { data, configPath, redis })
   if (config.tls !== undefined) await readTls(config.tls)
   const peer = (await readPeerKey(peerKeyPath(data)))?.peer
   // A node that derives its first peer key from the cluster's secret may start without a key file.
-  if (own.firstSeed !== undefined) return
+  if (ownNode.firstSeed !== undefined) return
   if (peer === undefined) {
     throw new Error(
-      `There is no peer key in ${data}, but ${configPath} names ${own.peer} as the peer of ${own.id}: put its data directory ` +
+      `There is no peer key in ${data}, but ${configPath} names ${ownNode.peer} as the peer of ${ownNode.id}: put its data directory ` +
         `back, or make a key with "trivet keygen --data ${data}" and put the peer id it prints into the file of every node.`,
     )
   }
-  if (peer !== own.peer) {
+  if (peer !== ownNode.peer) {
     throw new Error(
-      `The key in ${data} is that of peer ${peer}, but ${configPath} says that ${own.id} is ${own.peer}. Is this the data ` +
+      `The key in ${data} is that of peer ${peer}, but ${configPath} says that ${ownNode.id} is ${ownNode.peer}. Is this the data ` +
         'directory of another node?',
     )
   }
 }
 
 async function checkPorts(
-  own: NodeConfig,
+  ownNode: NodeConfig,
   {
     data,
     configPath,
@@ -176,10 +176,10 @@ async function checkPorts(
   const changeHint = `change it in ${configPath}`
   const hints = { port: changeHint, host: changeHint }
   try {
-    await checkCanListen(own.listen.http, `HTTP of ${own.id}`, hints)
-    const p2p = tcpAddress(own.listen.p2p)
-    if (p2p !== undefined) await checkCanListen(p2p, `libp2p of ${own.id}`, hints)
-    if (redis !== undefined) await checkCanListen(redis, `Redis protocol of ${own.id}`, hints)
+    await checkCanListen(ownNode.listen.http, `HTTP of ${ownNode.id}`, hints)
+    const p2p = tcpAddress(ownNode.listen.p2p)
+    if (p2p !== undefined) await checkCanListen(p2p, `libp2p of ${ownNode.id}`, hints)
+    if (redis !== undefined) await checkCanListen(redis, `Redis protocol of ${ownNode.id}`, hints)
   } catch (error) {
     // Check for a running node in this directory before checking the ports. It would occupy the same ports,
     // and an error that names its process is more helpful.
@@ -200,16 +200,16 @@ async function startNodeAndServers(options: {
   readonly logger: Logger
   readonly onFatal: (error: Error) => void
 }): Promise<{
-  readonly service: Omit<Service, 'reload'>
+  readonly service: Omit<RunningNode, 'reload'>
   readonly api: Api | ClientThreads
   readonly reloadTls: () => Promise<void>
   readonly setLogins: (rules: ClusterConfig['logins']) => Promise<void>
 }> {
-  const { config, own, settings, data, threads, redis, statefulSet, logger, onFatal } = options
+  const { config, own: ownNode, settings, data, threads, redis, statefulSet, logger, onFatal } = options
   const startPod =
     statefulSet === undefined
       ? undefined
-      : await (await import('../kubernetes/pod-setup.ts')).preparePod({ statefulSet, own, data })
+      : await (await import('../kubernetes/pod-setup.ts')).preparePod({ statefulSet, ownNode, data })
   // Load the servers only if this thread serves clients. Do so before the node opens, because loading blocks
   // the thread for a while.
   const apiModule = threads === 0 ? await import('../../api/server.ts') : undefined
@@ -222,7 +222,7 @@ async function startNodeAndServers(options: {
     data,
     isLocked: true,
     restored: options.restored,
-    listen: own.listen.p2p,
+    listen: ownNode.listen.p2p,
     logger,
     onFatal,
   })
@@ -252,27 +252,27 @@ async function startNodeAndServers(options: {
     adaptHeapToLoad()
     collectUnderPressure(exposeGarbageCollector(), stepwiseCollector())
     trimUnderPressure(logger)
-    if (api instanceof ClientThreads) await api.listen(own.listen.http, redis)
-    else await api.listen(own.listen.http)
+    if (api instanceof ClientThreads) await api.listen(ownNode.listen.http, redis)
+    else await api.listen(ownNode.listen.http)
     if (redis !== undefined) await redisServer?.listen(redis)
   } catch (error) {
     await node.stop()
     throw error
   }
-  const { host, port } = own.listen.http
-  const listenFields = { http: `${host}:${port}`, p2p: own.listen.p2p, data }
+  const { host, port } = ownNode.listen.http
+  const listenFields = { http: `${host}:${port}`, p2p: ownNode.listen.p2p, data }
   const redisLogField = redis && { redis: `${redis.host}:${redis.port}` }
-  logger.info({ ...listenFields, ...redisLogField }, `${own.id} listens`)
+  logger.info({ ...listenFields, ...redisLogField }, `${ownNode.id} listens`)
   // A certificate that does not match the node's address is only a warning, because clients may come through
   // a proxy with its own certificate.
-  const warnOfAddress = async (): Promise<void> => {
-    const warning = tls && certificateNameWarning((await readTls(tls)).cert, own.http)
+  const warnOfCertificateName = async (): Promise<void> => {
+    const warning = tls && certificateNameWarning((await readTls(tls)).cert, ownNode.http)
     if (warning !== undefined) logger.warn(warning)
   }
-  await warnOfAddress()
+  await warnOfCertificateName()
   const reloadTls = async (): Promise<void> => {
     await Promise.all([api.reloadTls(), redisServer?.reloadTls()])
-    await warnOfAddress()
+    await warnOfCertificateName()
   }
   const stopWatchingTls = tls === undefined ? () => {} : watchTls(tls, reloadTls, logger)
   const stop = async (): Promise<void> => {
@@ -294,7 +294,7 @@ async function startNodeAndServers(options: {
  * certificate.
  */
 function watchTls(
-  files: { readonly cert: string; readonly key: string },
+  tlsFiles: { readonly cert: string; readonly key: string },
   reload: () => Promise<void>,
   logger: Logger,
 ): () => void {
@@ -304,7 +304,7 @@ function watchTls(
       (error: unknown) => logger.error({ err: error }, 'the TLS files have changed but cannot be used'),
     )
   }
-  const paths = [files.cert, files.key]
+  const paths = [tlsFiles.cert, tlsFiles.key]
   for (const path of paths) watchFile(path, { interval: 5000, persistent: false }, onFileChange)
   return () => {
     for (const path of paths) unwatchFile(path, onFileChange)

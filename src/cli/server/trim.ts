@@ -17,7 +17,7 @@ const MiB = 1024 * 1024
  * wait ends early once the process has grown by this many bytes.
  */
 const minUsefulTrimBytes = 16 * MiB
-const trimWaitMs = { first: 250, last: 8000, small: 2000 }
+const trimIntervalMs = { min: 250, max: 8000, atLowMemoryUse: 2000 }
 
 /**
  * The pause after a call of `malloc_trim`, as a multiple of the call's duration, for each level of memory
@@ -39,33 +39,33 @@ export function trimUnderPressure(logger: Pick<Logger, 'warn'>): void {
 
 async function trimLoop(): Promise<void> {
   const measureProcessBytes = processMemoryMeter()
-  let trim: (() => Promise<unknown>) | undefined
-  let lastTrim = { at: 0, tookMs: 0, waitMs: 0, bytes: 0 }
+  let mallocTrim: (() => Promise<unknown>) | undefined
+  let lastTrim = { endedAt: 0, durationMs: 0, waitMs: 0, bytesAfterTrim: 0 }
   for (let bytesBeforeTrim = 0; ; ) {
-    await sleep(bytesBeforeTrim < pressure.high / 2 ? trimWaitMs.small : trimWaitMs.first, undefined, {
+    await sleep(bytesBeforeTrim < pressure.high / 2 ? trimIntervalMs.atLowMemoryUse : trimIntervalMs.min, undefined, {
       ref: false,
     })
     bytesBeforeTrim = measureProcessBytes()
     if (bytesBeforeTrim < pressure.high) continue
     const cooldownMs =
-      lastTrim.tookMs *
+      lastTrim.durationMs *
       (bytesBeforeTrim < pressure.critical ? cooldownFactors.high : cooldownFactors.critical)
-    const hasGrown = bytesBeforeTrim - lastTrim.bytes >= minUsefulTrimBytes
-    if (performance.now() - lastTrim.at < Math.max(cooldownMs, hasGrown ? 0 : lastTrim.waitMs)) continue
+    const hasGrown = bytesBeforeTrim - lastTrim.bytesAfterTrim >= minUsefulTrimBytes
+    if (performance.now() - lastTrim.endedAt < Math.max(cooldownMs, hasGrown ? 0 : lastTrim.waitMs)) continue
     // Load koffi only at the first trim, because it takes memory itself.
-    trim ??= await loadTrim()
-    if (trim === undefined) return
+    mallocTrim ??= await loadTrim()
+    if (mallocTrim === undefined) return
     const startedAt = performance.now()
-    await trim()
-    const at = performance.now()
-    const bytes = measureProcessBytes()
-    const isBusy = hasGrown || bytesBeforeTrim - bytes >= minUsefulTrimBytes
+    await mallocTrim()
+    const endedAt = performance.now()
+    const bytesAfterTrim = measureProcessBytes()
+    const shouldTrimAgainSoon = hasGrown || bytesBeforeTrim - bytesAfterTrim >= minUsefulTrimBytes
     lastTrim = {
-      at,
+      endedAt,
       // Cap the measured duration, because it includes the waits for the thread pool and the event loop.
-      tookMs: Math.min(at - startedAt, 50),
-      waitMs: isBusy ? trimWaitMs.first : Math.min(2 * lastTrim.waitMs, trimWaitMs.last),
-      bytes,
+      durationMs: Math.min(endedAt - startedAt, 50),
+      waitMs: shouldTrimAgainSoon ? trimIntervalMs.min : Math.min(2 * lastTrim.waitMs, trimIntervalMs.max),
+      bytesAfterTrim,
     }
   }
 }
@@ -77,6 +77,6 @@ async function trimLoop(): Promise<void> {
 async function loadTrim(): Promise<(() => Promise<unknown>) | undefined> {
   if ((await readFile('/proc/self/maps', 'latin1')).includes('/ld-musl-')) return undefined
   const { default: koffi } = await import('koffi')
-  const trim = promisify(koffi.load('libc.so.6').func('int malloc_trim(size_t pad)').async)
-  return () => trim(0)
+  const mallocTrim = promisify(koffi.load('libc.so.6').func('int malloc_trim(size_t pad)').async)
+  return () => mallocTrim(0)
 }

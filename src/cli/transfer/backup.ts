@@ -10,7 +10,7 @@ import { type ConnectionOptions, findConnection } from '../client/connection.ts'
 import { helpExample } from '../flags.ts'
 import { warn } from '../ignored-flags.ts'
 import { type Input, openInput } from '../input.ts'
-import { isStdout, isStream, Output } from '../output.ts'
+import { isStdout, isPipeOrDevice, Output } from '../output.ts'
 import { prefixOption } from '../prefixes.ts'
 import { bytesText, createProgressBar, keysText, type ProgressBar } from '../progress-bar.ts'
 import { type PartialRestoreFlags, restorePart } from './partial-restore.ts'
@@ -71,7 +71,7 @@ export async function backup(file: string, options: BackupOptions, progress: Pro
   const connection = await findConnection(options, process.env)
   // If the output is a named pipe, open it before sending the request. Otherwise a failed request would leave
   // the pipe unopened, and the program that reads the pipe would wait forever.
-  await using pipe = (await isStream(file)) ? await Output.open(file) : undefined
+  await using pipe = (await isPipeOrDevice(file)) ? await Output.open(file) : undefined
   const response = await openStream(connection, { method: 'GET', path: '/v1/backup', effect: 'none' })
   await using output = pipe ?? (await Output.open(file))
   const { header, ...counts } = await verifyBackup(copyToOutput(chunksOf(response), output), {

@@ -11,7 +11,7 @@ import { connectionOf, print, withConnectionFlags } from '../client/command.ts'
 import type { ClusterAccess, ConnectionOptions } from '../client/connection.ts'
 import { helpExample } from '../flags.ts'
 import { parsePoint, pointHelp, resolvePoint } from '../history/point.ts'
-import { isStdout, isStream, Output, partialPath } from '../output.ts'
+import { isStdout, isPipeOrDevice, Output, partialPath } from '../output.ts'
 import { commonPrefix, disjointPrefixes, prefixOption } from '../prefixes.ts'
 import { bytesText, createProgressBar, keysText, type ProgressBar } from '../progress-bar.ts'
 import { linesOf } from './lines.ts'
@@ -46,7 +46,7 @@ export function addExportCommand(program: Command): void {
     )
     .addHelpText('after', helpExample('export carts.ndjson --store carts --prefix eu/'))
     .action(async (file: string, options: ExportOptions, command: Command) => {
-      if (options.continue === true && (await isStream(file))) {
+      if (options.continue === true && (await isPipeOrDevice(file))) {
         command.error('error: with --continue the output must be a regular file', { exitCode: 2 })
       }
       await exportKeys(file, options, await connectionOf(options))
@@ -65,7 +65,7 @@ async function exportKeys(file: string, options: ExportOptions, connection: Clus
       options.continue === true ? await progressOfPartialFile(partialPath(file)) : nothingWritten
     await using output = await Output.open(file, earlierProgress.bytes)
     const endLine = await copyLines(
-      { connection, options, earlierProgress: earlierProgress, progress },
+      { connection, options, earlierProgress, progress },
       (bytes) => output.write(bytes),
     )
     await output.commit()

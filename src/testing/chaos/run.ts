@@ -4,25 +4,25 @@
 import { rmSync } from 'node:fs'
 import { setTimeout as delay } from 'node:timers/promises'
 import { History, type HistoryEvent } from '../linearizability/history.ts'
-import { findLeaks, type Resources, resourcesOf } from './checks/leaks.ts'
-import { Observer, type RoleChange } from './checks/observer.ts'
-import { type Replica, replicasOf } from './checks/replicas.ts'
-import { type Findings, judge, type StepRecord, type Violation } from './checks/verdict.ts'
+import { findLeaks, type NodeResources, resourcesOf } from './checks/leaks.ts'
+import { RoleObserver, type RoleChange } from './checks/observer.ts'
+import { type ReplicaContents, fetchAllReplicaContents } from './checks/replicas.ts'
+import { type RunFindings, findViolations, type StepRecord, type Violation } from './checks/verdict.ts'
 import { Vitals } from './checks/vitals.ts'
 import { AbortingClients } from './clients/aborting-clients.ts'
 import { Auditor } from './clients/auditor.ts'
 import { ClientLoops } from './clients/client-loops.ts'
 import { startLeaseClients } from './clients/leases.ts'
 import { startOrderClients } from './clients/ordered-writes.ts'
-import { Readers } from './clients/readers.ts'
+import { ListingAndWatchClients } from './clients/readers.ts'
 import { type UnexpectedResponse, Workload } from './clients/workload.ts'
 import { buildDiskHook } from './cluster/disk-control.ts'
 import { defaultThreads, hasProcfs, host } from './cluster/local-nodes.ts'
 import { type Crash, ProcessCluster } from './cluster/process-cluster.ts'
 import { startRedisBalancer } from './cluster/redis-balancer.ts'
-import { type Effect, type Injection, Targets } from './faults/fault.ts'
+import { type Effect, type Injection, FaultTargets } from './faults/fault.ts'
 import { faultNamed } from './faults/faults.ts'
-import { type Step, schedule } from './faults/schedule.ts'
+import { type FaultStep, generateSchedule } from './faults/schedule.ts'
 import { describeSkipped, type SkippedFaults, selectFaults } from './faults/selection.ts'
 import { type CommandRecord, runCommand } from './user-command.ts'
 
@@ -53,20 +53,20 @@ export type RunListener = {
   /** Called with one line of text when a fault or a phase of the run begins. */
   readonly log: (line: string) => void
   /** Called once the clients have started, with a live view of the run. */
-  readonly begun: (view: View) => void
+  readonly onClientsStarted: (view: LiveRunView) => void
 }
 
-export type View = {
+export type LiveRunView = {
   /** Milliseconds since the run began. */
   readonly now: () => number
   readonly events: readonly HistoryEvent[]
   readonly roles: ReadonlyMap<string, RoleChange>
   readonly steps: readonly StepRecord[]
   /** Describes the fault that is active now, if any. */
-  readonly current: () => string | undefined
+  readonly describeCurrentFault: () => string | undefined
 }
 
-export type Outcome = Pick<Findings, 'streams' | 'repairs' | 'peakMemory'> & {
+export type ChaosOutcome = Pick<RunFindings, 'streams' | 'repairs' | 'peakMemoryBytes'> & {
   readonly options: RunOptions
   readonly faults: readonly string[]
   readonly skipped?: readonly SkippedFaults[]
@@ -79,11 +79,11 @@ export type Outcome = Pick<Findings, 'streams' | 'repairs' | 'peakMemory'> & {
   readonly steps: readonly StepRecord[]
   readonly roles: readonly RoleChange[]
   readonly violations: readonly Violation[]
-  readonly replicas: readonly Replica[]
+  readonly replicas: readonly ReplicaContents[]
   /** The number of requests that clients abandoned on purpose. */
-  readonly abandoned: number
+  readonly abandonedRequestCount: number
   /** The directory with the nodes' data and logs. Undefined if it was deleted because the run passed. */
-  readonly kept: string | undefined
+  readonly keptDirectory: string | undefined
 }
 
 /** The deadline for all nodes to serve clients again after a fault has ended, in seconds. */
@@ -114,14 +114,14 @@ const internalErrorPattern = /^\S+ error a (request|stream|stream of keys|comman
  * Performs one chaos run and returns its outcome, including any violations. Rejects only for failures that no
  * fault can explain, such as a cluster that never starts.
  */
-export async function runChaos(options: RunOptions, listener: RunListener): Promise<Outcome> {
+export async function runChaos(options: RunOptions, listener: RunListener): Promise<ChaosOutcome> {
   const { nodes, seed, main, threads = defaultThreads } = options
   // The disk hook is built only if a fault needs it, because it intercepts every disk call of the nodes.
   const needsDiskHook =
     options.faults === 'all' || options.faults.some((name) => faultNamed(name).needsDiskHook)
-  using hook = needsDiskHook ? await buildDiskHook() : undefined
-  const { names, skipped } = selectFaults(options.faults, {
-    noDiskHook: hook?.reason,
+  using diskHook = needsDiskHook ? await buildDiskHook() : undefined
+  const { names: faultNames, skipped } = selectFaults(options.faults, {
+    diskHookUnavailableReason: diskHook?.unavailableReason,
     hasProcfs,
     hasCommand: options.command !== undefined,
   })
@@ -131,50 +131,50 @@ export async function runChaos(options: RunOptions, listener: RunListener): Prom
     nodes,
     threads,
     main,
-    faults: { seed, hook: hook?.path },
+    faults: { seed, diskHookPath: diskHook?.path },
   })
   // The files are kept until the run is known to have passed.
   cluster.keepsFiles = true
   using _cleanup = onExit(() => {
     cluster.killNow()
-    hook?.[Symbol.dispose]()
+    diskHook?.[Symbol.dispose]()
     // After a second Ctrl-C, the user wants no files left behind.
     if (options.signal?.aborted === true)
       rmSync(cluster.directory, { recursive: true, force: true, maxRetries: 3 })
   })
-  const run = new Run(cluster, options, listener)
-  const { findings, durationMs, startedAt } = await run.execute(names).catch((error: unknown) => {
+  const run = new ChaosRun(cluster, options, listener)
+  const { findings, durationMs, startedAt } = await run.execute(faultNames).catch((error: unknown) => {
     throw new Error(`${messageOf(error)}\nData and logs of the nodes: ${cluster.directory}`, { cause: error })
   })
-  const violations = judge(findings)
-  const { events, steps, replicas, streams, repairs, peakMemory } = findings
+  const violations = findViolations(findings)
+  const { events, steps, replicas, streams, repairs, peakMemoryBytes } = findings
   const keepsFiles = violations.length > 0 || process.env['TRIVET_TEST_KEEP'] !== undefined
   cluster.keepsFiles = keepsFiles
   await cluster[Symbol.asyncDispose]()
   return {
     options,
-    faults: names,
+    faults: faultNames,
     skipped,
     command: run.command,
-    nodes: [...new Set(run.observer.changes.map(({ node }) => node))].toSorted(compareNodeIds),
+    nodes: [...new Set(run.observer.roleChanges.map(({ node }) => node))].toSorted(compareNodeIds),
     startedAt,
     durationMs,
     events,
     steps,
-    roles: run.observer.changes,
+    roles: run.observer.roleChanges,
     violations,
     replicas,
     streams,
     repairs,
-    peakMemory,
-    abandoned: run.abortingClients.count,
-    kept: keepsFiles ? cluster.directory : undefined,
+    peakMemoryBytes,
+    abandonedRequestCount: run.abortingClients.abandonedCount,
+    keptDirectory: keepsFiles ? cluster.directory : undefined,
   }
 }
 
-function onExit(run: () => void): Disposable {
-  process.once('exit', run)
-  return { [Symbol.dispose]: () => void process.off('exit', run) }
+function onExit(cleanUp: () => void): Disposable {
+  process.once('exit', cleanUp)
+  return { [Symbol.dispose]: () => void process.off('exit', cleanUp) }
 }
 
 function messageOf(error: unknown): string {
@@ -186,9 +186,9 @@ function compareNodeIds(one: string, other: string): number {
   return one.localeCompare(other, 'en', { numeric: true })
 }
 
-class Run {
+class ChaosRun {
   command: CommandRecord | undefined
-  readonly observer: Observer
+  readonly observer: RoleObserver
   readonly abortingClients: AbortingClients
   readonly #cluster: ProcessCluster
   readonly #options: RunOptions
@@ -198,7 +198,7 @@ class Run {
   readonly #history = new History(() => this.#now())
   readonly #workload: Workload
   readonly #clientLoops: ClientLoops
-  readonly #readers: Readers
+  readonly #readers: ListingAndWatchClients
   readonly #vitals: Vitals
   readonly #steps: StepRecord[] = []
   readonly #crashes: (Crash & { readonly time: number })[] = []
@@ -211,37 +211,37 @@ class Run {
     this.#options = options
     this.#listener = listener
     const now = () => this.#now()
-    this.observer = new Observer(cluster, now)
+    this.observer = new RoleObserver(cluster, now)
     const { seed, clients, rate } = options
     this.#workload = new Workload(cluster, this.#history, { seed, clients, rate, now })
     this.#clientLoops = new ClientLoops({ seed, now })
-    this.#readers = new Readers(cluster, () => this.#workload.acknowledged)
+    this.#readers = new ListingAndWatchClients(cluster, () => this.#workload.highestAcknowledgedRevision)
     this.abortingClients = new AbortingClients(cluster)
     this.#vitals = new Vitals(cluster, now)
-    cluster.beforeEnd = () => this.#vitals.sample()
+    cluster.beforeProcessEnd = () => this.#vitals.sample()
     cluster.onLine = (node, line) => {
       if (line.includes(falseAlarmMessage)) this.#vitals.recordFalseAlarm(node, line)
       if (internalErrorPattern.test(line)) this.#loggedErrors.push({ time: now(), client: node, text: line })
-      if (threadEndedPattern.test(line)) cluster.onCrash({ node, how: 'lost a client thread', output: line })
+      if (threadEndedPattern.test(line)) cluster.onCrash({ node, exitDescription: 'lost a client thread', output: line })
     }
     cluster.onCrash = (crash) => {
-      listener.log(`${crash.node} ${crash.how}`)
+      listener.log(`${crash.node} ${crash.exitDescription}`)
       this.#crashes.push({ ...crash, time: this.#now() })
     }
   }
 
   async execute(
-    names: readonly string[],
-  ): Promise<{ readonly findings: Findings; readonly durationMs: number; readonly startedAt: Date }> {
+    faultNames: readonly string[],
+  ): Promise<{ readonly findings: RunFindings; readonly durationMs: number; readonly startedAt: Date }> {
     const cluster = this.#cluster
     const startedAt = new Date()
     for (const id of cluster.ids) cluster.start(id)
-    await cluster.settled(recoverySeconds)
+    await cluster.waitUntilAllServe(recoverySeconds)
     const initialResources = await resourcesOf(cluster, 'n1')
     using _sampling = setInterval(() => this.#vitals.sample(), 250)
     this.#startTime = performance.now()
     const { command } = this.#options
-    if (command === undefined) await this.#workload.fill()
+    if (command === undefined) await this.#workload.writeLargeKeys()
     const faultDeadline = this.#now() + this.#options.seconds * 1000
     this.observer.start()
     this.#workload.start()
@@ -256,30 +256,30 @@ class Run {
       new Auditor(this.#cluster).start(this.#clientLoops)
       this.abortingClients.start(this.#clientLoops)
     }
-    this.#listener.begun({
+    this.#listener.onClientsStarted({
       now: () => this.#now(),
       events: this.#history.events,
-      roles: this.observer.roles,
+      roles: this.observer.currentRoles,
       steps: this.#steps,
-      current: () => this.#currentFault,
+      describeCurrentFault: () => this.#currentFault,
     })
-    await Promise.all([this.#injectFaults(names, faultDeadline), command && this.#runCommand(command)])
+    await Promise.all([this.#injectFaults(faultNames, faultDeadline), command && this.#runCommand(command)])
     await Promise.all([this.#workload.stop(), this.#clientLoops.stop()])
     const durationMs = this.#now()
     this.#listener.log('reading everything through every node')
     const finalFindings = await this.#runFinalChecks(initialResources)
     await this.observer.stop()
     this.#vitals.sample()
-    const { repairs, peakMemory } = this.#vitals
+    const { repairs, peakMemoryBytes } = this.#vitals
     const { listings, watches } = this.#readers
     const { splitBrains } = this.observer
-    const findings: Findings = {
+    const findings: RunFindings = {
       events: this.#history.events,
       steps: this.#steps,
-      unexpected: [...this.#workload.unexpected, ...this.#clientLoops.unexpected, ...this.#loggedErrors],
+      unexpectedResponses: [...this.#workload.unexpectedResponses, ...this.#clientLoops.unexpectedResponses, ...this.#loggedErrors],
       streams: { listings, watches, abandonedWrites: this.abortingClients.abandonedWrites },
       repairs,
-      peakMemory,
+      peakMemoryBytes,
       crashes: this.#crashes,
       splitBrains,
       ...finalFindings,
@@ -291,17 +291,17 @@ class Run {
    * Executes the steps of the schedule until the time is up. It stops early if the cluster does not recover
    * from a step, because further steps would show nothing new.
    */
-  async #injectFaults(names: readonly string[], faultDeadline: number): Promise<void> {
+  async #injectFaults(faultNames: readonly string[], faultDeadline: number): Promise<void> {
     const { seed, seconds, command } = this.#options
     // Stop injecting faults a while before the clients stop. Faults restart nodes, and a restart would
     // release the leaked resources that the final check looks for.
     const faultFreeEndMs = command === undefined ? Math.min(15_000, seconds * 200) : 0
-    for (const step of names.length === 0 ? [] : schedule({ seed, faults: names })) {
-      if (!step.isOpening && this.#now() + step.gapMs + step.faultMs > faultDeadline - faultFreeEndMs) break
+    for (const step of faultNames.length === 0 ? [] : generateSchedule({ seed, faults: faultNames })) {
+      if (!step.isFixedFirstStep && this.#now() + step.gapMs + step.faultMs > faultDeadline - faultFreeEndMs) break
       if (!(await this.#wait(step.gapMs))) return
-      const record = await this.#runStep(step)
-      this.#steps.push(record)
-      if (record.failure !== undefined) return
+      const stepRecord = await this.#runStep(step)
+      this.#steps.push(stepRecord)
+      if (stepRecord.failure !== undefined) return
     }
     await this.#wait(Math.max(faultFreeEndMs, faultDeadline - this.#now()))
   }
@@ -322,9 +322,9 @@ class Run {
     this.#commandEnded.abort()
   }
 
-  async #runStep(step: Step): Promise<StepRecord> {
+  async #runStep(step: FaultStep): Promise<StepRecord> {
     this.#vitals.sample()
-    const begun = this.#now()
+    const startedAtMs = this.#now()
     const effects: Effect[] = []
     const injections: StepRecord['injections'][number][] = []
     let failure: string | undefined
@@ -336,20 +336,20 @@ class Run {
         const { fault } = injection
         injections.push({
           fault,
-          what: effect.what,
+          description: effect.description,
           nodes: effect.nodes,
           corruption: effect.corruption,
           staysAvailable: faultNamed(fault).staysAvailable,
         })
-        this.#currentFault = injections.map((one) => `${one.fault}: ${one.what}`).join(' with ')
-        this.#listener.log(`${step.number}. ${fault}: ${effect.what}`)
+        this.#currentFault = injections.map((one) => `${one.fault}: ${one.description}`).join(' with ')
+        this.#listener.log(`${step.number}. ${fault}: ${effect.description}`)
       }
       await this.#wait(step.faultMs)
-      for (const { reaction } of effects) await reaction?.()
+      for (const { waitForReaction } of effects) await waitForReaction?.()
     } catch (error) {
       failure = `${step.injections.map(({ fault }) => fault).join(' with ')}: ${String(error)}`
     }
-    const healed = this.#now()
+    const healedAtMs = this.#now()
     this.#currentFault = 'recovering'
     for (const { heal } of effects) {
       try {
@@ -358,34 +358,34 @@ class Run {
         failure ??= `it could not be healed: ${String(error)}`
       }
     }
-    const recoveryFailure = await this.#cluster.settled(recoverySeconds).then(() => undefined, messageOf)
+    const recoveryFailure = await this.#cluster.waitUntilAllServe(recoverySeconds).then(() => undefined, messageOf)
     this.#currentFault = undefined
     failure ??= recoveryFailure
-    const recovered = recoveryFailure === undefined ? this.#now() : undefined
-    const record = { number: step.number, begun, healed, recovered, injections }
-    return failure === undefined ? record : { ...record, failure }
+    const recoveredAtMs = recoveryFailure === undefined ? this.#now() : undefined
+    const stepRecord = { number: step.number, startedAtMs, healedAtMs, recoveredAtMs, injections }
+    return failure === undefined ? stepRecord : { ...stepRecord, failure }
   }
 
   async #beginInjection(injection: Injection): Promise<Effect> {
-    const targets = await Targets.choose(this.#cluster, injection)
+    const targets = await FaultTargets.choose(this.#cluster, injection)
     return faultNamed(injection.fault).begin(targets)
   }
 
   async #runFinalChecks(
-    initialResources: Resources,
-  ): Promise<Pick<Findings, 'replicas' | 'leaks' | 'unfinished'>> {
+    initialResources: NodeResources,
+  ): Promise<Pick<RunFindings, 'replicas' | 'leaks' | 'finalCheckError'>> {
     try {
       // If the cluster has already missed the deadline for a recovery, it gets only a short wait.
-      const hasUnrecoveredStep = this.#steps.some(({ recovered }) => recovered === undefined)
-      await this.#cluster.settled(hasUnrecoveredStep ? 5 : recoverySeconds)
-      await this.#workload.readAll()
-      const replicas = await replicasOf(this.#cluster, 10)
+      const hasUnrecoveredStep = this.#steps.some(({ recoveredAtMs }) => recoveredAtMs === undefined)
+      await this.#cluster.waitUntilAllServe(hasUnrecoveredStep ? 5 : recoverySeconds)
+      await this.#workload.readAllKeys()
+      const replicas = await fetchAllReplicaContents(this.#cluster, 10)
       return { replicas, leaks: await findLeaks(this.#cluster, initialResources, resourceReleaseSeconds) }
     } catch (error) {
       return {
         replicas: [],
         leaks: [],
-        unfinished: `In the end: ${messageOf(error)}`,
+        finalCheckError: `In the end: ${messageOf(error)}`,
       }
     }
   }

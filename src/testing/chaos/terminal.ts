@@ -4,7 +4,7 @@
 import { constants, existsSync } from 'node:fs'
 import { access, appendFile, writeFile } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
-import { toLines } from '../linearizability/history.ts'
+import { serializeHistory } from '../linearizability/history.ts'
 import { reportPage } from './report/page.ts'
 import { Progress } from './report/progress.ts'
 import { summaryOf } from './report/summary.ts'
@@ -43,10 +43,10 @@ export async function runInTerminal(options: RunOptions, { report, history }: Ou
   await writeFile(report, reportPage(outcome))
   output.write(`report: ${resolve(report)}\n`)
   if (history !== undefined) {
-    await writeFile(history, toLines(outcome.events))
+    await writeFile(history, serializeHistory(outcome.events))
     output.write(`history: ${resolve(history)}\n`)
   }
-  return outcome.command?.status ?? (outcome.violations.length === 0 ? 0 : 1)
+  return outcome.command?.exitStatus ?? (outcome.violations.length === 0 ? 0 : 1)
 }
 
 /** Checks that an output file can be written, so that a bad path fails before the run instead of after it. */

@@ -19,11 +19,11 @@ export type OutputLine = {
 
 export type CommandRecord = {
   /** The exit status as a shell reports it: 128 plus the signal's number if a signal ended the command. */
-  readonly status: number
-  readonly ended: number
+  readonly exitStatus: number
+  readonly endedAtMs: number
   readonly lines: readonly OutputLine[]
   /** The number of lines that were dropped from the middle of the output. */
-  readonly omitted: number
+  readonly omittedLineCount: number
 }
 
 type CommandOptions = {
@@ -55,9 +55,9 @@ export async function runCommand(
   [executable = '', ...args]: readonly string[],
   { env, now, signal }: CommandOptions,
 ): Promise<CommandRecord> {
-  const log = new OutputLog(now)
+  const outputLog = new OutputLog(now)
   const stopSignal = (): NodeJS.Signals => (signal?.reason in constants.signals ? signal?.reason : 'SIGTERM')
-  if (signal?.aborted === true) return log.finish(statusOfSignal(stopSignal()))
+  if (signal?.aborted === true) return outputLog.finish(statusOfSignal(stopSignal()))
   let child: ReturnType<typeof spawn>
   try {
     // The command gets its own process group, so that signals also reach the children of `npm` or a shell.
@@ -70,26 +70,26 @@ export async function runCommand(
   } catch (error) {
     const message = `The command ${executable} cannot be started: ${error instanceof Error ? error.message : error}.`
     process.stderr.write(`${message}\n`)
-    log.add('stderr', message)
-    return log.finish(hasCode(error, 'ENOENT') ? 127 : 126)
+    outputLog.add('stderr', message)
+    return outputLog.finish(hasCode(error, 'ENOENT') ? 127 : 126)
   }
-  for (const name of ['stdout', 'stderr'] as const) {
-    const stream = child[name]
+  for (const streamName of ['stdout', 'stderr'] as const) {
+    const stream = child[streamName]
     if (stream === null) continue
-    log.capture(name, stream)
-    stream.pipe(process[name], { end: false })
+    outputLog.capture(streamName, stream)
+    stream.pipe(process[streamName], { end: false })
   }
-  const stop = () => signalGroup(child.pid, stopSignal())
-  const kill = () => signalGroup(child.pid, 'SIGKILL')
-  signal?.addEventListener('abort', stop)
-  process.once('exit', kill)
+  const stopCommand = () => signalGroup(child.pid, stopSignal())
+  const killCommand = () => signalGroup(child.pid, 'SIGKILL')
+  signal?.addEventListener('abort', stopCommand)
+  process.once('exit', killCommand)
   const pipesClosed = once(child, 'close')
   await once(child, 'exit')
-  signal?.removeEventListener('abort', stop)
-  process.off('exit', kill)
-  kill()
+  signal?.removeEventListener('abort', stopCommand)
+  process.off('exit', killCommand)
+  killCommand()
   await Promise.race([pipesClosed, delay(pipeTimeoutMs, undefined, { ref: false })])
-  return log.finish(child.exitCode ?? statusOfSignal(child.signalCode ?? 'SIGKILL'))
+  return outputLog.finish(child.exitCode ?? statusOfSignal(child.signalCode ?? 'SIGKILL'))
 }
 
 function signalGroup(pid: number | undefined, signal: NodeJS.Signals): void {
@@ -111,15 +111,15 @@ export class OutputLog {
     this.#now = now
   }
 
-  capture(name: OutputLine['stream'], stream: Readable): void {
+  capture(streamName: OutputLine['stream'], stream: Readable): void {
     const decoder = new StringDecoder()
     let partialLine = ''
     stream.on('data', (chunk: Buffer) => {
       const lines = (partialLine + decoder.write(chunk)).split('\n')
       partialLine = (lines.pop() ?? '').slice(0, outputLimits.lineLength)
-      for (const line of lines) this.add(name, line)
+      for (const line of lines) this.add(streamName, line)
     })
-    stream.once('end', () => this.add(name, partialLine))
+    stream.once('end', () => this.add(streamName, partialLine))
   }
 
   add(stream: OutputLine['stream'], line: string): void {
@@ -132,9 +132,9 @@ export class OutputLog {
     if (this.#lines.length > outputLimits.firstLines + 2 * outputLimits.lastLines) this.#dropMiddleLines()
   }
 
-  finish(status: number): CommandRecord {
+  finish(exitStatus: number): CommandRecord {
     this.#dropMiddleLines()
-    return { status, ended: this.#now(), lines: [...this.#lines], omitted: this.#omittedLines }
+    return { exitStatus, endedAtMs: this.#now(), lines: [...this.#lines], omittedLineCount: this.#omittedLines }
   }
 
   #dropMiddleLines(): void {

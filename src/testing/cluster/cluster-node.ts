@@ -5,7 +5,7 @@ import type { Duplex } from 'node:stream'
 import type { Node } from '../../node/node.ts'
 import { createService } from '../../service/service.ts'
 import { Machine, type MachineOptions } from '../simulator/machine.ts'
-import { Connection, type Link } from './connection.ts'
+import { Connection, type LinkConditions } from './connection.ts'
 import type { ActiveFaults } from './faults.ts'
 import type { Protocol, Server } from './protocols.ts'
 
@@ -39,7 +39,7 @@ export class ClusterNode {
   /**
    * Settles when the disk is ready for the next process and the servers of the previous process are closed.
    */
-  #stopped: Promise<unknown>
+  #previousProcessStopped: Promise<unknown>
   #shouldRun = false
 
   constructor(options: ClusterNodeOptions) {
@@ -59,16 +59,16 @@ export class ClusterNode {
         spaceCheckMs,
         freeBytes: async () => (faults.has('fillDisk', id) ? 0 : 2 ** 40),
       },
-      onStart: (node) => void this.#serve(node).catch(this.#fail),
+      onStart: (node) => void this.#serve(node).catch(this.#reportFailure),
       onLog: options.onLog,
-      onEnd: (_, error) => this.#fail(error),
-      onViolation: (rule, facts) => this.#fail(new Error(`${rule}: ${facts}`)),
-      count: () => {},
+      onExit: (_, error) => this.#reportFailure(error),
+      onViolation: (rule, details) => this.#reportFailure(new Error(`${rule}: ${details}`)),
+      countEvent: () => {},
     })
-    if (!options.hasLatency) this.#machine.slowness = 0
+    if (!options.hasLatency) this.#machine.diskLatencyFactor = 0
     this.id = id
     this.peer = this.#machine.peer
-    this.#stopped = this.#machine.format()
+    this.#previousProcessStopped = this.#machine.format()
   }
 
   /** The running node. Undefined unless its process accepts connections and is not paused. */
@@ -88,17 +88,17 @@ export class ClusterNode {
     if (faults.has('kill', this.id)) void this.kill()
     else if (!this.#shouldRun) {
       this.#shouldRun = true
-      this.#stopped
+      this.#previousProcessStopped
         .then(() => {
           if (!this.#shouldRun || machine.isRunning) return
           machine.start()
           this.applyFaults()
         })
-        .catch(this.#fail)
+        .catch(this.#reportFailure)
     }
     if (faults.has('pause', this.id)) machine.process.freeze()
     else machine.process.thaw()
-    for (const connection of this.#connections) connection.wake()
+    for (const connection of this.#connections) connection.scheduleDelivery()
   }
 
   async kill(): Promise<void> {
@@ -108,18 +108,18 @@ export class ClusterNode {
       this.#servers = undefined
       this.#options.onListening?.(this.id, false)
       for (const { server } of this.#connections) server.destroy()
-      this.#stopped = Promise.all([this.#machine.crash(), ...servers.map((server) => server.close())]).catch(
-        this.#fail,
+      this.#previousProcessStopped = Promise.all([this.#machine.crash(), ...servers.map((server) => server.close())]).catch(
+        this.#reportFailure,
       )
     }
-    await this.#stopped
+    await this.#previousProcessStopped
   }
 
   /**
    * Opens a connection to this node and returns the client's socket. Returns undefined if the node refuses
    * the connection.
    */
-  connect(protocol: Protocol, link: Link): Duplex | undefined {
+  connect(protocol: Protocol, link: LinkConditions): Duplex | undefined {
     const server = this.#servers?.get(protocol)
     if (server === undefined) return undefined
     const connection = new Connection(link, () => this.#connections.delete(connection))
@@ -136,7 +136,7 @@ export class ClusterNode {
       info: () => {},
       warn: () => {},
       error: (fields: object, message: string) => {
-        if (isCurrentProcess()) this.#fail(new Error(message, { cause: fields }))
+        if (isCurrentProcess()) this.#reportFailure(new Error(message, { cause: fields }))
       },
     }
     const servers = new Map<Protocol, Server>()
@@ -148,7 +148,7 @@ export class ClusterNode {
     } else await Promise.all([...servers.values()].map((server) => server.close()))
   }
 
-  readonly #fail = (cause: unknown): void => {
+  readonly #reportFailure = (cause: unknown): void => {
     this.#options.onError(
       new Error(`Node ${this.id} failed, which is a bug in Trivet: ${String(cause)}`, { cause }),
     )

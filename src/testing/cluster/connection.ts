@@ -4,7 +4,7 @@
 import { Duplex } from 'node:stream'
 import type { World } from '../simulator/world.ts'
 
-export type Link = {
+export type LinkConditions = {
   readonly world: World
   readonly delayMs: () => number
   readonly isCut: () => boolean
@@ -24,27 +24,27 @@ const windowBytes = 4 * 1024 * 1024
 export class Connection {
   readonly client: MemorySocket
   readonly server: MemorySocket
-  readonly #requests: Direction
-  readonly #responses: Direction
+  readonly #requests: OneWayChannel
+  readonly #responses: OneWayChannel
 
   /**
    * Calls `onClose` when the node has closed the connection and all remaining bytes have reached the client.
    */
-  constructor(link: Link, onClose: () => void) {
+  constructor(link: LinkConditions, onClose: () => void) {
     let losesResponse = false
-    this.#requests = new Direction(link, (segment) => {
+    this.#requests = new OneWayChannel(link, (segment) => {
       if (segment === 'close') this.server.destroy()
       else if (segment !== 'end') losesResponse ||= !this.server.destroyed && link.losesResponse(segment)
       return this.server.receive(segment)
     })
-    this.#responses = new Direction(link, (segment) => {
+    this.#responses = new OneWayChannel(link, (segment) => {
       if (segment === 'close') onClose()
       return this.client.receive(segment)
     })
     this.client = new MemorySocket(this.#responses, (segment, done) => {
       // Drop the undelivered request if the client closes its socket while the link is cut, because real TCP
       // stops retransmitting then.
-      if (typeof segment === 'string' && link.isCut()) this.#requests.discard()
+      if (typeof segment === 'string' && link.isCut()) this.#requests.discardQueued()
       this.#requests.send(segment, done)
     })
     this.server = new MemorySocket(this.#requests, (segment, done) => {
@@ -56,9 +56,9 @@ export class Connection {
   }
 
   /** Resumes delivery in both directions. Call it whenever the active faults have changed. */
-  wake(): void {
-    this.#requests.wake()
-    this.#responses.wake()
+  scheduleDelivery(): void {
+    this.#requests.scheduleDelivery()
+    this.#responses.scheduleDelivery()
   }
 }
 
@@ -70,30 +70,30 @@ function isHttp100Continue(response: Buffer): boolean {
   return response.toString('latin1', 0, 12) === 'HTTP/1.1 100'
 }
 
-class Direction {
-  readonly #link: Link
+class OneWayChannel {
+  readonly #link: LinkConditions
   /** Passes a segment to the receiver. Returns false if the receiver's buffer is full. */
   readonly #deliver: (segment: Segment) => boolean
-  #queue: { readonly segment: Segment; readonly due: number }[] = []
+  #queue: { readonly segment: Segment; readonly dueAt: number }[] = []
   #queuedBytes = 0
   #isScheduled = false
   #isReceiverFull = false
   #unblockSender: (() => void) | undefined
 
-  constructor(link: Link, deliver: (segment: Segment) => boolean) {
+  constructor(link: LinkConditions, deliver: (segment: Segment) => boolean) {
     this.#link = link
     this.#deliver = deliver
   }
 
   send(segment: Segment, done: () => void): void {
-    this.#queue.push({ segment, due: this.#link.world.now + this.#link.delayMs() })
+    this.#queue.push({ segment, dueAt: this.#link.world.now + this.#link.delayMs() })
     this.#queuedBytes += segment.length
-    this.wake()
+    this.scheduleDelivery()
     if (typeof segment === 'string' || this.#queuedBytes < windowBytes) done()
     else this.#unblockSender = done
   }
 
-  discard(): void {
+  discardQueued(): void {
     this.#queue = []
     this.#queuedBytes = 0
   }
@@ -101,15 +101,15 @@ class Direction {
   /** Resumes delivery after the receiver has drained its buffer. */
   resume(): void {
     this.#isReceiverFull = false
-    this.wake()
+    this.scheduleDelivery()
   }
 
-  wake(): void {
-    const [head] = this.#queue
-    if (head === undefined || this.#isScheduled) return
+  scheduleDelivery(): void {
+    const [firstQueued] = this.#queue
+    if (firstQueued === undefined || this.#isScheduled) return
     this.#isScheduled = true
     const { world } = this.#link
-    world.after(head.due - world.now, () => this.#deliverNext())
+    world.after(firstQueued.dueAt - world.now, () => this.#deliverNext())
   }
 
   #deliverNext(): void {
@@ -128,7 +128,7 @@ class Direction {
       this.#unblockSender = undefined
       unblock?.()
     }
-    this.wake()
+    this.scheduleDelivery()
   }
 }
 
@@ -139,10 +139,10 @@ class MemorySocket extends Duplex {
   readonly remotePort = 0
   readonly localPort = 0
   bytesRead = 0
-  readonly #incoming: Direction
-  readonly #send: Direction['send']
+  readonly #incoming: OneWayChannel
+  readonly #send: OneWayChannel['send']
 
-  constructor(incoming: Direction, send: Direction['send']) {
+  constructor(incoming: OneWayChannel, send: OneWayChannel['send']) {
     super({ allowHalfOpen: false })
     this.#incoming = incoming
     this.#send = send

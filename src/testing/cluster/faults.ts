@@ -68,20 +68,20 @@ export class ActiveFaults {
 /**
  * Describes a fault for the list that `story()` returns. `label` gives the display name of a node or client.
  */
-export function describeFault(fault: Fault, label: (name: string) => string): string {
+export function describeFault(fault: Fault, displayNameOf: (name: string) => string): string {
   switch (fault.type) {
     case 'kill':
     case 'pause':
     case 'isolate':
-      return `${fault.type} ${label(fault.name)}`
+      return `${fault.type} ${displayNameOf(fault.name)}`
     case 'fillDisk':
-      return `fill the disk of ${label(fault.name)}`
+      return `fill the disk of ${displayNameOf(fault.name)}`
     case 'partition':
-      return `partition ${fault.groups.map((group) => group.map(label).join(', ')).join(' | ')}${fault.groups.length === 1 ? ' | all others' : ''}`
+      return `partition ${fault.groups.map((group) => group.map(displayNameOf).join(', ')).join(' | ')}${fault.groups.length === 1 ? ' | all others' : ''}`
     case 'delay':
-      return `delay ${label(fault.name)} by ${fault.ms} ms`
+      return `delay ${displayNameOf(fault.name)} by ${fault.ms} ms`
     case 'loseResponse':
-      return `lose the ${fault.once ? 'response to the next write' : 'responses to the writes'} of ${fault.name === undefined ? 'any client' : label(fault.name)}`
+      return `lose the ${fault.once ? 'response to the next write' : 'responses to the writes'} of ${fault.name === undefined ? 'any client' : displayNameOf(fault.name)}`
     default:
       return fault satisfies never
   }

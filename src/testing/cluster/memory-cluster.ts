@@ -12,7 +12,7 @@ import { type Duration, toMilliseconds } from '../../sdk/duration.ts'
 import { hashSecret } from '../../service/tokens.ts'
 import { commandVersion } from '../../store/model/features.ts'
 import type { Controls } from '../controls.ts'
-import { checkOptions, defaultClient, durationRule, faultKinds, milliseconds, nodeNames } from '../options.ts'
+import { checkOptions, defaultClient, durationRule, faultKinds, durationToMs, nodeNames } from '../options.ts'
 import { MemoryNetwork } from '../simulator/memory-network.ts'
 import type { Random } from '../simulator/random.ts'
 import type { World } from '../simulator/world.ts'
@@ -20,10 +20,10 @@ import type { SimulateOptions, StoryEntry } from '../types.ts'
 import { ClusterNode, limits, spaceCheckMs } from './cluster-node.ts'
 import { ActiveFaults, describeFault, type Fault } from './faults.ts'
 import { memoryFetch } from './memory-fetch.ts'
-import { type Protocol, rest } from './protocols.ts'
+import { type Protocol, restProtocol } from './protocols.ts'
 import { scheduleFaults } from './random-faults.ts'
 
-type Environment = {
+type ClusterEnvironment = {
   readonly world: World
   readonly token: string
   /** The REST URL that each node announces. `redisHosts` has the Redis addresses, in the same order. */
@@ -56,9 +56,9 @@ export class MemoryCluster implements Controls {
   readonly nodes: readonly string[]
   readonly tokens: Record<string, string> = {}
   /** The sequence numbers of the random faults that have been injected so far. */
-  readonly injected: number[] = []
+  readonly injectedFaultNumbers: number[] = []
   readonly #options: SimulateOptions
-  readonly #environment: Environment
+  readonly #environment: ClusterEnvironment
   readonly #world: World
   readonly #randomSources: { readonly user: Random; readonly faults: Random; readonly latency: Random }
   readonly #network: MemoryNetwork
@@ -81,7 +81,7 @@ export class MemoryCluster implements Controls {
    */
   #hadFullDisk = false
 
-  constructor(options: SimulateOptions, environment: Environment) {
+  constructor(options: SimulateOptions, environment: ClusterEnvironment) {
     const { world, token, endpoints, redisHosts, hasLatency, roundTripMs } = environment
     this.nodes = nodeNames(options)
     this.#voters = nodeNames({ nodes: options.nodes })
@@ -131,12 +131,12 @@ export class MemoryCluster implements Controls {
   }
 
   /** Milliseconds since the cluster became ready, not counting clock jumps. */
-  get elapsed(): number {
+  get elapsedMs(): number {
     return this.#world.now - this.#originTime
   }
 
   /** The nodes that accept connections and are not paused. */
-  get running(): readonly string[] {
+  get runningNodeIds(): readonly string[] {
     return this.#members.flatMap(({ node }) => node?.id ?? [])
   }
 
@@ -157,7 +157,7 @@ export class MemoryCluster implements Controls {
   /**
    * Creates the configured stores and tokens. Then resets the list of events and starts the random faults.
    */
-  async begin(): Promise<void> {
+  async prepareForTest(): Promise<void> {
     const { endpoints, token, onError } = this.#environment
     await using admin = connect({
       endpoints,
@@ -201,7 +201,7 @@ export class MemoryCluster implements Controls {
   connect(client: string, node: string, protocol: Protocol): Duplex | undefined {
     this.#clients.add(client)
     const faults = this.#faults
-    const isWrite = protocol.writeDetector()
+    const isWrite = protocol.createWriteDetector()
     return this.#member(node).connect(protocol, {
       world: this.#world,
       delayMs: () => this.#drawLatencyMs() + faults.delayMs(client, node),
@@ -216,7 +216,7 @@ export class MemoryCluster implements Controls {
     const openSocket = async (url: URL) => {
       this.#world.transcript.write(`${client} requests ${url.href}`)
       const node = this.nodes[this.#environment.endpoints.indexOf(url.origin)]
-      const socket = node === undefined ? undefined : this.connect(client, node, rest)
+      const socket = node === undefined ? undefined : this.connect(client, node, restProtocol)
       // A refused connection takes 1 ms, so that virtual time advances during a retry loop.
       if (socket === undefined) await this.#world.sleep(1)
       return socket
@@ -235,12 +235,12 @@ export class MemoryCluster implements Controls {
       const leader = this.#leader
       if (leader === undefined) return false
       commitIndex ??= leader.status?.commitIndex ?? 0
-      const index = commitIndex
+      const targetIndex = commitIndex
       return this.#reachableFrom(leader.id).every(
         ({ node }) =>
           node?.leader === leader.id &&
           node.notReadyReasons().length === 0 &&
-          (node.status?.appliedIndex ?? 0) >= index,
+          (node.status?.appliedIndex ?? 0) >= targetIndex,
       )
     })
   }
@@ -293,7 +293,7 @@ export class MemoryCluster implements Controls {
   }
 
   delay(name: string, duration: Duration): void {
-    const fault = { type: 'delay', name: this.#requireKnownName(name), ms: milliseconds(duration) } as const
+    const fault = { type: 'delay', name: this.#requireKnownName(name), ms: durationToMs(duration) } as const
     this.#removeFault('delay', name)
     this.#inject(fault)
   }
@@ -322,11 +322,11 @@ export class MemoryCluster implements Controls {
   }
 
   advance(duration: Duration): Promise<void> {
-    return this.#world.sleep(milliseconds(duration))
+    return this.#world.sleep(durationToMs(duration))
   }
 
   async jump(duration: Duration): Promise<void> {
-    const ms = Math.ceil(milliseconds(duration))
+    const ms = Math.ceil(durationToMs(duration))
     await this.#world.sleep(waitBeforeJumpMs)
     this.#recordEvent(`jump ${formatDuration(ms)}`)
     this.#originTime += ms
@@ -360,9 +360,9 @@ export class MemoryCluster implements Controls {
 
   async #waitForDiskReports(): Promise<void> {
     const hasDiskReports = ({ id, node }: ClusterNode) => {
-      const reports = node?.inside === undefined ? [] : node.cluster().members
+      const memberReports = node?.inside === undefined ? [] : node.cluster().members
       return this.#reachableFrom(id).every((other) =>
-        reports.some(
+        memberReports.some(
           ({ id, freeBytes }) => id === other.id && (freeBytes === 0) === this.#faults.has('fillDisk', id),
         ),
       )
@@ -383,10 +383,10 @@ export class MemoryCluster implements Controls {
     const { replica, machine } = leader.inside ?? {}
     if (replica === undefined || machine === undefined) return
     try {
-      for (let count = maxExpiriesPerEntry; count >= maxExpiriesPerEntry; ) {
+      for (let expiredCount = maxExpiriesPerEntry; expiredCount >= maxExpiriesPerEntry; ) {
         const { records, tokens } = await machine.garbage.due(replica.logTime(), maxExpiriesPerEntry)
         await leader.execute({ type: 'expire', records, tokens }, { deadline: this.#world.now + 5000 })
-        count = records.length + tokens.length
+        expiredCount = records.length + tokens.length
       }
     } catch (error) {
       // A `TrivetError` means that a fault has stopped this leader. The next leader expires the rest.
@@ -398,20 +398,20 @@ export class MemoryCluster implements Controls {
     const { faults, only } = this.#options
     const sleepUntil = async (time: number) => {
       // Sleeps in a loop, because a clock jump ends a sleep early.
-      while (this.elapsed < time) await this.#world.sleep(Math.max(0.01, time - this.elapsed))
+      while (this.elapsedMs < time) await this.#world.sleep(Math.max(0.01, time - this.elapsedMs))
     }
-    for (const { number, start, end, draw } of scheduleFaults(
+    for (const { number: faultNumber, startMs, endMs, createFault } of scheduleFaults(
       this.#randomSources.faults,
       faults === true ? faultKinds : faults || [],
     )) {
-      await sleepUntil(start)
+      await sleepUntil(startMs)
       if (!this.#hasRandomFaults) return
-      if (only?.includes(number) === false) continue
+      if (only?.includes(faultNumber) === false) continue
       const clients = this.#clients.size === 0 ? [defaultClient] : [...this.#clients]
-      const fault = draw({ nodes: this.nodes, leader: this.#leader?.id, clients })
-      this.injected.push(number)
-      this.#inject(fault, ` for ${Math.round(end - start) / 1000} s (random fault ${number})`)
-      await sleepUntil(end)
+      const fault = createFault({ nodes: this.nodes, leader: this.#leader?.id, clients })
+      this.injectedFaultNumbers.push(faultNumber)
+      this.#inject(fault, ` for ${Math.round(endMs - startMs) / 1000} s (random fault ${faultNumber})`)
+      await sleepUntil(endMs)
       this.#faults.remove((other) => other === fault)
     }
   }
@@ -468,15 +468,15 @@ export class MemoryCluster implements Controls {
     this.#recordEvent(`${leader} becomes the leader`)
   }
 
-  async #waitFor<T>(failure: string, find: () => T | false | undefined): Promise<T> {
-    const startTime = this.elapsed
+  async #waitFor<T>(failureText: string, find: () => T | false | undefined): Promise<T> {
+    const startTime = this.elapsedMs
     for (;;) {
       const result = find()
       if (result) return result
-      const waitedMs = this.elapsed - startTime
+      const waitedMs = this.elapsedMs - startTime
       if (waitedMs > waitTimeoutMs)
         throw new Error(
-          `${failure} within ${waitTimeoutMs / 1000} s: a majority of the nodes must run and reach each other, as after cluster.heal()`,
+          `${failureText} within ${waitTimeoutMs / 1000} s: a majority of the nodes must run and reach each other, as after cluster.heal()`,
         )
       await this.#world.sleep(Math.min(20, 2 + waitedMs / 50))
     }
@@ -487,7 +487,7 @@ export class MemoryCluster implements Controls {
   }
 
   #recordEvent(text: string): void {
-    this.#story.push({ time: Math.round(this.elapsed), text })
+    this.#story.push({ time: Math.round(this.elapsedMs), text })
   }
 
   #displayName(name: string): string {

@@ -14,10 +14,10 @@ export type Protocol = {
    * Creates a detector for one connection. The detector receives the client's bytes in order, and returns
    * whether a write request begins in them.
    */
-  readonly writeDetector: () => (bytes: Buffer) => boolean
+  readonly createWriteDetector: () => (bytes: Buffer) => boolean
 }
 
-export const rest: Protocol = {
+export const restProtocol: Protocol = {
   async serve(options) {
     // Omits the process metrics, because their observers would outlive the cluster.
     const gatherMetrics = async () => ({ servers: [await api.counters()], processMetricsText: '' })
@@ -26,6 +26,6 @@ export const rest: Protocol = {
   },
   // Requests to `/v1/sessions` do not count as writes. The SDK opens a session before its first write, and
   // `loseResponse` must hit the write itself.
-  writeDetector: () => (bytes) =>
+  createWriteDetector: () => (bytes) =>
     /^(PUT|POST|PATCH|DELETE) \/(?!v1\/sessions)/.test(bytes.toString('latin1', 0, 24)),
 }

@@ -5,7 +5,7 @@ import { Random } from '../simulator/random.ts'
 import type { FaultKind } from '../types.ts'
 import type { Fault } from './faults.ts'
 
-type Targets = {
+type PossibleTargets = {
   readonly nodes: readonly string[]
   readonly leader: string | undefined
   readonly clients: readonly string[]
@@ -14,10 +14,10 @@ type Targets = {
 /** A fault with its `start` and `end`, in milliseconds since the cluster became ready. */
 type ScheduledFault = {
   readonly number: number
-  readonly start: number
-  readonly end: number
+  readonly startMs: number
+  readonly endMs: number
   /** Creates the fault when it starts, and chooses the nodes or clients that it affects. */
-  readonly draw: (targets: Targets) => Fault
+  readonly createFault: (targets: PossibleTargets) => Fault
 }
 
 /**
@@ -27,17 +27,17 @@ type ScheduledFault = {
 const durationsMs = [200, 1500, 3000, 7000, 7000, 20_000]
 
 export function* scheduleFaults(random: Random, kinds: readonly FaultKind[]): Generator<ScheduledFault> {
-  for (let number = 1, end = 0; kinds.length > 0; number++) {
+  for (let number = 1, endMs = 0; kinds.length > 0; number++) {
     // The gaps between faults are log-uniform. The first gap is short, because many tests would otherwise end
     // within milliseconds, before any fault.
-    const start = end + (number === 1 ? 200 : 3000) ** random.next()
-    end = start + random.pick(durationsMs)
+    const startMs = endMs + (number === 1 ? 200 : 3000) ** random.next()
+    endMs = startMs + random.pick(durationsMs)
     const faultRandom = new Random(random.below(2 ** 32))
-    yield { number, start, end, draw: (targets) => drawFault(faultRandom.pick(kinds), targets, faultRandom) }
+    yield { number, startMs, endMs, createFault: (targets) => drawFault(faultRandom.pick(kinds), targets, faultRandom) }
   }
 }
 
-function drawFault(type: FaultKind, { nodes, leader, clients }: Targets, random: Random): Fault {
+function drawFault(type: FaultKind, { nodes, leader, clients }: PossibleTargets, random: Random): Fault {
   const anyNode = random.pick(nodes)
   const node = random.happens(0.5) ? (leader ?? anyNode) : anyNode
   const client = random.pick(clients)

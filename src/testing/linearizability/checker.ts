@@ -2,7 +2,7 @@
 // violation.
 
 import type { Call, Model } from './model.ts'
-import { type Budget, search } from './search.ts'
+import { type StepBudget, search } from './search.ts'
 
 export type Verdict<O, R> =
   | { readonly type: 'linearizable'; readonly steps: number }
@@ -34,23 +34,23 @@ export type CheckOptions = {
  * Checks a history, and returns the first violation. Keys that no call connects are checked separately. The
  * check always terminates, because `maxSteps` bounds it.
  */
-export function check<S, O, R>(
+export function checkLinearizability<S, O, R>(
   model: Model<S, O, R>,
   calls: readonly Call<O, R>[],
   { maxSteps = 50_000_000 }: CheckOptions = {},
 ): Verdict<O, R> {
-  const budget: Budget = { steps: maxSteps }
+  const budget: StepBudget = { remainingSteps: maxSteps }
   const undecidedKeys: string[] = []
   for (const group of independentGroupsOf(model, calls)) {
     const searchResult = search(model, group, budget)
     if (searchResult.type === 'undecided') undecidedKeys.push(...keysOf(model, group))
     if (searchResult.type !== 'none') continue
-    const minimalCalls = shrink(model, callsStartedBy(group, searchResult.until), { steps: maxSteps / 5 })
-    const steps = maxSteps - budget.steps
+    const minimalCalls = minimizeViolation(model, callsStartedBy(group, searchResult.until), { remainingSteps: maxSteps / 5 })
+    const steps = maxSteps - budget.remainingSteps
     const text = renderViolation(model, group, minimalCalls)
     return { type: 'violation', steps, keys: keysOf(model, group), calls: minimalCalls, text }
   }
-  const steps = maxSteps - budget.steps
+  const steps = maxSteps - budget.remainingSteps
   return undecidedKeys.length > 0
     ? { type: 'undecided', steps, keys: undecidedKeys }
     : { type: 'linearizable', steps }
@@ -67,9 +67,9 @@ function independentGroupsOf<S, O, R>(model: Model<S, O, R>, calls: readonly Cal
     return rootKey
   }
   for (const { operation } of calls) {
-    const [first, ...others] = model.keys(operation)
-    if (first === undefined) throw new Error('Every operation must have at least one key.')
-    for (const key of others) if (rootOf(key) !== rootOf(first)) parentByKey.set(rootOf(key), rootOf(first))
+    const [firstKey, ...otherKeys] = model.keys(operation)
+    if (firstKey === undefined) throw new Error('Every operation must have at least one key.')
+    for (const key of otherKeys) if (rootOf(key) !== rootOf(firstKey)) parentByKey.set(rootOf(key), rootOf(firstKey))
   }
   const groups = new Map<string, Call<O, R>[]>()
   for (const call of calls) {
@@ -85,8 +85,8 @@ function keysOf<S, O, R>(model: Model<S, O, R>, calls: readonly Call<O, R>[]): s
   return [...new Set(calls.flatMap(({ operation }) => model.keys(operation)))]
 }
 
-function callsStartedBy<O, R>(calls: readonly Call<O, R>[], end: number): Call<O, R>[] {
-  return calls.filter(({ invoked }) => invoked <= end)
+function callsStartedBy<O, R>(calls: readonly Call<O, R>[], time: number): Call<O, R>[] {
+  return calls.filter(({ invokedAt }) => invokedAt <= time)
 }
 
 /**
@@ -95,20 +95,20 @@ function callsStartedBy<O, R>(calls: readonly Call<O, R>[], end: number): Call<O
  * the remaining violation is also a violation of the full history. Returns the calls whose results are still
  * known.
  */
-function shrink<S, O, R>(model: Model<S, O, R>, calls: readonly Call<O, R>[], budget: Budget): Call<O, R>[] {
-  let remainingCalls = [...calls].sort((first, second) => first.invoked - second.invoked)
+function minimizeViolation<S, O, R>(model: Model<S, O, R>, calls: readonly Call<O, R>[], budget: StepBudget): Call<O, R>[] {
+  let remainingCalls = [...calls].sort((left, right) => left.invokedAt - right.invokedAt)
   const stillViolates = (weakerCalls: readonly Call<O, R>[]): boolean => {
     // Give each attempt only part of the step budget. One hard attempt must not prevent the later attempts,
     // which may be easy.
-    const attemptBudget = { steps: Math.min(budget.steps, 1_000_000) }
-    const grantedSteps = attemptBudget.steps
+    const attemptBudget = { remainingSteps: Math.min(budget.remainingSteps, 1_000_000) }
+    const grantedSteps = attemptBudget.remainingSteps
     const searchResult = search(model, weakerCalls, attemptBudget)
-    budget.steps -= grantedSteps - attemptBudget.steps
+    budget.remainingSteps -= grantedSteps - attemptBudget.remainingSteps
     if (searchResult.type === 'none') remainingCalls = callsStartedBy(weakerCalls, searchResult.until)
     return searchResult.type === 'none'
   }
-  const withResultsErased = (forgotten: ReadonlySet<Call<O, R>>) =>
-    remainingCalls.flatMap((call) => (forgotten.has(call) ? forgetResult(model, call) : [call]))
+  const withResultsErased = (callsToErase: ReadonlySet<Call<O, R>>) =>
+    remainingCalls.flatMap((call) => (callsToErase.has(call) ? forgetResult(model, call) : [call]))
   // Tries the last few calls first, because most violations show there, and a short history is quick to
   // search.
   for (let keptCount = 8; keptCount < remainingCalls.length; keptCount *= 4) {
@@ -116,10 +116,10 @@ function shrink<S, O, R>(model: Model<S, O, R>, calls: readonly Call<O, R>[], bu
       break
   }
   let chunkSize = Math.ceil(remainingCalls.length / 2)
-  for (let hasShrunk = true; hasShrunk && budget.steps > 0; chunkSize = Math.ceil(chunkSize / 2)) {
+  for (let hasShrunk = true; hasShrunk && budget.remainingSteps > 0; chunkSize = Math.ceil(chunkSize / 2)) {
     hasShrunk = chunkSize > 1
     let chunkStart = 0
-    while (budget.steps > 0) {
+    while (budget.remainingSteps > 0) {
       const chunk = new Set(remainingCalls.filter(hasKnownResult).slice(chunkStart, chunkStart + chunkSize))
       if (chunk.size === 0) break
       if (stillViolates(withResultsErased(chunk))) hasShrunk = true
@@ -135,26 +135,26 @@ function hasKnownResult<O, R>({ result }: Call<O, R>): boolean {
 
 function forgetResult<S, O, R>(model: Model<S, O, R>, call: Call<O, R>): Call<O, R>[] {
   if (call.result === undefined) return [call]
-  const operation = model.forget(call.operation, call.result)
+  const operation = model.withoutResult(call.operation, call.result)
   if (operation === undefined) return []
-  return [{ ...call, operation, result: undefined, returned: Number.POSITIVE_INFINITY }]
+  return [{ ...call, operation, result: undefined, returnedAt: Number.POSITIVE_INFINITY }]
 }
 
 function renderViolation<S, O, R>(
   model: Model<S, O, R>,
-  all: readonly Call<O, R>[],
+  allCalls: readonly Call<O, R>[],
   minimalCalls: readonly Call<O, R>[],
 ): string {
   const wroteObservedValue = ({ operation }: Call<O, R>) =>
-    minimalCalls.some(({ result }) => result !== undefined && model.isSource(operation, result))
-  const observedWrites = all.filter((call) => !minimalCalls.includes(call) && wroteObservedValue(call))
-  const lines = [...minimalCalls, ...observedWrites].sort((left, right) => left.invoked - right.invoked)
-  const noteWidth = Math.max(...lines.map(({ note }) => note?.length ?? 0))
-  const renderedLines = lines.map((call) => {
-    const mark = minimalCalls.includes(call) ? '  ' : ' ('
+    minimalCalls.some(({ result }) => result !== undefined && model.wroteValueOf(operation, result))
+  const observedWrites = allCalls.filter((call) => !minimalCalls.includes(call) && wroteObservedValue(call))
+  const shownCalls = [...minimalCalls, ...observedWrites].sort((left, right) => left.invokedAt - right.invokedAt)
+  const noteWidth = Math.max(...shownCalls.map(({ note }) => note?.length ?? 0))
+  const renderedLines = shownCalls.map((call) => {
+    const linePrefix = minimalCalls.includes(call) ? '  ' : ' ('
     const text = model.describe(call.operation, call.result)
-    return `${mark}${(call.note ?? '').padEnd(noteWidth)}  ${text}${minimalCalls.includes(call) ? '' : ')'}`
+    return `${linePrefix}${(call.note ?? '').padEnd(noteWidth)}  ${text}${minimalCalls.includes(call) ? '' : ')'}`
   })
-  const keys = keysOf(model, all).join(', ')
+  const keys = keysOf(model, allCalls).join(', ')
   return [`No order explains these calls on ${keys}:`, ...renderedLines].join('\n')
 }

@@ -4,7 +4,7 @@
 import type { Operation, Result } from './key-value.ts'
 import type { Call } from './model.ts'
 
-export type Request = {
+export type CallRequest = {
   readonly client: string
   readonly node: string
   readonly operation: Operation
@@ -17,7 +17,7 @@ export type Request = {
  * events is exact, so the checker needs the times only for `maxStale`.
  */
 export type HistoryEvent = { readonly call: number; readonly time: number } & (
-  | ({ readonly type: 'invoke' } & Request)
+  | ({ readonly type: 'invoke' } & CallRequest)
   | { readonly type: 'ok'; readonly result: Result }
   /** The call had no effect and will have none. */
   | { readonly type: 'fail'; readonly reason: string }
@@ -55,7 +55,7 @@ export class History {
    * Records the start of a call. Call it before the request is sent, and record the end after the response
    * has arrived.
    */
-  invoke(request: Request): Invocation {
+  invoke(request: CallRequest): Invocation {
     const call = this.#callCount++
     this.#events.push({ type: 'invoke', call, time: this.#elapsedMs(), ...request })
     let hasEnded = false
@@ -80,23 +80,23 @@ export class History {
  * Converts the events of a history into calls for `check`. Omits failed calls, because they had no effect.
  */
 export function callsOf(events: readonly HistoryEvent[]): Call<Operation, Result>[] {
-  const endByCall = new Map<number, { readonly at: number; readonly event: HistoryEvent }>()
-  for (const [at, event] of events.entries()) {
-    if (event.type !== 'invoke') endByCall.set(event.call, { at, event })
+  const endByCall = new Map<number, { readonly index: number; readonly event: HistoryEvent }>()
+  for (const [index, event] of events.entries()) {
+    if (event.type !== 'invoke') endByCall.set(event.call, { index, event })
   }
   const calls: Call<Operation, Result>[] = []
-  for (const [at, event] of events.entries()) {
+  for (const [index, event] of events.entries()) {
     if (event.type !== 'invoke') continue
-    const end = endByCall.get(event.call)
-    if (end?.event.type === 'fail') continue
+    const callEnd = endByCall.get(event.call)
+    if (callEnd?.event.type === 'fail') continue
     const { operation, client, node, time, maxStale } = event
-    const endTimeText = end === undefined ? '' : end.event.time.toFixed(1)
+    const endTimeText = callEnd === undefined ? '' : callEnd.event.time.toFixed(1)
     const stalenessText = maxStale === undefined ? '' : `, maxStale ${maxStale} ms`
     const note = `${client} at ${node}, ${time.toFixed(1)}–${endTimeText} ms${stalenessText}`
-    const result = end?.event.type === 'ok' ? end.event.result : undefined
-    const returned = end === undefined || result === undefined ? Number.POSITIVE_INFINITY : end.at
-    const invoked = maxStale === undefined ? at : positionAt(events, time - maxStale, at)
-    calls.push({ operation, result, invoked, returned, note })
+    const result = callEnd?.event.type === 'ok' ? callEnd.event.result : undefined
+    const returnedAt = callEnd === undefined || result === undefined ? Number.POSITIVE_INFINITY : callEnd.index
+    const invokedAt = maxStale === undefined ? index : positionAt(events, time - maxStale, index)
+    calls.push({ operation, result, invokedAt, returnedAt, note })
   }
   return calls
 }
@@ -117,24 +117,24 @@ function positionAt(events: readonly HistoryEvent[], time: number, end: number):
 const formatVersion = 1
 
 /** Serializes a history: a header line with the format version, and then one JSON line for each event. */
-export function toLines(events: readonly HistoryEvent[]): string {
+export function serializeHistory(events: readonly HistoryEvent[]): string {
   return [{ history: formatVersion }, ...events].map((line) => `${JSON.stringify(line)}\n`).join('')
 }
 
-/** Parses the output of `toLines`. For any other input it throws an error with the line number. */
-export function fromLines(text: string): HistoryEvent[] {
-  const [head, ...lines] = text.split('\n')
-  if (head !== JSON.stringify({ history: formatVersion }))
+/** Parses the output of `serializeHistory`. For any other input it throws an error with the line number. */
+export function parseHistory(text: string): HistoryEvent[] {
+  const [headerLine, ...lines] = text.split('\n')
+  if (headerLine !== JSON.stringify({ history: formatVersion }))
     throw new Error(`Line 1 does not begin a history of format ${formatVersion}.`)
   if (lines.pop() !== '') throw new Error(`Line ${lines.length + 2} is cut short.`)
   const startedCalls = new Set<number>()
   const endedCalls = new Set<number>()
-  return lines.map((line, at) => {
-    const event = parseEvent(line, at + 2)
+  return lines.map((line, index) => {
+    const event = parseEvent(line, index + 2)
     const isInvoke = event.type === 'invoke'
     const seenCalls = isInvoke ? startedCalls : endedCalls
     if (seenCalls.has(event.call) || (!isInvoke && !startedCalls.has(event.call)))
-      throw new Error(`Line ${at + 2}: call ${event.call} ${isInvoke ? 'begins twice' : 'cannot end here'}.`)
+      throw new Error(`Line ${index + 2}: call ${event.call} ${isInvoke ? 'begins twice' : 'cannot end here'}.`)
     seenCalls.add(event.call)
     return event
   })
@@ -142,17 +142,17 @@ export function fromLines(text: string): HistoryEvent[] {
 
 const requiredFieldByType = { invoke: 'operation', ok: 'result', fail: 'reason', info: 'reason' } as const
 
-function parseEvent(line: string, number: number): HistoryEvent {
+function parseEvent(line: string, lineNumber: number): HistoryEvent {
   try {
     const event: unknown = JSON.parse(line)
     if (isEvent(event)) return event
   } catch (cause) {
-    throw new Error(`Line ${number} is not JSON.`, { cause })
+    throw new Error(`Line ${lineNumber} is not JSON.`, { cause })
   }
-  throw new Error(`Line ${number} is not an event of a history.`)
+  throw new Error(`Line ${lineNumber} is not an event of a history.`)
 }
 
-/** A shallow check. `toLines` wrote the input, so the check only needs to detect a file of another kind. */
+/** A shallow check. `serializeHistory` wrote the input, so the check only needs to detect a file of another kind. */
 function isEvent(event: unknown): event is HistoryEvent {
   if (typeof event !== 'object' || event === null) return false
   if (!('type' in event && 'call' in event && 'time' in event)) return false

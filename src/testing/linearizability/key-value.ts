@@ -95,12 +95,12 @@ type KeyState = {
    * Whether `version` is the current version. False if the key is absent, and after a write whose response
    * was lost, until a later call reveals the version.
    */
-  readonly exact: boolean
+  readonly isVersionExact: boolean
 }
 
 type NextKeyState = KeyState | typeof illegal
 
-const unwrittenState: KeyState = { value: undefined, version: 0, exact: false }
+const unwrittenState: KeyState = { value: undefined, version: 0, isVersionExact: false }
 
 /**
  * A placeholder for every written value that no call reads. The search is faster if it need not distinguish
@@ -108,7 +108,7 @@ const unwrittenState: KeyState = { value: undefined, version: 0, exact: false }
  */
 const unreadValue = '\u0000unread'
 
-export const keyValue: Model<State, Operation, Result> = {
+export const keyValueModel: Model<State, Operation, Result> = {
   initial: new Map(),
 
   step(state, operation, result) {
@@ -117,11 +117,11 @@ export const keyValue: Model<State, Operation, Result> = {
     return stepOnKey(state, operation, result)
   },
 
-  name(state) {
-    const names = [...state].map(([key, { value, version, exact }]) => {
-      return `${key}${exact ? '=' : '>'}${version}${value === undefined ? '' : `:${value}`}`
+  stateIdOf(state) {
+    const keyStateTexts = [...state].map(([key, { value, version, isVersionExact }]) => {
+      return `${key}${isVersionExact ? '=' : '>'}${version}${value === undefined ? '' : `:${value}`}`
     })
-    return names.length > 1 ? names.toSorted().join(' ') : (names[0] ?? '')
+    return keyStateTexts.length > 1 ? keyStateTexts.toSorted().join(' ') : (keyStateTexts[0] ?? '')
   },
 
   keys(operation) {
@@ -131,17 +131,17 @@ export const keyValue: Model<State, Operation, Result> = {
   },
 
   requiredKeys(state, operation, result) {
-    const guard = operation.type === 'transaction' ? operation.when : undefined
+    const transactionCondition = operation.type === 'transaction' ? operation.when : undefined
     const needsConditionKey =
-      guard !== undefined &&
-      mayNeedConditionKeyChanged(state.get(guard.key) ?? unwrittenState, guard.condition, result)
-    const keys = partsOf(operation, result).flatMap(([part, partResult]) => {
+      transactionCondition !== undefined &&
+      mayNeedConditionKeyChanged(state.get(transactionCondition.key) ?? unwrittenState, transactionCondition.condition, result)
+    const keys = singleKeyPartsOf(operation, result).flatMap(([part, partResult]) => {
       return mayNeedEarlierWrite(state.get(part.key) ?? unwrittenState, part, partResult) ? [part.key] : []
     })
-    return needsConditionKey ? [...keys, guard.key] : keys
+    return needsConditionKey ? [...keys, transactionCondition.key] : keys
   },
 
-  isPure(operation, result) {
+  isReadOnly(operation, result) {
     if (operation.type === 'transaction') {
       return (
         result.type === 'declined' || operation.steps.every(({ type }) => type === 'get' || type === 'touch')
@@ -152,7 +152,7 @@ export const keyValue: Model<State, Operation, Result> = {
   },
 
   isNeverLegal(state, operation, result) {
-    return partsOf(operation, result).some(
+    return singleKeyPartsOf(operation, result).some(
       ([part, partResult]) =>
         partResult !== undefined && isNeverLegal(state.get(part.key) ?? unwrittenState, part, partResult),
     )
@@ -162,7 +162,7 @@ export const keyValue: Model<State, Operation, Result> = {
     const readValues = new Set<string>()
     const counterKeys = new Set<string>()
     for (const { operation, result } of calls) {
-      for (const [part, partResult] of partsOf(operation, result)) {
+      for (const [part, partResult] of singleKeyPartsOf(operation, result)) {
         if (partResult?.type === 'found') readValues.add(partResult.value)
         if (part.type === 'increment') counterKeys.add(part.key)
       }
@@ -182,7 +182,7 @@ export const keyValue: Model<State, Operation, Result> = {
     return simplifiedCalls
   },
 
-  forget(operation, result) {
+  withoutResult(operation, result) {
     switch (operation.type) {
       case 'get':
         return undefined
@@ -194,8 +194,8 @@ export const keyValue: Model<State, Operation, Result> = {
       case 'set':
       case 'delete': {
         if (result.type === 'refused') return undefined
-        const { condition: _, ...rest } = operation
-        return rest
+        const { condition: _, ...unconditionalOperation } = operation
+        return unconditionalOperation
       }
       case 'transaction': {
         const steps = operation.steps.filter(({ type }) => type !== 'get' && type !== 'touch')
@@ -210,9 +210,9 @@ export const keyValue: Model<State, Operation, Result> = {
     return `${describeOperation(operation)} → ${describeResult(result)}`
   },
 
-  isSource(source, of) {
+  wroteValueOf(source, of) {
     const partResult = of.type === 'done' ? of.results : [of]
-    return partsOf(source, undefined).some(
+    return singleKeyPartsOf(source, undefined).some(
       ([part]) =>
         part.type === 'set' && partResult.some((one) => one?.type === 'found' && one.value === part.value),
     )
@@ -223,7 +223,7 @@ export const keyValue: Model<State, Operation, Result> = {
  * Splits an operation into single-key operations, each with its result if that is known. Returns nothing for
  * a transaction whose condition was not met.
  */
-export function partsOf(
+export function singleKeyPartsOf(
   operation: Operation,
   result: Result | undefined,
 ): readonly (readonly [KeyOperation, KeyResult | undefined])[] {
@@ -232,7 +232,7 @@ export function partsOf(
   }
   if (result?.type === 'declined') return []
   const results = result?.type === 'done' ? result.results : []
-  return operation.steps.map((step, at) => [step, results[at]])
+  return operation.steps.map((step, stepIndex) => [step, results[stepIndex]])
 }
 
 function stepTransaction(
@@ -252,8 +252,8 @@ function stepTransaction(
     if (stateIfConditionMet === illegal) return illegal
     nextState = withKeyState(state, when.key, stateIfConditionMet)
   }
-  for (const [at, step] of steps.entries()) {
-    const stateAfter = stepOnKey(nextState, step, result?.results[at])
+  for (const [stepIndex, step] of steps.entries()) {
+    const stateAfter = stepOnKey(nextState, step, result?.results[stepIndex])
     if (stateAfter === illegal) return illegal
     nextState = stateAfter
   }
@@ -292,10 +292,10 @@ function mayNeedEarlierWrite(state: KeyState, part: KeyOperation, result: KeyRes
  * Whether a write's condition could fail in this state of the key. If the key's exact version is unknown, a
  * condition on the version may either fail or hold.
  */
-function mayConditionFail({ value, version, exact }: KeyState, condition: Condition): boolean {
+function mayConditionFail({ value, version, isVersionExact }: KeyState, condition: Condition): boolean {
   if (condition.type === 'absent') return value !== undefined
   if (condition.type === 'exists' || value === undefined) return value === undefined
-  return !exact || version !== condition.version
+  return !isVersionExact || version !== condition.version
 }
 
 function stepOnKey(
@@ -340,11 +340,11 @@ function stepKeyState(state: KeyState, operation: KeyOperation, result: KeyResul
  * state.
  */
 function isNeverLegal(
-  { value, version, exact }: KeyState,
+  { value, version, isVersionExact }: KeyState,
   operation: KeyOperation,
   result: KeyResult,
 ): boolean {
-  const isOutdated = (seen: number) => seen < version || (seen === version && !exact)
+  const isOutdated = (seenVersion: number) => seenVersion < version || (seenVersion === version && !isVersionExact)
   const condition = conditionOf(operation)
   if (condition?.type === 'version' && result.type !== 'refused' && isOutdated(condition.version)) return true
   switch (result.type) {
@@ -378,8 +378,8 @@ function stepSet(state: KeyState, value: string, result: KeyResult | undefined):
     if (result.created !== undefined && result.created !== (state.value === undefined)) return illegal
   }
   const version = result?.version
-  if (version === undefined) return { value, version: state.version, exact: false }
-  return version > state.version ? { value, version, exact: true } : illegal
+  if (version === undefined) return { value, version: state.version, isVersionExact: false }
+  return version > state.version ? { value, version, isVersionExact: true } : illegal
 }
 
 /**
@@ -388,11 +388,11 @@ function stepSet(state: KeyState, value: string, result: KeyResult | undefined):
 function stepIncrement(state: KeyState, by: number, result: KeyResult | undefined): NextKeyState {
   const value = Number(state.value ?? 0) + by
   if (!Number.isSafeInteger(value)) return illegal
-  if (result === undefined) return { value: String(value), version: state.version, exact: false }
+  if (result === undefined) return { value: String(value), version: state.version, isVersionExact: false }
   if (result.type !== 'counted' || result.value !== value) return illegal
   const { version } = result
-  if (version === undefined) return { value: String(value), version: state.version, exact: false }
-  return version > state.version ? { value: String(value), version, exact: true } : illegal
+  if (version === undefined) return { value: String(value), version: state.version, isVersionExact: false }
+  return version > state.version ? { value: String(value), version, isVersionExact: true } : illegal
 }
 
 /**
@@ -401,11 +401,11 @@ function stepIncrement(state: KeyState, by: number, result: KeyResult | undefine
  */
 function stepTouch(state: KeyState, withHistory: boolean, result: KeyResult | undefined): NextKeyState {
   if (state.value === undefined) return result === undefined || result.type === 'absent' ? state : illegal
-  if (result === undefined) return withHistory && state.exact ? { ...state, exact: false } : state
+  if (result === undefined) return withHistory && state.isVersionExact ? { ...state, isVersionExact: false } : state
   if (result.type !== 'renewed') return illegal
   const { version } = result
   if (version === undefined) return state
-  return withHistory && version > state.version ? { ...state, version, exact: true } : illegal
+  return withHistory && version > state.version ? { ...state, version, isVersionExact: true } : illegal
 }
 
 function stepDelete(state: KeyState, result: KeyResult | undefined): NextKeyState {
@@ -416,7 +416,7 @@ function stepDelete(state: KeyState, result: KeyResult | undefined): NextKeyStat
   const version = result?.version
   if (version !== undefined && version <= state.version) return illegal
   if (version === undefined && state.value === undefined) return state
-  return { value: undefined, version: version ?? state.version, exact: false }
+  return { value: undefined, version: version ?? state.version, isVersionExact: false }
 }
 
 function stepRefusal(state: KeyState, condition: Condition | undefined, version: number): NextKeyState {
@@ -443,8 +443,8 @@ function assumeCondition(state: KeyState, condition: Condition | undefined): Nex
  * impossible.
  */
 function withObservedVersion(state: KeyState, version: number): NextKeyState {
-  if (state.exact) return version === state.version ? state : illegal
-  return version > state.version ? { ...state, version, exact: true } : illegal
+  if (state.isVersionExact) return version === state.version ? state : illegal
+  return version > state.version ? { ...state, version, isVersionExact: true } : illegal
 }
 
 function conditionOf(operation: KeyOperation): Condition | undefined {
@@ -454,18 +454,18 @@ function conditionOf(operation: KeyOperation): Condition | undefined {
 function describeOperation(operation: Operation): string {
   if (operation.type === 'transaction') {
     const { steps, when } = operation
-    const suffix = when === undefined ? '' : ` if ${when.key} ${describeCondition(when.condition)}`
-    return `[${steps.map(describeOperation).join('; ')}]${suffix}`
+    const conditionText = when === undefined ? '' : ` if ${when.key} ${describeCondition(when.condition)}`
+    return `[${steps.map(describeOperation).join('; ')}]${conditionText}`
   }
   const condition = conditionOf(operation)
-  const suffix = condition === undefined ? '' : ` if ${describeCondition(condition)}`
+  const conditionText = condition === undefined ? '' : ` if ${describeCondition(condition)}`
   if (operation.type === 'set') {
     const ttlText = operation.ttl === undefined ? '' : ` for ${operation.ttl} ms`
-    return `set ${operation.key} = ${JSON.stringify(operation.value)}${ttlText}${suffix}`
+    return `set ${operation.key} = ${JSON.stringify(operation.value)}${ttlText}${conditionText}`
   }
   if (operation.type === 'increment') return `increment ${operation.key} by ${operation.by}`
   if (operation.type === 'touch') return `touch ${operation.key} for ${operation.ttl} ms`
-  return `${operation.type} ${operation.key}${suffix}`
+  return `${operation.type} ${operation.key}${conditionText}`
 }
 
 function describeCondition(condition: Condition): string {
@@ -474,26 +474,26 @@ function describeCondition(condition: Condition): string {
 
 function describeResult(result: Result | undefined): string {
   if (result === undefined) return 'unknown outcome'
-  const version = 'version' in result ? ` at version ${result.version}` : ''
+  const versionText = 'version' in result ? ` at version ${result.version}` : ''
   switch (result.type) {
     case 'found':
-      return `${JSON.stringify(result.value)}${version}`
+      return `${JSON.stringify(result.value)}${versionText}`
     case 'absent':
       return 'absent'
     case 'written':
-      return `${result.created === true ? 'created' : 'written'}${version}`
+      return `${result.created === true ? 'created' : 'written'}${versionText}`
     case 'deleted':
-      return `${result.existed === false ? 'nothing to delete' : 'deleted'}${version}`
+      return `${result.existed === false ? 'nothing to delete' : 'deleted'}${versionText}`
     case 'counted':
-      return `${result.value}${version}`
+      return `${result.value}${versionText}`
     case 'renewed':
-      return `renewed${version}`
+      return `renewed${versionText}`
     case 'declined':
       return result.type
     case 'done':
       return `[${result.results.map(describeResult).join('; ')}]`
     case 'refused':
-      return result.version === 0 ? 'refused, absent' : `refused${version}`
+      return result.version === 0 ? 'refused, absent' : `refused${versionText}`
     default:
       throw new Error(`unknown result ${result satisfies never}`)
   }

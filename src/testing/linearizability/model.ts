@@ -16,9 +16,9 @@ export type Call<O, R> = {
    * When the call began. `invoked` and `returned` come from the same clock, in any unit. If a call returned
    * before another was invoked, it must come first in the order.
    */
-  readonly invoked: number
+  readonly invokedAt: number
   /** When the call ended. Infinity if `result` is undefined. */
-  readonly returned: number
+  readonly returnedAt: number
   /** The client, the node and the time of the call, for the report of a violation. */
   readonly note?: string
 }
@@ -33,7 +33,7 @@ export type Model<S, O, R> = {
    */
   step(state: S, operation: O, result: R | undefined): S | typeof illegal
   /** A string that identifies the state: different states have different names. */
-  name(state: S): string
+  stateIdOf(state: S): string
   /**
    * The keys of an operation. Calls that share no key, directly or through other calls, are checked
    * separately.
@@ -46,7 +46,7 @@ export type Model<S, O, R> = {
    */
   requiredKeys(state: S, operation: O, result: R | undefined): readonly string[]
   /** Whether the result shows that the operation changed nothing, in every possible order. */
-  isPure(operation: O, result: R): boolean
+  isReadOnly(operation: O, result: R): boolean
   /**
    * Whether the result is `illegal` in this state and in all later states. Returning false is always safe;
    * returning true prunes the search.
@@ -59,12 +59,12 @@ export type Model<S, O, R> = {
    * result. Returns undefined if the call changes nothing. The returned operation may be less specific,
    * because the search is faster with fewer distinct operations.
    */
-  forget(operation: O, result: R): O | undefined
+  withoutResult(operation: O, result: R): O | undefined
   /** Describes a call as text, for example `set a = "1" → version 3`. */
   describe(operation: O, result: R | undefined): string
   /**
    * Whether the operation `source` wrote the value that the result `of` contains. The report of a violation
    * shows such writes.
    */
-  isSource(source: O, of: R): boolean
+  wroteValueOf(operation: O, result: R): boolean
 }

@@ -20,7 +20,7 @@ export type SearchResult =
   | { readonly type: 'undecided' }
 
 /** How many more steps a search may take. A step is one evaluation of the model. */
-export type Budget = { steps: number }
+export type StepBudget = { remainingSteps: number }
 
 type CompletedCall<O, R> = Call<O, R> & { readonly result: R }
 
@@ -28,37 +28,37 @@ type CompletedCall<O, R> = Call<O, R> & { readonly result: R }
  * A group of calls that have an unknown outcome and the same operation. `invoked` has their start times, in
  * ascending order.
  */
-type UnknownOutcomeGroup<O> = { readonly operation: O; readonly invoked: readonly number[] }
+type UnknownOutcomeGroup<O> = { readonly operation: O; readonly invokedAt: readonly number[] }
 
-type Position<S> = {
+type SearchPosition<S> = {
   readonly state: S
   /**
    * The index of the first completed call that the search has not yet put into its order. The calls are
    * sorted by their end times.
    */
-  readonly firstUnplaced: number
-  /** The indexes of the calls after `firstUnplaced` that are already in the order, ascending. */
-  readonly placedAhead: readonly number[]
+  readonly firstUnplacedIndex: number
+  /** The indexes of the calls after `firstUnplacedIndex` that are already in the order, ascending. */
+  readonly placedLaterIndexes: readonly number[]
   /** For each group of identical calls with an unknown outcome, how many of them are already in the order. */
-  readonly unknownCounts: readonly number[]
+  readonly placedUnknownCounts: readonly number[]
   /** If the last call in the order has an unknown outcome: the model's state before that call. */
-  readonly beforeUnknown?: { readonly state: S }
+  readonly positionBeforeUnknownCall?: { readonly state: S }
 }
 
-type Frame<S> = { readonly position: Position<S>; triedSuccessors: number }
+type SearchFrame<S> = { readonly position: SearchPosition<S>; triedSuccessorCount: number }
 
 /** Lets the model simplify the calls, and then searches for an order that explains them. */
 export function search<S, O, R>(
   model: Model<S, O, R>,
   calls: readonly Call<O, R>[],
-  budget: Budget,
+  budget: StepBudget,
 ): SearchResult {
   return new Search(model, model.simplify(calls), budget).run()
 }
 
 class Search<S, O, R> {
   readonly #model: Model<S, O, R>
-  readonly #budget: Budget
+  readonly #budget: StepBudget
   /** The calls with a known outcome, sorted by their ends. */
   readonly #completedCalls: readonly CompletedCall<O, R>[]
   readonly #unknownOutcomeGroups: readonly UnknownOutcomeGroup<O>[]
@@ -69,7 +69,7 @@ class Search<S, O, R> {
   readonly #openCallsAtEnd: readonly (readonly number[])[]
   /**
    * The search positions that were already visited, keyed by the ordered completed calls and the model's
-   * state. Each value lists the smallest `unknownCounts` with which the search has reached that position.
+   * state. Each value lists the smallest `placedUnknownCounts` with which the search has reached that position.
    */
   readonly #visitedPositions = new Map<string, (readonly number[])[]>()
   /**
@@ -83,10 +83,10 @@ class Search<S, O, R> {
   readonly #keysAffectingUnknownCalls: ReadonlySet<string>
   #furthestIndex = 0
 
-  constructor(model: Model<S, O, R>, calls: readonly Call<O, R>[], budget: Budget) {
+  constructor(model: Model<S, O, R>, calls: readonly Call<O, R>[], budget: StepBudget) {
     this.#model = model
     this.#budget = budget
-    this.#completedCalls = calls.filter(isCompleted).sort((left, right) => left.returned - right.returned)
+    this.#completedCalls = calls.filter(isCompleted).sort((left, right) => left.returnedAt - right.returnedAt)
     this.#unknownOutcomeGroups = groupUnknownOutcomeCalls(calls)
     this.#openCallsAtEnd = callsInProgressAtEachEnd(this.#completedCalls)
     this.#hasSeveralKeys = new Set(calls.flatMap(({ operation }) => model.keys(operation))).size > 1
@@ -100,24 +100,24 @@ class Search<S, O, R> {
   }
 
   run(): SearchResult {
-    const start: Position<S> = {
+    const start: SearchPosition<S> = {
       state: this.#model.initial,
-      firstUnplaced: 0,
-      placedAhead: [],
-      unknownCounts: this.#unknownOutcomeGroups.map(() => 0),
+      firstUnplacedIndex: 0,
+      placedLaterIndexes: [],
+      placedUnknownCounts: this.#unknownOutcomeGroups.map(() => 0),
     }
-    const stack: Frame<S>[] = []
-    for (let next: Position<S> | undefined = start; ; ) {
+    const stack: SearchFrame<S>[] = []
+    for (let next: SearchPosition<S> | undefined = start; ; ) {
       if (next !== undefined) {
-        const position = this.#placePureCalls(next)
-        this.#furthestIndex = Math.max(this.#furthestIndex, position.firstUnplaced)
-        if (position.firstUnplaced === this.#completedCalls.length) return { type: 'order' }
+        const position = this.#placeReadOnlyCalls(next)
+        this.#furthestIndex = Math.max(this.#furthestIndex, position.firstUnplacedIndex)
+        if (position.firstUnplacedIndex === this.#completedCalls.length) return { type: 'order' }
         if (!this.#isDeadEnd(position) && this.#visitIfNew(position))
-          stack.push({ position, triedSuccessors: 0 })
+          stack.push({ position, triedSuccessorCount: 0 })
       }
-      if (this.#budget.steps <= 0) return { type: 'undecided' }
+      if (this.#budget.remainingSteps <= 0) return { type: 'undecided' }
       const frame = stack.at(-1)
-      if (frame === undefined) return { type: 'none', until: this.#endOf(this.#furthestIndex) }
+      if (frame === undefined) return { type: 'none', until: this.#endTimeOf(this.#furthestIndex) }
       next = this.#nextSuccessor(frame)
       if (next === undefined) stack.pop()
     }
@@ -127,43 +127,43 @@ class Search<S, O, R> {
    * Adds every read-only call that is legal in the current state to the order. That loses no solution,
    * because delaying such a call could only make it illegal.
    */
-  #placePureCalls(from: Position<S>): Position<S> {
+  #placeReadOnlyCalls(from: SearchPosition<S>): SearchPosition<S> {
     let position = from
-    for (let hasPlacedCall = true; hasPlacedCall && position.firstUnplaced < this.#completedCalls.length; ) {
+    for (let hasPlacedCall = true; hasPlacedCall && position.firstUnplacedIndex < this.#completedCalls.length; ) {
       hasPlacedCall = false
-      for (const at of this.#candidatesOf(position)) {
-        if (at < position.firstUnplaced || position.placedAhead.includes(at)) continue
-        const { operation, result } = this.#callAt(at)
-        if (!this.#model.isPure(operation, result)) continue
+      for (const callIndex of this.#nextCallCandidatesOf(position)) {
+        if (callIndex < position.firstUnplacedIndex || position.placedLaterIndexes.includes(callIndex)) continue
+        const { operation, result } = this.#callAt(callIndex)
+        if (!this.#model.isReadOnly(operation, result)) continue
         if (this.#step(position.state, operation, result) !== position.state) continue
-        position = this.#withPlaced(position, at, position.state)
+        position = this.#withCallPlaced(position, callIndex, position.state)
         hasPlacedCall = true
-        if (position.firstUnplaced === this.#completedCalls.length) break
+        if (position.firstUnplacedIndex === this.#completedCalls.length) break
       }
     }
     return position
   }
 
-  #isDeadEnd(position: Position<S>): boolean {
-    for (const at of this.#candidatesOf(position)) {
-      if (position.placedAhead.includes(at)) continue
-      const { operation, result } = this.#callAt(at)
-      this.#budget.steps--
+  #isDeadEnd(position: SearchPosition<S>): boolean {
+    for (const callIndex of this.#nextCallCandidatesOf(position)) {
+      if (position.placedLaterIndexes.includes(callIndex)) continue
+      const { operation, result } = this.#callAt(callIndex)
+      this.#budget.remainingSteps--
       if (this.#model.isNeverLegal(position.state, operation, result)) return true
     }
     return false
   }
 
-  #visitIfNew({ state, firstUnplaced, placedAhead, unknownCounts }: Position<S>): boolean {
-    const positionKey = `${firstUnplaced};${placedAhead.join()};${this.#model.name(state)}`
+  #visitIfNew({ state, firstUnplacedIndex, placedLaterIndexes, placedUnknownCounts }: SearchPosition<S>): boolean {
+    const positionKey = `${firstUnplacedIndex};${placedLaterIndexes.join()};${this.#model.stateIdOf(state)}`
     const visitedCounts = this.#visitedPositions.get(positionKey)
     if (visitedCounts === undefined) {
-      this.#visitedPositions.set(positionKey, [unknownCounts])
+      this.#visitedPositions.set(positionKey, [placedUnknownCounts])
       return true
     }
-    if (visitedCounts.some((fewer) => isEachCountAtMost(fewer, unknownCounts))) return false
-    const remainingCounts = visitedCounts.filter((more) => !isEachCountAtMost(unknownCounts, more))
-    this.#visitedPositions.set(positionKey, [...remainingCounts, unknownCounts])
+    if (visitedCounts.some((fewer) => isEachCountAtMost(fewer, placedUnknownCounts))) return false
+    const remainingCounts = visitedCounts.filter((more) => !isEachCountAtMost(placedUnknownCounts, more))
+    this.#visitedPositions.set(positionKey, [...remainingCounts, placedUnknownCounts])
     return true
   }
 
@@ -171,53 +171,53 @@ class Search<S, O, R> {
    * Returns the next position to try from this stack frame, by adding one more call to the order. Calls with
    * a known outcome are tried first, in the order of their end times.
    */
-  #nextSuccessor(frame: Frame<S>): Position<S> | undefined {
+  #nextSuccessor(frame: SearchFrame<S>): SearchPosition<S> | undefined {
     const { position } = frame
-    const candidates = this.#candidatesOf(position)
-    while (frame.triedSuccessors < candidates.length + this.#unknownOutcomeGroups.length) {
-      const attemptIndex = frame.triedSuccessors++
-      const at = candidates[attemptIndex]
+    const candidates = this.#nextCallCandidatesOf(position)
+    while (frame.triedSuccessorCount < candidates.length + this.#unknownOutcomeGroups.length) {
+      const attemptIndex = frame.triedSuccessorCount++
+      const callIndex = candidates[attemptIndex]
       const next =
-        at === undefined
+        callIndex === undefined
           ? this.#placeUnknownOutcomeCall(position, attemptIndex - candidates.length)
-          : this.#placeCompletedCall(position, at)
+          : this.#placeCompletedCall(position, callIndex)
       if (next !== undefined) return next
     }
     return undefined
   }
 
-  #placeCompletedCall(position: Position<S>, at: number): Position<S> | undefined {
-    if (position.placedAhead.includes(at)) return undefined
-    const { operation, result } = this.#callAt(at)
+  #placeCompletedCall(position: SearchPosition<S>, callIndex: number): SearchPosition<S> | undefined {
+    if (position.placedLaterIndexes.includes(callIndex)) return undefined
+    const { operation, result } = this.#callAt(callIndex)
     const state = this.#step(position.state, operation, result)
-    return state === illegal ? undefined : this.#withPlaced(position, at, state)
+    return state === illegal ? undefined : this.#withCallPlaced(position, callIndex, state)
   }
 
-  #placeUnknownOutcomeCall(position: Position<S>, kindIndex: number): Position<S> | undefined {
-    const kind = this.#unknownOutcomeGroups[kindIndex]
-    const placedCount = position.unknownCounts[kindIndex] ?? 0
-    const invoked = kind?.invoked[placedCount]
-    if (kind === undefined || invoked === undefined || invoked > this.#endOf(position.firstUnplaced))
+  #placeUnknownOutcomeCall(position: SearchPosition<S>, groupIndex: number): SearchPosition<S> | undefined {
+    const group = this.#unknownOutcomeGroups[groupIndex]
+    const placedCount = position.placedUnknownCounts[groupIndex] ?? 0
+    const invokedAt = group?.invokedAt[placedCount]
+    if (group === undefined || invokedAt === undefined || invokedAt > this.#endTimeOf(position.firstUnplacedIndex))
       return undefined
-    if (this.#hasSeveralKeys && !this.#mayBeNeededNext(position, kind.operation)) return undefined
-    const state = this.#step(position.state, kind.operation, undefined)
+    if (this.#hasSeveralKeys && !this.#mayBeNeededNext(position, group.operation)) return undefined
+    const state = this.#step(position.state, group.operation, undefined)
     // Leave a call with an unknown outcome out of the order if it would change nothing here.
     if (state === illegal || state === position.state) return undefined
     // Prune this order if the call overwrites the previous call, and both have an unknown outcome. No result
     // has shown the previous call's effect, so the order without it is just as good.
-    if (position.beforeUnknown !== undefined) {
-      const stateWithoutPrevious = this.#step(position.beforeUnknown.state, kind.operation, undefined)
+    if (position.positionBeforeUnknownCall !== undefined) {
+      const stateWithoutPrevious = this.#step(position.positionBeforeUnknownCall.state, group.operation, undefined)
       if (
         stateWithoutPrevious !== illegal &&
-        this.#model.name(stateWithoutPrevious) === this.#model.name(state)
+        this.#model.stateIdOf(stateWithoutPrevious) === this.#model.stateIdOf(state)
       )
         return undefined
     }
     return {
       ...position,
       state,
-      unknownCounts: position.unknownCounts.with(kindIndex, placedCount + 1),
-      beforeUnknown: position,
+      placedUnknownCounts: position.placedUnknownCounts.with(groupIndex, placedCount + 1),
+      positionBeforeUnknownCall: position,
     }
   }
 
@@ -227,13 +227,13 @@ class Search<S, O, R> {
    * if a possible next call needs its effect. A multi-key call may also be needed later, even if the next
    * call overwrites some of its keys.
    */
-  #mayBeNeededNext(position: Position<S>, operation: O): boolean {
+  #mayBeNeededNext(position: SearchPosition<S>, operation: O): boolean {
     const keys = this.#model.keys(operation)
     if (keys.length === 1 && keys.some((key) => this.#keysAffectingUnknownCalls.has(key))) return true
-    return this.#candidatesOf(position).some((at) => {
-      if (at < position.firstUnplaced || position.placedAhead.includes(at)) return false
-      const { operation: next, result } = this.#callAt(at)
-      this.#budget.steps--
+    return this.#nextCallCandidatesOf(position).some((callIndex) => {
+      if (callIndex < position.firstUnplacedIndex || position.placedLaterIndexes.includes(callIndex)) return false
+      const { operation: next, result } = this.#callAt(callIndex)
+      this.#budget.remainingSteps--
       const relevantKeys =
         keys.length > 1
           ? this.#connectedKeys(next)
@@ -248,8 +248,8 @@ class Search<S, O, R> {
    */
   #connectedKeys(operation: O): ReadonlySet<string> {
     const keys = new Set(this.#model.keys(operation))
-    for (let size = 0; size !== keys.size; ) {
-      size = keys.size
+    for (let previousSize = 0; previousSize !== keys.size; ) {
+      previousSize = keys.size
       for (const callKeys of this.#keysOfMultiKeyUnknownCalls) {
         if (callKeys.some((key) => keys.has(key))) for (const key of callKeys) keys.add(key)
       }
@@ -257,44 +257,44 @@ class Search<S, O, R> {
     return keys
   }
 
-  #withPlaced(position: Position<S>, at: number, state: S): Position<S> {
-    const { firstUnplaced, placedAhead, unknownCounts } = position
-    if (at > firstUnplaced) {
-      const placedBefore = placedAhead.filter((other) => other < at)
+  #withCallPlaced(position: SearchPosition<S>, callIndex: number, state: S): SearchPosition<S> {
+    const { firstUnplacedIndex, placedLaterIndexes, placedUnknownCounts } = position
+    if (callIndex > firstUnplacedIndex) {
+      const placedBefore = placedLaterIndexes.filter((other) => other < callIndex)
       return {
         state,
-        firstUnplaced,
-        unknownCounts,
-        placedAhead: [...placedBefore, at, ...placedAhead.slice(placedBefore.length)],
+        firstUnplacedIndex,
+        placedUnknownCounts,
+        placedLaterIndexes: [...placedBefore, callIndex, ...placedLaterIndexes.slice(placedBefore.length)],
       }
     }
     let skippedCount = 0
-    while (placedAhead[skippedCount] === firstUnplaced + 1 + skippedCount) skippedCount++
+    while (placedLaterIndexes[skippedCount] === firstUnplacedIndex + 1 + skippedCount) skippedCount++
     return {
       state,
-      firstUnplaced: firstUnplaced + 1 + skippedCount,
-      unknownCounts,
-      placedAhead: placedAhead.slice(skippedCount),
+      firstUnplacedIndex: firstUnplacedIndex + 1 + skippedCount,
+      placedUnknownCounts,
+      placedLaterIndexes: placedLaterIndexes.slice(skippedCount),
     }
   }
 
   #step(state: S, operation: O, result: R | undefined): S | typeof illegal {
-    this.#budget.steps--
+    this.#budget.remainingSteps--
     return this.#model.step(state, operation, result)
   }
 
-  #candidatesOf({ firstUnplaced }: Position<S>): readonly number[] {
-    return this.#openCallsAtEnd[firstUnplaced] ?? []
+  #nextCallCandidatesOf({ firstUnplacedIndex }: SearchPosition<S>): readonly number[] {
+    return this.#openCallsAtEnd[firstUnplacedIndex] ?? []
   }
 
-  #callAt(at: number): CompletedCall<O, R> {
-    const call = this.#completedCalls[at]
-    if (call === undefined) throw new Error(`no call ${at}`)
+  #callAt(callIndex: number): CompletedCall<O, R> {
+    const call = this.#completedCalls[callIndex]
+    if (call === undefined) throw new Error(`no call ${callIndex}`)
     return call
   }
 
-  #endOf(at: number): number {
-    return this.#callAt(at).returned
+  #endTimeOf(callIndex: number): number {
+    return this.#callAt(callIndex).returnedAt
   }
 }
 
@@ -303,16 +303,16 @@ function isCompleted<O, R>(call: Call<O, R>): call is CompletedCall<O, R> {
 }
 
 function groupUnknownOutcomeCalls<O, R>(calls: readonly Call<O, R>[]): UnknownOutcomeGroup<O>[] {
-  const kinds = new Map<string, { readonly operation: O; readonly invoked: number[] }>()
-  for (const { operation, result, invoked } of calls) {
+  const groupByOperation = new Map<string, { readonly operation: O; readonly invokedAt: number[] }>()
+  for (const { operation, result, invokedAt } of calls) {
     if (result !== undefined) continue
-    const name = JSON.stringify(operation)
-    const kind = kinds.get(name) ?? { operation, invoked: [] }
-    kinds.set(name, kind)
-    kind.invoked.push(invoked)
+    const operationJson = JSON.stringify(operation)
+    const group = groupByOperation.get(operationJson) ?? { operation, invokedAt: [] }
+    groupByOperation.set(operationJson, group)
+    group.invokedAt.push(invokedAt)
   }
-  for (const { invoked } of kinds.values()) invoked.sort((left, right) => left - right)
-  return [...kinds.values()]
+  for (const { invokedAt } of groupByOperation.values()) invokedAt.sort((left, right) => left - right)
+  return [...groupByOperation.values()]
 }
 
 /**
@@ -320,28 +320,28 @@ function groupUnknownOutcomeCalls<O, R>(calls: readonly Call<O, R>[]): UnknownOu
  * ends.
  */
 function callsInProgressAtEachEnd(calls: readonly Call<unknown, unknown>[]): number[][] {
-  const callsByStart = calls.map(({ invoked }, at) => ({ invoked, at }))
-  callsByStart.sort((left, right) => left.invoked - right.invoked)
+  const callsByStart = calls.map(({ invokedAt }, callIndex) => ({ invokedAt, callIndex }))
+  callsByStart.sort((left, right) => left.invokedAt - right.invokedAt)
   let startedCount = 0
   let openCalls: number[] = []
-  return calls.map(({ returned }, end) => {
+  return calls.map(({ returnedAt }, end) => {
     const newlyStarted: number[] = []
     for (
       let next = callsByStart[startedCount];
-      next !== undefined && next.invoked <= returned;
+      next !== undefined && next.invokedAt <= returnedAt;
       next = callsByStart[startedCount]
     ) {
-      newlyStarted.push(next.at)
+      newlyStarted.push(next.callIndex)
       startedCount++
     }
     openCalls = [...openCalls, ...newlyStarted].sort((left, right) => left - right)
-    const openNow = openCalls
-    openCalls = openCalls.filter((at) => at > end)
-    return openNow
+    const inProgressAtEnd = openCalls
+    openCalls = openCalls.filter((callIndex) => callIndex > end)
+    return inProgressAtEnd
   })
 }
 
 /** Whether each count in `fewer` is at most the corresponding count in `more`. */
 function isEachCountAtMost(fewer: readonly number[], more: readonly number[]): boolean {
-  return fewer === more || fewer.every((placedCount, kind) => placedCount <= (more[kind] ?? 0))
+  return fewer === more || fewer.every((placedCount, group) => placedCount <= (more[group] ?? 0))
 }

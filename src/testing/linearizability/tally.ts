@@ -2,7 +2,7 @@
 // increment with an unknown outcome at most once.
 
 import type { HistoryEvent } from './history.ts'
-import { partsOf } from './key-value.ts'
+import { singleKeyPartsOf } from './key-value.ts'
 
 /** The range of valid final values of a counter, and the number of its acknowledged increments. */
 export type Tally = { readonly min: number; readonly max: number; readonly acknowledged: number }
@@ -17,10 +17,10 @@ export function talliesOf(events: readonly HistoryEvent[]): ReadonlyMap<string, 
   const pendingIncrements = new Map<number, readonly { readonly key: string; readonly by: number }[]>()
   const nonCounterKeys = new Set<string>()
   const tallies = new Map<string, Tally>()
-  const addToTallies = (call: number, by: (by: number) => Tally): void => {
+  const addToTallies = (call: number, tallyOfIncrement: (by: number) => Tally): void => {
     for (const increment of pendingIncrements.get(call) ?? []) {
       const { min, max, acknowledged } = tallies.get(increment.key) ?? emptyTally
-      const addedTally = by(increment.by)
+      const addedTally = tallyOfIncrement(increment.by)
       tallies.set(increment.key, {
         min: min + addedTally.min,
         max: max + addedTally.max,
@@ -31,7 +31,7 @@ export function talliesOf(events: readonly HistoryEvent[]): ReadonlyMap<string, 
   }
   for (const event of events) {
     if (event.type === 'invoke') {
-      const parts = partsOf(event.operation, undefined).map(([part]) => part)
+      const parts = singleKeyPartsOf(event.operation, undefined).map(([part]) => part)
       pendingIncrements.set(
         event.call,
         parts.filter((part) => part.type === 'increment'),

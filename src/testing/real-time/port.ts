@@ -6,24 +6,24 @@ import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 
 export const host = '127.0.0.1'
 
-export class Port {
+export class ReservedPort {
   readonly #server = createServer({ noDelay: true, allowHalfOpen: true }, (socket) =>
     this.#trackSocket(socket),
   )
   readonly #sockets = new Set<Socket>()
-  #number = 0
+  #portNumber = 0
   #isListening = true
 
-  get number(): number {
-    return this.#number
+  get portNumber(): number {
+    return this.#portNumber
   }
 
   async open(onConnection: (socket: Socket) => void, onError: (error: Error) => void): Promise<void> {
     await once(this.#server.listen({ host, port: 0 }), 'listening')
-    this.#number = (this.#server.address() as AddressInfo).port
+    this.#portNumber = (this.#server.address() as AddressInfo).port
     // An idle connection reserves the port, because the operating system does not assign a port that still
     // has a connection.
-    const portReservingSocket = connect({ host, port: this.#number })
+    const portReservingSocket = connect({ host, port: this.#portNumber })
     this.#trackSocket(portReservingSocket)
     await Promise.all([once(portReservingSocket, 'connect'), once(this.#server, 'connection')])
     this.#server.on('connection', onConnection).on('error', onError)
@@ -32,7 +32,7 @@ export class Port {
   setListening(isListening: boolean): void {
     if (isListening === this.#isListening) return
     this.#isListening = isListening
-    if (isListening) this.#server.listen({ host, port: this.#number })
+    if (isListening) this.#server.listen({ host, port: this.#portNumber })
     else this.#server.close()
   }
 

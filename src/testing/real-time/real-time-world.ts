@@ -18,7 +18,7 @@ const headStartMs = 1000
 export class RealTimeWorld extends World {
   #skippedMs = -headStartMs
   #cachedNow: number | undefined
-  #wakeUp: { readonly at: number; readonly timer: Disposable } | undefined
+  #nextWakeUp: { readonly at: number; readonly timer: Disposable } | undefined
   #isStopped = false
 
   /**
@@ -64,7 +64,7 @@ export class RealTimeWorld extends World {
   }
 
   /** Calls `run` with the clocks of this world. Asynchronous work that `run` starts sees the same clocks. */
-  enter<T>(run: () => T): T {
+  runWithOwnClocks<T>(run: () => T): T {
     return currentWorld.run(this, run)
   }
 
@@ -78,8 +78,8 @@ export class RealTimeWorld extends World {
   }
 
   #cancelWakeUp(): void {
-    this.#wakeUp?.timer[Symbol.dispose]()
-    this.#wakeUp = undefined
+    this.#nextWakeUp?.timer[Symbol.dispose]()
+    this.#nextWakeUp = undefined
   }
 
   #scheduleWakeUp(): void {
@@ -87,12 +87,12 @@ export class RealTimeWorld extends World {
     if (
       this.#isStopped ||
       nextEventTime === undefined ||
-      (this.#wakeUp !== undefined && this.#wakeUp.at <= nextEventTime)
+      (this.#nextWakeUp !== undefined && this.#nextWakeUp.at <= nextEventTime)
     )
       return
     this.#cancelWakeUp()
     const waitMs = Math.min(nextEventTime - this.now, 60_000)
-    this.#wakeUp = {
+    this.#nextWakeUp = {
       at: nextEventTime,
       timer:
         waitMs <= 0 || this.#skippedMs < 0
@@ -106,13 +106,13 @@ export class RealTimeWorld extends World {
    * virtual time.
    */
   readonly #runNextEvent = (): void => {
-    this.#wakeUp = undefined
+    this.#nextWakeUp = undefined
     if (this.#skippedMs < 0) {
       const waitMs = Math.ceil((this.queue.nextTime ?? 0) - this.now)
       this.#skippedMs = Math.min(0, this.#skippedMs + Math.max(0, waitMs))
     }
     const event = this.queue.pop(this.now)
     this.#scheduleWakeUp()
-    if (event !== undefined) this.enter(event.run)
+    if (event !== undefined) this.runWithOwnClocks(event.run)
   }
 }

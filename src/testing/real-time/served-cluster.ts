@@ -6,23 +6,23 @@ import { commandTable } from '../../redis/commands/table.ts'
 import { RedisServer } from '../../redis/server.ts'
 import { newSecret } from '../../service/tokens.ts'
 import { MemoryCluster } from '../cluster/memory-cluster.ts'
-import { type Protocol, rest } from '../cluster/protocols.ts'
+import { type Protocol, restProtocol } from '../cluster/protocols.ts'
 import { defaultClient, nodeNames } from '../options.ts'
 import type { Addresses, ClusterOptions } from '../types.ts'
-import type { Description, Method } from './messages.ts'
-import { host, Port } from './port.ts'
+import type { StartedClusterInfo, ClusterMethod } from './messages.ts'
+import { host, ReservedPort } from './port.ts'
 import { RealTimeWorld } from './real-time-world.ts'
 
 const redisProtocol: Protocol = {
   serve: (options) => RedisServer.create(options),
-  writeDetector() {
-    let isQueueing = false
+  createWriteDetector() {
+    let isInMultiBlock = false
     return (bytes) => {
       let isWrite = false
-      for (const [, word = ''] of bytes.toString('latin1').matchAll(/^\*\d+\r\n\$\d+\r\n(\w+)\r\n/gm)) {
-        const name = word.toUpperCase()
-        if (['MULTI', 'EXEC', 'DISCARD', 'RESET'].includes(name)) isQueueing = name === 'MULTI'
-        isWrite ||= name === 'EXEC' || (!isQueueing && commandTable.get(name)?.access === 'write')
+      for (const [, commandName = ''] of bytes.toString('latin1').matchAll(/^\*\d+\r\n\$\d+\r\n(\w+)\r\n/gm)) {
+        const name = commandName.toUpperCase()
+        if (['MULTI', 'EXEC', 'DISCARD', 'RESET'].includes(name)) isInMultiBlock = name === 'MULTI'
+        isWrite ||= name === 'EXEC' || (!isInMultiBlock && commandTable.get(name)?.access === 'write')
       }
       return isWrite
     }
@@ -35,11 +35,11 @@ export class ServedCluster {
   readonly #token = newSecret()
   readonly #addressesByClient = new Map<string, Addresses>()
   /** Each open port with the node that it connects to. Undefined means any running node. */
-  readonly #ports = new Map<Port, string | undefined>()
+  readonly #nodeByPort = new Map<ReservedPort, string | undefined>()
   readonly #listeningNodes = new Set<string>()
   #cluster: MemoryCluster | undefined
   #failure: Error | undefined
-  #nextIndex = 0
+  #roundRobinIndex = 0
 
   constructor(options: ClusterOptions) {
     this.#options = options
@@ -51,8 +51,8 @@ export class ServedCluster {
     this.#failure ??= error
   }
 
-  call(method: Method, args: readonly unknown[]): Promise<unknown> {
-    return this.#world.enter(async () => {
+  call(method: ClusterMethod, args: readonly unknown[]): Promise<unknown> {
+    return this.#world.runWithOwnClocks(async () => {
       if (method === 'start') return this.#start()
       if (method === 'close') return this.#close()
       const cluster = this.#cluster
@@ -64,14 +64,14 @@ export class ServedCluster {
     })
   }
 
-  async #start(): Promise<Description> {
+  async #start(): Promise<StartedClusterInfo> {
     const addresses = await this.#openPorts(defaultClient)
     const cluster = new MemoryCluster(this.#options, {
       world: this.#world,
       token: this.#token,
       endpoints: addresses.endpoints,
       redisHosts: addresses.redisUrls.map((url) => new URL(url).host),
-      protocols: [rest, redisProtocol],
+      protocols: [restProtocol, redisProtocol],
       hasLatency: false,
       onListening: (node, isListening) => {
         if (isListening) this.#listeningNodes.add(node)
@@ -83,7 +83,7 @@ export class ServedCluster {
     this.#cluster = cluster
     await cluster.bootstrap()
     await this.#world.reachPresent()
-    await cluster.begin()
+    await cluster.prepareForTest()
     return {
       ...addresses,
       seed: this.#world.seed,
@@ -95,7 +95,7 @@ export class ServedCluster {
 
   async #close(): Promise<void> {
     await this.#cluster?.close()
-    for (const port of this.#ports.keys()) port.close()
+    for (const port of this.#nodeByPort.keys()) port.close()
     this.#world.stop()
     if (this.#failure !== undefined) throw this.#failure
   }
@@ -105,7 +105,7 @@ export class ServedCluster {
       Promise.all(nodeNames(this.#options).map((node) => this.#listen(client, protocol, node)))
     const redisUrl = (port: number) => `redis://default:${this.#token}@${host}:${port}`
     const addresses = {
-      endpoints: (await listenPerNode(rest)).map((port) => `http://${host}:${port}`),
+      endpoints: (await listenPerNode(restProtocol)).map((port) => `http://${host}:${port}`),
       redisUrls: (await listenPerNode(redisProtocol)).map(redisUrl),
       redisUrl: redisUrl(await this.#listen(client, redisProtocol)),
     }
@@ -116,9 +116,9 @@ export class ServedCluster {
 
   async #listen(client: string, protocol: Protocol, node?: string): Promise<number> {
     const onConnection = (socket: Socket) => {
-      const runningNodes = this.#cluster?.running ?? []
-      const target = node ?? runningNodes[this.#nextIndex++ % runningNodes.length]
-      const memorySocket = target === undefined ? undefined : this.#cluster?.connect(client, target, protocol)
+      const runningNodes = this.#cluster?.runningNodeIds ?? []
+      const targetNode = node ?? runningNodes[this.#roundRobinIndex++ % runningNodes.length]
+      const memorySocket = targetNode === undefined ? undefined : this.#cluster?.connect(client, targetNode, protocol)
       if (memorySocket === undefined) {
         socket.resetAndDestroy()
         return
@@ -127,20 +127,20 @@ export class ServedCluster {
       memorySocket.on('error', () => socket.destroy()).once('close', () => socket.destroySoon())
       socket.pipe(memorySocket).pipe(socket)
     }
-    const port = new Port()
+    const port = new ReservedPort()
     try {
       await port.open(
-        (socket) => this.#world.enter(() => onConnection(socket)),
+        (socket) => this.#world.runWithOwnClocks(() => onConnection(socket)),
         (error) => this.fail(error),
       )
     } finally {
-      this.#ports.set(port, node)
+      this.#nodeByPort.set(port, node)
     }
-    return port.number
+    return port.portNumber
   }
 
   #updatePorts(): void {
-    for (const [port, node] of this.#ports)
+    for (const [port, node] of this.#nodeByPort)
       if (node !== undefined) port.setListening(this.#listeningNodes.has(node))
   }
 }

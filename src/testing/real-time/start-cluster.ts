@@ -9,7 +9,7 @@ import { createControls } from '../controls.ts'
 import { checkOptions, clusterRules, defaultClient } from '../options.ts'
 import type { Addresses, ClusterOptions, RunningCluster } from '../types.ts'
 import { isSimulating } from '../virtual-time/overrides.ts'
-import type { Call, Description, Method, Request, Response } from './messages.ts'
+import type { ClusterCall, StartedClusterInfo, ClusterMethod, WorkerRequest, WorkerResponse } from './messages.ts'
 
 const syncTimeoutMs = 60_000
 
@@ -31,14 +31,14 @@ export async function startCluster(options: ClusterOptions = {}): Promise<Runnin
   checkOptions(options, clusterRules)
   if (sharedThread === undefined || sharedThread.hasFailed) sharedThread = new ClusterThread()
   const thread = sharedThread
-  const clusterId = thread.acquire()
+  const clusterId = thread.registerCluster()
   const closeController = new AbortController()
   const clients: Client[] = []
-  const callSync = (method: Method, args: readonly unknown[]) => {
+  const callSync = (method: ClusterMethod, args: readonly unknown[]) => {
     closeController.signal.throwIfAborted()
     return thread.callSync({ cluster: clusterId, method, args })
   }
-  const call = (method: Method, args: readonly unknown[]) =>
+  const call = (method: ClusterMethod, args: readonly unknown[]) =>
     thread.call({ cluster: clusterId, method, args }, closeController.signal)
   const addresses = (client: string) => callSync('addresses', [client]) as Addresses
   const shutDown = async () => {
@@ -46,17 +46,17 @@ export async function startCluster(options: ClusterOptions = {}): Promise<Runnin
       new Error('The cluster is closed, so its calls must come before close() and be awaited'),
     )
     await Promise.all(clients.map((client) => client.close()))
-    await thread.call({ cluster: clusterId, method: 'close', args: [] }).finally(() => thread.release())
+    await thread.call({ cluster: clusterId, method: 'close', args: [] }).finally(() => thread.unregisterCluster())
   }
-  let closing: Promise<void> | undefined
+  let closePromise: Promise<void> | undefined
   const close = (): Promise<void> => {
-    closing ??= shutDown()
-    return closing
+    closePromise ??= shutDown()
+    return closePromise
   }
   const description = (await call('start', [options]).catch(async (error: unknown) => {
     await close()
     throw error
-  })) as Description
+  })) as StartedClusterInfo
   return {
     ...description,
     ...createControls(callSync, call),
@@ -81,8 +81,8 @@ class ClusterThread {
     execArgv: [],
   })
   readonly #failureController = new AbortController()
-  #lastId = 0
-  #openClusters = 0
+  #lastClusterId = 0
+  #openClusterCount = 0
 
   constructor() {
     this.#worker.once('error', (error) => this.#failureController.abort(error))
@@ -96,21 +96,21 @@ class ClusterThread {
    * Returns the id for a new cluster. The thread keeps the process alive until every cluster has called
    * `release`.
    */
-  acquire(): number {
-    if (this.#openClusters++ === 0) this.#worker.ref()
-    return ++this.#lastId
+  registerCluster(): number {
+    if (this.#openClusterCount++ === 0) this.#worker.ref()
+    return ++this.#lastClusterId
   }
 
-  release(): void {
-    if (--this.#openClusters === 0) this.#worker.unref()
+  unregisterCluster(): void {
+    if (--this.#openClusterCount === 0) this.#worker.unref()
   }
 
-  async call(call: Call, closed?: AbortSignal): Promise<unknown> {
-    const signal = AbortSignal.any([this.#failureController.signal, closed ?? []].flat())
+  async call(call: ClusterCall, closeSignal?: AbortSignal): Promise<unknown> {
+    const signal = AbortSignal.any([this.#failureController.signal, closeSignal ?? []].flat())
     signal.throwIfAborted()
     const { port1, port2: port } = new MessageChannel()
     try {
-      this.#worker.postMessage({ ...call, port } satisfies Request, [port])
+      this.#worker.postMessage({ ...call, port } satisfies WorkerRequest, [port])
       const [response] = await once(port1, 'message', { signal })
       return unwrapResponse(response)
     } catch (error) {
@@ -121,12 +121,12 @@ class ClusterThread {
   }
 
   /** Blocks until the worker thread responds, so that a fault is active before the test's next line runs. */
-  callSync(call: Call): unknown {
+  callSync(call: ClusterCall): unknown {
     this.#failureController.signal.throwIfAborted()
     const { port1, port2: port } = new MessageChannel()
     const doneFlag = new Int32Array(new SharedArrayBuffer(4))
     try {
-      this.#worker.postMessage({ ...call, port, done: doneFlag } satisfies Request, [port])
+      this.#worker.postMessage({ ...call, port, doneFlag } satisfies WorkerRequest, [port])
       Atomics.wait(doneFlag, 0, 0, syncTimeoutMs)
       const response = receiveMessageOnPort(port1)
       if (response === undefined)
@@ -138,7 +138,7 @@ class ClusterThread {
   }
 }
 
-function unwrapResponse(response: Response): unknown {
+function unwrapResponse(response: WorkerResponse): unknown {
   if ('value' in response) return response.value
   // Replaces the worker thread's stack trace with the test's, which is more useful.
   if (response.error instanceof Error) Error.captureStackTrace(response.error, unwrapResponse)

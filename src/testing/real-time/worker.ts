@@ -3,7 +3,7 @@
 
 import { parentPort } from 'node:worker_threads'
 import type { ClusterOptions } from '../types.ts'
-import type { Request, Response } from './messages.ts'
+import type { WorkerRequest, WorkerResponse } from './messages.ts'
 import { RealTimeWorld } from './real-time-world.ts'
 import { ServedCluster } from './served-cluster.ts'
 
@@ -18,9 +18,9 @@ process.on('uncaughtException', (cause) => {
   for (const cluster of clusters.values()) cluster.fail(error)
 })
 
-parentPort?.on('message', async ({ cluster: id, method, args, port, done }: Request) => {
+parentPort?.on('message', async ({ cluster: id, method, args, port, doneFlag }: WorkerRequest) => {
   if (method === 'start') clusters.set(id, new ServedCluster(args[0] as ClusterOptions))
-  let response: Response
+  let response: WorkerResponse
   try {
     response = { value: await clusters.get(id)?.call(method, args) }
   } catch (error) {
@@ -28,7 +28,7 @@ parentPort?.on('message', async ({ cluster: id, method, args, port, done }: Requ
   }
   if (method === 'close') clusters.delete(id)
   port.postMessage(response)
-  if (done === undefined) return
-  Atomics.store(done, 0, 1)
-  Atomics.notify(done, 0)
+  if (doneFlag === undefined) return
+  Atomics.store(doneFlag, 0, 1)
+  Atomics.notify(doneFlag, 0)
 })

@@ -55,15 +55,15 @@ export type MachineOptions = {
   readonly settings: Omit<NodeSettings, 'id'>
   /** Called with each log message of the node, and its `event` if it has one. */
   readonly onLog: (machine: Machine, message: string, event: LogEvent | undefined) => void
-  readonly onViolation: (invariant: string, facts: string) => void
-  readonly count: (what: string) => void
+  readonly onViolation: (invariant: string, details: string) => void
+  readonly countEvent: (what: string) => void
   /**
    * For how many milliseconds the cluster's time jumps along when the nodes' wall clocks jump forward. See
    * `ClusterTimeOptions`.
    */
   readonly settling: number | undefined
   /** Called when the node's process exits on its own, or fails to start. */
-  readonly onEnd: (machine: Machine, error: Error) => void
+  readonly onExit: (machine: Machine, error: Error) => void
 }
 
 /**
@@ -80,7 +80,7 @@ type LiveState = {
 /** A point-in-time copy of a data directory. */
 export type DirectoryCopy = { readonly disk: DiskImage; readonly states: ReadonlyMap<object, MemoryState> }
 
-type CallFilter = (call: DiskCall, path: string) => boolean
+type DiskCallFilter = (call: DiskCall, path: string) => boolean
 
 /** The data directory of a node, on the machine's disk. */
 const dataDirectory = '/data'
@@ -125,8 +125,8 @@ type LogLine = { readonly msg?: string; readonly event?: LogEvent }
 
 function withoutDiskReport(message: PeerMessage): PeerMessage {
   if (message.type !== 'status') return message
-  const { disk, ...older } = message
-  return older
+  const { disk, ...messageWithoutDisk } = message
+  return messageWithoutDisk
 }
 
 export class Machine {
@@ -146,7 +146,7 @@ export class Machine {
    * removed and created again has a new identity, so it starts without a LevelDB.
    */
   #states = new Map<object, MemoryState>()
-  readonly #levels = new WeakMap<object, StateLevel>()
+  readonly #levelByDirectory = new WeakMap<object, StateLevel>()
   #stateDirectory = { name: '', path: '' }
   #node: Node | undefined
   #process: Process
@@ -156,15 +156,15 @@ export class Machine {
    * A callback (`run`) that a test has scheduled for a later disk call, after `calls` other disk calls. See
    * `armDiskTrap`.
    */
-  #diskTrap: { calls: number; trigger: CallFilter | undefined; readonly run: () => void } | undefined
+  #diskTrap: { callsToSkip: number; trigger: DiskCallFilter | undefined; readonly run: () => void } | undefined
   /** Multiplies the latency of the disk. A value above 1 makes the disk slow. */
-  slowness = 1
+  diskLatencyFactor = 1
   /** Extra milliseconds for each sync of the log and of the state. */
-  syncDelay = { log: 0, state: 0 }
+  syncDelayMs = { log: 0, state: 0 }
   /** If false, the node's status messages omit the disk report, as those of an earlier version do. */
   reportsDisk = true
   /** How far the wall clock is off, in milliseconds. */
-  clockOffset = 0
+  clockOffsetMs = 0
   /**
    * Whether disk errors have been injected since the last start. If so, the process is allowed to exit
    * because of them.
@@ -173,14 +173,14 @@ export class Machine {
   /** Whether a fault has ever corrupted or lost data on this machine. */
   hadDataFault = false
   /** Whether the node has verified its whole state since the last start. */
-  isChecked = false
+  hasVerifiedState = false
   /**
    * The label that declares the data directory as restored from a copy (see `NodeDependencies.restored`).
    * Once set, it is passed to every later start.
    */
-  restored: string | undefined
+  restoredLabel: string | undefined
   /** How many times the node's process has been started. */
-  starts = 0
+  startCount = 0
 
   constructor(options: MachineOptions) {
     this.#options = options
@@ -260,7 +260,7 @@ export class Machine {
 
   /** Deletes the record of repairs, as the alarm after a second repair tells an operator to do. */
   forgetRepairs(): void {
-    this.#disk.lose(repairsFile)
+    this.#disk.loseFile(repairsFile)
   }
 
   /** Whether the node has recorded a repair on this disk. */
@@ -288,14 +288,14 @@ export class Machine {
     const path = `${dataDirectory}/${name}`
     const directory = this.#disk.directoryAt(path)
     const state = this.#states.get(directory)
-    const level = this.#levels.get(directory)
+    const level = this.#levelByDirectory.get(directory)
     return state === undefined || level === undefined ? undefined : { path, directory, state, level }
   }
 
   start(): void {
-    const { world, onEnd } = this.#options
-    this.starts += 1
-    this.isChecked = false
+    const { world, onExit } = this.#options
+    this.startCount += 1
+    this.hasVerifiedState = false
     const nodeProcess = new Process(world)
     this.#process = nodeProcess
     this.#isProcessRunning = true
@@ -311,7 +311,7 @@ export class Machine {
         this.#options.onStart?.(node)
       },
       (error: unknown) => {
-        if (nodeProcess.isAlive) onEnd(this, error instanceof Error ? error : new Error(String(error)))
+        if (nodeProcess.isAlive) onExit(this, error instanceof Error ? error : new Error(String(error)))
       },
     )
   }
@@ -324,14 +324,14 @@ export class Machine {
   }
 
   #dependencies(nodeProcess: Process): NodeDependencies {
-    const { world, network, id, onEnd } = this.#options
+    const { world, network, id, onExit } = this.#options
     const random = this.#random
     const hello = { clusterId: undefined, id, incarnation: 0 }
     const transport = nodeProcess.transport(network.transport(this.peer, hello, this.#address))
     const clock = this.#clockOf(nodeProcess)
     return {
       data: dataDirectory,
-      restored: this.restored,
+      restored: this.restoredLabel,
       disk: nodeProcess.disk(this.#disk),
       openLevel: (directory) => this.#openLevel(directory, nodeProcess, clock),
       transport: {
@@ -363,7 +363,7 @@ export class Machine {
             // to a log line changes no transcript hash.
             world.transcript.write(`${id} says ${line.replace(/"event":"[^"]*",/, '').trimEnd()}`)
             const { msg: message = '', event }: LogLine = JSON.parse(line)
-            if (message === verifiedMessage) this.isChecked = true
+            if (message === verifiedMessage) this.hasVerifiedState = true
             this.#options.onLog(this, message, event)
           },
         },
@@ -371,7 +371,7 @@ export class Machine {
       onFatal: (error) => {
         // A supervisor notices the exit a moment later. Until then the node counts as failed.
         world.after(0, () => {
-          if (nodeProcess.isAlive) onEnd(this, error)
+          if (nodeProcess.isAlive) onExit(this, error)
         })
       },
     }
@@ -382,7 +382,7 @@ export class Machine {
     return {
       monotonic: () => world.now,
       sinceBoot: () => world.now,
-      wall: () => world.wallClock + this.clockOffset,
+      wall: () => world.wallClock + this.clockOffsetMs,
       after: (ms, run) => nodeProcess.after(ms, run),
       every: (ms, run) => nodeProcess.every(ms, this.#random.next, run),
       defer: (run) => void nodeProcess.after(0, run),
@@ -397,8 +397,8 @@ export class Machine {
   }
 
   async #openLevel(directory: string, nodeProcess: Process, clock: Clock): Promise<StateLevel> {
-    const directoryNode = this.#disk.directoryAt(directory)
-    const existingState = this.#states.get(directoryNode)
+    const directoryIdentity = this.#disk.directoryAt(directory)
+    const existingState = this.#states.get(directoryIdentity)
     // A closed handle cannot be reused, so the state is opened anew. That also clears an earlier write error.
     const state =
       existingState?.status === 'closed'
@@ -406,17 +406,17 @@ export class Machine {
         : (existingState ??
           new MemoryState({
             pause: () => this.#simulateDiskLatency('write', directory),
-            remembered: trackedBatchCount,
+            trackedBatchCount,
             syncs: this.#options.syncs ?? true,
           }))
-    this.#states.set(directoryNode, state)
+    this.#states.set(directoryIdentity, state)
     await state.open()
     const disk = nodeProcess.disk(this.#disk)
-    const onViolation = (facts: string) => {
+    const onViolation = (details: string) => {
       // Report a row that points into a removed value file only if no fault has corrupted this disk. An
       // injected corruption changes rows without a write, so the check's record of the pointers may be wrong.
       if (nodeProcess.isAlive && !this.hadDataFault)
-        this.#options.onViolation('no pointer without its row (rule 29)', `${this.id}: ${facts}`)
+        this.#options.onViolation('no pointer without its row (rule 29)', `${this.id}: ${details}`)
     }
     const level = await withValueFiles(state, {
       disk,
@@ -425,7 +425,7 @@ export class Machine {
       limits: this.#options.values,
       onViolation,
     })
-    this.#levels.set(directoryNode, level)
+    this.#levelByDirectory.set(directoryIdentity, level)
     return level
   }
 
@@ -441,7 +441,7 @@ export class Machine {
     this.#endProcess()
     this.#disk.losePower()
     for (const [name, state] of this.#states) {
-      this.#states.set(name, await state.powerLoss(this.#random.below(2 ** 31)))
+      this.#states.set(name, await state.afterPowerLoss(this.#random.below(2 ** 31)))
     }
   }
 
@@ -449,12 +449,12 @@ export class Machine {
    * Calls `run` during a later call to the disk or to LevelDB, after `calls` other calls. Counting starts at
    * the first call that `trigger` accepts. The next start of the process cancels the trap.
    */
-  armDiskTrap(calls: number, run: () => void, trigger?: CallFilter): void {
-    this.#diskTrap = { calls, run, trigger }
+  armDiskTrap(callsToSkip: number, run: () => void, trigger?: DiskCallFilter): void {
+    this.#diskTrap = { callsToSkip, run, trigger }
   }
 
   /** Cancels the callback that `armDiskTrap` has scheduled. */
-  disarm(): void {
+  disarmDiskTrap(): void {
     this.#diskTrap = undefined
   }
 
@@ -466,7 +466,7 @@ export class Machine {
   #endProcess(): void {
     this.#isProcessRunning = false
     this.#node = undefined
-    this.#process.end()
+    this.#process.kill()
     this.#options.network.kill(this.#address)
   }
 
@@ -486,12 +486,12 @@ export class Machine {
     const { min, max } = syncingCalls.has(call) ? syncLatencyMs : otherCallLatencyMs
     const baseMs = min + this.#random.next() * (max - min)
     const extraDelayMs = syncingCalls.has(call)
-      ? this.syncDelay[path.includes('/state-') ? 'state' : 'log']
+      ? this.syncDelayMs[path.includes('/state-') ? 'state' : 'log']
       : 0
-    const ms = extraDelayMs + baseMs * this.slowness * (this.#random.happens(0.02) ? 10 : 1)
-    if (call === 'remove' && isValueFile(path)) this.#options.count('value files removed')
+    const ms = extraDelayMs + baseMs * this.diskLatencyFactor * (this.#random.happens(0.02) ? 10 : 1)
+    if (call === 'remove' && isValueFile(path)) this.#options.countEvent('value files removed')
     if (this.#diskTrap?.trigger?.(call, path) === true) this.#diskTrap.trigger = undefined
-    if (this.#diskTrap !== undefined && this.#diskTrap.trigger === undefined && this.#diskTrap.calls-- <= 0) {
+    if (this.#diskTrap !== undefined && this.#diskTrap.trigger === undefined && this.#diskTrap.callsToSkip-- <= 0) {
       this.#process.after(ms * this.#random.next(), this.#diskTrap.run)
       this.#diskTrap = undefined
     }

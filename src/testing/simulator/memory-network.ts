@@ -84,10 +84,10 @@ const duplicateProcessRedialMs = 400
  * A bidirectional connection that node `a` has dialled to node `b`. Each new connection is a new object, so
  * that late messages of an old connection can be recognized.
  */
-type MemoryConnection = { readonly a: MemoryTransport; readonly b: MemoryTransport; isOpen: boolean }
+type MemoryConnection = { readonly dialer: MemoryTransport; readonly listener: MemoryTransport; isOpen: boolean }
 
 /** One direction of a connection. */
-type Direction = { readonly dueAt: Record<Lane, number>; readonly pending: Record<Lane, number> }
+type Direction = { readonly lastArrivalAt: Record<Lane, number>; readonly inFlightBytes: Record<Lane, number> }
 
 export class MemoryNetwork {
   readonly #scheduler: Scheduler
@@ -97,7 +97,7 @@ export class MemoryNetwork {
   /**
    * The nodes that will redial a peer that has refused them, keyed by the node's address and the peer's id.
    */
-  readonly #redials = new Map<string, MemoryTransport>()
+  readonly #pendingRedials = new Map<string, MemoryTransport>()
   /**
    * The nodes that will dial again, because a second process with the same key has taken over their
    * connection.
@@ -188,7 +188,7 @@ export class MemoryNetwork {
     this.#nodes.delete(address)
     node.detachHandlers()
     for (const connection of [...this.#connections.values()]) {
-      if (connection.a === node || connection.b === node) this.#closeConnection(connection, undefined)
+      if (connection.dialer === node || connection.listener === node) this.#closeConnection(connection, undefined)
     }
   }
 
@@ -205,7 +205,7 @@ export class MemoryNetwork {
     if (this.#nodes.get(node.address) !== node) return
     this.#nodes.delete(node.address)
     for (const connection of [...this.#connections.values()]) {
-      if (connection.a === node || connection.b === node) this.#closeConnection(connection, node)
+      if (connection.dialer === node || connection.listener === node) this.#closeConnection(connection, node)
     }
   }
 
@@ -215,17 +215,17 @@ export class MemoryNetwork {
    */
   updateConnections(node: MemoryTransport): void {
     for (const connection of [...this.#connections.values()]) {
-      if (connection.a !== node && connection.b !== node) continue
-      const other = connection.a === node ? connection.b : connection.a
-      if (!node.wants(other.self)) this.#closeConnection(connection, node)
+      if (connection.dialer !== node && connection.listener !== node) continue
+      const other = connection.dialer === node ? connection.listener : connection.dialer
+      if (!node.hasPeer(other.self)) this.#closeConnection(connection, node)
     }
-    for (const peer of node.wanted)
+    for (const peer of node.peerIds)
       this.#scheduler.after(this.#drawDelayMs(), () => this.#connect(node, peer))
     // Nodes of another cluster that list this node as a peer dial it too, as real nodes would. They will be
     // refused.
     const { clusterId } = node.hello
     for (const other of clusterId === undefined ? [] : this.#nodes.values()) {
-      if ((other.hello.clusterId ?? clusterId) !== clusterId && other.wants(node.self))
+      if ((other.hello.clusterId ?? clusterId) !== clusterId && other.hasPeer(node.self))
         this.#scheduler.after(this.#drawDelayMs(), () => this.#connect(other, node.self))
     }
   }
@@ -234,7 +234,7 @@ export class MemoryNetwork {
   deliverMessage(from: MemoryTransport, to: string, message: PeerMessage): boolean {
     const connection = this.connection(from, to)
     if (connection === undefined) return false
-    const target = connection.a === from ? connection.b : connection.a
+    const target = connection.dialer === from ? connection.listener : connection.dialer
     const link = { from: from.self, to }
     this.#options.tap?.(from.self, to, message)
     const bytes = encodePeerMessage(
@@ -243,24 +243,24 @@ export class MemoryNetwork {
     )
     const lane = laneOf(message)
     const direction = this.#direction(connection, from)
-    const isFull = direction.pending[lane] + bytes.length > laneBounds[lane].outboxBytes
-    if (direction.pending[lane] > 0 && isFull) return false
+    const wouldOverflowOutbox = direction.inFlightBytes[lane] + bytes.length > laneBounds[lane].outboxBytes
+    if (direction.inFlightBytes[lane] > 0 && wouldOverflowOutbox) return false
     const { hello } = from
-    const copies = this.#random() < (this.#options.duplication ?? 0) ? 2 : 1
-    for (let copy = 0; copy < copies; copy++) {
+    const copyCount = this.#random() < (this.#options.duplication ?? 0) ? 2 : 1
+    for (let copy = 0; copy < copyCount; copy++) {
       const isLost = this.#random() < (this.#options.loss ?? 0)
       const now = this.#scheduler.now()
       // A stream delivers its messages in order, even if their latencies differ.
       const arrivalTime = Math.max(
-        direction.dueAt[lane],
+        direction.lastArrivalAt[lane],
         now + this.#drawDelayMs() + this.#extraDelayMs(from.self, to, lane),
       )
-      direction.dueAt[lane] = arrivalTime
-      direction.pending[lane] += bytes.length
+      direction.lastArrivalAt[lane] = arrivalTime
+      direction.inFlightBytes[lane] += bytes.length
       this.#scheduler.after(arrivalTime - now, () => {
-        direction.pending[lane] -= bytes.length
+        direction.inFlightBytes[lane] -= bytes.length
         if (isLost || !connection.isOpen || this.#isCut(from.self, to)) return
-        for (let part = progressIntervalBytes; part < bytes.length; part += progressIntervalBytes)
+        for (let deliveredBytes = progressIntervalBytes; deliveredBytes < bytes.length; deliveredBytes += progressIntervalBytes)
           target.handlers?.progress(from.self)
         target.handlers?.message(from.self, decodePeerMessage(Buffer.from(bytes), link), hello)
       })
@@ -284,18 +284,18 @@ export class MemoryNetwork {
     signal.addEventListener('abort', abort, { once: true })
     const bytes = encodeRequest(request)
     const sendResponse = (peerResponse: PeerResponse) => {
-      const encoded = Buffer.concat(encodeResponse(this.#withCommandVersion(peerResponse)))
+      const responseBytes = Buffer.concat(encodeResponse(this.#withCommandVersion(peerResponse)))
       this.#scheduler.after(this.#drawDelayMs(), () => {
-        if (!this.#isCut(to, from.self)) resolve(decodeResponse(encoded))
+        if (!this.#isCut(to, from.self)) resolve(decodeResponse(responseBytes))
       })
     }
     this.#scheduler.after(this.#drawDelayMs(), () => {
       if (this.#isCut(from.self, to)) return
       const connection = this.connection(from, to)
-      const connectedPeer = connection?.a === from ? connection.b : connection?.a
+      const connectedPeer = connection?.dialer === from ? connection.listener : connection?.dialer
       const target = connectedPeer ?? this.#nodes.get(to)
       if (target?.handlers === undefined) reject(new Error(`${to} cannot be reached.`))
-      else if (target.wants(from.self)) {
+      else if (target.hasPeer(from.self)) {
         const rejectAsUnanswered = (error: unknown) => reject(new UnansweredError(to, error))
         target.handlers.request(from.self, decodeRequest(bytes)).then(sendResponse, rejectAsUnanswered)
       } else if (this.#options.rejectsSilently === true) reject(new UnansweredError(to))
@@ -317,9 +317,9 @@ export class MemoryNetwork {
     const key = pairKey(node.self, peer)
     if (other === undefined || this.#nodes.get(node.address) !== node) return
     if (this.connection(node, peer) !== undefined) return
-    if (this.#isCut(node.self, peer) || this.#isCut(peer, node.self) || !node.wants(peer)) return
-    if (!other.wants(node.self)) {
-      other.refuse('connection', node.self, `refused ${node.self}: it is not a member of this cluster.`)
+    if (this.#isCut(node.self, peer) || this.#isCut(peer, node.self) || !node.hasPeer(peer)) return
+    if (!other.hasPeer(node.self)) {
+      other.recordRefusal('connection', node.self, `refused ${node.self}: it is not a member of this cluster.`)
       // Tell the refusing node that another cluster lists it as a member. A real node requires a proof that
       // uses the cluster's secret. The simulation skips the proof, and assumes that all nodes share one
       // secret.
@@ -336,13 +336,13 @@ export class MemoryNetwork {
     if (ownClusterId === undefined || peerClusterId === undefined) return
     if (ownClusterId !== peerClusterId) {
       const reason = `belongs to cluster ${ownClusterId}, ${other.hello.id} to ${peerClusterId}.`
-      other.refuse('stream', node.self, `refused a peer: ${node.hello.id} ${reason}`)
+      other.recordRefusal('stream', node.self, `refused a peer: ${node.hello.id} ${reason}`)
       node.reportRefusal(peer, `refused by ${other.hello.id}: ${node.hello.id} ${reason}`)
       this.#handleRefusal(node, other, { isOtherCluster: true })
       return
     }
     if (!this.#winsOverDuplicateProcess(node, other)) return
-    this.#connections.set(key, { a: node, b: other, isOpen: true })
+    this.#connections.set(key, { dialer: node, listener: other, isOpen: true })
     node.handlers?.connected(peer)
     other.handlers?.connected(node.self)
   }
@@ -354,10 +354,10 @@ export class MemoryNetwork {
   #handleRefusal(node: MemoryTransport, other: MemoryTransport, cause: { isOtherCluster: boolean }): void {
     node.handlers?.refusedByPeer(other.self, { ...cause, serves: other.handlers?.serves?.() === true })
     const key = `${node.address} ${other.self}`
-    if (this.#redials.get(key) === node) return
-    this.#redials.set(key, node)
+    if (this.#pendingRedials.get(key) === node) return
+    this.#pendingRedials.set(key, node)
     this.#scheduler.after(redialMs, () => {
-      if (this.#redials.get(key) === node) this.#redials.delete(key)
+      if (this.#pendingRedials.get(key) === node) this.#pendingRedials.delete(key)
       this.#connect(node, other.self)
     })
   }
@@ -371,9 +371,9 @@ export class MemoryNetwork {
     const existingConnection = this.#connections.get(pairKey(node.self, other.self))
     if (existingConnection === undefined) return true
     if (this.#displacedNodes.has(node)) return false
-    const keepsNewConnection = existingConnection.a.self === node.self || node.self < other.self
+    const keepsNewConnection = existingConnection.dialer.self === node.self || node.self < other.self
     const losingEndpoints = keepsNewConnection
-      ? [existingConnection.a, existingConnection.b].filter((end) => end !== node && end !== other)
+      ? [existingConnection.dialer, existingConnection.listener].filter((end) => end !== node && end !== other)
       : [node]
     for (const loser of losingEndpoints) {
       this.#displacedNodes.add(loser)
@@ -392,18 +392,18 @@ export class MemoryNetwork {
    */
   connection(node: MemoryTransport, peer: string): MemoryConnection | undefined {
     const connection = this.#connections.get(pairKey(node.self, peer))
-    return connection?.a === node || connection?.b === node ? connection : undefined
+    return connection?.dialer === node || connection?.listener === node ? connection : undefined
   }
 
-  #closeConnection(connection: MemoryConnection, by: MemoryTransport | undefined): void {
-    const { a, b } = connection
+  #closeConnection(connection: MemoryConnection, closedBy: MemoryTransport | undefined): void {
+    const { dialer, listener } = connection
     connection.isOpen = false
-    this.#connections.delete(pairKey(a.self, b.self))
-    a.handlers?.disconnected(b.self, { byUs: a === by })
-    b.handlers?.disconnected(a.self, { byUs: b === by })
+    this.#connections.delete(pairKey(dialer.self, listener.self))
+    dialer.handlers?.disconnected(listener.self, { byUs: dialer === closedBy })
+    listener.handlers?.disconnected(dialer.self, { byUs: listener === closedBy })
     this.#scheduler.after(this.#options.reconnectDelay ?? 20, () => {
-      this.updateConnections(a)
-      this.updateConnections(b)
+      this.updateConnections(dialer)
+      this.updateConnections(listener)
     })
   }
 
@@ -431,8 +431,8 @@ export class MemoryNetwork {
     const directionBySender = this.#directions.get(connection) ?? new Map<MemoryTransport, Direction>()
     this.#directions.set(connection, directionBySender)
     const direction = directionBySender.get(from) ?? {
-      dueAt: { control: 0, bulk: 0 },
-      pending: { control: 0, bulk: 0 },
+      lastArrivalAt: { control: 0, bulk: 0 },
+      inFlightBytes: { control: 0, bulk: 0 },
     }
     directionBySender.set(from, direction)
     return direction
@@ -470,11 +470,11 @@ export class MemoryTransport implements Transport {
     return this.#handlers
   }
 
-  get wanted(): readonly string[] {
+  get peerIds(): readonly string[] {
     return [...this.#peers]
   }
 
-  wants(peer: string): boolean {
+  hasPeer(peer: string): boolean {
     return this.#peers.has(peer)
   }
 
@@ -530,7 +530,7 @@ export class MemoryTransport implements Transport {
   }
 
   /** @internal */
-  refuse(what: 'connection' | 'stream', peer: string, reason: string): void {
+  recordRefusal(what: 'connection' | 'stream', peer: string, reason: string): void {
     if (what === 'connection') this.#counters.refusedConnections += 1
     else this.#counters.refusedStreams += 1
     this.reportRefusal(peer, reason)

@@ -51,16 +51,16 @@ export class Process {
     // The events of one socket keep their order. The sockets are served in a random order, and timers run
     // last (rule 13).
     const backlogDeliveryMs = 3
-    for (const [source, runs] of backlog) {
+    for (const [source, callbacks] of backlog) {
       const delayMs = source === timerSource ? backlogDeliveryMs : this.#random.next() * backlogDeliveryMs
-      for (const run of runs) this.#world.after(delayMs, () => this.dispatch(run, source))
+      for (const run of callbacks) this.#world.after(delayMs, () => this.dispatch(run, source))
     }
   }
 
   /**
    * Kills the process. None of its code runs any more, and callers that wait for its responses get an error.
    */
-  end(): void {
+  kill(): void {
     this.#isAlive = false
     for (const reject of this.#pendingRejections) reject(new Error('the process has ended'))
     this.#pendingRejections.clear()

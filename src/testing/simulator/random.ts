@@ -22,9 +22,9 @@ export class Random {
   }
 
   /** The same items in a random order. */
-  shuffled<T>(all: readonly T[]): T[] {
-    const remainingItems = [...all]
-    return all.flatMap(() => remainingItems.splice(this.below(remainingItems.length), 1))
+  shuffled<T>(items: readonly T[]): T[] {
+    const remainingItems = [...items]
+    return items.flatMap(() => remainingItems.splice(this.below(remainingItems.length), 1))
   }
 
   happens(probability: number): boolean {

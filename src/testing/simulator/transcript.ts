@@ -32,12 +32,12 @@ export class Transcript {
   }
 
   /** The last lines, oldest first. */
-  get last(): readonly string[] {
+  get lastLines(): readonly string[] {
     return this.#lines.slice(-maxKeptLines)
   }
 
   /** Adds a number to the hash, such as a time, a log index or a random number. */
-  mix(value: number): void {
+  hashNumber(value: number): void {
     this.#floatBuffer[0] = value
     this.#mixWord(this.#floatWords[0] ?? 0)
     this.#mixWord(this.#floatWords[1] ?? 0)
@@ -53,7 +53,7 @@ export class Transcript {
   }
 
   /** Traces a line that is too frequent to keep or hash. `line` is called only if the run is being traced. */
-  detail(line: () => string): void {
+  traceDetail(line: () => string): void {
     this.#trace?.(`${this.#now().toFixed(3).padStart(10)} ${line()}`)
   }
 

@@ -7,7 +7,7 @@
 import { Random } from './random.ts'
 import { Transcript } from './transcript.ts'
 
-type Event = { readonly at: number; readonly number: number; readonly run: () => void }
+type ScheduledEvent = { readonly at: number; readonly sequenceNumber: number; readonly run: () => void }
 
 /** Runs all pending microtasks and `nextTick` callbacks, including those that they schedule. */
 const drainMicrotasks: () => void = (() => {
@@ -41,9 +41,9 @@ export function forbidRealTime(report: (what: string) => void): () => void {
   const restoreFunctions = realTimeAndRandomSources.map(([owner, name]) => {
     const original: unknown = Reflect.get(owner, name)
     if (typeof original !== 'function') throw new Error(`there is no ${name}`)
-    Reflect.set(owner, name, (...given: unknown[]) => {
+    Reflect.set(owner, name, (...args: unknown[]) => {
       report(`somebody calls ${name}`)
-      return Reflect.apply(original, owner, given)
+      return Reflect.apply(original, owner, args)
     })
     return () => Reflect.set(owner, name, original)
   })
@@ -76,7 +76,7 @@ export class World {
   }
 
   /** The number of events that have run. */
-  get events(): number {
+  get eventCount(): number {
     return this.#eventCount
   }
 
@@ -94,7 +94,7 @@ export class World {
    * order in which they were scheduled.
    */
   after(milliseconds: number, run: () => void): void {
-    this.queue.push({ at: this.now + Math.max(0, milliseconds), number: this.queue.pushed, run })
+    this.queue.push({ at: this.now + Math.max(0, milliseconds), sequenceNumber: this.queue.pushedCount, run })
   }
 
   /** Moves the clocks forward at once. Events that become overdue happen next, in their order. */
@@ -127,7 +127,7 @@ export class World {
       }
       this.#now = Math.max(this.#now, event.at)
       this.#eventCount += 1
-      this.transcript.mix(event.at)
+      this.transcript.hashNumber(event.at)
       event.run()
     }
   }
@@ -135,10 +135,10 @@ export class World {
 
 /** A binary min-heap of events, ordered by time and then by sequence number. */
 class EventQueue {
-  readonly #heap: Event[] = []
+  readonly #heap: ScheduledEvent[] = []
   #pushedCount = 0
 
-  get pushed(): number {
+  get pushedCount(): number {
     return this.#pushedCount
   }
 
@@ -146,7 +146,7 @@ class EventQueue {
     return this.#heap[0]?.at
   }
 
-  push(event: Event): void {
+  push(event: ScheduledEvent): void {
     this.#pushedCount += 1
     const heap = this.#heap
     let at = heap.length
@@ -162,7 +162,7 @@ class EventQueue {
   }
 
   /** Removes and returns the earliest event, if its time is at most `until`. */
-  pop(until: number): Event | undefined {
+  pop(until: number): ScheduledEvent | undefined {
     const heap = this.#heap
     const earliestEvent = heap[0]
     if (earliestEvent === undefined || earliestEvent.at > until) return undefined
@@ -185,6 +185,6 @@ class EventQueue {
   }
 }
 
-function isEarlier(one: Event, other: Event): boolean {
-  return one.at < other.at || (one.at === other.at && one.number < other.number)
+function isEarlier(one: ScheduledEvent, other: ScheduledEvent): boolean {
+  return one.at < other.at || (one.at === other.at && one.sequenceNumber < other.sequenceNumber)
 }

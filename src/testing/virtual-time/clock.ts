@@ -34,7 +34,7 @@ export class VirtualClock {
     this.#world = world
   }
 
-  get hasImmediates(): boolean {
+  get hasPendingImmediates(): boolean {
     return [...this.#pendingTimers.values()].some(({ kind }) => kind === 'Immediate')
   }
 
@@ -57,7 +57,7 @@ export class VirtualClock {
     const waitForImmediate = this.#wait.bind(this, 'Immediate', 0)
     overrides.replace(timerPromises, 'setTimeout', sleep)
     overrides.replace(timerPromises, 'setImmediate', waitForImmediate)
-    overrides.replace(timerPromises, 'setInterval', this.#ticks.bind(this))
+    overrides.replace(timerPromises, 'setInterval', this.#intervalTicks.bind(this))
     overrides.replace(timerPromises.scheduler, 'wait', (ms: number, options?: WaitOptions) =>
       sleep(ms, undefined, options),
     )
@@ -75,26 +75,26 @@ export class VirtualClock {
     if (typeof callback !== 'function')
       throw new TypeError('The "callback" argument must be of type function')
     // As in Node, a delay that is out of range is 1 ms.
-    const delay = kind === 'Immediate' ? immediateMs : ms >= 1 && ms < 2 ** 31 ? ms : 1
+    const delayMs = kind === 'Immediate' ? immediateMs : ms >= 1 && ms < 2 ** 31 ? ms : 1
     return new VirtualTimer({
       world: this.#world,
-      pending: this.#pendingTimers,
+      pendingTimers: this.#pendingTimers,
       id: ++this.#lastId,
       kind,
-      delay,
+      delayMs,
       callback,
       args,
     }).refresh()
   }
 
   #installClocks(overrides: Overrides): void {
-    const nanoseconds = () => BigInt(Math.round(this.#readClock().now * 1e6))
+    const nowNs = () => BigInt(Math.round(this.#readClock().now * 1e6))
     overrides.replace(performance, 'now', () => this.#readClock().now)
     overrides.set(performance, 'timeOrigin', this.#world.wallClock)
     overrides.replace(process, 'uptime', () => this.#readClock().now / 1000)
-    overrides.replace(process.hrtime, 'bigint', nanoseconds)
+    overrides.replace(process.hrtime, 'bigint', nowNs)
     overrides.replace(process, 'hrtime', ([seconds, nanos]: [number, number] = [0, 0]) => {
-      const elapsedNs = nanoseconds() - BigInt(seconds) * 1_000_000_000n - BigInt(nanos)
+      const elapsedNs = nowNs() - BigInt(seconds) * 1_000_000_000n - BigInt(nanos)
       return [Number(elapsedNs / 1_000_000_000n), Number(elapsedNs % 1_000_000_000n)]
     })
     overrides.replace(Date, 'now', () => this.#readClock().wallClock)
@@ -137,7 +137,7 @@ export class VirtualClock {
     })
   }
 
-  async *#ticks(ms: number, value?: unknown, options?: WaitOptions): AsyncGenerator<unknown> {
+  async *#intervalTicks(ms: number, value?: unknown, options?: WaitOptions): AsyncGenerator<unknown> {
     for (let lastTickTime = this.#world.now; ; ) {
       await this.#wait('Timeout', lastTickTime + ms - this.#world.now, undefined, options)
       lastTickTime = this.#world.now
@@ -148,10 +148,10 @@ export class VirtualClock {
 
 type TimerOptions = {
   readonly world: World
-  readonly pending: Map<number, VirtualTimer>
+  readonly pendingTimers: Map<number, VirtualTimer>
   readonly id: number
   readonly kind: TimerKind
-  readonly delay: number
+  readonly delayMs: number
   readonly callback: Callback
   readonly args: readonly unknown[]
 }
@@ -182,19 +182,19 @@ class VirtualTimer extends AsyncResource {
 
   refresh(): this {
     const generation = ++this.#generation
-    this.#options?.pending.set(this.#id, this)
-    this.#options?.world.after(this.#options.delay, () => {
+    this.#options?.pendingTimers.set(this.#id, this)
+    this.#options?.world.after(this.#options.delayMs, () => {
       if (generation !== this.#generation || this.#options === undefined) return
-      const { pending, callback, args } = this.#options
+      const { pendingTimers, callback, args } = this.#options
       if (this.kind === 'Interval') this.refresh()
-      else pending.delete(this.#id)
+      else pendingTimers.delete(this.#id)
       this.runInAsyncScope(callback, this, ...args)
     })
     return this
   }
 
   close(): this {
-    this.#options?.pending.delete(this.#id)
+    this.#options?.pendingTimers.delete(this.#id)
     this.#options = undefined
     return this
   }

@@ -18,7 +18,7 @@ export class Overrides {
   readonly #undoSteps: (() => void)[] = []
 
   /** Calls `run` while the replacements of `install` are in place. */
-  static during<T>(install: (overrides: Overrides) => void, run: () => T): T {
+  static runWith<T>(install: (overrides: Overrides) => void, run: () => T): T {
     const overrides = new Overrides()
     activeOverrides = overrides
     try {
@@ -40,10 +40,10 @@ export class Overrides {
   replace(owner: object, name: string, replacement: AnyFunction): void {
     const original: AnyFunction = Reflect.get(owner, name)
     this.#replacements.set(original, replacement)
-    this.set(owner, name, new Proxy(original, Overrides.#dispatch))
+    this.set(owner, name, new Proxy(original, Overrides.#proxyHandler))
   }
 
-  static readonly #dispatch: ProxyHandler<AnyFunction> = {
+  static readonly #proxyHandler: ProxyHandler<AnyFunction> = {
     apply: (original, self, args) =>
       Reflect.apply(
         activeOverrides === undefined ? original : (activeOverrides.#replacements.get(original) ?? original),
@@ -59,7 +59,7 @@ export class Overrides {
   define(owner: object, name: string, descriptor: PropertyDescriptor): void {
     const originalDescriptor = Object.getOwnPropertyDescriptor(owner, name)
     Object.defineProperty(owner, name, { ...descriptor, configurable: true })
-    this.defer(() =>
+    this.onRunEnd(() =>
       originalDescriptor === undefined
         ? Reflect.deleteProperty(owner, name)
         : Object.defineProperty(owner, name, originalDescriptor),
@@ -67,7 +67,7 @@ export class Overrides {
   }
 
   /** Calls `undo` at the end of the run. */
-  defer(undo: () => void): void {
+  onRunEnd(undo: () => void): void {
     this.#undoSteps.push(undo)
   }
 }

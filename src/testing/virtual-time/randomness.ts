@@ -11,7 +11,7 @@ export function installRandomness(overrides: Overrides, world: World): void {
   const cryptoBytes = byteSource(world, 'crypto')
   const { randomBytes, randomFillSync, randomInt } = crypto
   const getRandomValues = crypto.webcrypto.getRandomValues.bind(crypto.webcrypto)
-  const fill = <View extends ArrayBufferView | ArrayBuffer>(view: View, offset = 0, size?: number): View => {
+  const fillWithSeededBytes = <View extends ArrayBufferView | ArrayBuffer>(view: View, offset = 0, size?: number): View => {
     const allBytes = ArrayBuffer.isView(view)
       ? Buffer.from(view.buffer, view.byteOffset, view.byteLength)
       : Buffer.from(view)
@@ -29,7 +29,7 @@ export function installRandomness(overrides: Overrides, world: World): void {
       .replace(/(.{8})(.{4})(.{3})(.{3})/, `$1-$2-4$3-${'89ab'[cryptoBytes(1).readUInt8() % 4]}$4-`)
   // The real functions are called first, because they validate the arguments.
   const randomFill = (view: Uint8Array, offset?: number, size?: number) =>
-    fill(randomFillSync(view, offset, size), offset, size)
+    fillWithSeededBytes(randomFillSync(view, offset, size), offset, size)
   const randomInteger = (first: number, second?: number) => {
     const [min, max] = second === undefined ? [0, first] : [first, second]
     randomInt(min, max)
@@ -39,7 +39,7 @@ export function installRandomness(overrides: Overrides, world: World): void {
   overrides.replace(
     crypto,
     'randomBytes',
-    withCallback((size: number) => fill(randomBytes(size))),
+    withCallback((size: number) => fillWithSeededBytes(randomBytes(size))),
   )
   overrides.replace(crypto, 'randomFillSync', randomFill)
   overrides.replace(crypto, 'randomFill', withCallback(randomFill))
@@ -53,7 +53,7 @@ export function installRandomness(overrides: Overrides, world: World): void {
   }
   overrides.replace(crypto.webcrypto, 'randomUUID', randomUuid)
   overrides.replace(crypto.webcrypto, 'getRandomValues', (view: Uint8Array<ArrayBuffer>) =>
-    fill(getRandomValues(view)),
+    fillWithSeededBytes(getRandomValues(view)),
   )
 }
 

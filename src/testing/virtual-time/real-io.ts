@@ -69,9 +69,9 @@ export function guardRealIo(overrides: Overrides, clock: VirtualClock, fail: (er
   }
   // This hook ignores promises, so turn off their tracking to save time. Node versions without
   // `trackPromises` ignore the option.
-  const callbacks = { init: onResourceCreated, trackPromises: false }
-  const hook = createHook(callbacks).enable()
-  overrides.defer(() => hook.disable())
+  const hookOptions = { init: onResourceCreated, trackPromises: false }
+  const hook = createHook(hookOptions).enable()
+  overrides.onRunEnd(() => hook.disable())
   overrides.replace(fs, 'write', writeSynchronously)
   overrides.replace(Socket.prototype, 'connect', () => refuseIo('a network connection'))
   for (const name of Object.keys(Object.getPrototypeOf(crypto.subtle)))
@@ -112,8 +112,8 @@ function virtualizeTimer(
   overrides: Overrides,
 ): void {
   if (realTimer._destroyed || !realTimer.hasRef()) return
-  const clear = () => (type === 'Timeout' ? clearTimeout(realTimer) : clearImmediate(realTimer))
-  overrides.defer(clear)
+  const clearRealTimer = () => (type === 'Timeout' ? clearTimeout(realTimer) : clearImmediate(realTimer))
+  overrides.onRunEnd(clearRealTimer)
   const virtualTimer = clock.start(realTimer._repeat ? 'Interval' : type, realTimer._idleTimeout ?? 0, () => {
     if (realTimer._destroyed) {
       virtualTimer.close()
@@ -122,7 +122,7 @@ function virtualizeTimer(
     const callback = type === 'Timeout' ? realTimer._onTimeout : realTimer._onImmediate
     // The arguments are read before the timer is cleared, because Node 24 drops them when it clears a timer.
     const args = realTimer._timerArgs ?? realTimer._argv ?? []
-    if (!realTimer._repeat) clear()
+    if (!realTimer._repeat) clearRealTimer()
     Reflect.apply(callback, realTimer, args)
   })
 }
@@ -142,11 +142,11 @@ export function guardFetch(
   overrides.replace(
     globalThis,
     'fetch',
-    async (input: string | URL | Request, onResourceCreated?: RequestInit) => {
+    async (input: string | URL | Request, init?: RequestInit) => {
       const url = input instanceof Request ? input.url : String(input)
       const origin = URL.parse(url)?.origin ?? url
-      if (endpoints.includes(origin)) return clusterFetch(input, onResourceCreated)
-      if (isMocked || !/^https?:/.test(origin)) return previousFetch(input, onResourceCreated)
+      if (endpoints.includes(origin)) return clusterFetch(input, init)
+      if (isMocked || !/^https?:/.test(origin)) return previousFetch(input, init)
       const error = new RealIoError(`fetch of ${origin}`)
       fail(error)
       throw error

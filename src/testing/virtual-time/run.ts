@@ -5,9 +5,9 @@ import { formatDuration } from '../../protocol/duration.ts'
 import { connect } from '../../sdk/client.ts'
 import { type Duration, toMilliseconds } from '../../sdk/duration.ts'
 import { MemoryCluster } from '../cluster/memory-cluster.ts'
-import { rest } from '../cluster/protocols.ts'
+import { restProtocol } from '../cluster/protocols.ts'
 import { createControls } from '../controls.ts'
-import { defaultClient, milliseconds, nodeNames } from '../options.ts'
+import { defaultClient, durationToMs, nodeNames } from '../options.ts'
 import { World } from '../simulator/world.ts'
 import type { Cluster, SimulateOptions, StoryEntry } from '../types.ts'
 import { installCalendar } from './calendar.ts'
@@ -41,7 +41,7 @@ type RunOptions = SimulateOptions & {
   readonly roundTripMs?: number
 }
 
-const token = `trv_${'simulated'.padEnd(43, '0')}`
+const adminToken = `trv_${'simulated'.padEnd(43, '0')}`
 
 /**
  * After the test, pending `setImmediate` callbacks may run for at most this many milliseconds of virtual
@@ -83,12 +83,12 @@ class Simulation<Value> {
     this.#endpoints = nodeNames(options).map((node) => `http://${node}.trivet.invalid`)
     this.#cluster = new MemoryCluster(options, {
       world: this.#world,
-      token,
+      token: adminToken,
       endpoints: this.#endpoints,
-      protocols: [rest],
+      protocols: [restProtocol],
       hasLatency: options.roundTripMs === undefined,
       roundTripMs: options.roundTripMs,
-      onError: this.#fail,
+      onError: this.#failRun,
     })
   }
 
@@ -100,22 +100,22 @@ class Simulation<Value> {
       clock.install(overrides)
       installCalendar(overrides)
       installRandomness(overrides, world)
-      catchUncaught(overrides, this.#fail)
-      guardFetch(overrides, this.#endpoints, cluster.fetchOf(defaultClient), this.#fail)
-      guardRealIo(overrides, clock, this.#fail)
+      catchUncaught(overrides, this.#failRun)
+      guardFetch(overrides, this.#endpoints, cluster.fetchOf(defaultClient), this.#failRun)
+      guardRealIo(overrides, clock, this.#failRun)
     }
-    const run = Overrides.during(install, () => {
+    const run = Overrides.runWith(install, () => {
       cluster
         .bootstrap()
-        .then(() => cluster.begin())
+        .then(() => cluster.prepareForTest())
         .then(() => this.#test(this.#publicCluster()))
         .then((value) => {
           this.#outcome ??= { type: 'passed', value }
-        }, this.#fail)
+        }, this.#failRun)
       this.#runUntil(
-        () => this.#outcome !== undefined || cluster.elapsed > this.#timeoutMs + this.#longestAdvanceMs,
+        () => this.#outcome !== undefined || cluster.elapsedMs > this.#timeoutMs + this.#longestAdvanceMs,
       )
-      const { injected, elapsed } = cluster
+      const { injectedFaultNumbers: injected, elapsedMs: elapsed } = cluster
       const outcome = this.#outcome ?? { type: 'failed', error: timeoutError(this.#timeoutMs) }
       const result = {
         ...outcome,
@@ -123,12 +123,12 @@ class Simulation<Value> {
         story: cluster.story(),
         injected: [...injected],
         elapsed,
-        events: world.events,
+        events: world.eventCount,
       }
       // Run the pending `setImmediate` callbacks before the run ends. A module that waits for such a callback
       // would otherwise stay blocked in all later runs.
       const flushDeadline = world.now + maxFlushMs
-      this.#runUntil(() => !clock.hasImmediates || world.now > flushDeadline)
+      this.#runUntil(() => !clock.hasPendingImmediates || world.now > flushDeadline)
       return result
     })
     this.#hasEnded = true
@@ -141,7 +141,7 @@ class Simulation<Value> {
         // Runs one virtual second at a time, so that the clock advances even if no events are left.
         if (this.#world.run({ until: this.#world.now + 1000, done, afterEvent: () => {} })) return
       } catch (error) {
-        this.#fail(error)
+        this.#failRun(error)
       }
     }
   }
@@ -150,7 +150,7 @@ class Simulation<Value> {
    * Fails the run. It also overrides a pass, because Node reports an unhandled rejection only after the test
    * has returned.
    */
-  readonly #fail = (error: unknown): void => {
+  readonly #failRun = (error: unknown): void => {
     if (this.#outcome?.type !== 'failed') this.#outcome = { type: 'failed', error }
   }
 
@@ -172,19 +172,19 @@ class Simulation<Value> {
       seed: this.#world.seed,
       nodes: [...this.#cluster.nodes],
       endpoints: [...endpoints],
-      token,
+      token: adminToken,
       tokens: this.#cluster.tokens,
       client: (name = defaultClient, options = {}) => {
         this.#requireActiveCluster().addClient(name)
         return connect({
-          token,
+          token: adminToken,
           ...options,
           endpoints,
           fetch: (url, init) => this.#requireActiveCluster().fetchOf(name)(url, init),
         })
       },
       advance: async (duration: Duration) => {
-        this.#longestAdvanceMs = Math.max(this.#longestAdvanceMs, milliseconds(duration))
+        this.#longestAdvanceMs = Math.max(this.#longestAdvanceMs, durationToMs(duration))
         await controls.advance(duration)
       },
     }
@@ -201,14 +201,14 @@ class Simulation<Value> {
 }
 
 /** Makes an uncaught error fail this run, which reports its seed, instead of ending the process. */
-export function catchUncaught(overrides: Overrides, fail: (error: unknown) => void): void {
+export function catchUncaught(overrides: Overrides, failRun: (error: unknown) => void): void {
   const { nextTick, emit } = process
   const { queueMicrotask } = globalThis
   const guardCallback = (callback: (...args: unknown[]) => void, ...args: unknown[]) => {
     try {
       callback(...args)
     } catch (error) {
-      fail(error)
+      failRun(error)
     }
   }
   overrides.replace(process, 'nextTick', (...args: unknown[]) => nextTick(guardCallback, ...args))
@@ -217,7 +217,7 @@ export function catchUncaught(overrides: Overrides, fail: (error: unknown) => vo
   )
   overrides.replace(process, 'emit', (event: string, ...args: unknown[]) => {
     if (event !== 'unhandledRejection') return Reflect.apply(emit, process, [event, ...args])
-    fail(args[0])
+    failRun(args[0])
     return true
   })
 }

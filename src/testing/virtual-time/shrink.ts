@@ -18,35 +18,35 @@ export type ShrinkResult = {
 const shrinkBudget = { runs: 60, events: 300_000 }
 
 export async function shrink(
-  first: FailedRun,
+  originalRun: FailedRun,
   rerun: (only: readonly number[]) => Promise<Run>,
 ): Promise<ShrinkResult> {
-  let smallestRun = first
-  if (first.injected.length === 0 || first.error instanceof RealIoError)
+  let smallestRun = originalRun
+  if (originalRun.injected.length === 0 || originalRun.error instanceof RealIoError)
     return { run: smallestRun, dropped: 0, repeats: true }
-  let { runs, events } = shrinkBudget
+  let { runs: remainingRuns, events: remainingEvents } = shrinkBudget
   const stillFailsWithFaults = async (only: readonly number[]): Promise<boolean> => {
-    if (runs-- <= 0 || events <= 0) return false
+    if (remainingRuns-- <= 0 || remainingEvents <= 0) return false
     const run = await rerun(only)
-    events -= run.events
-    if (run.type === 'passed' || failureSignature(run.error) !== failureSignature(first.error)) return false
+    remainingEvents -= run.events
+    if (run.type === 'passed' || failureSignature(run.error) !== failureSignature(originalRun.error)) return false
     smallestRun = run
     return true
   }
   // First check that the failure repeats exactly with the same faults. A test that keeps state between runs
   // may fail in every later run, and all faults would then seem unnecessary.
-  if (!(await stillFailsWithFaults(first.injected)) || smallestRun.elapsed !== first.elapsed)
-    return { run: first, dropped: 0, repeats: false }
+  if (!(await stillFailsWithFaults(originalRun.injected)) || smallestRun.elapsed !== originalRun.elapsed)
+    return { run: originalRun, dropped: 0, repeats: false }
   for (let chunkSize = smallestRun.injected.length; chunkSize >= 1; ) {
     const runBeforePass = smallestRun
-    for (let start = 0; start < smallestRun.injected.length; ) {
-      if (!(await stillFailsWithFaults(smallestRun.injected.toSpliced(start, chunkSize)))) start += chunkSize
+    for (let chunkStart = 0; chunkStart < smallestRun.injected.length; ) {
+      if (!(await stillFailsWithFaults(smallestRun.injected.toSpliced(chunkStart, chunkSize)))) chunkStart += chunkSize
     }
     // Halve the number of faults that are dropped at once. At one fault, repeat the pass until it drops
     // nothing, because dropping a fault may have made an earlier fault unnecessary.
     if (chunkSize > 1 || smallestRun === runBeforePass) chunkSize >>= 1
   }
-  return { run: smallestRun, dropped: first.injected.length - smallestRun.injected.length, repeats: true }
+  return { run: smallestRun, dropped: originalRun.injected.length - smallestRun.injected.length, repeats: true }
 }
 
 /**

@@ -29,12 +29,12 @@ export async function simulate<Value>(
   first: SimulateOptions | Test<Value>,
   second?: Test<Value>,
 ): Promise<SimulationResult<Value>[]> {
-  const [given, test] = typeof first === 'function' && second === undefined ? [{}, first] : [first, second]
+  const [givenOptions, test] = typeof first === 'function' && second === undefined ? [{}, first] : [first, second]
   if (typeof test !== 'function')
     throw new TypeError('The last argument of simulate() must be the test function')
   if (isSimulating()) throw new Error('simulate() must not be called inside another simulation')
-  checkOptions(given, simulateRules)
-  const options: SimulateOptions = { ...given }
+  checkOptions(givenOptions, simulateRules)
+  const options: SimulateOptions = { ...givenOptions }
   if (options.only !== undefined && !options.faults)
     throw new TypeError('The option only must come with the option faults of the failed run')
   const { seed: firstSeed = 1, seeds = 1, only, signal } = { ...options, ...replayOptions() }

@@ -40,7 +40,7 @@ function describeFailure(
 ): string {
   const { error, injected } = run
   const story = [...run.story, { time: run.elapsed, text: 'the test fails' }]
-  const [options, variable] = hasRandomFaults
+  const [onlyOptionText, replayFaultsText] = hasRandomFaults
     ? [`, only: [${injected.join(', ')}]`, `:${injected.join(',')}`]
     : ['', '']
   return [
@@ -61,6 +61,6 @@ function describeFailure(
       : [
           'A second run of this seed differed. To replay, the test function must create all of its state itself.',
         ]),
-    `Replay: set TRIVET_REPLAY=${seed}${variable}, or replace the option seeds by { seed: ${seed}${options} }.`,
+    `Replay: set TRIVET_REPLAY=${seed}${replayFaultsText}, or replace the option seeds by { seed: ${seed}${onlyOptionText} }.`,
   ].join('\n')
 }

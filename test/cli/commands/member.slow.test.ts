@@ -141,11 +141,11 @@ describe('progress', () => {
     const members = [{ commitIndex: 200 }, { commitIndex: 150 }]
     expect(learnerProgress({ members }, { id: 'n4', role: 'unknown' })).toEqual({
       message: 'waiting for n4 to connect: is it running?',
-      share: undefined,
+      completedFraction: undefined,
     })
     expect(learnerProgress({ members }, { id: 'n4', role: 'learner', lastApplied: 50 })).toEqual({
       message: 'n4 is 150 entries behind',
-      share: 0.25,
+      completedFraction: 0.25,
     })
   })
 })

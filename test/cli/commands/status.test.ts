@@ -4,7 +4,7 @@ import { expect, it, onTestFinished } from 'vitest'
 import {
   bestViewOf,
   type EndpointView,
-  findingsOf,
+  findingsToShow,
   looksHealthy,
   queryEndpoints,
   quorumCheckError,
@@ -79,7 +79,7 @@ it("trivet status shows a partitioned node's own problems, but not its claim tha
   const best = clusterIn(
     view('n1', { findings: [finding('member-down', 'n2'), finding('member-down', 'n3')] }),
   )
-  expect(findingsOf(best, [finding('no-quorum', 'n1'), finding('left-behind', 'n3')])).toEqual([
+  expect(findingsToShow(best, [finding('no-quorum', 'n1'), finding('left-behind', 'n3')])).toEqual([
     finding('member-down', 'n2'),
     finding('left-behind', 'n3'),
   ])

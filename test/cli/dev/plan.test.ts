@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { parse } from 'yaml'
 
-import { checkPorts, filesIn, findPlan, makeFiles } from '../../../src/cli/dev/files.ts'
+import { checkPorts, devFilesIn, findPlan, createMissingFiles } from '../../../src/cli/dev/files.ts'
 import {
   checkRedisPorts,
   clusterFile,
@@ -28,7 +28,7 @@ beforeEach(async () => {
 
 function options(changes: Partial<DevOptions> & { readonly flags?: readonly string[] } = {}): DevOptions {
   const { flags = [], ...rest } = changes
-  return { nodes: 3, data, httpPort: 7001, p2pPort: 7101, host: '127.0.0.1', given: new Set(flags), ...rest }
+  return { nodes: 3, data, httpPort: 7001, p2pPort: 7101, host: '127.0.0.1', typedFlags: new Set(flags), ...rest }
 }
 
 /** Returns the syntax with which a configuration file refers to an environment variable. */
@@ -80,11 +80,11 @@ describe('the plan of a first start', () => {
 
 describe('the files of a first start', () => {
   it('writes the admin secret only to the token file, which only its owner can read', async () => {
-    const { plan, exists } = await findPlan(options())
+    const { plan, hasClusterFile: exists } = await findPlan(options())
     expect(exists).toBe(false)
-    const secret = await makeFiles(plan, exists, options())
+    const secret = await createMissingFiles(plan, exists, options())
     expect(secret).toMatch(/^trv_[\w-]{43}$/)
-    const { configPath, tokenPath } = filesIn(data)
+    const { configPath, tokenPath } = devFilesIn(data)
     expect(await readFile(tokenPath, 'utf8')).toBe(`${secret}\n`)
     expect((await stat(tokenPath)).mode & 0o777).toBe(0o600)
     const text = await readFile(configPath, 'utf8')
@@ -102,38 +102,38 @@ describe('the files of a first start', () => {
 
   it('reuses the files of the first start unchanged at every later start', async () => {
     const first = await findPlan(options())
-    const secret = await makeFiles(first.plan, first.exists, options())
-    const { configPath, tokenPath } = filesIn(data)
+    const secret = await createMissingFiles(first.plan, first.hasClusterFile, options())
+    const { configPath, tokenPath } = devFilesIn(data)
     const before = await readFile(configPath, 'utf8')
     const second = await findPlan(options())
-    expect(second).toEqual({ plan: first.plan, exists: true })
-    expect(await makeFiles(second.plan, second.exists, options())).toBe(secret)
+    expect(second).toEqual({ plan: first.plan, hasClusterFile: true })
+    expect(await createMissingFiles(second.plan, second.hasClusterFile, options())).toBe(secret)
     expect(await readFile(configPath, 'utf8')).toBe(before)
     await writeFile(tokenPath, '')
-    await expect(makeFiles(second.plan, second.exists, options())).rejects.toThrow(/admin\.token is missing/)
+    await expect(createMissingFiles(second.plan, second.hasClusterFile, options())).rejects.toThrow(/admin\.token is missing/)
   })
 
   it('creates the missing files after an interrupted first start', async () => {
     const { plan } = await findPlan(options())
     await mkdir(data)
-    await writeFile(filesIn(data).tokenPath, 'trv_kept\n')
-    expect(await makeFiles(plan, false, options())).toBe('trv_kept')
-    expect((await findPlan(options())).exists).toBe(true)
+    await writeFile(devFilesIn(data).tokenPath, 'trv_kept\n')
+    expect(await createMissingFiles(plan, false, options())).toBe('trv_kept')
+    expect((await findPlan(options())).hasClusterFile).toBe(true)
   })
 
   it('refuses an existing token file with a secret that clients could not send', async () => {
     const { plan } = await findPlan(options())
     await mkdir(data)
-    await writeFile(filesIn(data).tokenPath, 'my own words\n')
-    await expect(makeFiles(plan, false, options())).rejects.toThrow(/admin\.token must contain only a token/)
-    expect((await findPlan(options())).exists).toBe(false)
+    await writeFile(devFilesIn(data).tokenPath, 'my own words\n')
+    await expect(createMissingFiles(plan, false, options())).rejects.toThrow(/admin\.token must contain only a token/)
+    expect((await findPlan(options())).hasClusterFile).toBe(false)
   })
 })
 
 describe('a later start', () => {
   it('rejects flags that contradict the existing cluster', async () => {
     const { plan } = await findPlan(options({ nodes: 5 }))
-    await makeFiles(plan, false, options({ nodes: 5 }))
+    await createMissingFiles(plan, false, options({ nodes: 5 }))
     expect((await findPlan(options())).plan.nodes).toHaveLength(5)
     for (const [flags, change, message] of [
       ['nodes', { nodes: 3 }, /made for 5 nodes, so --nodes cannot change it/],

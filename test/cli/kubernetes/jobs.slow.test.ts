@@ -4,7 +4,7 @@ import { randomUUID } from 'node:crypto'
 import { readdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it, onTestFinished } from 'vitest'
-import { provideToken } from '../../../src/cli/kubernetes/job-tokens.ts'
+import { activateTokenSecret } from '../../../src/cli/kubernetes/job-tokens.ts'
 import { connectRemote } from '../../../src/sdk/client.ts'
 import { connect } from '../../../src/sdk/index.ts'
 import { temporaryDirectory, trivet } from '../../support/cli-process.ts'
@@ -103,11 +103,11 @@ describe('the token of a job', () => {
     const isValid = async (secret: string) =>
       (await fetch(`${cluster.next()}/v1/me`, { headers: { authorization: `Bearer ${secret}` } })).ok
     /**
-     * Calls `provideToken`, and checks that the secret is valid exactly if it was not refused. Resolves with
+     * Calls `activateTokenSecret`, and checks that the secret is valid exactly if it was not refused. Resolves with
      * the refusal, or with `valid`.
      */
     const provide = async (secret: string) => {
-      const refusal = await provideToken(client, access, { name: 'backup', secret })
+      const refusal = await activateTokenSecret(client, access, { name: 'backup', secret })
       expect(await isValid(secret)).toBe(refusal === undefined)
       return refusal ?? 'valid'
     }

@@ -6,14 +6,14 @@ import https from 'node:https'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { readResource, resourceFromResponse } from '../../../src/cli/kubernetes/api-server.ts'
-import { AccessDeniedError, type Admin, Pod } from '../../../src/cli/kubernetes/pod.ts'
+import { AccessDeniedError, type AdminClient, Pod } from '../../../src/cli/kubernetes/pod.ts'
 import { TrivetError } from '../../../src/protocol/errors.ts'
 import type { NewMember } from '../../../src/protocol/rest.ts'
 import { run } from '../../delivery/kubernetes/commands.ts'
 import { temporaryDirectory } from '../../support/cli-process.ts'
 
 /** A fake cluster with its StatefulSets, as one pod sees them. Its clock advances only in `advance`. */
-class Fixture implements Admin {
+class Fixture implements AdminClient {
   members: string[]
   replicas: Record<string, number> | Error = { kv: 3 }
   leader = 'kv-0'
@@ -44,7 +44,7 @@ class Fixture implements Admin {
       }) as const
     this.#pod = new Pod({
       statefulSet: 'kv',
-      own: { id, http: 'http', p2p: 'p2p', peer: 'key', isFirstKey },
+      ownNode: { id, http: 'http', p2p: 'p2p', peer: 'key', isFirstKey },
       node: {
         cluster: () => {
           if (!this.isInCluster) throw new TrivetError('not-ready', 'it is empty')
@@ -52,14 +52,14 @@ class Fixture implements Admin {
         },
         notReadyReasons: () => (this.members.includes(id) && !this.down.includes(id) ? [] : ['no leader']),
       },
-      replicasOf: async (name) => {
+      desiredPodCountOf: async (name) => {
         if (this.replicas instanceof Error) throw this.replicas
         return this.replicas[name]
       },
       hasPod: async (name) => !this.deletedPods.includes(name),
       isNamespaceDeleted: async () => this.isNamespaceDeleted,
       isReady: async (http) => !this.down.includes(http),
-      admin: async () => this,
+      getAdminClient: async () => this,
       drain: () => {
         this.isDraining = true
       },

@@ -7,8 +7,8 @@ import { expect, it } from 'vitest'
 import {
   createLog,
   isRoutineLine,
-  lastError,
-  levelOf,
+  readLastError,
+  chooseLogLevel,
   logPath,
   toReadableLine,
 } from '../../../src/cli/server/log.ts'
@@ -63,18 +63,18 @@ it('logs at the given level, and changes the level at run time', async () => {
 
 it('takes the log level from a flag, else from the environment, else from the file', () => {
   const file = 'error'
-  expect(levelOf({ flag: 'debug', environment: 'warn', file })).toBe('debug')
-  expect(levelOf({ flag: undefined, environment: 'warn', file })).toBe('warn')
-  expect(levelOf({ flag: undefined, environment: 'warn\r\n', file })).toBe('warn')
-  expect(levelOf({ flag: undefined, environment: '', file })).toBe('error')
-  expect(() => levelOf({ flag: undefined, environment: 'loud', file })).toThrow(
+  expect(chooseLogLevel({ flag: 'debug', environment: 'warn', file })).toBe('debug')
+  expect(chooseLogLevel({ flag: undefined, environment: 'warn', file })).toBe('warn')
+  expect(chooseLogLevel({ flag: undefined, environment: 'warn\r\n', file })).toBe('warn')
+  expect(chooseLogLevel({ flag: undefined, environment: '', file })).toBe('error')
+  expect(() => chooseLogLevel({ flag: undefined, environment: 'loud', file })).toThrow(
     'TRIVET_LOG_LEVEL must be one of debug, info, warn, error, and not "loud".',
   )
 })
 
 it('finds the last error of a process, even if the log ends in a partial line', async () => {
   const directory = await temporaryDirectory()
-  expect(await lastError(directory, process.pid)).toBeUndefined()
+  expect(await readLastError(directory, process.pid)).toBeUndefined()
   const { logger, file } = await createLog(directory, { id: 'n1', level: 'info', output: 'file' })
   logger.error({ err: new Error('no space left') }, 'the log could not be written')
   logger.info('going on')
@@ -83,8 +83,8 @@ it('finds the last error of a process, even if the log ends in a partial line', 
   )
   file?.flush()
   await writeFile(logPath(directory), '{"level":50,"pid":', { flag: 'a' })
-  expect(await lastError(directory, process.pid)).toBe('the log could not be written: no space left')
-  expect(await lastError(directory, 1)).toBeUndefined()
+  expect(await readLastError(directory, process.pid)).toBe('the log could not be written: no space left')
+  expect(await readLastError(directory, 1)).toBeUndefined()
 })
 
 it('reports a log file that cannot be opened in one sentence', async () => {
@@ -100,7 +100,7 @@ it('flushes the last message of a process that exits at once', async () => {
   const { logger, file } = await createLog(directory, { id: 'n1', level: 'info', output: 'file' })
   logger.fatal('the end')
   file?.flush()
-  expect(await lastError(directory, process.pid)).toBe('the end')
+  expect(await readLastError(directory, process.pid)).toBe('the end')
 })
 
 const small = { id: 'n1', level: 'info', output: 'file', maxFileBytes: 2000 } as const
@@ -130,7 +130,7 @@ it('keeps logging when the log file cannot be rotated, and reports that once', a
   const { logger } = await createLog(directory, small)
   logger.info({ filler }, 'first')
   await eventually(async () =>
-    expect(await lastError(directory, process.pid)).toMatch(/^cannot rotate the log.*EISDIR/),
+    expect(await readLastError(directory, process.pid)).toMatch(/^cannot rotate the log.*EISDIR/),
   )
   logger.info('second')
   await eventually(async () =>

@@ -7,7 +7,7 @@ import { mkdir, readFile, rename, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterEach, expect, it } from 'vitest'
 
-import { lastError } from '../../../src/cli/server/log.ts'
+import { readLastError } from '../../../src/cli/server/log.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { temporaryDirectory } from '../../support/cli-process.ts'
 
@@ -191,7 +191,7 @@ it('reports why the node could not start, and leaves no pid file', async () => {
   const data = join(await temporaryDirectory(), 'n1')
   const { child, ended } = start(data, 'cannot', 'ipc')
   expect(await ended).toMatchObject({ status: 1, stderr: 'The port is taken.\n' })
-  expect(await lastError(data, child.pid ?? 0)).toBe('the node could not start: The port is taken.')
+  expect(await readLastError(data, child.pid ?? 0)).toBe('the node could not start: The port is taken.')
   await expect(stat(join(data, 'trivet.pid'))).rejects.toThrow('ENOENT')
 })
 
@@ -215,5 +215,5 @@ it('exits with one sentence on a fatal error', async () => {
   const data = join(await temporaryDirectory(), 'n1')
   const { child, ended } = start(data, 'fatal')
   expect(await ended).toMatchObject({ status: 1, stderr: 'The disk failed.\n' })
-  expect(await lastError(data, child.pid ?? 0)).toBe('the node cannot continue: The disk failed.')
+  expect(await readLastError(data, child.pid ?? 0)).toBe('the node cannot continue: The disk failed.')
 })

@@ -15,7 +15,7 @@ import { makeLeader, startScheduleCluster, unlessRefused } from './steps.ts'
 async function pauseLeader(cluster: SimulatedCluster): Promise<string> {
   await delay(65_000)
   // Set all clocks back, so that the cluster time runs a tenth slower than the count of a paused machine.
-  for (const id of cluster.ids) cluster.machine(id).clockOffset = -600_000
+  for (const id of cluster.ids) cluster.machine(id).clockOffsetMs = -600_000
   await delay(5000)
   const deposed = await cluster.leader()
   cluster.machine(deposed).process.freeze()

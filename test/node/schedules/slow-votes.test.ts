@@ -12,7 +12,7 @@ it(
     })
     await makeLeader(cluster, 'n1')
     await write(cluster, 'n1', 'paid')
-    for (const id of cluster.ids) cluster.machine(id).syncDelay = { log: 160, state: 0 }
+    for (const id of cluster.ids) cluster.machine(id).syncDelayMs = { log: 160, state: 0 }
     await cluster.crash('n1')
     expect(await readWithRetries(cluster, 'n2', 'paid', 10_000)).toEqual({ value: 'v' })
   }),

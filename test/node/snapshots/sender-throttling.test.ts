@@ -28,7 +28,7 @@ async function transferMs({ isRead }: { readonly isRead: boolean }): Promise<num
   await Promise.all([leader, source].map((id) => cluster.start(id)))
   await cluster.ready([leader, source])
   await sleep(2000)
-  for (const id of cluster.ids) cluster.machine(id).slowness = 0
+  for (const id of cluster.ids) cluster.machine(id).diskLatencyFactor = 0
   cluster.network.change({ delay: { min: 40, max: 40 } })
   await cluster.start(straggler)
   await eventually('the installation', async () => {

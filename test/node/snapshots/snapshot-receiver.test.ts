@@ -164,7 +164,7 @@ describe('the snapshot receiver', () => {
     await blocked.promise
     for (let n = 0; n < 20; n++) await new Promise(setImmediate)
     expect(asked).toHaveLength(3)
-    expect(level?.writes).toBe(1)
+    expect(level?.writtenBatchCount).toBe(1)
     release?.()
     await running
     expect(seen.offered).toHaveLength(1)
@@ -189,12 +189,12 @@ describe('the snapshot receiver', () => {
           return level
         },
         discard: async () => {
-          closed.push(level?.volatile ?? -1)
+          closed.push(level?.unsyncedBatchCount ?? -1)
         },
       },
     )
     receiver.start()
-    await eventually(() => expect(level?.writes).toBe(1))
+    await eventually(() => expect(level?.writtenBatchCount).toBe(1))
     for (let n = 0; n < 20; n++) await new Promise(setImmediate)
     expect(closed).toEqual([])
     release?.()

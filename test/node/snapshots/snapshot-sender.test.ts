@@ -78,7 +78,7 @@ describe('the snapshot sender', () => {
 
   it('refuses the last snapshot chunk of a state with a missing row, even if only that chunk is requested', async () => {
     const intact = await createSender(testStates)
-    const lacking = await intact.level.altered(recordKey(1, bytes('shared')), undefined)
+    const lacking = await intact.level.restartWithRow(recordKey(1, bytes('shared')), undefined)
     await lacking.open()
     const { sender, state } = await createSender(testStates, lacking)
     await pinSnapshot(sender)
@@ -152,7 +152,7 @@ describe('the snapshot sender', () => {
 
   it('never completes a snapshot of a state with a missing row', async () => {
     const intact = await createSender(testStates)
-    const lacking = await intact.level.altered(recordKey(1, bytes('shared')), undefined)
+    const lacking = await intact.level.restartWithRow(recordKey(1, bytes('shared')), undefined)
     await lacking.open()
     const { sender, state } = await createSender(testStates, lacking)
     const refusals: string[] = []

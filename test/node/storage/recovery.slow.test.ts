@@ -160,7 +160,7 @@ class StoppedMember {
   async losePower(): Promise<void> {
     this.disk.losePower({ keep: 0 })
     for (const [stoppedMember, state] of this.#states)
-      this.#states.set(stoppedMember, await state.powerLoss(3))
+      this.#states.set(stoppedMember, await state.afterPowerLoss(3))
   }
 
   async corruptHeaders(): Promise<void> {

@@ -65,7 +65,7 @@ class Host {
   /** Simulates a power loss, which only synced data survives. */
   async losePower(): Promise<void> {
     this.disk.losePower({ keep: 0 })
-    for (const [host, state] of this.#states) this.#states.set(host, await state.powerLoss(3))
+    for (const [host, state] of this.#states) this.#states.set(host, await state.afterPowerLoss(3))
   }
 
   async names(): Promise<string[]> {

@@ -22,7 +22,7 @@ async function steadyCluster() {
       if (message.type === 'raft' && message.message.type === 'commit') sent.commits += 1
     },
   })
-  for (const id of cluster.ids) cluster.machine(id).slowness = 0
+  for (const id of cluster.ids) cluster.machine(id).diskLatencyFactor = 0
   await sleep(2000)
   return { cluster, sent, leader: await cluster.leader() }
 }

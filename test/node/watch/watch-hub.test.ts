@@ -34,10 +34,10 @@ describe('a watch stream', () => {
     await using testStates = new TestStates()
     const fixture = await WatchFixture.make(testStates, { flushEveryMs: 0 })
     const release = fixture.level.hang()
-    const opened = fixture.level.writes
+    const opened = fixture.level.writtenBatchCount
     await fixture.machine.run(set('a', '1'))
     // Wait until the first batch is being written.
-    await eventually(() => expect(fixture.level.writes).toBeGreaterThan(opened), { pauseMs: 1 })
+    await eventually(() => expect(fixture.level.writtenBatchCount).toBeGreaterThan(opened), { pauseMs: 1 })
     await turn(undefined)
     await fixture.machine.run(set('a', '2'))
     const reader = fixture.watch({ start: { type: 'after', position: { revision: 0 } } })

@@ -5,7 +5,7 @@ import http from 'node:http'
 import type { Duplex } from 'node:stream'
 import { gzipSync } from 'node:zlib'
 import { Connection } from '../../../src/testing/cluster/connection.ts'
-import { rest } from '../../../src/testing/cluster/protocols.ts'
+import { restProtocol } from '../../../src/testing/cluster/protocols.ts'
 import type { Random } from '../../../src/testing/simulator/random.ts'
 import { nodes, type Site } from './site.ts'
 
@@ -75,7 +75,7 @@ export class Network {
     this.#isSilent = false
     this.#site.cluster.heal()
     this.#applyDelay()
-    for (const connection of this.#proxyConnections) connection.wake()
+    for (const connection of this.#proxyConnections) connection.scheduleDelivery()
   }
 
   /**
@@ -125,7 +125,7 @@ export class Network {
   /** Connects to a random one of these nodes that accepts the connection. */
   #toNode(name: string, candidates: readonly string[]): Duplex | undefined {
     for (const node of this.#isDown ? [] : this.#random.shuffled(candidates)) {
-      const socket = this.#site.cluster.connect(name, node, rest)
+      const socket = this.#site.cluster.connect(name, node, restProtocol)
       if (socket === undefined) continue
       this.#openSockets.add(socket)
       return socket.once('close', () => this.#openSockets.delete(socket))

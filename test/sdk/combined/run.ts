@@ -69,9 +69,9 @@ function runWorld(seed: number, delayMs: number): readonly string[] {
     installRandomness(overrides, world)
     catchUncaught(overrides, fail)
     const real = Reflect.get(globalThis, globalDispatcher)
-    overrides.defer(() => Reflect.set(globalThis, globalDispatcher, real))
+    overrides.onRunEnd(() => Reflect.set(globalThis, globalDispatcher, real))
   }
-  Overrides.during(install, () => {
+  Overrides.runWith(install, () => {
     let isDone = false
     void runScenario({ seed, delayMs }, new Site(world, fail), problems)
       .catch(fail)
@@ -80,7 +80,7 @@ function runWorld(seed: number, delayMs: number): readonly string[] {
       })
     // Waits for pending immediates too, because a module that queues work behind a `setImmediate` would
     // otherwise block later runs.
-    world.run({ until: limitMs, done: () => isDone && !clock.hasImmediates, afterEvent: () => {} })
+    world.run({ until: limitMs, done: () => isDone && !clock.hasPendingImmediates, afterEvent: () => {} })
     if (!isDone) problems.push('The run did not end.')
   })
   return problems

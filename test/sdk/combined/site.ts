@@ -2,7 +2,7 @@
 
 import { type Client, connect } from '../../../src/sdk/index.ts'
 import { MemoryCluster } from '../../../src/testing/cluster/memory-cluster.ts'
-import { rest } from '../../../src/testing/cluster/protocols.ts'
+import { restProtocol } from '../../../src/testing/cluster/protocols.ts'
 import type { World } from '../../../src/testing/simulator/world.ts'
 import { Model } from './model.ts'
 
@@ -85,7 +85,7 @@ export class Site {
   readonly #fetch = (url: string, init: RequestInit) => this.cluster.fetchOf('admin')(url, init)
 
   #newCluster(): MemoryCluster {
-    const environment = { token: configuredToken, endpoints, protocols: [rest], hasLatency: true }
+    const environment = { token: configuredToken, endpoints, protocols: [restProtocol], hasLatency: true }
     return new MemoryCluster({}, { ...environment, world: this.world, onError: this.#onError })
   }
 }

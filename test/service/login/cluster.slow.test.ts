@@ -199,12 +199,12 @@ it.concurrent('logins work through a failover, even at a node whose own clock is
   const leader = await cluster.leader()
   const others = cluster.ids.filter((id) => id !== leader)
   const urlOf = (id = '') => own.apis[cluster.ids.indexOf(id)]?.address.url ?? ''
-  cluster.machine(others[0] ?? '').clockOffset = -3_600_000
+  cluster.machine(others[0] ?? '').clockOffsetMs = -3_600_000
   expect(await post('web', { exp: inSeconds(-60) }, urlOf(others[0]))).toMatchObject({
     code: 'unauthenticated',
   })
   expect(await post('web', { nbf: inSeconds(0) }, urlOf(others[0]))).toHaveProperty('secret')
-  cluster.machine(others[0] ?? '').clockOffset = 0
+  cluster.machine(others[0] ?? '').clockOffsetMs = 0
   // The followers receive the log entries of these logins, but the leader cannot commit them.
   const clients = Array.from({ length: 20 }, (_, at) =>
     loginOf('web', `u${at}`, { endpoints: [leader, ...others].map(urlOf) }),

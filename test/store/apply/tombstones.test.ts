@@ -177,7 +177,7 @@ describe('a tombstone', () => {
     await transfer(snapshot, loader, 4096)
     await loader.finish()
     await state.close()
-    const levels = [await level.reopened(1), received]
+    const levels = [await level.restartAfterFailedWrite(1), received]
     for (const one of levels) {
       const next = machine.on((await testStates.open(one, options)).state)
       expect([await next.text('r/8', store), await next.text('r/9', store)]).toEqual([undefined, 'new'])

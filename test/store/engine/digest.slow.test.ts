@@ -194,7 +194,7 @@ describe('a corrupt row in LevelDB', () => {
       for (const [key, value] of all) {
         const changed = Buffer.from(value)
         changed[changed.length - 1] = (changed.at(-1) ?? 0) ^ 1
-        const survivor = await level.altered(key, how === 'absent' ? undefined : changed)
+        const survivor = await level.restartWithRow(key, how === 'absent' ? undefined : changed)
         expect(await corruptionOf(survivor), Buffer.from(key).toString('hex')).toBeInstanceOf(
           StateCorruptError,
         )
@@ -210,9 +210,9 @@ describe('a corrupt row in LevelDB', () => {
     const keys = [...(await rows(level)).map(([key]) => key), recordKey(1, bytes('key-2'))]
     for (const key of keys) {
       const now = await level.get(key)
-      for (const version of level.versions(key)) {
+      for (const version of level.valuesWrittenTo(key)) {
         if (version === undefined || (now !== undefined && Buffer.compare(version, now) === 0)) continue
-        const survivor = await survivors.altered(key, version)
+        const survivor = await survivors.restartWithRow(key, version)
         expect(await corruptionOf(survivor), Buffer.from(key).toString('hex')).toBeInstanceOf(
           StateCorruptError,
         )
@@ -225,8 +225,8 @@ describe('a corrupt row in LevelDB', () => {
   it('verifyRows detects that a row had reverted to an older version, even after a later write has replaced the row', async () => {
     const level = await levelAfterKill(9)
     const key = recordKey(1, bytes('shared'))
-    const stale = level.versions(key)[3]
-    const { state } = await testStates.open(await level.altered(key, stale))
+    const stale = level.valuesWrittenTo(key)[3]
+    const { state } = await testStates.open(await level.restartWithRow(key, stale))
     await state.apply(log(12).slice(9))
     await state.flush()
     await expect(state.verifyRows()).rejects.toThrow('rows are absent, stale or altered')
@@ -235,13 +235,13 @@ describe('a corrupt row in LevelDB', () => {
   it('detects a row that is stored under the key of another row', async () => {
     const level = await levelAfterKill(9)
     const moved = await level.get(recordKey(1, bytes('key-8')))
-    const survivor = await level.altered(recordKey(1, bytes('key-9')), moved)
+    const survivor = await level.restartWithRow(recordKey(1, bytes('key-9')), moved)
     expect(await corruptionOf(survivor)).toBeInstanceOf(StateCorruptError)
   })
 
   it('fails the state machine as corrupt when a row is missing, and serves no more reads', async () => {
     const level = await levelAfterKill(9)
-    const { state } = await testStates.open(await level.altered(recordKey(1, bytes('key-9')), undefined))
+    const { state } = await testStates.open(await level.restartWithRow(recordKey(1, bytes('key-9')), undefined))
     expect((await state.reads.list({ store: 'default', limit: 9, maxBytes: 999 })).items).toHaveLength(4)
     await expect(state.verifyRows()).rejects.toThrow(StateCorruptError)
     expect(testStates.failures.map(({ type }) => type)).toEqual(['corrupt'])
@@ -253,7 +253,7 @@ describe('a corrupt row in LevelDB', () => {
   it('refuses to open a state with a row of an unknown table, without reporting corruption', async () => {
     for (const table of [0x0f, 0x15, 0xff]) {
       const key = Buffer.from([table, 1])
-      const survivor = await (await levelAfterKill(2)).altered(key, seal(key, 1, Buffer.alloc(20)))
+      const survivor = await (await levelAfterKill(2)).restartWithRow(key, seal(key, 1, Buffer.alloc(20)))
       const error = await testStates.open(survivor).catch((cause: unknown) => cause)
       expect(error).not.toBeInstanceOf(StateCorruptError)
       expect(String(error)).toContain(`table ${table}, which this build does not know`)
@@ -339,10 +339,10 @@ describe('verifying all rows', () => {
     const level = await memory()
     const state = await stateAfterEntries(5, level)
     const before = await dump(level)
-    const { writes } = level
+    const { writtenBatchCount: writes } = level
     await state.verifyRows()
     expect(await dump(level)).toEqual(before)
-    expect(level.writes).toBe(writes)
+    expect(level.writtenBatchCount).toBe(writes)
   })
 })
 
@@ -364,7 +364,7 @@ describe('the verified flag of a state', () => {
     await state.close()
     const second = await level.restart()
     await testStates.open(second)
-    const third = await second.powerLoss(1)
+    const third = await second.afterPowerLoss(1)
     expect(await third.get(cleanCloseKey)).toBeUndefined()
     const { state: found } = await testStates.open(third)
     expect(found.verified).toBe(false)
@@ -393,7 +393,7 @@ describe('the verified flag of a state', () => {
     const { state: later } = await testStates.open(second)
     await later.apply([entry(3, [batch([[99, set('a', '1')]])])])
     await later.flush()
-    const { state: found } = await testStates.open(await second.altered(cleanCloseKey, marker))
+    const { state: found } = await testStates.open(await second.restartWithRow(cleanCloseKey, marker))
     expect(found.verified).toBe(false)
   })
 
@@ -402,7 +402,7 @@ describe('the verified flag of a state', () => {
     const row = Buffer.from((await level.get(metaKey)) ?? [])
     const text = row.toString('utf8', 5).replace('"commandVersion":1', '"commandVersion":99')
     const newer = seal(metaKey, row[0] ?? 0, Buffer.concat([Buffer.alloc(5), bytes(text)]))
-    const error = await corruptionOf(await level.altered(metaKey, newer))
+    const error = await corruptionOf(await level.restartWithRow(metaKey, newer))
     expect(error).not.toBeInstanceOf(StateCorruptError)
     expect(String(error)).toContain(
       `commands of version 99, and this build understands version ${commandVersion}`,

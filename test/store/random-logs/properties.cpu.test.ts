@@ -54,7 +54,7 @@ describe('a random log', () => {
           expect(applied).toEqual(outcomes.filter(({ index }) => index > before && index <= upTo))
           if (event === 'go on') continue
           if (event === 'restart') await machine.state.close()
-          level = event === 'power loss' ? await level.powerLoss(seed) : await level.restart()
+          level = event === 'power loss' ? await level.afterPowerLoss(seed) : await level.restart()
           machine = await testStates.open(level, { flushEveryMs: 0 })
         }
         await machine.state.apply(entries.slice(machine.state.lastApplied))

@@ -176,7 +176,7 @@ describe('a chunk', () => {
       changed[bit >> 3] = (changed[bit >> 3] ?? 0) ^ (1 << (bit & 7))
       await expect(loader.add({ ...chunk, bytes: changed })).rejects.toThrow(ChunkRefusedError)
     }
-    expect(level.writes).toBe(0)
+    expect(level.writtenBatchCount).toBe(0)
     await addAll(loader, chunks)
     await loader.finish()
   })
@@ -244,7 +244,7 @@ describe('a receiver', () => {
       const level = await memory()
       const loader = await load(level, snapshot)
       await addAll(loader, chunks.slice(0, stop))
-      const survivor = await level.powerLoss(stop)
+      const survivor = await level.afterPowerLoss(stop)
       const second = await load(survivor, snapshot)
       expect(second.complete).toBe(stop === chunks.length)
       expect(second.after).toEqual(loader.after)
@@ -280,14 +280,14 @@ describe('a receiver', () => {
     expect(loader.after).toEqual(decodeChunk(first).next)
     const adding = loader.add(second).then(() => 'taken')
     expect(await Promise.race([adding, turns(20)])).toBe('not yet')
-    expect(level.writes).toBe(1)
+    expect(level.writtenBatchCount).toBe(1)
     release()
     expect(await adding).toBe('taken')
     release = level.hang()
     // After a power loss the batch in progress may or may not exist. All earlier batches must exist.
     const cursors = new Set<string>()
     for (let seed = 1; seed <= 12; seed++) {
-      const survivor = await level.powerLoss(seed)
+      const survivor = await level.afterPowerLoss(seed)
       const resumed = await load(survivor, snapshot)
       cursors.add(`${resumed.after}`)
       await transfer(snapshot, resumed, maxBytes)
@@ -334,7 +334,7 @@ describe('a receiver', () => {
       const level = await memory({ syncs: false })
       const loader = await load(level, snapshot)
       await addAll(loader, chunks.slice(0, 4))
-      const survivor = await level.powerLoss(seed)
+      const survivor = await level.afterPowerLoss(seed)
       try {
         const second = await load(survivor, snapshot)
         await transfer(snapshot, second, maxBytes)
@@ -356,10 +356,10 @@ describe('a receiver', () => {
     const loader = await load(level, snapshot)
     await addAll(loader, chunks)
     for (let lost = 0; lost < chunks.length - 1; lost++) {
-      const survivor = await level.without((index) => index !== lost)
+      const survivor = await level.restartWithBatches((index) => index !== lost)
       await expect(load(survivor, snapshot)).rejects.toThrow(`batch ${lost + 1} is missing`)
     }
-    const shorter = await load(await level.without((index) => index !== chunks.length - 1), snapshot)
+    const shorter = await load(await level.restartWithBatches((index) => index !== chunks.length - 1), snapshot)
     expect(shorter.complete).toBe(false)
     await transfer(snapshot, shorter, maxBytes)
     await shorter.finish()
@@ -376,10 +376,10 @@ describe('a receiver', () => {
       await loader.add(chunks[1] as Chunk)
       await expect(loader.flush()).rejects.toThrow(StateDiskError)
       // A handle that has failed must not write any more.
-      const { writes } = level
+      const { writtenBatchCount: writes } = level
       await expect(loader.add(chunks[2] as Chunk)).rejects.toThrow(StateDiskError)
-      expect(level.writes).toBe(writes)
-      const survivor = await level.reopened(seed)
+      expect(level.writtenBatchCount).toBe(writes)
+      const survivor = await level.restartAfterFailedWrite(seed)
       const second = await load(survivor, snapshot)
       // The failed batch may have reached the disk.
       seen.add(`${second.after}`)
@@ -393,7 +393,7 @@ describe('a receiver', () => {
   it('refuses to load a snapshot into a database with a state, other rows, or part of another snapshot', async () => {
     const { snapshot, chunks, state, level } = await sender()
     await expect(load(await level.restart(), snapshot)).rejects.toThrow(StateCorruptError)
-    const withForeignRow = await (await memory()).altered(recordKey(1, bytes('a')), Buffer.alloc(9))
+    const withForeignRow = await (await memory()).restartWithRow(recordKey(1, bytes('a')), Buffer.alloc(9))
     await expect(load(withForeignRow, snapshot)).rejects.toThrow('an empty database')
     const half = await memory()
     const loader = await load(half, snapshot)
@@ -426,7 +426,7 @@ describe('a receiver', () => {
     const loader = await load(level, snapshot)
     await transfer(snapshot, loader, maxBytes)
     await loader.finish()
-    const survivor = await level.powerLoss(1)
+    const survivor = await level.afterPowerLoss(1)
     const { state } = await testStates.open(survivor)
     expect(state.verified).toBe(true)
     expect(await dump(survivor)).toEqual(await dump(origin))
@@ -462,7 +462,7 @@ describe("corruption on the sender's disk", () => {
     const key = recordKey(1, bytes('shared'))
     const row = Buffer.from((await level.get(key)) ?? [])
     row[row.length - 1] = (row.at(-1) ?? 0) ^ 1
-    const { state } = await testStates.open(await level.altered(key, row))
+    const { state } = await testStates.open(await level.restartWithRow(key, row))
     const snapshot = await state.copies.snapshot()
     await expect(chunksOf(snapshot)).rejects.toThrow(StateCorruptError)
     expect(state.failure?.type).toBe('corrupt')
@@ -478,9 +478,9 @@ describe("corruption on the sender's disk", () => {
     }
     let tried = 0
     for (const [key, now] of await rows(level)) {
-      const older = level.versions(key).find((one) => one !== undefined && Buffer.compare(one, now) !== 0)
+      const older = level.valuesWrittenTo(key).find((one) => one !== undefined && Buffer.compare(one, now) !== 0)
       for (const value of [undefined, ...(older === undefined ? [] : [older])]) {
-        const corruptState = await level.altered(key, value)
+        const corruptState = await level.restartWithRow(key, value)
         const opened = await testStates.open(corruptState).catch((error: unknown) => {
           // Corruption in a table that is kept in memory may already be detected when the state is opened.
           expect(error).toBeInstanceOf(StateCorruptError)
@@ -504,7 +504,7 @@ describe('snapshot verification', () => {
   /** Returns a snapshot of a state that has silently lost one row. */
   async function snapshotWithMissingRow(): Promise<StateSnapshot> {
     const { level } = await sender()
-    const { state } = await testStates.open(await level.altered(recordKey(1, bytes('shared')), undefined))
+    const { state } = await testStates.open(await level.restartWithRow(recordKey(1, bytes('shared')), undefined))
     return state.copies.snapshot()
   }
 

@@ -102,7 +102,7 @@ class Host {
     for (let turns = this.#pick(12); turns > 0; turns--) await turn()
     this.#processDisk.end()
     const losesPower = this.#random() < 0.5
-    const raw = losesPower ? await this.raw.powerLoss(seed) : await this.raw.restart()
+    const raw = losesPower ? await this.raw.afterPowerLoss(seed) : await this.raw.restart()
     if (losesPower) this.disk.losePower()
     else this.disk.crash()
     this.raw = raw
@@ -127,7 +127,7 @@ class Host {
       } catch {
         await expect(this.level.write([], realClock)).rejects.toThrow()
         await this.level.close()
-        this.raw = await this.raw.reopened(seed)
+        this.raw = await this.raw.restartAfterFailedWrite(seed)
         this.disk.heal()
         this.level = await open(this.#processDisk.disk, this.raw)
         if (!isSame(await rowsOf(this.level), this.rows)) this.rows = new Map(after)
@@ -223,7 +223,7 @@ describe('a LevelDB with value files', () => {
     const host = await Host.make(9)
     for (let n = 0; n < 600; n++) await host.write()
     // Without garbage collection the files would take hundreds of kilobytes.
-    await eventually(() => expect(host.disk.used).toBeLessThan(3 * host.liveBytes + limits.fullBytes))
+    await eventually(() => expect(host.disk.usedBytes).toBeLessThan(3 * host.liveBytes + limits.fullBytes))
     await host.check()
     await host.level.close()
   })
@@ -263,14 +263,14 @@ describe('a LevelDB with value files', () => {
       const { level, disk, raw } = await Host.make(1)
       await level.write(sets, realClock)
       const counts = Buffer.alloc(sealSize + 12)
-      counts.writeUIntBE(disk.used, sealSize, 6)
+      counts.writeUIntBE(disk.usedBytes, sealSize, 6)
       counts.writeUIntBE(10 * (sets[0]?.value.length ?? 0), sealSize + 6, 6)
       await raw.write(
         [...deletes, { key: valueFileKey(1), value: seal(valueFileKey(1), 1, counts) }],
         realClock,
       )
       await level.close()
-      const reopened = await open(disk, await raw.reopened(1))
+      const reopened = await open(disk, await raw.restartAfterFailedWrite(1))
       await reopened.sweepFiles({ includesLast: false, isEager: false })
       await eventually(() => expect(disk.filesBelow(directory)).toEqual([]))
       await reopened.close()

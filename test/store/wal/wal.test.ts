@@ -297,9 +297,9 @@ describe('readable but unsynced data', () => {
   it('syncs the directory before it adds a segment, so that a power loss leaves no gap between segments', async () => {
     const counted = await emptyDisk()
     await createLog(counted)
-    const before = counted.calls
+    const before = counted.changingCallCount
     await openLog(counted)
-    const last = counted.calls - before
+    const last = counted.changingCallCount - before
     // Stop two consecutive openings at every relevant disk call, and then lose a random subset of the
     // unsynced file names.
     for (let first = last - 8; first <= last; first++) {

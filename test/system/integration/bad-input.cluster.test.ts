@@ -66,7 +66,7 @@ it.each([defaultThreads, 0])(
     await once(half, 'close')
 
     expect(await (await cluster.fetch('n1', path)).text()).toBe('before')
-    expect(await cluster.status('n1', '/livez')).toBe(200)
+    expect(await cluster.statusCodeOf('n1', '/livez')).toBe(200)
     expect(cluster.process('n1').exitCode).toBeNull()
     expect(await logOf(cluster, 'n1')).not.toMatch(/"level":[56]0/)
   },

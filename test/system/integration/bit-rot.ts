@@ -210,7 +210,7 @@ export async function end(cluster: ProcessCluster, id: string, how: Outcome['sto
 
 async function isWhole(cluster: ProcessCluster, id: string): Promise<true | undefined> {
   const leader = await cluster.leader()
-  const member = (await cluster.cluster(leader)).members.find((one) => one.id === id)
+  const member = (await cluster.fetchClusterStatus(leader)).members.find((one) => one.id === id)
   const markers = (await readdir(cluster.node(id).data)).filter((name) =>
     ['rebuilding', 'stateless'].includes(name),
   )

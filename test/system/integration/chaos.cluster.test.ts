@@ -6,7 +6,7 @@ import { eventually } from '../../../src/testing/eventually.ts'
 import { mainFile } from '../../support/executable.ts'
 import { createProcessCluster, defaultThreads } from '../../support/process-cluster.ts'
 
-const quiet = { log: () => {}, begun: () => {} }
+const quiet = { log: () => {}, onClientsStarted: () => {} }
 
 it.concurrent.each([defaultThreads, 0])(
   'a short chaos run with kills, pauses and partitions finds no violation and leaves no files, with %d client threads',
@@ -30,9 +30,9 @@ it.concurrent.each([defaultThreads, 0])(
     expect(outcome.replicas).toHaveLength(3)
     expect(outcome.streams.listings.length).toBeGreaterThan(0)
     expect(outcome.streams.watches.length).toBeGreaterThan(0)
-    expect(outcome.abandoned).toBeGreaterThan(0)
-    expect([...outcome.peakMemory.keys()]).toEqual(['n1', 'n2', 'n3'])
-    expect(outcome.kept).toBeUndefined()
+    expect(outcome.abandonedRequestCount).toBeGreaterThan(0)
+    expect([...outcome.peakMemoryBytes.keys()]).toEqual(['n1', 'n2', 'n3'])
+    expect(outcome.keptDirectory).toBeUndefined()
   },
 )
 
@@ -40,18 +40,18 @@ it('a chaos cluster routes all peer traffic through its proxies, so that a parti
   await using cluster = await createProcessCluster({ faults: { seed: 1 } })
   const { mesh, ids } = cluster
   for (const id of ids) cluster.start(id)
-  await cluster.settled(30)
+  await cluster.waitUntilAllServe(30)
   for (const from of ids)
-    for (const to of ids) if (from !== to) expect(mesh.carried(from, to)).toBeGreaterThan(0)
-  expect(mesh.unknownCallers).toBe(0)
+    for (const to of ids) if (from !== to) expect(mesh.deliveredBytes(from, to)).toBeGreaterThan(0)
+  expect(mesh.unknownCallerCount).toBe(0)
   for (const from of ids) for (const to of ids) if (from !== to) mesh.cut(from, to, 'refused')
   await eventually('all to have no leader', async () => {
-    const seen = await Promise.all(ids.map((id) => cluster.tryCluster(id)))
+    const seen = await Promise.all(ids.map((id) => cluster.tryFetchClusterStatus(id)))
     return seen.every((view) => view !== undefined && view.leader === undefined)
   })
-  const sum = () => ids.flatMap((from) => ids.map((to) => mesh.carried(from, to))).reduce((a, b) => a + b)
+  const sum = () => ids.flatMap((from) => ids.map((to) => mesh.deliveredBytes(from, to))).reduce((a, b) => a + b)
   const before = sum()
   mesh.heal()
-  await cluster.settled(30)
+  await cluster.waitUntilAllServe(30)
   expect(sum()).toBeGreaterThan(before)
 })

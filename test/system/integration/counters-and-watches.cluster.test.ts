@@ -3,7 +3,7 @@
 
 import { expect, it } from 'vitest'
 import { type Client, connect, type Fetch, type Store } from '../../../src/sdk/index.ts'
-import { Targets } from '../../../src/testing/chaos/faults/fault.ts'
+import { FaultTargets } from '../../../src/testing/chaos/faults/fault.ts'
 import { faultNamed } from '../../../src/testing/chaos/faults/faults.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import {
@@ -103,11 +103,11 @@ it('every increment counts exactly once while the leader is partitioned, killed 
 }, async () => {
   const seed = 7
   await using cluster = await createProcessCluster({ faults: { seed } })
-  cluster.onCrash = ({ node, how }) => {
+  cluster.onCrash = ({ node, exitDescription: how }) => {
     throw new Error(`${node} ${how}`)
   }
   for (const id of cluster.ids) cluster.start(id)
-  await cluster.settled(30)
+  await cluster.waitUntilAllServe(30)
   const { urls } = cluster
   const stopping = { now: false }
   const opened = Array.from({ length: clients }, (_, at) => {
@@ -129,12 +129,12 @@ it('every increment counts exactly once while the leader is partitioned, killed 
   for (const [at, fault] of strikes.entries()) {
     await rises(100)
     const effect = await faultNamed(fault).begin(
-      await Targets.choose(cluster, { fault, seed: seed + at, onLeader: true }),
+      await FaultTargets.choose(cluster, { fault, seed: seed + at, onLeader: true }),
     )
     // The other nodes must elect a leader and continue counting.
     await rises(300)
     await effect.heal()
-    await cluster.settled(60)
+    await cluster.waitUntilAllServe(60)
   }
   stopping.now = true
   const asked = (await Promise.all(counting)).reduce((sum, one) => sum + one, 0)

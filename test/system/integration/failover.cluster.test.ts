@@ -36,7 +36,7 @@ it('a cluster loses no acknowledged write when the leader is killed ten times un
   )
 
   await eventually('all nodes to have applied the same', async () => {
-    const { members } = await cluster.cluster(await cluster.leader())
+    const { members } = await cluster.fetchClusterStatus(await cluster.leader())
     return new Set(members.map((member) => member.lastApplied)).size === 1 ? true : undefined
   })
   const dumps = await Promise.all(cluster.ids.map((id) => dumpOf(cluster, id)))

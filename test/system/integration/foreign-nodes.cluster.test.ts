@@ -25,7 +25,7 @@ import {
 
 /** Starts a second process for a node, which is expected to exit. */
 async function startBeside(cluster: ProcessCluster, id: string) {
-  const { args, env } = cluster.command(id)
+  const { args, env } = cluster.startCommandOf(id)
   const { status, stdout, stderr } = await trivet(args, { env })
   return { code: status, output: stdout + stderr }
 }
@@ -45,13 +45,13 @@ describe('a running cluster', () => {
   afterAll(() => cluster[Symbol.asyncDispose]())
 
   it('a node rejects and reports a peer whose key belongs to no member', async () => {
-    const { members, term } = await cluster.cluster('n1')
+    const { members, term } = await cluster.fetchClusterStatus('n1')
     const target = members.find((member) => member.id === 'n1')
     if (target === undefined) throw new Error('no n1')
     const nonMember = new Libp2pTransport({
       key: await generatePeerKey(),
       listen: '/ip4/127.0.0.1/tcp/0',
-      hello: { clusterId: (await cluster.cluster('n1')).id, id: 'n9', incarnation: 1 },
+      hello: { clusterId: (await cluster.fetchClusterStatus('n1')).id, id: 'n9', incarnation: 1 },
     })
     let connected = false
     let received = 0
@@ -77,14 +77,14 @@ describe('a running cluster', () => {
       ).rejects.toThrow()
       expect(connected).toBe(false)
       expect(received).toBe(0)
-      expect((await cluster.cluster('n1')).term).toBe(term)
+      expect((await cluster.fetchClusterStatus('n1')).term).toBe(term)
     } finally {
       await nonMember.close()
     }
   })
 
   it('megabytes of random bytes on the libp2p port have no effect on the term, the leader, memory or writes', async () => {
-    const before = await cluster.cluster('n1')
+    const before = await cluster.fetchClusterStatus('n1')
     const memory = await resident(cluster, 'n1')
     const senders = Array.from({ length: 20 }, async () => {
       const socket = connect(cluster.node('n1').p2pPort, '127.0.0.1')
@@ -100,7 +100,7 @@ describe('a running cluster', () => {
     await Promise.all(senders)
     const put = await cluster.fetch('n1', '/v1/stores/default/keys/k', { method: 'PUT', body: 'v' })
     expect(put.status).toBe(201)
-    const after = await cluster.cluster('n1')
+    const after = await cluster.fetchClusterStatus('n1')
     expect({ term: after.term, leader: after.leader }).toEqual({ term: before.term, leader: before.leader })
     expect((await resident(cluster, 'n1')) - memory).toBeLessThan(60)
   })
@@ -126,7 +126,7 @@ describe('a running cluster', () => {
 
 it.concurrent('two nodes that have lost their data directories do not bootstrap a second cluster (rule 10)', async () => {
   await using cluster = await startProcessCluster()
-  const { id } = await cluster.cluster('n3')
+  const { id } = await cluster.fetchClusterStatus('n3')
   const put = await cluster.fetch('n1', '/v1/stores/default/keys/k', { method: 'PUT', body: 'kept' })
   expect(put.status).toBe(201)
   await eventually('n3 to have it', async () => ((await dumpOf(cluster, 'n3')).has('k') ? true : undefined))
@@ -142,7 +142,7 @@ it.concurrent('two nodes that have lost their data directories do not bootstrap 
     await writeFile(join(cluster.node(wiped).data, 'peer.key'), key, { mode: 0o600 })
   }
   for (const node of cluster.ids) cluster.start(node)
-  const firstStatus = (node: string) => eventually(`${node} to listen`, () => cluster.status(node, '/readyz'))
+  const firstStatus = (node: string) => eventually(`${node} to listen`, () => cluster.statusCodeOf(node, '/readyz'))
   for (const wiped of ['n1', 'n2']) {
     await eventually(`${wiped} to say what it waits for`, () =>
       cluster.output(wiped).includes('The data directory was empty') ? true : undefined,
@@ -153,7 +153,7 @@ it.concurrent('two nodes that have lost their data directories do not bootstrap 
   await firstStatus('n3')
   // Waits long enough for n3 to have attempted several elections.
   await delay(3000)
-  const third = await cluster.cluster('n3')
+  const third = await cluster.fetchClusterStatus('n3')
   expect(third.id).toBe(id)
   expect(third.leader).toBeUndefined()
   const stale = await cluster.fetch('n3', '/v1/stores/default/keys/k?consistency=stale')
@@ -171,7 +171,7 @@ it.concurrent('with keys derived from one secret, a wiped member rejoins by itse
   await cluster.ready(cluster.ids, 120)
   const put = await cluster.fetch('n2', '/v1/stores/default/keys/k', { method: 'PUT', body: 'kept' })
   expect(put.status).toBe(201)
-  const before = await cluster.cluster('n2')
+  const before = await cluster.fetchClusterStatus('n2')
 
   const member = (id: string, command: readonly string[]) =>
     promisify(execFile)(
@@ -184,7 +184,7 @@ it.concurrent('with keys derived from one secret, a wiped member rejoins by itse
   await rm(cluster.node('n3').data, { recursive: true })
   cluster.start('n3')
   await cluster.ready(['n3'], 120)
-  const votes = async () => (await cluster.cluster('n3')).members.every(({ voter }) => voter)
+  const votes = async () => (await cluster.fetchClusterStatus('n3')).members.every(({ voter }) => voter)
   await eventually('n3 to vote again', votes, 60)
   expect((await dumpOf(cluster, 'n3')).get('k')).toContain('kept')
 
@@ -211,7 +211,7 @@ it.concurrent('with keys derived from one secret, a wiped member rejoins by itse
     await member(id, command)
     await cluster.ready([id], 120)
     expect((await dumpOf(cluster, id)).get('k')).toContain('kept')
-    const { id: clusterId, members } = await cluster.cluster(id)
+    const { id: clusterId, members } = await cluster.fetchClusterStatus(id)
     expect(clusterId).toBe(before.id)
     const keyOf = (all: typeof members) => all.find((member) => member.id === id)?.peer
     expect(keyOf(members)).not.toBe(keyOf(before.members))

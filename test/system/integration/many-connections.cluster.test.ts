@@ -59,7 +59,7 @@ it('a node serves requests at about the same CPU cost with ten thousand idle con
     const crowded = await work(cluster, 'n1', 100)
     expect(await resident(cluster, 'n1')).toBeLessThan(before + 600)
     expect(crowded).toBeLessThan(3 * alone + 20)
-    expect(await cluster.status('n1', '/readyz')).toBe(200)
+    expect(await cluster.statusCodeOf('n1', '/readyz')).toBe(200)
   } finally {
     for (const socket of crowd) socket.destroy()
   }
@@ -90,7 +90,7 @@ it('clients that send requests and never read use bounded memory, and block no o
     const beside = await work(cluster, 'n1', 200)
     expect(beside).toBeLessThan(3 * alone + 20)
     expect(await resident(cluster, 'n1')).toBeLessThan(before + 600)
-    expect(await cluster.status('n1', '/livez')).toBe(200)
+    expect(await cluster.statusCodeOf('n1', '/livez')).toBe(200)
   } finally {
     for (const socket of deaf) socket.destroy()
   }

@@ -91,7 +91,7 @@ it("a cluster that has lost all its volumes is restored from the backup job's co
   await cluster.kill('n1')
   const { data } = cluster.node('n1')
   await rm(data, { recursive: true })
-  await cluster.makeKey('n1')
+  await cluster.ensurePeerKey('n1')
   await cluster.writeConfiguration()
   cluster.start('n1')
   expect(await restore('missing')).toMatch(/^1 .*s3:bucket\/trivet\/missing does not exist/s)

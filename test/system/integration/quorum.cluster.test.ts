@@ -45,7 +45,7 @@ it('a node without a quorum refuses writes with no-leader, serves stale reads, a
   expect(caught.status).toBe(504)
   expect(caught.headers.get('trivet-error')).toBe('outcome-unknown')
   await eventually('the survivor to step down', async () =>
-    (await cluster.cluster(survivor)).leader === undefined ? true : undefined,
+    (await cluster.fetchClusterStatus(survivor)).leader === undefined ? true : undefined,
   )
   const began = performance.now()
   const refused = await put(survivor, 'refused')
@@ -53,8 +53,8 @@ it('a node without a quorum refuses writes with no-leader, serves stale reads, a
   expect(await refused.json()).toMatchObject({ code: 'no-leader', retryable: true })
   expect(refused.headers.get('retry-after')).not.toBeNull()
   expect(performance.now() - began).toBeGreaterThan(1900)
-  expect(await cluster.status(survivor, '/readyz')).toBe(503)
-  expect(await cluster.status(survivor, '/livez')).toBe(200)
+  expect(await cluster.statusCodeOf(survivor, '/readyz')).toBe(503)
+  expect(await cluster.statusCodeOf(survivor, '/livez')).toBe(200)
 
   const linearizable = await cluster.fetch(survivor, '/v1/stores/default/keys/k', {
     headers: { 'trivet-timeout': '300ms' },

@@ -15,7 +15,7 @@ test('a cluster is recovered from one of three nodes with all data and tokens, a
   const get = async (id: string, key: string) =>
     (await cluster.fetch(id, `/v1/stores/default/keys/${key}`)).text()
   for (let at = 0; at < 50; at++) expect((await put('n2', `k${at}`, `v${at}`)).status).toBe(201)
-  const { id: former, revision } = await cluster.cluster('n1')
+  const { id: former, revision } = await cluster.fetchClusterStatus('n1')
   expect(await get('n1', 'k49')).toBe('v49')
 
   const { data } = cluster.node('n1')
@@ -32,7 +32,7 @@ test('a cluster is recovered from one of three nodes with all data and tokens, a
   expect(recovered).toMatchObject({ status: 0, stderr: '' })
   cluster.start('n1')
   await cluster.ready(['n1'])
-  const now = await cluster.cluster('n1')
+  const now = await cluster.fetchClusterStatus('n1')
   expect(now.id).not.toBe(former)
   expect(now.members.map(({ id }) => id)).toEqual(['n1'])
   expect(now.revision).toBeGreaterThan(revision + 999_999_999)
@@ -44,8 +44,8 @@ test('a cluster is recovered from one of three nodes with all data and tokens, a
   await eventually('n2 to be refused', async () =>
     /refused/.test(await logOf(cluster, 'n2')) ? true : undefined,
   )
-  await eventually(async () => expect(await cluster.status('n2', '/readyz')).toBe(503))
-  expect((await cluster.cluster('n1')).leader).toBe('n1')
+  await eventually(async () => expect(await cluster.statusCodeOf('n2', '/readyz')).toBe(503))
+  expect((await cluster.fetchClusterStatus('n1')).leader).toBe('n1')
   await cluster.kill('n2')
 
   // Without data and with a new key, the node joins as a new member.
@@ -64,5 +64,5 @@ test('a cluster is recovered from one of three nodes with all data and tokens, a
   expect(added.status, await added.text()).toBeLessThan(300)
   await cluster.ready(['n2'])
   expect(await get('n2', 'after')).toBe('recovery')
-  expect((await cluster.cluster('n2')).id).toBe(now.id)
+  expect((await cluster.fetchClusterStatus('n2')).id).toBe(now.id)
 })

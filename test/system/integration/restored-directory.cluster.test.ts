@@ -34,7 +34,7 @@ it("the cluster loses no write when a node's data directory is restored from an 
   await cluster.ready()
   await eventually(
     'n3 to vote',
-    async () => (await cluster.cluster('n3')).members.every(({ voter }) => voter),
+    async () => (await cluster.fetchClusterStatus('n3')).members.every(({ voter }) => voter),
     60,
   )
   expect(cluster.output('n3')).toContain(admitted)

@@ -74,11 +74,11 @@ export class Rollout {
     }
     await (id === this.#options.repaired ? this.#killDuringRepair(id) : this.#stop(id))
     await whileDown()
-    cluster.install(id)
+    cluster.useExecutable(id)
     this.start(id)
     if (isLast) await this.#killAtSwitch()
     await cluster.ready(cluster.ids, seconds)
-    const allVote = async () => (await cluster.cluster(id)).members.every(({ voter }) => voter)
+    const allVote = async () => (await cluster.fetchClusterStatus(id)).members.every(({ voter }) => voter)
     await eventually('all members to vote', allVote, seconds, 100)
   }
 
@@ -86,11 +86,11 @@ export class Rollout {
    * Restarts the nodes one at a time, with the `released` executable if given, and otherwise with the current
    * version and `--hold-upgrade`.
    */
-  async restartAll(released?: Parameters<ProcessCluster['install']>[1]): Promise<void> {
+  async restartAll(released?: Parameters<ProcessCluster['useExecutable']>[1]): Promise<void> {
     const cluster = this.#cluster
     for (const id of cluster.ids) {
       await this.#stop(id)
-      cluster.install(id, released)
+      cluster.useExecutable(id, released)
       cluster.start(id, ...(released === undefined ? ['--hold-upgrade'] : []))
       await cluster.ready(cluster.ids, seconds)
     }

@@ -29,7 +29,7 @@ it('nodes with client threads lose and repeat no write when the leader dies', as
 it('the leader keeps its leadership while twenty clients send the most expensive bodies that the limits allow', async () => {
   await using cluster = await startProcessCluster({ threads: 1 })
   const leader = await cluster.leader()
-  const { term } = await cluster.cluster(leader)
+  const { term } = await cluster.fetchClusterStatus(leader)
   // A 7 MB value with 700,000 fields takes the longest to parse. Its operation is refused, but only after the
   // parsing.
   const fields = Array.from({ length: 700_000 }, (_, n) => `"${n.toString(36)}":1`).join()
@@ -54,7 +54,7 @@ it('the leader keeps its leadership while twenty clients send the most expensive
   }
   over.abort()
   await Promise.all(clients)
-  expect(await cluster.cluster(leader)).toMatchObject({ leader, term })
+  expect(await cluster.fetchClusterStatus(leader)).toMatchObject({ leader, term })
 })
 
 it('a node replaces a crashed client thread, and reports the metrics and spans of all its threads', async () => {

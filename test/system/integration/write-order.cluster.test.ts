@@ -57,7 +57,7 @@ it.each([0, 2])(
     const leader = await cluster.leader()
     try {
       for (let round = 0; round < 2; round++) {
-        const burst = checkOrder(client, store, { random, prefix: 'burst/', calls: 40, maxPauseMs: 30 })
+        const burst = checkOrder(client, store, { random, prefix: 'burst/', callCount: 40, maxPauseMs: 30 })
         const many = store.setMany([...rowsOf(900, 'earlier'), ...rowsOf(100, 'later')], { atomic: false })
         const [succeeded] = await Promise.all([burst, many, round === 1 && cluster.kill(leader)])
         expect(succeeded).toBeGreaterThan(20)

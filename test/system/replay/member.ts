@@ -156,7 +156,7 @@ export class Member {
     // These turns let the old process's remaining work run until its next wait, where it stops for ever.
     for (let left = 3; left > 0; left--) await turn()
     files?.losePower()
-    this.#disks = { files, rows: await rows.powerLoss(this.#random.below(2 ** 31)) }
+    this.#disks = { files, rows: await rows.afterPowerLoss(this.#random.below(2 ** 31)) }
     this.#incarnation = { hasPower: true }
     if (this.#options.upgrades && this.#Machine !== StateMachine) {
       const { unfinished } = await readMeta(this.#disks.rows)

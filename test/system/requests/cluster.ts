@@ -73,7 +73,7 @@ export class MixedCluster implements AsyncDisposable {
 
   async #makeReadReplica(id: string): Promise<void> {
     const { http, p2p } = this.real.node(id)
-    const own = async () => (await this.real.cluster(id)).members.find(({ self }) => self)
+    const own = async () => (await this.real.fetchClusterStatus(id)).members.find(({ self }) => self)
     const peer = (await own())?.peer
     await this.admin('POST', '/v1/cluster/leader', { body: { to: 'n1' } })
     await this.admin('DELETE', `/v1/cluster/members/${id}?force=true`)

@@ -108,7 +108,7 @@ export class Cluster implements Served {
       tap: (from, to, message) => {
         this.observer.sent(from, message)
         if (message.type === 'raft') for (const listener of this.#listeners) listener(from, message.message)
-        world.transcript.detail(() => `${from} → ${to} ${JSON.stringify(message)}`)
+        world.transcript.traceDetail(() => `${from} → ${to} ${JSON.stringify(message)}`)
       },
     })
     const names = Array.from({ length: plan.nodes + plan.spares }, (_, at) => `n${at + 1}`)
@@ -158,10 +158,10 @@ export class Cluster implements Served {
         segmentBytes: plan.segmentBytes,
         overlayBytes: plan.overlayBytes,
         sizes: plan.sizes,
-        count: (what) => this.count(what),
+        countEvent: (what) => this.count(what),
         onViolation: (invariant, facts) => this.observer.reportViolation(invariant, facts),
         onLog,
-        onEnd: (machine, error) => this.reports.ended(machine, error),
+        onExit: (machine, error) => this.reports.ended(machine, error),
       })
     this.machines = names.map((id) => this.build(id))
     const historyTime = () => history.events.length - 0.5
@@ -288,7 +288,7 @@ export class Cluster implements Served {
   /** Saves a copy of the machine's data directory for a later fault, unless the machine has a data fault. */
   async copy(machine: Machine): Promise<void> {
     if (this.#copies === undefined || this.dataFaults.has(machine) || machine.states.size === 0) return
-    const { starts } = machine
+    const { startCount: starts } = machine
     const origin = { at: this.world.now, starts, configuration: this.observer.committedConfiguration.index }
     const copy = { ...origin, directory: await machine.copy() }
     this.#copies.set(machine, [...this.copiesOf(machine), copy].slice(-keptCopies))
@@ -354,7 +354,7 @@ export class Cluster implements Served {
    */
   async timePassed(jump: number): Promise<number | undefined> {
     const before = this.time
-    for (const machine of this.machines) machine.clockOffset += jump
+    for (const machine of this.machines) machine.clockOffsetMs += jump
     await this.world.sleep(2000)
     const after = this.time
     return before === undefined || after === undefined ? undefined : after - before
@@ -364,9 +364,9 @@ export class Cluster implements Served {
   async heal(): Promise<void> {
     this.#isHealed = true
     for (const machine of this.machines) {
-      machine.slowness = 1
+      machine.diskLatencyFactor = 1
       machine.disk.heal()
-      machine.disarm()
+      machine.disarmDiskTrap()
       for (const state of machine.states.values()) state.heal()
       machine.process.thaw()
     }

@@ -3,9 +3,9 @@
 
 import { logEvents } from '../../../src/node/model/log-events.ts'
 import type { StateMachine } from '../../../src/store/state-machine.ts'
-import { check } from '../../../src/testing/linearizability/checker.ts'
+import { checkLinearizability } from '../../../src/testing/linearizability/checker.ts'
 import { callsOf, History } from '../../../src/testing/linearizability/history.ts'
-import { keyValue } from '../../../src/testing/linearizability/key-value.ts'
+import { keyValueModel } from '../../../src/testing/linearizability/key-value.ts'
 import { describeMiscount, talliesOf } from '../../../src/testing/linearizability/tally.ts'
 import type { Machine } from '../../../src/testing/simulator/machine.ts'
 import { Random } from '../../../src/testing/simulator/random.ts'
@@ -120,12 +120,12 @@ export function run({ seed, trace, focus }: RunOptions): Report {
     seed,
     violation: violation === undefined ? undefined : `${violation.invariant}: ${violation.facts}`,
     hash: world.transcript.hash,
-    lastLines: world.transcript.last,
+    lastLines: world.transcript.lastLines,
     counts: cluster.counts,
     pairs: scenario.overlaps.pairs,
     advice: scenario.operator.followed,
     virtualMs: world.now,
-    events: world.events,
+    events: world.eventCount,
   }
 }
 
@@ -289,7 +289,7 @@ class Scenario {
   async #found(): Promise<void> {
     const [initiator] = this.#cluster.machines
     // With two nodes the clock stays correct, because no node could tell which of two clocks is right.
-    if (initiator !== undefined && this.#plan.nodes > 2) initiator.clockOffset = this.#plan.initiatorAhead
+    if (initiator !== undefined && this.#plan.nodes > 2) initiator.clockOffsetMs = this.#plan.initiatorAhead
     await this.#cluster.begin()
   }
 
@@ -422,7 +422,7 @@ class Scenario {
   async #inject(fault: Fault): Promise<void> {
     const { name, act } = fault
     const { activities } = this.#cluster
-    this.#world.transcript.detail(() => `tries ${name}`)
+    this.#world.transcript.traceDetail(() => `tries ${name}`)
     const what = await act(this.#cluster, this.#random)
     if (what === undefined) return
     this.#cluster.count(name)
@@ -554,7 +554,7 @@ class Scenario {
     this.#cluster.counts.set('unknown outcomes', calls.filter(({ result }) => result === undefined).length)
     const several = calls.filter(({ operation }) => operation.type === 'transaction')
     this.#cluster.counts.set('transactions', several.length)
-    const verdict = check(keyValue, calls, { maxSteps })
+    const verdict = checkLinearizability(keyValueModel, calls, { maxSteps })
     if (verdict.type === 'violation')
       this.#cluster.observer.reportViolation('every history is linearizable', verdict.text)
     // An undecided search proves nothing. Such searches are counted, because many of them would make the

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { perfectLink } from '../../../src/testing/chaos/cluster/proxy.ts'
-import { Targets } from '../../../src/testing/chaos/faults/fault.ts'
+import { FaultTargets } from '../../../src/testing/chaos/faults/fault.ts'
 import { memberFaults } from '../../../src/testing/chaos/faults/members.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import type { Random } from '../../../src/testing/simulator/random.ts'
@@ -21,7 +21,7 @@ const link = { ...perfectLink, latency: 10 }
 export function delayLinks(cluster: ProcessCluster): void {
   const next = `n${Math.max(...cluster.ids.map((id) => Number(id.slice(1)))) + 1}`
   const ids = [...cluster.ids, next]
-  for (const from of ids) for (const to of ids) cluster.mesh.slow(from, to, link)
+  for (const from of ids) for (const to of ids) cluster.mesh.setLinkQuality(from, to, link)
 }
 
 function otherNode(cluster: ProcessCluster, random: Random): string {
@@ -55,14 +55,14 @@ function restart(role: 'leader' | 'follower', how: 'stop' | 'kill'): Disruption 
 function replace(name: 'wipe' | 'members'): Disruption {
   return async (cluster, random) => {
     await makeLeader(cluster, survivor)
-    let targets: Targets
-    do targets = await Targets.choose(cluster, { fault: name, seed: random.below(2 ** 31), onLeader: false })
+    let targets: FaultTargets
+    do targets = await FaultTargets.choose(cluster, { fault: name, seed: random.below(2 ** 31), onLeader: false })
     while (targets.victim === survivor)
     const fault = memberFaults.find((candidate) => candidate.name === name) ?? assert.fail()
     const effect = await fault.begin(targets)
     await effect.heal()
     delayLinks(cluster)
-    return effect.what
+    return effect.description
   }
 }
 

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import type { Store } from '../../../src/sdk/index.ts'
-import { type Iteration, pause } from '../../../src/testing/chaos/clients/client-loops.ts'
+import { type Iteration, sleepUnlessAborted } from '../../../src/testing/chaos/clients/client-loops.ts'
 import { encodeValue, valueName } from '../../../src/testing/chaos/clients/values.ts'
 import { type Name, nameOf } from './expected.ts'
 import { despiteOutages, maxDisruptionSeconds } from './outages.ts'
@@ -85,9 +85,9 @@ export class Journal {
       }
     }
     const end = async (): Promise<void> => {
-      await pause(random.below(60_000), AbortSignal.any([signal, ending.signal]))
+      await sleepUnlessAborted(random.below(60_000), AbortSignal.any([signal, ending.signal]))
       until = this.revision
-      if ((seen.at(-1)?.revision ?? from) < until) await pause(maxDisruptionSeconds * 1000, ending.signal)
+      if ((seen.at(-1)?.revision ?? from) < until) await sleepUnlessAborted(maxDisruptionSeconds * 1000, ending.signal)
     }
     await Promise.race([follow(), end()]).finally(() => ending.abort())
     assert.deepEqual(

@@ -4,10 +4,10 @@
 import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
 import { Redis } from 'ioredis'
-import { type Iteration, pause } from '../../../src/testing/chaos/clients/client-loops.ts'
+import { type Iteration, sleepUnlessAborted } from '../../../src/testing/chaos/clients/client-loops.ts'
 import { storeName, storePath } from '../../../src/testing/chaos/clients/keys.ts'
 import { noEffectCodes } from '../../../src/testing/chaos/clients/rest-client.ts'
-import { chooseSize } from '../../../src/testing/chaos/clients/values.ts'
+import { chooseValueSize } from '../../../src/testing/chaos/clients/values.ts'
 import { host } from '../../../src/testing/chaos/cluster/local-nodes.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import type { ProcessCluster } from '../../support/process-cluster.ts'
@@ -48,7 +48,7 @@ export async function restRound({ cluster, expected }: Target, { random }: Itera
   expected.check(key, nameOf((await send({})).value))
   const headers = { 'idempotency-key': randomUUID() }
   if (random.happens(0.1)) await expected.delete(key, () => send({ method: 'DELETE', headers }))
-  else await expected.set(key, chooseSize(random), (body) => send({ method: 'PUT', headers, body }))
+  else await expected.set(key, chooseValueSize(random), (body) => send({ method: 'PUT', headers, body }))
 }
 
 /** Connects to a random node, and runs commands there for a while. An outage ends the connection. */
@@ -70,7 +70,7 @@ export async function redisConnection(target: Target, iteration: Iteration, paus
     await redis.connect()
     for (let left = iteration.random.below(60); left > 0 && !iteration.signal.aborted; left--) {
       await redisRound(redis, target, iteration)
-      await pause(pauseMs, iteration.signal)
+      await sleepUnlessAborted(pauseMs, iteration.signal)
     }
   } catch (error) {
     if (!(error instanceof Error && redisOutage.test(error.message))) throw error
@@ -95,7 +95,7 @@ async function redisRound(redis: Redis, { expected }: Target, { random }: Iterat
       assert.deepEqual(replies?.at(-1), [null, value.length])
     },
   ])
-  await expected.set(key, chooseSize(random), send)
+  await expected.set(key, chooseValueSize(random), send)
 }
 
 /**

@@ -8,9 +8,9 @@ import { inspect } from 'node:util'
 import { allocatorSettings } from '../../../src/cli/server/allocator.ts'
 import { connect } from '../../../src/sdk/index.ts'
 import { findLeaks, resourcesOf } from '../../../src/testing/chaos/checks/leaks.ts'
-import { differencesOf, replicasOf } from '../../../src/testing/chaos/checks/replicas.ts'
+import { describeReplicaDifferences, fetchAllReplicaContents } from '../../../src/testing/chaos/checks/replicas.ts'
 import { Vitals } from '../../../src/testing/chaos/checks/vitals.ts'
-import { pause, signalWithTimeout } from '../../../src/testing/chaos/clients/client-loops.ts'
+import { sleepUnlessAborted, signalWithTimeout } from '../../../src/testing/chaos/clients/client-loops.ts'
 import { storeName } from '../../../src/testing/chaos/clients/keys.ts'
 import { host } from '../../../src/testing/chaos/cluster/local-nodes.ts'
 import { Random } from '../../../src/testing/simulator/random.ts'
@@ -63,8 +63,8 @@ export async function soak(options: SoakOptions): Promise<ReadonlyMap<string, nu
   await using _ = cluster
   using _logs = { [Symbol.dispose]: () => keepLogs(cluster, options.out) }
   const vitals = new Vitals(cluster, now)
-  cluster.beforeEnd = () => vitals.sample()
-  cluster.onCrash = ({ node, how, output }) => onFailure(node, `${how}\n${output.slice(-1800)}`)
+  cluster.beforeProcessEnd = () => vitals.sample()
+  cluster.onCrash = ({ node, exitDescription: how, output }) => onFailure(node, `${how}\n${output.slice(-1800)}`)
   for (const node of cluster.ids) cluster.start(node)
   await cluster.ready(cluster.ids, maxDisruptionSeconds)
   const fresh = await resourcesOf(cluster, survivor)
@@ -93,7 +93,7 @@ export async function soak(options: SoakOptions): Promise<ReadonlyMap<string, nu
   const keepSampling = async (): Promise<void> => {
     while (!ending.aborted) {
       await sample().catch((error: unknown) => onError('sampler', error))
-      await pause(sampleMs, ending)
+      await sleepUnlessAborted(sampleMs, ending)
     }
     await sample().catch((error: unknown) => onError('sampler', error))
   }
@@ -107,8 +107,8 @@ export async function soak(options: SoakOptions): Promise<ReadonlyMap<string, nu
   for (const node of cluster.ids) await check(`the keys of ${node}`, () => workload.checkNode(node))
   await workload[Symbol.asyncDispose]()
   await check('the end', async () => {
-    const replicas = await despiteOutages('the replicas', () => replicasOf(cluster, 30))
-    for (const text of differencesOf(replicas)) onFailure('replicas', text)
+    const replicas = await despiteOutages('the replicas', () => fetchAllReplicaContents(cluster, 30))
+    for (const text of describeReplicaDifferences(replicas)) onFailure('replicas', text)
     const leaks = await despiteOutages('the metrics', () => findLeaks(cluster, fresh, 60))
     for (const text of leaks) onFailure('without clients', text)
     vitals.sample()
@@ -149,7 +149,7 @@ async function createCluster(
   })
   // A node begins each connection with its id for the proxy, so it must reach the JWT issuer through a proxy
   // too.
-  await cluster.mesh.add({ id: 'issuer', entry: issuerPort, target: Number(new URL(issuer.url).port) })
+  await cluster.mesh.add({ id: 'issuer', proxyPort: issuerPort, nodePort: Number(new URL(issuer.url).port) })
   delayLinks(cluster)
   // The probe is copied into its own directory, because it writes its reports next to itself.
   const probeDirectory = join(cluster.directory, 'heap')
@@ -160,7 +160,7 @@ async function createCluster(
   cluster.nodeFlags = ['--expose-gc', '--import', probe]
   cluster.start(survivor)
   cluster.nodeFlags = []
-  cluster.changeSeconds = maxDisruptionSeconds
+  cluster.membershipChangeTimeoutSeconds = maxDisruptionSeconds
   return { cluster, probeDirectory, issuerUrl }
 }
 
@@ -174,10 +174,10 @@ async function disrupt(
   const pauseMs = Math.min(60_000, (minutes * 60_000) / (2 * disruptions.length))
   for (;;) {
     for (const disruption of disruptions) {
-      await pause(pauseMs, signal)
+      await sleepUnlessAborted(pauseMs, signal)
       if (signal.aborted) return
       const text = await sampler.withoutCounting(() => disruption(cluster, random))
-      await cluster.settled(maxDisruptionSeconds)
+      await cluster.waitUntilAllServe(maxDisruptionSeconds)
       onDone(text)
     }
   }

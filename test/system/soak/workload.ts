@@ -24,7 +24,7 @@ import {
   ClientLoops,
   type Iteration,
   type LoopOptions,
-  pause,
+  sleepUnlessAborted,
 } from '../../../src/testing/chaos/clients/client-loops.ts'
 import { chooseLargeSize, largeKeys, storeName } from '../../../src/testing/chaos/clients/keys.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
@@ -151,8 +151,8 @@ export class Workload implements AsyncDisposable {
 
   async stop(): Promise<void> {
     await Promise.all([this.#loops.stop(), this.#abortingLoops.stop()])
-    this.rounds.set('clients that hang up', this.#aborting.count)
-    for (const { client, text } of this.#abortingLoops.unexpected) this.#options.onError(client, text)
+    this.rounds.set('clients that hang up', this.#aborting.abandonedCount)
+    for (const { client, text } of this.#abortingLoops.unexpectedResponses) this.#options.onError(client, text)
     for (const { key, value } of this.#aborting.abandonedWrites) this.#expected.allow(key, value)
   }
 
@@ -232,7 +232,7 @@ export class Workload implements AsyncDisposable {
     const value = String(random.next())
     await using lease = await client.lease('60s')
     await store.set('online', value, { lease })
-    await pause(random.below(30_000), signal)
+    await sleepUnlessAborted(random.below(30_000), signal)
     assert.equal(await store.getText('online'), value)
     await lease.revoke()
     assert.equal(await store.getText('online'), undefined)

@@ -50,7 +50,7 @@ export class Refusal extends Error {}
 type Probed = { readonly child: ChildProcess; readonly ended: Promise<unknown>; output: string }
 
 function startProbed(cluster: ProcessCluster, id: string, { rangeKeys, main }: NodeOptions): Probed {
-  const { args, env } = cluster.command(id)
+  const { args, env } = cluster.startCommandOf(id)
   const executable = main ?? (rangeKeys === undefined ? mainFile : sourceMain)
   const child = fork(executable, [...args, '--redis', `${host}:${cluster.node(id).redisPort}`], {
     env: {
@@ -100,7 +100,7 @@ export class ProbedNode implements AsyncDisposable {
       const isReady = async (id: string) => {
         for (const { child, output } of node.#nodes)
           assert(child.exitCode === null, `The node has ended: ${output}`)
-        if ((await cluster.status(id, '/readyz')) !== 200) return undefined
+        if ((await cluster.statusCodeOf(id, '/readyz')) !== 200) return undefined
         return (await logOf(cluster, id)).match('listens') ?? undefined
       }
       for (const id of cluster.ids) await eventually('the node to be ready', () => isReady(id), 120)

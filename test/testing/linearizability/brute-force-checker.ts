@@ -41,7 +41,7 @@ function explains(
   if (left.every(({ result }) => result === undefined)) return true
   return left.some((call) => {
     // A call that ended before this one began must come first.
-    if (left.some((other) => other.returned < call.invoked)) return false
+    if (left.some((other) => other.returnedAt < call.invokedAt)) return false
     const rest = left.filter((other) => other !== call)
     return worldsAfter(call, from, versions).some((world) => explains(rest, world, versions))
   })

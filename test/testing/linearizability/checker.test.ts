@@ -3,11 +3,11 @@
 
 import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { check, type Verdict } from '../../../src/testing/linearizability/checker.ts'
+import { checkLinearizability, type Verdict } from '../../../src/testing/linearizability/checker.ts'
 import {
   type Condition,
   type KeyResult,
-  keyValue,
+  keyValueModel,
   type Operation,
   type Result,
 } from '../../../src/testing/linearizability/key-value.ts'
@@ -18,13 +18,13 @@ import { generateHistory, mutate, type Plan } from './generated-histories.ts'
 type Known = Call<Operation, Result>
 
 /** A completed call that lasts from `invoked` to `returned`. */
-function call(invoked: number, returned: number, operation: Operation, result: Result): Known {
-  return { operation, result, invoked, returned }
+function call(invokedAt: number, returnedAt: number, operation: Operation, result: Result): Known {
+  return { operation, result, invokedAt, returnedAt }
 }
 
 /** A call of unknown outcome. */
-function maybe(invoked: number, operation: Operation): Known {
-  return { operation, result: undefined, invoked, returned: Number.POSITIVE_INFINITY }
+function maybe(invokedAt: number, operation: Operation): Known {
+  return { operation, result: undefined, invokedAt, returnedAt: Number.POSITIVE_INFINITY }
 }
 
 const get: Operation = { type: 'get', key: 'k' }
@@ -55,7 +55,7 @@ const done: Result = { type: 'done', results: [written, written] }
 const found = (value: string): KeyResult => ({ type: 'found', value })
 
 it('the checker accepts a write with an unknown outcome if a later read returns its value, even with a touch in between', () => {
-  const verdict = check(keyValue, [
+  const verdict = checkLinearizability(keyValueModel, [
     call(0, 1, both('1'), done),
     maybe(2, set('2')),
     call(3, 4, recordedTouch, { type: 'renewed', version: 3 }),
@@ -66,7 +66,7 @@ it('the checker accepts a write with an unknown outcome if a later read returns 
 
 it('the model lets a touch assign a new version only in a store with history', () => {
   const after = (touched: Known, version: number) =>
-    check(keyValue, [
+    checkLinearizability(keyValueModel, [
       call(0, 1, set('1'), { type: 'written', version: 1 }),
       touched,
       call(4, 5, get, { type: 'found', value: '1', version }),
@@ -88,7 +88,7 @@ it('the model lets a touch assign a new version only in a store with history', (
 })
 
 function judge(calls: readonly Known[]): Verdict<Operation, Result>['type'] {
-  const verdict = check(keyValue, calls)
+  const verdict = checkLinearizability(keyValueModel, calls)
   expect(isLinearizable(calls), 'the second opinion').toBe(verdict.type === 'linearizable')
   return verdict.type
 }
@@ -368,7 +368,7 @@ describe('a history generated from a sequential store', () => {
   it('a history from a sequential store is linearizable, however long its calls take and whichever responses are lost', async () => {
     await fc.assert(
       fc.property(fc.array(plan, { maxLength: 120 }), shape, (plans, options) => {
-        expect(check(keyValue, generateHistory(plans, options)).type).toBe('linearizable')
+        expect(checkLinearizability(keyValueModel, generateHistory(plans, options)).type).toBe('linearizable')
       }),
       { numRuns: 300 },
     )
@@ -385,7 +385,7 @@ describe('a history generated from a sequential store', () => {
         fc.record({ at: fc.nat(), how: fc.nat() }),
         (plans, options, choice) => {
           const calls = mutate(generateHistory(plans, options), choice)
-          expect(check(keyValue, calls).type === 'linearizable').toBe(isLinearizable(calls))
+          expect(checkLinearizability(keyValueModel, calls).type === 'linearizable').toBe(isLinearizable(calls))
         },
       ),
       { numRuns: 1500 },
@@ -452,7 +452,7 @@ describe('a history of random answers', () => {
       fc.property(fc.array(random, { minLength: 1, maxLength: 6 }), (calls) => {
         const opinion = isLinearizable(calls)
         verdicts[`${opinion}`]++
-        expect(check(keyValue, calls).type === 'linearizable').toBe(opinion)
+        expect(checkLinearizability(keyValueModel, calls).type === 'linearizable').toBe(opinion)
       }),
       { numRuns: 4000 },
     )
@@ -469,7 +469,7 @@ describe('a violation', () => {
       calls.push({ ...call(round * 10 + 5, round * 10 + 9, get, found(`v${round}`)), note: `c2 ${round}` })
     }
     const stale = { ...call(2005.5, 2008, get, found('v198')), note: 'c3 late' }
-    const verdict = check(keyValue, [...calls, stale])
+    const verdict = checkLinearizability(keyValueModel, [...calls, stale])
     if (verdict.type !== 'violation') throw new Error(verdict.type)
     expect(verdict.keys).toEqual(['k'])
     // Three calls prove it: the write of the value that was read, a later call, and the stale read.
@@ -480,7 +480,7 @@ describe('a violation', () => {
   })
 
   it('the report of a violation also shows the later write of the value that was read', () => {
-    const verdict = check(keyValue, [
+    const verdict = checkLinearizability(keyValueModel, [
       { ...call(0, 1, get, found('1')), note: 'reader' },
       { ...call(2, 3, set('1'), written), note: 'writer' },
     ])
@@ -496,7 +496,7 @@ describe('a violation', () => {
 
   it('the report of a violation names its key, and omits other keys', () => {
     const other: Operation = { type: 'set', key: 'other', value: 'x' }
-    const verdict = check(keyValue, [call(0, 1, other, written), ...(bad['a read of the future'] ?? [])])
+    const verdict = checkLinearizability(keyValueModel, [call(0, 1, other, written), ...(bad['a read of the future'] ?? [])])
     expect(verdict).toMatchObject({ type: 'violation', keys: ['k'] })
   })
 })
@@ -518,8 +518,8 @@ describe('the search', () => {
         calls.push(call(from, from + 1, { type: 'get', key }, found(`lost ${n} ${key}`)))
       }
     }
-    expect(check(keyValue, calls).type).toBe('linearizable')
-    const verdict = check(keyValue, [
+    expect(checkLinearizability(keyValueModel, calls).type).toBe('linearizable')
+    const verdict = checkLinearizability(keyValueModel, [
       ...calls,
       call(2000, 2001, { type: 'get', key: 'a' }, found('lost 3 a')),
     ])
@@ -529,7 +529,7 @@ describe('the search', () => {
 
   it('the search ends as undecided when it runs out of steps', () => {
     const calls = Array.from({ length: 200 }, (_, n) => call(0, 1000, set(`v${n}`), written))
-    const verdict = check(keyValue, [...calls, call(2000, 2001, get, absent)], { maxSteps: 10_000 })
+    const verdict = checkLinearizability(keyValueModel, [...calls, call(2000, 2001, get, absent)], { maxSteps: 10_000 })
     expect(verdict).toMatchObject({ type: 'undecided', keys: ['k'] })
   })
 
@@ -538,7 +538,7 @@ describe('the search', () => {
     for (let round = 0; round < 200; round++) {
       calls.push(call(1000 + round * 2, 1001 + round * 2, set(`v${round}`), written))
     }
-    const verdict = check(keyValue, [...calls, call(2000, 2001, get, found('v7'))])
+    const verdict = checkLinearizability(keyValueModel, [...calls, call(2000, 2001, get, found('v7'))])
     expect(verdict.type).toBe('violation')
     expect(verdict.steps).toBeLessThan(100_000)
   })
@@ -553,7 +553,7 @@ describe('the search', () => {
       lost: n % 97 === 0,
       effect: n % 2 === 0,
     }))
-    expect(check(keyValue, generateHistory(plans, { keys: 1, versions: true })).type).toBe('linearizable')
+    expect(checkLinearizability(keyValueModel, generateHistory(plans, { keys: 1, versions: true })).type).toBe('linearizable')
   })
 
   it("the checker can explain a counter's value as the sum of several increments whose outcomes are unknown", () => {
@@ -562,25 +562,25 @@ describe('the search', () => {
       initial: 0,
       step: (state, added, result) =>
         result === undefined || result === state + added ? state + added : illegal,
-      name: (state) => `${state}`,
+      stateIdOf: (state) => `${state}`,
       keys: () => ['counter'],
       requiredKeys: () => ['counter'],
-      isPure: (added) => added === 0,
+      isReadOnly: (added) => added === 0,
       isNeverLegal: () => false,
       simplify: (calls) => calls,
-      forget: (added) => (added === 0 ? undefined : added),
+      withoutResult: (added) => (added === 0 ? undefined : added),
       describe: (added, result) => `add ${added} → ${result}`,
-      isSource: () => false,
+      wroteValueOf: () => false,
     }
     const lost = [1, 2].map((operation) => ({
       operation,
       result: undefined,
-      invoked: 0,
-      returned: Number.POSITIVE_INFINITY,
+      invokedAt: 0,
+      returnedAt: Number.POSITIVE_INFINITY,
     }))
-    const read = (result: number) => ({ operation: 0, result, invoked: 1, returned: 2 })
-    for (const sum of [0, 1, 2, 3]) expect(check(counter, [...lost, read(sum)]).type).toBe('linearizable')
-    expect(check(counter, [...lost, read(4)]).type).toBe('violation')
+    const read = (result: number) => ({ operation: 0, result, invokedAt: 1, returnedAt: 2 })
+    for (const sum of [0, 1, 2, 3]) expect(checkLinearizability(counter, [...lost, read(sum)]).type).toBe('linearizable')
+    expect(checkLinearizability(counter, [...lost, read(4)]).type).toBe('violation')
   })
 
   it('the search checks all keys of a multi-key call together', () => {
@@ -594,22 +594,22 @@ describe('the search', () => {
         if (result !== undefined && result !== moved) return illegal
         return moved ? to : state
       },
-      name: (state) => state,
+      stateIdOf: (state) => state,
       keys: ({ from, to }) => [from, to],
       requiredKeys: (_state, { from, to }) => [from, to],
-      isPure: (_, result) => !result,
+      isReadOnly: (_, result) => !result,
       isNeverLegal: () => false,
       simplify: (calls) => calls,
-      forget: (move, moved) => (moved ? move : undefined),
+      withoutResult: (move, moved) => (moved ? move : undefined),
       describe: ({ from, to }, result) => `${from} to ${to}: ${result}`,
-      isSource: () => false,
+      wroteValueOf: () => false,
     }
     const moves = [
-      { operation: { from: 'a', to: 'b' }, result: true, invoked: 0, returned: 1 },
-      { operation: { from: 'b', to: 'c' }, result: true, invoked: 2, returned: 3 },
+      { operation: { from: 'a', to: 'b' }, result: true, invokedAt: 0, returnedAt: 1 },
+      { operation: { from: 'b', to: 'c' }, result: true, invokedAt: 2, returnedAt: 3 },
     ]
-    expect(check(token, moves).type).toBe('linearizable')
-    const twice = { operation: { from: 'b', to: 'd' }, result: true, invoked: 4, returned: 5 }
-    expect(check(token, [...moves, twice])).toMatchObject({ type: 'violation', keys: ['a', 'b', 'c', 'd'] })
+    expect(checkLinearizability(token, moves).type).toBe('linearizable')
+    const twice = { operation: { from: 'b', to: 'd' }, result: true, invokedAt: 4, returnedAt: 5 }
+    expect(checkLinearizability(token, [...moves, twice])).toMatchObject({ type: 'violation', keys: ['a', 'b', 'c', 'd'] })
   })
 })

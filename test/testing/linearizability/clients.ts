@@ -5,7 +5,7 @@ import { TrivetError } from '../../../src/protocol/errors.ts'
 import type { Condition as StoreCondition } from '../../../src/store/model/commands.ts'
 import type { Item } from '../../../src/store/model/items.ts'
 import type { OperationResult, Outcome } from '../../../src/store/model/outcomes.ts'
-import type { History, Invocation, Request } from '../../../src/testing/linearizability/history.ts'
+import type { History, Invocation, CallRequest } from '../../../src/testing/linearizability/history.ts'
 import type {
   Condition,
   KeyOperation,
@@ -37,7 +37,7 @@ export type Served = {
  */
 export async function use(
   { cluster, history }: { readonly cluster: Served; readonly history: History },
-  what: Request,
+  what: CallRequest,
   deadlineMs: number,
 ): Promise<Result | undefined> {
   const invocation = history.invoke(what)
@@ -53,7 +53,7 @@ export async function use(
 
 async function perform(
   cluster: Served,
-  { node, operation, maxStale }: Request,
+  { node, operation, maxStale }: CallRequest,
   deadlineMs: number,
 ): Promise<Result> {
   if (operation.type === 'get') {

@@ -98,13 +98,13 @@ export function generateHistory(
   const store = new Store()
   return plans.map((plan, at) => {
     const operation = operationOf(plan, at, { keys: options.keys, store })
-    const invoked = at - plan.before
+    const invokedAt = at - plan.before
     if (plan.lost) {
       if (plan.effect) store.run(operation)
-      return { operation, result: undefined, invoked, returned: Number.POSITIVE_INFINITY }
+      return { operation, result: undefined, invokedAt, returnedAt: Number.POSITIVE_INFINITY }
     }
     const result = store.run(operation)
-    return { operation, result: options.versions ? result : bare(result), invoked, returned: at + plan.after }
+    return { operation, result: options.versions ? result : bare(result), invokedAt, returnedAt: at + plan.after }
   })
 }
 

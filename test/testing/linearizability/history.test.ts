@@ -1,10 +1,10 @@
 // Tests recording a history, storing it as JSON lines, and deriving calls from it.
 
 import { describe, expect, it } from 'vitest'
-import { check } from '../../../src/testing/linearizability/checker.ts'
-import { callsOf, fromLines, History, toLines } from '../../../src/testing/linearizability/history.ts'
+import { checkLinearizability } from '../../../src/testing/linearizability/checker.ts'
+import { callsOf, parseHistory, History, serializeHistory } from '../../../src/testing/linearizability/history.ts'
 import type { Operation } from '../../../src/testing/linearizability/key-value.ts'
-import { keyValue } from '../../../src/testing/linearizability/key-value.ts'
+import { keyValueModel } from '../../../src/testing/linearizability/key-value.ts'
 
 const operation: Operation = { type: 'set', key: 'k', value: 'v' }
 
@@ -33,7 +33,7 @@ describe('a read with maxStale', () => {
       history.invoke({ ...caller, operation: { type: 'set', key: 'k', value: 'v' } }).ok({ type: 'written' })
       now = 100
       history.invoke({ ...caller, operation: { type: 'get', key: 'k' }, maxStale }).ok({ type: 'absent' })
-      expect(check(keyValue, callsOf(fromLines(toLines(history.events)))).type).toBe(verdict)
+      expect(checkLinearizability(keyValueModel, callsOf(parseHistory(serializeHistory(history.events)))).type).toBe(verdict)
     },
   )
 })
@@ -42,16 +42,16 @@ describe('a history', () => {
   it('a recorded history omits failed calls, and gives calls with an unknown outcome no end time', () => {
     const calls = callsOf(recorded().events)
     expect(calls.map(({ note, operation: _, ...rest }) => rest)).toEqual([
-      { result: { type: 'written', version: 1, created: true }, invoked: 0, returned: 2 },
-      { result: undefined, invoked: 4, returned: Number.POSITIVE_INFINITY },
-      { result: undefined, invoked: 6, returned: Number.POSITIVE_INFINITY },
+      { result: { type: 'written', version: 1, created: true }, invokedAt: 0, returnedAt: 2 },
+      { result: undefined, invokedAt: 4, returnedAt: Number.POSITIVE_INFINITY },
+      { result: undefined, invokedAt: 6, returnedAt: Number.POSITIVE_INFINITY },
     ])
     expect(calls[0]?.note).toBe('c1 at n1, 1.0–3.0 ms')
   })
 
   it('a history survives a round trip through its file format', () => {
     const { events } = recorded()
-    expect(fromLines(toLines(events))).toEqual(events)
+    expect(parseHistory(serializeHistory(events))).toEqual(events)
   })
 
   it('a history lets a call end only once', () => {
@@ -71,6 +71,6 @@ describe('a history', () => {
       /Line 4: call 9/,
     ],
   ])('a history file is rejected if it has %s', (_, corrupt, message) => {
-    expect(() => fromLines(corrupt(toLines(recorded().events)))).toThrow(message)
+    expect(() => parseHistory(corrupt(serializeHistory(recorded().events)))).toThrow(message)
   })
 })

@@ -8,7 +8,7 @@ import { hasProcfs } from '../cluster/local-nodes.ts'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
 import { descriptorsOf } from '../faults/corruption.ts'
 
-export type Resources = {
+export type NodeResources = {
   /** The directories of the node's checkpoints. */
   readonly checkpoints: readonly string[]
   /** The target of each file descriptor. Listening and established TCP sockets are omitted. */
@@ -22,7 +22,7 @@ const allowedExtraDescriptors = 4
 /** The number of descriptors that the event loop of one worker thread uses. */
 const descriptorsPerWorker = 5
 
-export async function resourcesOf(cluster: ProcessCluster, node: string): Promise<Resources> {
+export async function resourcesOf(cluster: ProcessCluster, node: string): Promise<NodeResources> {
   const response = await cluster.fetch(node, '/metrics', { ms: 10_000 })
   const metrics = await response.text()
   const pid = cluster.pid(node)
@@ -51,8 +51,8 @@ async function liveSocketsOf(pid: number): Promise<readonly string[]> {
  * the first client connected.
  */
 export function leaksIn(
-  { checkpoints, descriptors, metrics }: Resources,
-  fresh: Resources,
+  { checkpoints, descriptors, metrics }: NodeResources,
+  initialResources: NodeResources,
 ): readonly string[] {
   const leaks: string[] = []
   const checkpointsInUse = metricOf(metrics, 'trivet_frozen_states')
@@ -61,25 +61,25 @@ export function leaksIn(
   const hasSentSnapshot = metricOf(metrics, 'trivet_snapshot_sent_bytes_total') > 0
   const checkpointCount = Math.max(checkpointsInUse, hasSentSnapshot ? 0 : checkpoints.length)
   if (checkpointCount > 0) leaks.push(`${checkpointCount} checkpoints: ${formatExamples(checkpoints)}`)
-  const files = descriptors.filter((target) => kindOf(target) === 'files')
-  const deletedFiles = files.filter((path) => path.endsWith(' (deleted)'))
+  const openFilePaths = descriptors.filter((target) => descriptorKindOf(target) === 'files')
+  const deletedFiles = openFilePaths.filter((path) => path.endsWith(' (deleted)'))
   if (deletedFiles.length > 0)
     leaks.push(`${deletedFiles.length} descriptors of deleted files: ${formatExamples(deletedFiles)}`)
-  for (const [path, { length }] of Map.groupBy(files, (file) => file)) {
+  for (const [path, { length }] of Map.groupBy(openFilePaths, (file) => file)) {
     // A file may be open twice: once for reading and once for writing.
     if (length > 2) leaks.push(`${length} descriptors of ${path}`)
   }
-  for (const [kind, allowed] of [
+  for (const [kind, allowedCount] of [
     ['sockets', 0],
     [
       'other descriptors',
-      allowedExtraDescriptors + descriptorsPerWorker * estimateScriptWorkers(descriptors, fresh.descriptors),
+      allowedExtraDescriptors + descriptorsPerWorker * estimateScriptWorkers(descriptors, initialResources.descriptors),
     ],
   ] as const) {
     const countOfKind = (targets: readonly string[]) =>
-      targets.filter((target) => kindOf(target) === kind).length
-    const extraCount = countOfKind(descriptors) - countOfKind(fresh.descriptors)
-    if (extraCount > allowed) leaks.push(`${extraCount} more unused ${kind} than at the start`)
+      targets.filter((target) => descriptorKindOf(target) === kind).length
+    const extraCount = countOfKind(descriptors) - countOfKind(initialResources.descriptors)
+    if (extraCount > allowedCount) leaks.push(`${extraCount} more unused ${kind} than at the start`)
   }
   for (const [, queue, unit, size] of metrics.matchAll(
     /^trivet_queue_size\{queue="(.*?)",unit="(.*?)".*\} (\S+)$/gm,
@@ -98,13 +98,13 @@ export function leaksIn(
  */
 export async function findLeaks(
   cluster: ProcessCluster,
-  fresh: Resources,
+  initialResources: NodeResources,
   seconds: number,
 ): Promise<readonly string[]> {
   const deadline = performance.now() + seconds * 1000
   const leaksByNode = cluster.ids.map(async (node) => {
     for (;;) {
-      const leaks = leaksIn(await resourcesOf(cluster, node), fresh)
+      const leaks = leaksIn(await resourcesOf(cluster, node), initialResources)
       if (leaks.length === 0 || performance.now() > deadline)
         return leaks.map((leak) => `${node} holds ${leak}`)
       await delay(250)
@@ -117,12 +117,12 @@ export async function findLeaks(
  * Estimates how many worker threads for Lua scripts a node has started. They stay for minutes after their
  * last script, so their descriptors are not leaks. Each of the node's original threads starts at most two.
  */
-function estimateScriptWorkers(descriptors: readonly string[], fresh: readonly string[]): number {
+function estimateScriptWorkers(descriptors: readonly string[], initialDescriptors: readonly string[]): number {
   const countEventLoops = (targets: readonly string[]) =>
     targets.filter((target) => target.includes('[eventpoll]')).length
   return Math.min(
-    Math.max(0, countEventLoops(descriptors) - countEventLoops(fresh)),
-    2 * countEventLoops(fresh),
+    Math.max(0, countEventLoops(descriptors) - countEventLoops(initialDescriptors)),
+    2 * countEventLoops(initialDescriptors),
   )
 }
 
@@ -132,11 +132,11 @@ function metricOf(metrics: string, name: string): number {
   return Number(value)
 }
 
-function kindOf(target: string): 'files' | 'sockets' | 'other descriptors' {
+function descriptorKindOf(target: string): 'files' | 'sockets' | 'other descriptors' {
   if (target.startsWith('socket:')) return 'sockets'
   return /^\/(?!dev\/|proc\/)/.test(target) ? 'files' : 'other descriptors'
 }
 
-function formatExamples(all: readonly string[]): string {
-  return all.slice(0, 3).join(', ') + (all.length > 3 ? ', …' : '')
+function formatExamples(items: readonly string[]): string {
+  return items.slice(0, 3).join(', ') + (items.length > 3 ? ', …' : '')
 }

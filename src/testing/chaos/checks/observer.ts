@@ -3,7 +3,7 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
 
-export type SeenRole =
+export type ObservedRole =
   | 'leader'
   | 'follower'
   | 'candidate'
@@ -18,7 +18,7 @@ export type SeenRole =
 export type RoleChange = {
   readonly time: number
   readonly node: string
-  readonly role: SeenRole
+  readonly role: ObservedRole
   readonly term?: number
 }
 
@@ -27,8 +27,8 @@ export type SplitBrain = { readonly time: number; readonly term: number; readonl
 
 const pollIntervalMs = 250
 
-export class Observer {
-  readonly changes: RoleChange[] = []
+export class RoleObserver {
+  readonly roleChanges: RoleChange[] = []
   readonly splitBrains: SplitBrain[] = []
   readonly #cluster: ProcessCluster
   readonly #now: () => number
@@ -55,7 +55,7 @@ export class Observer {
   }
 
   /** The last observed role of each node. */
-  get roles(): ReadonlyMap<string, RoleChange> {
+  get currentRoles(): ReadonlyMap<string, RoleChange> {
     return this.#lastRoles
   }
 
@@ -77,7 +77,7 @@ export class Observer {
       this.#recordRole(node, state, undefined)
       return
     }
-    const ownStatus = (await this.#cluster.tryCluster(node))?.members.find((member) => member.self)
+    const ownStatus = (await this.#cluster.tryFetchClusterStatus(node))?.members.find((member) => member.self)
     // Ignores a response that the node sent just before it was killed or paused.
     const stateAfterRequest = this.#cluster.state(node)
     if (stateAfterRequest !== 'up') this.#recordRole(node, stateAfterRequest, undefined)
@@ -85,12 +85,12 @@ export class Observer {
     if (ownStatus?.role === 'leader' && ownStatus.term !== undefined) this.#recordLeader(node, ownStatus.term)
   }
 
-  #recordRole(node: string, role: SeenRole, term: number | undefined): void {
+  #recordRole(node: string, role: ObservedRole, term: number | undefined): void {
     const lastRole = this.#lastRoles.get(node)
     if (lastRole?.role === role && lastRole.term === term) return
     const change = { time: this.#now(), node, role, ...(term === undefined ? {} : { term }) }
     this.#lastRoles.set(node, change)
-    this.changes.push(change)
+    this.roleChanges.push(change)
   }
 
   #recordLeader(node: string, term: number): void {
@@ -100,7 +100,7 @@ export class Observer {
   }
 }
 
-function roleOf(role: string | undefined): SeenRole {
+function roleOf(role: string | undefined): ObservedRole {
   switch (role) {
     case 'leader':
     case 'follower':

@@ -3,13 +3,13 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { storePath } from '../clients/keys.ts'
 import { decodeValue } from '../clients/values.ts'
-import { timeoutMs } from '../cluster/local-nodes.ts'
+import { smallRequestTimeoutMs } from '../cluster/local-nodes.ts'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
 
 type StoredValue = { readonly revision: number; readonly value: string }
 
 /** The keys and values of one node, with the revision of its state. */
-export type Replica = {
+export type ReplicaContents = {
   readonly node: string
   readonly revision: number
   readonly keys: ReadonlyMap<string, StoredValue>
@@ -21,10 +21,10 @@ export type Replica = {
  * Reads the data of all nodes. Repeats that until they have the same revision, or `seconds` have passed.
  * Clients must not write in the meantime.
  */
-export async function replicasOf(cluster: ProcessCluster, seconds: number): Promise<readonly Replica[]> {
+export async function fetchAllReplicaContents(cluster: ProcessCluster, seconds: number): Promise<readonly ReplicaContents[]> {
   const deadline = performance.now() + seconds * 1000
   for (;;) {
-    const replicas = await Promise.all(cluster.ids.map((id) => replicaOf(cluster, id)))
+    const replicas = await Promise.all(cluster.ids.map((id) => fetchReplicaContents(cluster, id)))
     // The revisions can differ briefly, because a write with an unknown outcome may still be applied.
     const hasConverged = new Set(replicas.map(({ revision }) => revision)).size === 1
     if (hasConverged || performance.now() > deadline) return replicas
@@ -32,14 +32,14 @@ export async function replicasOf(cluster: ProcessCluster, seconds: number): Prom
   }
 }
 
-type Page = {
+type KeyListPage = {
   readonly keys: readonly { readonly key: string; readonly revision: number }[]
   readonly cursor?: string
   readonly revision: number
 }
 
-async function replicaOf(cluster: ProcessCluster, node: string): Promise<Replica> {
-  const listedKeys: Page['keys'][number][] = []
+async function fetchReplicaContents(cluster: ProcessCluster, node: string): Promise<ReplicaContents> {
+  const listedKeys: KeyListPage['keys'][number][] = []
   let revision = 0
   let cursor: string | undefined
   do {
@@ -48,23 +48,23 @@ async function replicaOf(cluster: ProcessCluster, node: string): Promise<Replica
       node,
       `${storePath}/keys?consistency=stale&limit=1000${cursorParameter}`,
       {
-        ms: timeoutMs,
+        ms: smallRequestTimeoutMs,
       },
     )
     if (!response.ok) throw new Error(`${node} lists no keys: ${response.status} ${await response.text()}`)
-    const page = (await response.json()) as Page
+    const page = (await response.json()) as KeyListPage
     listedKeys.push(...page.keys)
     revision = page.revision
     cursor = page.cursor
   } while (cursor !== undefined)
   const keys = new Map<string, StoredValue>()
   const remainingKeys = listedKeys.values()
-  const readers = Array.from({ length: 8 }, async () => {
-    for (const { key, revision: listedAt } of remainingKeys)
-      keys.set(key, await fetchStoredValue(cluster, node, key, listedAt))
+  const valueFetchers = Array.from({ length: 8 }, async () => {
+    for (const { key, revision: listedRevision } of remainingKeys)
+      keys.set(key, await fetchStoredValue(cluster, node, key, listedRevision))
   })
-  await Promise.all(readers)
-  const ownStatus = (await cluster.tryCluster(node))?.members.find((member) => member.self)
+  await Promise.all(valueFetchers)
+  const ownStatus = (await cluster.tryFetchClusterStatus(node))?.members.find((member) => member.self)
   return { node, revision, keys, digest: ownStatus?.digest }
 }
 
@@ -72,14 +72,14 @@ async function fetchStoredValue(
   cluster: ProcessCluster,
   node: string,
   key: string,
-  listedAt: number,
+  listedRevision: number,
 ): Promise<StoredValue> {
-  const response = await cluster.fetch(node, `${storePath}/keys/${key}?consistency=stale`, { ms: timeoutMs })
+  const response = await cluster.fetch(node, `${storePath}/keys/${key}?consistency=stale`, { ms: smallRequestTimeoutMs })
   const bytes = await response.bytes()
   const revision = Number(response.headers.get('etag')?.replaceAll('"', ''))
-  if (response.status === 404) return { revision: listedAt, value: '(listed, but not there)' }
+  if (response.status === 404) return { revision: listedRevision, value: '(listed, but not there)' }
   if (!response.ok) throw new Error(`${node} answers ${response.status} to a read of ${key}`)
-  if (revision !== listedAt) return { revision, value: `(listed at revision ${listedAt})` }
+  if (revision !== listedRevision) return { revision, value: `(listed at revision ${listedRevision})` }
   try {
     return { revision, value: decodeValue(bytes) }
   } catch (error) {
@@ -88,17 +88,17 @@ async function fetchStoredValue(
 }
 
 /** Describes each difference between the replicas. Returns nothing if they are equal. */
-export function differencesOf(replicas: readonly Replica[]): readonly string[] {
-  const [first, ...others] = replicas
-  if (first === undefined) return []
+export function describeReplicaDifferences(replicas: readonly ReplicaContents[]): readonly string[] {
+  const [firstReplica, ...otherReplicas] = replicas
+  if (firstReplica === undefined) return []
   const differences: string[] = []
-  for (const otherReplica of others) {
-    if (otherReplica.revision !== first.revision) {
+  for (const otherReplica of otherReplicas) {
+    if (otherReplica.revision !== firstReplica.revision) {
       differences.push(
-        `${first.node} is at revision ${first.revision}, ${otherReplica.node} at ${otherReplica.revision}`,
+        `${firstReplica.node} is at revision ${firstReplica.revision}, ${otherReplica.node} at ${otherReplica.revision}`,
       )
     }
-    const firstDigest = first.digest
+    const firstDigest = firstReplica.digest
     const otherDigest = otherReplica.digest
     if (
       firstDigest !== undefined &&
@@ -107,12 +107,12 @@ export function differencesOf(replicas: readonly Replica[]): readonly string[] {
     ) {
       const subject = `the digest of the state at entry ${firstDigest.index}`
       differences.push(
-        `${subject} is ${firstDigest.digest} at ${first.node}, ${otherDigest.digest} at ${otherReplica.node}`,
+        `${subject} is ${firstDigest.digest} at ${firstReplica.node}, ${otherDigest.digest} at ${otherReplica.node}`,
       )
     }
-    for (const key of new Set([...first.keys.keys(), ...otherReplica.keys.keys()])) {
-      const [one, two] = [first.keys.get(key), otherReplica.keys.get(key)].map(describeStored)
-      if (one !== two) differences.push(`${key} is ${one} at ${first.node}, ${two} at ${otherReplica.node}`)
+    for (const key of new Set([...firstReplica.keys.keys(), ...otherReplica.keys.keys()])) {
+      const [firstValueText, otherValueText] = [firstReplica.keys.get(key), otherReplica.keys.get(key)].map(describeStored)
+      if (firstValueText !== otherValueText) differences.push(`${key} is ${firstValueText} at ${firstReplica.node}, ${otherValueText} at ${otherReplica.node}`)
     }
   }
   return differences

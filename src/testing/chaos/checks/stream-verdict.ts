@@ -3,8 +3,8 @@
 
 import type { HistoryEvent } from '../../linearizability/history.ts'
 import { callsOf } from '../../linearizability/history.ts'
-import { partsOf } from '../../linearizability/key-value.ts'
-import { sizeOf } from '../clients/values.ts'
+import { singleKeyPartsOf } from '../../linearizability/key-value.ts'
+import { valueSizeOf } from '../clients/values.ts'
 
 /** A change of a key at a revision. `value` and `size` are absent if the response did not include them. */
 export type Change = {
@@ -20,8 +20,8 @@ export type Listing = {
   readonly client: string
   readonly prefix: string
   /** A page covers the keys after `after`, up to and including `through`. */
-  readonly after?: string | undefined
-  readonly through?: string | undefined
+  readonly afterKey?: string | undefined
+  readonly throughKey?: string | undefined
   /**
    * The highest revision that was acknowledged before the request. A listing at an older revision is stale.
    */
@@ -37,12 +37,12 @@ export type Listing = {
 export type WatchRecord = {
   readonly client: string
   readonly prefix: string
-  readonly from: number
-  readonly to: number
+  readonly fromRevision: number
+  readonly toRevision: number
   readonly changes: readonly Change[]
 }
 
-export type Streams = {
+export type RecordedStreams = {
   readonly listings: readonly Listing[]
   readonly watches: readonly WatchRecord[]
   /**
@@ -54,38 +54,38 @@ export type Streams = {
 
 type StreamViolation = { readonly type: 'wrong-listing' | 'wrong-watch'; readonly text: string }
 
-export function judgeStreams(events: readonly HistoryEvent[], streams: Streams): readonly StreamViolation[] {
+export function findStreamViolations(events: readonly HistoryEvent[], streams: RecordedStreams): readonly StreamViolation[] {
   const knownChanges = new KnownChanges(events, streams)
   return [
     ...streams.listings.flatMap((listing) => {
-      const [text] = listingErrors(listing, knownChanges)
+      const [firstError] = listingErrors(listing, knownChanges)
       const subject = `${listing.client}, listing of "${listing.prefix}" at revision ${listing.revision}`
-      return text === undefined ? [] : [{ type: 'wrong-listing', text: `${subject}: ${text}` } as const]
+      return firstError === undefined ? [] : [{ type: 'wrong-listing', text: `${subject}: ${firstError}` } as const]
     }),
     ...streams.watches.flatMap((watch) => {
-      const [text] = watchErrors(watch, knownChanges)
-      const subject = `${watch.client}, watch of "${watch.prefix}" from revision ${watch.from} to ${watch.to}`
-      return text === undefined ? [] : [{ type: 'wrong-watch', text: `${subject}: ${text}` } as const]
+      const [firstError] = watchErrors(watch, knownChanges)
+      const subject = `${watch.client}, watch of "${watch.prefix}" from revision ${watch.fromRevision} to ${watch.toRevision}`
+      return firstError === undefined ? [] : [{ type: 'wrong-watch', text: `${subject}: ${firstError}` } as const]
     }),
   ]
 }
 
 function* listingErrors(listing: Listing, knownChanges: KnownChanges): Generator<string> {
-  const { prefix, after, through, revision, minRevision, items } = listing
+  const { prefix, afterKey, throughKey, revision, minRevision, items } = listing
   // All keys of a chaos run are ASCII, so JavaScript's string order equals the server's byte order.
   const coversKey = (key: string) =>
     key.startsWith(prefix) &&
-    (after === undefined || key > after) &&
-    (through === undefined || key <= through)
+    (afterKey === undefined || key > afterKey) &&
+    (throughKey === undefined || key <= throughKey)
   if (revision < minRevision) yield `it is stale, because revision ${minRevision} was acknowledged before`
-  for (const [at, item] of items.entries()) {
-    if (!coversKey(item.key) || item.key <= (items[at - 1]?.key ?? '')) yield `${item.key} is out of place`
+  for (const [index, item] of items.entries()) {
+    if (!coversKey(item.key) || item.key <= (items[index - 1]?.key ?? '')) yield `${item.key} is out of place`
     if (item.revision > revision) yield `it has the later ${describeChange(item)}`
-    yield* knownChanges.contradictions(item)
+    yield* knownChanges.findContradictions(item)
   }
   const listedItems = new Map(items.map((item) => [item.key, item]))
   for (const key of knownChanges.keys.filter(coversKey)) {
-    const lastChange = knownChanges.of(key).findLast((change) => change.revision <= revision)
+    const lastChange = knownChanges.changesOf(key).findLast((change) => change.revision <= revision)
     if (lastChange === undefined) continue
     const item = listedItems.get(key)
     const isItemCorrect =
@@ -97,23 +97,23 @@ function* listingErrors(listing: Listing, knownChanges: KnownChanges): Generator
 }
 
 function* watchErrors(
-  { prefix, from, to, changes }: WatchRecord,
+  { prefix, fromRevision, toRevision, changes }: WatchRecord,
   knownChanges: KnownChanges,
 ): Generator<string> {
   const deliveredIds = new Set<string>()
-  let previousRevision = from + 1
+  let previousRevision = fromRevision + 1
   for (const change of changes) {
     if (!change.key.startsWith(prefix) || change.revision < previousRevision)
       yield `the ${describeChange(change)} is out of place`
-    if (deliveredIds.has(idOf(change))) yield `the ${describeChange(change)} came twice`
-    yield* knownChanges.contradictions(change)
-    deliveredIds.add(idOf(change))
+    if (deliveredIds.has(changeIdOf(change))) yield `the ${describeChange(change)} came twice`
+    yield* knownChanges.findContradictions(change)
+    deliveredIds.add(changeIdOf(change))
     previousRevision = change.revision
   }
   for (const key of knownChanges.keys.filter((one) => one.startsWith(prefix))) {
-    for (const change of knownChanges.of(key)) {
-      const isInWatchedRange = change.revision > from && change.revision <= to
-      if (isInWatchedRange && !deliveredIds.has(idOf(change))) yield `it misses the ${describeChange(change)}`
+    for (const change of knownChanges.changesOf(key)) {
+      const isInWatchedRange = change.revision > fromRevision && change.revision <= toRevision
+      if (isInWatchedRange && !deliveredIds.has(changeIdOf(change))) yield `it misses the ${describeChange(change)}`
     }
   }
 }
@@ -130,13 +130,13 @@ class KnownChanges {
   /** The keys that a client may have deleted without learning the revision of the delete. */
   readonly #deletedAtUnknownRevision = new Set<string>()
   /** `key@revision` of each delete whose client learned the revision. */
-  readonly #knownDeletes = new Set<string>()
+  readonly #knownDeleteIds = new Set<string>()
 
-  constructor(events: readonly HistoryEvent[], { listings, watches, abandonedWrites }: Streams) {
+  constructor(events: readonly HistoryEvent[], { listings, watches, abandonedWrites }: RecordedStreams) {
     this.#watches = watches
     for (const { key, value } of abandonedWrites) this.#writtenKeyValuePairs.add(`${key}=${value}`)
     for (const { operation, result } of callsOf(events)) {
-      for (const part of partsOf(operation, result)) this.#addCall(part)
+      for (const part of singleKeyPartsOf(operation, result)) this.#addCall(part)
     }
     for (const { changes } of watches) for (const change of changes) this.#add(change)
     for (const { items } of listings) for (const item of items) this.#add(item)
@@ -146,7 +146,7 @@ class KnownChanges {
   }
 
   /** The changes of a key, oldest first. */
-  of(key: string): readonly Change[] {
+  changesOf(key: string): readonly Change[] {
     return this.#changesByKey.get(key) ?? []
   }
 
@@ -154,31 +154,31 @@ class KnownChanges {
    * Whether the key may have been deleted after this change and up to `revision`, by a delete whose revision
    * no client has learned.
    */
-  mayBeDeleted({ key, revision: since }: Change, revision: number): boolean {
-    const wouldHaveSeenDelete = ({ prefix, from, to }: WatchRecord) =>
-      key.startsWith(prefix) && from <= since && to >= revision
+  mayBeDeleted({ key, revision: changeRevision }: Change, revision: number): boolean {
+    const wouldHaveSeenDelete = ({ prefix, fromRevision, toRevision }: WatchRecord) =>
+      key.startsWith(prefix) && fromRevision <= changeRevision && toRevision >= revision
     return this.#deletedAtUnknownRevision.has(key) && !this.#watches.some(wouldHaveSeenDelete)
   }
 
-  *contradictions(change: Change): Generator<string> {
+  *findContradictions(change: Change): Generator<string> {
     const { type, key, value, size } = change
-    const knownChange = this.#changesById.get(idOf(change)) ?? change
+    const knownChange = this.#changesById.get(changeIdOf(change)) ?? change
     const hasDifferentValue = value !== undefined && value !== knownChange.value
     const hasDifferentSize =
-      size !== undefined && knownChange.value !== undefined && size !== sizeOf(knownChange.value)
+      size !== undefined && knownChange.value !== undefined && size !== valueSizeOf(knownChange.value)
     if (type !== knownChange.type || hasDifferentValue || hasDifferentSize) {
       yield `it has the ${describeChange(change)}, but others saw the ${describeChange(knownChange)}`
     }
     const wasCausedByClient =
       type === 'delete'
-        ? this.#knownDeletes.has(idOf(change)) || this.#deletedAtUnknownRevision.has(key)
+        ? this.#knownDeleteIds.has(changeIdOf(change)) || this.#deletedAtUnknownRevision.has(key)
         : value === undefined ||
           this.#counterKeys.has(key) ||
           this.#writtenKeyValuePairs.has(`${key}=${value}`)
     if (!wasCausedByClient) yield `the ${describeChange(change)} was refused, or never sent completely`
   }
 
-  #addCall([operation, result]: ReturnType<typeof partsOf>[number]): void {
+  #addCall([operation, result]: ReturnType<typeof singleKeyPartsOf>[number]): void {
     if (result?.type === 'refused' || (result?.type === 'deleted' && result.existed === false)) return
     const { key } = operation
     const revision = result !== undefined && 'version' in result ? result.version : undefined
@@ -188,7 +188,7 @@ class KnownChanges {
       if (operation.type === 'delete') this.#deletedAtUnknownRevision.add(key)
     } else if (operation.type === 'delete') {
       this.#add({ type: 'delete', key, revision })
-      this.#knownDeletes.add(idOf({ key, revision }))
+      this.#knownDeleteIds.add(changeIdOf({ key, revision }))
     } else if (operation.type === 'set') {
       this.#add({ type: 'set', key, revision, value: operation.value })
     } else if (result?.type === 'found' || result?.type === 'counted') {
@@ -201,14 +201,14 @@ class KnownChanges {
    * unless that report lacks the value.
    */
   #add(change: Change): void {
-    const firstReport = this.#changesById.get(idOf(change))
+    const firstReport = this.#changesById.get(changeIdOf(change))
     if (firstReport === undefined || (firstReport.type === change.type && firstReport.value === undefined)) {
-      this.#changesById.set(idOf(change), change)
+      this.#changesById.set(changeIdOf(change), change)
     }
   }
 }
 
-function idOf({ key, revision }: Pick<Change, 'key' | 'revision'>): string {
+function changeIdOf({ key, revision }: Pick<Change, 'key' | 'revision'>): string {
   return `${key}@${revision}`
 }
 

@@ -1,13 +1,13 @@
 // Finds the violations of a chaos run. It checks the clients' history, the final data of the replicas, and
 // how long each fault disrupted the cluster.
 
-import { check } from '../../linearizability/checker.ts'
+import { checkLinearizability } from '../../linearizability/checker.ts'
 import { callsOf, type HistoryEvent } from '../../linearizability/history.ts'
 import {
   type KeyWrite,
-  keyValue,
+  keyValueModel,
   type Operation,
-  partsOf,
+  singleKeyPartsOf,
   type Result,
 } from '../../linearizability/key-value.ts'
 import { describeMiscount, talliesOf } from '../../linearizability/tally.ts'
@@ -16,21 +16,21 @@ import type { UnexpectedResponse } from '../clients/workload.ts'
 import type { Crash } from '../cluster/process-cluster.ts'
 import type { Corruption } from '../faults/fault.ts'
 import type { SplitBrain } from './observer.ts'
-import { differencesOf, type Replica } from './replicas.ts'
-import { judgeStreams, type Streams } from './stream-verdict.ts'
-import type { SeenRepair } from './vitals.ts'
+import { describeReplicaDifferences, type ReplicaContents } from './replicas.ts'
+import { findStreamViolations, type RecordedStreams } from './stream-verdict.ts'
+import type { ObservedRepair } from './vitals.ts'
 
 /** The result of one step of the fault schedule. Times are in milliseconds since the run began. */
 export type StepRecord = {
   readonly number: number
-  readonly begun: number
+  readonly startedAtMs: number
   /** When the run began to undo the step's faults. */
-  readonly healed: number
+  readonly healedAtMs: number
   /** When all nodes served clients again. Undefined if they missed the deadline for the recovery. */
-  readonly recovered: number | undefined
+  readonly recoveredAtMs: number | undefined
   readonly injections: readonly {
     readonly fault: string
-    readonly what: string
+    readonly description: string
     readonly nodes: readonly string[]
     readonly staysAvailable: boolean
     readonly corruption?: Corruption | undefined
@@ -39,34 +39,34 @@ export type StepRecord = {
   readonly failure?: string
 }
 
-export type Findings = {
+export type RunFindings = {
   readonly events: readonly HistoryEvent[]
   readonly steps: readonly StepRecord[]
-  readonly unexpected: readonly UnexpectedResponse[]
+  readonly unexpectedResponses: readonly UnexpectedResponse[]
   readonly crashes: readonly (Crash & { readonly time: number })[]
   readonly splitBrains: readonly SplitBrain[]
-  readonly replicas: readonly Replica[]
-  readonly streams: Streams
-  readonly repairs: readonly SeenRepair[]
+  readonly replicas: readonly ReplicaContents[]
+  readonly streams: RecordedStreams
+  readonly repairs: readonly ObservedRepair[]
   /** The peak resident set size of each node, in bytes. */
-  readonly peakMemory: ReadonlyMap<string, number>
+  readonly peakMemoryBytes: ReadonlyMap<string, number>
   /** Descriptions of the resources that nodes had not released after all clients had disconnected. */
   readonly leaks: readonly string[]
   /** The reason why the final checks could not run, if they could not. */
-  readonly unfinished?: string
+  readonly finalCheckError?: string
 }
 
 /** Empty findings, as of a run in which nothing happened. */
-export const noFindings: Findings = {
+export const noFindings: RunFindings = {
   events: [],
   steps: [],
-  unexpected: [],
+  unexpectedResponses: [],
   crashes: [],
   splitBrains: [],
   replicas: [],
   streams: { listings: [], watches: [], abandonedWrites: [] },
   repairs: [],
-  peakMemory: new Map(),
+  peakMemoryBytes: new Map(),
   leaks: [],
 }
 
@@ -105,16 +105,16 @@ const maxMemoryBytes = 1024 ** 3
 const maxReportedPerType = 20
 
 /** Returns the violations that the findings of a run show. The list is empty if the run passed. */
-export function judge(findings: Findings): readonly Violation[] {
+export function findViolations(findings: RunFindings): readonly Violation[] {
   const writes = writesOf(findings.events)
   return [
     ...linearizabilityViolations(findings.events),
     ...lostWrites(writes, findings.replicas),
     ...duplicateWriteViolations(findings.events, writes),
     ...miscountViolations(findings.events, findings.replicas),
-    ...judgeStreams(findings.events, findings.streams),
+    ...findStreamViolations(findings.events, findings.streams),
     ...unexplainedRepairs(findings),
-    ...[...findings.peakMemory]
+    ...[...findings.peakMemoryBytes]
       .filter(([, bytes]) => bytes > maxMemoryBytes)
       .map(
         ([node, bytes]) =>
@@ -124,15 +124,15 @@ export function judge(findings: Findings): readonly Violation[] {
           }) as const,
       ),
     ...findings.leaks.map((text) => ({ type: 'leak', text }) as const),
-    ...differencesOf(findings.replicas).map((text) => ({ type: 'diverged', text }) as const),
-    ...(findings.unfinished === undefined
+    ...describeReplicaDifferences(findings.replicas).map((text) => ({ type: 'diverged', text }) as const),
+    ...(findings.finalCheckError === undefined
       ? []
-      : [{ type: 'not-recovered', text: findings.unfinished } as const]),
+      : [{ type: 'not-recovered', text: findings.finalCheckError } as const]),
     ...findings.steps.flatMap((step) => availabilityViolations(step, findings.events)),
     ...findings.crashes.map(
-      ({ node, how, output }) => ({ type: 'death', text: `${node} ${how}: ${lastLines(output)}` }) as const,
+      ({ node, exitDescription, output }) => ({ type: 'death', text: `${node} ${exitDescription}: ${lastLines(output)}` }) as const,
     ),
-    ...findings.unexpected.map(
+    ...findings.unexpectedResponses.map(
       ({ client, text }) => ({ type: 'surprise', text: `${client}: ${text}` }) as const,
     ),
     ...findings.splitBrains.map(
@@ -151,25 +151,25 @@ export function formatMiB(bytes: number): string {
  * corruption accounts for one repair of the same part (log or state) on the same node. That repair must come
  * before the next fault step, unless its reason names the corrupted file.
  */
-function unexplainedRepairs({ repairs, steps }: Findings): readonly Violation[] {
+function unexplainedRepairs({ repairs, steps }: RunFindings): readonly Violation[] {
   const corruptionsWithoutRepair = new Set(
-    steps.flatMap(({ begun, injections }, at) => {
-      const nextStepStart = steps[at + 1]?.begun ?? Number.POSITIVE_INFINITY
+    steps.flatMap(({ startedAtMs, injections }, stepIndex) => {
+      const nextStepStart = steps[stepIndex + 1]?.startedAtMs ?? Number.POSITIVE_INFINITY
       return injections.flatMap(({ corruption }) =>
-        corruption === undefined ? [] : [{ ...corruption, begun, until: nextStepStart }],
+        corruption === undefined ? [] : [{ ...corruption, startedAtMs, until: nextStepStart }],
       )
     }),
   )
   return repairs.flatMap(({ node, what, why, time }): Violation[] => {
-    const part = what === 'log' ? 'log' : 'state'
-    const cause = [...corruptionsWithoutRepair].find(
-      (one) =>
-        one.node === node &&
-        one.what === part &&
-        one.begun <= time &&
-        (time <= one.until || why.includes(one.file)),
+    const dataPart = what === 'log' ? 'log' : 'state'
+    const injectedCorruption = [...corruptionsWithoutRepair].find(
+      (corruption) =>
+        corruption.node === node &&
+        corruption.dataPart === dataPart &&
+        corruption.startedAtMs <= time &&
+        (time <= corruption.until || why.includes(corruption.fileName)),
     )
-    if (cause !== undefined && corruptionsWithoutRepair.delete(cause)) return []
+    if (injectedCorruption !== undefined && corruptionsWithoutRepair.delete(injectedCorruption)) return []
     const text = `${node} reported its ${what} as corrupt after ${Math.round(time / 1000)} s, though no fault explains that: ${why}`
     return [{ type: 'repair', text }]
   })
@@ -186,7 +186,7 @@ function createPerTypeLimitFilter(): (violation: Violation) => boolean {
 
 function linearizabilityViolations(events: readonly HistoryEvent[]): readonly Violation[] {
   const calls = callsOf(events)
-  const verdict = check(keyValue, calls, { maxSteps: 200_000_000 })
+  const verdict = checkLinearizability(keyValueModel, calls, { maxSteps: 200_000_000 })
   switch (verdict.type) {
     case 'linearizable':
       return []
@@ -198,7 +198,7 @@ function linearizabilityViolations(events: readonly HistoryEvent[]): readonly Vi
         },
       ]
     case 'violation': {
-      const offendingCalls = verdict.calls.flatMap(({ returned }) => events[returned]?.call ?? [])
+      const offendingCalls = verdict.calls.flatMap(({ returnedAt }) => events[returnedAt]?.call ?? [])
       return [{ type: 'not-linearizable', text: verdict.text, calls: offendingCalls }]
     }
     default:
@@ -223,7 +223,7 @@ function writesOf(events: readonly HistoryEvent[]): readonly Write[] {
     const { call, operation } = event
     const endEvent = endEventByCall.get(call)
     if (endEvent?.type === 'fail') return []
-    return partsOf(operation, endEvent?.type === 'ok' ? endEvent.result : undefined).flatMap(
+    return singleKeyPartsOf(operation, endEvent?.type === 'ok' ? endEvent.result : undefined).flatMap(
       ([part, partResult]): Write[] => {
         if (part.type === 'get' || part.type === 'expire') return []
         if (endEvent?.type !== 'ok') return [{ call, operation: part, version: undefined }]
@@ -242,24 +242,24 @@ function writesOf(events: readonly HistoryEvent[]): readonly Write[] {
  * Finds acknowledged writes that a replica lacks at the end. Each key must reflect its last acknowledged
  * write, a later write, or a write with an unknown outcome.
  */
-function lostWrites(writes: readonly Write[], replicas: readonly Replica[]): readonly Violation[] {
+function lostWrites(writes: readonly Write[], replicas: readonly ReplicaContents[]): readonly Violation[] {
   const writesByKey = Map.groupBy(writes, ({ operation }) => operation.key)
   return replicas.flatMap(({ node, keys }) =>
-    [...writesByKey].flatMap(([key, all]): Violation[] => {
-      const lastAcknowledgedWrite = all.reduce<Write | undefined>(
-        (best, write) => ((write.version ?? 0) > (best?.version ?? 0) ? write : best),
+    [...writesByKey].flatMap(([key, writesOfKey]): Violation[] => {
+      const lastAcknowledgedWrite = writesOfKey.reduce<Write | undefined>(
+        (newestWrite, write) => ((write.version ?? 0) > (newestWrite?.version ?? 0) ? write : newestWrite),
         undefined,
       )
       if (lastAcknowledgedWrite?.version === undefined) return []
       const storedEntry = keys.get(key)
       const hasWriteWithUnknownOutcome = (type: 'set' | 'delete') =>
-        all.some(({ operation, version }) => version === undefined && operation.type === type)
-      const sentence = `${lastAcknowledgedWrite.operation.type} of ${key} was acknowledged as revision ${lastAcknowledgedWrite.version}, but ${node} has`
+        writesOfKey.some(({ operation, version }) => version === undefined && operation.type === type)
+      const messageStart = `${lastAcknowledgedWrite.operation.type} of ${key} was acknowledged as revision ${lastAcknowledgedWrite.version}, but ${node} has`
       const calls = [lastAcknowledgedWrite.call]
       if (storedEntry === undefined) {
         if (lastAcknowledgedWrite.operation.type === 'delete' || hasWriteWithUnknownOutcome('delete'))
           return []
-        return [{ type: 'lost-write', text: `${sentence} nothing there`, calls }]
+        return [{ type: 'lost-write', text: `${messageStart} nothing there`, calls }]
       }
       const isWriteLost =
         storedEntry.revision < lastAcknowledgedWrite.version ||
@@ -269,7 +269,7 @@ function lostWrites(writes: readonly Write[], replicas: readonly Replica[]): rea
         ? [
             {
               type: 'lost-write',
-              text: `${sentence} ${storedEntry.value} of revision ${storedEntry.revision}`,
+              text: `${messageStart} ${storedEntry.value} of revision ${storedEntry.revision}`,
               calls,
             },
           ]
@@ -284,7 +284,7 @@ function lostWrites(writes: readonly Write[], replicas: readonly Replica[]): rea
  */
 function miscountViolations(
   events: readonly HistoryEvent[],
-  replicas: readonly Replica[],
+  replicas: readonly ReplicaContents[],
 ): readonly Violation[] {
   const tallies = [...talliesOf(events)]
   return replicas.flatMap(({ node, keys }) =>
@@ -330,7 +330,7 @@ function duplicateWriteViolations(
     if (event.type !== 'ok') continue
     const operation = operationByCall.get(event.call)
     if (operation === undefined) continue
-    for (const [part, partResult] of partsOf(operation, event.result)) {
+    for (const [part, partResult] of singleKeyPartsOf(operation, event.result)) {
       if (part.type === 'set' && partResult?.type === 'written' && containsWriteId(part.value)) {
         recordRevision(`${part.key} = ${part.value}`, partResult.version, event.call)
       }
@@ -356,7 +356,7 @@ function duplicateWriteViolations(
 }
 
 function availabilityViolations(step: StepRecord, events: readonly HistoryEvent[]): readonly Violation[] {
-  const stepLabel = `Step ${step.number}, ${step.injections.map(({ what }) => what).join(' with ')}`
+  const stepLabel = `Step ${step.number}, ${step.injections.map(({ description }) => description).join(' with ')}`
   if (step.failure !== undefined) return [{ type: 'not-recovered', text: `${stepLabel}: ${step.failure}` }]
   if (!step.injections.every(({ staysAvailable }) => staysAvailable) || step.injections.length > 1) return []
   const gapMs = longestWriteGapMs(step, events)
@@ -374,14 +374,14 @@ function availabilityViolations(step: StepRecord, events: readonly HistoryEvent[
  * recovery of all nodes.
  */
 export function longestWriteGapMs(
-  { begun, healed, recovered }: Pick<StepRecord, 'begun' | 'healed' | 'recovered'>,
+  { startedAtMs, healedAtMs, recoveredAtMs }: Pick<StepRecord, 'startedAtMs' | 'healedAtMs' | 'recoveredAtMs'>,
   events: readonly HistoryEvent[],
 ): number {
-  const endTime = recovered ?? healed
-  let lastWriteTime = begun
+  const endTime = recoveredAtMs ?? healedAtMs
+  let lastWriteTime = startedAtMs
   let longestMs = 0
   for (const event of events) {
-    if (event.type !== 'ok' || event.time < begun || event.time > endTime) continue
+    if (event.type !== 'ok' || event.time < startedAtMs || event.time > endTime) continue
     if (!isWriteResult(event.result)) continue
     longestMs = Math.max(longestMs, event.time - lastWriteTime)
     lastWriteTime = event.time

@@ -10,12 +10,12 @@ import type { ProcessCluster } from '../cluster/process-cluster.ts'
  * A repair that a node has recorded. `time` is when the run first noticed it, in milliseconds since the run
  * began.
  */
-export type SeenRepair = Pick<Repair, 'what' | 'why'> & { readonly node: string; readonly time: number }
+export type ObservedRepair = Pick<Repair, 'what' | 'why'> & { readonly node: string; readonly time: number }
 
 export class Vitals {
   /** The peak resident set size of each node over all its processes, in bytes. */
-  readonly peakMemory = new Map<string, number>()
-  readonly #repairs = new Map<string, SeenRepair>()
+  readonly peakMemoryBytes = new Map<string, number>()
+  readonly #repairs = new Map<string, ObservedRepair>()
   readonly #cluster: ProcessCluster
   readonly #now: () => number
 
@@ -24,7 +24,7 @@ export class Vitals {
     this.#now = now
   }
 
-  get repairs(): readonly SeenRepair[] {
+  get repairs(): readonly ObservedRepair[] {
     return [...this.#repairs.values()]
   }
 
@@ -44,15 +44,15 @@ export class Vitals {
     for (const node of this.#cluster.ids) {
       const pid = this.#cluster.pid(node)
       // The kernel tracks the peak (`VmHWM`), so a peak between two samples counts too.
-      const status = pid === undefined ? undefined : readIfExists(`/proc/${pid}/status`)
-      const peakBytes = 1024 * Number(/^VmHWM:\s*(\d+) kB/m.exec(status ?? '')?.[1] ?? 0)
-      if (peakBytes > (this.peakMemory.get(node) ?? 0)) this.peakMemory.set(node, peakBytes)
+      const procStatus = pid === undefined ? undefined : readIfExists(`/proc/${pid}/status`)
+      const peakBytes = 1024 * Number(/^VmHWM:\s*(\d+) kB/m.exec(procStatus ?? '')?.[1] ?? 0)
+      if (peakBytes > (this.peakMemoryBytes.get(node) ?? 0)) this.peakMemoryBytes.set(node, peakBytes)
       // Reads the file rather than the metric, because the file outlives the process.
       const repairsJson = readIfExists(join(this.#cluster.node(node).data, 'repairs.json'))
       if (repairsJson === undefined) continue
       for (const { at, what, why } of (JSON.parse(repairsJson) as { repairs: readonly Repair[] }).repairs) {
-        const id = `${node} ${at} ${what}`
-        if (!this.#repairs.has(id)) this.#repairs.set(id, { node, what, why, time: this.#now() })
+        const repairId = `${node} ${at} ${what}`
+        if (!this.#repairs.has(repairId)) this.#repairs.set(repairId, { node, what, why, time: this.#now() })
       }
     }
   }

@@ -4,7 +4,7 @@
 import { connect } from 'node:net'
 import type { Random } from '../../simulator/random.ts'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
-import { type ClientLoops, type Iteration, pause, signalWithTimeout } from './client-loops.ts'
+import { type ClientLoops, type Iteration, sleepUnlessAborted, signalWithTimeout } from './client-loops.ts'
 import { choosePrefix, storeName } from './keys.ts'
 import {
   chooseLargeKeys,
@@ -14,7 +14,7 @@ import {
   rawRest,
   streamRequest,
 } from './raw-requests.ts'
-import { chooseSize, encodeValue, maxValueBytes, valueName } from './values.ts'
+import { chooseValueSize, encodeValue, maxValueBytes, valueName } from './values.ts'
 
 /**
  * How long a client waits for the first byte of a response and for each later byte, in milliseconds. The
@@ -30,7 +30,7 @@ export class AbortingClients {
   /** The abandoned writes that may have taken effect, because they were sent completely. */
   readonly abandonedWrites: RawWrite[] = []
   /** How many requests were abandoned. */
-  count = 0
+  abandonedCount = 0
   readonly #cluster: ProcessCluster
   #writeCount = 0
 
@@ -39,10 +39,10 @@ export class AbortingClients {
   }
 
   start(loops: ClientLoops): void {
-    for (const at of [1, 2])
-      loops.add(`rest-quitter-${at}`, 200, (iteration) => this.#abandonRawRequest(iteration, rawRest))
-    for (const at of [1, 2])
-      loops.add(`stream-quitter-${at}`, 150, (iteration) => this.#abandonStream(iteration))
+    for (const clientNumber of [1, 2])
+      loops.add(`rest-quitter-${clientNumber}`, 200, (iteration) => this.#abandonRawRequest(iteration, rawRest))
+    for (const clientNumber of [1, 2])
+      loops.add(`stream-quitter-${clientNumber}`, 150, (iteration) => this.#abandonStream(iteration))
     loops.add('redis-quitter', 200, (iteration) => this.#abandonRawRequest(iteration, rawRedis))
     loops.add('sdk-quitter', 300, (iteration) => this.#abandonSdkCall(iteration))
     loops.add('crowd', 12_000, (iteration) => this.#stallManyClients(iteration))
@@ -52,12 +52,12 @@ export class AbortingClients {
     const { random } = iteration
     const { abortingToken: token } = this.#cluster
     const write = random.happens(0.25) ? this.#chooseWrite(random) : undefined
-    const request = write === undefined ? protocol.read(token, random) : protocol.write(token, random, write)
+    const request = write === undefined ? protocol.buildReadRequest(token, random) : protocol.buildWriteRequest(token, random, write)
     const sendsWholeRequest = random.happens(write === undefined ? 0.9 : 0.3)
     if (sendsWholeRequest && write !== undefined) this.abandonedWrites.push(write)
     const bytesFromStartOrEnd = logUniformBelow(random, request.length)
     const cutOffset = random.pick([bytesFromStartOrEnd, request.length - 1 - bytesFromStartOrEnd])
-    await this.#abandon(iteration, {
+    await this.#sendAndAbandon(iteration, {
       port: this.#choosePort(random, protocol),
       request: sendsWholeRequest ? request : request.subarray(0, cutOffset),
       readBytes: sendsWholeRequest
@@ -75,7 +75,7 @@ export class AbortingClients {
     const { random } = iteration
     const request = streamRequest(this.#cluster.abortingToken, random)
     const readBytes = logUniformBelow(random, 4 * maxValueBytes)
-    return this.#abandon(iteration, {
+    return this.#sendAndAbandon(iteration, {
       port: this.#choosePort(random, rawRest),
       request,
       readBytes,
@@ -92,9 +92,9 @@ export class AbortingClients {
     const protocol = random.pick([rawRest, rawRedis])
     const port = this.#choosePort(random, protocol)
     const stalledRequests = Array.from({ length: 8 + random.below(24) }, () => {
-      const request = protocol.read(this.#cluster.abortingToken, random)
+      const request = protocol.buildReadRequest(this.#cluster.abortingToken, random)
       const iterationWithOwnSignal = { ...iteration, signal: AbortSignal.any([iteration.signal]) }
-      return this.#abandon(iterationWithOwnSignal, {
+      return this.#sendAndAbandon(iterationWithOwnSignal, {
         port,
         request,
         readBytes: 0,
@@ -105,7 +105,7 @@ export class AbortingClients {
   }
 
   /** Sends a request, reads part of the response, stops reading for a while, and disconnects. */
-  async #abandon(
+  async #sendAndAbandon(
     { random, signal }: Iteration,
     plan: {
       readonly port: number
@@ -136,29 +136,29 @@ export class AbortingClients {
     })
     // Errors are expected: the node may be down, or may close the connection first.
     socket.on('error', () => doneReading.abort())
-    socket.once('connect', () => this.count++)
+    socket.once('connect', () => this.abandonedCount++)
     socket.write(plan.request, () => {
       if (remainingBytes === 0) doneReading.abort()
     })
-    await pause(responseByteTimeoutMs.first, AbortSignal.any([signal, doneReading.signal]))
+    await sleepUnlessAborted(responseByteTimeoutMs.first, AbortSignal.any([signal, doneReading.signal]))
     socket.pause()
     if (disconnectMode === 'half-close') socket.end()
-    if (plan.stallMs > 0) await pause(plan.stallMs, signal)
+    if (plan.stallMs > 0) await sleepUnlessAborted(plan.stallMs, signal)
     if (disconnectMode === 'reset' && socket.readyState === 'open') socket.resetAndDestroy()
     else socket.destroy()
     if (wrongResponsePattern.test(responseStart)) {
-      const [line] = plan.request.toString('latin1', 0, 200).split('\r')
-      throw new Error(`${line} got ${JSON.stringify(responseStart)}`)
+      const [requestLine] = plan.request.toString('latin1', 0, 200).split('\r')
+      throw new Error(`${requestLine} got ${JSON.stringify(responseStart)}`)
     }
   }
 
   /** Abandons an SDK call: either aborts it with a signal, or breaks out of its iterator early. */
-  async #abandonSdkCall({ random, signal: stopping }: Iteration): Promise<void> {
+  async #abandonSdkCall({ random, signal: stopSignal }: Iteration): Promise<void> {
     await using client = this.#cluster.connect(random, this.#cluster.abortingToken)
     const store = client.store(storeName)
-    this.count++
+    this.abandonedCount++
     if (random.happens(0.25)) {
-      const signal = signalWithTimeout(logUniformBelow(random, 100), stopping)
+      const signal = signalWithTimeout(logUniformBelow(random, 100), stopSignal)
       if (random.happens(0.5)) {
         await store.getMany(chooseLargeKeys(random), { signal })
         return
@@ -168,7 +168,7 @@ export class AbortingClients {
       await store.set(write.key, encodeValue(write.value), { signal })
       return
     }
-    const options = { prefix: choosePrefix(random), signal: signalWithTimeout(3000, stopping) }
+    const options = { prefix: choosePrefix(random), signal: signalWithTimeout(3000, stopSignal) }
     const items = random.pick<() => AsyncIterable<unknown>>([
       () => store.getKeys(options),
       () => store.entries(options),
@@ -177,18 +177,18 @@ export class AbortingClients {
     let remainingItems = logUniformBelow(random, 160)
     for await (const _ of items) {
       if (remainingItems-- > 0) continue
-      await pause(chooseStallMs(random), stopping)
+      await sleepUnlessAborted(chooseStallMs(random), stopSignal)
       break
     }
   }
 
   #chooseWrite(random: Random): RawWrite {
-    const bytes = random.happens(0.3) ? random.below(maxValueBytes) : chooseSize(random)
+    const bytes = random.happens(0.3) ? random.below(maxValueBytes) : chooseValueSize(random)
     return { key: `quit/${random.below(2)}`, value: valueName(`quitter.${++this.#writeCount}`, bytes) }
   }
 
-  #choosePort(random: Random, { port }: RawProtocol): number {
-    return this.#cluster.node(random.pick(this.#cluster.ids))[port]
+  #choosePort(random: Random, { portField }: RawProtocol): number {
+    return this.#cluster.node(random.pick(this.#cluster.ids))[portField]
   }
 }
 

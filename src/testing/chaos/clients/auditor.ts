@@ -29,39 +29,39 @@ export class Auditor {
    * empty, because the linearizability checker has no model of range deletes.
    */
   async #audit({ random, signal }: Iteration): Promise<void> {
-    await using sdk = this.#cluster.connect(random)
+    await using sdkClient = this.#cluster.connect(random)
     const range = { prefix: `audited/${this.#revisionByDeletedPrefix.size}/` }
     this.#revisionByDeletedPrefix.set(range.prefix, undefined)
     this.#revisionByDeletedPrefix.set(
       range.prefix,
-      (await sdk.store(storeName).deleteRange(range, { signal })).revision,
+      (await sdkClient.store(storeName).deleteRange(range, { signal })).revision,
     )
-    const { entries } = await sdk.audit({ store: storeName, action: 'range-delete', signal })
+    const { entries } = await sdkClient.audit({ store: storeName, action: 'range-delete', signal })
     for (const [prefix, revision] of [...this.#revisionByDeletedPrefix].slice(-maxCheckedDeletions)) {
-      const matchingEntries = entries
+      const auditedRevisions = entries
         .filter(({ details }) => details['prefix'] === prefix)
         .map((entry) => entry.revision)
-      if (matchingEntries.length > 1 || (revision !== undefined && matchingEntries[0] !== revision))
+      if (auditedRevisions.length > 1 || (revision !== undefined && auditedRevisions[0] !== revision))
         throw new Error(
-          `${prefix} was deleted at revision ${revision}, but the audit log has [${matchingEntries}]`,
+          `${prefix} was deleted at revision ${revision}, but the audit log has [${auditedRevisions}]`,
         )
     }
   }
 
   async #countAndList({ random, signal }: Iteration): Promise<void> {
-    await using sdk = this.#cluster.connect(random)
-    const store = sdk.store(storeName)
+    await using sdkClient = this.#cluster.connect(random)
+    const store = sdkClient.store(storeName)
     const { count } = await store.count({ prefix: largePrefix, signal })
     if (count !== largeKeys.length) throw new Error(`${count} of ${largeKeys.length} large keys were counted`)
     const delimiter = String(random.below(10))
     const expectedNames = new Set(
       largeKeys.map((key) => key.slice(0, key.indexOf(delimiter) + 1 || undefined)),
     )
-    const names: string[] = []
+    const listedNames: string[] = []
     for await (const child of store.children({ prefix: largePrefix, delimiter, signal }))
-      names.push(child.type === 'key' ? child.key : child.prefix)
-    if (names.join() !== [...expectedNames].join())
-      throw new Error(`the level by ${delimiter} was listed as ${names}`)
-    await sdk.usage({ signal })
+      listedNames.push(child.type === 'key' ? child.key : child.prefix)
+    if (listedNames.join() !== [...expectedNames].join())
+      throw new Error(`the level by ${delimiter} was listed as ${listedNames}`)
+    await sdkClient.usage({ signal })
   }
 }

@@ -16,7 +16,7 @@ export type LoopOptions = {
 }
 
 export class ClientLoops {
-  readonly unexpected: UnexpectedResponse[] = []
+  readonly unexpectedResponses: UnexpectedResponse[] = []
   readonly #random: Random
   readonly #now: () => number
   readonly #stopController = new AbortController()
@@ -31,20 +31,20 @@ export class ClientLoops {
    * Starts a client that repeats `act`, with pauses of `pauseMs` on average. An error that no outage explains
    * is recorded as unexpected.
    */
-  add(client: string, pauseMs: number, act: (iteration: Iteration) => Promise<void>): void {
-    const seeds = new Random(this.#random.below(2 ** 31))
+  add(client: string, pauseMs: number, action: (iteration: Iteration) => Promise<void>): void {
+    const seedSource = new Random(this.#random.below(2 ** 31))
     const signal = AbortSignal.any([this.#stopController.signal])
-    const repeat = async () => {
+    const repeatUntilStopped = async () => {
       while (!signal.aborted) {
         // Each iteration has its own seed, so that an iteration that ends early does not change the later
         // ones.
-        await act({ client, random: new Random(seeds.below(2 ** 31)), signal }).catch((error: unknown) => {
-          if (!isOutage(error)) this.unexpected.push({ time: this.#now(), client, text: String(error) })
+        await action({ client, random: new Random(seedSource.below(2 ** 31)), signal }).catch((error: unknown) => {
+          if (!isOutage(error)) this.unexpectedResponses.push({ time: this.#now(), client, text: String(error) })
         })
-        await pause(2 * pauseMs * seeds.next(), signal)
+        await sleepUnlessAborted(2 * pauseMs * seedSource.next(), signal)
       }
     }
-    this.#runningLoops.push(repeat())
+    this.#runningLoops.push(repeatUntilStopped())
   }
 
   /** Stops all clients. Resolves when their last actions have ended. */
@@ -55,7 +55,7 @@ export class ClientLoops {
 }
 
 /** Resolves after `ms` milliseconds, or as soon as the signal aborts. */
-export async function pause(ms: number, signal: AbortSignal): Promise<void> {
+export async function sleepUnlessAborted(ms: number, signal: AbortSignal): Promise<void> {
   await delay(ms, undefined, { signal }).catch(() => 'aborted')
 }
 
@@ -63,9 +63,9 @@ export async function pause(ms: number, signal: AbortSignal): Promise<void> {
 export function signalWithTimeout(ms: number, signal: AbortSignal): AbortSignal {
   // `AbortSignal.timeout` is not used, because it may be garbage collected before it fires if only a combined
   // signal refers to it.
-  const timeout = new AbortController()
-  setTimeout(() => timeout.abort(), ms).unref()
-  return AbortSignal.any([signal, timeout.signal])
+  const timeoutController = new AbortController()
+  setTimeout(() => timeoutController.abort(), ms).unref()
+  return AbortSignal.any([signal, timeoutController.signal])
 }
 
 /** Whether a call failed because a node was unavailable, the connection broke, or the client gave up. */

@@ -14,21 +14,21 @@ export const leasedStore = { name: 'chaos-leases', maxKeys: 8 } as const
  * The store of the clients that check the order of their writes. They need a separate store, because they
  * delete ranges.
  */
-export const orderedStore = 'chaos-order'
+export const orderedStoreName = 'chaos-order'
 
 /**
  * The keys that clients only increment and read. Unlike other keys, they are used for the whole run. That
  * does not slow the linearizability checker down, because increments with an unknown outcome are
  * interchangeable.
  */
-export const counters = ['hits', 'visits']
+export const counterKeys = ['hits', 'visits']
 
 /**
  * Returns the eight keys of one generation, a phase of the run in which all clients compete for the same
  * keys. The workload regularly moves on to the next generation.
  */
 export function keysOfGeneration(generation: number): readonly string[] {
-  return Array.from({ length: 8 }, (_, at) => `g${generation}-${at}`)
+  return Array.from({ length: 8 }, (_, index) => `g${generation}-${index}`)
 }
 
 export const largePrefix = 'large/'
@@ -37,10 +37,10 @@ export const largePrefix = 'large/'
  * Keys with about 10 MiB of values in total, so that a listing has several pages. Clients overwrite these
  * keys, but never delete them.
  */
-export const largeKeys = Array.from({ length: 160 }, (_, at) => largePrefix + String(at).padStart(3, '0'))
+export const largeKeys = Array.from({ length: 160 }, (_, index) => largePrefix + String(index).padStart(3, '0'))
 
 /** The large keys whose values have the maximum size of 1 MiB. */
-export const largestKeys = largeKeys.filter((_, at) => at % 32 === 16)
+export const largestKeys = largeKeys.filter((_, index) => index % 32 === 16)
 
 export function chooseLargeSize(key: string, random: Random): number {
   return largestKeys.includes(key) ? maxValueBytes : 2048 + random.below(62 * 1024)

@@ -2,13 +2,13 @@
 
 import { TrivetError } from '../../../protocol/errors.ts'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
-import { type ClientLoops, type Iteration, pause } from './client-loops.ts'
+import { type ClientLoops, type Iteration, sleepUnlessAborted } from './client-loops.ts'
 import { leasedStore } from './keys.ts'
 
 const keysPerLease = 3
 
 export function startLeaseClients(cluster: ProcessCluster, loops: ClientLoops): void {
-  for (const n of [1, 2, 3]) loops.add(`lease-${n}`, 500, (iteration) => useLease(cluster, iteration))
+  for (const clientNumber of [1, 2, 3]) loops.add(`lease-${clientNumber}`, 500, (iteration) => useLease(cluster, iteration))
 }
 
 /**
@@ -30,8 +30,8 @@ async function useLease(cluster: ProcessCluster, { random, signal }: Iteration):
     return keysByLease.get(lease.id)?.length ?? 0
   }
   const value = new Uint8Array(random.pick([10, 5000]))
-  const entries = Array.from({ length: keysPerLease }, (_, at) => ({
-    key: `${lease.id}/${at}`,
+  const entries = Array.from({ length: keysPerLease }, (_, index) => ({
+    key: `${lease.id}/${index}`,
     value,
     lease,
   }))
@@ -43,7 +43,7 @@ async function useLease(cluster: ProcessCluster, { random, signal }: Iteration):
     if ((await countOwnKeys()) > 0) throw new Error(`a write took effect despite ${code}`)
     return
   }
-  await pause(2500 * random.next(), signal)
+  await sleepUnlessAborted(2500 * random.next(), signal)
   if ((await countOwnKeys()) === 0 && !lease.signal.aborted)
     throw new Error(`the keys of the lease ${lease.id} vanished before its signal`)
   if ((await lease.revoke()) && (await countOwnKeys()) > 0)

@@ -3,7 +3,7 @@
 import type { KeyResult, Transaction } from '../../linearizability/key-value.ts'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
 import { storeName } from './keys.ts'
-import { type CallOutcome, callTimeoutMs, noEffectCodes, reasonOf, stalenessQuery } from './rest-client.ts'
+import { type CallOutcome, callTimeoutMs, noEffectCodes, failureReasonOf, stalenessQuery } from './rest-client.ts'
 import { decodeBase64Value } from './values.ts'
 
 /** Represents an atomic read of several keys as a read-only transaction, for the history. */
@@ -33,19 +33,19 @@ export async function readManyByRest(
 ): Promise<CallOutcome> {
   const { node, keys, isAtomic, maxStale } = request
   const path = isAtomic ? '/v1/transactions' : '/v1/batch'
-  const gets = keys.map((key) => ({ op: 'get', store: storeName, key }))
+  const getOperations = keys.map((key) => ({ op: 'get', store: storeName, key }))
   let response: Response
   let text: string
   try {
     response = await cluster.fetch(node, path + stalenessQuery(maxStale), {
       method: 'POST',
       headers: { 'content-type': 'application/json' },
-      body: JSON.stringify({ [isAtomic ? 'then' : 'operations']: gets }),
+      body: JSON.stringify({ [isAtomic ? 'then' : 'operations']: getOperations }),
       ms: callTimeoutMs,
     })
     text = await response.text()
   } catch (error) {
-    return { type: 'fail', reason: reasonOf(error) }
+    return { type: 'fail', reason: failureReasonOf(error) }
   }
   const body = JSON.parse(text) as { readonly code?: string; readonly results: readonly GetResult[] }
   const failedResult = response.ok ? body.results.find(({ found }) => found === undefined) : body

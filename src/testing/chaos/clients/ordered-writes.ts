@@ -6,19 +6,19 @@ import { type Client, op, type Store } from '../../../sdk/index.ts'
 import type { Random } from '../../simulator/random.ts'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
 import type { ClientLoops } from './client-loops.ts'
-import { orderedStore } from './keys.ts'
+import { orderedStoreName } from './keys.ts'
 import { noEffectCodes } from './rest-client.ts'
 
 /** The SDK sends a value of this size in a separate request instead of a batch. */
 const unbatchedValueBytes = 65 * 1024
 
-type Writer = Pick<Client, 'transaction'>
+type TransactionClient = Pick<Client, 'transaction'>
 
 export type BurstOptions = {
   readonly random: Random
   /** The prefix of the keys that the burst writes. No other client may write these keys. */
   readonly prefix: string
-  readonly calls: number
+  readonly callCount: number
   /** Between some of the calls the client pauses for up to this many milliseconds. */
   readonly maxPauseMs: number
 }
@@ -27,7 +27,7 @@ export type BurstOptions = {
  * One write of a burst, a series of calls that are sent without waiting for responses. Writes must take
  * effect in call order, except that two increments may swap, and so may two range deletes.
  */
-type Write = {
+type BurstWrite = {
   readonly type: 'write' | 'increment' | 'range'
   readonly name: string
   readonly keys: readonly string[]
@@ -35,11 +35,11 @@ type Write = {
 }
 
 export function startOrderClients(cluster: ProcessCluster, loops: ClientLoops): void {
-  for (const n of [1, 2]) {
-    loops.add(`order-${n}`, 500, async ({ client: name, random }) => {
+  for (const clientNumber of [1, 2]) {
+    loops.add(`order-${clientNumber}`, 500, async ({ client: name, random }) => {
       await using client = cluster.connect(random)
-      const burst = { random, prefix: `${name}/`, calls: 40, maxPauseMs: 30 }
-      await checkOrder(client, client.store(orderedStore), burst)
+      const burst = { random, prefix: `${name}/`, callCount: 40, maxPauseMs: 30 }
+      await checkOrder(client, client.store(orderedStoreName), burst)
     })
   }
 }
@@ -48,35 +48,35 @@ export function startOrderClients(cluster: ProcessCluster, loops: ClientLoops): 
  * Sends a burst of writes of all kinds to three keys. Rejects if a successful write took effect after a later
  * write to the same key. Resolves with the number of successful writes.
  */
-export async function checkOrder(client: Writer, store: Store, options: BurstOptions): Promise<number> {
-  const { random, calls, maxPauseMs } = options
-  const writes: Write[] = []
+export async function checkOrder(client: TransactionClient, store: Store, options: BurstOptions): Promise<number> {
+  const { random, callCount, maxPauseMs } = options
+  const writes: BurstWrite[] = []
   const responses: Promise<PromiseSettledResult<{ readonly revision: number }>[]>[] = []
-  for (let n = 0; n < calls; n++) {
-    const write = chooseWrite({ client, store }, options, n)
+  for (let callIndex = 0; callIndex < callCount; callIndex++) {
+    const write = chooseWrite({ client, store }, options, callIndex)
     writes.push(write)
     responses.push(Promise.allSettled([write.send()]))
     if (random.happens(0.2)) await new Promise((resolve) => setTimeout(resolve, random.below(maxPauseMs)))
   }
   const revisions = (await Promise.all(responses)).flat().map(revisionOf)
-  const successfulWrites = writes.flatMap((write, n) => {
-    const revision = revisions[n]
-    return revision === undefined ? [] : [{ ...write, n, revision }]
+  const successfulWrites = writes.flatMap((write, callIndex) => {
+    const revision = revisions[callIndex]
+    return revision === undefined ? [] : [{ ...write, callIndex, revision }]
   })
   for (const laterWrite of successfulWrites) {
     const earlierWrite = successfulWrites.find(
-      (one) => one.n < laterWrite.n && one.revision > laterWrite.revision && mustKeepOrder(one, laterWrite),
+      (one) => one.callIndex < laterWrite.callIndex && one.revision > laterWrite.revision && mustKeepOrder(one, laterWrite),
     )
     if (earlierWrite === undefined) continue
-    const [first, second] = [earlierWrite, laterWrite].map(
-      ({ n, name, keys, revision }) => `call ${n} (${name} of ${keys.join(', ')}) got revision ${revision}`,
+    const [earlierText, laterText] = [earlierWrite, laterWrite].map(
+      ({ callIndex, name, keys, revision }) => `call ${callIndex} (${name} of ${keys.join(', ')}) got revision ${revision}`,
     )
-    throw new Error(`writes took effect out of order: ${first}, and ${second}`)
+    throw new Error(`writes took effect out of order: ${earlierText}, and ${laterText}`)
   }
   return successfulWrites.length
 }
 
-function mustKeepOrder(one: Write, other: Write): boolean {
+function mustKeepOrder(one: BurstWrite, other: BurstWrite): boolean {
   if (one.type !== 'write' && one.type === other.type) return false
   return one.keys.some((key) => other.keys.includes(key))
 }
@@ -94,14 +94,14 @@ function revisionOf(result: PromiseSettledResult<{ readonly revision: number }>)
 }
 
 function chooseWrite(
-  { client, store }: { readonly client: Writer; readonly store: Store },
+  { client, store }: { readonly client: TransactionClient; readonly store: Store },
   { random, prefix }: BurstOptions,
-  n: number,
-): Write {
+  callIndex: number,
+): BurstWrite {
   const allKeys = ['a', 'b', 'c'].map((name) => prefix + name)
   const key = random.pick(allKeys)
-  const value = String(n)
-  const createWrite = (name: string, send: Write['send'], keys = [key]): Write => ({
+  const value = String(callIndex)
+  const createWrite = (name: string, send: BurstWrite['send'], keys = [key]): BurstWrite => ({
     type: 'write',
     name,
     keys,
@@ -109,14 +109,14 @@ function chooseWrite(
   })
   // Most writes are plain sets, because the SDK combines those into batches.
   if (random.happens(0.6)) return createWrite('set', () => store.set(key, value))
-  const idempotencyKey = `${prefix}${random.below(2 ** 31)}-${n}`
-  const pairs = allKeys.slice(1).map((name) => [name, value] as const)
-  return random.pick<Write>([
+  const idempotencyKey = `${prefix}${random.below(2 ** 31)}-${callIndex}`
+  const keyValuePairs = allKeys.slice(1).map((name) => [name, value] as const)
+  return random.pick<BurstWrite>([
     createWrite('delete', () => store.delete(key)),
-    createWrite('large set', () => store.set(key, new Uint8Array(unbatchedValueBytes).fill(n))),
+    createWrite('large set', () => store.set(key, new Uint8Array(unbatchedValueBytes).fill(callIndex))),
     createWrite('set with an idempotency key', () => store.set(key, value, { idempotencyKey })),
     createWrite('set if absent', () => store.set(key, value, { ifAbsent: true })),
-    createWrite('setMany', () => store.setMany(pairs), allKeys.slice(1)),
+    createWrite('setMany', () => store.setMany(keyValuePairs), allKeys.slice(1)),
     createWrite('transaction', () =>
       client
         .transaction()

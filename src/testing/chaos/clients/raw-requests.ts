@@ -7,36 +7,36 @@ import { encodeValue } from './values.ts'
 export type RawWrite = { readonly key: string; readonly value: string }
 
 export type RawProtocol = {
-  readonly port: 'httpPort' | 'redisPort'
+  readonly portField: 'httpPort' | 'redisPort'
   /** Builds a read request that has a long response. */
-  readonly read: (token: string, random: Random) => Buffer
+  readonly buildReadRequest: (token: string, random: Random) => Buffer
   /** Builds a write request. The write must not take effect before its last byte has arrived. */
-  readonly write: (token: string, random: Random, write: RawWrite) => Buffer
+  readonly buildWriteRequest: (token: string, random: Random, write: RawWrite) => Buffer
 }
 
 export const rawRest: RawProtocol = {
-  port: 'httpPort',
-  read: (token, random) => {
+  portField: 'httpPort',
+  buildReadRequest: (token, random) => {
     const getRequest = (path: string) => requestHead(token, `GET ${storePath}/${path}`, [])
-    const range = chooseRange(random)
+    const rangeQuery = chooseRangeQuery(random)
     const keys = chooseLargeKeys(random)
-    const gets = keys.map((key) => ({ op: 'get', store: storeName, key }))
+    const keyReads = keys.map((key) => ({ op: 'get', store: storeName, key }))
     return random.pick([
       () => Buffer.concat(keys.map((key) => getRequest(`keys/${key}`))),
-      () => multiOperationRequest(token, random, gets),
-      () => getRequest(`keys?${range}`),
+      () => multiOperationRequest(token, random, keyReads),
+      () => getRequest(`keys?${rangeQuery}`),
       () => streamRequest(token, random),
       () => streamRequest(token, random),
-      () => getRequest(`watch?${range}${random.pick(['', '&from=1'])}`),
+      () => getRequest(`watch?${rangeQuery}${random.pick(['', '&from=1'])}`),
     ])()
   },
-  write: (token, random, { key, value }) => {
+  buildWriteRequest: (token, random, { key, value }) => {
     const bytes = encodeValue(value)
     const putRequestHead = (header: string) => requestHead(token, `PUT ${storePath}/keys/${key}`, [header])
-    const chunk = bytes.length === 0 ? [] : [`${bytes.length.toString(16)}\r\n`, bytes, '\r\n']
+    const chunkParts = bytes.length === 0 ? [] : [`${bytes.length.toString(16)}\r\n`, bytes, '\r\n']
     return random.pick([
       () => concatBytes(putRequestHead(`Content-Length: ${bytes.length}`), bytes),
-      () => concatBytes(putRequestHead('Transfer-Encoding: chunked'), ...chunk, '0\r\n\r\n'),
+      () => concatBytes(putRequestHead('Transfer-Encoding: chunked'), ...chunkParts, '0\r\n\r\n'),
       () =>
         multiOperationRequest(token, random, [
           { op: 'set', store: storeName, key, value: bytes.toString('base64') },
@@ -46,14 +46,14 @@ export const rawRest: RawProtocol = {
 }
 
 export const rawRedis: RawProtocol = {
-  port: 'redisPort',
-  read: (token, random) => {
+  portField: 'redisPort',
+  buildReadRequest: (token, random) => {
     const keys = chooseLargeKeys(random)
-    const gets = keys.map((key) => encodeCommand('GET', key))
+    const keyReads = keys.map((key) => encodeCommand('GET', key))
     const commands = random.pick([
-      gets,
+      keyReads,
       [encodeCommand('MGET', ...keys)],
-      [encodeCommand('WATCH', ...keys), encodeCommand('MULTI'), ...gets, encodeCommand('EXEC')],
+      [encodeCommand('WATCH', ...keys), encodeCommand('MULTI'), ...keyReads, encodeCommand('EXEC')],
       [encodeCommand('EVAL', "return redis.call('mget', unpack(ARGV))", '0', ...keys)],
       [
         encodeCommand('INFO'),
@@ -62,11 +62,11 @@ export const rawRedis: RawProtocol = {
       ],
       [encodeCommand('KEYS', '*'), encodeCommand('SCAN', '0')],
       [encodeCommand('PSUBSCRIBE', '__keyspace@0__:*')],
-      [encodeCommand('HELLO', '3'), encodeCommand('CLIENT', 'TRACKING', 'ON'), ...gets],
+      [encodeCommand('HELLO', '3'), encodeCommand('CLIENT', 'TRACKING', 'ON'), ...keyReads],
     ])
     return concatBytes(encodeCommand('AUTH', storeName, token), ...commands)
   },
-  write: (token, random, { key, value }) => {
+  buildWriteRequest: (token, random, { key, value }) => {
     const setCommand = encodeCommand('SET', key, encodeValue(value))
     return concatBytes(
       encodeCommand('AUTH', storeName, token),
@@ -77,15 +77,15 @@ export const rawRedis: RawProtocol = {
 
 /** Builds a REST request with a streamed response, which the node reads from disk while sending it. */
 export function streamRequest(token: string, random: Random): Buffer {
-  const range = chooseRange(random)
+  const rangeQuery = chooseRangeQuery(random)
   return random.happens(0.5)
-    ? requestHead(token, `GET ${storePath}/watch?${range}&snapshot=true`, [])
-    : requestHead(token, `GET ${storePath}/keys?${range}&reverse=${random.happens(0.3)}`, [
+    ? requestHead(token, `GET ${storePath}/watch?${rangeQuery}&snapshot=true`, [])
+    : requestHead(token, `GET ${storePath}/keys?${rangeQuery}&reverse=${random.happens(0.3)}`, [
         'Accept: application/x-ndjson',
       ])
 }
 
-function chooseRange(random: Random): string {
+function chooseRangeQuery(random: Random): string {
   return `prefix=${choosePrefix(random)}&values=${random.happens(0.8)}`
 }
 
@@ -96,18 +96,18 @@ export function chooseLargeKeys(random: Random): readonly string[] {
   )
 }
 
-function requestHead(token: string, line: string, headers: readonly string[]): Buffer {
-  const lines = [`${line} HTTP/1.1`, 'Host: 127.0.0.1', `Authorization: Bearer ${token}`, ...headers]
+function requestHead(token: string, methodAndPath: string, headers: readonly string[]): Buffer {
+  const lines = [`${methodAndPath} HTTP/1.1`, 'Host: 127.0.0.1', `Authorization: Bearer ${token}`, ...headers]
   return Buffer.from(`${lines.join('\r\n')}\r\n\r\n`)
 }
 
 /** Builds a batch or transaction request with these operations. */
-function multiOperationRequest(token: string, random: Random, list: readonly object[]): Buffer {
+function multiOperationRequest(token: string, random: Random, operations: readonly object[]): Buffer {
   const [path, field] = random.pick([
     ['batch', 'operations'],
     ['transactions', 'then'],
   ] as const)
-  const body = JSON.stringify({ [field]: list })
+  const body = JSON.stringify({ [field]: operations })
   return concatBytes(
     requestHead(token, `POST /v1/${path}`, [
       'Content-Type: application/json',

@@ -18,16 +18,16 @@ const timeoutMs = 10_000
 
 type WatchStart = { readonly snapshot?: true; readonly from?: number }
 
-export class Readers {
+export class ListingAndWatchClients {
   readonly listings: Listing[] = []
   readonly watches: WatchRecord[] = []
   readonly #cluster: ProcessCluster
   readonly #acknowledgedRevision: () => number
 
   /** `acknowledged` returns the highest revision that a client has seen so far. */
-  constructor(cluster: ProcessCluster, acknowledged: () => number) {
+  constructor(cluster: ProcessCluster, acknowledgedRevision: () => number) {
     this.#cluster = cluster
-    this.#acknowledgedRevision = acknowledged
+    this.#acknowledgedRevision = acknowledgedRevision
   }
 
   start(loops: ClientLoops): void {
@@ -47,17 +47,17 @@ export class Readers {
     const prefix = choosePrefix(random)
     const includesValues = random.happens(0.6)
     const path = `keys?prefix=${prefix}&values=${includesValues}&limit=${random.pick([25, 1000])}`
-    let after: string | undefined
+    let afterKey: string | undefined
     for (let cursorParameter = ''; ; ) {
       const minRevision = this.#acknowledgedRevision()
       const { keys, revision, cursor } = (await (
         await this.#get(iteration, path + cursorParameter)
       ).json()) as KeyPage
-      const through = cursor === undefined ? undefined : (keys.at(-1)?.key ?? after ?? '')
-      const items = keys.map((key) => itemOf(key, includesValues))
-      this.listings.push({ client, prefix, after, through, minRevision, revision, items })
+      const throughKey = cursor === undefined ? undefined : (keys.at(-1)?.key ?? afterKey ?? '')
+      const items = keys.map((key) => changeOfListedKey(key, includesValues))
+      this.listings.push({ client, prefix, afterKey, throughKey, minRevision, revision, items })
       if (cursor === undefined) return
-      after = through
+      afterKey = throughKey
       cursorParameter = `&cursor=${encodeURIComponent(cursor)}`
     }
   }
@@ -75,7 +75,7 @@ export class Readers {
       const line = JSON.parse(text) as ListedKey | StreamEnd
       if ('error' in line) throw errorOf(line.error)
       if ('key' in line) {
-        items.push(itemOf(line, includesValues))
+        items.push(changeOfListedKey(line, includesValues))
         continue
       }
       if (line.count !== items.length) throw new Error(`${items.length} of ${line.count} keys came`)
@@ -87,10 +87,10 @@ export class Readers {
   }
 
   async #listBySdk({ client, random, signal }: Iteration): Promise<void> {
-    await using sdk = this.#cluster.connect(random)
+    await using sdkClient = this.#cluster.connect(random)
     const minRevision = this.#acknowledgedRevision()
     const items: Change[] = []
-    for await (const { key, revision, value } of sdk
+    for await (const { key, revision, value } of sdkClient
       .store(storeName)
       .entries({ prefix: largePrefix, signal })) {
       items.push({ type: 'set', key, revision, value: decodeValue(value) })
@@ -103,14 +103,14 @@ export class Readers {
   }
 
   async #listAtPastRevision({ client, random, signal }: Iteration): Promise<void> {
-    await using sdk = this.#cluster.connect(random)
+    await using sdkClient = this.#cluster.connect(random)
     const prefix = choosePrefix(random)
-    const at = Math.max(0, this.#acknowledgedRevision() - random.below(500))
+    const pastRevision = Math.max(0, this.#acknowledgedRevision() - random.below(500))
     const items: Change[] = []
-    for await (const { key, revision, value } of sdk.store(storeName).entries({ prefix, at, signal })) {
+    for await (const { key, revision, value } of sdkClient.store(storeName).entries({ prefix, at: pastRevision, signal })) {
       items.push({ type: 'set', key, revision, value: decodeValue(value) })
     }
-    this.listings.push({ client, prefix, minRevision: at, revision: at, items })
+    this.listings.push({ client, prefix, minRevision: pastRevision, revision: pastRevision, items })
   }
 
   /**
@@ -118,12 +118,12 @@ export class Readers {
    * same changes.
    */
   async #readHistory({ client, random, signal }: Iteration): Promise<void> {
-    await using sdk = this.#cluster.connect(random)
+    await using sdkClient = this.#cluster.connect(random)
     const prefix = choosePrefix(random)
     const to = this.#acknowledgedRevision()
     const from = Math.max(0, to - random.below(300))
     const changes: Change[] = []
-    const history = sdk.store(storeName).history({ prefix, from, to, values: true, signal })
+    const history = sdkClient.store(storeName).history({ prefix, from, to, values: true, signal })
     for await (const { key, revision, after } of history) {
       changes.push(
         after?.value === undefined
@@ -131,7 +131,7 @@ export class Readers {
           : { type: 'set', key, revision, value: decodeValue(after.value) },
       )
     }
-    this.watches.push({ client, prefix, from, to, changes: changes.reverse() })
+    this.watches.push({ client, prefix, fromRevision: from, toRevision: to, changes: changes.reverse() })
   }
 
   /**
@@ -151,9 +151,9 @@ export class Readers {
 
   async #watchByRest(iteration: Iteration): Promise<void> {
     const prefix = choosePrefix(iteration.random)
-    const start = this.#chooseStart(iteration)
+    const watchStart = this.#chooseStart(iteration)
     const minRevision = this.#acknowledgedRevision()
-    const query = Object.entries({ prefix, values: true, ...start }).map((pair) => pair.join('='))
+    const query = Object.entries({ prefix, values: true, ...watchStart }).map((pair) => pair.join('='))
     const signal = signalWithTimeout(500 + iteration.random.below(3000), iteration.signal)
     const response = await this.#get({ ...iteration, signal }, `watch?${query.join('&')}`)
     async function* events(): AsyncGenerator<WatchEvent> {
@@ -165,7 +165,7 @@ export class Readers {
       }
     }
     // For a watch without `from`, the response header gives the revision after which the watch begins.
-    const from = start.snapshot ? undefined : (start.from ?? Number(response.headers.get('trivet-revision')))
+    const from = watchStart.snapshot ? undefined : (watchStart.from ?? Number(response.headers.get('trivet-revision')))
     await this.#recordWatch(events(), { client: iteration.client, prefix, from, minRevision })
   }
 
@@ -174,12 +174,12 @@ export class Readers {
    * other nodes.
    */
   async #watchBySdk(iteration: Iteration): Promise<void> {
-    await using sdk = this.#cluster.connect(iteration.random)
+    await using sdkClient = this.#cluster.connect(iteration.random)
     const minRevision = this.#acknowledgedRevision()
-    const start: WatchStart = iteration.random.happens(0.5) ? { snapshot: true } : { from: minRevision }
+    const watchStart: WatchStart = iteration.random.happens(0.5) ? { snapshot: true } : { from: minRevision }
     const signal = signalWithTimeout(5000 + iteration.random.below(30_000), iteration.signal)
-    const events = sdk.store(storeName).watch({ ...start, signal })
-    await this.#recordWatch(events, { client: iteration.client, prefix: '', from: start.from, minRevision })
+    const events = sdkClient.store(storeName).watch({ ...watchStart, signal })
+    await this.#recordWatch(events, { client: iteration.client, prefix: '', from: watchStart.from, minRevision })
   }
 
   #chooseStart({ random }: Iteration): WatchStart {
@@ -190,15 +190,15 @@ export class Readers {
   /** Records the events of a watch. If `from` is undefined, the events begin with a snapshot. */
   async #recordWatch(
     events: AsyncIterable<WatchEvent>,
-    start: Pick<Listing, 'client' | 'prefix' | 'minRevision'> & { readonly from: number | undefined },
+    watchStart: Pick<Listing, 'client' | 'prefix' | 'minRevision'> & { readonly from: number | undefined },
   ): Promise<void> {
-    const { client, prefix, minRevision } = start
+    const { client, prefix, minRevision } = watchStart
     const beginWatchRecord = (from: number) => {
-      const watchRecord = { client, prefix, from, to: from, changes: [] as Change[] }
+      const watchRecord = { client, prefix, fromRevision: from, toRevision: from, changes: [] as Change[] }
       this.watches.push(watchRecord)
       return watchRecord
     }
-    let watchRecord = start.from === undefined ? undefined : beginWatchRecord(start.from)
+    let watchRecord = watchStart.from === undefined ? undefined : beginWatchRecord(watchStart.from)
     let items: Change[] = []
     for await (const event of events) {
       if (event.type === 'reset') {
@@ -208,16 +208,16 @@ export class Readers {
         const { revision } = event
         if (watchRecord === undefined) this.listings.push({ client, prefix, minRevision, revision, items })
         watchRecord ??= beginWatchRecord(revision)
-        watchRecord.to = Math.max(watchRecord.to, revision)
+        watchRecord.toRevision = Math.max(watchRecord.toRevision, revision)
       } else if (watchRecord === undefined) {
         items.push(changeOf(event))
       } else {
-        if (event.revision <= watchRecord.to)
-          throw new Error(`revision ${event.revision} came after ${watchRecord.to} was complete`)
+        if (event.revision <= watchRecord.toRevision)
+          throw new Error(`revision ${event.revision} came after ${watchRecord.toRevision} was complete`)
         watchRecord.changes.push(changeOf(event))
         // The watch is known to be complete only up to the previous revision, because more changes of this
         // revision may follow.
-        watchRecord.to = event.revision - 1
+        watchRecord.toRevision = event.revision - 1
       }
     }
   }
@@ -245,7 +245,7 @@ function ignoreCompacted(error: unknown): void {
   if (!(error instanceof TrivetError) || error.code !== 'compacted') throw error
 }
 
-function itemOf({ key, revision, size, value }: ListedKey, hasValue: boolean): Change {
+function changeOfListedKey({ key, revision, size, value }: ListedKey, hasValue: boolean): Change {
   if (hasValue !== (value !== undefined))
     throw new Error(`${key} was listed ${hasValue ? 'without' : 'with'} its value`)
   return {

@@ -38,13 +38,13 @@ export class RedisClient {
   /** Counts the calls. Each operation has several equivalent forms, and this counter rotates through them. */
   #commandFormCounter = 0
 
-  constructor(cluster: ProcessCluster, pick: (nodes: readonly string[]) => string) {
+  constructor(cluster: ProcessCluster, pickNode: (nodes: readonly string[]) => string) {
     this.#cluster = cluster
-    this.#pickNode = pick
+    this.#pickNode = pickNode
   }
 
   /** Executes one operation. Rejects if the API's contract does not permit the reply. */
-  use(operation: RedisCall): Promise<CallOutcome> {
+  execute(operation: RedisCall): Promise<CallOutcome> {
     return this.#call(operation.type, (redis) => runOperation(redis, operation, this.#commandFormCounter++))
   }
 
@@ -143,22 +143,22 @@ export class RedisClient {
 async function runOperation(
   redis: Redis,
   operation: RedisCall,
-  variation: number,
+  commandForm: number,
 ): Promise<Result | undefined> {
   switch (operation.type) {
     case 'get':
       return readResultOf(await redis.getBuffer(operation.key))
     case 'set':
       if (operation.condition !== undefined) throw new Error('A condition is a transaction here')
-      await set(redis, operation.key, encodeValue(operation.value), variation)
+      await runSet(redis, operation.key, encodeValue(operation.value), commandForm)
       return { type: 'written' }
     case 'delete':
       return { type: 'deleted', existed: (await redis.del(operation.key)) === 1 }
     case 'increment':
-      return { type: 'counted', value: Number(await increment(redis, operation, variation)) }
+      return { type: 'counted', value: Number(await runIncrement(redis, operation, commandForm)) }
     case 'transaction':
       return operation.when === undefined
-        ? watchedTransaction(redis, operation.steps)
+        ? runWatchedTransaction(redis, operation.steps)
         : setIfAbsent(redis, operation.steps)
     default:
       return operation satisfies never
@@ -172,32 +172,32 @@ async function execTransaction(multi: ChainableCommander): Promise<unknown[]> {
   })
 }
 
-async function getMany(redis: Redis, keys: readonly string[], variation: number): Promise<(Buffer | null)[]> {
-  if (variation % 3 === 0) return redis.mgetBuffer(...keys)
+async function getMany(redis: Redis, keys: readonly string[], commandForm: number): Promise<(Buffer | null)[]> {
+  if (commandForm % 3 === 0) return redis.mgetBuffer(...keys)
   const values =
-    variation % 3 === 1
+    commandForm % 3 === 1
       ? await execTransaction(redis.multi(keys.map((key) => ['getBuffer', key])))
       : await redis.callBuffer('EVAL_RO', "return redis.call('mget', unpack(ARGV))", 0, ...keys)
   return values as (Buffer | null)[]
 }
 
-function set(redis: Redis, key: string, value: Buffer, variation: number): Promise<unknown> {
-  if (variation % 2 === 0) return redis.set(key, value)
-  if (variation % 4 === 1) return redis.eval("redis.call('set', KEYS[1], ARGV[1])", 1, key, value)
+function runSet(redis: Redis, key: string, value: Buffer, commandForm: number): Promise<unknown> {
+  if (commandForm % 2 === 0) return redis.set(key, value)
+  if (commandForm % 4 === 1) return redis.eval("redis.call('set', KEYS[1], ARGV[1])", 1, key, value)
   // Builds the value in several steps of one MULTI block. The intermediate values are invalid, so no client
   // may ever see them.
   const multiWithoutFirstByte = redis.multi().del(key).setrange(key, 1, value.subarray(1))
   return execTransaction(multiWithoutFirstByte.bitfield(key, 'SET', 'u8', 0, value.readUInt8()))
 }
 
-async function increment(
+async function runIncrement(
   redis: Redis,
   { key, by }: { readonly key: string; readonly by: number },
-  variation: number,
+  commandForm: number,
 ): Promise<unknown> {
-  if (variation % 4 === 0) return redis.incrby(key, by)
-  if (variation % 4 === 1) return (await execTransaction(redis.multi().incrby(key, by).persist(key)))[0]
-  return variation % 4 === 2
+  if (commandForm % 4 === 0) return redis.incrby(key, by)
+  if (commandForm % 4 === 1) return (await execTransaction(redis.multi().incrby(key, by).persist(key)))[0]
+  return commandForm % 4 === 2
     ? redis.eval(incrementScript, 1, key, by)
     : redis.eval(incrementScript, 0, by, key)
 }
@@ -212,12 +212,12 @@ async function setIfAbsent(redis: Redis, [step]: readonly Step[]): Promise<Resul
  * Runs an optimistic transaction: watches and reads some keys, and then writes the others. The writes take
  * effect only if no client has changed a watched key.
  */
-async function watchedTransaction(redis: Redis, steps: readonly Step[]): Promise<Result | undefined> {
+async function runWatchedTransaction(redis: Redis, steps: readonly Step[]): Promise<Result | undefined> {
   const readKeys = steps.filter(({ type }) => type === 'get').map(({ key }) => key)
-  const readResults = new Map<string, KeyResult>()
+  const resultByKey = new Map<string, KeyResult>()
   if (readKeys.length > 0) {
     await redis.watch(readKeys)
-    for (const key of readKeys) readResults.set(key, readResultOf(await redis.getBuffer(key)))
+    for (const key of readKeys) resultByKey.set(key, readResultOf(await redis.getBuffer(key)))
   }
   const writes = steps.filter(({ type }) => type !== 'get')
   const multi = redis.multi()
@@ -227,15 +227,15 @@ async function watchedTransaction(redis: Redis, steps: readonly Step[]): Promise
   }
   const replies = await multi.exec()
   if (replies === null) return undefined
-  for (const [at, step] of writes.entries()) {
-    const [error, reply] = replies[at] ?? []
+  for (const [index, step] of writes.entries()) {
+    const [error, reply] = replies[index] ?? []
     if (error) throw error
-    readResults.set(
+    resultByKey.set(
       step.key,
       step.type === 'set' ? { type: 'written' } : { type: 'deleted', existed: reply === 1 },
     )
   }
-  return { type: 'done', results: steps.map(({ key }) => readResults.get(key)) }
+  return { type: 'done', results: steps.map(({ key }) => resultByKey.get(key)) }
 }
 
 function messageOf(error: unknown): string {

@@ -22,7 +22,7 @@ export const callTimeoutMs = 2500
  * The server's timeout is slightly shorter than the client's, so that the server responds before the client
  * gives up.
  */
-const serverTimeout = '2300ms'
+const serverTimeoutHeader = '2300ms'
 
 /**
  * The error codes that guarantee that a request had no effect: the command entered no log, or nothing was
@@ -58,10 +58,10 @@ export async function callRest(
   let response: Response
   let body: Buffer
   try {
-    response = await send(cluster, node, operation, options)
+    response = await sendRestRequest(cluster, node, operation, options)
     body = Buffer.from(await response.arrayBuffer())
   } catch (error) {
-    const reason = reasonOf(error)
+    const reason = failureReasonOf(error)
     const hasNoEffect = operation.type === 'get' || reason === 'ECONNREFUSED'
     return { type: hasNoEffect ? 'fail' : 'info', reason }
   }
@@ -97,14 +97,14 @@ export async function callRestWithRetries(
   return outcomeSoFar
 }
 
-function send(
+function sendRestRequest(
   cluster: ProcessCluster,
   node: string,
   operation: KeyCall,
   { key, maxStale }: RestOptions,
 ): Promise<Response> {
   const path = `${storePath}/keys/${operation.key}`
-  const headers: Record<string, string> = { 'trivet-timeout': serverTimeout }
+  const headers: Record<string, string> = { 'trivet-timeout': serverTimeoutHeader }
   if (operation.type === 'get')
     return cluster.fetch(node, path + stalenessQuery(maxStale), { headers, ms: callTimeoutMs })
   if (key !== undefined) headers['idempotency-key'] = key
@@ -155,7 +155,7 @@ function jsonField(json: string, name: string): unknown {
 }
 
 /** The error code of a broken connection, such as ECONNREFUSED, or else the error's name. */
-export function reasonOf(error: unknown): string {
+export function failureReasonOf(error: unknown): string {
   if (!(error instanceof Error)) return String(error)
   const { cause } = error
   if (cause instanceof Error && 'code' in cause && typeof cause.code === 'string') return cause.code
@@ -179,7 +179,7 @@ export class SdkClient {
   }
 
   /** Executes one operation through the SDK. Rejects if the SDK's contract does not permit the result. */
-  use(operation: KeyCall | Transaction, maxStale?: number): Promise<CallOutcome> {
+  execute(operation: KeyCall | Transaction, maxStale?: number): Promise<CallOutcome> {
     return this.#call(operation.type, async (store, client) => {
       if (operation.type === 'transaction') return runTransaction(client, operation)
       const result = await runKeyCall(store, operation, maxStale)

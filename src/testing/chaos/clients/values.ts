@@ -21,7 +21,7 @@ const paddingBytes = createHash('shake256', { outputLength: 2 * maxValueBytes })
  * Picks a random value size. Most values are small. Many are close to 2 KiB, the size from which rows go to
  * value files.
  */
-export function chooseSize(random: Random): number {
+export function chooseValueSize(random: Random): number {
   const randomFraction = random.next()
   if (randomFraction < 0.03) return 0
   if (randomFraction < 0.06) return random.below(minBytesToHoldName)
@@ -37,8 +37,8 @@ export function chooseSize(random: Random): number {
  * the write and the size, as in `rest-1.17:2048`. A value that is too small for the id has only its size, as
  * in `:3`.
  */
-export function valueName(id: string, bytes: number): string {
-  return `${bytes < minBytesToHoldName ? '' : id}:${bytes}`
+export function valueName(id: string, sizeBytes: number): string {
+  return `${sizeBytes < minBytesToHoldName ? '' : id}:${sizeBytes}`
 }
 
 /**
@@ -53,17 +53,17 @@ export function containsWriteId(name: string): boolean {
  * Returns the size of a value in bytes, given its name (see `valueName`). For a counter, the size is the
  * number of digits.
  */
-export function sizeOf(name: string): number {
+export function valueSizeOf(name: string): number {
   return Number(/:(\d+)$/.exec(name)?.[1] ?? name.length)
 }
 
 /** Builds the bytes of a value from its name, such as `rest-1.17:2048`. */
 export function encodeValue(name: string): Buffer<ArrayBuffer> {
-  const bytes = sizeOf(name)
+  const sizeBytes = valueSizeOf(name)
   // Each byte of a small value encodes the size, so that a truncated value is not mistaken for a valid
   // shorter one.
-  if (!containsWriteId(name)) return Buffer.alloc(bytes, 0x80 + bytes)
-  return Buffer.concat([Buffer.from(`${name}|`), paddingBytes.subarray(crc32(name) % maxValueBytes)], bytes)
+  if (!containsWriteId(name)) return Buffer.alloc(sizeBytes, 0x80 + sizeBytes)
+  return Buffer.concat([Buffer.from(`${name}|`), paddingBytes.subarray(crc32(name) % maxValueBytes)], sizeBytes)
 }
 
 export class WrongValueError extends Error {}
@@ -73,13 +73,13 @@ export class WrongValueError extends Error {}
  * Throws for bytes that neither `encodeValue` nor an increment has produced.
  */
 export function decodeValue(value: Uint8Array): string {
-  const prefix = Buffer.from(value.subarray(0, minBytesToHoldName)).toString('latin1')
+  const leadingText = Buffer.from(value.subarray(0, minBytesToHoldName)).toString('latin1')
   const containsName = value.length >= minBytesToHoldName
-  if (!containsName && /^\d+$/.test(prefix)) return prefix
-  const name = containsName ? prefix.slice(0, prefix.indexOf('|')) : valueName('', value.length)
-  if (sizeOf(name) === value.length && encodeValue(name).equals(value)) return name
+  if (!containsName && /^\d+$/.test(leadingText)) return leadingText
+  const name = containsName ? leadingText.slice(0, leadingText.indexOf('|')) : valueName('', value.length)
+  if (valueSizeOf(name) === value.length && encodeValue(name).equals(value)) return name
   throw new WrongValueError(
-    `a value that nobody wrote: ${value.length} bytes that begin with ${JSON.stringify(prefix)}`,
+    `a value that nobody wrote: ${value.length} bytes that begin with ${JSON.stringify(leadingText)}`,
   )
 }
 

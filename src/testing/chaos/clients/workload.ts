@@ -3,16 +3,16 @@
 
 import { setTimeout as delay } from 'node:timers/promises'
 import { eventually } from '../../eventually.ts'
-import type { History, Invocation, Request } from '../../linearizability/history.ts'
+import type { History, Invocation, CallRequest } from '../../linearizability/history.ts'
 import type { Condition, Result, Step, Transaction } from '../../linearizability/key-value.ts'
 import { Random } from '../../simulator/random.ts'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
 import { shuffled } from '../faults/fault.ts'
-import { chooseLargeSize, counters, keysOfGeneration, largeKeys } from './keys.ts'
+import { chooseLargeSize, counterKeys, keysOfGeneration, largeKeys } from './keys.ts'
 import { readManyByRest, readOnlyTransactionOf } from './many-reads.ts'
 import { type RedisCall, RedisClient } from './redis-client.ts'
 import { type CallOutcome, callRest, callRestWithRetries, type KeyCall, SdkClient } from './rest-client.ts'
-import { chooseSize, valueName } from './values.ts'
+import { chooseValueSize, valueName } from './values.ts'
 
 /** A response that the API's contract does not permit, or a value that no client has written. */
 export type UnexpectedResponse = { readonly time: number; readonly client: string; readonly text: string }
@@ -33,7 +33,7 @@ const multiKeyReadFraction = 0.06
 const staleReadFraction = 0.3
 const maxStaleChoicesMs = [20, 100, 500]
 
-type Caller = Omit<Request, 'operation'>
+type CallOrigin = Omit<CallRequest, 'operation'>
 
 /**
  * Generates a new test value, optionally of a given size. It returns the value's short name, from which
@@ -51,9 +51,9 @@ type WorkloadOptions = {
 }
 
 export class Workload {
-  readonly unexpected: UnexpectedResponse[] = []
+  readonly unexpectedResponses: UnexpectedResponse[] = []
   /** The highest revision that a call on one key has returned. */
-  acknowledged = 0
+  highestAcknowledgedRevision = 0
   readonly #cluster: ProcessCluster
   readonly #history: History
   readonly #options: WorkloadOptions
@@ -69,24 +69,24 @@ export class Workload {
 
   /** All keys that were used so far. */
   get keys(): readonly string[] {
-    const generations = Math.ceil(this.#callCount / callsPerGeneration)
-    const generationKeys = Array.from({ length: generations }, (_, generation) =>
+    const generationCount = Math.ceil(this.#callCount / callsPerGeneration)
+    const generationKeys = Array.from({ length: generationCount }, (_, generation) =>
       keysOfGeneration(generation),
     )
-    return [...generationKeys.flat(), ...counters, ...largeKeys]
+    return [...generationKeys.flat(), ...counterKeys, ...largeKeys]
   }
 
   /** Writes the initial values of the large keys. */
-  async fill(): Promise<void> {
+  async writeLargeKeys(): Promise<void> {
     const random = new Random(this.#options.seed)
     const newValue = valueGeneratorOf('first', random)
     const writes = largeKeys
       .map((key) => ({ key, bytes: chooseLargeSize(key, random), node: random.pick(this.#cluster.ids) }))
       .values()
-    const writers = Array.from({ length: 8 }, async (_, at) => {
+    const writers = Array.from({ length: 8 }, async (_, clientIndex) => {
       for (const { key, bytes, node } of writes) {
         await eventually(`${key} to be written`, () =>
-          this.#recordRestCall(`first-${at + 1}`, node, { type: 'set', key, value: newValue(bytes) }),
+          this.#recordRestCall(`first-${clientIndex + 1}`, node, { type: 'set', key, value: newValue(bytes) }),
         )
       }
     })
@@ -94,11 +94,11 @@ export class Workload {
   }
 
   start(): void {
-    for (let at = 0; at < this.#options.clients; at++) {
-      this.#runningClients.push(at % 4 === 3 ? this.#runRedisClient(at) : this.#runClient(at))
+    for (let clientIndex = 0; clientIndex < this.#options.clients; clientIndex++) {
+      this.#runningClients.push(clientIndex % 4 === 3 ? this.#runRedisClient(clientIndex) : this.#runClient(clientIndex))
     }
     // `stop` reports a client's error. Until then the error must not count as an unhandled rejection.
-    for (const running of this.#runningClients) running.catch(() => {})
+    for (const runningClient of this.#runningClients) runningClient.catch(() => {})
   }
 
   /** Stops the clients. Resolves when their last calls have ended. */
@@ -108,12 +108,12 @@ export class Workload {
   }
 
   /** Reads every key through every node, after all other clients have stopped. */
-  async readAll(): Promise<void> {
+  async readAllKeys(): Promise<void> {
     const readers = this.#cluster.ids.flatMap((node) => {
       const keys = this.keys.values()
-      return Array.from({ length: 4 }, async (_, at) => {
+      return Array.from({ length: 4 }, async (_, clientIndex) => {
         for (const key of keys) {
-          const client = `last-${at + 1}`
+          const client = `last-${clientIndex + 1}`
           const result = await this.#recordRestCall(client, node, { type: 'get', key })
           if (result === undefined)
             this.#recordUnexpected(client, `${key} could not be read through ${node} at the end`)
@@ -123,12 +123,12 @@ export class Workload {
     await Promise.all(readers)
   }
 
-  async #runClient(at: number): Promise<void> {
+  async #runClient(clientIndex: number): Promise<void> {
     const { seed, clients, rate } = this.#options
-    const random = new Random(seed * 1009 + at)
-    const connection = at % 2 === 1 ? new SdkClient(this.#cluster) : undefined
-    const retriesWrites = at % 4 === 2
-    const client = `${connection !== undefined ? 'sdk' : retriesWrites ? 'again' : 'rest'}-${at + 1}`
+    const random = new Random(seed * 1009 + clientIndex)
+    const sdkClient = clientIndex % 2 === 1 ? new SdkClient(this.#cluster) : undefined
+    const retriesWrites = clientIndex % 4 === 2
+    const client = `${sdkClient !== undefined ? 'sdk' : retriesWrites ? 'again' : 'rest'}-${clientIndex + 1}`
     const pauseMs = (1000 * clients) / rate
     /** The last version of each key that this client has seen, for its conditional writes. */
     const seenVersions = new Map<string, number>()
@@ -147,18 +147,18 @@ export class Workload {
         const isAtomic = random.happens(0.5)
         const keys = chooseReadKeys(random, generation, isAtomic)
         await this.#recordMultiKeyRead(
-          { client, node: connection === undefined ? node : 'any', maxStale: stalenessBoundMs },
+          { client, node: sdkClient === undefined ? node : 'any', maxStale: stalenessBoundMs },
           { keys, isAtomic },
           () =>
-            connection?.readMany(keys, isAtomic, stalenessBoundMs) ??
+            sdkClient?.readMany(keys, isAtomic, stalenessBoundMs) ??
             readManyByRest(this.#cluster, { node, keys, isAtomic, maxStale: stalenessBoundMs }),
         )
         continue
       }
-      if (connection !== undefined && random.happens(0.15)) {
-        const transaction = chooseTransaction(random, { generation, value: newValue, seen: seenVersions })
+      if (sdkClient !== undefined && random.happens(0.15)) {
+        const transaction = chooseTransaction(random, { generation, value: newValue, seenVersions })
         const result = await this.#recordCall({ client, node: 'any', operation: transaction }, () =>
-          connection.use(transaction),
+          sdkClient.execute(transaction),
         )
         if (result === undefined) await delay(20)
         continue
@@ -168,9 +168,9 @@ export class Workload {
         chooseKeyCall(random, { key, value: newValue(), seen: seenVersions.get(key) })
       const maxStale = operation.type === 'get' ? stalenessBoundMs : undefined
       const result =
-        connection !== undefined
+        sdkClient !== undefined
           ? await this.#recordCall({ client, node: 'any', operation, maxStale }, () =>
-              connection.use(operation, maxStale),
+              sdkClient.execute(operation, maxStale),
             )
           : retriesWrites && operation.type !== 'get'
             ? await this.#recordCall({ client, node, operation }, () =>
@@ -182,14 +182,14 @@ export class Workload {
         seenVersions.set(operation.key, result.version)
       else seenVersions.delete(operation.key)
     }
-    await connection?.close()
+    await sdkClient?.close()
   }
 
-  async #runRedisClient(at: number): Promise<void> {
+  async #runRedisClient(clientIndex: number): Promise<void> {
     const { seed, clients, rate } = this.#options
-    const random = new Random(seed * 1009 + at)
-    const connection = new RedisClient(this.#cluster, (nodes) => random.pick(nodes))
-    const client = `redis-${at + 1}`
+    const random = new Random(seed * 1009 + clientIndex)
+    const redisClient = new RedisClient(this.#cluster, (nodes) => random.pick(nodes))
+    const client = `redis-${clientIndex + 1}`
     const pauseMs = (1000 * clients) / rate
     const newValue = valueGeneratorOf(client, random)
     while (!this.#isStopping) {
@@ -198,16 +198,16 @@ export class Workload {
       if (random.happens(multiKeyReadFraction)) {
         const keys = chooseReadKeys(random, generation, true)
         await this.#recordMultiKeyRead({ client, node: 'any' }, { keys, isAtomic: true }, () =>
-          connection.readMany(keys),
+          redisClient.readMany(keys),
         )
         continue
       }
       const operation =
         chooseLongLivedKeyCall(random, newValue) ??
         chooseRedisOperation(random, { generation, value: newValue })
-      await this.#recordCall({ client, node: 'any', operation }, () => connection.use(operation))
+      await this.#recordCall({ client, node: 'any', operation }, () => redisClient.execute(operation))
     }
-    connection.close()
+    redisClient.close()
   }
 
   #recordRestCall(
@@ -226,20 +226,20 @@ export class Workload {
    * each key.
    */
   async #recordMultiKeyRead(
-    caller: Caller,
+    caller: CallOrigin,
     { keys, isAtomic }: { readonly keys: readonly string[]; readonly isAtomic: boolean },
     read: () => Promise<CallOutcome>,
   ): Promise<void> {
     // Defer the request by a microtask, because the history must record the start of each call before the
     // request is sent.
     const response = Promise.resolve().then(read)
-    const outcomeOf = async (at?: number): Promise<CallOutcome> => {
+    const outcomeOf = async (keyIndex?: number): Promise<CallOutcome> => {
       const requestOutcome = await response
       // Record a read with an unknown outcome as failed, which means "no effect", because a read never has an
       // effect.
       if (requestOutcome.type !== 'ok') return { type: 'fail', reason: requestOutcome.reason }
       const results = requestOutcome.result.type === 'done' ? requestOutcome.result.results : []
-      const result = at === undefined ? requestOutcome.result : results[at]
+      const result = keyIndex === undefined ? requestOutcome.result : results[keyIndex]
       if (result === undefined || results.length !== keys.length)
         throw new Error(`${results.length} results for ${keys.length} keys`)
       return { type: 'ok', result }
@@ -247,20 +247,20 @@ export class Workload {
     if (isAtomic) await this.#recordCall({ ...caller, operation: readOnlyTransactionOf(keys) }, outcomeOf)
     else
       await Promise.all(
-        keys.map((key, at) =>
-          this.#recordCall({ ...caller, operation: { type: 'get', key } }, () => outcomeOf(at)),
+        keys.map((key, keyIndex) =>
+          this.#recordCall({ ...caller, operation: { type: 'get', key } }, () => outcomeOf(keyIndex)),
         ),
       )
   }
 
   async #recordCall(
-    request: Caller & { readonly operation: KeyCall | Transaction },
-    use: () => Promise<CallOutcome>,
+    request: CallOrigin & { readonly operation: KeyCall | Transaction },
+    sendCall: () => Promise<CallOutcome>,
   ): Promise<Result | undefined> {
     const invocation = this.#history.invoke(request)
     let outcome: CallOutcome
     try {
-      outcome = await use()
+      outcome = await sendCall()
     } catch (error) {
       const reason = error instanceof Error ? error.message : String(error)
       const { operation } = request
@@ -270,13 +270,13 @@ export class Workload {
       outcome = { type: request.operation.type === 'get' ? 'fail' : 'info', reason }
     }
     if (outcome.type === 'ok' && 'version' in outcome.result) {
-      this.acknowledged = Math.max(this.acknowledged, outcome.result.version ?? 0)
+      this.highestAcknowledgedRevision = Math.max(this.highestAcknowledgedRevision, outcome.result.version ?? 0)
     }
     return recordOutcome(invocation, outcome)
   }
 
   #recordUnexpected(client: string, text: string): void {
-    this.unexpected.push({ time: this.#options.now(), client, text })
+    this.unexpectedResponses.push({ time: this.#options.now(), client, text })
   }
 }
 
@@ -298,7 +298,7 @@ function recordOutcome(invocation: Invocation, outcome: CallOutcome): Result | u
 
 function valueGeneratorOf(client: string, random: Random): ValueGenerator {
   let count = 0
-  return (bytes = chooseSize(random)) => valueName(`${client}.${++count}`, bytes)
+  return (bytes = chooseValueSize(random)) => valueName(`${client}.${++count}`, bytes)
 }
 
 /**
@@ -316,11 +316,11 @@ function chooseTransaction(
   {
     generation,
     value,
-    seen,
+    seenVersions,
   }: {
     readonly generation: number
     readonly value: ValueGenerator
-    readonly seen: ReadonlyMap<string, number>
+    readonly seenVersions: ReadonlyMap<string, number>
   },
 ): Transaction {
   const keys = shuffled(keysOfGeneration(generation), random).slice(0, random.happens(0.5) ? 2 : 3)
@@ -330,7 +330,7 @@ function chooseTransaction(
     return randomFraction < 0.85 ? { type: 'set', key, value: value() } : { type: 'delete', key }
   })
   const [key = ''] = keys
-  const version = seen.get(key)
+  const version = seenVersions.get(key)
   if (version === undefined || version === 0 || random.happens(0.4)) return { type: 'transaction', steps }
   return { type: 'transaction', steps, when: { key, condition: { type: 'version', version } } }
 }
@@ -345,7 +345,7 @@ function chooseRedisOperation(
 ): RedisCall {
   const key = random.pick(keysOfGeneration(generation))
   const randomFraction = random.next()
-  if (randomFraction < 0.25) return chooseTransaction(random, { generation, value, seen: new Map() })
+  if (randomFraction < 0.25) return chooseTransaction(random, { generation, value, seenVersions: new Map() })
   if (randomFraction < 0.38) {
     const when = { key, condition: { type: 'absent' } } as const
     return { type: 'transaction', steps: [{ type: 'set', key, value: value() }], when }
@@ -366,7 +366,7 @@ function chooseLongLivedKeyCall(random: Random, value: ValueGenerator): KeyCall 
       : { type: 'set', key, value: value(chooseLargeSize(key, random)) }
   }
   if (!random.happens(0.2)) return undefined
-  const key = random.pick(counters)
+  const key = random.pick(counterKeys)
   return random.happens(0.8) ? { type: 'increment', key, by: 1 } : { type: 'get', key }
 }
 

@@ -59,28 +59,28 @@ async function writeNumber(file: FileHandle, position: number, value: number): P
  * The path of the compiled disk hook library, or the reason why it is unavailable. Disposing deletes the
  * library.
  */
-export type DiskHook = Disposable & { readonly path?: string; readonly reason?: string }
+export type DiskHook = Disposable & { readonly path?: string; readonly unavailableReason?: string }
 
 /** Builds the library that intercepts the disk calls of nodes. */
 export async function buildDiskHook(): Promise<DiskHook> {
   const directory = await mkdtemp(join(tmpdir(), 'trivet-chaos-hook-'))
   const disposable = { [Symbol.dispose]: () => rmSync(directory, { recursive: true, force: true }) }
-  if (process.platform !== 'linux') return { ...disposable, reason: 'they need Linux' }
+  if (process.platform !== 'linux') return { ...disposable, unavailableReason: 'they need Linux' }
   const path = join(directory, 'disk-hook.so')
-  const source = join(import.meta.dirname, '../assets/disk-hook.c')
+  const sourcePath = join(import.meta.dirname, '../assets/disk-hook.c')
   try {
-    await promisify(execFile)('cc', ['-shared', '-fPIC', '-O2', '-o', path, source, '-ldl'])
+    await promisify(execFile)('cc', ['-shared', '-fPIC', '-O2', '-o', path, sourcePath, '-ldl'])
     // Checks that the library loads, because the loader only warns if it does not, for example in a directory
     // that is mounted with noexec.
     const { stderr } = await promisify(execFile)(process.execPath, ['--version'], {
       env: { ...process.env, LD_PRELOAD: path },
     })
-    return stderr === '' ? { ...disposable, path } : { ...disposable, reason: stderr.trim() }
+    return stderr === '' ? { ...disposable, path } : { ...disposable, unavailableReason: stderr.trim() }
   } catch (error) {
     const isCompilerMissing = error instanceof Error && 'code' in error && error.code === 'ENOENT'
     return {
       ...disposable,
-      reason: isCompilerMissing ? 'they need a C compiler (cc)' : `cc failed: ${String(error)}`,
+      unavailableReason: isCompilerMissing ? 'they need a C compiler (cc)' : `cc failed: ${String(error)}`,
     }
   }
 }

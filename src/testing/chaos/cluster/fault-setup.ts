@@ -3,14 +3,14 @@
 
 import { extname } from 'node:path'
 import { pathToFileURL } from 'node:url'
-import { leasedStore, orderedStore, storeName } from '../clients/keys.ts'
+import { leasedStore, orderedStoreName, storeName } from '../clients/keys.ts'
 import { host, type LocalNode } from './local-nodes.ts'
 
 export type FaultOptions = {
   /** The seed for the jitter of the proxies. */
   readonly seed: number
   /** The path of the library that intercepts disk calls, if it could be built. */
-  readonly hook?: string | undefined
+  readonly diskHookPath?: string | undefined
 }
 
 /** Returns the `cluster.yml` syntax that refers to an environment variable. */
@@ -32,7 +32,7 @@ export const faultSettings = {
   stores: {
     default: {},
     [leasedStore.name]: { maxKeys: leasedStore.maxKeys },
-    [orderedStore]: {},
+    [orderedStoreName]: {},
     [storeName]: { history: '20s', historyBytes: 32 * 2 ** 20 },
   },
   tokens: [
@@ -47,7 +47,7 @@ export const faultSettings = {
  */
 export function faultEnvironment(
   node: LocalNode,
-  { main, hook, abortingToken }: FaultOptions & { readonly main: string; readonly abortingToken: string },
+  { main, diskHookPath, abortingToken }: FaultOptions & { readonly main: string; readonly abortingToken: string },
 ): NodeJS.ProcessEnv {
   const inheritedVariables = Object.entries(process.env).filter(
     ([name]) => !/^(TRIVET_|VITEST|NODE_OPTIONS)/.test(name),
@@ -55,7 +55,7 @@ export function faultEnvironment(
   const preloadUrl = new URL(`../testing/chaos/cluster/node-preload${extname(main)}`, pathToFileURL(main))
   return {
     ...Object.fromEntries(inheritedVariables),
-    ...(hook !== undefined && { LD_PRELOAD: hook, CHAOS_DISK: node.disk.path }),
+    ...(diskHookPath !== undefined && { LD_PRELOAD: diskHookPath, CHAOS_DISK: node.disk.path }),
     NODE_OPTIONS: `--import=${preloadUrl}`,
     CHAOS_ID: node.id,
     CHAOS_CLOCK: node.clockFile,

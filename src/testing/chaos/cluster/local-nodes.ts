@@ -62,7 +62,7 @@ export const hasProcfs = existsSync('/proc/self/fd')
 export const nodePollIntervalMs = 100
 
 /** The timeout of a small request to a node that may be paused, in milliseconds. */
-export const timeoutMs = 3000
+export const smallRequestTimeoutMs = 3000
 
 /** How long a graceful shutdown may take during a chaos run, in seconds. */
 export const stopTimeoutSeconds = 20
@@ -71,13 +71,13 @@ export const stopTimeoutSeconds = 20
  * Finds `count` consecutive ports that are free now, and returns the first. `draw` proposes a candidate for
  * the first port.
  */
-export async function findPorts(count: number, draw: () => number): Promise<number> {
+export async function findPorts(count: number, proposeFirstPort: () => number): Promise<number> {
   for (;;) {
-    const firstPort = draw()
+    const firstPort = proposeFirstPort()
     const servers = []
     try {
-      for (let at = 0; at < count; at++) {
-        const server = createServer().listen({ host, port: firstPort + at, exclusive: true })
+      for (let index = 0; index < count; index++) {
+        const server = createServer().listen({ host, port: firstPort + index, exclusive: true })
         await once(server, 'listening')
         servers.push(server)
       }

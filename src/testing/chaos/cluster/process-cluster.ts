@@ -19,9 +19,9 @@ import {
   host,
   type LocalNode,
   nodePollIntervalMs,
-  timeoutMs,
+  smallRequestTimeoutMs,
 } from './local-nodes.ts'
-import { Mesh } from './proxy.ts'
+import { ProxyMesh } from './proxy.ts'
 
 const ownMainFile = join(import.meta.dirname, `../../../cli/main${extname(import.meta.filename)}`)
 
@@ -51,7 +51,7 @@ export type ProcessClusterOptions = {
 type Executable = { readonly main: string; readonly threads: number | undefined }
 
 /** A process that exited unexpectedly. */
-export type Crash = { readonly node: string; readonly how: string; readonly output: string }
+export type Crash = { readonly node: string; readonly exitDescription: string; readonly output: string }
 
 type NodeCommand = { readonly args: readonly string[]; readonly env: Readonly<Record<string, string>> }
 
@@ -67,17 +67,17 @@ export class ProcessCluster implements AsyncDisposable {
   /** Whether the nodes' data and logs are kept after the cluster is disposed. */
   keepsFiles = process.env['TRIVET_TEST_KEEP'] !== undefined
   /** How long a fault waits for a membership change, including the new member's catch-up, in seconds. */
-  changeSeconds = 60
+  membershipChangeTimeoutSeconds = 60
   /** Node.js flags for the node processes that start from now on. */
   nodeFlags: readonly string[] = []
   /** Called whenever a node's process exits unexpectedly. */
   onCrash: (crash: Crash) => void = () => {}
   /** Called before the cluster kills or stops a node's process. */
-  beforeEnd: () => void = () => {}
+  beforeProcessEnd: () => void = () => {}
   /** Called for each line that a node prints. */
   onLine: (node: string, line: string) => void = () => {}
   readonly #options: ProcessClusterOptions
-  readonly #mesh: Mesh | undefined
+  readonly #mesh: ProxyMesh | undefined
   readonly #nodes = new Map<string, LocalNode>()
   readonly #processes = new Map<string, NodeProcess>()
   /** The executables of the nodes that run another version of Trivet. */
@@ -89,7 +89,7 @@ export class ProcessCluster implements AsyncDisposable {
     this.directory = directory
     this.configPath = join(directory, 'cluster.yml')
     this.#options = options
-    this.#mesh = options.faults && new Mesh(new Random(options.faults.seed))
+    this.#mesh = options.faults && new ProxyMesh(new Random(options.faults.seed))
   }
 
   /** Prepares a cluster without starting it. */
@@ -97,7 +97,7 @@ export class ProcessCluster implements AsyncDisposable {
     const prefix = options.faults === undefined ? 'trivet-test-' : 'trivet-chaos-'
     const cluster = new ProcessCluster(await mkdtemp(join(tmpdir(), prefix)), options)
     try {
-      for (let at = 0; at < options.nodes; at++) await cluster.addNode()
+      for (let index = 0; index < options.nodes; index++) await cluster.addNode()
       await cluster.writeConfiguration()
       return cluster
     } catch (error) {
@@ -107,7 +107,7 @@ export class ProcessCluster implements AsyncDisposable {
   }
 
   /** The proxies between the nodes. */
-  get mesh(): Mesh {
+  get mesh(): ProxyMesh {
     if (this.#mesh === undefined)
       throw new Error('This cluster has no proxies: create it with the option "faults".')
     return this.#mesh
@@ -136,15 +136,15 @@ export class ProcessCluster implements AsyncDisposable {
       disk: await DiskControl.create(join(this.directory, `${id}.disk`)),
       peer: '',
     })
-    await this.#mesh?.add({ id, entry: proxyPort, target: p2pPort })
-    await this.makeKey(id)
+    await this.#mesh?.add({ id, proxyPort, nodePort: p2pPort })
+    await this.ensurePeerKey(id)
     return id
   }
 
   /**
    * Creates the node's peer key if it has none. The other nodes treat a node with a new key as a new member.
    */
-  async makeKey(id: string): Promise<void> {
+  async ensurePeerKey(id: string): Promise<void> {
     const node = this.node(id)
     await mkdir(node.data, { recursive: true, mode: 0o700 })
     node.peer = (await loadPeerKey(node.data)).peer
@@ -177,7 +177,7 @@ export class ProcessCluster implements AsyncDisposable {
   }
 
   /** Kills a node, and removes it from `ids` and from the configuration file. */
-  async forget(id: string): Promise<void> {
+  async removeNode(id: string): Promise<void> {
     await this.kill(id)
     this.#nodes.delete(id)
     await this.writeConfiguration()
@@ -187,7 +187,7 @@ export class ProcessCluster implements AsyncDisposable {
    * Returns those of the given nodes that still belong to the cluster, so that a fault is not undone on a
    * node that was removed.
    */
-  existing(ids: readonly string[]): readonly string[] {
+  filterExisting(ids: readonly string[]): readonly string[] {
     return ids.filter((id) => this.#nodes.has(id))
   }
 
@@ -228,7 +228,7 @@ export class ProcessCluster implements AsyncDisposable {
    * Makes a node run this executable from its next start on. Without an executable, the node returns to the
    * cluster's default.
    */
-  install(id: string, executable?: Executable): void {
+  useExecutable(id: string, executable?: Executable): void {
     if (executable === undefined) this.#executables.delete(id)
     else this.#executables.set(id, executable)
   }
@@ -239,7 +239,7 @@ export class ProcessCluster implements AsyncDisposable {
   }
 
   /** The arguments and the additional environment variables with which `trivet` starts a node. */
-  command(id: string): NodeCommand {
+  startCommandOf(id: string): NodeCommand {
     const { threads } = this.#executableOf(id)
     const locationFlags = ['--config', this.configPath, '--node', id, '--data', this.node(id).data]
     return {
@@ -253,7 +253,7 @@ export class ProcessCluster implements AsyncDisposable {
     if (this.state(id) !== 'down') return
     const { faults } = this.#options
     const { main } = this.#executableOf(id)
-    const { args, env } = this.command(id)
+    const { args, env } = this.startCommandOf(id)
     const inheritedEnvironment =
       faults === undefined
         ? process.env
@@ -281,8 +281,8 @@ export class ProcessCluster implements AsyncDisposable {
     this.#processes.set(id, nodeProcess)
   }
 
-  #reportCrash(node: string, { output }: NodeProcess, how: string): void {
-    this.onCrash({ node, how, output: output.slice(-crashOutputLength) })
+  #reportCrash(node: string, { output }: NodeProcess, exitDescription: string): void {
+    this.onCrash({ node, exitDescription, output: output.slice(-crashOutputLength) })
   }
 
   /**
@@ -296,7 +296,7 @@ export class ProcessCluster implements AsyncDisposable {
 
   /** Sends SIGKILL to all these nodes at once. Resolves when they have exited. */
   async kill(...ids: readonly string[]): Promise<void> {
-    this.beforeEnd()
+    this.beforeProcessEnd()
     await Promise.all(ids.map((id) => this.#processes.get(id)?.end('SIGKILL')))
   }
 
@@ -312,7 +312,7 @@ export class ProcessCluster implements AsyncDisposable {
       void nodeProcess.end('SIGKILL')
     }
     const killTimer = seconds === undefined ? undefined : setTimeout(killAndReportCrash, seconds * 1000)
-    this.beforeEnd()
+    this.beforeProcessEnd()
     await nodeProcess.end('SIGTERM')
     clearTimeout(killTimer)
   }
@@ -335,10 +335,10 @@ export class ProcessCluster implements AsyncDisposable {
     path: string,
     init: RequestInit & { readonly ms?: number } = {},
   ): Promise<Response> {
-    const { ms, ...rest } = init
-    const headers = new Headers(rest.headers)
+    const { ms, ...fetchOptions } = init
+    const headers = new Headers(fetchOptions.headers)
     headers.set('authorization', `Bearer ${this.token}`)
-    const request = { ...rest, headers, ...(ms !== undefined && { signal: AbortSignal.timeout(ms) }) }
+    const request = { ...fetchOptions, headers, ...(ms !== undefined && { signal: AbortSignal.timeout(ms) }) }
     const send = () => fetch(`${this.url(id)}${path}`, request)
     const response = await send()
     // Retries once after a 408. After an abort, `fetch` opens a connection that may stay idle for long. The
@@ -349,9 +349,9 @@ export class ProcessCluster implements AsyncDisposable {
   }
 
   /** The status code of a GET without a token, or undefined if the node does not respond. */
-  async status(id: string, path: string): Promise<number | undefined> {
+  async statusCodeOf(id: string, path: string): Promise<number | undefined> {
     try {
-      const response = await fetch(`${this.url(id)}${path}`, { signal: AbortSignal.timeout(timeoutMs) })
+      const response = await fetch(`${this.url(id)}${path}`, { signal: AbortSignal.timeout(smallRequestTimeoutMs) })
       await response.arrayBuffer()
       return response.status
     } catch {
@@ -365,7 +365,7 @@ export class ProcessCluster implements AsyncDisposable {
   }
 
   /** Fetches the cluster status (`/v1/cluster`) from a node. */
-  async cluster(id: string, timeout: { readonly ms?: number } = {}): Promise<ClusterStatusResponse> {
+  async fetchClusterStatus(id: string, timeout: { readonly ms?: number } = {}): Promise<ClusterStatusResponse> {
     const response = await this.fetch(id, '/v1/cluster', timeout)
     if (!response.ok) throw new Error(`${id} answered ${response.status}: ${await response.text()}`)
     return (await response.json()) as ClusterStatusResponse
@@ -375,8 +375,8 @@ export class ProcessCluster implements AsyncDisposable {
    * Like `cluster`, but returns undefined if the node is down, paused or slow. The caller then asks another
    * node, or retries.
    */
-  tryCluster(id: string): Promise<ClusterStatusResponse | undefined> {
-    return this.cluster(id, { ms: 1000 }).catch(() => undefined)
+  tryFetchClusterStatus(id: string): Promise<ClusterStatusResponse | undefined> {
+    return this.fetchClusterStatus(id, { ms: 1000 }).catch(() => undefined)
   }
 
   /**
@@ -385,7 +385,7 @@ export class ProcessCluster implements AsyncDisposable {
    */
   async knownLeader(ids: readonly string[] = this.ids): Promise<string | undefined> {
     let newestStatus: ClusterStatusResponse | undefined
-    for (const status of await Promise.all(ids.map((id) => this.tryCluster(id)))) {
+    for (const status of await Promise.all(ids.map((id) => this.tryFetchClusterStatus(id)))) {
       if (
         status?.leader !== undefined &&
         ids.includes(status.leader) &&
@@ -402,12 +402,12 @@ export class ProcessCluster implements AsyncDisposable {
   }
 
   /** Whether a node is serving clients: it reports that it is ready, and answers a linearizable read. */
-  async serves(id: string): Promise<boolean> {
-    if ((await this.status(id, '/readyz')) !== 200) return false
+  async isServing(id: string): Promise<boolean> {
+    if ((await this.statusCodeOf(id, '/readyz')) !== 200) return false
     try {
       const readResponse = await this.fetch(id, '/v1/stores/default/keys?limit=1', {
         headers: { 'trivet-timeout': '2s' },
-        ms: timeoutMs,
+        ms: smallRequestTimeoutMs,
       })
       await readResponse.arrayBuffer()
       return readResponse.ok
@@ -421,7 +421,7 @@ export class ProcessCluster implements AsyncDisposable {
     const waitUntilReady = (id: string) => {
       const isReady = async () => {
         if (this.state(id) === 'down') throw new Error(`${id} has ended:\n${this.output(id)}`)
-        return (await this.status(id, '/readyz')) === 200
+        return (await this.statusCodeOf(id, '/readyz')) === 200
       }
       return eventually(() => `${id} to be ready\n${this.output(id)}`, isReady, seconds, nodePollIntervalMs)
     }
@@ -432,7 +432,7 @@ export class ProcessCluster implements AsyncDisposable {
    * Resolves when all nodes serve clients. After `seconds` it rejects with an error that names the nodes that
    * do not.
    */
-  async settled(seconds: number): Promise<void> {
+  async waitUntilAllServe(seconds: number): Promise<void> {
     const notServingIds = new Set(this.ids)
     try {
       await eventually(
@@ -440,7 +440,7 @@ export class ProcessCluster implements AsyncDisposable {
         async () => {
           await Promise.all(
             [...notServingIds].map(async (id) => {
-              if (await this.serves(id)) notServingIds.delete(id)
+              if (await this.isServing(id)) notServingIds.delete(id)
             }),
           )
           return notServingIds.size === 0
@@ -459,7 +459,7 @@ export class ProcessCluster implements AsyncDisposable {
   async #notReadyReason(id: string): Promise<string> {
     if (this.state(id) === 'down') return `not running; it said: ${this.output(id).trim().split('\n').at(-1)}`
     try {
-      const response = await this.fetch(id, '/readyz', { ms: timeoutMs })
+      const response = await this.fetch(id, '/readyz', { ms: smallRequestTimeoutMs })
       return `${response.status} ${await response.text()}`
     } catch (error) {
       return String(error)

@@ -15,8 +15,8 @@ export type LinkQuality = {
    * The delay of every byte, in milliseconds. `jitter` adds a random delay of up to that many milliseconds.
    * Bytes keep their order.
    */
-  readonly latency: number
-  readonly jitter: number
+  readonly latencyMs: number
+  readonly jitterMs: number
   /** The bandwidth. Infinity if the link is not throttled. */
   readonly bytesPerSecond: number
 }
@@ -28,14 +28,14 @@ export type LinkQuality = {
  */
 type LinkState = 'open' | 'held' | 'refused'
 
-export const perfectLink: LinkQuality = { latency: 0, jitter: 0, bytesPerSecond: Number.POSITIVE_INFINITY }
+export const perfectLink: LinkQuality = { latencyMs: 0, jitterMs: 0, bytesPerSecond: Number.POSITIVE_INFINITY }
 
 export type ProxiedNode = {
   readonly id: string
   /** The proxy's port, which the other nodes dial. */
-  readonly entry: number
+  readonly proxyPort: number
   /** The port on which the node itself listens. */
-  readonly target: number
+  readonly nodePort: number
 }
 
 /**
@@ -48,32 +48,32 @@ const sendIntervalMs = 20
 const host = '127.0.0.1'
 
 /** The proxies of all nodes, and the state of the links between them. */
-export class Mesh implements AsyncDisposable {
+export class ProxyMesh implements AsyncDisposable {
   readonly #nodes = new Map<string, ProxiedNode>()
   readonly #servers = new Map<string, Server>()
   readonly #links = new Map<string, Link>()
   readonly #connections = new Set<ProxiedConnection>()
   readonly #random: Random
   readonly #unidentifiedSockets = new Set<Socket>()
-  #unknownCallers = 0
+  #unknownCallerCount = 0
 
   constructor(random: Random) {
     this.#random = random
   }
 
   /** The number of connections that were refused because they came from no known node. */
-  get unknownCallers(): number {
-    return this.#unknownCallers
+  get unknownCallerCount(): number {
+    return this.#unknownCallerCount
   }
 
   /** The number of bytes that have arrived from one node at another. */
-  carried(from: string, to: string): number {
-    return this.#link(from, to).carried
+  deliveredBytes(from: string, to: string): number {
+    return this.#link(from, to).deliveredBytes
   }
 
   async add(node: ProxiedNode): Promise<void> {
-    const server = createServer({ allowHalfOpen: true }, (socket) => this.#identify(node, socket))
-    server.listen({ host, port: node.entry, exclusive: true })
+    const server = createServer({ allowHalfOpen: true }, (socket) => this.#identifyCaller(node, socket))
+    server.listen({ host, port: node.proxyPort, exclusive: true })
     await once(server, 'listening')
     this.#nodes.set(node.id, node)
     this.#servers.set(node.id, server)
@@ -84,13 +84,13 @@ export class Mesh implements AsyncDisposable {
    * buffered bytes arrive after it is healed. With `refused`, all connections between the two nodes close,
    * and new ones are refused.
    */
-  cut(from: string, to: string, how: 'held' | 'refused'): void {
-    this.#link(from, to).state = how
-    if (how === 'held') return
+  cut(from: string, to: string, mode: 'held' | 'refused'): void {
+    this.#link(from, to).state = mode
+    if (mode === 'held') return
     for (const connection of this.#connections) if (connection.connects(from, to)) connection.destroy()
   }
 
-  slow(from: string, to: string, quality: LinkQuality): void {
+  setLinkQuality(from: string, to: string, quality: LinkQuality): void {
     this.#link(from, to).quality = quality
     this.#update()
   }
@@ -120,11 +120,11 @@ export class Mesh implements AsyncDisposable {
   }
 
   #link(from: string, to: string): Link {
-    const name = `${from} ${to}`
-    const existingLink = this.#links.get(name)
+    const linkKey = `${from} ${to}`
+    const existingLink = this.#links.get(linkKey)
     if (existingLink !== undefined) return existingLink
     const link = new Link(this.#random)
-    this.#links.set(name, link)
+    this.#links.set(linkKey, link)
     return link
   }
 
@@ -132,9 +132,9 @@ export class Mesh implements AsyncDisposable {
    * Reads the id of the connecting node from the first line. The line is one short write on loopback, so it
    * arrives in one chunk.
    */
-  #identify(to: ProxiedNode, socket: Socket): void {
+  #identifyCaller(to: ProxiedNode, socket: Socket): void {
     this.#unidentifiedSockets.add(socket)
-    socket.on('error', ignore).once('close', () => this.#unidentifiedSockets.delete(socket))
+    socket.on('error', ignoreError).once('close', () => this.#unidentifiedSockets.delete(socket))
     socket.once('readable', () => {
       this.#unidentifiedSockets.delete(socket)
       const bytes: Buffer = socket.read() ?? Buffer.alloc(0)
@@ -146,17 +146,17 @@ export class Mesh implements AsyncDisposable {
 
   #accept(from: ProxiedNode | undefined, to: ProxiedNode, socket: Socket): void {
     if (from === undefined || from.id === to.id) {
-      this.#unknownCallers += 1
+      this.#unknownCallerCount += 1
       socket.destroy()
       return
     }
-    const links = { out: this.#link(from.id, to.id), back: this.#link(to.id, from.id) }
-    if (links.out.state === 'refused' || links.back.state === 'refused') {
+    const links = { toTarget: this.#link(from.id, to.id), toCaller: this.#link(to.id, from.id) }
+    if (links.toTarget.state === 'refused' || links.toCaller.state === 'refused') {
       socket.resetAndDestroy()
       return
     }
     const connection = new ProxiedConnection(
-      { from: from.id, to: to.id, links, callerSocket: socket, port: to.target },
+      { from: from.id, to: to.id, links, callerSocket: socket, port: to.nodePort },
       () => {
         this.#connections.delete(connection)
       },
@@ -170,7 +170,7 @@ export class Mesh implements AsyncDisposable {
 class Link {
   state: LinkState = 'open'
   quality: LinkQuality = perfectLink
-  carried = 0
+  deliveredBytes = 0
   readonly #random: Random
   /**
    * The time until which a throttled link is busy with earlier bytes, on the clock of `performance.now()`.
@@ -181,8 +181,8 @@ class Link {
     this.#random = random
   }
 
-  arrivalOf(now: number): number {
-    return now + this.quality.latency + this.#random.next() * this.quality.jitter
+  drawArrivalTime(now: number): number {
+    return now + this.quality.latencyMs + this.#random.next() * this.quality.jitterMs
   }
 
   /**
@@ -198,7 +198,7 @@ class Link {
   }
 
   /** The milliseconds until the throttled link can send again. */
-  wait(now: number): number {
+  msUntilIdle(now: number): number {
     return Math.max(1, this.#busyUntil - now)
   }
 }
@@ -206,7 +206,7 @@ class Link {
 /** One proxied connection. It has two sockets: one from the node that dialled, and one to the target node. */
 class ProxiedConnection {
   readonly #nodeIds: readonly [string, string]
-  readonly #links: { readonly out: Link; readonly back: Link }
+  readonly #links: { readonly toTarget: Link; readonly toCaller: Link }
   readonly #callerSocket: Socket
   readonly #port: number
   readonly #onClosed: () => void
@@ -214,19 +214,19 @@ class ProxiedConnection {
   #targetSocket: Socket | undefined
 
   constructor(
-    line: {
+    endpoints: {
       readonly from: string
       readonly to: string
-      readonly links: { readonly out: Link; readonly back: Link }
+      readonly links: { readonly toTarget: Link; readonly toCaller: Link }
       readonly callerSocket: Socket
       readonly port: number
     },
     onClosed: () => void,
   ) {
-    this.#nodeIds = [line.from, line.to]
-    this.#links = line.links
-    this.#callerSocket = line.callerSocket
-    this.#port = line.port
+    this.#nodeIds = [endpoints.from, endpoints.to]
+    this.#links = endpoints.links
+    this.#callerSocket = endpoints.callerSocket
+    this.#port = endpoints.port
     this.#onClosed = onClosed
     this.#callerSocket.setNoDelay(true)
     this.#callerSocket.once('close', () => {
@@ -241,9 +241,9 @@ class ProxiedConnection {
   /** Applies the current state of the links to this connection. Call it whenever a link has changed. */
   update(): void {
     // The TCP handshake succeeds only if both directions are open.
-    const isOpen = this.#links.out.state === 'open' && this.#links.back.state === 'open'
+    const isOpen = this.#links.toTarget.state === 'open' && this.#links.toCaller.state === 'open'
     if (this.#targetSocket === undefined && isOpen && !this.#callerSocket.destroyed) this.#connect()
-    for (const pipe of this.#pipes ?? []) pipe.pump()
+    for (const pipe of this.#pipes ?? []) pipe.sendDueBytes()
   }
 
   destroy(): void {
@@ -256,11 +256,11 @@ class ProxiedConnection {
     const callerSocket = this.#callerSocket
     const targetSocket = dial({ host, port: this.#port, allowHalfOpen: true, noDelay: true })
     this.#targetSocket = targetSocket
-    targetSocket.on('error', ignore)
+    targetSocket.on('error', ignoreError)
     targetSocket.once('connect', () => {
       this.#pipes = [
-        new Pipe(callerSocket, targetSocket, this.#links.out),
-        new Pipe(targetSocket, callerSocket, this.#links.back),
+        new Pipe(callerSocket, targetSocket, this.#links.toTarget),
+        new Pipe(targetSocket, callerSocket, this.#links.toCaller),
       ]
     })
     targetSocket.once('close', () => {
@@ -287,7 +287,7 @@ class Pipe {
   readonly #link: Link
   readonly #queue: Chunk[] = []
   #queuedBytes = 0
-  #lastArrival = 0
+  #lastArrivalTime = 0
   #sourceEnd: 'none' | 'ended' | 'reset' = 'none'
   #timer: NodeJS.Timeout | undefined
   #isDone = false
@@ -298,62 +298,62 @@ class Pipe {
     this.#link = link
     from.on('data', (bytes: Buffer) => {
       // Bytes keep their order despite the jitter.
-      this.#lastArrival = Math.max(this.#lastArrival, link.arrivalOf(performance.now()))
-      this.#queue.push({ bytes, arrivalTime: this.#lastArrival })
+      this.#lastArrivalTime = Math.max(this.#lastArrivalTime, link.drawArrivalTime(performance.now()))
+      this.#queue.push({ bytes, arrivalTime: this.#lastArrivalTime })
       this.#queuedBytes += bytes.length
       if (this.#queuedBytes >= windowBytes) from.pause()
-      this.pump()
+      this.sendDueBytes()
     })
     if (from.readableEnded) this.#onSourceEnd('ended')
     from.once('end', () => this.#onSourceEnd('ended'))
     from.once('close', (failed) =>
       this.#onSourceEnd(failed || this.#sourceEnd === 'none' ? 'reset' : 'ended'),
     )
-    to.on('drain', () => this.pump())
+    to.on('drain', () => this.sendDueBytes())
   }
 
   /** Sends the bytes that are due now, and sets a timer for the rest. */
-  pump(): void {
+  sendDueBytes(): void {
     clearTimeout(this.#timer)
     if (this.#link.state === 'held' || this.#isDone) return
     const now = performance.now()
     for (let firstChunk = this.#queue[0]; firstChunk !== undefined; firstChunk = this.#queue[0]) {
       if (firstChunk.arrivalTime > now) {
-        this.#scheduleNextPump(firstChunk.arrivalTime - now)
+        this.#scheduleNextSend(firstChunk.arrivalTime - now)
         return
       }
       if (this.#to.writableNeedDrain && !this.#to.destroyed) return
       const byteCount = this.#link.takeBytes(firstChunk.bytes.length, now)
       if (byteCount === 0) {
-        this.#scheduleNextPump(this.#link.wait(now))
+        this.#scheduleNextSend(this.#link.msUntilIdle(now))
         return
       }
       this.#forward(firstChunk, byteCount)
     }
-    this.#finish()
+    this.#forwardEndIfDue()
   }
 
   #forward(firstChunk: Chunk, byteCount: number): void {
     // Bytes for a closed socket are dropped. The pipe in the other direction forwards the close.
     if (this.#to.writable) this.#to.write(firstChunk.bytes.subarray(0, byteCount))
-    this.#link.carried += byteCount
+    this.#link.deliveredBytes += byteCount
     this.#queuedBytes -= byteCount
     if (byteCount === firstChunk.bytes.length) this.#queue.shift()
     else this.#queue[0] = { bytes: firstChunk.bytes.subarray(byteCount), arrivalTime: firstChunk.arrivalTime }
     if (this.#queuedBytes < windowBytes) this.#from.resume()
   }
 
-  #onSourceEnd(how: 'ended' | 'reset'): void {
-    this.#sourceEnd = this.#sourceEnd === 'reset' ? 'reset' : how
-    this.#lastArrival = Math.max(this.#lastArrival, this.#link.arrivalOf(performance.now()))
-    this.pump()
+  #onSourceEnd(mode: 'ended' | 'reset'): void {
+    this.#sourceEnd = this.#sourceEnd === 'reset' ? 'reset' : mode
+    this.#lastArrivalTime = Math.max(this.#lastArrivalTime, this.#link.drawArrivalTime(performance.now()))
+    this.sendDueBytes()
   }
 
-  #finish(): void {
+  #forwardEndIfDue(): void {
     if (this.#sourceEnd === 'none') return
-    const remainingMs = this.#lastArrival - performance.now()
+    const remainingMs = this.#lastArrivalTime - performance.now()
     if (remainingMs > 0) {
-      this.#scheduleNextPump(remainingMs)
+      this.#scheduleNextSend(remainingMs)
       return
     }
     if (this.#sourceEnd === 'reset') {
@@ -362,10 +362,10 @@ class Pipe {
     } else if (this.#to.writable) this.#to.end()
   }
 
-  #scheduleNextPump(ms: number): void {
-    this.#timer = setTimeout(() => this.pump(), Math.ceil(ms))
+  #scheduleNextSend(ms: number): void {
+    this.#timer = setTimeout(() => this.sendDueBytes(), Math.ceil(ms))
   }
 }
 
 /** Ignores a socket error, because the `close` event that follows every error is handled. */
-function ignore(): void {}
+function ignoreError(): void {}

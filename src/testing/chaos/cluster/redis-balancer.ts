@@ -13,31 +13,31 @@ import { host } from './local-nodes.ts'
 export async function startRedisBalancer(
   ports: () => readonly number[],
 ): Promise<AsyncDisposable & { readonly port: number }> {
-  const clients = new Set<Socket>()
+  const clientSockets = new Set<Socket>()
   let nextIndex = 0
   const server = createServer({ noDelay: true, allowHalfOpen: true }, (client) => {
-    clients.add(client)
-    client.on('error', () => client.destroy()).once('close', () => clients.delete(client))
+    clientSockets.add(client)
+    client.on('error', () => client.destroy()).once('close', () => clientSockets.delete(client))
     const allPorts = ports()
     const firstIndex = nextIndex++ % allPorts.length
-    forward(client, [...allPorts.slice(firstIndex), ...allPorts.slice(0, firstIndex)])
+    forwardToFirstOpenPort(client, [...allPorts.slice(firstIndex), ...allPorts.slice(0, firstIndex)])
   })
   await once(server.listen({ host, port: 0 }), 'listening')
   return {
     port: (server.address() as AddressInfo).port,
     async [Symbol.asyncDispose]() {
-      for (const client of clients) client.destroy()
+      for (const client of clientSockets) client.destroy()
       await server[Symbol.asyncDispose]()
     },
   }
 }
 
-function forward(client: Socket, [port, ...others]: readonly number[]): void {
+function forwardToFirstOpenPort(client: Socket, [port, ...remainingPorts]: readonly number[]): void {
   if (port === undefined || client.destroyed) {
     client.destroy()
     return
   }
-  const tryNext = () => forward(client, others)
+  const tryNext = () => forwardToFirstOpenPort(client, remainingPorts)
   const nodeSocket = connect({ host, port, noDelay: true }).once('error', tryNext)
   nodeSocket.once('connect', () => {
     nodeSocket.off('error', tryNext)

@@ -18,10 +18,10 @@ export async function pickFile(
   data: string,
   part: DataPart,
   random: Random,
-  except: ReadonlySet<string> = new Set(),
+  excludedPaths: ReadonlySet<string> = new Set(),
 ): Promise<string | undefined> {
-  const names = await readdir(data, { withFileTypes: true })
-  const partDirectories = names.filter(
+  const directoryEntries = await readdir(data, { withFileTypes: true })
+  const partDirectories = directoryEntries.filter(
     (entry) =>
       entry.isDirectory() && (part === 'log' ? entry.name === 'log' : /^state-\d+$/.test(entry.name)),
   )
@@ -30,7 +30,7 @@ export async function pickFile(
     for (const name of (await readdir(join(data, directory.name))).sort()) {
       const path = join(data, directory.name, name)
       // Skips LevelDB's info log and lock file, which contain no data.
-      if (/^(LOG|LOG\.old|LOCK)$/.test(name) || except.has(path)) continue
+      if (/^(LOG|LOG\.old|LOCK)$/.test(name) || excludedPaths.has(path)) continue
       if (name.endsWith('.values') !== (part === 'values')) continue
       // A running node may have removed the file since the directory was read.
       const stats = statSync(path, { throwIfNoEntry: false })

@@ -12,8 +12,8 @@ import { type Corruption, type Fault, nothingToHeal } from './fault.ts'
 
 const faultDefaults = {
   needsDiskHook: false,
-  isBackground: false,
-  isExclusive: true,
+  canRunInBackground: false,
+  mustRunAlone: true,
   staysAvailable: true,
 } as const
 
@@ -28,15 +28,15 @@ async function forgetRepairs(cluster: ProcessCluster, id: string): Promise<void>
 }
 
 function corruptionOf(node: string, part: DataPart, path: string): Corruption {
-  return { node, what: part === 'log' ? 'log' : 'state', file: basename(path) }
+  return { node, dataPart: part === 'log' ? 'log' : 'state', fileName: basename(path) }
 }
 
 /** Creates a fault that kills a node, corrupts one of its files, and restarts the node at once. */
-function corruptionFault(kind: 'flip' | 'cut', part: DataPart): Fault {
+function corruptionFault(corruptionType: 'flip' | 'cut', part: DataPart): Fault {
   return {
     ...faultDefaults,
-    name: `${kind}-${part}`,
-    description: `${kind === 'flip' ? 'one bit flips' : 'the end is missing'} in a file of one node's ${partNames[part]}, as it finds out when it starts`,
+    name: `${corruptionType}-${part}`,
+    description: `${corruptionType === 'flip' ? 'one bit flips' : 'the end is missing'} in a file of one node's ${partNames[part]}, as it finds out when it starts`,
     begin: async (targets) => {
       const { cluster, victim, random } = targets
       await cluster.kill(victim)
@@ -45,10 +45,10 @@ function corruptionFault(kind: 'flip' | 'cut', part: DataPart): Fault {
       const changeDescription =
         file === undefined
           ? undefined
-          : await (kind === 'flip' ? flipBit : truncateFileRandomly)(file, random)
+          : await (corruptionType === 'flip' ? flipBit : truncateFileRandomly)(file, random)
       cluster.start(victim)
       return {
-        what:
+        description:
           changeDescription === undefined
             ? `${victim} has no file to corrupt`
             : `${victim}: ${changeDescription}`,
@@ -63,19 +63,19 @@ function corruptionFault(kind: 'flip' | 'cut', part: DataPart): Fault {
 /** Waits up to 10 s until the node serves clients again, and restarts the node whenever it has exited. */
 async function restartUntilServing(cluster: ProcessCluster, id: string): Promise<void> {
   const deadline = performance.now() + 10_000
-  while (!(await cluster.serves(id)) && performance.now() < deadline) {
+  while (!(await cluster.isServing(id)) && performance.now() < deadline) {
     cluster.start(id)
     await delay(100)
   }
 }
 
-export const corruptionFaults: readonly Fault[] = [
+export const diskFaults: readonly Fault[] = [
   {
     ...faultDefaults,
     name: 'disk-full',
     description: "one node's disk fills up (ENOSPC), and has free space again when the fault ends",
     needsDiskHook: true,
-    isExclusive: false,
+    mustRunAlone: false,
     begin: async (targets) => {
       const { cluster, victim } = targets
       const { disk } = cluster.node(victim)
@@ -84,7 +84,7 @@ export const corruptionFaults: readonly Fault[] = [
       cluster.allowCrash(victim, /no room|no disk space|No space left|ENOSPC/)
       await disk.setFreeBytes(freeBytes)
       return {
-        what: `${victim}: ${freeBytes / 1024} KiB left`,
+        description: `${victim}: ${freeBytes / 1024} KiB left`,
         nodes: [victim],
         heal: async () => {
           await disk.setFreeBytes(undefined)
@@ -99,18 +99,18 @@ export const corruptionFaults: readonly Fault[] = [
     name: 'disk-slow',
     description: 'every sync of a minority takes up to seconds longer',
     needsDiskHook: true,
-    isExclusive: false,
-    isBackground: true,
+    mustRunAlone: false,
+    canRunInBackground: true,
     staysAvailable: false,
     begin: async (targets) => {
-      const nodes = targets.minority()
+      const nodes = targets.pickMinority()
       const syncDelayMs = targets.random.pick([20, 100, 400, 2500])
       for (const id of nodes) await targets.cluster.node(id).disk.setSyncDelay(syncDelayMs)
       return {
-        what: `syncs of ${nodes.join(', ')} take ${syncDelayMs} ms longer`,
+        description: `syncs of ${nodes.join(', ')} take ${syncDelayMs} ms longer`,
         nodes,
         heal: async () => {
-          for (const id of targets.cluster.existing(nodes))
+          for (const id of targets.cluster.filterExisting(nodes))
             await targets.cluster.node(id).disk.setSyncDelay(0)
         },
       }
@@ -132,16 +132,16 @@ export const corruptionFaults: readonly Fault[] = [
       const file = await pickFile(cluster.node(victim).data, 'values', random)
       const pid = cluster.pid(victim)
       if (file === undefined || pid === undefined)
-        return { what: `${victim} has no value file`, nodes: [victim], heal: nothingToHeal }
+        return { description: `${victim} has no value file`, nodes: [victim], heal: nothingToHeal }
       await rm(file, { force: true })
       // The node has recovered if the file is back, or if the node no longer has the deleted file open.
       const hasRecovered = async () =>
         existsSync(file) || !(await openFilesOf(pid)).has(`${file} (deleted)`) ? true : undefined
       return {
-        what: `${victim}: ${basename(file)} vanished`,
+        description: `${victim}: ${basename(file)} vanished`,
         nodes: [victim],
         corruption: corruptionOf(victim, 'values', file),
-        reaction: () => eventually(`${victim} to repair ${basename(file)}`, hasRecovered, 30),
+        waitForReaction: () => eventually(`${victim} to repair ${basename(file)}`, hasRecovered, 30),
         heal: nothingToHeal,
       }
     },
@@ -164,7 +164,7 @@ export const corruptionFaults: readonly Fault[] = [
       cluster.allowCrash(victim, /its disk is not to be trusted/)
       const changeDescription = file === undefined ? undefined : await flipBit(file, random)
       return {
-        what:
+        description:
           changeDescription === undefined
             ? `${victim} has no closed file`
             : `${victim}: ${changeDescription}`,

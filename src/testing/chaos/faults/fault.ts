@@ -13,18 +13,18 @@ export type Injection = {
   /** The seed for the fault's own random choices. */
   readonly seed: number
   /** Whether the current leader is the fault's first target. */
-  readonly onLeader: boolean
+  readonly targetsLeader: boolean
 }
 
 /**
  * Identifies the data that a fault has corrupted, so that the node's later repair does not count as a
  * violation. `file` is a base name.
  */
-export type Corruption = { readonly node: string; readonly what: 'log' | 'state'; readonly file: string }
+export type Corruption = { readonly node: string; readonly dataPart: 'log' | 'state'; readonly fileName: string }
 
 export type Effect = {
   /** Describes what the fault did, for example `n1 n3 | n2` for a partition. */
-  readonly what: string
+  readonly description: string
   /** The nodes that the fault affects. */
   readonly nodes: readonly string[]
   readonly corruption?: Corruption | undefined
@@ -32,7 +32,7 @@ export type Effect = {
    * Resolves once the nodes have reacted to the fault as required, and rejects if they do not. The fault
    * lasts until then.
    */
-  readonly reaction?: () => Promise<unknown>
+  readonly waitForReaction?: () => Promise<unknown>
   /** Undoes the fault. It does not wait for the nodes to recover. */
   readonly heal: () => Promise<void>
 }
@@ -51,59 +51,59 @@ export type Fault = {
   /** Whether the fault replaces a node with a new node that has another address. */
   readonly changesEndpoints?: true
   /** Whether the fault is mild enough to run in the background of another fault. */
-  readonly isBackground: boolean
+  readonly canRunInBackground: boolean
   /**
    * Whether the fault must not be combined with others, for example because it destroys data that a node has
    * acknowledged.
    */
-  readonly isExclusive: boolean
+  readonly mustRunAlone: boolean
   /** Whether a majority works normally during the fault, so that writes must succeed. */
   readonly staysAvailable: boolean
-  readonly begin: (targets: Targets) => Promise<Effect>
+  readonly begin: (targets: FaultTargets) => Promise<Effect>
 }
 
 /**
  * The context of a fault that begins: the cluster, a random source, and the order in which to target the
  * nodes.
  */
-export class Targets {
+export class FaultTargets {
   readonly cluster: ProcessCluster
   readonly random: Random
   /** All nodes, in the order in which the fault targets them. */
-  readonly order: readonly string[]
+  readonly nodeOrder: readonly string[]
 
-  private constructor(cluster: ProcessCluster, random: Random, order: readonly string[]) {
+  private constructor(cluster: ProcessCluster, random: Random, nodeOrder: readonly string[]) {
     this.cluster = cluster
     this.random = random
-    this.order = order
+    this.nodeOrder = nodeOrder
   }
 
-  static async choose(cluster: ProcessCluster, injection: Injection): Promise<Targets> {
+  static async choose(cluster: ProcessCluster, injection: Injection): Promise<FaultTargets> {
     const random = new Random(injection.seed)
-    const order = shuffled(cluster.ids, random)
-    const leader = injection.onLeader ? await cluster.knownLeader() : undefined
-    return new Targets(
+    const nodeOrder = shuffled(cluster.ids, random)
+    const leader = injection.targetsLeader ? await cluster.knownLeader() : undefined
+    return new FaultTargets(
       cluster,
       random,
-      leader === undefined ? order : [leader, ...order.filter((id) => id !== leader)],
+      leader === undefined ? nodeOrder : [leader, ...nodeOrder.filter((id) => id !== leader)],
     )
   }
 
   /** The fault's first target. */
   get victim(): string {
-    const [first] = this.order
-    if (first === undefined) throw new Error('there are no nodes')
-    return first
+    const [firstNode] = this.nodeOrder
+    if (firstNode === undefined) throw new Error('there are no nodes')
+    return firstNode
   }
 
   /** Picks one or more target nodes, few enough that the other nodes are a majority. */
-  minority(): readonly string[] {
-    const maxMinoritySize = Math.max(1, Math.ceil(this.order.length / 2) - 1)
-    return this.order.slice(0, 1 + this.random.below(maxMinoritySize))
+  pickMinority(): readonly string[] {
+    const maxMinoritySize = Math.max(1, Math.ceil(this.nodeOrder.length / 2) - 1)
+    return this.nodeOrder.slice(0, 1 + this.random.below(maxMinoritySize))
   }
 
   /** Returns a random integer from `min` to `max`, inclusive. */
-  between(min: number, max: number): number {
+  randomBetween(min: number, max: number): number {
     return min + this.random.below(max - min + 1)
   }
 }
@@ -117,13 +117,13 @@ export async function nothingToHeal(): Promise<void> {}
  */
 export async function waitUntilServing(cluster: ProcessCluster, id: string): Promise<void> {
   const deadline = performance.now() + 30_000
-  while (!(await cluster.serves(id)) && performance.now() < deadline) await delay(50)
+  while (!(await cluster.isServing(id)) && performance.now() < deadline) await delay(50)
 }
 
 export function shuffled<T>(items: readonly T[], random: Random): T[] {
   const remainingItems = [...items]
-  const order: T[] = []
+  const nodeOrder: T[] = []
   while (remainingItems.length > 0)
-    order.push(...remainingItems.splice(random.below(remainingItems.length), 1))
-  return order
+    nodeOrder.push(...remainingItems.splice(random.below(remainingItems.length), 1))
+  return nodeOrder
 }

@@ -1,18 +1,18 @@
 // The list of all chaos faults, and the faults that kill, pause or restart processes.
 
 import { setTimeout as delay } from 'node:timers/promises'
-import { stopTimeoutSeconds, timeoutMs } from '../cluster/local-nodes.ts'
+import { stopTimeoutSeconds, smallRequestTimeoutMs } from '../cluster/local-nodes.ts'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
-import { corruptionFaults } from './disk.ts'
-import { type Fault, nothingToHeal, type Targets, waitUntilServing } from './fault.ts'
+import { diskFaults } from './disk.ts'
+import { type Fault, nothingToHeal, type FaultTargets, waitUntilServing } from './fault.ts'
 import { leaderDiskFaults } from './leader-disk.ts'
 import { memberFaults } from './members.ts'
 import { networkFaults } from './network.ts'
 
 const faultDefaults = {
   needsDiskHook: false,
-  isBackground: false,
-  isExclusive: false,
+  canRunInBackground: false,
+  mustRunAlone: false,
   staysAvailable: true,
 } as const
 
@@ -22,9 +22,9 @@ const processFaults: readonly Fault[] = [
     name: 'kill',
     description: 'SIGKILL a minority; they start again when it ends',
     begin: async (targets) => {
-      const nodes = targets.minority()
+      const nodes = targets.pickMinority()
       await targets.cluster.kill(...nodes)
-      return { what: `killed ${nodes.join(', ')}`, nodes, heal: async () => startAll(targets.cluster, nodes) }
+      return { description: `killed ${nodes.join(', ')}`, nodes, heal: async () => startAll(targets.cluster, nodes) }
     },
   },
   {
@@ -32,9 +32,9 @@ const processFaults: readonly Fault[] = [
     name: 'kill-all',
     description: 'SIGKILL all nodes in the same instant; they start again when it ends',
     staysAvailable: false,
-    begin: async ({ cluster, order }) => {
-      await cluster.kill(...order)
-      return { what: 'killed all at once', nodes: order, heal: async () => startAll(cluster, order) }
+    begin: async ({ cluster, nodeOrder }) => {
+      await cluster.kill(...nodeOrder)
+      return { description: 'killed all at once', nodes: nodeOrder, heal: async () => startAll(cluster, nodeOrder) }
     },
   },
   {
@@ -43,15 +43,15 @@ const processFaults: readonly Fault[] = [
     description: 'SIGKILL one node again and again, soon after each start',
     begin: async (targets) => {
       const { cluster, victim } = targets
-      const restartCount = targets.between(2, 4)
+      const restartCount = targets.randomBetween(2, 4)
       for (let round = 0; round < restartCount; round++) {
         await cluster.kill(victim)
         cluster.start(victim)
-        await delay(targets.between(100, 1500))
+        await delay(targets.randomBetween(100, 1500))
       }
       await cluster.kill(victim)
       return {
-        what: `killed ${victim} ${restartCount + 1} times`,
+        description: `killed ${victim} ${restartCount + 1} times`,
         nodes: [victim],
         heal: async () => cluster.start(victim),
       }
@@ -62,10 +62,10 @@ const processFaults: readonly Fault[] = [
     name: 'pause',
     description: 'SIGSTOP a minority; SIGCONT when it ends',
     begin: async (targets) => {
-      const nodes = targets.minority()
+      const nodes = targets.pickMinority()
       for (const id of nodes) targets.cluster.pause(id, true)
       return {
-        what: `froze ${nodes.join(', ')}`,
+        description: `froze ${nodes.join(', ')}`,
         nodes,
         heal: async () => {
           for (const id of nodes) targets.cluster.pause(id, false)
@@ -77,13 +77,13 @@ const processFaults: readonly Fault[] = [
     ...faultDefaults,
     name: 'restart',
     description: 'a rolling restart: each node stops cleanly and is back before the next',
-    begin: async ({ cluster, order }) => {
-      for (const id of order) {
+    begin: async ({ cluster, nodeOrder }) => {
+      for (const id of nodeOrder) {
         await cluster.stop(id, stopTimeoutSeconds)
         cluster.start(id)
         await waitUntilServing(cluster, id)
       }
-      return { what: `restarted ${order.join(', ')}`, nodes: order, heal: nothingToHeal }
+      return { description: `restarted ${nodeOrder.join(', ')}`, nodes: nodeOrder, heal: nothingToHeal }
     },
   },
   {
@@ -91,30 +91,30 @@ const processFaults: readonly Fault[] = [
     name: 'transfer',
     description: 'leadership is handed from node to node',
     begin: async (targets) => {
-      const newLeaders = Array.from({ length: targets.between(2, 5) }, () =>
-        targets.random.pick(targets.order),
+      const newLeaders = Array.from({ length: targets.randomBetween(2, 5) }, () =>
+        targets.random.pick(targets.nodeOrder),
       )
       for (const id of newLeaders) {
         await transferLeadership(targets, id)
-        await delay(targets.between(0, 400))
+        await delay(targets.randomBetween(0, 400))
       }
-      return { what: `handed leadership to ${newLeaders.join(', ')}`, nodes: newLeaders, heal: nothingToHeal }
+      return { description: `handed leadership to ${newLeaders.join(', ')}`, nodes: newLeaders, heal: nothingToHeal }
     },
   },
   {
     ...faultDefaults,
     name: 'clock',
     description: 'the wall clocks of a minority jump, and jump back when it ends',
-    isBackground: true,
+    canRunInBackground: true,
     begin: async (targets) => {
-      const nodes = targets.minority()
+      const nodes = targets.pickMinority()
       const offsetMinutes = targets.random.pick([-60 * 24 * 400, -60, -1, 1, 60, 60 * 24 * 30])
       for (const id of nodes) await targets.cluster.setClock(id, offsetMinutes * 60_000)
       return {
-        what: `clock of ${nodes.join(', ')} ${offsetMinutes < 0 ? '−' : '+'}${formatMinutes(Math.abs(offsetMinutes))}`,
+        description: `clock of ${nodes.join(', ')} ${offsetMinutes < 0 ? '−' : '+'}${formatMinutes(Math.abs(offsetMinutes))}`,
         nodes,
         heal: async () => {
-          for (const id of targets.cluster.existing(nodes)) await targets.cluster.setClock(id, 0)
+          for (const id of targets.cluster.filterExisting(nodes)) await targets.cluster.setClock(id, 0)
         },
       }
     },
@@ -124,7 +124,7 @@ const processFaults: readonly Fault[] = [
 export const faults: readonly Fault[] = [
   ...processFaults,
   ...networkFaults,
-  ...corruptionFaults,
+  ...diskFaults,
   ...leaderDiskFaults,
   ...memberFaults,
 ]
@@ -144,14 +144,14 @@ function startAll(cluster: ProcessCluster, ids: readonly string[]): void {
  * Asks one node after another to transfer the leadership to `to`. A refusal is acceptable, because the
  * cluster may be busy with another change.
  */
-async function transferLeadership({ cluster, order }: Targets, to: string): Promise<void> {
-  for (const id of order) {
+async function transferLeadership({ cluster, nodeOrder }: FaultTargets, to: string): Promise<void> {
+  for (const id of nodeOrder) {
     try {
       const response = await cluster.fetch(id, '/v1/cluster/leader', {
         method: 'POST',
         headers: { 'content-type': 'application/json' },
         body: JSON.stringify({ to }),
-        ms: timeoutMs,
+        ms: smallRequestTimeoutMs,
       })
       await response.arrayBuffer()
       if (response.ok) return

@@ -11,32 +11,32 @@ const handoverSeconds = 30
 function leaderDiskFault(
   name: string,
   symptom: string,
-  set: (disk: DiskControl, isFaulty: boolean) => Promise<void>,
+  setFaulty: (disk: DiskControl, isFaulty: boolean) => Promise<void>,
 ): Fault {
   return {
     name,
     description: `${symptom} at the leader, until it has handed over and raised an alarm`,
     needsDiskHook: true,
-    isBackground: false,
+    canRunInBackground: false,
     // The fault runs alone, because other faults could leave no healthier node to take over.
-    isExclusive: true,
+    mustRunAlone: true,
     staysAvailable: true,
     begin: async ({ cluster }) => {
       const leader = await cluster.leader()
       const { disk } = cluster.node(leader)
-      await set(disk, true)
+      await setFaulty(disk, true)
       const hasReacted = async () => {
-        const status = await cluster.tryCluster(leader)
+        const status = await cluster.tryFetchClusterStatus(leader)
         const hasAlarm = status?.members
           .find(({ self }) => self)
           ?.alarms.some((alarm) => alarm.includes('disk'))
         return hasAlarm === true && (status?.leader ?? leader) !== leader ? true : undefined
       }
       return {
-        what: `${leader}: ${symptom}`,
+        description: `${leader}: ${symptom}`,
         nodes: [leader],
-        reaction: () => eventually(`${leader} to hand over and raise an alarm`, hasReacted, handoverSeconds),
-        heal: () => set(disk, false),
+        waitForReaction: () => eventually(`${leader} to hand over and raise an alarm`, hasReacted, handoverSeconds),
+        heal: () => setFaulty(disk, false),
       }
     },
   }

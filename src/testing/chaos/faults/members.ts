@@ -5,12 +5,12 @@ import { rm } from 'node:fs/promises'
 import { setTimeout as delay } from 'node:timers/promises'
 import { eventually } from '../../eventually.ts'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
-import { type Fault, nothingToHeal, type Targets, waitUntilServing } from './fault.ts'
+import { type Fault, nothingToHeal, type FaultTargets, waitUntilServing } from './fault.ts'
 
 const faultDefaults = {
   needsDiskHook: false,
-  isBackground: false,
-  isExclusive: true,
+  canRunInBackground: false,
+  mustRunAlone: true,
   staysAvailable: true,
 } as const
 
@@ -23,9 +23,9 @@ export const memberFaults: readonly Fault[] = [
       const { cluster, victim } = targets
       await cluster.kill(victim)
       await rm(cluster.node(victim).data, { recursive: true })
-      await cluster.makeKey(victim)
+      await cluster.ensurePeerKey(victim)
       return {
-        what: `${victim} lost its disk and is replaced`,
+        description: `${victim} lost its disk and is replaced`,
         nodes: [victim],
         heal: async () => {
           await cluster.writeConfiguration()
@@ -45,7 +45,7 @@ export const memberFaults: readonly Fault[] = [
     name: 'members',
     changesEndpoints: true,
     description: 'a node is added, and once it votes another is removed',
-    isExclusive: false,
+    mustRunAlone: false,
     begin: async (targets) => {
       const { cluster, victim } = targets
       const id = await cluster.addNode()
@@ -58,9 +58,9 @@ export const memberFaults: readonly Fault[] = [
       })
       await waitUntilVoter(cluster, id)
       await changeMembership(targets, { method: 'DELETE', path: `/v1/cluster/members/${victim}` })
-      await cluster.forget(victim)
+      await cluster.removeNode(victim)
       await waitUntilServing(cluster, id)
-      return { what: `${id} came, ${victim} went`, nodes: [id, victim], heal: nothingToHeal }
+      return { description: `${id} came, ${victim} went`, nodes: [id, victim], heal: nothingToHeal }
     },
   },
   {
@@ -78,13 +78,13 @@ export const memberFaults: readonly Fault[] = [
       await cluster.kill(victim)
       // Wait for the read replica to serve only if there are at least three voters. With fewer, the killed
       // voter has cost the cluster its quorum.
-      if (targets.order.length > 2) await waitUntilServingAsReplica(cluster, id)
-      await delay(targets.between(1000, 2000))
+      if (targets.nodeOrder.length > 2) await waitUntilServingAsReplica(cluster, id)
+      await delay(targets.randomBetween(1000, 2000))
       const isFrozen = targets.random.happens(0.5)
       if (isFrozen) cluster.pause(id, true)
       else await cluster.kill(id)
       return {
-        what: `killed ${victim}, ${isFrozen ? 'froze' : 'killed'} the read replica ${id}`,
+        description: `killed ${victim}, ${isFrozen ? 'froze' : 'killed'} the read replica ${id}`,
         nodes: [id, victim],
         heal: async () => {
           cluster.start(victim)
@@ -92,7 +92,7 @@ export const memberFaults: readonly Fault[] = [
           else cluster.start(id)
           await waitUntilServingAsReplica(cluster, id)
           await changeMembership(targets, { method: 'DELETE', path: `/v1/cluster/members/${id}` })
-          await cluster.forget(id)
+          await cluster.removeNode(id)
         },
       }
     },
@@ -102,8 +102,8 @@ export const memberFaults: readonly Fault[] = [
 async function waitUntilServingAsReplica(cluster: ProcessCluster, id: string): Promise<void> {
   const status = await eventually(
     `${id} to serve`,
-    async () => ((await cluster.serves(id)) ? cluster.tryCluster(id) : undefined),
-    cluster.changeSeconds,
+    async () => ((await cluster.isServing(id)) ? cluster.tryFetchClusterStatus(id) : undefined),
+    cluster.membershipChangeTimeoutSeconds,
   )
   const ownStatus = status.members.find(({ self }) => self)
   if (ownStatus?.readOnly !== true || ownStatus.voter) throw new Error(`${id} is no longer a read replica`)
@@ -119,7 +119,7 @@ function memberFieldsOf(cluster: ProcessCluster, id: string): Readonly<Record<st
  * is already made. Rejects with the last error.
  */
 async function changeMembership(
-  { cluster, order }: Targets,
+  { cluster, nodeOrder }: FaultTargets,
   request: {
     readonly method: string
     readonly path: string
@@ -127,11 +127,11 @@ async function changeMembership(
   },
 ): Promise<void> {
   let lastResponse = 'nobody answered'
-  let attempts = 0
+  let failedAttemptCount = 0
   await eventually(
     `${request.method} ${request.path}`,
     async () => {
-      for (const id of order) {
+      for (const id of nodeOrder) {
         if (cluster.state(id) !== 'up') continue
         try {
           const response = await cluster.fetch(id, request.path, {
@@ -147,15 +147,15 @@ async function changeMembership(
           const isAlreadyChanged = /^(member-exists|not-found)$/.test(
             response.headers.get('trivet-error') ?? '',
           )
-          if (response.ok || (isAlreadyChanged && attempts > 0)) return true
-          attempts += 1
+          if (response.ok || (isAlreadyChanged && failedAttemptCount > 0)) return true
+          failedAttemptCount += 1
         } catch (error) {
           lastResponse = `${id}: ${String(error)}`
         }
       }
       return undefined
     },
-    cluster.changeSeconds,
+    cluster.membershipChangeTimeoutSeconds,
   ).catch((error: unknown) => {
     throw new Error(`${String(error)}; ${lastResponse}`)
   })
@@ -165,10 +165,10 @@ async function waitUntilVoter(cluster: ProcessCluster, id: string): Promise<void
   await eventually(
     `${id} to vote`,
     async () => {
-      const status = await cluster.tryCluster(id)
+      const status = await cluster.tryFetchClusterStatus(id)
       const ownStatus = status?.members.find((one) => one.id === id)
       return ownStatus?.peer === cluster.node(id).peer && ownStatus.voter ? true : undefined
     },
-    cluster.changeSeconds,
+    cluster.membershipChangeTimeoutSeconds,
   )
 }

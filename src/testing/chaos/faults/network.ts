@@ -2,12 +2,12 @@
 // and low bandwidth.
 
 import type { LinkQuality } from '../cluster/proxy.ts'
-import type { Effect, Fault, Targets } from './fault.ts'
+import type { Effect, Fault, FaultTargets } from './fault.ts'
 
 const faultDefaults = {
   needsDiskHook: false,
-  isBackground: false,
-  isExclusive: false,
+  canRunInBackground: false,
+  mustRunAlone: false,
   staysAvailable: true,
 } as const
 
@@ -17,8 +17,8 @@ export const networkFaults: readonly Fault[] = [
     name: 'partition',
     description: 'a minority is cut off, both ways; packets vanish or connections are refused',
     begin: async (targets) => {
-      const minority = targets.minority()
-      const majority = targets.order.filter((id) => !minority.includes(id))
+      const minority = targets.pickMinority()
+      const majority = targets.nodeOrder.filter((id) => !minority.includes(id))
       const cutMode = targets.random.pick(['held', 'refused'] as const)
       for (const one of minority)
         for (const other of majority) cutBothDirections(targets, one, other, cutMode)
@@ -30,17 +30,17 @@ export const networkFaults: readonly Fault[] = [
     name: 'one-way',
     description: 'one node cannot send, cannot receive, or has one link that works in one direction only',
     begin: async (targets) => {
-      const { victim, order } = targets
-      const otherNodes = order.slice(1)
+      const { victim, nodeOrder } = targets
+      const otherNodes = nodeOrder.slice(1)
       const [other = victim] = otherNodes
-      const kind = targets.random.pick(['mute', 'deaf', 'line'] as const)
-      const directions: Readonly<Record<typeof kind, readonly (readonly [string, string])[]>> = {
+      const cutType = targets.random.pick(['mute', 'deaf', 'line'] as const)
+      const directions: Readonly<Record<typeof cutType, readonly (readonly [string, string])[]>> = {
         mute: otherNodes.map((to) => [victim, to] as const),
         deaf: otherNodes.map((from) => [from, victim] as const),
         line: [[victim, other]],
       }
-      for (const [from, to] of directions[kind]) targets.cluster.mesh.cut(from, to, 'held')
-      const description = kind === 'line' ? `${victim} ⇸ ${other}` : `${victim} is ${kind}`
+      for (const [from, to] of directions[cutType]) targets.cluster.mesh.cut(from, to, 'held')
+      const description = cutType === 'line' ? `${victim} ⇸ ${other}` : `${victim} is ${cutType}`
       return networkEffect(targets, [victim], description)
     },
   },
@@ -49,14 +49,14 @@ export const networkFaults: readonly Fault[] = [
     name: 'bridge',
     description: 'two halves see each other only through one node that sees both',
     begin: async (targets) => {
-      const [bridge = targets.victim, ...rest] = targets.order
-      const firstHalf = rest.slice(0, rest.length >> 1)
-      const secondHalf = rest.slice(firstHalf.length)
+      const [bridge = targets.victim, ...otherNodes] = targets.nodeOrder
+      const firstHalf = otherNodes.slice(0, otherNodes.length >> 1)
+      const secondHalf = otherNodes.slice(firstHalf.length)
       for (const one of firstHalf)
         for (const other of secondHalf) cutBothDirections(targets, one, other, 'held')
       return networkEffect(
         targets,
-        targets.order,
+        targets.nodeOrder,
         `${firstHalf.join(' ')} – ${bridge} – ${secondHalf.join(' ')}`,
       )
     },
@@ -66,12 +66,12 @@ export const networkFaults: readonly Fault[] = [
     name: 'latency',
     description: 'every byte between nodes takes longer',
     staysAvailable: false,
-    isBackground: true,
+    canRunInBackground: true,
     begin: async (targets) => {
-      const latency = targets.between(10, 120)
-      return slowLinks(targets, targets.order, {
-        latency,
-        jitter: latency >> 2,
+      const latencyMs = targets.randomBetween(10, 120)
+      return slowLinks(targets, targets.nodeOrder, {
+        latencyMs,
+        jitterMs: latencyMs >> 2,
         bytesPerSecond: Number.POSITIVE_INFINITY,
       })
     },
@@ -81,12 +81,12 @@ export const networkFaults: readonly Fault[] = [
     name: 'jitter',
     staysAvailable: false,
     description: 'what goes to and from a minority arrives unevenly, up to longer than a heartbeat',
-    isBackground: true,
+    canRunInBackground: true,
     begin: async (targets) => {
-      const jitter = targets.between(50, 400)
-      return slowLinks(targets, targets.minority(), {
-        latency: 1,
-        jitter,
+      const jitterMs = targets.randomBetween(50, 400)
+      return slowLinks(targets, targets.pickMinority(), {
+        latencyMs: 1,
+        jitterMs,
         bytesPerSecond: Number.POSITIVE_INFINITY,
       })
     },
@@ -96,16 +96,16 @@ export const networkFaults: readonly Fault[] = [
     name: 'trickle',
     staysAvailable: false,
     description: 'the links of a minority carry a few kilobytes a second',
-    isBackground: true,
+    canRunInBackground: true,
     begin: async (targets) => {
-      const bytesPerSecond = targets.between(4, 64) * 1024
-      return slowLinks(targets, targets.minority(), { latency: 0, jitter: 0, bytesPerSecond })
+      const bytesPerSecond = targets.randomBetween(4, 64) * 1024
+      return slowLinks(targets, targets.pickMinority(), { latencyMs: 0, jitterMs: 0, bytesPerSecond })
     },
   },
 ]
 
 function cutBothDirections(
-  { cluster }: Targets,
+  { cluster }: FaultTargets,
   one: string,
   other: string,
   cutMode: 'held' | 'refused',
@@ -115,22 +115,22 @@ function cutBothDirections(
 }
 
 /** Applies a latency or bandwidth limit to all links of these nodes, in both directions. */
-function slowLinks(targets: Targets, nodes: readonly string[], quality: LinkQuality): Effect {
-  for (const from of targets.order) {
-    for (const to of targets.order) {
+function slowLinks(targets: FaultTargets, nodes: readonly string[], quality: LinkQuality): Effect {
+  for (const from of targets.nodeOrder) {
+    for (const to of targets.nodeOrder) {
       if (from !== to && (nodes.includes(from) || nodes.includes(to)))
-        targets.cluster.mesh.slow(from, to, quality)
+        targets.cluster.mesh.setLinkQuality(from, to, quality)
     }
   }
   const bandwidthText = Number.isFinite(quality.bytesPerSecond)
     ? `${quality.bytesPerSecond / 1024} KiB/s`
     : ''
   const delayText =
-    quality.latency + quality.jitter > 0 ? `${quality.latency}–${quality.latency + quality.jitter} ms` : ''
-  const affectedText = nodes.length === targets.order.length ? 'all links' : nodes.join(', ')
+    quality.latencyMs + quality.jitterMs > 0 ? `${quality.latencyMs}–${quality.latencyMs + quality.jitterMs} ms` : ''
+  const affectedText = nodes.length === targets.nodeOrder.length ? 'all links' : nodes.join(', ')
   return networkEffect(targets, nodes, `${affectedText}: ${delayText}${bandwidthText}`)
 }
 
-function networkEffect({ cluster }: Targets, nodes: readonly string[], what: string): Effect {
-  return { what, nodes, heal: async () => cluster.mesh.heal() }
+function networkEffect({ cluster }: FaultTargets, nodes: readonly string[], description: string): Effect {
+  return { description, nodes, heal: async () => cluster.mesh.heal() }
 }

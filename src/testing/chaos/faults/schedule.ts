@@ -5,10 +5,10 @@ import { Random } from '../../simulator/random.ts'
 import { type Fault, type Injection, shuffled } from './fault.ts'
 import { faultNamed } from './faults.ts'
 
-export type Step = {
+export type FaultStep = {
   readonly number: number
   /** Whether this is one of the fixed first steps, which run even if the run's time is up. */
-  readonly isOpening: boolean
+  readonly isFixedFirstStep: boolean
   /**
    * The time without faults before the step, in milliseconds. `faultMs` is how long the step's faults last.
    */
@@ -29,25 +29,25 @@ const fixedFirstSteps = { faults: ['kill', 'partition'], gapMs: 500, faultMs: 30
  * combined with a second one, but not if it destroys data, because the second fault could hit the only
  * remaining copies.
  */
-export function* schedule(options: {
+export function* generateSchedule(options: {
   readonly seed: number
   readonly faults: readonly string[]
-}): Generator<Step, never> {
+}): Generator<FaultStep, never> {
   const random = new Random(options.seed)
-  const backgroundFaults = options.faults.map(faultNamed).filter(({ isBackground }) => isBackground)
+  const backgroundFaults = options.faults.map(faultNamed).filter(({ canRunInBackground }) => canRunInBackground)
   const fixedFirstFaults = fixedFirstSteps.faults.filter((name) => options.faults.includes(name))
   for (const [index, fault] of fixedFirstFaults.entries()) {
-    const injections = [{ fault, seed: random.below(2 ** 31), onLeader: true }]
+    const injections = [{ fault, seed: random.below(2 ** 31), targetsLeader: true }]
     yield {
       number: index + 1,
-      isOpening: true,
+      isFixedFirstStep: true,
       gapMs: fixedFirstSteps.gapMs,
       faultMs: fixedFirstSteps.faultMs,
       injections,
     }
   }
   let remainingFaults = random.shuffled(options.faults.filter((name) => !fixedFirstFaults.includes(name)))
-  for (let number = fixedFirstFaults.length + 1; ; number++) {
+  for (let stepNumber = fixedFirstFaults.length + 1; ; stepNumber++) {
     if (remainingFaults.length === 0) remainingFaults = shuffled(options.faults, random)
     const fault = faultNamed(remainingFaults.pop() ?? random.pick(options.faults))
     const injections = [createInjection(fault, random)]
@@ -55,11 +55,11 @@ export function* schedule(options: {
     // random numbers as little as possible.
     const randomForCombining = random.next()
     const combinableFaults = backgroundFaults.filter(({ name }) => name !== fault.name)
-    if (randomForCombining < 0.35 && combinableFaults.length > 0 && !fault.isExclusive)
+    if (randomForCombining < 0.35 && combinableFaults.length > 0 && !fault.mustRunAlone)
       injections.unshift(createInjection(random.pick(combinableFaults), random))
     yield {
-      number,
-      isOpening: false,
+      number: stepNumber,
+      isFixedFirstStep: false,
       gapMs: randomBetween(gapRangeMs, random),
       faultMs: randomBetween(faultRangeMs, random),
       injections,
@@ -68,7 +68,7 @@ export function* schedule(options: {
 }
 
 function createInjection(fault: Fault, random: Random): Injection {
-  return { fault: fault.name, seed: random.below(2 ** 31), onLeader: random.happens(0.5) }
+  return { fault: fault.name, seed: random.below(2 ** 31), targetsLeader: random.happens(0.5) }
 }
 
 function randomBetween({ min, max }: { readonly min: number; readonly max: number }, random: Random): number {

@@ -6,7 +6,7 @@ export type SkippedFaults = { readonly faults: readonly string[]; readonly reaso
 
 type Capabilities = {
   /** The reason why the library that intercepts disk calls is unavailable, if it is. */
-  readonly noDiskHook: string | undefined
+  readonly diskHookUnavailableReason: string | undefined
   readonly hasProcfs: boolean
   readonly hasCommand: boolean
 }
@@ -17,12 +17,12 @@ type Capabilities = {
  */
 export function selectFaults(
   requested: readonly string[] | 'all',
-  { noDiskHook, hasProcfs, hasCommand }: Capabilities,
+  { diskHookUnavailableReason, hasProcfs, hasCommand }: Capabilities,
 ): { readonly names: readonly string[]; readonly skipped: readonly SkippedFaults[] } {
   const requestedNames = requested === 'all' ? faults.map(({ name }) => name) : requested
   const namesBySkipReason = Map.groupBy(requestedNames, (name) => {
     const fault = faultNamed(name)
-    if (fault.needsDiskHook) return noDiskHook
+    if (fault.needsDiskHook) return diskHookUnavailableReason
     if (fault.needsProcfs && !hasProcfs) return 'they need /proc'
     if (fault.changesEndpoints && hasCommand && requested === 'all')
       return "the command's endpoints must stay valid"

@@ -1,39 +1,39 @@
 // The report section that shows the output of the user's command, interleaved with the faults by time.
 
-import type { Outcome } from '../run.ts'
+import type { ChaosOutcome } from '../run.ts'
 import { escapeText } from './escape.ts'
 import { formatSeconds } from './summary.ts'
 
-type Row = { readonly time: number; readonly kind: string; readonly text: string; readonly id?: string }
+type Row = { readonly time: number; readonly cssClass: string; readonly text: string; readonly id?: string }
 
-export function outputSection({ command, steps }: Outcome): string {
+export function outputSection({ command, steps }: ChaosOutcome): string {
   if (command === undefined) return ''
   const rows: Row[] = [
     ...command.lines.map(({ time, stream, text }, index) => ({
       time,
-      kind: stream,
+      cssClass: stream,
       text,
       id: `line-${index}`,
     })),
-    ...steps.flatMap(({ number, begun, healed, injections }) => [
-      ...injections.map(({ fault, what }) => ({
-        time: begun,
-        kind: 'event',
-        text: `fault ${number}, ${fault}: ${what}`,
+    ...steps.flatMap(({ number, startedAtMs, healedAtMs, injections }) => [
+      ...injections.map(({ fault, description }) => ({
+        time: startedAtMs,
+        cssClass: 'event',
+        text: `fault ${number}, ${fault}: ${description}`,
       })),
-      { time: healed, kind: 'event', text: `fault ${number} ends` },
+      { time: healedAtMs, cssClass: 'event', text: `fault ${number} ends` },
     ]),
-    { time: command.ended, kind: 'event', text: `the command exits with status ${command.status}` },
+    { time: command.endedAtMs, cssClass: 'event', text: `the command exits with status ${command.exitStatus}` },
   ]
   const renderedRows = rows
     .toSorted((a, b) => a.time - b.time)
-    .map(({ time, kind, text, id }) => {
-      const duringFaultClass = steps.some(({ begun, healed }) => begun <= time && time <= healed)
+    .map(({ time, cssClass, text, id }) => {
+      const duringFaultClass = steps.some(({ startedAtMs, healedAtMs }) => startedAtMs <= time && time <= healedAtMs)
         ? ' during'
         : ''
-      return `<tr class="${kind}${duringFaultClass}"${id === undefined ? '' : ` id="${id}"`}><td>${formatSeconds(time)}</td><td class="wide">${escapeText(text)}</td></tr>`
+      return `<tr class="${cssClass}${duringFaultClass}"${id === undefined ? '' : ` id="${id}"`}><td>${formatSeconds(time)}</td><td class="wide">${escapeText(text)}</td></tr>`
     })
   const omittedNote =
-    command.omitted === 0 ? '' : `<p>${command.omitted} lines from the middle are left out.</p>`
+    command.omittedLineCount === 0 ? '' : `<p>${command.omittedLineCount} lines from the middle are left out.</p>`
   return `<section><h2>Command output</h2>${omittedNote}<div class="output" tabindex="0"><table><tbody>${renderedRows.join('\n')}</tbody></table></div></section>`
 }

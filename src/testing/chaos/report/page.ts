@@ -4,21 +4,21 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { HistoryEvent } from '../../linearizability/history.ts'
-import { keyValue, type Operation, type Result } from '../../linearizability/key-value.ts'
+import { keyValueModel, type Operation, type Result } from '../../linearizability/key-value.ts'
 import { longestWriteGapMs, type Violation } from '../checks/verdict.ts'
 import { faultNamed } from '../faults/faults.ts'
 import { describeSkipped } from '../faults/selection.ts'
-import type { Outcome } from '../run.ts'
+import type { ChaosOutcome } from '../run.ts'
 import { chart, roleNames } from './chart.ts'
 import { outputSection } from './command-output.ts'
 import { escapeText, jsonForScript } from './escape.ts'
 import { quantile, type Series, seriesOf } from './series.ts'
-import { commandSummary, countsOf, faultRows, faultsNeverInjected, formatSeconds } from './summary.ts'
+import { commandSummary, countCalls, faultStatsOf, faultsNeverInjected, formatSeconds } from './summary.ts'
 
 const readAsset = (name: string) => readFileSync(join(import.meta.dirname, '../assets', name), 'utf8')
 
 /** Returns the HTML of the whole report. */
-export function reportPage(outcome: Outcome): string {
+export function reportPage(outcome: ChaosOutcome): string {
   const { options, violations, command, skipped = [] } = outcome
   const series = seriesOf(outcome.events, outcome.durationMs)
   const { svg, frame } = chart(outcome, series)
@@ -33,11 +33,11 @@ export function reportPage(outcome: Outcome): string {
 <style>${readAsset('report.css')}</style>
 </head>
 <body>
-<header class="${hasNoViolation && (command?.status ?? 0) === 0 ? 'well' : 'ill'}">
+<header class="${hasNoViolation && (command?.exitStatus ?? 0) === 0 ? 'well' : 'ill'}">
 <h1>${headline(outcome)}</h1>
 ${command === undefined ? '' : `<p>${commandSummary(command, outcome.steps.length)}</p>`}
 <p>${escapeText(describeVerdict(outcome))}</p>
-<p class="command"><code>${escapeText(commandOf(outcome))}</code> · ${outcome.startedAt.toISOString().replace('T', ' ').slice(0, 19)} UTC</p>
+<p class="command"><code>${escapeText(reproductionCommandOf(outcome))}</code> · ${outcome.startedAt.toISOString().replace('T', ' ').slice(0, 19)} UTC</p>
 </header>
 <main>
 ${summaryTiles(outcome, series)}
@@ -60,13 +60,13 @@ ${readAsset('report.js')}</script>
 `
 }
 
-function headline({ violations: { length }, command }: Outcome): string {
-  const verdict = length === 0 ? 'No violation' : `${length} violation${length === 1 ? '' : 's'}`
-  if (command === undefined) return verdict
-  return `Command ${command.status === 0 ? 'passed' : 'failed'} · ${verdict} in Trivet`
+function headline({ violations: { length }, command }: ChaosOutcome): string {
+  const verdictText = length === 0 ? 'No violation' : `${length} violation${length === 1 ? '' : 's'}`
+  if (command === undefined) return verdictText
+  return `Command ${command.exitStatus === 0 ? 'passed' : 'failed'} · ${verdictText} in Trivet`
 }
 
-function describeVerdict({ violations, nodes, steps, durationMs, replicas }: Outcome): string {
+function describeVerdict({ violations, nodes, steps, durationMs, replicas }: ChaosOutcome): string {
   const runDescription = `${nodes.length} nodes, ${Math.round(durationMs / 1000)} s, ${steps.length} faults one after the other`
   if (violations.length > 0)
     return `${runDescription}. The responses to clients or the data of the nodes violate Trivet's guarantees; see below.`
@@ -76,10 +76,10 @@ function describeVerdict({ violations, nodes, steps, durationMs, replicas }: Out
   )
 }
 
-function commandOf({ options, faults }: Outcome): string {
+function reproductionCommandOf({ options, faults }: ChaosOutcome): string {
   const { seconds, seed, nodes, rate, clients, threads, command } = options
-  const names = options.faults === 'all' ? 'all' : faults.join(',') || 'none'
-  const flags = Object.entries({ seconds, nodes, seed, rate, clients, threads, faults: names }).flatMap(
+  const faultsFlagValue = options.faults === 'all' ? 'all' : faults.join(',') || 'none'
+  const flags = Object.entries({ seconds, nodes, seed, rate, clients, threads, faults: faultsFlagValue }).flatMap(
     ([flag, value]) => (value === undefined ? [] : [`--${flag} ${value}`]),
   )
   const quoteForShell = (word: string) =>
@@ -91,11 +91,11 @@ function commandOf({ options, faults }: Outcome): string {
   ].join(' ')
 }
 
-function summaryTiles(outcome: Outcome, series: Series): string {
-  const { calls, ok, failed, unknown, writes } = countsOf(outcome.events)
+function summaryTiles(outcome: ChaosOutcome, series: Series): string {
+  const { calls, ok, failed, unknown, writes } = countCalls(outcome.events)
   const latencies = series.buckets.flatMap(({ p99 }) => p99 ?? []).toSorted((a, b) => a - b)
-  const recoveryTimesMs = outcome.steps.flatMap(({ recovered, healed }) =>
-    recovered === undefined ? [] : [recovered - healed],
+  const recoveryTimesMs = outcome.steps.flatMap(({ recoveredAtMs, healedAtMs }) =>
+    recoveredAtMs === undefined ? [] : [recoveredAtMs - healedAtMs],
   )
   const writeGapsMs = outcome.steps.map((step) => longestWriteGapMs(step, outcome.events))
   const tileContents: readonly (readonly [string, string, string])[] = [
@@ -110,8 +110,8 @@ function summaryTiles(outcome: Outcome, series: Series): string {
     [formatSeconds(Math.max(0, ...writeGapsMs)), 'longest without a write', 'from a fault until all served'],
   ]
   const htmlParts = tileContents.map(
-    ([value, name, more]) =>
-      `<div><strong>${escapeText(value)}</strong><span>${escapeText(name)}</span><small>${escapeText(more)}</small></div>`,
+    ([value, name, detail]) =>
+      `<div><strong>${escapeText(value)}</strong><span>${escapeText(name)}</span><small>${escapeText(detail)}</small></div>`,
   )
   return `<section class="tiles">${htmlParts.join('')}</section>`
 }
@@ -121,24 +121,24 @@ function percent(part: number, whole: number): string {
 }
 
 function legend(): string {
-  const calls = [
+  const callLegendEntries = [
     ['answered', 'answered'],
     ['refused', 'refused, without effect'],
     ['unknown', 'unknown outcome'],
     ['p50', 'p50'],
     ['p99', 'p99'],
   ]
-  const entries = [...calls, ...Object.entries(roleNames).map(([role, name]) => [`role ${role}`, name])]
-  return `<p class="legend">${entries.map(([kind, name]) => `<span><i class="${kind}"></i>${name}</span>`).join('')}</p>`
+  const entries = [...callLegendEntries, ...Object.entries(roleNames).map(([role, name]) => [`role ${role}`, name])]
+  return `<p class="legend">${entries.map(([cssClass, name]) => `<span><i class="${cssClass}"></i>${name}</span>`).join('')}</p>`
 }
 
-function faultSection(outcome: Outcome): string {
-  const rows = faultRows(outcome)
+function faultSection(outcome: ChaosOutcome): string {
+  const rows = faultStatsOf(outcome)
   const neverInjectedNames = faultsNeverInjected(outcome)
   if (rows.length === 0) return ''
   const longestMs = Math.max(
     1,
-    ...rows.flatMap(({ recovery, gap }) => [recovery.most, gap.most]).filter(Number.isFinite),
+    ...rows.flatMap(({ recoveryMs, writeGapMs }) => [recoveryMs.max, writeGapMs.max]).filter(Number.isFinite),
   )
   const renderBar = (ms: number, kind: string) =>
     Number.isNaN(ms) ? '' : `<b class="${kind}" style="width:${((100 * ms) / longestMs).toFixed(1)}%"></b>`
@@ -146,11 +146,11 @@ function faultSection(outcome: Outcome): string {
     ({
       fault,
       count,
-      recovery,
-      gap,
+      recoveryMs,
+      writeGapMs,
     }) => `<tr><th scope="row" title="${escapeText(faultNamed(fault).description)}">${escapeText(fault)}</th><td>${count}</td>
-<td>${formatSeconds(recovery.median)}</td><td>${formatSeconds(recovery.most)}</td><td class="bar">${renderBar(recovery.most, 'recovery')}</td>
-<td>${formatSeconds(gap.median)}</td><td>${formatSeconds(gap.most)}</td><td class="bar">${renderBar(gap.most, 'gap')}</td></tr>`,
+<td>${formatSeconds(recoveryMs.median)}</td><td>${formatSeconds(recoveryMs.max)}</td><td class="bar">${renderBar(recoveryMs.max, 'recovery')}</td>
+<td>${formatSeconds(writeGapMs.median)}</td><td>${formatSeconds(writeGapMs.max)}</td><td class="bar">${renderBar(writeGapMs.max, 'gap')}</td></tr>`,
   )
   return `<section><h2>Recovery by fault</h2>
 <table><thead><tr><th>fault</th><th>times</th><th colspan="3">until all nodes served again: median, longest</th><th colspan="3">without an acknowledged write: median, longest</th></tr></thead>
@@ -158,28 +158,28 @@ function faultSection(outcome: Outcome): string {
 ${neverInjectedNames.length === 0 ? '' : `<p>There was no time for ${escapeText(neverInjectedNames.join(', '))}.</p>`}</section>`
 }
 
-function stepSection(outcome: Outcome): string {
+function stepSection(outcome: ChaosOutcome): string {
   if (outcome.steps.length === 0) return ''
   const rows = outcome.steps.map((step) => {
-    const { number, begun, healed, recovered, injections, failure } = step
+    const { number, startedAtMs, healedAtMs, recoveredAtMs, injections, failure } = step
     const faultDescription = injections
-      .map(({ fault, what }) => `<b>${escapeText(fault)}</b> ${escapeText(what)}`)
+      .map(({ fault, description }) => `<b>${escapeText(fault)}</b> ${escapeText(description)}`)
       .join('<br>')
-    const recovery = recovered === undefined ? 'never' : formatSeconds(recovered - healed)
-    return `<tr${failure === undefined ? '' : ' class="ill"'}><td>${number}</td><td>${formatSeconds(begun)}</td><td class="wide">${faultDescription}${failure === undefined ? '' : `<br><em>${escapeText(failure)}</em>`}</td><td>${formatSeconds(healed - begun)}</td><td>${recovery}</td><td>${formatSeconds(longestWriteGapMs(step, outcome.events))}</td></tr>`
+    const recoveryText = recoveredAtMs === undefined ? 'never' : formatSeconds(recoveredAtMs - healedAtMs)
+    return `<tr${failure === undefined ? '' : ' class="ill"'}><td>${number}</td><td>${formatSeconds(startedAtMs)}</td><td class="wide">${faultDescription}${failure === undefined ? '' : `<br><em>${escapeText(failure)}</em>`}</td><td>${formatSeconds(healedAtMs - startedAtMs)}</td><td>${recoveryText}</td><td>${formatSeconds(longestWriteGapMs(step, outcome.events))}</td></tr>`
   })
   return `<section><details${outcome.steps.length > 12 ? '' : ' open'}><summary><h2>All faults in order</h2></summary>
 <table><thead><tr><th></th><th>at</th><th class="wide">what</th><th>lasted</th><th>recovery</th><th>without a write</th></tr></thead><tbody>${rows.join('\n')}</tbody></table></details></section>`
 }
 
-function violationSection({ violations, events, kept }: Outcome): string {
+function violationSection({ violations, events, keptDirectory }: ChaosOutcome): string {
   const calls = callsByNumber(events)
   const htmlParts = violations.map(
     (violation) =>
       `<article><h3>${escapeText(violation.type)}</h3><pre>${escapeText(violation.text)}</pre>${violationCallTable(violation, calls)}</article>`,
   )
   const dataLocationNote =
-    kept === undefined ? '' : `<p>Data and logs of the nodes: <code>${escapeText(kept)}</code></p>`
+    keptDirectory === undefined ? '' : `<p>Data and logs of the nodes: <code>${escapeText(keptDirectory)}</code></p>`
   return `<section class="violations"><h2>Violations</h2>${htmlParts.join('\n')}${dataLocationNote}</section>`
 }
 
@@ -187,8 +187,8 @@ type CallRecord = {
   readonly client: string
   readonly node: string
   readonly operation: Operation
-  readonly invoked: number
-  returned?: number
+  readonly invokedAt: number
+  returnedAt?: number
   result?: Result
   reason?: string
 }
@@ -198,12 +198,12 @@ function callsByNumber(events: readonly HistoryEvent[]): ReadonlyMap<number, Cal
   for (const event of events) {
     if (event.type === 'invoke') {
       const { client, node, operation, time } = event
-      calls.set(event.call, { client, node, operation, invoked: time })
+      calls.set(event.call, { client, node, operation, invokedAt: time })
       continue
     }
     const call = calls.get(event.call)
     if (call === undefined) continue
-    call.returned = event.time
+    call.returnedAt = event.time
     if (event.type === 'ok') call.result = event.result
     else call.reason = event.reason
   }
@@ -212,21 +212,21 @@ function callsByNumber(events: readonly HistoryEvent[]): ReadonlyMap<number, Cal
 
 /** Renders the calls of a violation as a table, with one bar on a time axis for each call. */
 function violationCallTable(
-  { calls: numbers = [] }: Violation,
+  { calls: callNumbers = [] }: Violation,
   calls: ReadonlyMap<number, CallRecord>,
 ): string {
-  const sortedCalls = numbers
+  const sortedCalls = callNumbers
     .flatMap((number) => calls.get(number) ?? [])
-    .toSorted((a, b) => a.invoked - b.invoked)
-  const [first] = sortedCalls
-  if (first === undefined) return ''
-  const axisEnd = Math.max(...sortedCalls.map(({ returned, invoked }) => returned ?? invoked)) + 1
-  const percentOf = (time: number) => (100 * (time - first.invoked)) / (axisEnd - first.invoked)
+    .toSorted((a, b) => a.invokedAt - b.invokedAt)
+  const [firstCall] = sortedCalls
+  if (firstCall === undefined) return ''
+  const axisEnd = Math.max(...sortedCalls.map(({ returnedAt, invokedAt }) => returnedAt ?? invokedAt)) + 1
+  const percentOf = (time: number) => (100 * (time - firstCall.invokedAt)) / (axisEnd - firstCall.invokedAt)
   const rows = sortedCalls.map((call) => {
-    const end = call.result === undefined ? axisEnd : (call.returned ?? axisEnd)
-    const text = keyValue.describe(call.operation, call.result)
-    return `<tr><td>${escapeText(call.client)}</td><td>${escapeText(call.node)}</td><td>${formatSeconds(call.invoked)}</td><td class="wide">${escapeText(text)}${call.reason === undefined ? '' : ` (${escapeText(call.reason)})`}</td>
-<td class="bar"><b class="${call.result === undefined ? 'unknown' : 'answered'}" style="margin-left:${percentOf(call.invoked).toFixed(2)}%;width:${Math.max(0.5, percentOf(end) - percentOf(call.invoked)).toFixed(2)}%"></b></td></tr>`
+    const endTime = call.result === undefined ? axisEnd : (call.returnedAt ?? axisEnd)
+    const text = keyValueModel.describe(call.operation, call.result)
+    return `<tr><td>${escapeText(call.client)}</td><td>${escapeText(call.node)}</td><td>${formatSeconds(call.invokedAt)}</td><td class="wide">${escapeText(text)}${call.reason === undefined ? '' : ` (${escapeText(call.reason)})`}</td>
+<td class="bar"><b class="${call.result === undefined ? 'unknown' : 'answered'}" style="margin-left:${percentOf(call.invokedAt).toFixed(2)}%;width:${Math.max(0.5, percentOf(endTime) - percentOf(call.invokedAt)).toFixed(2)}%"></b></td></tr>`
   })
   return `<table><thead><tr><th>client</th><th>node</th><th>at</th><th class="wide">call and answer</th><th>from its begin to its end</th></tr></thead><tbody>${rows.join('\n')}</tbody></table>`
 }

@@ -46,10 +46,10 @@ export function seriesOf(events: readonly HistoryEvent[], durationMs: number): S
     if (event.type === 'fail') bucket.refused += 1
     if (event.type === 'info') bucket.unknown += 1
   }
-  const buckets = bucketSamples.map(({ refused, unknown, latencies }, at) => {
+  const buckets = bucketSamples.map(({ refused, unknown, latencies }, index) => {
     const sortedLatencies = latencies.toSorted((a, b) => a - b)
     return {
-      time: at * bucketMs,
+      time: index * bucketMs,
       answered: sortedLatencies.length,
       refused,
       unknown,
@@ -61,6 +61,6 @@ export function seriesOf(events: readonly HistoryEvent[], durationMs: number): S
 }
 
 /** Returns the quantile `part`, from 0 to 1. `sorted` must be in ascending order. */
-export function quantile(sorted: readonly number[], part: number): number | undefined {
-  return sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * part))]
+export function quantile(sorted: readonly number[], fraction: number): number | undefined {
+  return sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * fraction))]
 }

@@ -4,10 +4,10 @@ import type { HistoryEvent } from '../../linearizability/history.ts'
 import { formatMiB, isWriteResult, longestWriteGapMs } from '../checks/verdict.ts'
 import { hasProcfs } from '../cluster/local-nodes.ts'
 import { describeSkipped } from '../faults/selection.ts'
-import type { Outcome } from '../run.ts'
+import type { ChaosOutcome } from '../run.ts'
 import type { CommandRecord } from '../user-command.ts'
 
-export type Counts = {
+export type CallCounts = {
   readonly calls: number
   readonly ok: number
   readonly failed: number
@@ -16,7 +16,7 @@ export type Counts = {
   readonly increments: number
 }
 
-export function countsOf(events: readonly HistoryEvent[]): Counts {
+export function countCalls(events: readonly HistoryEvent[]): CallCounts {
   let calls = 0
   let ok = 0
   let failed = 0
@@ -34,44 +34,44 @@ export function countsOf(events: readonly HistoryEvent[]): Counts {
   return { calls, ok, failed, unknown: calls - ok - failed, writes, increments }
 }
 
-export type FaultRow = {
+export type FaultStats = {
   readonly fault: string
   readonly count: number
   /** The median and the longest time until all nodes served clients again, in milliseconds. */
-  readonly recovery: MedianAndMax
-  readonly gap: MedianAndMax
+  readonly recoveryMs: MedianAndMax
+  readonly writeGapMs: MedianAndMax
 }
 
-type MedianAndMax = { readonly median: number; readonly most: number }
+type MedianAndMax = { readonly median: number; readonly max: number }
 
 /**
  * For each fault: how often it occurred, how long the nodes needed to serve again, and how long no write
  * succeeded.
  */
-export function faultRows({ steps, events }: Pick<Outcome, 'steps' | 'events'>): readonly FaultRow[] {
+export function faultStatsOf({ steps, events }: Pick<ChaosOutcome, 'steps' | 'events'>): readonly FaultStats[] {
   const stepsByFault = Map.groupBy(
     steps.flatMap((step) => step.injections.map(({ fault }) => ({ fault, step }))),
     ({ fault }) => fault,
   )
   return [...stepsByFault]
-    .map(([fault, all]) => ({
+    .map(([fault, occurrences]) => ({
       fault,
-      count: all.length,
-      recovery: medianAndMaxOf(
-        all.flatMap(({ step }) => (step.recovered === undefined ? [] : [step.recovered - step.healed])),
+      count: occurrences.length,
+      recoveryMs: medianAndMaxOf(
+        occurrences.flatMap(({ step }) => (step.recoveredAtMs === undefined ? [] : [step.recoveredAtMs - step.healedAtMs])),
       ),
-      gap: medianAndMaxOf(all.map(({ step }) => longestWriteGapMs(step, events))),
+      writeGapMs: medianAndMaxOf(occurrences.map(({ step }) => longestWriteGapMs(step, events))),
     }))
     .toSorted((a, b) => a.fault.localeCompare(b.fault, 'en'))
 }
 
 function medianAndMaxOf(values: readonly number[]): MedianAndMax {
   const sorted = values.toSorted((a, b) => a - b)
-  return { median: sorted[sorted.length >> 1] ?? Number.NaN, most: sorted.at(-1) ?? Number.NaN }
+  return { median: sorted[sorted.length >> 1] ?? Number.NaN, max: sorted.at(-1) ?? Number.NaN }
 }
 
 /** The selected faults that never occurred, because the run ended first. */
-export function faultsNeverInjected({ faults, steps }: Pick<Outcome, 'faults' | 'steps'>): readonly string[] {
+export function faultsNeverInjected({ faults, steps }: Pick<ChaosOutcome, 'faults' | 'steps'>): readonly string[] {
   const injectedFaults = new Set(steps.flatMap(({ injections }) => injections.map(({ fault }) => fault)))
   return faults.filter((fault) => !injectedFaults.has(fault))
 }
@@ -80,17 +80,17 @@ export function formatSeconds(ms: number): string {
   return Number.isNaN(ms) ? '–' : `${(ms / 1000).toFixed(1)} s`
 }
 
-export function commandSummary({ status, ended }: CommandRecord, faults: number): string {
+export function commandSummary({ exitStatus, endedAtMs }: CommandRecord, faults: number): string {
   const faultCountText =
     faults === 0 ? ', before any fault' : ` and ${faults} fault${faults === 1 ? '' : 's'}`
-  return `The command exited with status ${status} after ${formatSeconds(ended)}${faultCountText}.`
+  return `The command exited with status ${exitStatus} after ${formatSeconds(endedAtMs)}${faultCountText}.`
 }
 
-export function summaryOf(outcome: Outcome): string {
-  const { options, violations, steps, replicas, kept, streams, abandoned, repairs, peakMemory } = outcome
-  const { calls, ok, failed, unknown, writes, increments } = countsOf(outcome.events)
+export function summaryOf(outcome: ChaosOutcome): string {
+  const { options, violations, steps, replicas, keptDirectory, streams, abandonedRequestCount, repairs, peakMemoryBytes } = outcome
+  const { calls, ok, failed, unknown, writes, increments } = countCalls(outcome.events)
   const { command, skipped = [] } = outcome
-  const rows = faultRows(outcome)
+  const rows = faultStatsOf(outcome)
   const neverInjectedNames = faultsNeverInjected(outcome)
   const nameWidth = Math.max(5, ...rows.map(({ fault }) => fault.length))
   const keyCount = replicas[0]?.keys.size ?? 0
@@ -101,16 +101,16 @@ export function summaryOf(outcome: Outcome): string {
     ...(command !== undefined
       ? []
       : [
-          `${streams.listings.length} pages, listings and snapshots; ${streams.watches.length} watches with ${changeCount} changes; ${abandoned} requests abandoned`,
+          `${streams.listings.length} pages, listings and snapshots; ${streams.watches.length} watches with ${changeCount} changes; ${abandonedRequestCount} requests abandoned`,
         ]),
     `${steps.length} steps on ${outcome.nodes.length} nodes in ${Math.round(outcome.durationMs / 1000)} s, seed ${options.seed}; ${keyCount} keys at the end; ${repairs.length} repairs`,
     ...repairs.map(({ node, time, why }) => `  ${node} after ${formatSeconds(time)}: ${why}`),
-    `peak memory: ${[...peakMemory].map(([node, bytes]) => `${node} ${formatMiB(bytes)}`).join(', ') || 'not measured'}`,
+    `peak memory: ${[...peakMemoryBytes].map(([node, bytes]) => `${node} ${formatMiB(bytes)}`).join(', ') || 'not measured'}`,
     '',
     `${'fault'.padEnd(nameWidth)}  times  recovery (median, longest)  without a write (median, longest)`,
     ...rows.map(
-      ({ fault, count, recovery, gap }) =>
-        `${fault.padEnd(nameWidth)}  ${String(count).padStart(5)}  ${formatSeconds(recovery.median).padStart(8)}  ${formatSeconds(recovery.most).padStart(8)}          ${formatSeconds(gap.median).padStart(8)}  ${formatSeconds(gap.most).padStart(8)}`,
+      ({ fault, count, recoveryMs, writeGapMs }) =>
+        `${fault.padEnd(nameWidth)}  ${String(count).padStart(5)}  ${formatSeconds(recoveryMs.median).padStart(8)}  ${formatSeconds(recoveryMs.max).padStart(8)}          ${formatSeconds(writeGapMs.median).padStart(8)}  ${formatSeconds(writeGapMs.max).padStart(8)}`,
     ),
     ...skipped.map(describeSkipped),
     ...(neverInjectedNames.length === 0 ? [] : [`no time for: ${neverInjectedNames.join(', ')}`]),
@@ -120,7 +120,7 @@ export function summaryOf(outcome: Outcome): string {
         `${command === undefined ? 'listings and watches right, ' : ''}no repair or exit without a cause${hasProcfs ? ', memory within 1 GiB, nothing leaked' : ''}.`
       : `VIOLATIONS: ${violations.length}`,
     ...violations.map(({ type, text }) => `  ${type}: ${text.replaceAll('\n', '\n    ')}`),
-    ...(kept === undefined ? [] : [`data and logs of the nodes: ${kept}`]),
+    ...(keptDirectory === undefined ? [] : [`data and logs of the nodes: ${keptDirectory}`]),
     ...(command === undefined ? [] : [commandSummary(command, steps.length)]),
   ]
   return `${lines.join('\n')}\n`

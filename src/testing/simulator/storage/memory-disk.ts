@@ -8,7 +8,7 @@
 import { dirname } from 'node:path'
 import type { Disk, DiskFile, FileAccess } from '../../../store/disk/disk.ts'
 import { Random } from '../random.ts'
-import { isZero, MemoryFile } from './memory-file.ts'
+import { isAllZeros, MemoryFile } from './memory-file.ts'
 
 export type DiskCall =
   | 'list'
@@ -26,16 +26,16 @@ export type DiskCall =
   | 'close'
 
 /** A file or directory, independent of its name, like an inode. */
-type Node = { readonly type: 'directory' } | MemoryFile
+type Inode = { readonly type: 'directory' } | MemoryFile
 
 /**
  * One atomic change of directory entries. A rename is a single change, so it happens completely or not at
  * all.
  */
-type NameChange = readonly { readonly path: string; readonly node: Node | undefined }[]
+type NameChange = readonly { readonly path: string; readonly inode: Inode | undefined }[]
 
 /** A point-in-time image of a disk: every path, with a copy of its file. */
-export type DiskImage = ReadonlyMap<string, Node>
+export type DiskImage = ReadonlyMap<string, Inode>
 
 type MemoryDiskOptions = {
   /** Decides which data a power loss destroys, where writes tear, and in which order calls finish. */
@@ -66,7 +66,7 @@ const diskChangingCalls: ReadonlySet<DiskCall> = new Set([
   'sync',
 ])
 
-type Hang = {
+type ScheduledHang = {
   readonly call: DiskCall
   readonly path: string
   readonly released: Promise<void>
@@ -74,11 +74,11 @@ type Hang = {
   count: number
 }
 
-type Fault = { readonly call: DiskCall; readonly code: string; readonly path: string; skip: number }
+type ScheduledFailure = { readonly call: DiskCall; readonly code: string; readonly path: string; skip: number }
 
 export class MemoryDisk implements Disk {
   /** The number of calls so far that change the disk or open a file. */
-  calls = 0
+  changingCallCount = 0
   capacity: number
   readonly #random: () => number
   readonly #syncs: boolean
@@ -88,11 +88,11 @@ export class MemoryDisk implements Disk {
    * a torn write: it writes only a random prefix of the call's bytes.
    */
   readonly #tornWriteCallbacks = new Set<() => void>()
-  #names = new Map<string, Node>([['/', { type: 'directory' }]])
-  #durableNames = new Map(this.#names)
+  #inodeByPath = new Map<string, Inode>([['/', { type: 'directory' }]])
+  #durableInodeByPath = new Map(this.#inodeByPath)
   #unsyncedNameChanges: NameChange[] = []
-  #faults: Fault[] = []
-  #hangs: Hang[] = []
+  #scheduledFailures: ScheduledFailure[] = []
+  #hangs: ScheduledHang[] = []
   readonly #hangReleases = new Set<() => void>()
   #misdirectedWrite: { readonly path: string; readonly state: 'ordered' | 'fresh' } | undefined
   #stopAtCall = Number.POSITIVE_INFINITY
@@ -114,7 +114,7 @@ export class MemoryDisk implements Disk {
    * the process has stopped.
    */
   stopAfter(calls: number): Promise<void> {
-    this.#stopAtCall = this.calls + calls
+    this.#stopAtCall = this.changingCallCount + calls
     return new Promise((resolve) => {
       this.#onStop = resolve
     })
@@ -126,7 +126,7 @@ export class MemoryDisk implements Disk {
    */
   crash(): void {
     this.#restart()
-    for (const file of this.#files()) file.evict(() => this.#random() < 0.5)
+    for (const fileAt of this.#allFiles()) fileAt.evictFailedSyncSectors(() => this.#random() < 0.5)
   }
 
   /**
@@ -137,14 +137,14 @@ export class MemoryDisk implements Disk {
     const keepProbability = options.keep ?? this.#random()
     this.#restart()
     for (const change of this.#unsyncedNameChanges) {
-      if (this.#random() < keepProbability) applyNameChange(this.#durableNames, change)
+      if (this.#random() < keepProbability) applyNameChange(this.#durableInodeByPath, change)
     }
     this.#unsyncedNameChanges = []
-    for (const path of [...this.#durableNames.keys()].sort()) {
-      if (path !== '/' && !this.#durableNames.has(dirname(path))) this.#durableNames.delete(path)
+    for (const path of [...this.#durableInodeByPath.keys()].sort()) {
+      if (path !== '/' && !this.#durableInodeByPath.has(dirname(path))) this.#durableInodeByPath.delete(path)
     }
-    this.#names = new Map(this.#durableNames)
-    for (const file of this.#files()) file.losePower(() => this.#random() < keepProbability)
+    this.#inodeByPath = new Map(this.#durableInodeByPath)
+    for (const fileAt of this.#allFiles()) fileAt.losePower(() => this.#random() < keepProbability)
   }
 
   /**
@@ -152,7 +152,7 @@ export class MemoryDisk implements Disk {
    * match. A failed sync loses the data that was not durable yet.
    */
   fail(fault: { call: DiskCall; code: string; path?: string; skip?: number }): void {
-    this.#faults.push({ call: fault.call, code: fault.code, path: fault.path ?? '', skip: fault.skip ?? 0 })
+    this.#scheduledFailures.push({ call: fault.call, code: fault.code, path: fault.path ?? '', skip: fault.skip ?? 0 })
   }
 
   /**
@@ -175,7 +175,7 @@ export class MemoryDisk implements Disk {
 
   /** Cancels all scheduled failures and hangs, and lifts the capacity limit. */
   heal(): void {
-    this.#faults = []
+    this.#scheduledFailures = []
     for (const release of this.#hangReleases) release()
     this.#hangReleases.clear()
     this.capacity = Number.POSITIVE_INFINITY
@@ -183,43 +183,43 @@ export class MemoryDisk implements Disk {
 
   /** Flips one bit of a file, on the disk and in the cache. */
   flip(path: string, bit: number): void {
-    this.#file(path).flip(bit)
+    this.#fileAt(path).flip(bit)
   }
 
   /** Durably removes a file's directory entry, as a fault would. Open handles can still use the file. */
-  lose(path: string): void {
-    this.#names.delete(path)
-    this.#durableNames.delete(path)
-    this.#unsyncedNameChanges.push([{ path, node: undefined }])
+  loseFile(path: string): void {
+    this.#inodeByPath.delete(path)
+    this.#durableInodeByPath.delete(path)
+    this.#unsyncedNameChanges.push([{ path, inode: undefined }])
   }
 
   /** Returns a copy of all files, like a snapshot of the frozen file system. */
   image(): DiskImage {
-    return copyOf(this.#names)
+    return copyOf(this.#inodeByPath)
   }
 
   /** Durably replaces the contents of the disk with an image. No process may be running. */
   putBack(image: DiskImage): void {
-    this.#names = copyOf(image)
-    this.#durableNames = new Map(this.#names)
+    this.#inodeByPath = copyOf(image)
+    this.#durableInodeByPath = new Map(this.#inodeByPath)
     this.#unsyncedNameChanges = []
   }
 
   hasFile(path: string): boolean {
-    return this.#names.get(path)?.type === 'file'
+    return this.#inodeByPath.get(path)?.type === 'file'
   }
 
   /** The sorted paths of all files in a directory and its subdirectories. */
   filesBelow(directory: string): readonly string[] {
-    const matchingEntries = [...this.#names].filter(
-      ([path, node]) => node.type === 'file' && path.startsWith(`${directory}/`),
+    const matchingEntries = [...this.#inodeByPath].filter(
+      ([path, inode]) => inode.type === 'file' && path.startsWith(`${directory}/`),
     )
     return matchingEntries.map(([path]) => path).sort()
   }
 
   /** The total size of all files, in bytes. */
-  get used(): number {
-    return this.#files().reduce((sum, file) => sum + file.length, 0)
+  get usedBytes(): number {
+    return this.#allFiles().reduce((sum, fileAt) => sum + fileAt.length, 0)
   }
 
   /**
@@ -227,14 +227,14 @@ export class MemoryDisk implements Disk {
    * acknowledged.
    */
   lastDurable(path: string): number {
-    return this.#file(path).lastDurable
+    return this.#fileAt(path).lastDurable
   }
 
   /**
    * Misdirects the next write to a path that contains `path`: the write reports success, but lands at an
    * earlier offset of the file. Writes of only zeros are not affected.
    */
-  misdirect(path: string): void {
+  misdirectNextWrite(path: string): void {
     this.#misdirectedWrite = { path, state: 'ordered' }
   }
 
@@ -248,82 +248,82 @@ export class MemoryDisk implements Disk {
 
   /** The contents of the whole file, as a read would return them. */
   contents(path: string): Uint8Array {
-    return this.#file(path).contents.slice()
+    return this.#fileAt(path).contents.slice()
   }
 
   list(directory: string): Promise<readonly string[]> {
     return this.#call('list', directory, () => {
       this.#expectDirectory(directory, 'list')
       const prefix = directory === '/' ? '/' : `${directory}/`
-      const pathsBelow = [...this.#names.keys()].filter((path) => path !== '/' && path.startsWith(prefix))
+      const pathsBelow = [...this.#inodeByPath.keys()].filter((path) => path !== '/' && path.startsWith(prefix))
       return pathsBelow.map((path) => path.slice(prefix.length)).filter((name) => !name.includes('/'))
     })
   }
 
   makeDirectory(directory: string): Promise<void> {
     return this.#call('makeDirectory', directory, () => {
-      if (this.#names.get(directory)?.type === 'directory') return
-      if (this.#names.has(directory)) throw diskError('EEXIST', 'makeDirectory', directory)
-      this.#changeNames('makeDirectory', [{ path: directory, node: { type: 'directory' } }])
+      if (this.#inodeByPath.get(directory)?.type === 'directory') return
+      if (this.#inodeByPath.has(directory)) throw diskError('EEXIST', 'makeDirectory', directory)
+      this.#changeNames('makeDirectory', [{ path: directory, inode: { type: 'directory' } }])
     })
   }
 
   open(path: string, how: FileAccess): Promise<DiskFile> {
     return this.#call('open', path, () => {
-      const existingNode = this.#names.get(path)
+      const existingInode = this.#inodeByPath.get(path)
       if (how.access === 'create') {
-        if (existingNode !== undefined) throw diskError('EEXIST', 'open', path)
-        const node = new MemoryFile()
-        this.#changeNames('open', [{ path, node }])
-        return this.#handle(path, node, how)
+        if (existingInode !== undefined) throw diskError('EEXIST', 'open', path)
+        const inode = new MemoryFile()
+        this.#changeNames('open', [{ path, inode }])
+        return this.#createFileHandle(path, inode, how)
       }
-      if (existingNode === undefined) throw diskError('ENOENT', 'open', path)
-      if (existingNode.type === 'directory') throw diskError('EISDIR', 'open', path)
-      return this.#handle(path, existingNode, how)
+      if (existingInode === undefined) throw diskError('ENOENT', 'open', path)
+      if (existingInode.type === 'directory') throw diskError('EISDIR', 'open', path)
+      return this.#createFileHandle(path, existingInode, how)
     })
   }
 
   rename(from: string, to: string): Promise<void> {
     return this.#call('rename', from, () => {
-      const node = this.#names.get(from)
-      if (node === undefined) throw diskError('ENOENT', 'rename', from)
-      if (node.type === 'directory' && this.#names.has(to)) throw diskError('ENOTEMPTY', 'rename', to)
+      const inode = this.#inodeByPath.get(from)
+      if (inode === undefined) throw diskError('ENOENT', 'rename', from)
+      if (inode.type === 'directory' && this.#inodeByPath.has(to)) throw diskError('ENOTEMPTY', 'rename', to)
       // Everything in a directory moves with it.
-      const children = node.type === 'directory' ? this.#pathsBelow(from) : []
+      const childPaths = inode.type === 'directory' ? this.#pathsBelow(from) : []
       this.#changeNames('rename', [
-        { path: from, node: undefined },
-        { path: to, node },
-        ...children.map((path) => ({ path, node: undefined })),
-        ...children.map((path) => ({ path: to + path.slice(from.length), node: this.#names.get(path) })),
+        { path: from, inode: undefined },
+        { path: to, inode },
+        ...childPaths.map((path) => ({ path, inode: undefined })),
+        ...childPaths.map((path) => ({ path: to + path.slice(from.length), inode: this.#inodeByPath.get(path) })),
       ])
     })
   }
 
   link(from: string, to: string): Promise<void> {
     return this.#call('link', from, () => {
-      const node = this.#file(from)
-      if (this.#names.has(to)) throw diskError('EEXIST', 'link', to)
-      this.#changeNames('link', [{ path: to, node }])
+      const inode = this.#fileAt(from)
+      if (this.#inodeByPath.has(to)) throw diskError('EEXIST', 'link', to)
+      this.#changeNames('link', [{ path: to, inode }])
     })
   }
 
   remove(path: string): Promise<void> {
     return this.#call('remove', path, () => {
-      this.#file(path)
-      this.#changeNames('remove', [{ path, node: undefined }])
+      this.#fileAt(path)
+      this.#changeNames('remove', [{ path, inode: undefined }])
     })
   }
 
   removeDirectory(directory: string): Promise<void> {
     return this.#call('remove', directory, () => {
       for (const path of [...this.#pathsBelow(directory), directory].sort().reverse()) {
-        if (this.#names.has(path)) this.#changeNames('remove', [{ path, node: undefined }])
+        if (this.#inodeByPath.has(path)) this.#changeNames('remove', [{ path, inode: undefined }])
       }
     })
   }
 
   hasDirectory(path: string): boolean {
-    return this.#names.get(path)?.type === 'directory'
+    return this.#inodeByPath.get(path)?.type === 'directory'
   }
 
   /**
@@ -331,9 +331,9 @@ export class MemoryDisk implements Disk {
    * gets a new object.
    */
   directoryAt(path: string): object {
-    const node = this.#names.get(path)
-    if (node?.type !== 'directory') throw diskError('ENOENT', 'list', path)
-    return node
+    const inode = this.#inodeByPath.get(path)
+    if (inode?.type !== 'directory') throw diskError('ENOENT', 'list', path)
+    return inode
   }
 
   syncDirectory(directory: string): Promise<void> {
@@ -346,21 +346,21 @@ export class MemoryDisk implements Disk {
       // become durable with the rename.
       const becomesDurable = (change: NameChange) =>
         change.slice(0, 2).some(({ path }) => dirname(path) === directory)
-      this.#unsyncedNameChanges = pendingChanges.filter((change, at) => {
+      this.#unsyncedNameChanges = pendingChanges.filter((change, index) => {
         if (!becomesDurable(change)) {
           // A durable rename of a directory already includes the earlier changes inside it, so those are no
           // longer pending.
           return !pendingChanges
-            .slice(at + 1)
+            .slice(index + 1)
             .some((later) => becomesDurable(later) && renamesAncestorOf(later, change))
         }
-        applyNameChange(this.#durableNames, change)
+        applyNameChange(this.#durableInodeByPath, change)
         return false
       })
     })
   }
 
-  #handle(path: string, node: MemoryFile, how: FileAccess): DiskFile {
+  #createFileHandle(path: string, inode: MemoryFile, how: FileAccess): DiskFile {
     const generation = this.#generation
     let isOpen = true
     const call = <T>(name: DiskCall, run: () => T, tearWrite?: () => void): Promise<T> => {
@@ -369,31 +369,31 @@ export class MemoryDisk implements Disk {
       return this.#call(name, path, run, tearWrite)
     }
     return {
-      size: () => call('size', () => node.length),
+      size: () => call('size', () => inode.length),
       read: (position, into) =>
         call(how.isUncached === true ? 'readUncached' : 'read', () => {
-          const bytes = node.contents.subarray(position, position + into.length)
+          const bytes = inode.contents.subarray(position, position + into.length)
           into.set(bytes)
           return bytes.length
         }),
       readBlocking: (position, into) => {
-        const bytes = node.contents.subarray(position, position + into.length)
+        const bytes = inode.contents.subarray(position, position + into.length)
         into.set(bytes)
         return bytes.length
       },
       write: (position, bytes) => {
         if (how.access === 'read') return Promise.reject(diskError('EBADF', 'write', path))
-        const tearWrite = () => this.#tear(node, position, bytes)
+        const tearWrite = () => this.#tearWrite(inode, position, bytes)
         return call(
           'write',
-          () => this.#write(path, node, { position, bytes, durable: how.durable }),
+          () => this.#write(path, inode, { position, bytes, durable: how.durable }),
           tearWrite,
         )
       },
       sync: () =>
         call('sync', () => {
-          this.#failSync('sync', path, node)
-          if (this.#syncs) node.sync()
+          this.#failSync('sync', path, inode)
+          if (this.#syncs) inode.sync()
         }),
       close: () =>
         call('close', () => {
@@ -408,9 +408,9 @@ export class MemoryDisk implements Disk {
    */
   async #call<T>(call: DiskCall, path: string, run: () => T, tearWrite = () => {}): Promise<T> {
     const generation = this.#generation
-    if (diskChangingCalls.has(call)) this.calls += 1
+    if (diskChangingCalls.has(call)) this.changingCallCount += 1
     if (this.#isStopped) return new Promise<never>(() => {})
-    if (diskChangingCalls.has(call) && this.calls >= this.#stopAtCall) {
+    if (diskChangingCalls.has(call) && this.changingCallCount >= this.#stopAtCall) {
       this.#isStopped = true
       tearWrite()
       this.#onStop()
@@ -424,7 +424,7 @@ export class MemoryDisk implements Disk {
     if (this.#isStopped || generation !== this.#generation) return new Promise<never>(() => {})
     // Do not inject a sync failure here. `#failSync` injects it, because a durable write contains a sync too
     // and must fail in the same way.
-    const code = call === 'sync' ? undefined : this.#takeFault(call, path)
+    const code = call === 'sync' ? undefined : this.#takeFailureCode(call, path)
     if (code !== undefined) {
       tearWrite()
       throw diskError(code, call, path)
@@ -447,14 +447,14 @@ export class MemoryDisk implements Disk {
     return undefined
   }
 
-  #takeFault(call: DiskCall, path: string): string | undefined {
-    for (const fault of this.#faults) {
+  #takeFailureCode(call: DiskCall, path: string): string | undefined {
+    for (const fault of this.#scheduledFailures) {
       if (fault.call !== call || !path.includes(fault.path)) continue
       if (fault.skip > 0) {
         fault.skip -= 1
         continue
       }
-      this.#faults = this.#faults.filter((other) => other !== fault)
+      this.#scheduledFailures = this.#scheduledFailures.filter((other) => other !== fault)
       return fault.code
     }
     return undefined
@@ -462,26 +462,26 @@ export class MemoryDisk implements Disk {
 
   #write(
     path: string,
-    node: MemoryFile,
+    inode: MemoryFile,
     { position, bytes, durable }: { position: number; bytes: Uint8Array; durable: boolean | undefined },
   ): void {
-    const growthBytes = Math.max(0, position + bytes.length - node.length)
+    const growthBytes = Math.max(0, position + bytes.length - inode.length)
     const freeBytes =
-      this.capacity === Number.POSITIVE_INFINITY ? growthBytes : Math.max(0, this.capacity - this.used)
+      this.capacity === Number.POSITIVE_INFINITY ? growthBytes : Math.max(0, this.capacity - this.usedBytes)
     if (growthBytes > freeBytes) {
-      node.write(position, bytes.subarray(0, Math.max(0, bytes.length - (growthBytes - freeBytes))))
+      inode.write(position, bytes.subarray(0, Math.max(0, bytes.length - (growthBytes - freeBytes))))
       throw diskError('ENOSPC', 'write', path)
     }
     const writePosition =
       this.#misdirectedWrite === undefined ? position : this.#misdirectedPosition(path, { position, bytes })
-    node.write(writePosition, bytes)
+    inode.write(writePosition, bytes)
     if (durable !== true) return
-    this.#failSync('write', path, node)
-    if (this.#syncs) node.syncRange(writePosition, bytes.length)
+    this.#failSync('write', path, inode)
+    if (this.#syncs) inode.syncRange(writePosition, bytes.length)
   }
 
   #misdirectedPosition(path: string, { position, bytes }: { position: number; bytes: Uint8Array }): number {
-    if (isZero(bytes)) return position
+    if (isAllZeros(bytes)) return position
     if (this.#misdirectedWrite?.path === path && this.#misdirectedWrite.state === 'fresh')
       this.#misdirectedWrite = undefined
     if (
@@ -494,19 +494,19 @@ export class MemoryDisk implements Disk {
     return Math.floor((this.#random() * position) / 512) * 512
   }
 
-  #failSync(call: DiskCall, path: string, node: MemoryFile): void {
-    const code = this.#takeFault('sync', path)
+  #failSync(call: DiskCall, path: string, inode: MemoryFile): void {
+    const code = this.#takeFailureCode('sync', path)
     if (code === undefined) return
-    node.failSync()
+    inode.failSync()
     throw diskError(code, call, path)
   }
 
   /**
    * Tears a write that a crash or an error has interrupted: a random prefix of its bytes reaches the cache.
    */
-  #tear(node: MemoryFile, position: number, bytes: Uint8Array): void {
+  #tearWrite(inode: MemoryFile, position: number, bytes: Uint8Array): void {
     const writtenBytes = this.#random() < 0.3 ? bytes.length : Math.floor(this.#random() * (bytes.length + 1))
-    node.write(position, bytes.subarray(0, writtenBytes))
+    inode.write(position, bytes.subarray(0, writtenBytes))
   }
 
   #restart(): void {
@@ -515,53 +515,53 @@ export class MemoryDisk implements Disk {
     this.#tornWriteCallbacks.clear()
     this.#isStopped = false
     this.#stopAtCall = Number.POSITIVE_INFINITY
-    this.#faults = []
+    this.#scheduledFailures = []
     this.#hangs = []
     this.#misdirectedWrite = undefined
   }
 
   #changeNames(call: DiskCall, change: NameChange): void {
     for (const { path } of change.slice(0, 2)) this.#expectDirectory(dirname(path), call)
-    applyNameChange(this.#names, change)
+    applyNameChange(this.#inodeByPath, change)
     this.#unsyncedNameChanges.push(change)
   }
 
   #expectDirectory(path: string, call: DiskCall): void {
-    if (this.#names.get(path)?.type !== 'directory') throw diskError('ENOENT', call, path)
+    if (this.#inodeByPath.get(path)?.type !== 'directory') throw diskError('ENOENT', call, path)
   }
 
   #pathsBelow(directory: string): string[] {
-    return [...this.#names.keys()].filter((path) => path.startsWith(`${directory}/`))
+    return [...this.#inodeByPath.keys()].filter((path) => path.startsWith(`${directory}/`))
   }
 
-  #file(path: string): MemoryFile {
-    const node = this.#names.get(path)
-    if (node?.type !== 'file') throw diskError('ENOENT', 'open', path)
-    return node
+  #fileAt(path: string): MemoryFile {
+    const inode = this.#inodeByPath.get(path)
+    if (inode?.type !== 'file') throw diskError('ENOENT', 'open', path)
+    return inode
   }
 
-  #files(): MemoryFile[] {
-    const nodes = new Set([...this.#names.values(), ...this.#durableNames.values()])
-    return [...nodes].filter((node) => node.type === 'file')
+  #allFiles(): MemoryFile[] {
+    const inodes = new Set([...this.#inodeByPath.values(), ...this.#durableInodeByPath.values()])
+    return [...inodes].filter((inode) => inode.type === 'file')
   }
 }
 
 /** Copies all files. Hard links to one file still share one copy, and directories stay the same objects. */
-function copyOf(names: DiskImage): Map<string, Node> {
-  const copies = new Map([...names.values()].map((node) => [node, node.type === 'file' ? node.copy() : node]))
-  return new Map([...names].map(([path, node]) => [path, copies.get(node) ?? node]))
+function copyOf(inodeByPath: DiskImage): Map<string, Inode> {
+  const copyByInode = new Map([...inodeByPath.values()].map((inode) => [inode, inode.type === 'file' ? inode.copy() : inode]))
+  return new Map([...inodeByPath].map(([path, inode]) => [path, copyByInode.get(inode) ?? inode]))
 }
 
-function applyNameChange(names: Map<string, Node>, change: NameChange): void {
-  for (const { path, node } of change) {
-    if (node === undefined) names.delete(path)
-    else names.set(path, node)
+function applyNameChange(inodeByPath: Map<string, Inode>, change: NameChange): void {
+  for (const { path, inode } of change) {
+    if (inode === undefined) inodeByPath.delete(path)
+    else inodeByPath.set(path, inode)
   }
 }
 
 /** Whether the first change renames a directory, and `change` affects a path inside that directory. */
 function renamesAncestorOf([from, to]: NameChange, change: NameChange): boolean {
-  if (from === undefined || from.node !== undefined || to?.node?.type !== 'directory') return false
+  if (from === undefined || from.inode !== undefined || to?.inode?.type !== 'directory') return false
   return change.some(({ path }) => path.startsWith(`${from.path}/`))
 }
 

@@ -6,11 +6,11 @@ const sectorBytes = 512
 export class MemoryFile {
   readonly type = 'file'
   #cache = new GrowableBytes()
-  #platter = new GrowableBytes()
+  #durableBytes = new GrowableBytes()
   /** The sectors that the next sync will make durable. */
   readonly #dirtySectors = new Set<number>()
   /** The sectors of a failed sync. The page cache treats them as clean, but they never became durable. */
-  readonly #lostSectors = new Set<number>()
+  readonly #failedSyncSectors = new Set<number>()
   #lastDurableOffset = 0
 
   get length(): number {
@@ -19,7 +19,7 @@ export class MemoryFile {
 
   /** The whole contents, as a read would return them. */
   get contents(): Uint8Array {
-    return this.#cache.all
+    return this.#cache.view
   }
 
   /** Writes to the cache. A write beyond the end of the file fills the gap with zeros. */
@@ -28,10 +28,10 @@ export class MemoryFile {
     const start = Math.min(position, this.#cache.length)
     const end = position + bytes.length
     this.#cache.extend(end)
-    this.#cache.all.set(bytes, position)
+    this.#cache.view.set(bytes, position)
     for (const sector of sectorsOf(start, end)) {
       this.#dirtySectors.add(sector)
-      this.#lostSectors.delete(sector)
+      this.#failedSyncSectors.delete(sector)
     }
   }
 
@@ -42,7 +42,7 @@ export class MemoryFile {
   /** Syncs only the sectors of this range, as a durable write does. */
   syncRange(position: number, length: number): void {
     this.#persist(sectorsOf(position, position + length))
-    if (!isZero(this.#cache.all.subarray(position, position + length))) this.#lastDurableOffset = position
+    if (!isAllZeros(this.#cache.view.subarray(position, position + length))) this.#lastDurableOffset = position
   }
 
   /** The offset of the last durable write that was not all zeros. */
@@ -55,7 +55,7 @@ export class MemoryFile {
    * platter.
    */
   failSync(): void {
-    for (const sector of this.#dirtySectors) this.#lostSectors.add(sector)
+    for (const sector of this.#dirtySectors) this.#failedSyncSectors.add(sector)
     this.#dirtySectors.clear()
   }
 
@@ -63,35 +63,35 @@ export class MemoryFile {
    * Lets the cache drop sectors of a failed sync, which it treats as clean. Reads of these sectors then
    * return the old bytes from the platter.
    */
-  evict(isDropped: () => boolean): void {
-    for (const sector of this.#lostSectors) {
-      if (!isDropped()) continue
+  evictFailedSyncSectors(shouldEvict: () => boolean): void {
+    for (const sector of this.#failedSyncSectors) {
+      if (!shouldEvict()) continue
       const start = sector * sectorBytes
       const end = Math.min(start + sectorBytes, this.#cache.length)
-      this.#cache.all.fill(0, start, end)
-      this.#cache.all.set(this.#platter.all.subarray(start, end), start)
-      this.#lostSectors.delete(sector)
+      this.#cache.view.fill(0, start, end)
+      this.#cache.view.set(this.#durableBytes.view.subarray(start, end), start)
+      this.#failedSyncSectors.delete(sector)
     }
   }
 
   /**
-   * Drops the cache. `isKept` decides for each unsynced sector whether it reached the platter before the
+   * Drops the cache. `survivesPowerLoss` decides for each unsynced sector whether it reached the platter before the
    * power loss.
    */
-  losePower(isKept: () => boolean): void {
-    this.#persist([...this.#dirtySectors].sort((a, b) => a - b).filter(isKept))
+  losePower(survivesPowerLoss: () => boolean): void {
+    this.#persist([...this.#dirtySectors].sort((a, b) => a - b).filter(survivesPowerLoss))
     // The file's length can become durable without its data. The unwritten part then reads as zeros.
-    if (this.#cache.length > this.#platter.length && isKept()) this.#platter.extend(this.#cache.length)
-    this.#cache = this.#platter.copy()
+    if (this.#cache.length > this.#durableBytes.length && survivesPowerLoss()) this.#durableBytes.extend(this.#cache.length)
+    this.#cache = this.#durableBytes.copy()
     this.#dirtySectors.clear()
-    this.#lostSectors.clear()
+    this.#failedSyncSectors.clear()
   }
 
   /** Returns a copy of the file in which all current contents are durable. */
   copy(): MemoryFile {
     const copy = new MemoryFile()
     copy.#cache = this.#cache.copy()
-    copy.#platter = this.#cache.copy()
+    copy.#durableBytes = this.#cache.copy()
     copy.#lastDurableOffset = this.#lastDurableOffset
     return copy
   }
@@ -99,8 +99,8 @@ export class MemoryFile {
   /** Flips one bit, on the disk and in the cache. */
   flip(bit: number): void {
     const byteOffset = bit >>> 3
-    for (const { all } of [this.#cache, this.#platter]) {
-      if (byteOffset < all.length) all[byteOffset] = (all[byteOffset] ?? 0) ^ (1 << (bit & 7))
+    for (const { view } of [this.#cache, this.#durableBytes]) {
+      if (byteOffset < view.length) view[byteOffset] = (view[byteOffset] ?? 0) ^ (1 << (bit & 7))
     }
   }
 
@@ -109,8 +109,8 @@ export class MemoryFile {
       if (!this.#dirtySectors.delete(sector)) continue
       const start = sector * sectorBytes
       const end = Math.min(start + sectorBytes, this.#cache.length)
-      this.#platter.extend(end)
-      this.#platter.all.set(this.#cache.all.subarray(start, end), start)
+      this.#durableBytes.extend(end)
+      this.#durableBytes.view.set(this.#cache.view.subarray(start, end), start)
     }
   }
 }
@@ -118,9 +118,9 @@ export class MemoryFile {
 const zeros = Buffer.alloc(64 * 1024)
 
 /** Whether these bytes are all zeros. */
-export function isZero(bytes: Uint8Array): boolean {
-  for (let at = 0; at < bytes.length; at += zeros.length) {
-    const chunk = bytes.subarray(at, at + zeros.length)
+export function isAllZeros(bytes: Uint8Array): boolean {
+  for (let offset = 0; offset < bytes.length; offset += zeros.length) {
+    const chunk = bytes.subarray(offset, offset + zeros.length)
     if (zeros.compare(chunk, 0, chunk.length, 0, chunk.length) !== 0) return false
   }
   return true
@@ -128,7 +128,7 @@ export function isZero(bytes: Uint8Array): boolean {
 
 function sectorsOf(start: number, end: number): number[] {
   const firstSector = Math.floor(start / sectorBytes)
-  return Array.from({ length: Math.ceil(end / sectorBytes) - firstSector }, (_, at) => firstSector + at)
+  return Array.from({ length: Math.ceil(end / sectorBytes) - firstSector }, (_, offset) => firstSector + offset)
 }
 
 /** A growable byte array. Bytes that were never written are zero. */
@@ -140,7 +140,7 @@ class GrowableBytes {
     return this.#length
   }
 
-  get all(): Uint8Array {
+  get view(): Uint8Array {
     return this.#buffer.subarray(0, this.#length)
   }
 
@@ -148,7 +148,7 @@ class GrowableBytes {
   extend(length: number): void {
     if (length > this.#buffer.length) {
       const largerBuffer = new Uint8Array(Math.max(length, this.#buffer.length * 2))
-      largerBuffer.set(this.all)
+      largerBuffer.set(this.view)
       this.#buffer = largerBuffer
     }
     this.#length = Math.max(this.#length, length)
@@ -157,7 +157,7 @@ class GrowableBytes {
   copy(): GrowableBytes {
     const copy = new GrowableBytes()
     copy.extend(this.#length)
-    copy.all.set(this.all)
+    copy.view.set(this.view)
     return copy
   }
 }

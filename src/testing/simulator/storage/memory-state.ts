@@ -13,12 +13,12 @@ type Operation =
 
 type Batch = {
   readonly operations: readonly Operation[]
-  durable: boolean
+  isDurable: boolean
   /**
    * What happened to the batch. A `taken` batch was written. A `failed` batch may or may not be on the disk.
    * A `swallowed` batch was accepted after a failure, and never reaches the disk.
    */
-  readonly fate: 'taken' | 'failed' | 'swallowed'
+  readonly writeOutcome: 'taken' | 'failed' | 'swallowed'
 }
 
 /** The error messages of LevelDB. */
@@ -42,7 +42,7 @@ type MemoryStateOptions = {
    * How many recent batches are tracked individually, so that a test can drop them. Older durable batches are
    * merged into the rows. By default all batches are tracked.
    */
-  readonly remembered?: number
+  readonly trackedBatchCount?: number
 }
 
 /** The methods that abstract-level calls in its implementations. Its types do not export them. */
@@ -51,12 +51,12 @@ type LevelInternals = {
   _get(key: Uint8Array, options: object): Promise<Uint8Array | undefined>
   _getSync(key: Uint8Array, options: object): Uint8Array | undefined
   _getMany(keys: readonly Uint8Array[], options: object): Promise<readonly (Uint8Array | undefined)[]>
-  _iterator(options: object): Closable
-  _keys(options: object): Closable
-  _snapshot(options: object): Closable
+  _iterator(options: object): ClosableResource
+  _keys(options: object): ClosableResource
+  _snapshot(options: object): ClosableResource
 }
 
-type Closable = { _close(): Promise<void> }
+type ClosableResource = { _close(): Promise<void> }
 
 const memoryLevelMethods = MemoryLevel.prototype as unknown as LevelInternals
 
@@ -81,11 +81,11 @@ class MemoryCheckpoint extends MemoryLevel<Uint8Array, Uint8Array> {
     return memoryLevelMethods._getMany.call(this, keys, { ...options, snapshot: this.#snapshot })
   }
 
-  _iterator(options: object): Closable {
+  _iterator(options: object): ClosableResource {
     return memoryLevelMethods._iterator.call(this, { ...options, snapshot: this.#snapshot })
   }
 
-  _keys(options: object): Closable {
+  _keys(options: object): ClosableResource {
     return memoryLevelMethods._keys.call(this, { ...options, snapshot: this.#snapshot })
   }
 }
@@ -109,10 +109,10 @@ export class MemoryState extends MemoryLevel<Uint8Array, Uint8Array> implements 
   #batches: Batch[] = []
   #batchesUntilFailure = Number.POSITIVE_INFINITY
   #failureCode: WriteFault = 'EIO'
-  #isPoisoned = false
-  #hangUntil: Promise<void> | undefined
+  #hasFailedWrite = false
+  #hangReleased: Promise<void> | undefined
   /** How many batches were written, including failed ones. */
-  writes = 0
+  writtenBatchCount = 0
 
   constructor(options: MemoryStateOptions = {}, rows: ReadonlyMap<string, Operation> = new Map()) {
     super({ keyEncoding: 'view', valueEncoding: 'view' })
@@ -137,22 +137,22 @@ export class MemoryState extends MemoryLevel<Uint8Array, Uint8Array> implements 
   /** Simulates a disk that hangs: no batch becomes readable until the returned function is called. */
   hang(): () => void {
     const { promise, resolve } = Promise.withResolvers<void>()
-    this.#hangUntil = promise
+    this.#hangReleased = promise
     return () => {
-      this.#hangUntil = undefined
+      this.#hangReleased = undefined
       resolve()
     }
   }
 
   /** The number of unsynced batches, which a power loss could destroy. */
-  get volatile(): number {
-    return this.#batches.filter(({ durable, fate }) => !durable && fate === 'taken').length
+  get unsyncedBatchCount(): number {
+    return this.#batches.filter(({ isDurable, writeOutcome }) => !isDurable && writeOutcome === 'taken').length
   }
 
   /** Returns the database as it would be after a power loss now. This handle must not be used afterwards. */
-  async powerLoss(seed: number): Promise<MemoryState> {
+  async afterPowerLoss(seed: number): Promise<MemoryState> {
     const random = xorshift(seed)
-    return this.#survivingState(({ durable, fate }) => durable || (fate !== 'swallowed' && random() < 0.5))
+    return this.#survivingState(({ isDurable, writeOutcome }) => isDurable || (writeOutcome !== 'swallowed' && random() < 0.5))
   }
 
   /**
@@ -160,25 +160,25 @@ export class MemoryState extends MemoryLevel<Uint8Array, Uint8Array> implements 
    * has every written batch.
    */
   async restart(): Promise<MemoryState> {
-    return this.#survivingState(({ fate }) => fate === 'taken')
+    return this.#survivingState(({ writeOutcome }) => writeOutcome === 'taken')
   }
 
   /** Like `restart`, but a failed batch may have reached the disk. */
-  async reopened(seed: number): Promise<MemoryState> {
+  async restartAfterFailedWrite(seed: number): Promise<MemoryState> {
     const random = xorshift(seed)
-    return this.#survivingState(({ fate }) => fate === 'taken' || (fate === 'failed' && random() < 0.5))
+    return this.#survivingState(({ writeOutcome }) => writeOutcome === 'taken' || (writeOutcome === 'failed' && random() < 0.5))
   }
 
   /** Like `restart`, without the batches for which `keep` is false; they are numbered from 0. */
-  async without(keep: (index: number) => boolean): Promise<MemoryState> {
-    return this.#survivingState(({ fate }, index) => fate === 'taken' && keep(index))
+  async restartWithBatches(shouldKeep: (index: number) => boolean): Promise<MemoryState> {
+    return this.#survivingState(({ writeOutcome }, index) => writeOutcome === 'taken' && shouldKeep(index))
   }
 
   /**
    * Like `restart`, but replaces or removes the value of one key. It simulates a row that is corrupt, has
    * vanished or has reappeared.
    */
-  async altered(key: Uint8Array, value: Uint8Array | undefined): Promise<MemoryState> {
+  async restartWithRow(key: Uint8Array, value: Uint8Array | undefined): Promise<MemoryState> {
     const survivingState = await this.restart()
     await memoryLevelMethods._batch.call(
       survivingState,
@@ -200,7 +200,7 @@ export class MemoryState extends MemoryLevel<Uint8Array, Uint8Array> implements 
   }
 
   /** Returns all values that a key has ever had, oldest first. A delete appears as undefined. */
-  versions(key: Uint8Array): readonly (Uint8Array | undefined)[] {
+  valuesWrittenTo(key: Uint8Array): readonly (Uint8Array | undefined)[] {
     return this.#batches
       .flatMap(({ operations }) => operations)
       .filter((operation) => Buffer.compare(operation.key, key) === 0)
@@ -208,23 +208,23 @@ export class MemoryState extends MemoryLevel<Uint8Array, Uint8Array> implements 
   }
 
   /** The number of individually tracked batches, which `without` can drop. */
-  get remembered(): number {
+  get trackedBatchCount(): number {
     return this.#batches.length
   }
 
   /** Changes rows silently and durably: rows may vanish, flip a bit or revert to an older version. */
   async corrupt(operations: readonly Operation[]): Promise<void> {
     await memoryLevelMethods._batch.call(this, operations, {})
-    this.#batches.push({ operations, durable: true, fate: 'taken' })
+    this.#batches.push({ operations, isDurable: true, writeOutcome: 'taken' })
   }
 
-  async #survivingState(keep: (batch: Batch, index: number) => boolean): Promise<MemoryState> {
+  async #survivingState(shouldKeep: (batch: Batch, index: number) => boolean): Promise<MemoryState> {
     const survivingState = new MemoryState(this.#options, this.#rows)
     await survivingState.open()
     await memoryLevelMethods._batch.call(survivingState, [...this.#rows.values()], {})
-    for (const { operations } of this.#batches.filter(keep)) {
+    for (const { operations } of this.#batches.filter(shouldKeep)) {
       await memoryLevelMethods._batch.call(survivingState, operations, {})
-      survivingState.#batches.push({ operations, durable: true, fate: 'taken' })
+      survivingState.#batches.push({ operations, isDurable: true, writeOutcome: 'taken' })
     }
     survivingState.#mergeOldBatches()
     return survivingState
@@ -235,18 +235,18 @@ export class MemoryState extends MemoryLevel<Uint8Array, Uint8Array> implements 
    * individually.
    */
   #mergeOldBatches(): void {
-    const { remembered = Number.POSITIVE_INFINITY } = this.#options
-    if (this.#batches.length <= 2 * remembered) return
-    const firstUnsyncedIndex = this.#batches.findIndex(({ durable }) => !durable)
+    const { trackedBatchCount: trackedBatchCount = Number.POSITIVE_INFINITY } = this.#options
+    if (this.#batches.length <= 2 * trackedBatchCount) return
+    const firstUnsyncedIndex = this.#batches.findIndex(({ isDurable }) => !isDurable)
     const mergeCount = Math.min(
-      this.#batches.length - remembered,
+      this.#batches.length - trackedBatchCount,
       firstUnsyncedIndex === -1 ? this.#batches.length : firstUnsyncedIndex,
     )
     for (const { operations } of this.#batches.slice(0, mergeCount)) {
       for (const operation of operations) {
-        const name = Buffer.from(operation.key).toString('latin1')
-        if (operation.type === 'put') this.#rows.set(name, operation)
-        else this.#rows.delete(name)
+        const rowKey = Buffer.from(operation.key).toString('latin1')
+        if (operation.type === 'put') this.#rows.set(rowKey, operation)
+        else this.#rows.delete(rowKey)
       }
     }
     this.#batches = this.#batches.slice(mergeCount)
@@ -271,11 +271,11 @@ export class MemoryState extends MemoryLevel<Uint8Array, Uint8Array> implements 
     return this.#readWithSnapshot(() => memoryLevelMethods._getMany.call(this, keys, options))
   }
 
-  _iterator(options: object): Closable {
+  _iterator(options: object): ClosableResource {
     return this.#trackIterator(memoryLevelMethods._iterator.call(this, options))
   }
 
-  _keys(options: object): Closable {
+  _keys(options: object): ClosableResource {
     return this.#trackIterator(memoryLevelMethods._keys.call(this, options))
   }
 
@@ -291,7 +291,7 @@ export class MemoryState extends MemoryLevel<Uint8Array, Uint8Array> implements 
     }
   }
 
-  #trackIterator(iterator: Closable): Closable {
+  #trackIterator(iterator: ClosableResource): ClosableResource {
     this.#openSnapshot()
     const close = iterator._close
     iterator._close = () => {
@@ -318,23 +318,23 @@ export class MemoryState extends MemoryLevel<Uint8Array, Uint8Array> implements 
   }
 
   async #write(operations: readonly Operation[], options: { readonly sync?: boolean }): Promise<void> {
-    this.writes += 1
+    this.writtenBatchCount += 1
     this.#batchesUntilFailure -= 1
     const shouldFail = this.#batchesUntilFailure === 0
-    const fate = shouldFail ? 'failed' : this.#isPoisoned ? 'swallowed' : 'taken'
-    const batch: Batch = { operations: [...operations], durable: false, fate }
+    const writeOutcome = shouldFail ? 'failed' : this.#hasFailedWrite ? 'swallowed' : 'taken'
+    const batch: Batch = { operations: [...operations], isDurable: false, writeOutcome }
     this.#batches.push(batch)
     const { syncs = true, pause = turn } = this.#options
     await pause()
-    await this.#hangUntil
+    await this.#hangReleased
     if (shouldFail) {
-      this.#isPoisoned = true
+      this.#hasFailedWrite = true
       const { text, code } = faultMessages[this.#failureCode]
       throw Object.assign(new Error(text), { code })
     }
     await memoryLevelMethods._batch.call(this, operations, options)
     await pause()
-    if (options.sync === true && syncs && !this.#isPoisoned) batch.durable = true
+    if (options.sync === true && syncs && !this.#hasFailedWrite) batch.isDurable = true
     this.#mergeOldBatches()
   }
 }

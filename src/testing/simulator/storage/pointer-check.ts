@@ -12,23 +12,23 @@ import { decodePointer, decodeValueFile, isPointer } from '../../../store/values
  * instance.
  */
 export class PointerCheck {
-  readonly #onViolation: (facts: string) => void
+  readonly #onViolation: (details: string) => void
   /** For each key, in hex, the number of the value file that the key's durable row refers to. */
   readonly #fileNumberByKey = new Map<string, number>()
   #hasFailed = false
 
-  constructor(onViolation: (facts: string) => void) {
+  constructor(onViolation: (details: string) => void) {
     this.#onViolation = onViolation
   }
 
   /** Runs `write`, which must write these rows to LevelDB, and records their pointers. */
-  async batch(rows: readonly Row[], write: () => Promise<void>): Promise<void> {
+  async trackBatch(rows: readonly Row[], write: () => Promise<void>): Promise<void> {
     if (this.#hasFailed) this.#onViolation('a batch follows one that failed')
     // Extract the pointers before the write, because a lazily encoded row can no longer be read once it has
     // been written.
     const pointers = rows.map(({ key, value }) => ({
       key: Buffer.from(key).toString('hex'),
-      file: value && fileOf(key, value),
+      file: value && valueFileNumberOf(key, value),
     }))
     try {
       await write()
@@ -36,16 +36,16 @@ export class PointerCheck {
       this.#hasFailed = true
       throw error
     }
-    for (const { key, file } of pointers) {
-      if (file === undefined) this.#fileNumberByKey.delete(key)
-      else this.#fileNumberByKey.set(key, file)
+    for (const { key, file: fileNumber } of pointers) {
+      if (fileNumber === undefined) this.#fileNumberByKey.delete(key)
+      else this.#fileNumberByKey.set(key, fileNumber)
     }
   }
 
-  removing(path: string): void {
+  checkFileRemoval(path: string): void {
     const removedFileNumber = Number.parseInt(basename(path), 10)
-    for (const [key, file] of this.#fileNumberByKey) {
-      if (file === removedFileNumber) this.#onViolation(`${path} is removed while row ${key} needs it`)
+    for (const [key, fileNumber] of this.#fileNumberByKey) {
+      if (fileNumber === removedFileNumber) this.#onViolation(`${path} is removed while row ${key} needs it`)
     }
   }
 }
@@ -53,7 +53,7 @@ export class PointerCheck {
 /**
  * The number of the value file that a row refers to, either as a pointer or as the record of the file's size.
  */
-function fileOf(key: Uint8Array, row: Uint8Array): number | undefined {
+function valueFileNumberOf(key: Uint8Array, row: Uint8Array): number | undefined {
   if (isPointer(row)) return decodePointer(key, row).file
   const isFileSizeRow =
     Buffer.compare(key, valueFilesRange.gte) >= 0 && Buffer.compare(key, valueFilesRange.lt) < 0

@@ -24,14 +24,14 @@ export async function withValueFiles(
   }: StateLocation & {
     readonly clock: Clock
     readonly limits: ValueLimits | undefined
-    readonly onViolation: (facts: string) => void
+    readonly onViolation: (details: string) => void
   },
 ): Promise<StateLevel> {
   const { disk, directory } = options
   const checkpointsDirectory = join(directory, 'frozen')
   const pointerCheck = new PointerCheck(onViolation)
   const remove = (path: string) => {
-    pointerCheck.removing(path)
+    pointerCheck.checkFileRemoval(path)
     return disk.remove(path)
   }
   try {
@@ -69,7 +69,7 @@ function withCheckpointDirectories(
     getSync: (key) => state.getSync(key),
     iterator: (range = {}) => state.iterator(range),
     keys: (range = {}) => state.keys(range),
-    write: (rows, clock) => pointerCheck.batch(rows, () => state.write(rows, clock)),
+    write: (rows, clock) => pointerCheck.trackBatch(rows, () => state.write(rows, clock)),
     compact: () => state.compact(),
     close: () => state.close(),
     async createCheckpoint() {

@@ -160,7 +160,7 @@ export class DataLossCheck {
       if (isDefect(error)) throw error
       return undefined
     }
-    world.transcript.detail(() => `${machine.id} acknowledges ${key}`)
+    world.transcript.traceDetail(() => `${machine.id} acknowledges ${key}`)
     this.#keys.push(key)
     if (this.#cluster.observer.isInOtherCluster(machine)) this.#keysOfOtherCluster.push(key)
     return machine

@@ -26,13 +26,13 @@ export class HeldUpgrade {
     this.#expectHeld()
     world.transcript.write('the upgrade is no longer held')
     for (const machine of machines) machine.settings = { ...machine.settings, holdUpgrade: false }
-    this.#heldStarts = new Map(machines.map((machine) => [machine, machine.starts]))
+    this.#heldStarts = new Map(machines.map((machine) => [machine, machine.startCount]))
   }
 
   /** Restarts the nodes that still run with the removed flag. */
   async restartRest(): Promise<void> {
     for (const [machine, starts] of this.#heldStarts ?? []) {
-      if (machine.starts === starts && machine.isRunning) await this.#cluster.crash(machine, 'process')
+      if (machine.startCount === starts && machine.isRunning) await this.#cluster.crash(machine, 'process')
     }
   }
 

@@ -71,10 +71,10 @@ export class LogIdentities {
    * Records the identity of a node's log. `hasBegun` is true if the node is seen for the first time since its
    * start.
    */
-  seen({ peer, starts }: Watched, { id, nonces }: LogIdentity, hasBegun: boolean): void {
+  seen({ peer, startCount }: Watched, { id, nonces }: LogIdentity, hasBegun: boolean): void {
     if (id === this.#logIds.get(peer) && !hasBegun) return
     this.#logIds.set(peer, id)
-    this.#starts.set(`${peer}/${nonces[0]}`, starts)
+    this.#starts.set(`${peer}/${nonces[0]}`, startCount)
   }
 
   /** Records that the machine's log was lost or rolled back. */

@@ -91,10 +91,10 @@ export class ModelOracle {
         // The clients' history has only keys of the first store.
         if (type !== 'expire' || store !== 1 || this.#over.delete(key)) continue
         // A write over an expired record has the same revision as its expiry.
-        this.#expired(key, { revision: model.hasExactExpiry ? undefined : revision, invoked })
+        this.#expired(key, { revision: model.hasExactExpiry ? undefined : revision, invokedAt: invoked })
       }
       for (const key of model.expiredKeys()) {
-        if (!this.#over.has(key)) this.#expired(key, { revision: undefined, invoked })
+        if (!this.#over.has(key)) this.#expired(key, { revision: undefined, invokedAt: invoked })
         this.#over.add(key)
       }
     }
@@ -103,13 +103,13 @@ export class ModelOracle {
 
   #expired(
     key: string,
-    { revision, invoked }: { readonly revision: number | undefined; readonly invoked: number },
+    { revision, invokedAt: invoked }: { readonly revision: number | undefined; readonly invokedAt: number },
   ): void {
     this.#expiries.push({
       operation: { type: 'expire', key },
       result: { type: 'deleted', ...(revision === undefined ? {} : { version: revision }) },
-      invoked,
-      returned: this.#historyTime(),
+      invokedAt: invoked,
+      returnedAt: this.#historyTime(),
       note: 'the log',
     })
   }

@@ -61,7 +61,7 @@ export class NodeReports {
   /** The finding that has stopped the node, unless the node was restarted since. */
   stoppedBy(machine: Machine): Finding | undefined {
     const fatal = this.#fatal.get(machine)
-    return fatal?.starts === machine.starts ? fatal.finding : undefined
+    return fatal?.starts === machine.startCount ? fatal.finding : undefined
   }
 
   logged(machine: Machine, sentence: string, event: LogEvent | undefined): void {
@@ -109,7 +109,7 @@ export class NodeReports {
     }
     cluster.count('ends by itself')
     if (error instanceof FindingError) {
-      this.#fatal.set(machine, { finding: error.finding, starts: machine.starts })
+      this.#fatal.set(machine, { finding: error.finding, starts: machine.startCount })
       void cluster.stop(machine, 'process')
       return
     }

@@ -16,7 +16,7 @@ export type Watched = {
   readonly peer: string
   readonly node: Node | undefined
   readonly hasState: boolean
-  readonly starts: number
+  readonly startCount: number
 }
 
 /**

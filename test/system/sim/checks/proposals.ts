@@ -68,7 +68,7 @@ export class Proposals {
    * with the outcome of another write, and never happen.
    */
   named(peer: string, incarnation: number): void {
-    const starts = this.#observed.machineOf(peer)?.starts ?? 0
+    const starts = this.#observed.machineOf(peer)?.startCount ?? 0
     this.#observed.must(
       this.#numbers.named(peer, incarnation, starts),
       'no two processes share the name of a command (rule 16)',

@@ -43,7 +43,7 @@ export function misdirect(cluster: Cluster, random: Random): string | undefined 
   const machine = victim(cluster, random, 'damaged log')
   if (machine === undefined) return undefined
   cluster.noteDataFault(machine, 'damaged log')
-  machine.disk.misdirect('.wal')
+  machine.disk.misdirectNextWrite('.wal')
   return machine.id
 }
 
@@ -69,13 +69,13 @@ export async function loseBatch(cluster: Cluster, random: Random): Promise<strin
   const live = machine?.liveState
   if (machine === undefined || live === undefined) return undefined
   const { directory, state } = live
-  if (state.remembered < 2) return undefined
-  const lost = random.below(state.remembered - 1)
+  if (state.trackedBatchCount < 2) return undefined
+  const lost = random.below(state.trackedBatchCount - 1)
   cluster.noteDataFault(machine, 'state')
   await machine.losePower()
-  machine.replaceState(directory, await state.without((index) => index !== lost))
+  machine.replaceState(directory, await state.restartWithBatches((index) => index !== lost))
   cluster.startLater(machine)
-  return `${machine.id} without the batch ${state.remembered - lost} before its last`
+  return `${machine.id} without the batch ${state.trackedBatchCount - lost} before its last`
 }
 
 /**
@@ -93,12 +93,12 @@ export async function ageRow(cluster: Cluster, random: Random): Promise<string |
   const choices = records.length > 0 && random.happens(0.7) ? records : keys
   if (choices.length === 0) return undefined
   const key = random.pick(choices)
-  const older = random.happens(0.5) ? state.versions(key).slice(0, -1) : []
+  const older = random.happens(0.5) ? state.valuesWrittenTo(key).slice(0, -1) : []
   const value = older[random.below(older.length)]
   cluster.noteDataFault(machine, 'state')
   await (random.happens(0.5) ? machine.crash() : machine.losePower())
   const found = machine.states.get(directory)
-  if (found !== undefined) machine.replaceState(directory, await found.altered(key, value))
+  if (found !== undefined) machine.replaceState(directory, await found.restartWithRow(key, value))
   cluster.startLater(machine)
   const what = value === undefined ? 'without' : 'with an old'
   return `${machine.id} ${what} row ${Buffer.from(key).toString('hex')}`
@@ -118,7 +118,7 @@ export function corruptValueFile(cluster: Cluster, random: Random, how: 'flip' |
   if (paths.length === 0) return undefined
   const path = random.pick(paths)
   cluster.noteDataFault(machine, 'state')
-  if (how === 'lose') disk.lose(path)
+  if (how === 'lose') disk.loseFile(path)
   else disk.flip(path, random.below(disk.contents(path).length * 8))
   return `${path} of ${machine.id}`
 }

@@ -104,7 +104,7 @@ export class DataFaultTracker {
   add(machine: Machine, kind: DataFaultKind, evidence?: Evidence): void {
     const isReplaced = kind === 'emptied' || kind === 'older copy'
     const earlier = isReplaced ? [] : (this.#open.get(machine) ?? [])
-    const dataFault = { kind, starts: machine.starts, directory: machine.liveState?.directory, evidence }
+    const dataFault = { kind, starts: machine.startCount, directory: machine.liveState?.directory, evidence }
     this.#open.set(machine, [...earlier, dataFault])
     machine.hadDataFault = true
     if (isReplaced || kind === 'lost log') this.#observer.exempt(machine)
@@ -125,7 +125,7 @@ export class DataFaultTracker {
     for (const [machine, dataFaults] of this.#open) {
       // A misdirected write corrupts the log when it happens, not when the fault was injected.
       if (machine.disk.hasMisdirectedWrite)
-        for (const dataFault of dataFaults) dataFault.starts = machine.starts
+        for (const dataFault of dataFaults) dataFault.starts = machine.startCount
       if (machine.disk.hasMisdirectedWrite || machine.node?.notReadyReasons().length !== 0) continue
       if (this.#observer.isInOtherCluster(machine)) continue
       const left = dataFaults.filter((dataFault) => !isRepaired(machine, dataFault))
@@ -207,8 +207,8 @@ export function hasWrongState({ node }: Machine): boolean {
  * it after an unclean stop.
  */
 function isRepaired(machine: Machine, { kind, starts, directory }: DataFault): boolean {
-  const isLater = machine.starts > starts
+  const isLater = machine.startCount > starts
   const isReplaced = machine.liveState?.directory !== directory
   if (kind === 'wrong state') return (isLater || isReplaced) && !hasWrongState(machine)
-  return kind === 'state' ? isReplaced || (isLater && machine.isChecked) : isLater
+  return kind === 'state' ? isReplaced || (isLater && machine.hasVerifiedState) : isLater
 }

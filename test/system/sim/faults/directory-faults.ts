@@ -36,7 +36,7 @@ export async function loseLog(cluster: Cluster, random: Random): Promise<string 
 }
 
 export function removeLog({ disk }: Machine): void {
-  for (const path of disk.filesBelow('/data/log')) disk.lose(path)
+  for (const path of disk.filesBelow('/data/log')) disk.loseFile(path)
 }
 
 /**
@@ -74,7 +74,7 @@ export async function restore(cluster: Cluster, random: Random): Promise<string 
   }
   const copy = random.pick(copies)
   cluster.noteDataFault(machine, 'older copy')
-  machine.restored = `at ${cluster.world.now}`
+  machine.restoredLabel = `at ${cluster.world.now}`
   await whileStopped(cluster, machine, () => machine.putBack(copy.directory))
   return `${machine.id} as it was at ${Math.round(copy.at)}`
 }

@@ -7,8 +7,8 @@ import type { Cluster } from '../cluster.ts'
 
 export function slowDisk(cluster: Cluster, random: Random): string {
   const machine = random.pick(cluster.machines)
-  machine.slowness = random.pick([1, 10, 50, 200])
-  return `${machine.id} ${machine.slowness}-fold`
+  machine.diskLatencyFactor = random.pick([1, 10, 50, 200])
+  return `${machine.id} ${machine.diskLatencyFactor}-fold`
 }
 
 export function hangDisk(cluster: Cluster, random: Random): string | undefined {
@@ -34,7 +34,7 @@ export function fillDisk(cluster: Cluster, random: Random): string | undefined {
   if (machine === undefined) return undefined
   const { disk } = machine
   machine.expectsDiskErrors = true
-  disk.capacity = disk.used + random.below(4096)
+  disk.capacity = disk.usedBytes + random.below(4096)
   cluster.world.after(random.pick([50, 500, 2000]), () => {
     disk.capacity = Number.POSITIVE_INFINITY
   })

@@ -209,7 +209,7 @@ async function putBack(
   machine: Machine,
   { copy, isDeclared }: { readonly copy: DirectoryCopy; readonly isDeclared: boolean },
 ): Promise<void> {
-  machine.restored = isDeclared ? `at ${cluster.world.now}` : undefined
+  machine.restoredLabel = isDeclared ? `at ${cluster.world.now}` : undefined
   await machine.putBack(copy)
 }
 

@@ -96,14 +96,14 @@ async function slowDiskTrial(
 ): Promise<string | undefined> {
   const { world } = cluster
   const release = random.happens(0.5) ? leader.liveState?.state.hang() : undefined
-  if (release === undefined) leader.syncDelay = { log: 150, state: 0 }
+  if (release === undefined) leader.syncDelayMs = { log: 150, state: 0 }
   const end = world.now + handoverMs
   while (cluster.leader === leader && world.now < end) {
     await firstWrite(cluster, random.pick(others), { within: 500 })
     await world.sleep(100)
   }
   release?.()
-  leader.syncDelay = { log: 0, state: 0 }
+  leader.syncDelayMs = { log: 0, state: 0 }
   return world.now < end ? undefined : `${leader.id} still leads after ${handoverMs} ms`
 }
 
@@ -132,7 +132,7 @@ async function overload(
   { leader, others }: Roles,
 ): Promise<string | undefined> {
   const { world } = cluster
-  for (const machine of others) machine.slowness = 60
+  for (const machine of others) machine.diskLatencyFactor = 60
   const end = world.now + loading.ms
   const value = 'v'.repeat(loading.bytes)
   const nodes = [leader, ...others]
@@ -145,6 +145,6 @@ async function overload(
   }
   await Promise.all(Array.from({ length: loading.clients }, (_, number) => client(number)))
   const took = await firstWrite(cluster, random.pick(others), { within: backlogMs })
-  for (const machine of others) machine.slowness = 1
+  for (const machine of others) machine.diskLatencyFactor = 1
   return took < backlogMs ? undefined : `no small write in ${backlogMs} ms after the load had ended`
 }

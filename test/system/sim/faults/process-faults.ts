@@ -86,7 +86,7 @@ export function jumpClock(cluster: Cluster, random: Random): string {
   const size = random.pick([1000, 60_000, 86_400_000, 10 * 365 * 86_400_000])
   const offset = random.happens(0.3) ? 0 : random.happens(0.5) ? size : -size
   const wrong = random.happens(0.4) ? cluster.machines : [random.pick(cluster.machines)]
-  for (const machine of wrong) machine.clockOffset = offset
+  for (const machine of wrong) machine.clockOffsetMs = offset
   return `${idsOf(wrong)} by ${offset} ms`
 }
 
@@ -98,7 +98,7 @@ export async function pauseUnderClocks(cluster: Cluster, random: Random): Promis
   const { machines, network, world } = cluster
   const machine = random.happens(0.7) ? cluster.leader : cluster.victim(random)
   if (machine === undefined || cluster.running.some(({ process }) => process.isFrozen)) return undefined
-  for (const each of machines) each.clockOffset -= 600_000
+  for (const each of machines) each.clockOffsetMs -= 600_000
   const { process, peer } = machine
   const ms = random.pick([1000, 3000, 4000])
   process.freeze()

@@ -80,7 +80,7 @@ async function found(cluster: Cluster): Promise<Fixture> {
 }
 
 function delay(ms: number, ...machines: readonly Machine[]): void {
-  for (const machine of machines) machine.syncDelay = { log: ms, state: ms }
+  for (const machine of machines) machine.syncDelayMs = { log: ms, state: ms }
 }
 
 function alarms({ node }: Machine): string | undefined {
@@ -99,7 +99,7 @@ describe('a leader with an unhealthy disk', () => {
     "a leader transfers leadership when its disk is much slower than its followers' (log $log ms, state $state ms)",
     ({ part, log, state }) =>
       play(async ({ leader, second, write, successors }) => {
-        leader.syncDelay = { log, state }
+        leader.syncDelayMs = { log, state }
         expect(await write(14_000)).toBeLessThan(50)
         expect(successors).toHaveLength(1)
         expect(alarms(leader)).toMatch(

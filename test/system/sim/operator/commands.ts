@@ -49,7 +49,7 @@ export class Commands {
   async empty(machine: Machine): Promise<void> {
     await this.stop(machine)
     this.#cluster.noteDataFault(machine, 'emptied')
-    machine.restored = undefined
+    machine.restoredLabel = undefined
     await machine.format()
   }
 
@@ -60,7 +60,7 @@ export class Commands {
   async renew(machine: Machine): Promise<void> {
     const { dataFaults, lost } = this.#cluster
     await this.stop(machine)
-    machine.restored = undefined
+    machine.restoredLabel = undefined
     await machine.format()
     this.#keys += 1
     machine.peer = `peer-${machine.id}-${this.#keys}`

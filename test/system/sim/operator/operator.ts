@@ -152,7 +152,7 @@ export class Operator {
     }
     this.#heard.set(asked, `${asked.id} says: ${findings.map((one) => this.#inWords(one)).join(' | ')}`)
     for (const finding of findings) {
-      world.transcript.detail(() => `${asked.id} advises ${this.#inWords(finding)}`)
+      world.transcript.traceDetail(() => `${asked.id} advises ${this.#inWords(finding)}`)
       if (await this.#follow(finding, asked)) return this.#inWords(finding)
     }
     return undefined

@@ -86,7 +86,7 @@ export class Steps {
     const fatal = reports.stoppedBy(machine)
     // A node that a different finding has stopped would only stop again, and the operator would read why.
     if (fatal !== undefined && fatal !== finding && !switchedOff.has(machine)) return 'nothing to do'
-    if (fatal === finding) machine.restored = undefined
+    if (fatal === finding) machine.restoredLabel = undefined
     this.#commands.start(machine)
     return 'done'
   }
@@ -120,7 +120,7 @@ export class Steps {
       },
     })
     if (decision?.type !== 'allowed') return decision?.finding ?? 'refused'
-    machine.restored = undefined
+    machine.restoredLabel = undefined
     return 'done'
   }
 

@@ -1,7 +1,7 @@
 // Tests what the leak check of a chaos run reports for an idle node.
 
 import { expect, it } from 'vitest'
-import { leaksIn, type Resources } from '../../../../src/testing/chaos/checks/leaks.ts'
+import { leaksIn, type NodeResources } from '../../../../src/testing/chaos/checks/leaks.ts'
 
 function holdings({
   checkpoints = [] as string[],
@@ -9,7 +9,7 @@ function holdings({
   inUse = 0,
   sent = 0,
   bodies = 0,
-}): Resources {
+}): NodeResources {
   const metrics = [
     `trivet_frozen_states ${inUse}`,
     `trivet_snapshot_sent_bytes_total ${sent}`,

@@ -3,7 +3,7 @@
 import { expect, it } from 'vitest'
 import {
   type Change,
-  judgeStreams,
+  findStreamViolations,
   type Listing,
   type WatchRecord,
 } from '../../../../src/testing/chaos/checks/stream-verdict.ts'
@@ -32,9 +32,9 @@ function errorsOf(given: {
   invoke(refused).fail('no-leader')
   if (given.unknown !== undefined) invoke(given.unknown).info('outcome-unknown')
   const all = { client: 'c', prefix: '' }
-  return judgeStreams(history.events, {
+  return findStreamViolations(history.events, {
     listings: [{ ...all, minRevision: 3, revision: 3, items: [a3, b2], ...given.listing }],
-    watches: [{ ...all, from: 1, to: 4, changes: [b2, a3, b4], ...given.watch }],
+    watches: [{ ...all, fromRevision: 1, toRevision: 4, changes: [b2, a3, b4], ...given.watch }],
     abandonedWrites: [],
   }).map(({ text }) => text)
 }
@@ -42,8 +42,8 @@ function errorsOf(given: {
 it.each<Partial<Listing>>([
   {},
   { revision: 4, items: [a3] },
-  { through: 'a', items: [a3] },
-  { after: 'a', items: [b2] },
+  { throughKey: 'a', items: [a3] },
+  { afterKey: 'a', items: [b2] },
   { prefix: 'b', items: [b2] },
 ])('the stream check accepts a correct listing: %j', (listing) => {
   expect(errorsOf({ listing })).toEqual([])
@@ -79,5 +79,5 @@ it.each<[string, Change[]]>([
 it('a delete with an unknown outcome explains a missing key, unless a watch shows that it did not happen', () => {
   const given = { listing: { revision: 5, items: [] }, unknown: { type: 'delete', key: 'a' } } as const
   expect(errorsOf(given)).toEqual([])
-  expect(errorsOf({ ...given, watch: { to: 5 } })).toEqual([expect.stringContaining('misses the set of a')])
+  expect(errorsOf({ ...given, watch: { toRevision: 5 } })).toEqual([expect.stringContaining('misses the set of a')])
 })

@@ -1,10 +1,10 @@
 // The verdict of a chaos run must report every kind of violation, and nothing that only resembles one.
 
 import { describe, expect, it } from 'vitest'
-import type { Replica } from '../../../../src/testing/chaos/checks/replicas.ts'
+import type { ReplicaContents } from '../../../../src/testing/chaos/checks/replicas.ts'
 import {
-  type Findings,
-  judge,
+  type RunFindings,
+  findViolations,
   longestWriteGapMs,
   noFindings,
   type StepRecord,
@@ -16,7 +16,7 @@ import type { Operation, Result } from '../../../../src/testing/linearizability/
 type Done = readonly [Operation, Result | 'unknown' | 'refused']
 
 /** Builds a history of sequential calls that take one millisecond each. */
-function historyOf(calls: readonly Done[]): Findings['events'] {
+function historyOf(calls: readonly Done[]): RunFindings['events'] {
   let now = 0
   const history = new History(() => now++)
   for (const [operation, end] of calls) {
@@ -32,13 +32,13 @@ function replica(
   node: string,
   keys: Readonly<Record<string, readonly [string, number]>>,
   revision = 9,
-): Replica {
+): ReplicaContents {
   const stored = Object.entries(keys).map(([key, [value, at]]) => [key, { value, revision: at }] as const)
   return { node, revision, keys: new Map(stored), digest: { index: 1024, digest: 'd' } }
 }
 
-function typesOf(findings: Partial<Findings>): readonly string[] {
-  return judge({ ...noFindings, ...findings }).map(({ type }) => type)
+function typesOf(findings: Partial<RunFindings>): readonly string[] {
+  return findViolations({ ...noFindings, ...findings }).map(({ type }) => type)
 }
 
 const set = (key: string, value: string, version: number): Done => [
@@ -69,7 +69,7 @@ describe('the verdict', () => {
         { type: 'found', value: 'x', version: 1 },
       ],
     ])
-    const [violation] = judge({ ...noFindings, events })
+    const [violation] = findViolations({ ...noFindings, events })
     expect(violation).toMatchObject({ type: 'not-linearizable' })
     expect(violation?.calls).toContain(2)
   })
@@ -152,40 +152,40 @@ describe('the verdict', () => {
 
   it('the chaos verdict reports a crash, an unexpected response, two leaders in a term, and an unfinished run', () => {
     expect(
-      typesOf({ crashes: [{ node: 'n1', how: 'ended with status 1', output: 'why', time: 1 }] }),
+      typesOf({ crashes: [{ node: 'n1', exitDescription: 'ended with status 1', output: 'why', time: 1 }] }),
     ).toEqual(['death'])
-    expect(typesOf({ unexpected: [{ time: 1, client: 'c', text: '500 internal' }] })).toEqual(['surprise'])
+    expect(typesOf({ unexpectedResponses: [{ time: 1, client: 'c', text: '500 internal' }] })).toEqual(['surprise'])
     expect(typesOf({ splitBrains: [{ time: 1, term: 3, nodes: ['n1', 'n2'] }] })).toEqual(['two-leaders'])
-    expect(typesOf({ unfinished: 'n1 does not serve' })).toEqual(['not-recovered'])
+    expect(typesOf({ finalCheckError: 'n1 does not serve' })).toEqual(['not-recovered'])
   })
 
   const step = (
-    times: { begun: number; healed: number; recovered?: number },
+    times: { startedAtMs: number; healedAtMs: number; recoveredAtMs?: number },
     writesGoOn = true,
   ): StepRecord => ({
     number: 1,
-    recovered: undefined,
+    recoveredAtMs: undefined,
     ...times,
-    injections: [{ fault: 'kill', what: 'killed n1', nodes: ['n1'], staysAvailable: writesGoOn }],
+    injections: [{ fault: 'kill', description: 'killed n1', nodes: ['n1'], staysAvailable: writesGoOn }],
   })
 
   it('the chaos verdict reports a fault from which the cluster did not recover', () => {
-    const failed = { ...step({ begun: 0, healed: 1 }), failure: 'not within 60 s: n1' }
+    const failed = { ...step({ startedAtMs: 0, healedAtMs: 1 }), failure: 'not within 60 s: n1' }
     expect(typesOf({ steps: [failed] })).toEqual(['not-recovered'])
   })
 
   it('the chaos verdict reports stalled writes only while a majority is healthy', () => {
     const events = historyOf([set('a', 'x', 1)])
-    const long = { begun: 0, healed: 12_000, recovered: 12_100 }
+    const long = { startedAtMs: 0, healedAtMs: 12_000, recoveredAtMs: 12_100 }
     expect(typesOf({ events, steps: [step(long)] })).toEqual(['unavailable'])
     expect(typesOf({ events, steps: [step(long, false)] })).toEqual([])
-    expect(typesOf({ events, steps: [step({ ...long, recovered: 9000, healed: 8000 })] })).toEqual([])
+    expect(typesOf({ events, steps: [step({ ...long, recoveredAtMs: 9000, healedAtMs: 8000 })] })).toEqual([])
   })
 
   it('measures the longest gap in writes between the start of a fault and the recovery', () => {
     const events = historyOf([set('a', 'x', 1), set('a', 'y', 2), set('a', 'z', 3)])
     const times = events.filter(({ type }) => type === 'ok').map(({ time }) => time)
-    expect(longestWriteGapMs({ begun: 0, healed: 50, recovered: 100 }, events)).toBe(
+    expect(longestWriteGapMs({ startedAtMs: 0, healedAtMs: 50, recoveredAtMs: 100 }, events)).toBe(
       100 - (times.at(-1) ?? 0),
     )
   })
@@ -194,12 +194,12 @@ describe('the verdict', () => {
 describe('the verdict on resources', () => {
   const step = (number: number, corruption?: Corruption): StepRecord => ({
     number,
-    begun: number * 100,
-    healed: number * 100 + 10,
-    recovered: number * 100 + 20,
-    injections: [{ fault: 'any', what: '', nodes: ['n1'], staysAvailable: false, corruption }],
+    startedAtMs: number * 100,
+    healedAtMs: number * 100 + 10,
+    recoveredAtMs: number * 100 + 20,
+    injections: [{ fault: 'any', description: '', nodes: ['n1'], staysAvailable: false, corruption }],
   })
-  const steps = [step(1), step(2, { node: 'n1', what: 'state', file: '7.ldb' }), step(3), step(4)]
+  const steps = [step(1), step(2, { node: 'n1', dataPart: 'state', fileName: '7.ldb' }), step(3), step(4)]
   const repair = { node: 'n1', what: 'state', why: 'damaged', time: 210 } as const
 
   it('the chaos verdict accepts one repair for each injected corruption, and reports a second repair', () => {
@@ -216,10 +216,10 @@ describe('the verdict on resources', () => {
   )
 
   it('the chaos verdict reports memory above 1 GiB, and leaks', () => {
-    const peakMemory = new Map([
+    const peakMemoryBytes = new Map([
       ['n1', 2 ** 30],
       ['n2', 2 ** 30 + 1],
     ])
-    expect(typesOf({ peakMemory, leaks: ['n1 holds 1 checkpoints'] })).toEqual(['memory', 'leak'])
+    expect(typesOf({ peakMemoryBytes, leaks: ['n1 holds 1 checkpoints'] })).toEqual(['memory', 'leak'])
   })
 })

@@ -1,7 +1,7 @@
 import { once } from 'node:events'
 import { createServer, connect as dial, type Server, type Socket } from 'node:net'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
-import { Mesh, perfectLink } from '../../../../src/testing/chaos/cluster/proxy.ts'
+import { ProxyMesh, perfectLink } from '../../../../src/testing/chaos/cluster/proxy.ts'
 import { eventually } from '../../../../src/testing/eventually.ts'
 import { Random } from '../../../../src/testing/simulator/random.ts'
 import { freePorts } from '../../../support/ports.ts'
@@ -32,19 +32,19 @@ class Listener {
 }
 
 describe('the proxies between nodes', () => {
-  let mesh: Mesh
+  let mesh: ProxyMesh
   let listeners: Listener[]
   let base: number
 
   beforeEach(async () => {
-    mesh = new Mesh(new Random(1))
+    mesh = new ProxyMesh(new Random(1))
     base = await freePorts(6)
     listeners = []
     for (const [at, id] of ['a', 'b', 'c'].entries()) {
       const listener = new Listener(base + 2 * at)
       listeners.push(listener)
       await once(listener.server, 'listening')
-      await mesh.add({ id, target: base + 2 * at, entry: base + 2 * at + 1 })
+      await mesh.add({ id, nodePort: base + 2 * at, proxyPort: base + 2 * at + 1 })
     }
   })
 
@@ -86,7 +86,7 @@ describe('the proxies between nodes', () => {
     await hears(listener(1), 'to')
     listener(1).sockets[0]?.write('back!')
     await hears(caller, 'back!')
-    expect([mesh.carried('a', 'b'), mesh.carried('b', 'a'), mesh.carried('a', 'c')]).toEqual([2, 5, 0])
+    expect([mesh.deliveredBytes('a', 'b'), mesh.deliveredBytes('b', 'a'), mesh.deliveredBytes('a', 'c')]).toEqual([2, 5, 0])
   })
 
   it('the proxies forward the close and the reset of a connection', async () => {
@@ -106,7 +106,7 @@ describe('the proxies between nodes', () => {
     const unknownCaller = dial({ host: '127.0.0.1', port: base + 3 })
     unknownCaller.on('error', () => {}).write('z\n')
     await once(unknownCaller, 'close')
-    expect(mesh.unknownCallers).toBe(1)
+    expect(mesh.unknownCallerCount).toBe(1)
     expect(listener(1).sockets).toEqual([])
   })
 
@@ -167,30 +167,30 @@ describe('the proxies between nodes', () => {
     other.write('y')
     await hears(listener(1), 'xxy')
     mesh.heal()
-    const healed = call(1, 0)
-    healed.write('z')
+    const healedAtMs = call(1, 0)
+    healedAtMs.write('z')
     await hears(listener(0), 'xz')
   })
 
   it('the proxies add latency, keep the order under jitter, and flush after healing', async () => {
-    mesh.slow('a', 'b', { ...perfectLink, latency: 60, jitter: 40 })
+    mesh.setLinkQuality('a', 'b', { ...perfectLink, latencyMs: 60, jitterMs: 40 })
     const caller = call(0, 1)
-    const begun = performance.now()
+    const startedAtMs = performance.now()
     let sent = ''
     for (let at = 0; at < 50; at++) {
       caller.write(`${at},`)
       sent += `${at},`
     }
     await hears(listener(1), sent)
-    expect(performance.now() - begun).toBeGreaterThan(55)
+    expect(performance.now() - startedAtMs).toBeGreaterThan(55)
   })
 
   it('the proxies limit the total bandwidth of all connections on a link', async () => {
-    mesh.slow('a', 'b', { ...perfectLink, bytesPerSecond: 20_000 })
+    mesh.setLinkQuality('a', 'b', { ...perfectLink, bytesPerSecond: 20_000 })
     const callers = [call(0, 1), call(0, 1)]
-    const begun = performance.now()
+    const startedAtMs = performance.now()
     for (const caller of callers) caller.write('x'.repeat(5000))
     await eventually('all of it', () => (listener(1).heard.length === 10_000 ? true : undefined), 5)
-    expect(performance.now() - begun).toBeGreaterThan(400)
+    expect(performance.now() - startedAtMs).toBeGreaterThan(400)
   })
 })

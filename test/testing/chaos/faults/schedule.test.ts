@@ -1,12 +1,12 @@
 import { describe, expect, it } from 'vitest'
 import { faultNamed, faults } from '../../../../src/testing/chaos/faults/faults.ts'
-import { type Step, schedule } from '../../../../src/testing/chaos/faults/schedule.ts'
+import { type FaultStep, generateSchedule } from '../../../../src/testing/chaos/faults/schedule.ts'
 import { selectFaults } from '../../../../src/testing/chaos/faults/selection.ts'
 
 const names = faults.map(({ name }) => name)
 
-function steps(seed: number, count: number, among: readonly string[] = names): Step[] {
-  const endless = schedule({ seed, faults: among })
+function steps(seed: number, count: number, among: readonly string[] = names): FaultStep[] {
+  const endless = generateSchedule({ seed, faults: among })
   return Array.from({ length: count }, () => endless.next().value)
 }
 
@@ -19,9 +19,9 @@ describe('a schedule', () => {
   it('the fault schedule begins by killing the leader and cutting it off', () => {
     for (let seed = 0; seed < 20; seed++)
       expect(steps(seed, 3)).toMatchObject([
-        { isOpening: true, injections: [{ fault: 'kill', onLeader: true }] },
-        { isOpening: true, injections: [{ fault: 'partition', onLeader: true }] },
-        { isOpening: false },
+        { isFixedFirstStep: true, injections: [{ fault: 'kill', targetsLeader: true }] },
+        { isFixedFirstStep: true, injections: [{ fault: 'partition', targetsLeader: true }] },
+        { isFixedFirstStep: false },
       ])
   })
 
@@ -38,7 +38,7 @@ describe('a schedule', () => {
     const together = all.filter(({ injections }) => injections.length > 1)
     expect(together.length).toBeGreaterThan(50)
     for (const { injections } of together) {
-      expect(injections.some(({ fault }) => faultNamed(fault).isExclusive)).toBe(false)
+      expect(injections.some(({ fault }) => faultNamed(fault).mustRunAlone)).toBe(false)
       expect(new Set(injections.map(({ fault }) => fault)).size).toBe(injections.length)
     }
   })
@@ -52,7 +52,7 @@ describe('a schedule', () => {
 })
 
 describe('the selection of faults', () => {
-  const bare = { noDiskHook: 'they need Linux', hasProcfs: false, hasCommand: true }
+  const bare = { diskHookUnavailableReason: 'they need Linux', hasProcfs: false, hasCommand: true }
 
   it('the fault selection names the faults that this machine cannot inject', () => {
     expect(selectFaults('all', bare).skipped.map(({ faults }) => faults)).toEqual([
@@ -60,7 +60,7 @@ describe('the selection of faults', () => {
       ['lose-values', 'flip-cold'],
       ['members'],
     ])
-    expect(selectFaults('all', { noDiskHook: undefined, hasProcfs: true, hasCommand: false }).names).toEqual(
+    expect(selectFaults('all', { diskHookUnavailableReason: undefined, hasProcfs: true, hasCommand: false }).names).toEqual(
       names,
     )
   })

@@ -2,33 +2,33 @@
 // needs.
 
 import { describe, expect, it } from 'vitest'
-import { judge, noFindings, type StepRecord } from '../../../../src/testing/chaos/checks/verdict.ts'
+import { findViolations, noFindings, type StepRecord } from '../../../../src/testing/chaos/checks/verdict.ts'
 import { chart, roundUpToAxisValue } from '../../../../src/testing/chaos/report/chart.ts'
 import { reportPage } from '../../../../src/testing/chaos/report/page.ts'
 import { seriesOf } from '../../../../src/testing/chaos/report/series.ts'
-import type { Outcome } from '../../../../src/testing/chaos/run.ts'
+import type { ChaosOutcome } from '../../../../src/testing/chaos/run.ts'
 import { OutputLog } from '../../../../src/testing/chaos/user-command.ts'
 import { History } from '../../../../src/testing/linearizability/history.ts'
 
 const steps: readonly StepRecord[] = [
   {
     number: 1,
-    begun: 2000,
-    healed: 5000,
-    recovered: 6500,
-    injections: [{ fault: 'kill', what: 'killed n1', nodes: ['n1'], staysAvailable: true }],
+    startedAtMs: 2000,
+    healedAtMs: 5000,
+    recoveredAtMs: 6500,
+    injections: [{ fault: 'kill', description: 'killed n1', nodes: ['n1'], staysAvailable: true }],
   },
   {
     number: 2,
-    begun: 5200,
-    healed: 9000,
-    recovered: undefined,
+    startedAtMs: 5200,
+    healedAtMs: 9000,
+    recoveredAtMs: undefined,
     failure: 'not within 60 s: <n2>',
-    injections: [{ fault: 'partition', what: 'n1 | n2 n3, held', nodes: ['n1'], staysAvailable: true }],
+    injections: [{ fault: 'partition', description: 'n1 | n2 n3, held', nodes: ['n1'], staysAvailable: true }],
   },
 ]
 
-function outcome(): Outcome {
+function outcome(): ChaosOutcome {
   let now = 0
   const history = new History(() => now)
   const put = (value: string, version: number) => {
@@ -56,13 +56,13 @@ function outcome(): Outcome {
       { time: 2000, node: 'n1', role: 'down' },
       { time: 0, node: 'n2', role: 'follower', term: 2 },
     ],
-    violations: judge({ ...noFindings, events }),
+    violations: findViolations({ ...noFindings, events }),
     streams: noFindings.streams,
-    abandoned: 0,
+    abandonedRequestCount: 0,
     repairs: [],
-    peakMemory: new Map([['n1', 300 * 1024 ** 2]]),
+    peakMemoryBytes: new Map([['n1', 300 * 1024 ** 2]]),
     replicas: [],
-    kept: '/tmp/kept',
+    keptDirectory: '/tmp/kept',
   }
 }
 
@@ -108,7 +108,7 @@ describe('the report', () => {
   })
 
   it('the report of a successful run says that there was no violation', () => {
-    const page = reportPage({ ...outcome(), violations: [], steps: [], kept: undefined })
+    const page = reportPage({ ...outcome(), violations: [], steps: [], keptDirectory: undefined })
     expect(page).toContain('<h1>No violation</h1>')
     expect(page).not.toContain('<h2>Violations</h2>')
   })
@@ -141,7 +141,7 @@ describe('the output of a command', () => {
   it('the output log keeps the first and last lines of a long output', () => {
     const log = new OutputLog(() => 0)
     for (let line = 1; line <= 20_000; line++) log.add('stdout', String(line))
-    const { lines, omitted } = log.finish(0)
+    const { lines, omittedLineCount: omitted } = log.finish(0)
     expect([lines.length, omitted, lines[0]?.text, lines.at(-1)?.text]).toEqual([5000, 15_000, '1', '20000'])
   })
 })
