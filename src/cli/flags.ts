@@ -1,5 +1,5 @@
 // Helpers for flags and output that all commands share, including `trivet start`. This module must not import
-// the client, because a node would keep it in memory.
+// the SDK's client, because every node would then load that code and keep it in memory.
 
 import { InvalidArgumentError } from 'commander'
 
@@ -16,7 +16,7 @@ export function helpExample(line: string): string {
   return `\nExample:\n  trivet ${line}`
 }
 
-/** Collects the values of a flag that may be repeated. */
+/** A Commander parser for a flag that may be repeated. It appends each value to the earlier values. */
 export function collectRepeatedFlag(value: string, earlierValues: readonly string[] | undefined): readonly string[] {
   return [...(earlierValues ?? []), value]
 }
@@ -30,8 +30,9 @@ export function exitOnClosedPipe(): void {
 }
 
 /**
- * Makes the command fail if standard output is closed. A command that prints while it writes keys needs this,
- * because the closed pipe interrupts its work. Call it before connecting.
+ * Makes the command fail if the reader closes standard output. By default a closed pipe ends a command with
+ * success. That is wrong for a command whose work is not finished then, such as one that prints while it
+ * writes keys. Call this function before connecting.
  */
 export function failOnClosedPipe(): void {
   process.stdout.once('error', () => {

@@ -9,7 +9,7 @@ export function warn(message: string): void {
 }
 
 /**
- * Prints the warning "FLAG is ignored, because WHY" for each of the flags in `names` that the user typed.
+ * Prints the warning "FLAG is ignored, because REASON" for each of the flags in `names` that the user typed.
  * `names` are keys of `command.opts()`.
  */
 export function warnOfIgnoredFlags(command: Command, names: readonly string[], reason: string): void {

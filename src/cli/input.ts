@@ -9,7 +9,9 @@ import { hasCode } from '../store/disk/disk.ts'
 
 export type Input = {
   readonly path: string
-  /** Set only for a regular file. Any other input can be read only once. */
+  /**
+   * The file's size and times. Set only for a regular file, which unlike a pipe can be read more than once.
+   */
   readonly stats: Stats | undefined
   readonly read: () => AsyncIterable<Buffer>
 }
@@ -17,15 +19,16 @@ export type Input = {
 let isStdinUsed = false
 
 /**
- * Whether a path names a descriptor that the shell has opened. No file can be created next to such a path.
+ * Whether a path names an open file descriptor, such as `/dev/fd/3` or `/dev/stdin`. Callers treat such a
+ * path as a pipe, because no file can be created next to it.
  */
 export function isDescriptorPath(path: string): boolean {
   return /^\/(dev\/(fd\/\d+|std(in|out|err))|proc\/[^/]+\/fd\/\d+)$/.test(path)
 }
 
 export async function openInput(path: string): Promise<Input> {
-  // Use `process.stdin` for /dev/stdin too, because that path cannot be opened if it is a socket, as under
-  // systemd or a parent Node process.
+  // Read /dev/stdin through `process.stdin` instead of opening the path. Opening fails if standard input is a
+  // socket, as it is under systemd or a parent Node process.
   if (path === '-' || path === '/dev/stdin') {
     if (isStdinUsed) throw new Error('Only one argument can read standard input: use a file for the other.')
     isStdinUsed = true
@@ -54,8 +57,8 @@ export async function readIfExists(path: string): Promise<string | undefined> {
 }
 
 /**
- * Reads ahead until `isEnough` accepts an item, or the stream ends. `head` has the items that were read, and
- * `all` is still the whole stream.
+ * Reads the first items of a stream without consuming them. It reads until `isEnough` accepts an item, or the
+ * stream ends. `peekedItems` has the items that were read, and `wholeStream` yields all items from the start.
  */
 export async function peek<T>(
   stream: AsyncIterable<T>,

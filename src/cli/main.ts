@@ -15,11 +15,11 @@ const args = process.argv.slice(2)
 const runsNode = args[0] === 'start'
 
 if (runsNode) {
-  // This must come first, because it re-executes the process, which loses all loaded modules and any pending
-  // signal.
+  // Configure the allocator before anything else, because that re-executes the process. All modules that were
+  // loaded before would have to be loaded again, and a pending signal would be lost.
   configureAllocator()
-  // In a container, process 1 ignores a signal that has no handler. So exit at SIGTERM until the node adds
-  // its own handler. That is safe, because the node has not opened any file yet.
+  // Exit at SIGTERM until the node has added its own handler. In a container this is process 1, which would
+  // otherwise ignore the signal. Exiting is safe, because the node has not opened any file yet.
   process.on('SIGTERM', () => {
     if (process.listenerCount('SIGTERM') === 1) process.exit(0)
   })
@@ -29,12 +29,13 @@ process.on('uncaughtExceptionMonitor', (error) => {
   if (error instanceof Error && error.stack !== undefined) error.stack = withSourceLines(error.stack)
 })
 
-// The compile cache is kept inside this package, because another user could plant code in the shared
-// temporary directory. If the cache cannot be written, Node works without it.
+// Keep Node's compile cache inside this package. Its default place is the shared temporary directory, where
+// another user could plant code. If the cache cannot be written, Node works without it.
 const { enableCompileCache } = await import('node:module')
 const compileCachePath = join(import.meta.dirname, '../../node_modules/.cache/trivet')
 enableCompileCache(compileCachePath)
-// Client threads inherit the cache only through the environment.
+// Let the node's client threads use the compile cache too. A worker thread finds the cache only through this
+// environment variable.
 if (runsNode) process.env['NODE_COMPILE_CACHE'] ??= compileCachePath
 
 // `trivet start` loads only the commands that run nodes, because it would keep the other commands in memory.

@@ -29,7 +29,10 @@ export function partialPath(path: string): string {
   return `${path}.partial`
 }
 
-/** Makes the names in a directory durable. Windows cannot sync a directory. */
+/**
+ * Syncs a directory, so that the files created or renamed in it survive a power loss. Does nothing on
+ * Windows, which cannot sync a directory.
+ */
 export async function syncDirectory(path: string): Promise<void> {
   if (process.platform === 'win32') return
   await using directory = await open(path, 'r')
@@ -45,8 +48,8 @@ export class Output implements AsyncDisposable {
   #bufferedBytes = 0
 
   /**
-   * Opens an output. With `keepBytes`, it continues a partial file after that many bytes. A new file is
-   * readable only by this user.
+   * Opens an output. With `keepBytes`, it resumes an interrupted output: it keeps that many bytes of the
+   * partial file, and appends to them. A new file is readable only by this user.
    */
   static async open(path: string, keepBytes = 0): Promise<Output> {
     if (isStdout(path)) {

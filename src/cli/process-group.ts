@@ -11,8 +11,8 @@ export type GroupOptions = {
   readonly args: readonly string[]
   readonly env: NodeJS.ProcessEnv
   /**
-   * Whether the command gets its own process group. If false, it stays in this process's group, and its
-   * children get no signals.
+   * Whether the command gets its own process group. If false, the command stays in the group of this process,
+   * and signals go to the command alone instead of also to its children.
    */
   readonly hasOwnGroup: boolean
 }
@@ -22,8 +22,8 @@ export class ProcessGroup {
   readonly exitStatus: Promise<number>
   readonly #child: ChildProcess
   /**
-   * The id of the process group. It is undefined without a group, and after the group has ended, because
-   * another process may then get the id.
+   * The id of the command's process group, or undefined if the command has no group of its own. It is cleared
+   * when the group has ended, because the system may then give the id to an unrelated process.
    */
   #groupId: number | undefined
   readonly #watchdog: ChildProcess | undefined
@@ -37,7 +37,7 @@ export class ProcessGroup {
     )
   }
 
-  /** Rejects with one sentence when the command cannot be started. */
+  /** Starts the command. Rejects with a message for the user if the command cannot be started. */
   static async start(executable: string, { args, env, hasOwnGroup }: GroupOptions): Promise<ProcessGroup> {
     const watchdog = hasOwnGroup ? startWatchdog() : undefined
     try {
@@ -77,14 +77,15 @@ export function exitStatusOfSignal(signal: NodeJS.Signals | null): number {
 }
 
 /**
- * Starts a watchdog shell, which reads the id of a process group, and kills the group when its standard input
- * closes. The input closes however this process ends, even by SIGKILL.
+ * Starts a watchdog shell that kills the command's process group if this process dies. The shell reads the
+ * group's id from its standard input, and then waits for that input to close. The system closes the input
+ * when this process ends, even by SIGKILL.
  */
 function startWatchdog(): ChildProcess {
   const watchdog = spawn('/bin/sh', ['-c', 'read id || exit; read end; kill -s KILL -- -$id'], {
     stdio: ['pipe', 'ignore', 'ignore'],
     detached: true,
-    // The watchdog needs no environment, and one of the variables is the token.
+    // Pass no environment, because the watchdog needs none, and a variable may contain the user's token.
     env: {},
   })
   const warnOfWatchdogError = ({ message }: Error): void => {
@@ -100,7 +101,7 @@ function signalGroup(id: number, signal: NodeJS.Signals | 0): boolean {
     return process.kill(-id, signal)
   } catch (error) {
     const { code } = error as NodeJS.ErrnoException
-    // EPERM: the remaining processes belong to another user.
+    // EPERM means that the group still exists, but its remaining processes belong to another user.
     if (code === 'ESRCH' || code === 'EPERM') return code === 'EPERM'
     throw error
   }
@@ -109,7 +110,8 @@ function signalGroup(id: number, signal: NodeJS.Signals | 0): boolean {
 function isGroupRunning(id: number): boolean {
   if (!signalGroup(id, 0)) return false
   if (process.platform !== 'linux') return true
-  // Zombies do not count, because in a container without an init process they stay forever.
+  // Look for a process of the group that is not a zombie. The signal above also finds zombies, and in a
+  // container without an init process, zombies stay forever.
   return readdirSync('/proc').some((pid) => /^\d+$/.test(pid) && groupIdUnlessZombie(pid) === id)
 }
 

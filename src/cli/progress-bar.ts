@@ -26,9 +26,7 @@ export class ProgressBar {
     this.#options = options
   }
 
-  /**
-   * Shows the current progress. `share` is the completed fraction from 0 to 1, or undefined if it is unknown.
-   */
+  /** Shows the current progress. `completedFraction` is from 0 to 1, or undefined if it is unknown. */
   show(message: string, completedFraction: number | undefined): void {
     const { stream, now } = this.#options
     const percent = completedFraction === undefined ? undefined : Math.floor(Math.min(1, Math.max(0, completedFraction)) * 100)
@@ -65,7 +63,7 @@ export class ProgressBar {
       stream,
       format: (_options, _params, payload: BarContent) => formatBarLine(payload, stream.columns ?? 80),
       clearOnComplete: true,
-      // Turn this off, because the bar would catch the first Ctrl-C, and the command would continue.
+      // With `gracefulExit`, the library would catch the first Ctrl-C, and the command would keep running.
       gracefulExit: false,
       linewrap: null,
     })

@@ -10,13 +10,16 @@ export type Readiness = NotReadyDetails & { readonly isReady: boolean }
 type ProbeOptions = {
   readonly timeoutMs: number
   /**
-   * Whether to verify the node's TLS certificate. Skipping that leaks nothing, because the request carries no
-   * secret.
+   * Whether to verify the node's TLS certificate. Skipping the verification leaks nothing, because the
+   * request carries no secret.
    */
   readonly verifiesCertificate: boolean
 }
 
-/** The most bytes of a response that are read. The findings of even the largest cluster are far smaller. */
+/**
+ * At most this many bytes of a response are read. A real `/readyz` response is far smaller, even in the
+ * largest cluster.
+ */
 const maxBodyBytes = 1024 * 1024
 
 /**
@@ -52,7 +55,7 @@ async function readReadiness(response: http.IncomingMessage): Promise<Readiness>
     const body: unknown = JSON.parse(Buffer.concat(chunks).toString())
     return { ...readBySchema(NotReadyDetails, fields(body)), isReady }
   } catch {
-    // A server answers at the address, but not in the format of a node of this release.
+    // The body is not the `/readyz` JSON of this release, so only the status code is used.
     return { isReady }
   }
 }

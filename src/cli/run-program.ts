@@ -64,8 +64,8 @@ export function newProgram(
           text
             .trim()
             .replace(/^error: /, '')
-            // Remove the arguments from the message, because one may be a secret value whose quotes were
-            // forgotten.
+            // Remove the list of arguments from the error "too many arguments". If the user forgot the quotes
+            // around a secret value, that list would contain parts of the secret.
             .replace(/^(too many arguments.*? but got \d+):.*/s, '$1.')
             .replace(/\s*\n\s*/g, ' '),
         ),

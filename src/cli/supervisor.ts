@@ -17,18 +17,21 @@ export type SupervisorOptions = {
   readonly command: readonly string[]
   /** Whether the command stays in this process's group, so that it keeps access to the terminal. */
   readonly foreground: boolean
-  /** The time between SIGTERM and SIGKILL for the processes that remain when the command has ended. */
+  /**
+   * The command may leave child processes behind when it ends. They get SIGTERM, and SIGKILL after this many
+   * milliseconds.
+   */
   readonly leftoverProcessGraceMs: number
   /**
-   * Whether the command is a server, whose worker processes would die of a reload signal. Such signals then
-   * go to the command alone.
+   * Whether the command is a server. A server gets signals such as SIGHUP alone, without its child processes,
+   * because a signal that makes the server reload would kill its workers.
    */
   readonly isServer: boolean
 }
 
 export type RunOptions = {
   readonly env: NodeJS.ProcessEnv
-  /** When this signal aborts, the process group gets SIGTERM, and SIGKILL after `graceMs`. */
+  /** Aborting this signal ends the command: its process group gets SIGTERM, and SIGKILL after `graceMs`. */
   readonly terminationRequest: AbortSignal
   readonly graceMs: number
   /**
@@ -42,13 +45,13 @@ export type RunResult = {
   /** The command's exit status, as a shell reports it. */
   readonly status: number
   /**
-   * Whether the command was ended because the `until` signal aborted. False if this process itself was asked
-   * to stop.
+   * Whether the command was ended because `terminationRequest` aborted. False if this process itself was
+   * asked to stop.
    */
   readonly isInterrupted: boolean
   /**
-   * Set if the command was killed by the signal that `trivet run --signal` sends after a key has changed.
-   * Undefined if this process itself was asked to stop.
+   * `trivet run --signal` sends the command a signal when a key has changed. If that signal has killed the
+   * command, this field has its name. Undefined otherwise, and also if this process itself was asked to stop.
    */
   readonly fatalChangeSignal: NodeJS.Signals | undefined
 }
@@ -61,8 +64,8 @@ type CommandRun = {
   /** Whether the supervisor or the user has sent SIGTERM to the command. Undefined if neither has. */
   terminatedBy: 'supervisor' | 'user' | undefined
   /**
-   * The last signal that `notify` sent to tell the command that a key has changed. It is cleared when the
-   * user sends the same signal.
+   * The last signal that `sendChangeSignal` sent to tell the command that a key has changed. It is cleared
+   * when the user sends the same signal, so that an exit is then not blamed on the change.
    */
   changeSignal: NodeJS.Signals | undefined
 }
@@ -78,30 +81,30 @@ export class Supervisor {
   constructor(options: SupervisorOptions) {
     this.#options = options
     this.#usesOwnGroup = !options.foreground && process.platform !== 'win32'
-    // Call this before the command starts, because it makes Node open standard output and standard error. The
-    // command shares those pipes, and opening them later would switch them to non-blocking mode while it
-    // runs.
+    // Call this before the command starts. As a side effect, it makes Node open standard output and standard
+    // error, which switches these pipes to non-blocking mode. The command shares the pipes, so their mode
+    // must not change while it runs.
     ignoreOutputErrors()
     for (const signal of forwardedSignals) process.on(signal, () => this.#onSignal(signal))
     if (this.#usesOwnGroup) this.#forwardJobControl()
   }
 
   /**
-   * Aborts when this process must stop: at any forwarded signal before the command's first start, and
-   * afterwards at a request to stop.
+   * Aborts when this process must stop. Before the command's first start, every forwarded signal aborts it.
+   * Afterwards only a request to stop does, such as SIGINT or SIGTERM.
    */
   get stopRequest(): AbortSignal {
     return this.#stopController.signal
   }
 
-  /** The exit status of this process if it was stopped before the first start. */
+  /** The exit status for this process if a signal stopped it before the command's first start. */
   get exitStatusIfStopped(): number {
     return exitStatusOfSignal(this.stopRequest.reason)
   }
 
   /**
-   * Starts the command, and resolves when its whole group has ended. Rejects with one sentence if it cannot
-   * be started.
+   * Starts the command, and resolves when its whole process group has ended. Rejects with a message for the
+   * user if the command cannot be started.
    */
   async run({ env, terminationRequest, graceMs, mayResume = () => true }: RunOptions): Promise<RunResult> {
     const [executable = '', ...args] = this.#options.command
@@ -125,8 +128,8 @@ export class Supervisor {
     await group.waitUntilEnded()
     terminationRequest.removeEventListener('abort', onTerminationRequest)
     for (const timer of killTimers) clearTimeout(timer)
-    // Compare the exit status and not the signal. If a shell or npm wraps the application, a signal that
-    // kills the application shows only in the wrapper's exit status.
+    // Detect whether the signal for a changed key has killed the command. The exit status shows that even if
+    // a shell or npm wraps the application: the wrapper then exits with 128 plus the signal's number.
     const wasKilledByChangeSignal =
       run.changeSignal !== undefined &&
       status === exitStatusOfSignal(run.changeSignal) &&
@@ -172,8 +175,8 @@ export class Supervisor {
   }
 
   /**
-   * Forwards Ctrl-Z and the resumption to the command. Ctrl-Z stops the renewals of a lock, so it must stop
-   * the command too.
+   * Forwards Ctrl-Z to the command, and resumes the command when this process resumes. While this process is
+   * suspended, it cannot renew its lock, so the command must not keep running.
    */
   #forwardJobControl(): void {
     process.on('SIGTSTP', () => {
@@ -188,8 +191,8 @@ export class Supervisor {
 }
 
 /**
- * Explains in the error message that `--` must precede the command. Without it, the command's flags would
- * count as Trivet's.
+ * Adds a hint to the error for an unknown flag: `--` must precede the user's command. Without `--`, the flags
+ * of that command are parsed as flags of `trivet`.
  */
 export function withSeparatorHint(command: Command): Command {
   const { outputError } = command.configureOutput()

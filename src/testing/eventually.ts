@@ -3,8 +3,8 @@
 type Probe<T> = () => Promise<T | false | undefined> | T | false | undefined
 type Description = string | (() => string)
 /**
- * A function that throws until a condition is met. It returns nothing, so that the compiler rejects a boolean
- * predicate, which would pass at once.
+ * A function that throws until a condition is met. Its return type is void, so that the compiler rejects a
+ * function that returns a boolean. Such a function never throws, so the wait would end at once.
  */
 type Assertion = () => void | Promise<void>
 type PollOptions = { readonly seconds?: number; readonly pauseMs?: number }
@@ -13,8 +13,8 @@ type PollOptions = { readonly seconds?: number; readonly pauseMs?: number }
 export function eventually(assertion: Assertion, options?: PollOptions): Promise<void>
 /**
  * Calls `probe` until it returns a value other than undefined or false, and resolves with that value. After
- * `seconds` it rejects with a message that contains `what`, which may be a function that describes the last
- * state. If `probe` throws, the wait ends with that error.
+ * `seconds` it rejects with a message that contains `description`, which may be a function that describes the
+ * last state. If `probe` throws, the wait ends with that error.
  */
 export function eventually<T>(
   description: Description,

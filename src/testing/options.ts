@@ -78,8 +78,8 @@ export function nodeNames({ nodes = 3, readReplicas = 0 }: ClusterOptions): read
 const maxDurationMs = 36_500 * 86_400_000
 
 /**
- * Converts a duration to milliseconds. Accepts durations below 1 ms, because tests compute durations from
- * random numbers.
+ * Converts a duration to milliseconds. Unlike the SDK, it accepts durations below 1 ms, because tests compute
+ * durations from random numbers.
  */
 export function durationToMs(duration: Duration): number {
   const ms = typeof duration === 'number' ? duration : parseDuration(duration)

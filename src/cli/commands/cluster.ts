@@ -32,8 +32,9 @@ export function addClusterCommands(program: Command): void {
     )
     .addHelpText('after', helpExample('status --endpoint http://127.0.0.1:7001'))
     .action(async (options: ClusterOptions & { readonly check?: true }) => {
-      // With `--check`, fail if the reader closes standard output early, because exit status 0 would claim
-      // that the cluster has a quorum.
+      // With `--check`, exit status 0 means that the cluster has a quorum. Other commands exit with 0 when
+      // the reader closes their standard output. This command must fail instead, because it may not have
+      // finished its check.
       if (options.check) failOnClosedPipe()
       const connection = await connectionOf(options)
       const quorumError = options.check ? await checkQuorum(connection) : undefined
@@ -66,8 +67,8 @@ export function addClusterCommands(program: Command): void {
         bestView,
         [statusText(bestView), ...paragraphs.filter((text) => text !== '')].join('\n\n'),
       )
-      // With `--json`, the notes go to standard error, because standard output has only one node's raw
-      // response.
+      // With `--json`, standard output has only the JSON of one node's response. So the notes go to standard
+      // error.
       if (options.json === true) for (const note of notes) printNote(note)
       if (quorumError !== undefined)
         throw quorumCheckError(quorumError, { timeout: connection.timeout, findings })

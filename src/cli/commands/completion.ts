@@ -89,9 +89,9 @@ function commandPaths(completions: readonly CommandCompletions[]): readonly stri
   return completions.map(({ path }) => path).filter((path) => path !== '')
 }
 
-// Each completion script walks through the words typed so far to find the current subcommand. Commands and
-// flags consist of letters, digits and dashes, so they need no quotes. Their descriptions may contain any
-// character.
+// Each completion script finds the current subcommand by walking through the words typed so far. The scripts
+// do not quote the names of commands and flags, which have only letters, digits and dashes. They must quote
+// the descriptions, which may contain any character.
 
 function bashScript(completions: readonly CommandCompletions[]): string {
   const caseBranches = completions.map(({ path, commands, flags, choices }) => {

@@ -127,8 +127,8 @@ async function deletePrefixes(
     const countResults = await Promise.all(prefixes.map((prefix) => store.count({ prefix })))
     const totalKeys = countResults.reduce((sum, { count }) => sum + count, 0)
     deletedSoFar.revision = Math.max(...countResults.map(({ revision }) => revision))
-    // Delete only the prefixes that had keys when they were counted. The user has not agreed to delete a key
-    // that appears under another prefix afterwards.
+    // Skip the prefixes that had no keys at the count. A key may appear under such a prefix after the count,
+    // and the user has not agreed to delete that key.
     prefixesToDelete = prefixes.filter((_, prefixIndex) => countResults[prefixIndex]?.count !== 0)
     if (totalKeys > 0)
       await confirm(

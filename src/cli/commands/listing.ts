@@ -100,8 +100,9 @@ async function listKeys(store: RemoteStore, options: ListingOptions): Promise<vo
 }
 
 async function* allPages(store: RemoteStore, options: ListingOptions): AsyncGenerator<KeyPage> {
-  // Without a delimiter, drop each prefix that a shorter prefix covers. With a delimiter, keep it, because
-  // each prefix lists only its direct children.
+  // A listing without a delimiter includes all keys below its prefix, so the prefix `a/` makes `a/b/`
+  // redundant. A listing with a delimiter includes only the direct children of its prefix, so both prefixes
+  // are needed.
   const prefixes = (options.delimiter === undefined ? disjointPrefixes : distinctPrefixes)(options.prefix)
   for (const prefix of options.reverse ? prefixes.toReversed() : prefixes)
     yield* matchingPages(store, prefix, options)
@@ -121,8 +122,9 @@ async function* matchingPages(
   if (match === undefined) return yield* store.pages(query)
   const matchesPattern = compileGlob(Buffer.from(match))
   const patternPrefix = literalPrefix(Buffer.from(match)).toString()
-  // Narrow the listing to the pattern's text before its first wildcard. Do not narrow a listing with a
-  // delimiter, because its prefix selects the folder whose children are listed.
+  // List only the keys that begin with the pattern's literal prefix, its text before the first wildcard. With
+  // a delimiter, keep the user's prefix instead, because that prefix selects the folder whose children are
+  // listed.
   const prefix =
     delimiter === undefined && patternPrefix.startsWith(givenPrefix) ? patternPrefix : givenPrefix
   for await (const fullPage of store.pages({ ...query, prefix })) {

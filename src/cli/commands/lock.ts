@@ -22,13 +22,14 @@ type LockingOptions = ConnectionOptions & {
 }
 
 /**
- * The time between SIGTERM and SIGKILL after the lock was lost, as a fraction of the lock's TTL. The SDK
- * reports a lock as lost a tenth of its TTL before another client can acquire it.
+ * If the lock is lost, the command gets SIGTERM, and SIGKILL after this fraction of the lock's TTL. The SDK
+ * reports the loss a tenth of the TTL before another client can acquire the lock. So the command is killed
+ * before there is a new holder.
  */
 const graceFractionOfTtl = 0.1
 /**
- * The time between SIGTERM and SIGKILL for processes that remain after the command has ended, in
- * milliseconds. The lock is still held during this time.
+ * The command may leave child processes behind when it ends. They get SIGTERM, and SIGKILL after this many
+ * milliseconds. The lock stays held until they have ended.
  */
 const leftoverProcessGraceMs = 10_000
 
@@ -94,8 +95,9 @@ async function runWithLock(
 }
 
 /**
- * Tells the user that the cluster is unreachable, because otherwise a wrong endpoint would look like a lock
- * that is never free. Acquiring the lock reports all other errors.
+ * Tells the user that the cluster is unreachable. Without this message, a wrong endpoint would look like a
+ * lock that is never free. Other errors are ignored here, because the attempt to acquire the lock fails with
+ * them too.
  */
 function reportOutage(error: unknown): void {
   if (isTrivetError(error) && error.retryable)

@@ -53,7 +53,8 @@ async function logIn(rule: string, options: LoginOptions): Promise<void> {
   const { secret, expires, time } = readBySchema(LoggedIn, body)
   print(options, body, secret)
   if (options.json) return
-  // Print a duration, because `expires` is in cluster time, which may differ from every wall clock for hours.
+  // Print the remaining duration instead of the expiry time. The expiry is in the cluster's own time, which
+  // can differ from the user's wall clock.
   const remainingSeconds = Math.max(0, Math.floor((Date.parse(expires) - Date.parse(time)) / 1000))
   process.stderr.write(
     `The secret expires in ${Math.floor(remainingSeconds / 60)} min ${remainingSeconds % 60} s.\n`,

@@ -133,8 +133,8 @@ function withAddressFlags(command: Command): Command {
 }
 
 /**
- * Shows the progress of the learner until it votes or, as a read replica, has caught up. Does not wait with
- * `--no-wait`.
+ * Waits until a new member has become a voter, and shows its progress. For a read replica, it waits until the
+ * replica has caught up. With `--no-wait` it returns at once.
  */
 async function waitUntilCaughtUp(
   client: RemoteClient,
@@ -145,8 +145,9 @@ async function waitUntilCaughtUp(
   if (!options.wait)
     return print(options, target, `${id} is a ${options.readOnly ? 'read replica' : 'learner'}`)
   const progress = createProgressBar()
-  // The cluster's commit index at each of the last few polls. A read replica has caught up once it reaches
-  // the oldest of them, because under load a distant replica never reaches the newest.
+  // The cluster's commit index at each of the last four polls. A read replica counts as caught up when it has
+  // applied the oldest of these indexes. The newest index would be too strict, because under load a distant
+  // replica always lags a little.
   let recentCommitIndexes: readonly number[] = []
   for (; ; await delay(checkIntervalMs)) {
     const cluster = await clusterIfAvailable(client)
@@ -172,8 +173,8 @@ function highestCommitIndex(members: readonly Pick<MemberDescription, 'commitInd
 }
 
 /**
- * Fetches the cluster's status, or undefined while the cluster is unavailable. An outage does not end the
- * wait, because an election is shorter than a learner's catch-up.
+ * Fetches the cluster's status, or returns undefined while the cluster is unavailable. The caller then keeps
+ * waiting, because a short outage such as an election does not stop a new member from catching up.
  */
 async function clusterIfAvailable(client: RemoteClient): Promise<ClusterDescription | undefined> {
   try {

@@ -26,7 +26,8 @@ function environmentVariable(name: string): string | undefined {
 }
 
 /**
- * Reads a boolean environment variable. Throws for any other value, because a typo must not count as false.
+ * Reads a boolean environment variable. Throws unless its value is `true`, `false`, `1` or `0`, because a
+ * typo must not count as false.
  */
 function isVariableTrue(name: string): boolean {
   const text = environmentVariable(name) ?? 'false'
@@ -170,7 +171,8 @@ export function addServerCommands(program: Command, setExitStatus: (status: numb
         command.error('error: the node id must be given with --node or TRIVET_NODE', { exitCode: 2 })
       const data = flags.data ?? environmentVariable('TRIVET_DATA')
       const logOutput = flags.logOutput ?? logOutputOf(environmentVariable('TRIVET_LOG_OUTPUT') ?? 'file')
-      // This must come first, because loading the following modules would already grow V8's young generation.
+      // Stop the growth of V8's young generation before importing the node's modules. Loading them would
+      // already enlarge it, and V8 hardly ever shrinks it again.
       const { stopYoungGenerationGrowth } = await import('../server/heap.ts')
       stopYoungGenerationGrowth()
       const { start } = await import('../server/start.ts')

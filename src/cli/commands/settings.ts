@@ -51,8 +51,9 @@ export function settingChangesOf(command: Command): StoreChanges {
 }
 
 /**
- * Formats a table of stores or apps. It has columns for history and quotas only if such a setting is in use,
- * so that existing shell scripts can still parse it.
+ * Formats a table of stores or apps. The columns for history and quotas appear only if a row has such a
+ * setting. So the table keeps its earlier format for users without these settings, whose shell scripts may
+ * parse it.
  */
 export function tableWithSettings<Row extends SettingsDescription>(
   titles: readonly string[],

@@ -35,9 +35,9 @@ export async function storesOfComponent(path: string, component: string): Promis
 }
 
 /**
- * Formats the tables of Spin's runtime configuration for these stores. The secret is a placeholder, because
- * standard error often goes to a log. The address is a placeholder, because Trivet does not know the load
- * balancer.
+ * Formats the entries for these stores in Spin's `runtime-config.toml`. The Redis URLs have a placeholder for
+ * the secret, because the text goes to standard error, which is often logged. They have a placeholder for the
+ * address too, because Trivet does not know the address of the user's load balancer.
  */
 export function spinUrlsText(stores: readonly string[]): string {
   const lines = stores.flatMap((store) => [

@@ -8,9 +8,9 @@ import { describeHolders, type UpgradeDescription } from '../../protocol/upgrade
 const releaseByCommandVersion: Readonly<Record<number, string>> = { 7: '0.2.0', 8: '0.3.0', 9: '0.4.0' }
 
 /**
- * The states of `wayBack`, which says whether a downgrade is still possible. If the nodes report different
- * states, `trivet status` shows the earliest state in this list. `closed` is first, because a wrong `open`
- * would make an operator stop the cluster for a downgrade that must fail.
+ * The values of `wayBack`, the status field that says whether a downgrade is still possible. If the nodes
+ * report different values, `trivet status` shows the value that comes first in this list. `closed` comes
+ * first, because an operator who wrongly saw `open` would stop the cluster for a downgrade that must fail.
  */
 const downgradeStatePrecedence: readonly UpgradeDescription['wayBack'][] = [
   'closed',
@@ -20,9 +20,9 @@ const downgradeStatePrecedence: readonly UpgradeDescription['wayBack'][] = [
 ]
 
 /**
- * Returns the notes about an upgrade, one sentence per fact. `best` is the node's response that the status
- * table shows. It may come from an older node, which reports nothing about upgrades, so the responses of the
- * other nodes count too.
+ * Returns the notes about an upgrade, one sentence per fact. `bestView` is the response that the status table
+ * shows. It may come from a node of an older release, which reports nothing about upgrades. So this function
+ * also reads `views`, the responses of all nodes.
  *
  * The note that a downgrade is no longer possible is omitted if the cluster has a problem, because the note
  * would look like the problem's cause. It is also omitted for a cluster that was never upgraded.

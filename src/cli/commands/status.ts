@@ -1,5 +1,6 @@
-// `trivet status`: asks every endpoint for its view of the cluster. It shows the view of a node that knows a
-// leader, the nodes that disagree with that view, and the problems that the nodes have found.
+// `trivet status`: asks every endpoint for its view of the cluster. It shows one node's view as a table, and
+// prefers a node that knows a leader. Below the table it lists the nodes that disagree, and the problems that
+// the nodes have found.
 
 import type { ClusterDescription, MemberDescription } from '../../protocol/cluster.ts'
 import type { ProblemCode, ReceivedFinding } from '../../protocol/diagnosis.ts'
@@ -21,8 +22,9 @@ type ReachedEndpoint = Extract<EndpointView, { cluster: ClusterDescription }>
 const slowNodeWaitMs = 1000
 
 /**
- * Asks every endpoint separately. If none answers within `slowNodeWaitMs`, waits for the first response until
- * the connection's timeout. Rejects when there is none.
+ * Asks every endpoint for its view of the cluster, and gives each `slowNodeWaitMs` to respond. If no endpoint
+ * responds in that time, it asks again and waits for the first response, up to the connection's timeout.
+ * Rejects if no endpoint responds at all.
  */
 export async function queryEndpoints(connection: ClusterAccess): Promise<readonly EndpointView[]> {
   const connectionTimeoutMs = toMilliseconds(connection.timeout, 'timeout')
@@ -44,8 +46,9 @@ export async function queryEndpoints(connection: ClusterAccess): Promise<readonl
 }
 
 /**
- * Checks for a quorum with a linearizable read, because a node still names its leader for a while after the
- * quorum is lost. Returns the error, or undefined on success.
+ * Checks that the cluster has a quorum, by making a linearizable read. Asking a node for its leader would not
+ * be enough, because a node still names the leader for a while after the quorum is lost. Returns the read's
+ * error, or undefined on success.
  */
 export async function checkQuorum(connection: ClusterAccess): Promise<TrivetError | undefined> {
   await using client = connectRemote(connection, { fewWrites: true })
@@ -86,8 +89,8 @@ export async function fetchNotReadyFindings(
 }
 
 /**
- * The problems that only the affected node can report. They keep that node from talking to the other nodes,
- * which therefore see only that the node is down.
+ * The problems that only the affected node can report. Each keeps the node from talking to the other nodes,
+ * so the other nodes can report only that it is down.
  */
 const selfReportedProblems: ReadonlySet<string> = new Set<ProblemCode>([
   'second-cluster',
@@ -101,9 +104,11 @@ const selfReportedProblems: ReadonlySet<string> = new Set<ProblemCode>([
 ])
 
 /**
- * Returns the problems to show. These are all problems in `bestView`, the status that the table shows, and
- * the problems that other nodes report about themselves. The other nodes' claims about the quorum are
- * omitted, because a partitioned node may suggest a recovery while the rest of the cluster still serves.
+ * Returns the problems to show. These are the problems in `bestView`, the status that the table shows, and
+ * the problems that other nodes report about themselves.
+ *
+ * What other nodes say about the quorum is omitted. A partitioned node may believe that the quorum is lost,
+ * and suggest a recovery, while the rest of the cluster still serves.
  */
 export function findingsToShow(
   bestView: ClusterDescription,
@@ -203,8 +208,8 @@ export function statusText(cluster: ClusterDescription): string {
 }
 
 /**
- * Whether the cluster has a leader and all members are healthy. It does not rely on findings, because older
- * nodes report none.
+ * Whether the cluster has a leader and all members are healthy. It reads the members' states instead of the
+ * problems that nodes report, because nodes of older releases report no problems.
  */
 export function looksHealthy({ leader, members }: ClusterDescription): boolean {
   return leader !== undefined && members.every((member) => healthText(member) === 'ok')

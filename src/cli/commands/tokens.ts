@@ -100,8 +100,8 @@ function addRotateCommand(tokenCommand: Command): void {
     .addHelpText('after', helpExample('token rotate cart --overlap 1h --secret-file cart.token'))
     .action(async (givenName: string | undefined, options: RotateOptions, command: Command) => {
       const { self, overlap, ttl } = options
-      // Require either a name or `--self`. If the name defaulted to the caller's own token, a shell script
-      // with an empty variable would print an admin's secret.
+      // Require either a name or `--self`, and never assume `--self`. Otherwise a shell script whose variable
+      // for the name is empty would rotate the caller's own token, and print an admin's new secret.
       if ((givenName === undefined) === (self === undefined))
         command.error('error: give either the name of a token or --self', { exitCode: 2 })
       using api = new ApiClient(await connectionOf(options))
@@ -203,8 +203,8 @@ function addCreateCommand(tokenCommand: Command): void {
       if (manifest !== undefined) await warnOfMissingStores(api, store ?? [])
       const request = { name, ...principalOf({ ...options, store }), ttl, secret }
       const { result, body } = await api.administer((admin) => admin.mintToken(request, {}))
-      // Take the secret from the SDK's result. If the request was retried, the response body has no secret,
-      // but the SDK still knows it.
+      // Take the secret from the SDK's result instead of the response body. The response to a retried request
+      // has no secret, but the SDK still knows it.
       if (secret === undefined) await outputSecret(options, { ...body, ...result }, result)
       else print(options, body, `${name} is created`)
       // The URLs go to standard error, because shell scripts read the secret from standard output.

@@ -55,7 +55,8 @@ async function printUsage(client: RemoteClient, options: UsageOptions, command: 
   const showsSize = only === undefined ? type !== 'monitor' : only === 'size'
   if (!showsSize)
     warnOfIgnoredFlags(command, ['store', 'prefix', 'delimiter'], 'only the load is shown, which is by token')
-  // Fetch the load statistics before measuring the sizes, because the measuring scans would show up as load.
+  // Fetch the load statistics before measuring the sizes. Measuring scans the keys, and these scans would
+  // show up as load.
   const load = showsLoad ? await client.usage({ limit }) : undefined
   const sizes: (StorePrefix & KeyCount)[] = []
   for (const { store, prefix } of showsSize ? await prefixesToMeasure(client, ownToken, options) : [])
@@ -65,8 +66,8 @@ async function printUsage(client: RemoteClient, options: UsageOptions, command: 
 }
 
 /**
- * Returns the stores and prefixes to measure. Without `--prefix`, a token that is restricted to prefixes
- * measures those prefixes.
+ * Returns the stores and prefixes to measure. Without `--prefix`, whole stores are measured. If the token may
+ * read only some prefixes of a store, those prefixes are measured instead.
  */
 async function prefixesToMeasure(client: RemoteClient, { grants }: Me, options: UsageOptions): Promise<StorePrefix[]> {
   const stores =

@@ -48,8 +48,8 @@ type SupervisedNode = {
   /** The last line that the node printed on standard error. */
   lastStderrLine: string
   /**
-   * A node that has exited is `down`. It becomes `restartedByHand` when it is ready again, which means that
-   * the user has restarted it by hand.
+   * The state is `down` after the node's process has exited. `trivet dev` never restarts a node. So if a node
+   * that was down is ready again, the user has started it, and the state becomes `restartedByHand`.
    */
   state: 'starting' | 'ready' | 'down' | 'restartedByHand'
 }
@@ -63,10 +63,11 @@ export async function dev(options: RunOptions): Promise<number> {
   try {
     await checkPorts(plan, hasClusterFile, options)
   } catch (error) {
-    // Check for another `trivet dev` in this directory before checking the ports. It would occupy the same
-    // ports, and an error that names its process is more helpful.
+    // A port is not available. The likely cause is another `trivet dev` in this directory, which uses the
+    // same ports. If so, throw an error that names its process, because that is more helpful.
     await refuseIfClaimed(options.data, files.pidPath)
-    // A node that the user has restarted by hand outlives `trivet dev`, and may still use the port.
+    // The port may also belong to a node that the user has restarted by hand, because such a node outlives
+    // `trivet dev`.
     for (const { data } of plan.nodes) await refuseIfClaimed(data, nodePidPath(data))
     throw error
   }
@@ -174,7 +175,8 @@ class DevCluster {
     if (this.#isStopping) return
     supervised.state = 'down'
     const { node } = supervised
-    // A node that fails because of its configuration has no log yet.
+    // Mention the log only if it exists. A node that fails because of its configuration exits before it
+    // creates the log.
     const logHint = existsSync(logPath(node.data)) ? `; its log is ${logPath(node.data)}` : ''
     const reason = await this.#lastErrorText(supervised, process.pid)
     printLine(`${node.id} ${describeExit(exit)}${logHint}.${reason} Bring it back with:`, 'stderr')
@@ -193,7 +195,8 @@ class DevCluster {
       if (error === undefined || (lastStderrLine !== '' && error.endsWith(lastStderrLine))) return ''
       return ` The last error there: ${error.replace(/\.$/, '')}.`
     } catch (error) {
-      // An unreadable log must not end the other nodes.
+      // Report an unreadable log instead of throwing, because an exception here would end `trivet dev` and
+      // with it the other nodes.
       return ` That log cannot be read: ${error instanceof Error ? error.message : String(error)}.`
     }
   }
@@ -308,9 +311,11 @@ class DevCluster {
   }
 
   /**
-   * Returns the dashboard's URL, with the token in the fragment, which browsers do not send to servers. If
-   * standard output is not a terminal, it may be a log, which must not contain a secret. The URL then has a
-   * shell expression that reads the token's file, instead of the token.
+   * Returns the dashboard's URL, which logs the user in. The token is in the URL's fragment, which browsers
+   * do not send to servers.
+   *
+   * If standard output is not a terminal, it may be a log, and a log must not contain a secret. So the URL
+   * then has a shell expression that reads the token's file, instead of the token.
    */
   #dashboardUrl(url: string): string {
     const token = process.stdout.isTTY
@@ -320,9 +325,11 @@ class DevCluster {
   }
 
   /**
-   * Reports when a node that was down is ready again, and when a node that was started by hand has ended.
-   * Returns if all nodes have ended before the cluster was ever ready. Otherwise it continues even when all
-   * nodes are down, because the user may restart them.
+   * Watches for nodes that the user restarts by hand. Prints a line when such a node is ready, and when it
+   * has ended again.
+   *
+   * Returns when `trivet dev` stops, or if all nodes have exited before the cluster was first ready. Once the
+   * cluster has been ready, it keeps watching even if all nodes are down, because the user may restart them.
    */
   async #monitorRestarts(): Promise<void> {
     while (!this.#isStopping && (this.#hasBeenReady || this.#runningNodes().length > 0)) {
@@ -383,7 +390,8 @@ async function notReadyReason(node: DevNode): Promise<string | undefined> {
     const { detail } = Object(await response.json()) as { detail?: unknown }
     return typeof detail === 'string' ? detail : `it answers ${response.status}`
   } catch (error) {
-    // A failed request also counts as a reason: the node does not listen yet, or is too slow.
+    // The request fails if the node does not listen yet, or is too slow. Return that error as the reason why
+    // the node is not ready.
     const cause = error instanceof Error && error.cause instanceof Error ? error.cause : error
     return cause instanceof Error ? cause.message : String(cause)
   }

@@ -38,7 +38,10 @@ export function devFilesIn(data: string): DevFiles {
   }
 }
 
-/** Placeholders for the variables that the nodes will get in their environment. */
+/**
+ * `cluster.yml` refers to environment variables that only the nodes' processes get. These placeholder values
+ * let this process validate the file.
+ */
 const placeholderEnvironment = { [adminTokenVariable]: '-'.repeat(43), [httpListenVariable]: '127.0.0.1:1' }
 
 /**
@@ -71,8 +74,11 @@ export async function checkPorts(plan: DevPlan, hasClusterFile: boolean, options
 }
 
 /**
- * Creates the missing files: the admin token, the nodes' peer keys, and finally `cluster.yml`, which is
- * written atomically. So an interrupted first start can simply be repeated. Returns the admin's secret.
+ * Creates the missing files: the admin token, the nodes' peer keys, and `cluster.yml`. Returns the admin's
+ * secret.
+ *
+ * `cluster.yml` is written last, and atomically. If the first start is interrupted, that file is missing, so
+ * the next start completes the other files.
  */
 export async function createMissingFiles(plan: DevPlan, hasClusterFile: boolean, options: DevOptions): Promise<string> {
   const { configPath, tokenPath } = devFilesIn(options.data)

@@ -92,7 +92,7 @@ export function planCluster(options: DevOptions): DevPlan {
 
 /**
  * Returns the text of `cluster.yml` for a plan. Its paths are relative to the file, so that the directory can
- * be moved. `peers` has the nodes' peer ids, in the plan's order.
+ * be moved. `peerIds` has the nodes' peer ids, in the plan's order.
  */
 export function clusterFile(plan: DevPlan, options: DevOptions, peerIds: readonly string[]): string {
   const nodes = plan.nodes.map(({ id, http, p2p, data }, index) => [
@@ -165,7 +165,10 @@ function refuseConflictingFlags(
     throw mismatchError('host', `for the host ${hostname}`)
 }
 
-/** Lists the ports that a plan needs. Each comes with its purpose, its host, and the flag that changes it. */
+/**
+ * Lists the ports that a plan needs. Each entry has the listener's name, its host, and the flag that changes
+ * the port.
+ */
 export function portsOf(
   plan: DevPlan,
   host: string,

@@ -23,7 +23,10 @@ type ApiResponse = {
 
 const requestTimeoutMs = 3000
 
-/** The allowance for the API server's clock being ahead of this pod's, in milliseconds. */
+/**
+ * The API server's clock may be ahead of this pod's. So a token that expires within this many milliseconds
+ * may already have expired for the API server.
+ */
 const clockSkewMs = 60_000
 
 /**
@@ -55,14 +58,15 @@ export async function createSecret(name: string, values: Readonly<Record<string,
 
 /**
  * Extracts the resource from a response of the API server. Returns undefined if the resource does not exist
- * or is being deleted. Throws for any other failure, because treating a failure as a deleted StatefulSet
- * would remove cluster members.
+ * or is being deleted. Throws for any other failure. Otherwise the caller could mistake a failure for a
+ * deleted StatefulSet, and remove that StatefulSet's members from the cluster.
  */
 export function resourceFromResponse({ path, status, body, token }: ApiResponse): Resource | undefined {
   const { metadata, spec, reason } = Object(body)
   if (status === 404 && reason === 'NotFound') return undefined
-  // The kubelet does not renew the token of a terminating pod, so this 401 does not mean that the chart was
-  // uninstalled.
+  // Distinguish an expired token from a denied request. The caller takes a denial as a sign that the Helm
+  // chart was uninstalled. But a token also expires while a pod waits to terminate, because the kubelet no
+  // longer renews it.
   if (status === 401 && expiryOf(token) < Date.now() + clockSkewMs)
     throw new Error('The token of the service account has expired.')
   if (status === 401 || status === 403)
@@ -82,7 +86,7 @@ function expiryOf(token: string): number {
   return typeof exp === 'number' ? exp * 1000 : Number.POSITIVE_INFINITY
 }
 
-/** Sends a POST request if `created` is given, and otherwise a GET request. */
+/** Sends a POST request if `resourceToCreate` is given, and otherwise a GET request. */
 async function sendApiRequest(
   { apiServer, account }: ApiServerAccess,
   path: (namespace: string) => string,

@@ -16,7 +16,7 @@ import { backup } from '../transfer/backup.ts'
 import { verifyBackup } from '../transfer/verify-backup.ts'
 
 export type BackupStorage = {
-  /** Lists the files at this path. Returns undefined if the path is itself a file. */
+  /** Lists the files in the directory `path`. Returns undefined if `path` is a file. */
   listFileNames(path: string): Promise<readonly string[] | undefined>
   pathOf(path: string, name: string): string
   /** Takes a backup of the cluster. The file gets the name `path` only after it has been verified. */
@@ -37,14 +37,16 @@ export const rcloneStorage: BackupStorage = {
   async listFileNames(path) {
     const listing = await text(runRclone(['lsf', '--files-only'], [path]))
     const names = listing.split('\n').filter((name) => name !== '')
-    // rclone lists a path that is a file like a directory that contains only this file.
+    // Detect that `path` is a file and not a directory. rclone lists a file like a directory whose only entry
+    // has the file's own name.
     return names.length === 1 && path.split(/[:/]/).at(-1) === names[0] ? undefined : names
   },
   pathOf: (path, name) => (/[:/]$/.test(path) ? path + name : `${path}/${name}`),
   async write(path, options, progress) {
     const connection = await findConnection(options, process.env)
     const response = await openStream(connection, { method: 'GET', path: '/v1/backup', effect: 'none' })
-    // Upload under a temporary name, because rclone cannot tell a broken stream from a complete one.
+    // Upload under a temporary name, and rename the file only after reading it back. If the backup stream
+    // breaks, rclone takes that for the stream's end, and stores an incomplete file.
     const temporaryPath = partialPath(path)
     await buffer(runRclone(['rcat'], [temporaryPath], chunksOf(response)))
     const { header, keys, digest } = await verifyBackup(runRclone(['cat'], [temporaryPath]), {
@@ -79,8 +81,8 @@ async function* runRclone(
     throw hasCode(cause, 'ENOENT') ? new Error('rclone is not on the PATH: install it.', { cause }) : cause
   })
   const childClosed = once(child, 'close')
-  // A failure to write the input is reported only if rclone has succeeded, because a failed rclone also
-  // breaks the pipe.
+  // Keep an error from writing rclone's input for later, and throw it only if rclone succeeds. If rclone
+  // fails, the write fails too, but rclone's own failure is the real cause.
   const inputWritten = Promise.allSettled([pipeline(input, child.stdin)])
   try {
     yield* child.stdout

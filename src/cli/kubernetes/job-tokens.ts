@@ -1,11 +1,16 @@
-// Gives the tokens `monitor` and `backup` their secrets from the Helm chart's Secret, but never restores a
-// secret that was rotated or revoked.
+// Part of the Helm chart's setup job: gives the tokens `monitor` and `backup` the secrets from the chart's
+// Kubernetes Secret. It never makes a rotated or revoked secret valid again.
 //
 // The cluster forgets a rotated or revoked secret, so such a secret looks like a new one. The setup job
-// therefore leaves a marker for each secret that it has seen valid. A marker is a token whose own secret
-// nobody has. Tokens are used because they are durable, come back with a backup, and unlike keys do not
-// prevent a restore. The audit log covers the secrets that an operator has both issued and revoked between
-// two jobs.
+// therefore leaves a marker for each secret that it has seen valid. An invalid secret with a marker was
+// revoked.
+//
+// A marker is a token whose name contains a hash of the secret, and whose own secret nobody has. Markers are
+// tokens because tokens are durable and part of a backup. Keys would not do, because a cluster with keys
+// refuses a restore.
+//
+// A secret has no marker if an operator has both issued and revoked it between two jobs. The job looks for
+// such secrets in the audit log.
 
 import { createHash } from 'node:crypto'
 import type { AuditEntry } from '../../protocol/audit.ts'
@@ -16,8 +21,8 @@ import type { ClusterAccess } from '../client/connection.ts'
 export type JobToken = { readonly name: 'monitor' | 'backup'; readonly secret: string }
 
 /**
- * Makes `secret` valid for the token. Resolves with a message for the operator if the secret must stay
- * invalid. It is idempotent.
+ * Makes `secret` a valid secret of the token `name`, unless it may have been rotated or revoked. In that case
+ * it resolves with a message for the operator. Calling it again changes nothing.
  */
 export async function activateTokenSecret(
   admin: RemoteClient,
@@ -45,8 +50,9 @@ export async function activateTokenSecret(
     await admin.mintToken({ name, secret, ...(name === 'backup' ? { backup: true } : { monitor: true }) })
     process.stdout.write(`created the token ${name}\n`)
   }
-  // Create the marker (the record that this secret has been valid) after the token. In the other order, a job
-  // that is killed in between would make the next job mistake the unused secret for a revoked one.
+  // Create the marker, which records that this secret has been valid, only after the token. Suppose that the
+  // marker came first, and the job were killed in between. The next job would find an invalid secret with a
+  // marker, and mistake it for a revoked secret.
   if (!hasMarker)
     await admin.mintToken({
       name: markerName,
@@ -76,8 +82,8 @@ async function mayHaveUnrecordedRevocation(
     hasAuditGap ||= newerEntryId !== undefined && id !== newerEntryId - 1
     newerEntryId = id
     if (action === 'restore') return hasAuditGap || wasRotatedOrRevoked
-    // This entry shows that a setup job has recorded a valid secret. That job has already examined all older
-    // entries, so stop here. Missing entries after this one could still hide a revocation.
+    // An earlier setup job created this marker after it had examined all older audit entries, so the search
+    // can stop. A revocation is then possible only if some newer entries are missing from the log.
     if (action === 'token-create' && String(details['name']).startsWith(markerPrefix(name)))
       return hasAuditGap
     if (details['name'] !== name) continue

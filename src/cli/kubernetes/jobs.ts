@@ -26,8 +26,8 @@ type SetupOptions = JobOptions & {
 const backupNamePattern = /^trivet-\d{8}T\d{6}Z\.backup$/
 
 /**
- * A revision at or above this means that the cluster has been restored or recovered. Writes alone never reach
- * it, and a restore or recovery jumps past it atomically (`revisionAfterLoss`).
+ * A cluster whose revision is at least this high has been restored or recovered. Both operations make the
+ * revision jump to this value or above (`revisionAfterLoss`), and ordinary writes never reach it.
  */
 const minRestoredRevision = 1e12
 
@@ -101,8 +101,8 @@ async function runSetupJob(options: SetupOptions): Promise<void> {
   const connection = await connectionOf(options)
   await using admin = connectRemote(connection, { fewWrites: true })
   const revision = await revisionOnceServing(admin)
-  // Restore before the backup token is created. Otherwise a scheduled backup of the still empty cluster could
-  // push a good backup out of the retention.
+  // Restore before creating the backup token, without which no scheduled backup can run. A backup of the
+  // still empty cluster would count toward `--keep`, and could cause a good backup to be deleted.
   if (options.restore !== undefined) {
     if (revision < minRestoredRevision) await restoreFrom(options.restore, options)
     else process.stdout.write('skipped the restore, because this cluster has been restored or recovered\n')
@@ -125,7 +125,8 @@ async function restoreFrom(path: string, options: JobOptions): Promise<void> {
     ?.filter((name) => backupNamePattern.test(name))
     .sort()
     .at(-1)
-  // Object storage lists a missing file as an empty directory.
+  // The path has no backup. It may also be the mistyped name of a file, because object storage lists a
+  // missing file as an empty directory.
   if (names !== undefined && newestBackup === undefined)
     throw new Error(
       `${path} does not exist, or has no scheduled backup: check the path, or name the file to restore.`,

@@ -23,8 +23,8 @@ type StartPod = (runningNode: RunningNode) => Promise<() => Promise<void>>
 const requestTimeoutMs = 3000
 
 /**
- * Once the cluster no longer needs this node, the node must stop within this many milliseconds. Kubernetes
- * would not end a hanging stop soon, because the pod's grace period is long.
+ * Once the cluster no longer needs this node, the node must stop within this many milliseconds, or the
+ * process exits. Kubernetes would kill a hanging node only after the pod's grace period, which is long.
  */
 const stopTimeoutMs = 60_000
 
@@ -38,8 +38,9 @@ export async function preparePod(options: PodOptions): Promise<StartPod> {
   if (!isVoter && ordinalOf(ownNode.id, readReplicaStatefulSetOf(statefulSet)) === undefined)
     throw new Error(`${ownNode.id} is not a pod of the StatefulSet ${statefulSet}: correct TRIVET_STATEFUL_SET.`)
   const hasNoPeerKey = (await readPeerKey(peerKeyPath(data))) === undefined
-  // A new node that joins an existing cluster gets a random peer key now. Otherwise it would start with the
-  // bootstrap key that is derived from the cluster's secret, and would have to exit to replace that key.
+  // Give a new node a random peer key if it will join an existing cluster. A node without a key uses its
+  // bootstrap key, which is derived from the cluster's secret. That key is meant for the initial members, and
+  // a later node would have to exit to replace it.
   if (hasNoPeerKey && (!isVoter || (await isReady(serviceUrlOf(options))))) await loadPeerKey(data)
   return (runningNode) => startPod({ ...options, ...runningNode })
 }

@@ -1,10 +1,10 @@
-// Runs a node as a pod of a StatefulSet. The cluster's members follow the number of pods, and a pod stops
-// only when the cluster can keep its quorum without it.
+// Runs a node as a pod of a StatefulSet. It adds and removes cluster members to match the number of pods. It
+// also delays the pod's stop until the cluster can keep its quorum without this node.
 //
-// A pod that is not a member adds itself. The leader removes the members whose pods were scaled away, even if
-// these pods no longer run. Both send the same requests as an operator, so the leader's checks apply. A
-// member with a lost volume is never replaced automatically, because only the operator knows whether its disk
-// may come back (`safety.md`, rule 10).
+// A pod that is not a member adds itself. After a scale-down, the leader removes the members whose pods were
+// deleted. Both send the same requests as an operator, so the leader's safety checks apply. A member with a
+// lost volume is never replaced automatically, because only the operator knows whether its disk may come back
+// (`safety.md`, rule 10).
 
 import type { Logger } from 'pino'
 import type { NodeAddress } from '../../node/config/settings.ts'
@@ -40,8 +40,8 @@ export type PodDependencies = {
   /** Whether the pod with this name exists, and is not being deleted. */
   readonly hasPod: (name: string) => Promise<boolean>
   /**
-   * Whether the namespace is being deleted. Kubernetes then ends the pods first, and keeps the StatefulSet
-   * until they are gone.
+   * Whether the pod's namespace is being deleted. The StatefulSet does not show that, because Kubernetes ends
+   * the pods first, and deletes the StatefulSet only afterwards.
    */
   readonly isNamespaceDeleted: () => Promise<boolean>
   /** Whether the node at this address is ready. Never rejects. */
@@ -65,14 +65,15 @@ const reconcileIntervalMs = 3000
 const recheckIntervalMs = 1000
 
 /**
- * A pod stops without further waiting once its node has not been ready for this many milliseconds. That is
- * longer than an election, so the node is not part of a working quorum.
+ * A pod delays its stop to protect the quorum. It gives up once its node has not been ready for this many
+ * milliseconds. That is longer than an election, so by then the node is not part of a working quorum.
  */
 const maxNotReadyMs = 15_000
 
 /**
- * A pod stops once the API server has denied its requests for this many milliseconds. A shorter denial may
- * come from an API server that is starting, or from a Role that is being replaced.
+ * A pod that is delaying its stop gives up once the API server has denied its requests for this many
+ * milliseconds, because the Helm chart was then probably uninstalled. A shorter denial may come from an API
+ * server that is starting, or from a Role that is being replaced.
  */
 const maxDeniedMs = 10_000
 
@@ -91,12 +92,12 @@ export function ordinalOf(id: string, statefulSet: string): number | undefined {
 export class Pod {
   readonly #dependencies: PodDependencies
   /**
-   * A pod joins the cluster at most once after its start, so that a member which an operator removes stays
-   * removed.
+   * False once this pod has been a member since its start, or is stopping. The pod then does not add itself
+   * again, so that a member which an operator removes stays removed.
    */
   #mayJoin = true
   #isStopped = false
-  /** The ids of the members that had lost their pod to a scale-down at the previous check. */
+  /** The members whose pods the previous check found deleted by a scale-down. */
   #leavingIds: readonly string[] = []
   #lastWarning: string | undefined
   /** While this pod waits to stop: the time since which the API server has denied all its requests. */
@@ -146,9 +147,10 @@ export class Pod {
       this.#mayJoin = false
       return
     }
-    // Do not join yet if the node has no log and still uses its bootstrap key. That peer key is derived from
-    // the cluster's secret, so an earlier pod with this name had the same key, and may have voted with it.
-    // Once the node hears from the cluster, it either joins with that key or discards the key (rule 10).
+    // Do not ask to be added while the node knows no cluster and still has its bootstrap key. That peer key
+    // is derived from the cluster's secret, so an earlier pod with this name had the same key. If that pod
+    // has voted, this node must not reuse the key with an empty disk (`safety.md`, rule 10). The node decides
+    // whether to keep or discard the key when it first hears from the cluster.
     if (ownNode.isFirstKey === true && this.#members.length === 0) return
     const adminClient = await this.#dependencies.getAdminClient()
     const { id, http, p2p, peer } = ownNode
@@ -165,8 +167,9 @@ export class Pod {
     if (!this.#members.some(({ self, role }) => self && role === 'leader')) return
     const leavingMembers = (await this.#scaledAwayMembers()) ?? []
     this.#leavingIds = leavingMembers.map(({ id }) => id)
-    // Remove a member only if it was also scaled away at the previous check, so that its pod has had time to
-    // send its clients elsewhere. Remove an unreachable member first, because the quorum may need the others.
+    // Choose at most one member to remove. Consider only the members that the previous check also found
+    // scaled away, so that their pods have had time to send clients elsewhere. Prefer an unreachable member,
+    // because the quorum may need the reachable members. This node comes last.
     const removableMembers = leavingMembers.filter(({ id }) => previouslyLeavingIds.includes(id))
     const memberToRemove =
       removableMembers.find(({ role }) => role === 'unknown') ??
@@ -176,8 +179,9 @@ export class Pod {
   }
 
   /**
-   * Returns the members that the StatefulSets no longer have a pod for. Returns undefined if the voters are
-   * scaled to zero, which stops the cluster but keeps its members.
+   * Returns the members whose pods a scale-down has removed from the StatefulSets. Returns undefined if the
+   * voters' StatefulSet has no pods at all, because scaling to zero stops the cluster but must keep its
+   * members.
    */
   async #scaledAwayMembers(): Promise<readonly Member[] | undefined> {
     const { statefulSet, desiredPodCountOf } = this.#dependencies
@@ -197,15 +201,15 @@ export class Pod {
     const desiredPodCount = await desiredPodCountOf(readReplicaStatefulSet)
     if (desiredPodCount !== undefined)
       return this.#membersWithOrdinalAtLeast(readReplicaStatefulSet, desiredPodCount)
-    // The StatefulSet is missing, but its pods may outlive it while it is replaced, as with
-    // `--cascade=orphan`. So check each pod.
+    // The read replicas' StatefulSet is missing, but its pods may still run:
+    // `kubectl delete --cascade=orphan` keeps them while the StatefulSet is replaced. So check each pod.
     const isGoneByIndex = await Promise.all(
       readReplicas.map(async ({ id, role }) => role === 'unknown' && !(await hasPod(id))),
     )
     return readReplicas.filter((_, index) => isGoneByIndex[index])
   }
 
-  /** Returns the members of a StatefulSet that it would no longer have with only `replicas` pods. */
+  /** Returns the members that would lose their pods if this StatefulSet had only `podCount` pods. */
   #membersWithOrdinalAtLeast(statefulSet: string, podCount: number): readonly Member[] {
     return this.#members.filter(({ id }) => (ordinalOf(id, statefulSet) ?? -1) >= podCount)
   }
@@ -219,9 +223,9 @@ export class Pod {
       const leavingMembers = (await this.#scaledAwayMembers())?.filter(({ voter }) => voter)
       if (leavingMembers === undefined || (await this.#dependencies.isNamespaceDeleted())) return undefined
       if (leavingMembers.some(({ self }) => self)) this.#dependencies.drain()
-      // Every pod delays its stop until the voters whose pods were scaled away have been removed from the
-      // cluster. Otherwise this pod could count those voters toward the quorum, stop, and leave too few
-      // voters once they are gone.
+      // After a scale-down, do not stop until the scaled-away voters have been removed from the cluster.
+      // Those voters may still be ready, so the quorum check below would count them. This pod would stop, and
+      // too few voters would be left once their pods are gone.
       if (leavingMembers.length > 0) return `${idsOf(leavingMembers)} must be removed from the cluster first`
     } catch (error) {
       this.#warn('cannot tell whether the StatefulSet was scaled down', error)
@@ -234,8 +238,8 @@ export class Pod {
   }
 
   async #describeQuorumRisk(): Promise<string | undefined> {
-    // Include the learners, because they will become voters. A member that is being replaced is a learner
-    // until it has caught up.
+    // Count the learners as members, because they will become voters. For example, a member that is being
+    // replaced is a learner until it has caught up.
     const otherMembers = this.#members.filter(({ self, readOnly }) => !self && readOnly !== true)
     // A cluster of one or two members always loses its quorum when a member stops, so waiting would not help.
     if (otherMembers.length < 2) return undefined

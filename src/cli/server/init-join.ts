@@ -33,9 +33,9 @@ type ClusterFileContent = {
 }
 
 /**
- * Creates a key for each node, and adds the node to `cluster.yml`. If the file already has the node and its
- * folder was removed, the machine is being replaced, and the entry gets the new key. Returns the next steps
- * as text. Rejects with a message for the user.
+ * Creates a peer key for each new node, and adds the node to `cluster.yml`. To replace a lost machine, the
+ * operator first removes the node's folder, and the node's existing entry then gets a new key. Returns the
+ * next steps as text. Rejects with a message for the user.
  */
 export async function joinNodes(options: JoinOptions): Promise<string> {
   const directory = resolve(options.directory)
@@ -85,8 +85,8 @@ function portsOf(
 }
 
 /**
- * Rejects if `cluster.yml` already has this node with the key in its folder, or has another node at the same
- * address.
+ * Rejects if the node cannot be added. That is the case if another node has the same address, or if
+ * `cluster.yml` already lists this node with the key that is in its folder.
  */
 async function refuseExistingNode(
   { id, host, http }: PlannedNode,

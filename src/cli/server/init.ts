@@ -137,16 +137,17 @@ function planNode(text: string, { httpPort, p2pPort, tls }: PortOptions): Planne
 }
 
 /**
- * Whether the nodes must listen on 0.0.0.0. They must if they have host names, because many systems resolve
- * their own name to a loopback address.
+ * Whether the nodes must listen on 0.0.0.0 instead of their own addresses. That is needed if a node is given
+ * by host name. Many systems resolve their own name to a loopback address, where other machines cannot reach
+ * the node.
  */
 function needsWildcardAddress(nodes: readonly PlannedNode[]): boolean {
   return nodes.some(({ host }) => !isIPv4(host) && !isIPv6(host) && !isLoopback(host))
 }
 
 /**
- * Returns a node's entry in `cluster.yml`. An IPv6 node overrides the shared `listen`, because it would be
- * unreachable on 0.0.0.0.
+ * Returns a node's entry in `cluster.yml`. If the file makes all nodes listen on 0.0.0.0 (`hasWildcard`), an
+ * IPv6 node gets its own `listen` setting, because 0.0.0.0 accepts only IPv4 connections.
  */
 export function nodeEntry(
   { id, host, http, p2p }: PlannedNode,

@@ -1,5 +1,6 @@
-// Records in the data directory how the node was last started. `trivet recover` needs this record because it
-// has no configuration file, but must contact the current nodes, which an old copy of the data may not know.
+// Records in the data directory how the node was last started, including the nodes of its configuration file.
+// `trivet recover` reads this record to find the other nodes, because it gets no configuration file. The
+// member list in the data is not enough, because an old copy of the data lacks the newer nodes.
 
 import { readFile, writeFile } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
@@ -23,7 +24,8 @@ type LaunchDetails = {
 }
 
 export function launchRecordOf({ config, isConfigRegularFile, usesConfiguredDataDirectory, statefulSet }: LaunchDetails): LaunchRecord {
-  // systemd sets both environment variables when it runs the unit deploy/trivet.service.
+  // Detect that systemd runs this node from the unit deploy/trivet.service. systemd sets `INVOCATION_ID` for
+  // every service, and that unit has the user `trivet`.
   const isSystemdService = process.env['INVOCATION_ID'] !== undefined && process.env['USER'] === 'trivet'
   const dataDirectoryByNode = Object.fromEntries(config.nodes.map(({ id, data }) => [id, resolve(data)]))
   return {

@@ -10,7 +10,9 @@ const defaultMaxBytes = 64 * 1024 * 1024
 type LogFileOptions = {
   /** The size at which the file is rotated, in bytes. */
   readonly maxBytes?: number | undefined
-  /** Logs a failure after which the file can still be written. */
+  /**
+   * Logs a failed rotation or reopening. The log can still be written then, because the old file stays open.
+   */
   readonly logError: (error: unknown, message: string) => void
 }
 
@@ -89,7 +91,8 @@ export class LogFile {
     this.#file.fileSizeBytes = 0
     try {
       const stats = await lstat(this.#path)
-      // Do not rotate a symbolic link, because the operator manages the log at the link's target.
+      // Rotate only a regular file. If `node.log` is a symbolic link, the operator manages the log at the
+      // link's target.
       if (!stats.isFile()) return
       // The old file is named `node.log.old`, because logrotate may already use the name `node.log.1`.
       await rename(this.#path, `${this.#path}.old`)
@@ -115,8 +118,8 @@ export class LogFile {
 async function openFile(path: string): Promise<OpenFile> {
   let fileSizeBytes: number
   try {
-    // Open the file directly first, because a pino destination that never opened throws when the process
-    // exits.
+    // Check that the file can be opened before giving its path to pino. If pino fails to open a file, it
+    // throws later, when the process exits.
     await using file = await open(path, 'a')
     fileSizeBytes = (await file.stat()).size
   } catch (cause) {

@@ -121,7 +121,7 @@ function needsNoQuotes(text: string): boolean {
   return /^[^\s"=]+$/.test(text)
 }
 
-/** Whether a line of `toReadableLine` reports normal operation. */
+/** Whether a human-readable log line (see `toReadableLine`) has the level trace, debug or info. */
 export function isRoutineLine(line: string): boolean {
   return /^[\d:.]{12} (trace|debug|info) /.test(line)
 }
@@ -154,7 +154,8 @@ function parseRecord(line: string): Readonly<Record<string, unknown>> | undefine
     const parsed: unknown = JSON.parse(line)
     return typeof parsed === 'object' && parsed !== null ? { ...parsed } : undefined
   } catch {
-    // The first line of a file's tail is usually incomplete, and so is the last one after a kill.
+    // Skip a line that is not JSON. Reading the end of a file usually starts in the middle of a line, and a
+    // killed node may have left its last line incomplete.
     return undefined
   }
 }

@@ -1,6 +1,7 @@
-// Claims a directory for one process. A lock in the directory shows that a process uses it, and disappears
-// with that process. A file next to the lock has the process id, only for error messages. The file alone
-// proves nothing, because after a kill another process may get the same id.
+// Claims a directory for one process. The process holds a file lock in the directory, which the system
+// releases when the process ends. A pid file next to the lock names the process, but only for error messages.
+// The pid file cannot replace the lock, because it survives a kill, and another process may then get the same
+// id.
 
 import { existsSync } from 'node:fs'
 import { mkdir, rm, writeFile } from 'node:fs/promises'
@@ -27,7 +28,8 @@ export async function claimDirectory(directory: string, pidPath: string): Promis
   const lock = await withPidInLockError(directory, pidPath, () =>
     lockDirectory({ disk: realDisk, directory, openLevel }),
   )
-  // Ignore a failure to write the pid file, because a full disk must not prevent the start.
+  // Ignore a failure to write the pid file. The file only improves an error message, so a full disk must not
+  // prevent the start.
   await writeFile(pidPath, `${process.pid}\n`).catch(() => {})
   return async () => {
     await rm(pidPath, { force: true })

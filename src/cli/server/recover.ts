@@ -116,8 +116,8 @@ async function probeOtherNodes(
     ({ id }) => id !== ownMember?.id,
   )
   const addresses = [...new Set(otherNodes.map(({ http }) => http))]
-  // Certificates are not verified, because a node with an unknown certificate must not be mistaken for a node
-  // that is down.
+  // Do not verify certificates. A running node whose certificate this machine does not trust would otherwise
+  // seem to be down, and the recovery would go ahead although that node still runs.
   const probeByAddress = new Map(
     addresses.map((http) => [http, probeReadiness(http, { timeoutMs: probeTimeoutMs, verifiesCertificate: false })]),
   )

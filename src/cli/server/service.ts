@@ -12,8 +12,8 @@ import { ignoreOutputErrors, waitForStopRequest } from './signals.ts'
 /** The running node, as the process controls it. */
 export type RunningNode = {
   /**
-   * Resolves when the cluster no longer needs the node for its quorum. Without this function, the node stops
-   * immediately.
+   * Resolves when the cluster no longer needs the node for its quorum. If this function is absent, the node
+   * stops without such a wait.
    */
   readonly untilSafeToStop?: (() => Promise<void>) | undefined
   /** Tells clients that the node is about to stop. The node still serves. */
@@ -35,8 +35,8 @@ export type ServiceOptions = {
    */
   readonly shutdownDelayMs: number
   /**
-   * Starts the service. The service calls `onFatal` if continuing would break a safety guarantee, which ends
-   * the process with the error's message.
+   * Starts the node. The node calls `onFatal` if continuing would break a safety guarantee. `onFatal` prints
+   * the error's message, and ends the process.
    */
   readonly startNode: (parts: {
     readonly logger: Logger
@@ -45,8 +45,8 @@ export type ServiceOptions = {
 }
 
 /**
- * Runs a service until the process is told to stop. Returns the exit status. Rejects when the service
- * cannot start. Handles all signals itself, as the first process of a container must.
+ * Runs a node until the process is told to stop. Returns the exit status. Rejects if the node cannot start.
+ * It installs its own signal handlers, because process 1 of a container gets no default handlers.
  */
 export async function runService(options: ServiceOptions): Promise<number> {
   const { id, data, logLevel, logOutput, shutdownDelayMs, startNode } = options
@@ -98,8 +98,8 @@ async function reload({
   await log?.file?.reopen()
   log?.logger.info('SIGHUP: log reopened; reloading the log level, logins and TLS files')
   try {
-    // Wait until the node has started, and then reload, because a starting node may already have read the old
-    // files.
+    // If the node is still starting, wait for it and reload afterwards. Skipping the reload would be wrong,
+    // because the node may already have read the old files.
     await (await service).reload()
   } catch (error) {
     log?.logger.error({ err: error }, 'reload failed: keeping the previous settings')

@@ -4,8 +4,8 @@
 import { isatty } from 'node:tty'
 
 /**
- * A second SIGINT within this many milliseconds is ignored, because npm forwards Ctrl-C to a process that has
- * already got it from the terminal.
+ * A second SIGINT within this many milliseconds does not count as a second Ctrl-C. Under npm, one Ctrl-C
+ * arrives twice: from the terminal, and forwarded by npm.
  */
 const duplicateSignalWindowMs = 500
 
@@ -13,7 +13,8 @@ type SignalHandlers = {
   /** Called for a second SIGINT, because the user does not want to wait any longer. */
   readonly onSecondInterrupt: () => void
   /**
-   * Called for SIGHUP, the signal for services to reload. Without this function SIGHUP is a request to stop.
+   * Called for SIGHUP, which by convention tells a service to reload. If this function is absent, SIGHUP is a
+   * request to stop.
    */
   readonly reload?: () => void
 }
@@ -34,14 +35,15 @@ export function waitForStopRequest({ onSecondInterrupt, reload }: SignalHandlers
     }
     for (const signal of ['SIGINT', 'SIGTERM'] as const) process.on(signal, () => requestStop(signal))
     process.on('SIGHUP', () => {
-      // A closed terminal window also sends SIGHUP. In that case the process has lost its terminal, and stops
-      // instead of reloading.
+      // SIGHUP asks for a reload, but a closed terminal window also sends it. If the process had a terminal
+      // and has lost it, stop instead of reloading.
       if (reload === undefined || (beganAtTerminal && !hasTerminal())) requestStop('SIGHUP')
       else reload()
     })
     if (process.channel !== undefined) {
       process.once('disconnect', () => requestStop('the end of the parent process'))
-      // The IPC channel alone must not keep a process alive that has failed to start.
+      // Unreference the IPC channel. Otherwise the open channel would keep the process alive after a failed
+      // start.
       process.channel.unref()
     }
   })

@@ -90,8 +90,8 @@ export async function start(options: StartOptions): Promise<number> {
     logOutput: options.logOutput,
     shutdownDelayMs: config.http.shutdownDelay,
     startNode: async (loggerAndFatalHandler) => {
-      // A failure to write the launch record is only a warning, because a full disk must not prevent the
-      // start.
+      // A failure to write the launch record is only a warning. Only `trivet recover` needs the record, so a
+      // full disk must not prevent the start.
       await writeLaunchRecord(data, launchRecord).catch((error: unknown) =>
         loggerAndFatalHandler.logger.warn(
           { err: error },
@@ -149,7 +149,8 @@ async function checkStartPreconditions(
   await checkPorts(ownNode, { data, configPath, redis })
   if (config.tls !== undefined) await readTls(config.tls)
   const peer = (await readPeerKey(peerKeyPath(data)))?.peer
-  // A node that derives its first peer key from the cluster's secret may start without a key file.
+  // Skip the checks of the key file if the node can derive its first peer key from the cluster's secret. Such
+  // a node may start without a key file.
   if (ownNode.firstSeed !== undefined) return
   if (peer === undefined) {
     throw new Error(
@@ -181,8 +182,8 @@ async function checkPorts(
     if (p2p !== undefined) await checkCanListen(p2p, `libp2p of ${ownNode.id}`, hints)
     if (redis !== undefined) await checkCanListen(redis, `Redis protocol of ${ownNode.id}`, hints)
   } catch (error) {
-    // Check for a running node in this directory before checking the ports. It would occupy the same ports,
-    // and an error that names its process is more helpful.
+    // A port is not available. The likely cause is a node that already runs in this data directory, with the
+    // same ports. If so, throw an error that names its process, because that is more helpful.
     await refuseIfClaimed(data, nodePidPath(data))
     throw error
   }
@@ -210,12 +211,13 @@ async function startNodeAndServers(options: {
     statefulSet === undefined
       ? undefined
       : await (await import('../kubernetes/pod-setup.ts')).preparePod({ statefulSet, ownNode, data })
-  // Load the servers only if this thread serves clients. Do so before the node opens, because loading blocks
-  // the thread for a while.
+  // Load the REST and Redis servers only if there are no client threads, so that this thread serves the
+  // clients. Load them before the node opens, because loading blocks the thread and would delay Raft's
+  // heartbeats.
   const apiModule = threads === 0 ? await import('../../api/server.ts') : undefined
   const redisModule = threads === 0 && redis !== undefined ? await import('../../redis/server.ts') : undefined
-  // Write the compile cache now, because Node writes it only at a clean exit, and a node that is always
-  // killed would never benefit.
+  // Write Node's compile cache to disk now, to speed up the next start. Node itself writes the cache only at
+  // a clean exit, which a process that is always killed never reaches.
   flushCompileCache()
   const node = await openNode({
     settings,

@@ -3,9 +3,9 @@
 import { availableParallelism } from 'node:os'
 
 /**
- * Returns the default number of client threads for each of `nodes` nodes that share this machine. It is 0 if
- * a node has two cores or fewer, because threads would only make calls slower. It is at most 1 except on
- * Linux, because elsewhere only one socket can listen on a port.
+ * Returns the default number of client threads per node, if `nodes` nodes share this machine. It is 0 if each
+ * node has two cores or fewer, because threads would then only make calls slower. Outside Linux it is at most
+ * 1, because only Linux lets several threads share a port.
  */
 export function defaultThreadCount(nodes = 1): number {
   const coresPerNode = Math.floor(availableParallelism() / nodes)

@@ -13,16 +13,20 @@ import { pressure, processMemoryMeter } from '../../budget/pressure.ts'
 const MiB = 1024 * 1024
 
 /**
- * A call of `malloc_trim` that frees fewer bytes than this doubles the wait before the next call. The longer
- * wait ends early once the process has grown by this many bytes.
+ * If a call of `malloc_trim` frees fewer bytes than this, the wait before the next call doubles. That wait
+ * ends early if the process's memory grows by this many bytes.
  */
 const minUsefulTrimBytes = 16 * MiB
+/**
+ * The time between two calls of `malloc_trim` is from `min` to `max` milliseconds. While the process uses
+ * little memory, its memory is checked only at the interval `atLowMemoryUse`.
+ */
 const trimIntervalMs = { min: 250, max: 8000, atLowMemoryUse: 2000 }
 
 /**
- * The pause after a call of `malloc_trim`, as a multiple of the call's duration, for each level of memory
- * pressure. Trimming is not free: it locks one heap after another, and each page that is used again costs a
- * page fault.
+ * The minimum pause after a call of `malloc_trim`, as a multiple of the call's duration, for each level of
+ * memory pressure. The pause limits the cost of trimming: a call locks one heap after another, and each
+ * returned page causes a page fault when it is used again.
  */
 const cooldownFactors = { high: 19, critical: 4 }
 
@@ -52,7 +56,8 @@ async function trimLoop(): Promise<void> {
       (bytesBeforeTrim < pressure.critical ? cooldownFactors.high : cooldownFactors.critical)
     const hasGrown = bytesBeforeTrim - lastTrim.bytesAfterTrim >= minUsefulTrimBytes
     if (performance.now() - lastTrim.endedAt < Math.max(cooldownMs, hasGrown ? 0 : lastTrim.waitMs)) continue
-    // Load koffi only at the first trim, because it takes memory itself.
+    // Load koffi, the library for calling C functions, only when the first trim is due, because the library
+    // takes memory itself.
     mallocTrim ??= await loadTrim()
     if (mallocTrim === undefined) return
     const startedAt = performance.now()
@@ -62,7 +67,8 @@ async function trimLoop(): Promise<void> {
     const shouldTrimAgainSoon = hasGrown || bytesBeforeTrim - bytesAfterTrim >= minUsefulTrimBytes
     lastTrim = {
       endedAt,
-      // Cap the measured duration, because it includes the waits for the thread pool and the event loop.
+      // Cap the duration, from which the next pause is computed. The measured time also includes waits for
+      // the thread pool and the event loop, which can make it far too long.
       durationMs: Math.min(endedAt - startedAt, 50),
       waitMs: shouldTrimAgainSoon ? trimIntervalMs.min : Math.min(2 * lastTrim.waitMs, trimIntervalMs.max),
       bytesAfterTrim,

@@ -133,12 +133,14 @@ export async function runChaos(options: RunOptions, listener: RunListener): Prom
     main,
     faults: { seed, diskHookPath: diskHook?.path },
   })
-  // The files are kept until the run is known to have passed.
+  // Keep the nodes' data and logs if the run ends with an exception. They are deleted below if the run
+  // passes.
   cluster.keepsFiles = true
   using _cleanup = onExit(() => {
     cluster.killNow()
     diskHook?.[Symbol.dispose]()
-    // After a second Ctrl-C, the user wants no files left behind.
+    // The process exits during an aborted run if the user presses Ctrl-C a second time. Then nobody will
+    // examine the files, so delete them.
     if (options.signal?.aborted === true)
       rmSync(cluster.directory, { recursive: true, force: true, maxRetries: 3 })
   })
@@ -249,8 +251,8 @@ class ChaosRun {
       startLeaseClients(cluster, this.#clientLoops)
       startOrderClients(cluster, this.#clientLoops)
     }
-    // These clients deliberately exhaust a node's memory budget, so they do not run beside the user's
-    // command.
+    // Some of these clients deliberately exhaust a node's memory budget, which would disturb the user's
+    // command. So they run only if there is no command.
     if (command === undefined) {
       this.#readers.start(this.#clientLoops)
       new Auditor(this.#cluster).start(this.#clientLoops)
@@ -293,8 +295,8 @@ class ChaosRun {
    */
   async #injectFaults(faultNames: readonly string[], faultDeadline: number): Promise<void> {
     const { seed, seconds, command } = this.#options
-    // Stop injecting faults a while before the clients stop. Faults restart nodes, and a restart would
-    // release the leaked resources that the final check looks for.
+    // Stop injecting faults a while before the clients stop, so that leaks have time to build up. Faults
+    // restart nodes, and a restart releases the leaked resources that the final check looks for.
     const faultFreeEndMs = command === undefined ? Math.min(15_000, seconds * 200) : 0
     for (const step of faultNames.length === 0 ? [] : generateSchedule({ seed, faults: faultNames })) {
       if (!step.isFixedFirstStep && this.#now() + step.gapMs + step.faultMs > faultDeadline - faultFreeEndMs) break

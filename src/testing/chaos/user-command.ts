@@ -123,7 +123,7 @@ export class OutputLog {
   }
 
   add(stream: OutputLine['stream'], line: string): void {
-    // Copies the text, because a substring would keep its whole chunk in memory.
+    // Copy the text through a buffer. In V8, a substring would keep the whole chunk of output in memory.
     const text = Buffer.from(
       stripVTControlCharacters(line.slice(0, outputLimits.lineLength)).trimEnd(),
     ).toString()

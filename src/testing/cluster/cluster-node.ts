@@ -1,5 +1,5 @@
-// One node of a test cluster: a simulated machine that has the limits of production, and the REST and Redis
-// servers of the machine's current process.
+// One node of a test cluster. It consists of a simulated machine with the limits of a real node, and the REST
+// and Redis servers of the process that currently runs on that machine.
 
 import type { Duplex } from 'node:stream'
 import type { Node } from '../../node/node.ts'
@@ -50,7 +50,9 @@ export class ClusterNode {
       network,
       id,
       settings,
-      // All simulated clocks are correct, so the cluster time may always follow the wall clocks forward.
+      // Always let the cluster time jump forward with the wall clocks. A real cluster allows that only
+      // briefly after all nodes were down, because real clocks can be wrong. Simulated clocks are always
+      // correct.
       settling: Number.POSITIVE_INFINITY,
       segmentBytes: MiB / 4,
       bounds: {},

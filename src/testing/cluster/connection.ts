@@ -10,15 +10,15 @@ export type LinkConditions = {
   readonly isCut: () => boolean
   readonly isPaused: () => boolean
   /**
-   * Called with the bytes that reach the node. If it returns true, the connection closes instead of
-   * delivering the next response.
+   * Called with each chunk of bytes that reaches the node. If it returns true, the connection closes instead
+   * of delivering the next response.
    */
   readonly losesResponse: (request: Buffer) => boolean
 }
 
 type Segment = Buffer | 'end' | 'close'
 
-/** A sender blocks while this many bytes are in flight. */
+/** A sender blocks while this many bytes are in flight, as with a full TCP window. */
 const windowBytes = 4 * 1024 * 1024
 
 export class Connection {
@@ -63,8 +63,8 @@ export class Connection {
 }
 
 /**
- * Whether the response is `100 Continue`. That response is never dropped, because the client sends its body
- * only afterwards, so the write has not happened yet.
+ * Whether the response is `100 Continue`. The fault `loseResponse` must let this response pass. The client
+ * sends its body only afterwards, so the write whose response is to be lost has not happened yet.
  */
 function isHttp100Continue(response: Buffer): boolean {
   return response.toString('latin1', 0, 12) === 'HTTP/1.1 100'
@@ -119,8 +119,8 @@ class OneWayChannel {
     if (this.#isReceiverFull && typeof segment !== 'string') return
     this.#queue.shift()
     this.#queuedBytes -= segment.length
-    // Mark the receiver as full before the delivery, not after it. The receiver may call `resume` during the
-    // delivery, and a later assignment would undo that call.
+    // Mark the receiver as full before the delivery, and clear the mark if it has room. The receiver may call
+    // `resume` during the delivery, which clears the mark. Setting the mark afterwards would undo that call.
     this.#isReceiverFull = true
     if (this.#deliver(segment)) this.#isReceiverFull = false
     if (this.#queuedBytes < windowBytes) {

@@ -66,7 +66,8 @@ export class ActiveFaults {
 }
 
 /**
- * Describes a fault for the list that `story()` returns. `label` gives the display name of a node or client.
+ * Describes a fault for `cluster.story()`, the list of a test's faults. `displayNameOf` formats the name of a
+ * node or client.
  */
 export function describeFault(fault: Fault, displayNameOf: (name: string) => string): string {
   switch (fault.type) {

@@ -45,8 +45,8 @@ type ClusterEnvironment = {
 
 const waitTimeoutMs = 30_000
 /**
- * The wait before a clock jump, in milliseconds. It lets calls in flight, such as the start of a watch,
- * finish instead of timing out during the jump.
+ * `jump` first waits this many milliseconds before it moves the clocks. Calls in flight, such as the start of
+ * a watch, can then finish instead of timing out during the jump.
  */
 const waitBeforeJumpMs = 25
 /** One log entry expires at most this many keys and tokens. */
@@ -70,14 +70,15 @@ export class MemoryCluster implements Controls {
   readonly #clients = new Set<string>()
   #story: StoryEntry[] = []
   /**
-   * The zero point of `elapsed`: the world's time when the cluster became ready, plus all clock jumps since.
+   * The time from which `elapsedMs` counts: when the cluster became ready. Each clock jump is added to it, so
+   * that jumps do not count as elapsed time.
    */
   #originTime: number
   #lastLeader: string | undefined
   #hasRandomFaults = true
   /**
-   * Whether any disk has been full. If so, `ready` must wait for the periodic status messages, because nodes
-   * learn of each other's free space only from them.
+   * Whether a fault has ever filled a disk. If so, `ready` also waits until all nodes know each other's
+   * current free space, which they learn only from periodic status messages.
    */
   #hadFullDisk = false
 
@@ -155,7 +156,8 @@ export class MemoryCluster implements Controls {
   }
 
   /**
-   * Creates the configured stores and tokens. Then resets the list of events and starts the random faults.
+   * Creates the stores and tokens that the options list. Then clears the record of events (`story`), and
+   * starts the random faults.
    */
   async prepareForTest(): Promise<void> {
     const { endpoints, token, onError } = this.#environment
@@ -217,7 +219,8 @@ export class MemoryCluster implements Controls {
       this.#world.transcript.write(`${client} requests ${url.href}`)
       const node = this.nodes[this.#environment.endpoints.indexOf(url.origin)]
       const socket = node === undefined ? undefined : this.connect(client, node, restProtocol)
-      // A refused connection takes 1 ms, so that virtual time advances during a retry loop.
+      // Make a refused connection take 1 ms. Otherwise virtual time would stand still while a client retries
+      // in a loop.
       if (socket === undefined) await this.#world.sleep(1)
       return socket
     }
@@ -331,11 +334,11 @@ export class MemoryCluster implements Controls {
     this.#recordEvent(`jump ${formatDuration(ms)}`)
     this.#originTime += ms
     this.#world.skip(ms)
-    // Make the leader advance the cluster's time right after the jump. The leader corrects that time toward
-    // the nodes' wall clocks by up to a tenth of the elapsed time. So a follower's clock reading from before
-    // the jump could otherwise undo a tenth of the jump.
+    // Make the leader update the cluster time at once. Each update corrects that time toward the nodes' wall
+    // clocks, by up to a tenth of the time since the previous update. If a status message from before the
+    // jump arrived first, its old clock reading would make the update undo a tenth of the jump.
     this.#leader?.inside?.replica.logTime()
-    // Waits, because the cluster time may lag by the latency of a link.
+    // Wait a moment, because the cluster time may lag behind the wall clocks by the latency of a link.
     await this.#world.sleep(3)
     const leader = this.#leader
     if (leader === undefined) return
@@ -370,14 +373,14 @@ export class MemoryCluster implements Controls {
     await this.#waitFor('The nodes did not report their disks', () =>
       this.#members.every((member) => !member.isUp || hasDiskReports(member)),
     )
-    // Wait until each node has run its periodic check of free space, because only that check acts on the
-    // reports of full disks.
+    // Wait until each node has run its periodic check of free space. A node acts on the other nodes' reports
+    // of full disks only during that check.
     await this.#world.sleep(spaceCheckMs * 1.1)
   }
 
   /**
-   * Expires all due keys and tokens now, so that nodes reject the tokens and notify watchers. The leader
-   * would otherwise take up to a second.
+   * Expires all due keys and tokens now, so that nodes reject the tokens and notify watchers. Otherwise the
+   * leader would find them only at its next periodic check, up to a second later.
    */
   async #expireDueKeysAndTokens(leader: Node): Promise<void> {
     const { replica, machine } = leader.inside ?? {}
@@ -437,7 +440,10 @@ export class MemoryCluster implements Controls {
     }
   }
 
-  /** The current leader, if it can reach a majority of the voters and they are in its term. */
+  /**
+   * The current leader, or undefined if there is none. A node counts as the leader only if it can reach a
+   * majority of the voters, and they are in its term.
+   */
   get #leader(): Node | undefined {
     return this.#members.find(({ id, node }) => {
       const { role, term } = node?.status ?? {}

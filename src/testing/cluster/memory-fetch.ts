@@ -12,8 +12,8 @@ export async function memoryFetch(
   input: string | URL | Request,
   init: RequestInit = {},
 ): Promise<Response> {
-  // The signal is not passed to `Request`, because `Request` may stop following it after a garbage
-  // collection.
+  // This function watches the abort signal itself, instead of passing it to `Request`. After a garbage
+  // collection, a `Request` may no longer notice that its signal aborts.
   const signal = init.signal ?? (input instanceof Request ? input.signal : undefined)
   const request = new Request(input, { ...init, signal: null })
   const { method, url } = request
@@ -52,7 +52,8 @@ export async function memoryFetch(
 function toResponse(message: IncomingMessage, method: string): Response {
   const { statusCode: status = 500, statusMessage: statusText = '' } = message
   const headers = new Headers(Object.entries(message.headers).map(([name, value]) => [name, String(value)]))
-  // Replaces the Date header, because `node:http` takes the date from the real clock.
+  // Replace the Date header, because `node:http` takes it from the real clock, and a simulation must use its
+  // virtual clock.
   headers.set('date', new Date().toUTCString())
   const isEmpty = method === 'HEAD' || status === 204 || status === 304
   if (isEmpty) message.resume()

@@ -11,15 +11,16 @@ export type Server = { accept(socket: Duplex): void; close(): Promise<void> }
 export type Protocol = {
   readonly serve: (options: { readonly service: Service; readonly logger: Logger }) => Promise<Server>
   /**
-   * Creates a detector for one connection. The detector receives the client's bytes in order, and returns
-   * whether a write request begins in them.
+   * Creates a function that recognizes writes on one connection, for the fault `loseResponse`. The function
+   * gets the client's bytes in order, and returns whether a write request begins in them.
    */
   readonly createWriteDetector: () => (bytes: Buffer) => boolean
 }
 
 export const restProtocol: Protocol = {
   async serve(options) {
-    // Omits the process metrics, because their observers would outlive the cluster.
+    // Omit the metrics of the Node.js process, because collecting them starts observers that would outlive
+    // the test cluster.
     const gatherMetrics = async () => ({ servers: [await api.counters()], processMetricsText: '' })
     const api: Api = await createApi({ ...options, gatherMetrics })
     return api

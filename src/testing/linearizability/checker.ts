@@ -12,8 +12,8 @@ export type Verdict<O, R> =
       /** The keys of the group of calls that has the violation. */
       readonly keys: readonly string[]
       /**
-       * A small set of calls that no order explains, sorted by start time. The omitted calls could not have
-       * made the history linearizable.
+       * A small set of calls that cannot be put into any legal order, sorted by start time. No result of the
+       * omitted calls could make these calls linearizable.
        */
       readonly calls: readonly Call<O, R>[]
       /** The violating calls and the writes that they observed, as readable text. */
@@ -24,8 +24,8 @@ export type Verdict<O, R> =
 
 export type CheckOptions = {
   /**
-   * The total number of model steps that the search may take. Minimizing a violation may take a fifth of this
-   * number in addition.
+   * The most steps that the search for a legal order may take. A step is one evaluation of the model. If the
+   * search finds a violation, minimizing it may take up to a fifth of this number in addition.
    */
   readonly maxSteps?: number
 }
@@ -90,10 +90,12 @@ function callsStartedBy<O, R>(calls: readonly Call<O, R>[], time: number): Call<
 }
 
 /**
- * Reduces a violation to a few calls. It marks the results of calls as unknown, first in large groups and
- * then one by one, as long as no order explains the history. An unknown result can only allow more orders, so
- * the remaining violation is also a violation of the full history. Returns the calls whose results are still
- * known.
+ * Reduces a violation to the few calls that prove it. It erases the results of calls, as if their outcomes
+ * were unknown, and keeps each erasure after which there is still no legal order. It erases large groups
+ * first, and then single calls.
+ *
+ * An unknown outcome only allows more orders, so the remaining violation is also a violation of the full
+ * history. Returns the calls whose results are still known.
  */
 function minimizeViolation<S, O, R>(model: Model<S, O, R>, calls: readonly Call<O, R>[], budget: StepBudget): Call<O, R>[] {
   let remainingCalls = [...calls].sort((left, right) => left.invokedAt - right.invokedAt)
@@ -109,8 +111,8 @@ function minimizeViolation<S, O, R>(model: Model<S, O, R>, calls: readonly Call<
   }
   const withResultsErased = (callsToErase: ReadonlySet<Call<O, R>>) =>
     remainingCalls.flatMap((call) => (callsToErase.has(call) ? forgetResult(model, call) : [call]))
-  // Tries the last few calls first, because most violations show there, and a short history is quick to
-  // search.
+  // First try to erase all results except those of the last few calls. The last calls prove most violations,
+  // and a history with few results is quick to search.
   for (let keptCount = 8; keptCount < remainingCalls.length; keptCount *= 4) {
     if (stillViolates(withResultsErased(new Set(remainingCalls.filter(hasKnownResult).slice(0, -keptCount)))))
       break

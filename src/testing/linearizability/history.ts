@@ -13,8 +13,9 @@ export type CallRequest = {
 }
 
 /**
- * The start or the end of a call. `time` is in milliseconds since the recording began. The order of the
- * events is exact, so the checker needs the times only for `maxStale`.
+ * The start (`invoke`) or the end of a call. `time` is in milliseconds since the recording began. The checker
+ * uses the events' order in the list to decide which calls overlap. It needs `time` only for reads with
+ * `maxStale`.
  */
 export type HistoryEvent = { readonly call: number; readonly time: number } & (
   | ({ readonly type: 'invoke' } & CallRequest)
@@ -26,8 +27,8 @@ export type HistoryEvent = { readonly call: number; readonly time: number } & (
 )
 
 /**
- * A call in progress. Exactly one of its methods ends it. If none is called, the outcome counts as unknown
- * (`info`).
+ * A call in progress. Call one of these methods when it ends: `ok` if it succeeded, `fail` if it had no
+ * effect, and `info` if its outcome is unknown. A call that never ends counts as unknown too.
  */
 export type Invocation = {
   ok(result: Result): void
@@ -105,8 +106,9 @@ export function callsOf(events: readonly HistoryEvent[]): Call<Operation, Result
 const resolutionMs = 0.001
 
 /**
- * Converts a time to a position in the list of events: a fractional index between the last event before
- * `time` and the next event. The result is less than `end`.
+ * Converts a time to a position in the list of events, so that it can be compared with the indexes of events.
+ * The position lies halfway between the last event before `time` and the next event. It is less than the
+ * index `end`.
  */
 function positionAt(events: readonly HistoryEvent[], time: number, end: number): number {
   let firstIndex = end
@@ -152,7 +154,10 @@ function parseEvent(line: string, lineNumber: number): HistoryEvent {
   throw new Error(`Line ${lineNumber} is not an event of a history.`)
 }
 
-/** A shallow check. `serializeHistory` wrote the input, so the check only needs to detect a file of another kind. */
+/**
+ * Whether a parsed line looks like an event of a history. The check is shallow, because `serializeHistory`
+ * wrote the input, so it only needs to detect a file of another kind.
+ */
 function isEvent(event: unknown): event is HistoryEvent {
   if (typeof event !== 'object' || event === null) return false
   if (!('type' in event && 'call' in event && 'time' in event)) return false

@@ -30,8 +30,8 @@ export type KeyOperation =
    */
   | { readonly type: 'touch'; readonly key: string; readonly ttl: number; readonly withHistory?: boolean }
   /**
-   * The store itself removed an expired key. The test learns of that from the log, and records it like a
-   * client's call.
+   * The store itself has removed an expired key. No client makes this call. The test finds the removal in the
+   * Raft log, and records it in the history like a call.
    */
   | { readonly type: 'expire'; readonly key: string }
 
@@ -87,13 +87,13 @@ type KeyState = {
   /** The value, or undefined if the key is absent. */
   readonly value: string | undefined
   /**
-   * The last known version. If `exact` is true, it is the version of the current value; otherwise that of an
-   * earlier write.
+   * The last known version of the key. If `isVersionExact` is true, it is the version of the current value.
+   * Otherwise it is the version of an earlier write.
    */
   readonly version: number
   /**
-   * Whether `version` is the current version. False if the key is absent, and after a write whose response
-   * was lost, until a later call reveals the version.
+   * Whether `version` is the key's current version. False while the key is absent. Also false after a write
+   * whose version is unknown, until a later call reveals that version.
    */
   readonly isVersionExact: boolean
 }
@@ -261,8 +261,8 @@ function stepTransaction(
 }
 
 /**
- * Whether the transaction may have this result only after another call has changed the key that the
- * transaction's condition tests.
+ * Whether this result of a conditional transaction may require an earlier write to the key that its condition
+ * tests. If so, the search must also try orders that place such a write first.
  */
 function mayNeedConditionKeyChanged(
   state: KeyState,
@@ -275,16 +275,17 @@ function mayNeedConditionKeyChanged(
 }
 
 /**
- * Whether the search may have to place another write of the key before this single-key operation. That is so
- * if the operation's result is impossible in the key's current state, or reveals something new about the key.
+ * Whether this result of a single-key operation may require an earlier write to its key. If so, the search
+ * must also try orders that place such a write first. That is the case if the result is impossible in the
+ * key's current state, or reveals a version that the state does not know yet.
  */
 function mayNeedEarlierWrite(state: KeyState, part: KeyOperation, result: KeyResult | undefined): boolean {
   if (result === undefined && part.type === 'touch') return part.withHistory === true
   if (result === undefined) return part.type === 'increment' || conditionOf(part) !== undefined
   const stateAfter = stepKeyState(state, part, result)
   if (stateAfter === illegal) return true
-  // Treat a touch like a read, because it keeps the current value under a new version. The write of that
-  // value must therefore come before the touch.
+  // A read or a refused write may need an earlier write if it reveals a new version. So may a touch, because
+  // it keeps the current value, which some earlier call must have written.
   return (part.type === 'get' || part.type === 'touch' || result.type === 'refused') && stateAfter !== state
 }
 
@@ -396,8 +397,9 @@ function stepIncrement(state: KeyState, by: number, result: KeyResult | undefine
 }
 
 /**
- * The state after a touch. If the touch has an unknown outcome, assume that it gave the key a new version.
- * The search covers the other case by also trying orders without the touch.
+ * Returns the key's state after a touch, which renews its TTL. If the touch has an unknown outcome, this
+ * function assumes that it took effect, and may have given the key a new version. The search covers the other
+ * case by also trying orders without the touch.
  */
 function stepTouch(state: KeyState, withHistory: boolean, result: KeyResult | undefined): NextKeyState {
   if (state.value === undefined) return result === undefined || result.type === 'absent' ? state : illegal

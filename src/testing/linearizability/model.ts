@@ -13,8 +13,8 @@ export type Call<O, R> = {
    */
   readonly result: R | undefined
   /**
-   * When the call began. `invoked` and `returned` come from the same clock, in any unit. If a call returned
-   * before another was invoked, it must come first in the order.
+   * When the call began. `invokedAt` and `returnedAt` come from the same clock, in any unit. If a call
+   * returned before another call was invoked, it must come first in a legal order.
    */
   readonly invokedAt: number
   /** When the call ended. Infinity if `result` is undefined. */
@@ -27,12 +27,14 @@ export type Call<O, R> = {
 export type Model<S, O, R> = {
   readonly initial: S
   /**
-   * Returns the state after an operation with this result, or `illegal` if the operation cannot have the
-   * result in this state. If the result is undefined, only the effect counts, and `illegal` may mean that
-   * there is no effect. An unchanged state is returned as the same object.
+   * Returns the state after an operation with this result, or `illegal` if the operation cannot have that
+   * result in this state. If the operation changes nothing, the same state object is returned.
+   *
+   * The result is undefined for a call with an unknown outcome. Then only the operation's effect is computed,
+   * and an operation without effect may also return `illegal`.
    */
   step(state: S, operation: O, result: R | undefined): S | typeof illegal
-  /** A string that identifies the state: different states have different names. */
+  /** Returns a string that identifies the state. Different states must have different strings. */
   stateIdOf(state: S): string
   /**
    * The keys of an operation. Calls that share no key, directly or through other calls, are checked
@@ -40,31 +42,31 @@ export type Model<S, O, R> = {
    */
   keys(operation: O): readonly string[]
   /**
-   * Returns the keys that another call may have to write before this operation, for the history to be legal.
-   * The search uses them to skip orders: a call that touches none of these keys can safely come after the
-   * operation. If the result is undefined, these are the keys on which the operation's effect depends.
+   * Returns the keys that another call may have to write first, for this operation to have this result. The
+   * search uses these keys to skip orders: a call that writes none of them can as well come after this
+   * operation. If the result is undefined, returns the keys on which the operation's effect depends.
    */
   requiredKeys(state: S, operation: O, result: R | undefined): readonly string[]
-  /** Whether the result shows that the operation changed nothing, in every possible order. */
+  /** Whether the result proves that the call changed nothing, wherever it is placed in the order. */
   isReadOnly(operation: O, result: R): boolean
   /**
-   * Whether the result is `illegal` in this state and in all later states. Returning false is always safe;
-   * returning true prunes the search.
+   * Whether the operation cannot have this result in this state, nor in any state that can follow. The search
+   * then abandons the current order. Returning false is always safe.
    */
   isNeverLegal(state: S, operation: O, result: R): boolean
   /** Returns an equivalent history with fewer distinct operations, which is faster to search. */
   simplify(calls: readonly Call<O, R>[]): readonly Call<O, R>[]
   /**
-   * Weakens a call for minimizing a violation: returns an operation that has the same effect but no known
-   * result. Returns undefined if the call changes nothing. The returned operation may be less specific,
-   * because the search is faster with fewer distinct operations.
+   * Returns the operation that replaces a call whose result is erased, when a violation is being minimized.
+   * The returned operation has the effect that the call had. It may omit details such as a condition, because
+   * the search is faster with fewer distinct operations. Returns undefined if the call changed nothing.
    */
   withoutResult(operation: O, result: R): O | undefined
   /** Describes a call as text, for example `set a = "1" → version 3`. */
   describe(operation: O, result: R | undefined): string
   /**
-   * Whether the operation `source` wrote the value that the result `of` contains. The report of a violation
-   * shows such writes.
+   * Whether `operation` wrote a value that another call's `result` contains. The report of a violation shows
+   * such writes.
    */
   wroteValueOf(operation: O, result: R): boolean
 }

@@ -1,5 +1,5 @@
-// Searches for an order of calls that explains a history. It uses the algorithm of Wing and Gong, with Lowe's
-// memoization.
+// Searches for a sequential order of calls in which the model gives every call its recorded result. It uses
+// the algorithm of Wing and Gong, with Lowe's memoization.
 //
 // A call takes effect at one instant between its start and its end. The search places the calls in an order,
 // one by one. The next call can be any call that started before the earliest end among the remaining calls. A
@@ -7,15 +7,15 @@
 // their ends, so that set is a prefix plus a few later calls, at most one for each client. That keeps the
 // table of visited positions small.
 //
-// Calls with an unknown outcome never end. The search groups identical ones into a kind, counts how many of
-// each kind it has placed, and places the earliest first. A position that was reached with fewer such calls
-// is at least as good as the same position with more. So a hundred of these calls do not cost 2^100 steps.
+// Calls with an unknown outcome never end. The search groups those with the same operation, counts how many
+// of each group it has placed, and places the earliest first. If it has visited a position with fewer such
+// calls placed, it skips the same position with more. So a hundred of these calls do not cost 2^100 steps.
 
 import { type Call, illegal, type Model } from './model.ts'
 
 export type SearchResult =
   | { readonly type: 'order' }
-  /** No order exists. The calls that started at or before `until` are enough to prove that. */
+  /** No legal order exists. The calls that started at or before the time `until` are enough to prove that. */
   | { readonly type: 'none'; readonly until: number }
   | { readonly type: 'undecided' }
 
@@ -25,7 +25,7 @@ export type StepBudget = { remainingSteps: number }
 type CompletedCall<O, R> = Call<O, R> & { readonly result: R }
 
 /**
- * A group of calls that have an unknown outcome and the same operation. `invoked` has their start times, in
+ * A group of calls that have an unknown outcome and the same operation. `invokedAt` has their start times, in
  * ascending order.
  */
 type UnknownOutcomeGroup<O> = { readonly operation: O; readonly invokedAt: readonly number[] }
@@ -37,7 +37,10 @@ type SearchPosition<S> = {
    * sorted by their end times.
    */
   readonly firstUnplacedIndex: number
-  /** The indexes of the calls after `firstUnplacedIndex` that are already in the order, ascending. */
+  /**
+   * The indexes of the calls after `firstUnplacedIndex` that the search has already put into its order,
+   * ascending.
+   */
   readonly placedLaterIndexes: readonly number[]
   /** For each group of identical calls with an unknown outcome, how many of them are already in the order. */
   readonly placedUnknownCounts: readonly number[]
@@ -68,8 +71,9 @@ class Search<S, O, R> {
    */
   readonly #openCallsAtEnd: readonly (readonly number[])[]
   /**
-   * The search positions that were already visited, keyed by the ordered completed calls and the model's
-   * state. Each value lists the smallest `placedUnknownCounts` with which the search has reached that position.
+   * The positions that the search has already visited, so that it explores none twice. The key identifies the
+   * model's state and the completed calls that are in the order. The value lists the smallest
+   * `placedUnknownCounts` with which the search has reached that position.
    */
   readonly #visitedPositions = new Map<string, (readonly number[])[]>()
   /**
@@ -79,7 +83,10 @@ class Search<S, O, R> {
   readonly #hasSeveralKeys: boolean
   /** The keys of each call that has an unknown outcome and touches several keys. */
   readonly #keysOfMultiKeyUnknownCalls: readonly (readonly string[])[]
-  /** The keys on which the effect of a multi-key call with an unknown outcome depends. */
+  /**
+   * The keys that decide the effect of some multi-key call with an unknown outcome, such as the key in a
+   * transaction's condition.
+   */
   readonly #keysAffectingUnknownCalls: ReadonlySet<string>
   #furthestIndex = 0
 
@@ -124,8 +131,8 @@ class Search<S, O, R> {
   }
 
   /**
-   * Adds every read-only call that is legal in the current state to the order. That loses no solution,
-   * because delaying such a call could only make it illegal.
+   * Appends to the order every read-only call whose result is legal in the current state. The search need not
+   * try such a call later: it changes no state, so placing it now rules out no other order.
    */
   #placeReadOnlyCalls(from: SearchPosition<S>): SearchPosition<S> {
     let position = from
@@ -203,8 +210,9 @@ class Search<S, O, R> {
     const state = this.#step(position.state, group.operation, undefined)
     // Leave a call with an unknown outcome out of the order if it would change nothing here.
     if (state === illegal || state === position.state) return undefined
-    // Prune this order if the call overwrites the previous call, and both have an unknown outcome. No result
-    // has shown the previous call's effect, so the order without it is just as good.
+    // Skip this order if the call overwrites the effect of the previous call, and both have an unknown
+    // outcome. No result can have shown that effect, so the search finds the same state in the order without
+    // the previous call.
     if (position.positionBeforeUnknownCall !== undefined) {
       const stateWithoutPrevious = this.#step(position.positionBeforeUnknownCall.state, group.operation, undefined)
       if (
@@ -222,10 +230,13 @@ class Search<S, O, R> {
   }
 
   /**
-   * Whether the search should try a call with an unknown outcome as the next call in its order. Such a call
-   * can always be delayed until just before another call touches its keys. A single-key call is useful only
-   * if a possible next call needs its effect. A multi-key call may also be needed later, even if the next
-   * call overwrites some of its keys.
+   * Whether the search should try this call with an unknown outcome as the next call in its order. Such a
+   * call can always be postponed until just before another call touches its keys, so most positions need not
+   * try it.
+   *
+   * A single-key call is tried only if a possible next call needs its effect. A multi-key call is tried
+   * whenever a possible next call touches a connected key, because a still later call may need its effect on
+   * the other keys.
    */
   #mayBeNeededNext(position: SearchPosition<S>, operation: O): boolean {
     const keys = this.#model.keys(operation)

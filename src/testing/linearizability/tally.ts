@@ -10,8 +10,8 @@ export type Tally = { readonly min: number; readonly max: number; readonly ackno
 const emptyTally: Tally = { min: 0, max: 0, acknowledged: 0 }
 
 /**
- * Computes the range of valid final values for each counter. A key counts as a counter if only positive
- * increments have changed it.
+ * Computes the range of valid final values for each counter. A key counts as a counter if the history only
+ * reads and increments it. All increments must be positive.
  */
 export function talliesOf(events: readonly HistoryEvent[]): ReadonlyMap<string, Tally> {
   const pendingIncrements = new Map<number, readonly { readonly key: string; readonly by: number }[]>()

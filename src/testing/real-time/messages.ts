@@ -9,12 +9,12 @@ export type ClusterMethod = keyof Controls | 'start' | 'close' | 'addresses'
 export type ClusterCall = { readonly cluster: number; readonly method: ClusterMethod; readonly args: readonly unknown[] }
 
 /**
- * A call to the worker thread, which posts its response to `port`. A synchronous caller blocks until
- * `done[0]` becomes 1.
+ * A call to the worker thread, which posts its response to `port`. A synchronous caller blocks until the
+ * worker thread sets `doneFlag[0]` to 1.
  */
 export type WorkerRequest = ClusterCall & { readonly port: MessagePort; readonly doneFlag?: Int32Array }
 
 export type WorkerResponse = { readonly value: unknown } | { readonly error: unknown }
 
-/** The response to `start`. */
+/** The worker thread's response to the call `start`: the addresses and tokens of the new cluster. */
 export type StartedClusterInfo = Addresses & Pick<Cluster, 'seed' | 'nodes' | 'token' | 'tokens'>

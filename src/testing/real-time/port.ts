@@ -1,5 +1,5 @@
-// A TCP port that can refuse connections, like the port of a killed node, while it stays reserved against
-// parallel tests.
+// A TCP port that can stop listening, so that it refuses connections like the port of a killed node. The port
+// stays reserved meanwhile, so that a parallel test cannot take it.
 
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'

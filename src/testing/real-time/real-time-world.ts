@@ -1,5 +1,6 @@
-// A `World` whose events follow the real clock, plus the clock jumps that the test requests. Use it only on
-// the thread of `worker.ts`, because it replaces that thread's clocks.
+// A `World`, the simulator's event queue and clock, that runs its events in real time. Its clock is the real
+// clock plus the jumps that the test has requested. Use it only on the thread of `worker.ts`, because it
+// replaces that thread's global clocks.
 
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { World } from '../simulator/world.ts'
@@ -10,8 +11,8 @@ const realDateNow = Date.now
 const currentWorld = new AsyncLocalStorage<RealTimeWorld>()
 
 /**
- * A world starts this many milliseconds in the past, and skips all waits until it reaches the present. That
- * speeds up the bootstrap, which is mostly waiting.
+ * A new world's clock starts this many milliseconds in the past. Until the clock reaches the present, the
+ * world skips the waits between events. That speeds up the cluster's bootstrap, which is mostly waiting.
  */
 const headStartMs = 1000
 
@@ -22,8 +23,8 @@ export class RealTimeWorld extends World {
   #isStopped = false
 
   /**
-   * Makes `performance.now` and `Date.now` on this thread include the clock jumps of the calling world,
-   * because the servers read these clocks.
+   * Replaces `performance.now` and `Date.now` on this thread, because the REST and Redis servers read these
+   * clocks directly. The replacements add the clock jumps of the test cluster whose code calls them.
    */
   static replaceClocks(): void {
     const skippedMs = () => {

@@ -34,7 +34,7 @@ export class ServedCluster {
   readonly #world: RealTimeWorld
   readonly #token = newSecret()
   readonly #addressesByClient = new Map<string, Addresses>()
-  /** Each open port with the node that it connects to. Undefined means any running node. */
+  /** The node to which each open port forwards its connections. Undefined means any running node. */
   readonly #nodeByPort = new Map<ReservedPort, string | undefined>()
   readonly #listeningNodes = new Set<string>()
   #cluster: MemoryCluster | undefined

@@ -93,8 +93,8 @@ class ClusterThread {
   }
 
   /**
-   * Returns the id for a new cluster. The thread keeps the process alive until every cluster has called
-   * `release`.
+   * Returns the id for a new cluster. The worker thread keeps the process alive until `unregisterCluster` has
+   * been called for every cluster.
    */
   registerCluster(): number {
     if (this.#openClusterCount++ === 0) this.#worker.ref()

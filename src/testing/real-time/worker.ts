@@ -11,8 +11,8 @@ const clusters = new Map<number, ServedCluster>()
 
 RealTimeWorld.replaceClocks()
 
-// An uncaught error fails the clusters but not the thread, because a blocked synchronous caller would not
-// notice that the thread has exited.
+// An uncaught error marks all clusters as failed, but does not end this thread. The test's thread may be
+// blocked in a synchronous call, and would not notice that this thread has exited.
 process.on('uncaughtException', (cause) => {
   const error = new Error(`The test cluster failed, which is a bug in Trivet: ${String(cause)}`, { cause })
   for (const cluster of clusters.values()) cluster.fail(error)

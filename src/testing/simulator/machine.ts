@@ -22,13 +22,19 @@ import { isValueFile, withValueFiles } from './storage/value-files.ts'
 import type { World } from './world.ts'
 
 export type MachineOptions = {
-  /** `values`, `watchLog` and `overlayBytes` default to the settings of production. */
+  /**
+   * The limits of the node's value files. This option, `watchLog` and `overlayBytes` default to the settings
+   * of a real node.
+   */
   readonly values?: ValueLimits
   readonly watchLog?: WatchLogLimits
   readonly overlayBytes?: number
   readonly sizes?: LimitsAndThresholds
   readonly segmentBytes: number | undefined
-  /** The limits of the node's queues. Default: `narrowBounds`. */
+  /**
+   * The limits of the node's queues. Default: `narrowBounds`, which are small enough for a few clients to
+   * reach.
+   */
   readonly bounds?: Partial<QueueBounds>
   /** Caps the duration of every `Clock.sleep`, in milliseconds. */
   readonly maxSleepMs?: number | undefined
@@ -41,8 +47,8 @@ export type MachineOptions = {
   /** The peer id. Default: `peer-` followed by the node's id. */
   readonly peer?: string
   /**
-   * Whether this machine runs a duplicate process (a twin): another machine has the same key, and owns the
-   * member's address. A twin dials the other nodes, but no node dials a twin.
+   * Whether this machine runs a duplicate of another machine's node, with the same peer key. The other
+   * machine owns the member's address. So the duplicate can dial the other nodes, but they cannot dial it.
    */
   readonly isTwin?: boolean
   /**
@@ -58,8 +64,8 @@ export type MachineOptions = {
   readonly onViolation: (invariant: string, details: string) => void
   readonly countEvent: (what: string) => void
   /**
-   * For how many milliseconds the cluster's time jumps along when the nodes' wall clocks jump forward. See
-   * `ClusterTimeOptions`.
+   * After a restart of all nodes, the cluster time may jump forward with the wall clocks for this many
+   * milliseconds. See `ClusterTimeOptions`.
    */
   readonly settling: number | undefined
   /** Called when the node's process exits on its own, or fails to start. */
@@ -96,18 +102,21 @@ const otherCallLatencyMs = { min: 0, max: 0.1 }
 const syncingCalls: ReadonlySet<DiskCall> = new Set(['write', 'sync', 'syncDirectory'])
 
 /**
- * The simulated LevelDB tracks this many recent batches individually, so that each can be lost on its own.
- * The real LevelDB's log holds about as many between two table files.
+ * The simulated LevelDB keeps this many recent write batches apart, so that a fault can drop any one of them.
+ * The real LevelDB's log holds about as many batches before they move to a table file.
  */
 const trackedBatchCount = 64
 
-/** The node keeps only this many bytes of log, so that even a short run compacts the log. */
+/**
+ * A simulated node keeps only this many bytes of its Raft log when it compacts the log, so that even a short
+ * run compacts.
+ */
 const keepBytes = 1024
 const reserveBytes = 4096
 
 /**
- * Limits on commands in flight that are small enough for a few clients to reach. They have the same
- * proportions as the real limits.
+ * Limits on the node's queues of commands, small enough that a few simulated clients reach them. They have
+ * the same proportions to each other as the real limits.
  */
 export const narrowBounds = {
   entryBytes: 1024,
@@ -131,7 +140,10 @@ function withoutDiskReport(message: PeerMessage): PeerMessage {
 
 export class Machine {
   readonly id: string
-  /** The peer id. It derives from the key on the disk, so change it only together with a call of `format`. */
+  /**
+   * The node's peer id. A real node's peer id comes from the key on its disk, so a test should change it only
+   * when it also calls `format`.
+   */
   peer: string
   /**
    * The settings for the next start, if a test has edited them. They stand for the configuration file and the
@@ -153,17 +165,17 @@ export class Machine {
   #isProcessRunning = false
   #isChangingDisk = false
   /**
-   * A callback (`run`) that a test has scheduled for a later disk call, after `calls` other disk calls. See
-   * `armDiskTrap`.
+   * A callback (`run`) that a test has scheduled to run during a later disk call, after `callsToSkip` other
+   * calls. See `armDiskTrap`.
    */
   #diskTrap: { callsToSkip: number; trigger: DiskCallFilter | undefined; readonly run: () => void } | undefined
   /** Multiplies the latency of the disk. A value above 1 makes the disk slow. */
   diskLatencyFactor = 1
   /** Extra milliseconds for each sync of the log and of the state. */
   syncDelayMs = { log: 0, state: 0 }
-  /** If false, the node's status messages omit the disk report, as those of an earlier version do. */
+  /** If false, the node's status messages omit the report on its disk, as those of an earlier release do. */
   reportsDisk = true
-  /** How far the wall clock is off, in milliseconds. */
+  /** How far the machine's wall clock is ahead of the true time, in milliseconds. */
   clockOffsetMs = 0
   /**
    * Whether disk errors have been injected since the last start. If so, the process is allowed to exit
@@ -175,8 +187,8 @@ export class Machine {
   /** Whether the node has verified its whole state since the last start. */
   hasVerifiedState = false
   /**
-   * The label that declares the data directory as restored from a copy (see `NodeDependencies.restored`).
-   * Once set, it is passed to every later start.
+   * The label that the node gets as `--restored=LABEL`, which declares that its data directory was restored
+   * from a copy. Once set, it is passed to every later start.
    */
   restoredLabel: string | undefined
   /** How many times the node's process has been started. */
@@ -192,8 +204,8 @@ export class Machine {
   }
 
   /**
-   * The node's settings. Unless a test has assigned them, each start reads them from the options again,
-   * because a test may change the options between starts.
+   * The node's settings for its next start. If a test has not assigned this property, the getter reads the
+   * machine's options each time, because a test may change those options between starts.
    */
   get settings(): Omit<NodeSettings, 'id'> {
     return this.#editedSettings ?? this.#options.settings
@@ -258,7 +270,10 @@ export class Machine {
     this.#states = await restartStates([...states])
   }
 
-  /** Deletes the record of repairs, as the alarm after a second repair tells an operator to do. */
+  /**
+   * Deletes the node's record of its repairs. A node refuses a second repair within an hour, and its alarm
+   * tells the operator to delete this record.
+   */
   forgetRepairs(): void {
     this.#disk.loseFile(repairsFile)
   }
@@ -272,8 +287,8 @@ export class Machine {
   get hasState(): boolean {
     const name = this.#node?.inside?.wal.base.directory
     if (name === undefined) return true
-    // The path is cached, because the checks call this getter after every event, and a new string would be
-    // hashed each time.
+    // Cache the path for speed. The simulator's checks call this getter after every event, and a newly built
+    // string would have to be hashed for each lookup.
     if (name !== this.#stateDirectory.name) this.#stateDirectory = { name, path: `${dataDirectory}/${name}` }
     return this.#disk.hasDirectory(this.#stateDirectory.path)
   }
@@ -340,7 +355,8 @@ export class Machine {
       },
       environment: {
         random: random.next,
-        // Reports the thread as 90% busy, so that a node throttles the snapshots that it sends.
+        // Report the node's thread as 90% busy. A busy node throttles the snapshots that it sends, so the
+        // simulator tests that code too.
         worked: () => world.now * 0.9,
         bounds: this.#options.bounds ?? narrowBounds,
       },
@@ -359,8 +375,8 @@ export class Machine {
         { level: 'info', base: null, timestamp: false },
         {
           write: (line) => {
-            // The transcript omits the field `event`, which only repeats the message. So adding an event name
-            // to a log line changes no transcript hash.
+            // Omit the field `event` from the transcript, whose hash identifies a run. The field only repeats
+            // the message, and giving a log line an event name should not change the hash.
             world.transcript.write(`${id} says ${line.replace(/"event":"[^"]*",/, '').trimEnd()}`)
             const { msg: message = '', event }: LogLine = JSON.parse(line)
             if (message === verifiedMessage) this.hasVerifiedState = true
@@ -369,7 +385,8 @@ export class Machine {
         },
       ),
       onFatal: (error) => {
-        // A supervisor notices the exit a moment later. Until then the node counts as failed.
+        // Report the exit in a later event, as a real supervisor notices an exit a moment after it. Until
+        // then the node has failed, but its process still counts as running.
         world.after(0, () => {
           if (nodeProcess.isAlive) onExit(this, error)
         })
@@ -399,7 +416,8 @@ export class Machine {
   async #openLevel(directory: string, nodeProcess: Process, clock: Clock): Promise<StateLevel> {
     const directoryIdentity = this.#disk.directoryAt(directory)
     const existingState = this.#states.get(directoryIdentity)
-    // A closed handle cannot be reused, so the state is opened anew. That also clears an earlier write error.
+    // Reuse the directory's simulated LevelDB if it has one. A closed handle cannot be opened again, so
+    // `restart` makes a new handle with the same data. That also clears an earlier write error.
     const state =
       existingState?.status === 'closed'
         ? await existingState.restart()
@@ -413,8 +431,9 @@ export class Machine {
     await state.open()
     const disk = nodeProcess.disk(this.#disk)
     const onViolation = (details: string) => {
-      // Report a row that points into a removed value file only if no fault has corrupted this disk. An
-      // injected corruption changes rows without a write, so the check's record of the pointers may be wrong.
+      // A row that points into a removed value file is a bug, but only if no fault has corrupted this disk.
+      // The check learns the pointers from the node's writes. An injected corruption changes rows without a
+      // write, so the check's knowledge may then be wrong.
       if (nodeProcess.isAlive && !this.hadDataFault)
         this.#options.onViolation('no pointer without its row (rule 29)', `${this.id}: ${details}`)
     }
@@ -446,8 +465,9 @@ export class Machine {
   }
 
   /**
-   * Calls `run` during a later call to the disk or to LevelDB, after `calls` other calls. Counting starts at
-   * the first call that `trigger` accepts. The next start of the process cancels the trap.
+   * Schedules `run` to be called in the middle of a later call to the disk or to LevelDB, for example to
+   * crash the node there. `callsToSkip` calls pass first. With `trigger`, counting starts at the first call
+   * that `trigger` accepts. The next start of the process cancels the callback.
    */
   armDiskTrap(callsToSkip: number, run: () => void, trigger?: DiskCallFilter): void {
     this.#diskTrap = { callsToSkip, run, trigger }

@@ -50,13 +50,14 @@ export type MemoryNetworkOptions = {
    */
   readonly rejectsSilently?: boolean
   /**
-   * If true, leaders behave like an earlier version: they reject a follower's query about its forwarded
-   * commands as an invalid command. The follower then sends those commands again.
+   * If true, leaders behave like those of an earlier release. A follower asks its leader what became of the
+   * commands that it has forwarded, and such a leader rejects the question as an invalid command. The
+   * follower then forwards the commands again.
    */
   readonly isOutdated?: boolean
   /**
-   * Nodes announce this command version as the highest that they support, so the cluster keeps the rules of
-   * that version.
+   * Makes all nodes announce this command version as the highest that they support, as nodes of an earlier
+   * release would. The cluster then keeps the rules of that version.
    */
   readonly commandVersion?: number | undefined
   /** Called with every message when it is sent. */
@@ -71,7 +72,10 @@ const realScheduler: Scheduler = {
   },
 }
 
-/** While a long message is in transit, the receiver is notified of progress after every this many bytes. */
+/**
+ * The receiver of a long message gets one progress notification for each block of this many bytes, as on the
+ * real network.
+ */
 const progressIntervalBytes = 65_528
 
 /**
@@ -81,12 +85,15 @@ const progressIntervalBytes = 65_528
 const duplicateProcessRedialMs = 400
 
 /**
- * A bidirectional connection that node `a` has dialled to node `b`. Each new connection is a new object, so
- * that late messages of an old connection can be recognized.
+ * A bidirectional connection between two nodes. Each reconnection creates a new object, so that late messages
+ * of the old connection can be recognized and dropped.
  */
 type MemoryConnection = { readonly dialer: MemoryTransport; readonly listener: MemoryTransport; isOpen: boolean }
 
-/** One direction of a connection. */
+/**
+ * One direction of a connection. For control and bulk messages separately, it has the arrival time of the
+ * last message, and the bytes in flight.
+ */
 type Direction = { readonly lastArrivalAt: Record<Lane, number>; readonly inFlightBytes: Record<Lane, number> }
 
 export class MemoryNetwork {
@@ -95,7 +102,8 @@ export class MemoryNetwork {
   /** The started transports, by address. */
   readonly #nodes = new Map<string, MemoryTransport>()
   /**
-   * The nodes that will redial a peer that has refused them, keyed by the node's address and the peer's id.
+   * The nodes that are waiting to dial again after a peer has refused them. The key has the node's address
+   * and the peer's id.
    */
   readonly #pendingRedials = new Map<string, MemoryTransport>()
   /**
@@ -221,8 +229,8 @@ export class MemoryNetwork {
     }
     for (const peer of node.peerIds)
       this.#scheduler.after(this.#drawDelayMs(), () => this.#connect(node, peer))
-    // Nodes of another cluster that list this node as a peer dial it too, as real nodes would. They will be
-    // refused.
+    // Also let nodes of another cluster dial this node, if they list it as a peer. Real nodes would do that,
+    // and this node must refuse them.
     const { clusterId } = node.hello
     for (const other of clusterId === undefined ? [] : this.#nodes.values()) {
       if ((other.hello.clusterId ?? clusterId) !== clusterId && other.hasPeer(node.self))
@@ -250,7 +258,8 @@ export class MemoryNetwork {
     for (let copy = 0; copy < copyCount; copy++) {
       const isLost = this.#random() < (this.#options.loss ?? 0)
       const now = this.#scheduler.now()
-      // A stream delivers its messages in order, even if their latencies differ.
+      // A message never arrives before an earlier message of the same stream, even if it has drawn a lower
+      // latency.
       const arrivalTime = Math.max(
         direction.lastArrivalAt[lane],
         now + this.#drawDelayMs() + this.#extraDelayMs(from.self, to, lane),
@@ -320,9 +329,9 @@ export class MemoryNetwork {
     if (this.#isCut(node.self, peer) || this.#isCut(peer, node.self) || !node.hasPeer(peer)) return
     if (!other.hasPeer(node.self)) {
       other.recordRefusal('connection', node.self, `refused ${node.self}: it is not a member of this cluster.`)
-      // Tell the refusing node that another cluster lists it as a member. A real node requires a proof that
-      // uses the cluster's secret. The simulation skips the proof, and assumes that all nodes share one
-      // secret.
+      // If the refused node belongs to another cluster, tell `other` that this cluster lists it as a member.
+      // A real node accepts such a claim only with a proof that uses the cluster's secret. The simulation
+      // skips the proof, and assumes that all nodes share one secret.
       const { clusterId } = node.hello
       if (clusterId !== undefined && clusterId !== other.hello.clusterId) other.handlers?.claimed(node.hello)
       if (this.#options.rejectsSilently !== true) {
@@ -363,9 +372,10 @@ export class MemoryNetwork {
   }
 
   /**
-   * Decides which connection survives if two processes with the same key connect to one node. Like
-   * `peer-link.ts`, the node keeps the connection that the lower peer id has dialled, or else the newer one.
-   * Returns whether the connection that `node` is dialling survives.
+   * Decides which connection survives if two processes with the same peer key connect to one node. Like
+   * `peer-link.ts`, the node keeps the connection that was dialled by the lower peer id. If the same peer id
+   * has dialled both, it keeps the newer connection. Returns whether the connection that `node` is dialling
+   * survives.
    */
   #winsOverDuplicateProcess(node: MemoryTransport, other: MemoryTransport): boolean {
     const existingConnection = this.#connections.get(pairKey(node.self, other.self))
@@ -387,7 +397,8 @@ export class MemoryNetwork {
   }
 
   /**
-   * The connection between this transport and a peer. The connection of a duplicate process does not count.
+   * Returns the connection between this transport and a peer, if there is one. A connection of another
+   * process with the same peer key does not count.
    * @internal
    */
   connection(node: MemoryTransport, peer: string): MemoryConnection | undefined {

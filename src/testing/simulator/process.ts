@@ -7,14 +7,15 @@ import type { Random } from './random.ts'
 import type { World } from './world.ts'
 
 /**
- * Returns a promise that never settles, for callers whose process has ended. Each call makes a new promise,
- * because a shared promise would keep all its callers in memory.
+ * Returns a promise that never settles. A call by a killed process returns it, so that the process's code
+ * never continues. Each call makes a new promise, because a shared promise would keep all its waiters in
+ * memory.
  */
 const neverSettles = () => new Promise<never>(() => {})
 
 /**
- * The source name under which timer events are queued while the process is paused. After the pause, timers
- * run after the events of all sockets.
+ * A paused process queues its events by their source, such as a socket. This is the source name for timer
+ * events, which run after all others when the process resumes.
  */
 const timerSource = 'timers'
 
@@ -48,8 +49,9 @@ export class Process {
     const backlog = this.#backlog
     if (backlog === undefined) return
     this.#backlog = undefined
-    // The events of one socket keep their order. The sockets are served in a random order, and timers run
-    // last (rule 13).
+    // Deliver the queued events within this many milliseconds. The events of one socket keep their order, but
+    // the sockets are served in a random order. Timers run last, because a node reads its waiting messages
+    // before it counts a timer tick (`safety.md`, rule 13).
     const backlogDeliveryMs = 3
     for (const [source, callbacks] of backlog) {
       const delayMs = source === timerSource ? backlogDeliveryMs : this.#random.next() * backlogDeliveryMs
@@ -93,7 +95,8 @@ export class Process {
   }
 
   /**
-   * Calls `run` about every `ms` milliseconds. A late call delays the next one, so that calls never overlap.
+   * Calls `run` about every `ms` milliseconds. Each interval starts when the previous call has run, so a late
+   * call delays all later calls.
    */
   every(ms: number, jitter: () => number, run: () => void): () => void {
     let cancel = () => {}
@@ -112,8 +115,8 @@ export class Process {
   }
 
   /**
-   * Runs `call` inside this process on behalf of a client. The result settles like `call`, or rejects if the
-   * process ends first.
+   * Runs `call` inside this process on behalf of a client. The returned promise settles with the result of
+   * `call`, or rejects if the process is killed first.
    */
   runClientCall<T>(call: () => Promise<T>): Promise<T> {
     const { promise, resolve, reject } = Promise.withResolvers<T>()
@@ -124,8 +127,8 @@ export class Process {
   }
 
   /**
-   * Wraps a promise that this process awaits. The result settles like `call`, but not while the process is
-   * paused, and never after the process has ended.
+   * Wraps a promise that this process awaits. The returned promise settles with the same result, but only
+   * while the process runs. It waits while the process is paused, and never settles if the process is killed.
    */
   awaitInProcess<T>(call: Promise<T>): Promise<T> {
     return new Promise((resolve, reject) => {

@@ -3,8 +3,8 @@
 const maxKeptLines = 60
 
 /**
- * The stack traces of logged errors are not hashed, because they contain the paths and line numbers of the
- * source.
+ * Matches the stack trace of a logged error. Stack traces are left out of the hash, because their paths and
+ * line numbers change whenever the source is edited.
  */
 const stackPattern = /"stack":"(?:[^"\\]|\\.)*"/g
 
@@ -17,7 +17,7 @@ export class Transcript {
   readonly #floatBuffer = new Float64Array(1)
   readonly #floatWords = new Uint32Array(this.#floatBuffer.buffer)
 
-  /** `trace` gets every line, including the many that `detail` creates. */
+  /** `trace` is called with every line, including the many lines of `traceDetail`. */
   constructor(now: () => number, trace: ((line: string) => void) | undefined) {
     this.#now = now
     this.#trace = trace
@@ -52,7 +52,10 @@ export class Transcript {
     this.#trace?.(text)
   }
 
-  /** Traces a line that is too frequent to keep or hash. `line` is called only if the run is being traced. */
+  /**
+   * Passes a line to the trace, but neither keeps nor hashes it, because such lines are too frequent. `line`
+   * is called only if the run is being traced.
+   */
   traceDetail(line: () => string): void {
     this.#trace?.(`${this.#now().toFixed(3).padStart(10)} ${line()}`)
   }

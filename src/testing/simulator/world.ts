@@ -108,8 +108,10 @@ export class World {
 
   /**
    * Runs events until `done` returns true, and calls `afterEvent` after each event. Returns false if the
-   * virtual time reaches `until` first. Do not call this method from a promise callback, because other
-   * promises could not continue then.
+   * virtual time reaches `until` first.
+   *
+   * Do not call this method from a promise callback. It must run the pending promise callbacks after each
+   * event, and Node cannot do that from inside one.
    */
   run(options: {
     readonly until: number

@@ -1,7 +1,7 @@
 // Replaces the global clocks and timers of the process with virtual ones.
 //
-// They use the world's event queue, because a fake-timer library would add a second queue, which counts only
-// whole milliseconds.
+// The virtual timers use the simulator's own event queue. A fake-timer library would add a second queue, and
+// would count only whole milliseconds.
 
 import { AsyncResource } from 'node:async_hooks'
 import timers from 'node:timers'
@@ -19,7 +19,8 @@ type WaitOptions = { readonly signal?: AbortSignal }
  */
 const immediateMs = 0.1
 /**
- * Code that reads the clock this many times while virtual time stands still is assumed to be in a busy loop.
+ * Virtual time stands still while code runs, so a loop that waits for the clock would never end. After this
+ * many clock reads at the same virtual time, the next read throws.
  */
 const maxReadsPerInstant = 5_000_000
 
@@ -163,8 +164,8 @@ type TimerOptions = {
 class VirtualTimer extends AsyncResource {
   readonly kind: TimerKind
   /**
-   * Makes the real `clearImmediate` ignore this timer after the run. Otherwise Node would miscount its real
-   * immediates.
+   * Node's `clearImmediate` ignores a timer that has this field. Code may pass this timer to the real
+   * `clearImmediate` after the simulation, and Node would otherwise miscount its pending immediates.
    */
   readonly _destroyed = true
   /** Undefined once the timer is cleared. */

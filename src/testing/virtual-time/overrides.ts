@@ -33,9 +33,9 @@ export class Overrides {
   }
 
   /**
-   * Replaces a function with a proxy. The proxy calls the replacement of the active run, or the original
-   * function outside of runs. That is needed because a module that is loaded during a run may keep the
-   * function for ever.
+   * Replaces a global function for this simulation run. It installs a proxy, which calls the active run's
+   * replacement, or the original function between runs. A module that is loaded during a run may keep a
+   * reference to the function forever, and through the proxy that reference stays correct.
    */
   replace(owner: object, name: string, replacement: AnyFunction): void {
     const original: AnyFunction = Reflect.get(owner, name)

@@ -27,7 +27,8 @@ export function installRandomness(overrides: Overrides, world: World): void {
     cryptoBytes(15)
       .toString('hex')
       .replace(/(.{8})(.{4})(.{3})(.{3})/, `$1-$2-4$3-${'89ab'[cryptoBytes(1).readUInt8() % 4]}$4-`)
-  // The real functions are called first, because they validate the arguments.
+  // The next two replacements first call the real function, so that it validates the arguments. They then
+  // discard its random result.
   const randomFill = (view: Uint8Array, offset?: number, size?: number) =>
     fillWithSeededBytes(randomFillSync(view, offset, size), offset, size)
   const randomInteger = (first: number, second?: number) => {
@@ -58,9 +59,11 @@ export function installRandomness(overrides: Overrides, world: World): void {
 }
 
 /**
- * Returns a source of random bytes that depend on the seed, the virtual time, and the number of draws at that
- * time. A plain sequence would not repeat: some libraries draw once when they are loaded, which would shift
- * all later numbers in only the first run of a process.
+ * Returns a source of random bytes. Each draw depends only on the seed, the virtual time, and the number of
+ * earlier draws at that time.
+ *
+ * A plain seeded sequence would not be repeatable. Some libraries draw a random number when they are loaded,
+ * which happens only in the first run of a process. That draw would shift all later numbers of that run.
  */
 function byteSource(world: World, name: string): (size: number) => Buffer {
   let lastDrawTime = 0

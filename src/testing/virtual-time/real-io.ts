@@ -1,5 +1,5 @@
-// Detects work that needs the real event loop, which is blocked during a simulation run. Real I/O fails the
-// run, and real timers become virtual.
+// Detects work that needs the real event loop. A simulation run blocks that loop, so such work would never
+// finish. Real I/O fails the run, and real timers are turned into virtual timers.
 
 import { createHook } from 'node:async_hooks'
 import fs from 'node:fs'
@@ -13,7 +13,8 @@ export class RealIoError extends Error {
 
   constructor(ioDescription: string) {
     const { stackTraceLimit } = Error
-    // Raises the limit, because many of Node's own stack frames lie above the caller's frame.
+    // Capture a longer stack trace than usual, so that it reaches the user's code below Node's many internal
+    // frames.
     Error.stackTraceLimit = 40
     super(
       `Real I/O (${ioDescription}) cannot finish inside simulate(): it must happen before the run or be mocked, or the test must use startCluster()`,
@@ -48,7 +49,7 @@ const { clearTimeout, clearImmediate } = timers
 export function guardRealIo(overrides: Overrides, clock: VirtualClock, fail: (error: Error) => void): void {
   const refuseIo = (ioDescription: string): never => {
     const error = new RealIoError(ioDescription)
-    // Fails the run as well as throwing, because the caller may catch the error.
+    // Fail the run directly, in addition to throwing, because the code under test may catch the error.
     fail(error)
     throw error
   }
@@ -59,8 +60,9 @@ export function guardRealIo(overrides: Overrides, clock: VirtualClock, fail: (er
     else if (type === 'Timeout' || type === 'Immediate')
       queueMicrotask(() => virtualizeTimer(type, resource as RealTimer, clock, overrides))
     else if (/^(ZLIB|(?!HTTP)[A-Z0-9]+REQUEST)$/.test(type)) {
-      // Fail the run for asynchronous crypto and zlib calls, which need the real event loop, but allow
-      // synchronous ones. Both create a resource, but only an asynchronous call attaches a callback to it.
+      // Fail the run for an asynchronous call of crypto or zlib, which needs the real event loop. A
+      // synchronous call is allowed, but also triggers this hook. Only an asynchronous call attaches a
+      // callback to its resource, so check for that callback a microtask later.
       queueMicrotask(() => {
         if (Reflect.get(resource, 'ondone') ?? Reflect.get(resource, 'cb'))
           fail(new RealIoError(`asynchronous crypto or zlib: ${type}`))
@@ -93,17 +95,17 @@ function writeSynchronously(...args: unknown[]): void {
         process.nextTick(callback, error)
         return
       }
-      // The pipe is full, so this blocks for 1 ms and retries. The logger's own retry would take virtual
-      // time, and so change the run.
+      // The pipe is full, so block the thread for 1 ms and retry. Passing the error on would make the logger
+      // retry with a timer. That timer would take virtual time, and the run would no longer be repeatable.
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1)
     }
   }
 }
 
 /**
- * Runs a real timer in virtual time. Such timers come from functions that were saved before the run, as
- * `promisify(setTimeout)` does. Timers on which `unref` was called stay real, because Node and test runners
- * use them for their own housekeeping.
+ * Makes a real timer fire in virtual time. Code creates a real timer during a run if it has saved the real
+ * function earlier, as `promisify(setTimeout)` does. Timers on which `unref` was called stay real, because
+ * Node and test runners use them for their own housekeeping.
  */
 function virtualizeTimer(
   type: 'Timeout' | 'Immediate',

@@ -26,7 +26,9 @@ export type Run<Value = unknown> = Outcome<Value> & {
   readonly story: readonly StoryEntry[]
   /** The sequence numbers of the random faults that the run injected. */
   readonly injected: readonly number[]
+  /** The virtual time that the test took, in milliseconds. Clock jumps do not count. */
   readonly elapsed: number
+  /** The number of simulator events in the run. */
   readonly events: number
 }
 
@@ -51,8 +53,8 @@ const maxFlushMs = 100
 
 export function runOnce<Value>(options: RunOptions, test: Test<Value>): Promise<Run<Value>> {
   return new Promise((resolve, reject) => {
-    // A run must begin in a callback of the event loop. A port message causes such a callback even if the
-    // test runner fakes all timers.
+    // Start the run from a callback of the event loop, because `World.run` must not be called from a promise
+    // callback. A message on a port causes such a callback, even if the test runner fakes all timers.
     const { port1, port2 } = new MessageChannel()
     port1.once('message', () => {
       port1.close()
@@ -125,8 +127,8 @@ class Simulation<Value> {
         elapsed,
         events: world.eventCount,
       }
-      // Run the pending `setImmediate` callbacks before the run ends. A module that waits for such a callback
-      // would otherwise stay blocked in all later runs.
+      // Run the pending `setImmediate` callbacks before the run ends, because its virtual timers never fire
+      // afterwards. A module that is waiting for such a callback would stay blocked in all later runs.
       const flushDeadline = world.now + maxFlushMs
       this.#runUntil(() => !clock.hasPendingImmediates || world.now > flushDeadline)
       return result
@@ -147,8 +149,8 @@ class Simulation<Value> {
   }
 
   /**
-   * Fails the run. It also overrides a pass, because Node reports an unhandled rejection only after the test
-   * has returned.
+   * Marks the run as failed, even if the test function has already returned successfully. That can happen
+   * because Node reports an unhandled rejection with a delay.
    */
   readonly #failRun = (error: unknown): void => {
     if (this.#outcome?.type !== 'failed') this.#outcome = { type: 'failed', error }
@@ -188,8 +190,8 @@ class Simulation<Value> {
         await controls.advance(duration)
       },
     }
-    // Reading `redisUrl` throws, because a Redis client that gets `undefined` would connect to its default
-    // address.
+    // A simulated cluster has no Redis port, so make reading `redisUrl` throw. If it were `undefined`, a
+    // Redis client would connect to its default address, where a real server may run.
     return Object.defineProperty(cluster, 'redisUrl', {
       get() {
         throw new Error(

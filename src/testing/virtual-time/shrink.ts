@@ -6,14 +6,15 @@ import type { FailedRun, Run } from './run.ts'
 
 export type ShrinkResult = {
   readonly run: FailedRun
+  /** The number of random faults that were dropped because the failure does not need them. */
   readonly dropped: number
   /** False if a second run of the seed ended differently, which means that the test is not deterministic. */
   readonly repeats: boolean
 }
 
 /**
- * Limits the shrinking by runs and events rather than by time, so that the result is the same on every
- * machine.
+ * How much work may go into minimizing a failed run. The limits count reruns and simulated events instead of
+ * time, so that the result is the same on every machine.
  */
 const shrinkBudget = { runs: 60, events: 300_000 }
 
@@ -34,7 +35,7 @@ export async function shrink(
     return true
   }
   // First check that the failure repeats exactly with the same faults. A test that keeps state between runs
-  // may fail in every later run, and all faults would then seem unnecessary.
+  // may fail in every later run, with or without faults. The search below would then wrongly drop all faults.
   if (!(await stillFailsWithFaults(originalRun.injected)) || smallestRun.elapsed !== originalRun.elapsed)
     return { run: originalRun, dropped: 0, repeats: false }
   for (let chunkSize = smallestRun.injected.length; chunkSize >= 1; ) {
@@ -42,8 +43,8 @@ export async function shrink(
     for (let chunkStart = 0; chunkStart < smallestRun.injected.length; ) {
       if (!(await stillFailsWithFaults(smallestRun.injected.toSpliced(chunkStart, chunkSize)))) chunkStart += chunkSize
     }
-    // Halve the number of faults that are dropped at once. At one fault, repeat the pass until it drops
-    // nothing, because dropping a fault may have made an earlier fault unnecessary.
+    // Halve the number of faults that each attempt drops. Once attempts drop single faults, repeat the pass
+    // until it drops nothing more, because dropping one fault may have made an earlier fault unnecessary.
     if (chunkSize > 1 || smallestRun === runBeforePass) chunkSize >>= 1
   }
   return { run: smallestRun, dropped: originalRun.injected.length - smallestRun.injected.length, repeats: true }

@@ -38,7 +38,8 @@ export async function simulate<Value>(
   if (options.only !== undefined && !options.faults)
     throw new TypeError('The option only must come with the option faults of the failed run')
   const { seed: firstSeed = 1, seeds = 1, only, signal } = { ...options, ...replayOptions() }
-  // Imported lazily, because users of `startCluster` do not need the server's code on their thread.
+  // Import the simulator only now, because it loads the whole server. Users of `startCluster` import this
+  // file too, but run the server on a worker thread.
   const { runOnce } = await import('./run.ts')
   const results: SimulationResult<Value>[] = []
   let runsWithoutFault = 0
@@ -50,7 +51,8 @@ export async function simulate<Value>(
     }
     const run = await runWithFaults(only)
     if (run.type === 'failed') {
-      // A replay is not shrunk but runs only once, so that its log lines and breakpoints appear once.
+      // Minimize the failure by running the seed again with fewer faults. Skip that for a replay (`only`),
+      // which the user is debugging, so that its log lines and breakpoints appear only once.
       const shrinkResult =
         only === undefined ? await shrink(run, runWithFaults) : { run, dropped: 0, repeats: true }
       throw new SimulationError(seed, shrinkResult, Boolean(options.faults))

@@ -29,8 +29,8 @@ export async function resourcesOf(cluster: ProcessCluster, node: string): Promis
   if (!response.ok || pid === undefined) throw new Error(`${node} shows no metrics: ${metrics.slice(0, 300)}`)
   const checkpoints = globSync('state-*/frozen/*', { cwd: cluster.node(node).data })
   if (!hasProcfs) return { checkpoints, descriptors: [], metrics }
-  // Lists the live sockets before and after the descriptors, so that a connection that opens or closes in
-  // between does not count as a leak.
+  // Omit the descriptors of live sockets, which are not leaks. List the live sockets both before and after
+  // the descriptors, so that a connection that opens or closes in between is omitted too.
   const socketsBefore = await liveSocketsOf(pid)
   const allDescriptors = await descriptorsOf(pid)
   const liveSockets = new Set([...socketsBefore, ...(await liveSocketsOf(pid))])
@@ -47,8 +47,8 @@ async function liveSocketsOf(pid: number): Promise<readonly string[]> {
 }
 
 /**
- * Describes each resource that an idle node should have released. `fresh` has a node's resources from before
- * the first client connected.
+ * Describes each resource that an idle node should have released. `initialResources` has a node's resources
+ * from before the first client connected.
  */
 export function leaksIn(
   { checkpoints, descriptors, metrics }: NodeResources,
@@ -56,8 +56,9 @@ export function leaksIn(
 ): readonly string[] {
   const leaks: string[] = []
   const checkpointsInUse = metricOf(metrics, 'trivet_frozen_states')
-  // After a node has sent a snapshot, it keeps that snapshot's checkpoint for ten minutes (rule 26). That
-  // checkpoint has a directory but does not count in the metric, and is not a leak.
+  // After a node has sent a snapshot to another node, it keeps the snapshot's checkpoint for ten minutes
+  // (`safety.md`, rule 26). That checkpoint is not a leak. It has a directory, but the metric does not count
+  // it, so only the metric is checked on such a node.
   const hasSentSnapshot = metricOf(metrics, 'trivet_snapshot_sent_bytes_total') > 0
   const checkpointCount = Math.max(checkpointsInUse, hasSentSnapshot ? 0 : checkpoints.length)
   if (checkpointCount > 0) leaks.push(`${checkpointCount} checkpoints: ${formatExamples(checkpoints)}`)
@@ -84,8 +85,8 @@ export function leaksIn(
   for (const [, queue, unit, size] of metrics.matchAll(
     /^trivet_queue_size\{queue="(.*?)",unit="(.*?)".*\} (\S+)$/gm,
   )) {
-    // Skips the connection counts, because the chaos run itself is still connected. A leaked connection shows
-    // up as an unused socket instead.
+    // Skip the queues that count connections, because the chaos run itself is still connected. A leaked
+    // connection is still found above, as an unused socket.
     if (queue?.endsWith('connections') === true) continue
     if (Number(size) !== 0) leaks.push(`${size} ${unit} of the budget "${queue}"`)
   }
@@ -114,8 +115,9 @@ export async function findLeaks(
 }
 
 /**
- * Estimates how many worker threads for Lua scripts a node has started. They stay for minutes after their
- * last script, so their descriptors are not leaks. Each of the node's original threads starts at most two.
+ * Estimates how many worker threads for Lua scripts a node has started, from the number of its event loops.
+ * These threads stay for minutes after their last script, so their descriptors are not leaks. The estimate is
+ * capped, because each of the node's original threads starts at most two workers.
  */
 function estimateScriptWorkers(descriptors: readonly string[], initialDescriptors: readonly string[]): number {
   const countEventLoops = (targets: readonly string[]) =>

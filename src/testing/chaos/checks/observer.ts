@@ -78,7 +78,8 @@ export class RoleObserver {
       return
     }
     const ownStatus = (await this.#cluster.tryFetchClusterStatus(node))?.members.find((member) => member.self)
-    // Ignores a response that the node sent just before it was killed or paused.
+    // Read the process's state again, because the node may have been killed or paused during the request. The
+    // role in its response is then outdated.
     const stateAfterRequest = this.#cluster.state(node)
     if (stateAfterRequest !== 'up') this.#recordRole(node, stateAfterRequest, undefined)
     else this.#recordRole(node, roleOf(ownStatus?.role), ownStatus?.term)

@@ -1,5 +1,6 @@
-// Checks the listings and watches of a chaos run. Every response reveals some changes with their revisions,
-// and all responses must agree on those changes.
+// Checks the listings and watches of a chaos run. Each response shows that certain keys changed at certain
+// revisions. The check collects these changes from all responses, and reports each response that contradicts
+// them or misses one.
 
 import type { HistoryEvent } from '../../linearizability/history.ts'
 import { callsOf } from '../../linearizability/history.ts'
@@ -19,7 +20,7 @@ export type Change = {
 export type Listing = {
   readonly client: string
   readonly prefix: string
-  /** A page covers the keys after `after`, up to and including `through`. */
+  /** A page covers the keys after `afterKey`, up to and including `throughKey`. */
   readonly afterKey?: string | undefined
   readonly throughKey?: string | undefined
   /**
@@ -31,8 +32,8 @@ export type Listing = {
 }
 
 /**
- * The changes that a watch delivered. They must include every change after revision `from`, up to and
- * including `to`.
+ * The changes that a watch delivered. They must include every change after `fromRevision`, up to and
+ * including `toRevision`.
  */
 export type WatchRecord = {
   readonly client: string
@@ -46,8 +47,8 @@ export type RecordedStreams = {
   readonly listings: readonly Listing[]
   readonly watches: readonly WatchRecord[]
   /**
-   * Writes that a client sent completely before it disconnected. They may have taken effect, but are not in
-   * the history.
+   * Writes that a client sent completely, and then abandoned by disconnecting. They may have taken effect,
+   * although the history of calls does not include them.
    */
   readonly abandonedWrites: readonly { readonly key: string; readonly value: string }[]
 }
@@ -124,7 +125,7 @@ class KnownChanges {
   readonly #changesById = new Map<string, Change>()
   readonly #changesByKey: ReadonlyMap<string, readonly Change[]>
   readonly #watches: readonly WatchRecord[]
-  /** `key=value` of every set that may have taken effect. */
+  /** The text `key=value` for each write that may have taken effect. */
   readonly #writtenKeyValuePairs = new Set<string>()
   readonly #counterKeys = new Set<string>()
   /** The keys that a client may have deleted without learning the revision of the delete. */
@@ -151,8 +152,9 @@ class KnownChanges {
   }
 
   /**
-   * Whether the key may have been deleted after this change and up to `revision`, by a delete whose revision
-   * no client has learned.
+   * Whether the key may have been deleted between this change and `revision`, without any client knowing.
+   * That needs a delete whose client never learned its revision, and no watch that would have delivered the
+   * delete.
    */
   mayBeDeleted({ key, revision: changeRevision }: Change, revision: number): boolean {
     const wouldHaveSeenDelete = ({ prefix, fromRevision, toRevision }: WatchRecord) =>

@@ -90,16 +90,16 @@ export type Violation = {
     | 'leak'
   /** One sentence, or the calls that prove the violation, one line each. */
   readonly text: string
-  /** The numbers of the calls in the history that the violation involves. */
+  /** The calls that are involved in the violation, by their numbers in the history. */
   readonly calls?: readonly number[]
 }
 
 /**
- * The longest allowed time without an acknowledged write, in milliseconds, during a fault that leaves a
- * majority working.
+ * If a single fault leaves a majority of the nodes working, the cluster must acknowledge some write at least
+ * once in this many milliseconds.
  */
 const maxWriteGapMs = 10_000
-/** The memory limit of a node in the Kubernetes manifest, in bytes. */
+/** No node may use more memory than this many bytes. It is the memory limit of a node on Kubernetes. */
 const maxMemoryBytes = 1024 ** 3
 /** The report has at most this many violations of each type. */
 const maxReportedPerType = 20
@@ -147,9 +147,10 @@ export function formatMiB(bytes: number): string {
 }
 
 /**
- * Reports each time that a node repaired its data although the run had not corrupted it. One injected
- * corruption accounts for one repair of the same part (log or state) on the same node. That repair must come
- * before the next fault step, unless its reason names the corrupted file.
+ * Reports each time that a node repaired its data although the run had not corrupted that data. An injected
+ * corruption explains one repair, of the same part (log or state) on the same node. The repair must come
+ * before the next step of the fault schedule. A later repair is explained only if the node names the
+ * corrupted file as its reason.
  */
 function unexplainedRepairs({ repairs, steps }: RunFindings): readonly Violation[] {
   const corruptionsWithoutRepair = new Set(
@@ -206,7 +207,7 @@ function linearizabilityViolations(events: readonly HistoryEvent[]): readonly Vi
   }
 }
 
-/** A write that took effect or may have. `version` is set if the write was acknowledged. */
+/** A write that took effect or may have. `version` is the write's revision, if the write was acknowledged. */
 type Write = {
   readonly call: number
   readonly operation: KeyWrite
@@ -298,8 +299,8 @@ function miscountViolations(
 }
 
 /**
- * Finds writes that took effect twice. Every write has a unique value and a unique revision, so no value may
- * have two revisions, and no revision may belong to two writes.
+ * Finds writes that took effect twice. Every write has a unique value, so a value that appears with two
+ * revisions was written twice. It also reports a revision that was given to two different writes.
  */
 function duplicateWriteViolations(
   events: readonly HistoryEvent[],
@@ -307,8 +308,8 @@ function duplicateWriteViolations(
 ): readonly Violation[] {
   const violations: Violation[] = []
   /**
-   * The revision of each `key = value` pair. The key is included, because different counters may have the
-   * same value.
+   * The revision at which each value was seen, keyed by the text `key = value`. The text includes the key,
+   * because different counters may have the same value.
    */
   const revisionByValue = new Map<string, number>()
   const operationByCall = new Map<number, Operation>()

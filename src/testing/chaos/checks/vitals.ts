@@ -37,8 +37,8 @@ export class Vitals {
   }
 
   /**
-   * Reads the memory and the repairs of all nodes. Call it periodically, and before killing a process or
-   * deleting its record of repairs.
+   * Reads the peak memory and the repairs of all nodes. Call it periodically. Also call it before killing a
+   * node or deleting its `repairs.json`, because that destroys the information.
    */
   sample(): void {
     for (const node of this.#cluster.ids) {
@@ -47,7 +47,8 @@ export class Vitals {
       const procStatus = pid === undefined ? undefined : readIfExists(`/proc/${pid}/status`)
       const peakBytes = 1024 * Number(/^VmHWM:\s*(\d+) kB/m.exec(procStatus ?? '')?.[1] ?? 0)
       if (peakBytes > (this.peakMemoryBytes.get(node) ?? 0)) this.peakMemoryBytes.set(node, peakBytes)
-      // Reads the file rather than the metric, because the file outlives the process.
+      // Read the node's repairs from `repairs.json` instead of its metrics, because the file survives a
+      // restart of the node.
       const repairsJson = readIfExists(join(this.#cluster.node(node).data, 'repairs.json'))
       if (repairsJson === undefined) continue
       for (const { at, what, why } of (JSON.parse(repairsJson) as { repairs: readonly Repair[] }).repairs) {

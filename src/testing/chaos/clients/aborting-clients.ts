@@ -17,8 +17,9 @@ import {
 import { chooseValueSize, encodeValue, maxValueBytes, valueName } from './values.ts'
 
 /**
- * How long a client waits for the first byte of a response and for each later byte, in milliseconds. The
- * second wait is short, because the response may already be complete.
+ * How long a client waits for the first byte of a response, and for each later byte, in milliseconds. The
+ * wait for later bytes is short, because the client does not parse the response and cannot tell when it is
+ * complete.
  */
 const responseByteTimeoutMs = { first: 3000, next: 400 } as const
 
@@ -27,7 +28,7 @@ const wrongResponsePattern =
   /^(HTTP\/1\.1 (?!20[01]|408|429|50[347])\d{3}|(\+OK\r\n)?-(NOAUTH|WRONGPASS|NOPERM|ERR Something))/
 
 export class AbortingClients {
-  /** The abandoned writes that may have taken effect, because they were sent completely. */
+  /** The writes that were sent completely before their client disconnected. They may have taken effect. */
   readonly abandonedWrites: RawWrite[] = []
   /** How many requests were abandoned. */
   abandonedCount = 0
@@ -68,8 +69,8 @@ export class AbortingClients {
   }
 
   /**
-   * Disconnects in the middle of a streamed response, to race with the node while it produces that response.
-   * The client does not stop reading first, because backpressure would make the node stop producing.
+   * Disconnects in the middle of a streamed response, while the node is still producing it. The client reads
+   * until the moment when it disconnects, because a client that stops reading makes the node stop producing.
    */
   #abandonStream(iteration: Iteration): Promise<void> {
     const { random } = iteration
@@ -122,7 +123,8 @@ export class AbortingClients {
     const socket = connect({
       host: '127.0.0.1',
       port: plan.port,
-      // `onread` takes only the planned number of bytes from the kernel, whereas a stream would read ahead.
+      // `onread` takes exactly the planned number of bytes from the kernel. A normal stream would read ahead,
+      // and the node would not notice where the client stops.
       onread: {
         buffer: () => buffer.subarray(0, Math.max(1, remainingBytes)),
         callback: (bytes) => {

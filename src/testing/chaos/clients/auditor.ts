@@ -6,7 +6,7 @@ import { largeKeys, largePrefix, storeName } from './keys.ts'
 
 /**
  * The auditor looks for this many of its latest range deletes in the audit log. The log keeps far more
- * entries, so none of them has been evicted.
+ * entries, so it must still have all of these.
  */
 const maxCheckedDeletions = 50
 
@@ -25,8 +25,9 @@ export class Auditor {
   }
 
   /**
-   * Deletes a range, and checks that the audit log has each recent range delete exactly once. The ranges are
-   * empty, because the linearizability checker has no model of range deletes.
+   * Deletes a range, and checks that the audit log has each recent range delete exactly once. The deleted
+   * ranges contain no keys, because the linearizability checker cannot model a range delete that removes
+   * keys.
    */
   async #audit({ random, signal }: Iteration): Promise<void> {
     await using sdkClient = this.#cluster.connect(random)

@@ -28,16 +28,16 @@ export class ClientLoops {
   }
 
   /**
-   * Starts a client that repeats `act`, with pauses of `pauseMs` on average. An error that no outage explains
-   * is recorded as unexpected.
+   * Starts a client that repeats `action`, with pauses of `pauseMs` on average. An error that no outage
+   * explains is recorded as unexpected.
    */
   add(client: string, pauseMs: number, action: (iteration: Iteration) => Promise<void>): void {
     const seedSource = new Random(this.#random.below(2 ** 31))
     const signal = AbortSignal.any([this.#stopController.signal])
     const repeatUntilStopped = async () => {
       while (!signal.aborted) {
-        // Each iteration has its own seed, so that an iteration that ends early does not change the later
-        // ones.
+        // Each iteration gets its own random source. An iteration that fails early draws fewer random
+        // numbers, and with a shared source that would change all later iterations.
         await action({ client, random: new Random(seedSource.below(2 ** 31)), signal }).catch((error: unknown) => {
           if (!isOutage(error)) this.unexpectedResponses.push({ time: this.#now(), client, text: String(error) })
         })

@@ -17,9 +17,9 @@ export const leasedStore = { name: 'chaos-leases', maxKeys: 8 } as const
 export const orderedStoreName = 'chaos-order'
 
 /**
- * The keys that clients only increment and read. Unlike other keys, they are used for the whole run. That
- * does not slow the linearizability checker down, because increments with an unknown outcome are
- * interchangeable.
+ * The keys that clients only increment and read. Unlike the other small keys, they are used for the whole
+ * run, so many increments with an unknown outcome pile up on them. The linearizability checker stays fast,
+ * because such increments are interchangeable and it need not try their orders.
  */
 export const counterKeys = ['hits', 'visits']
 
@@ -47,8 +47,8 @@ export function chooseLargeSize(key: string, random: Random): number {
 }
 
 /**
- * Picks a prefix to list or watch. It covers all keys, the small keys for which clients compete, or large
- * keys.
+ * Picks a random prefix to list or watch. The prefix selects all keys, the small keys for which the clients
+ * compete, or large keys.
  */
 export function choosePrefix(random: Random): string {
   return random.pick(['', 'g', largePrefix, largePrefix, `${largePrefix}0`])

@@ -9,7 +9,9 @@ import type { ClientLoops } from './client-loops.ts'
 import { orderedStoreName } from './keys.ts'
 import { noEffectCodes } from './rest-client.ts'
 
-/** The SDK sends a value of this size in a separate request instead of a batch. */
+/**
+ * The SDK combines small writes into batches. It sends a value of this size in a separate request instead.
+ */
 const unbatchedValueBytes = 65 * 1024
 
 type TransactionClient = Pick<Client, 'transaction'>
@@ -45,8 +47,9 @@ export function startOrderClients(cluster: ProcessCluster, loops: ClientLoops): 
 }
 
 /**
- * Sends a burst of writes of all kinds to three keys. Rejects if a successful write took effect after a later
- * write to the same key. Resolves with the number of successful writes.
+ * Sends a burst of writes of all kinds to three keys, without waiting for responses. Rejects if two
+ * successful writes to the same key took effect in the opposite order of their calls. Resolves with the
+ * number of successful writes.
  */
 export async function checkOrder(client: TransactionClient, store: Store, options: BurstOptions): Promise<number> {
   const { random, callCount, maxPauseMs } = options
@@ -82,8 +85,8 @@ function mustKeepOrder(one: BurstWrite, other: BurstWrite): boolean {
 }
 
 /**
- * The revision of a write, or undefined if the write failed with an error that a fault or another write
- * explains. Throws any other error.
+ * Returns the revision of a write, or undefined if the write failed for an expected reason: an injected
+ * fault, or a conflict with another write of the burst. Throws any other error.
  */
 function revisionOf(result: PromiseSettledResult<{ readonly revision: number }>): number | undefined {
   if (result.status === 'fulfilled') return result.value.revision

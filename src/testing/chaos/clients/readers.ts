@@ -95,9 +95,9 @@ export class ListingAndWatchClients {
       .entries({ prefix: largePrefix, signal })) {
       items.push({ type: 'set', key, revision, value: decodeValue(value) })
     }
-    // The SDK does not return the listing's revision, so record the highest revision that this client knows.
-    // That may be older than the true revision, but the listing is the same at both: no listed key was
-    // written in between, and clients never delete these keys.
+    // The SDK does not return the revision of its listing. Use the highest revision that this client knows
+    // instead, which may be older than the true revision. The listing is the same at both revisions: no
+    // listed key was written in between, and clients never delete these keys.
     const revision = Math.max(minRevision, ...items.map((item) => item.revision))
     this.listings.push({ client, prefix: largePrefix, minRevision, revision, items })
   }
@@ -114,8 +114,8 @@ export class ListingAndWatchClients {
   }
 
   /**
-   * Reads a range of revisions from the history, and records it as a watch, because both must deliver the
-   * same changes.
+   * Reads the changes in a range of revisions from the store's history. They are recorded like the events of
+   * a watch, because a watch of that range must deliver the same changes.
    */
   async #readHistory({ client, random, signal }: Iteration): Promise<void> {
     await using sdkClient = this.#cluster.connect(random)
@@ -135,8 +135,8 @@ export class ListingAndWatchClients {
   }
 
   /**
-   * Lists keys with SCAN or KEYS. Redis has no revisions, so the check covers only the keys that always
-   * exist.
+   * Lists the large keys with the Redis command SCAN or KEYS, and checks that all of them are returned. Only
+   * these keys can be checked, because they always exist and a Redis reply has no revision.
    */
   async #listByRedis({ random }: Iteration): Promise<void> {
     const connection = new RedisClient(this.#cluster, (nodes) => random.pick(nodes))

@@ -16,8 +16,9 @@ const noEffectReplyPattern = /^(CLUSTERDOWN|LOADING|OOM|TRYAGAIN|BUSY) |^ERR .* 
 const unknownOutcomeReplyPattern = /^ERR .*(unknown|may have|not known)/i
 
 /**
- * A Lua script that reads and then writes a counter, so the count is correct only if scripts are atomic. If
- * it is called without keys, it accesses an undeclared key.
+ * A Lua script that increments a counter by reading it and then writing it. So the counter is correct only if
+ * scripts are atomic. The script takes the key from `KEYS` or from `ARGV`, so that scripts with undeclared
+ * keys are tested too.
  */
 const incrementScript = `local key = KEYS[1] or ARGV[2]
   local sum = (redis.call('get', key) or 0) + ARGV[1]
@@ -35,7 +36,10 @@ export class RedisClient {
   readonly #cluster: ProcessCluster
   readonly #pickNode: (nodes: readonly string[]) => string
   #connection: Redis | undefined
-  /** Counts the calls. Each operation has several equivalent forms, and this counter rotates through them. */
+  /**
+   * Counts the calls. Each operation can be sent with several equivalent Redis commands, and this counter
+   * selects them in rotation.
+   */
   #commandFormCounter = 0
 
   constructor(cluster: ProcessCluster, pickNode: (nodes: readonly string[]) => string) {
@@ -184,8 +188,8 @@ async function getMany(redis: Redis, keys: readonly string[], commandForm: numbe
 function runSet(redis: Redis, key: string, value: Buffer, commandForm: number): Promise<unknown> {
   if (commandForm % 2 === 0) return redis.set(key, value)
   if (commandForm % 4 === 1) return redis.eval("redis.call('set', KEYS[1], ARGV[1])", 1, key, value)
-  // Builds the value in several steps of one MULTI block. The intermediate values are invalid, so no client
-  // may ever see them.
+  // Build the value with several commands in one MULTI block. The values between these commands are invalid,
+  // so a client that ever reads one has found a transaction that is not atomic.
   const multiWithoutFirstByte = redis.multi().del(key).setrange(key, 1, value.subarray(1))
   return execTransaction(multiWithoutFirstByte.bitfield(key, 'SET', 'u8', 0, value.readUInt8()))
 }

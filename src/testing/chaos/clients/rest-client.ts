@@ -25,8 +25,8 @@ export const callTimeoutMs = 2500
 const serverTimeoutHeader = '2300ms'
 
 /**
- * The error codes that guarantee that a request had no effect: the command entered no log, or nothing was
- * read.
+ * The error codes that guarantee that a request had no effect: a write was never appended to the Raft log, or
+ * a read returned nothing.
  */
 export const noEffectCodes: ReadonlySet<string> = new Set([
   'request-timeout',
@@ -41,7 +41,10 @@ export const noEffectCodes: ReadonlySet<string> = new Set([
 /** The client operations on a single key. */
 export type KeyCall = Extract<Operation, { type: 'get' | 'set' | 'delete' | 'increment' }>
 
-/** `key` is the Idempotency-Key of a write. `maxStale` is the staleness bound of a read, in milliseconds. */
+/**
+ * `key` is the Idempotency-Key header of a write. `maxStale` is how old the result of a read may be, in
+ * milliseconds.
+ */
 type RestOptions = { readonly key?: string; readonly maxStale?: number | undefined }
 
 export function stalenessQuery(maxStale: number | undefined): string {
@@ -90,7 +93,8 @@ export async function callRestWithRetries(
   let outcomeSoFar: CallOutcome = { type: 'fail', reason: 'there are no nodes' }
   for (const node of nodes) {
     const outcome = await callRest(cluster, node, operation, { key })
-    // If an earlier attempt has an unknown outcome, a later failed attempt does not make the outcome known.
+    // Keep an unknown outcome if the retry fails without effect, because the earlier attempt may still have
+    // taken effect.
     outcomeSoFar = outcomeSoFar.type === 'info' && outcome.type === 'fail' ? outcomeSoFar : outcome
     if (outcomeSoFar.type !== 'info') break
   }
@@ -169,8 +173,8 @@ export class SdkClient {
   #client: Client | undefined
   #store: Store | undefined
   /**
-   * The last revision of each key that the current SDK client has written or read. Its later reads must not
-   * be older.
+   * The last revision of each key that the current SDK client has written or read. A later read by this
+   * client must not return an older revision.
    */
   readonly #seenRevisions = new Map<string, number>()
 
@@ -225,8 +229,8 @@ export class SdkClient {
   }
 
   /**
-   * Opens the store if necessary. Returns undefined if no node could open it, in which case no operation was
-   * sent.
+   * Opens the store if necessary. Returns undefined if no node was available. The caller's operation has then
+   * not been sent, so it has no effect.
    */
   async #ensureStoreOpen(): Promise<Store | undefined> {
     const endpoints = this.#cluster.urls

@@ -1,5 +1,6 @@
-// Generates self-checking test values of 0 bytes to 1 MiB. Each value begins with a short name, such as
-// `rest-1.17:2048`, and the rest is padding that is derived from that name. So every byte can be verified.
+// Generates self-checking test values of 0 bytes to 1 MiB. Each value begins with a short name that
+// identifies its write and its size, such as `rest-1.17:2048`. The rest is padding that is derived from that
+// name, so a reader can verify every byte.
 
 import { createHash } from 'node:crypto'
 import { crc32 } from 'node:zlib'
@@ -8,18 +9,21 @@ import type { Random } from '../../simulator/random.ts'
 const KiB = 1024
 export const maxValueBytes = 1024 * KiB
 
-/** A value below this size has no room for its name, the text at its start that identifies its write. */
+/**
+ * A test value normally begins with a text that identifies its write. A value below this size is too short
+ * for that text.
+ */
 const minBytesToHoldName = 40
 
 /**
- * The padding of a value is a slice of these bytes. They never repeat, so a misplaced chunk is detected, and
- * LevelDB cannot compress them.
+ * Pseudo-random bytes from which each value takes its padding. They do not repeat, so a chunk at a wrong
+ * offset is detected, and LevelDB cannot compress them.
  */
 const paddingBytes = createHash('shake256', { outputLength: 2 * maxValueBytes }).digest()
 
 /**
- * Picks a random value size. Most values are small. Many are close to 2 KiB, the size from which rows go to
- * value files.
+ * Picks a random value size. Most values are small. Many are close to 2 KiB, because from that size on a node
+ * stores a row in a value file instead of in LevelDB.
  */
 export function chooseValueSize(random: Random): number {
   const randomFraction = random.next()
@@ -33,9 +37,9 @@ export function chooseValueSize(random: Random): number {
 }
 
 /**
- * Returns the short text (the name) that stands for a value in the recorded history. It consists of the id of
- * the write and the size, as in `rest-1.17:2048`. A value that is too small for the id has only its size, as
- * in `:3`.
+ * Returns the name of a test value: the short text that stands for the value in the recorded history. The
+ * name has the id of the write and the value's size, as in `rest-1.17:2048`. If the value is too small to
+ * contain the id, the name has only the size, as in `:3`.
  */
 export function valueName(id: string, sizeBytes: number): string {
   return `${sizeBytes < minBytesToHoldName ? '' : id}:${sizeBytes}`
@@ -60,8 +64,8 @@ export function valueSizeOf(name: string): number {
 /** Builds the bytes of a value from its name, such as `rest-1.17:2048`. */
 export function encodeValue(name: string): Buffer<ArrayBuffer> {
   const sizeBytes = valueSizeOf(name)
-  // Each byte of a small value encodes the size, so that a truncated value is not mistaken for a valid
-  // shorter one.
+  // A small value has no room for its name, so every byte encodes the value's size. A truncated value then
+  // differs from a valid shorter value.
   if (!containsWriteId(name)) return Buffer.alloc(sizeBytes, 0x80 + sizeBytes)
   return Buffer.concat([Buffer.from(`${name}|`), paddingBytes.subarray(crc32(name) % maxValueBytes)], sizeBytes)
 }

@@ -19,7 +19,7 @@ export type UnexpectedResponse = { readonly time: number; readonly client: strin
 
 /**
  * After this many calls, the clients switch to a fresh set of keys, called a generation. Otherwise calls with
- * an unknown outcome would accumulate on one key.
+ * an unknown outcome would pile up on the same keys, and make the linearizability check slow.
  */
 const callsPerGeneration = 1200
 
@@ -27,8 +27,8 @@ const callsPerGeneration = 1200
 const multiKeyReadFraction = 0.06
 
 /**
- * The fraction of REST and SDK reads that allow staleness. Each uses one of the `maxStale` bounds below, in
- * milliseconds.
+ * The fraction of REST and SDK reads that accept a stale result. Each such read picks its `maxStale` from
+ * `maxStaleChoicesMs`.
  */
 const staleReadFraction = 0.3
 const maxStaleChoicesMs = [20, 100, 500]
@@ -136,7 +136,8 @@ export class Workload {
     let nextCallAt = performance.now() + random.next() * pauseMs
     for (let round = 1; !this.#isStopping; round++) {
       await delay(Math.max(0, nextCallAt - performance.now()))
-      // After a slow response, the client does not send the missed calls in a burst.
+      // Schedule the next call. A client that has fallen behind after a slow response skips the missed calls,
+      // instead of sending them in a burst.
       nextCallAt = Math.max(nextCallAt, performance.now() - pauseMs) + pauseMs * (0.5 + random.next())
       const generation = Math.floor(this.#callCount++ / callsPerGeneration)
       const key = random.pick(keysOfGeneration(generation))
@@ -302,8 +303,9 @@ function valueGeneratorOf(client: string, random: Random): ValueGenerator {
 }
 
 /**
- * Picks the keys of a multi-key read. An atomic read uses only keys of the current set (generation). A call
- * that spans two sets would force the linearizability checker to search both together.
+ * Picks the keys of a multi-key read. An atomic read uses only keys of the current generation, the set of
+ * keys that the clients use now. The linearizability checker searches all keys that calls connect as one
+ * group, so an atomic read of another key would make its search much larger.
  */
 function chooseReadKeys(random: Random, generation: number, isAtomic: boolean): readonly string[] {
   const keys = shuffled(keysOfGeneration(generation), random).slice(0, 2 + random.below(4))

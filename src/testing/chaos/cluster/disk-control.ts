@@ -8,8 +8,9 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 
 /**
- * Controls a node's disk faults through a small file. The library `assets/disk-hook.c` maps that file into
- * the node's memory, and reads its three numbers.
+ * Controls a node's disk faults through a small file with three numbers: the free bytes, the delay of syncs,
+ * and whether syncs of the state hang. The library `assets/disk-hook.c` runs inside the node, intercepts its
+ * disk calls, and reads these numbers.
  */
 export class DiskControl {
   readonly path: string
@@ -56,8 +57,8 @@ async function writeNumber(file: FileHandle, position: number, value: number): P
 }
 
 /**
- * The path of the compiled disk hook library, or the reason why it is unavailable. Disposing deletes the
- * library.
+ * The compiled library that intercepts a node's disk calls: either its path, or the reason why it is
+ * unavailable. Disposing this object deletes the library.
  */
 export type DiskHook = Disposable & { readonly path?: string; readonly unavailableReason?: string }
 
@@ -70,8 +71,8 @@ export async function buildDiskHook(): Promise<DiskHook> {
   const sourcePath = join(import.meta.dirname, '../assets/disk-hook.c')
   try {
     await promisify(execFile)('cc', ['-shared', '-fPIC', '-O2', '-o', path, sourcePath, '-ldl'])
-    // Checks that the library loads, because the loader only warns if it does not, for example in a directory
-    // that is mounted with noexec.
+    // Check that the library can be loaded, which fails for example in a directory that is mounted with
+    // noexec. The dynamic loader then only prints a warning, so the nodes would run without disk faults.
     const { stderr } = await promisify(execFile)(process.execPath, ['--version'], {
       env: { ...process.env, LD_PRELOAD: path },
     })

@@ -45,9 +45,7 @@ export type ProcessClusterOptions = {
   readonly freePorts?: (count: number) => Promise<number>
 }
 
-/**
- * A version of the `trivet` executable. `threads` is undefined for a version that has no `--threads` flag.
- */
+/** The `trivet` executable of one release. `threads` is undefined if that release has no `--threads` flag. */
 type Executable = { readonly main: string; readonly threads: number | undefined }
 
 /** A process that exited unexpectedly. */
@@ -60,8 +58,8 @@ export class ProcessCluster implements AsyncDisposable {
   readonly configPath: string
   readonly token = newToken()
   /**
-   * The token of the chaos clients that abandon their requests. They need their own token, because they use
-   * up the memory that a node allows for one token.
+   * The token of the chaos clients that abandon their requests. A node limits the memory per token, and these
+   * clients exhaust that limit. With their own token, they do not block the other clients.
    */
   readonly abortingToken = newToken()
   /** Whether the nodes' data and logs are kept after the cluster is disposed. */
@@ -184,8 +182,8 @@ export class ProcessCluster implements AsyncDisposable {
   }
 
   /**
-   * Returns those of the given nodes that still belong to the cluster, so that a fault is not undone on a
-   * node that was removed.
+   * Returns the given nodes that still belong to the cluster. A fault calls this before it heals its nodes,
+   * because another fault may have removed one of them.
    */
   filterExisting(ids: readonly string[]): readonly string[] {
     return ids.filter((id) => this.#nodes.has(id))
@@ -341,8 +339,9 @@ export class ProcessCluster implements AsyncDisposable {
     const request = { ...fetchOptions, headers, ...(ms !== undefined && { signal: AbortSignal.timeout(ms) }) }
     const send = () => fetch(`${this.url(id)}${path}`, request)
     const response = await send()
-    // Retries once after a 408. After an abort, `fetch` opens a connection that may stay idle for long. The
-    // node closes that connection with a 408, which can race with a new request.
+    // Retry once after a 408 (Request Timeout), which need not be meant for this request. After an aborted
+    // request, `fetch` opens a spare connection that may stay idle for long. The node closes an idle
+    // connection with a 408, and that response can cross with a new request on the connection.
     if (response.status !== 408) return response
     await response.body?.cancel()
     return send()
@@ -372,8 +371,8 @@ export class ProcessCluster implements AsyncDisposable {
   }
 
   /**
-   * Like `cluster`, but returns undefined if the node is down, paused or slow. The caller then asks another
-   * node, or retries.
+   * Like `fetchClusterStatus`, but returns undefined if the node is down, paused or slow. The caller then
+   * asks another node, or retries.
    */
   tryFetchClusterStatus(id: string): Promise<ClusterStatusResponse | undefined> {
     return this.fetchClusterStatus(id, { ms: 1000 }).catch(() => undefined)
@@ -485,8 +484,9 @@ function newToken(): string {
 }
 
 /**
- * Picks consecutive free ports for one node, below the range of ephemeral ports. The node's proxy keeps one
- * of them open, so no other run can take the ports while the node is killed.
+ * Picks consecutive free ports for one node, below the range of ephemeral ports. The node's proxy keeps
+ * listening on one of these ports while the node is killed. So another run never finds the whole range free,
+ * and cannot take it.
  */
 function randomPorts(count: number): Promise<number> {
   return findPorts(count, () => 30_000 + count * randomInt(690))

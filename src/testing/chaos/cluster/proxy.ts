@@ -12,7 +12,7 @@ import type { Random } from '../../simulator/random.ts'
 /** The latency and bandwidth of one direction between two nodes. */
 export type LinkQuality = {
   /**
-   * The delay of every byte, in milliseconds. `jitter` adds a random delay of up to that many milliseconds.
+   * The delay of every byte, in milliseconds. `jitterMs` adds a random delay of up to that many milliseconds.
    * Bytes keep their order.
    */
   readonly latencyMs: number
@@ -39,8 +39,8 @@ export type ProxiedNode = {
 }
 
 /**
- * A pipe buffers at most this many bytes, like a TCP window. Then it stops reading, so the sender's socket
- * fills up.
+ * The proxy buffers at most this many bytes in each direction of a connection, like a TCP window. Then it
+ * stops reading, so that the sender feels backpressure.
  */
 const windowBytes = 256 * 1024
 /** A throttled pipe sends bytes at this interval, in milliseconds. */
@@ -129,8 +129,8 @@ export class ProxyMesh implements AsyncDisposable {
   }
 
   /**
-   * Reads the id of the connecting node from the first line. The line is one short write on loopback, so it
-   * arrives in one chunk.
+   * Finds out which node has opened a connection. The node sends its id as the first line (see
+   * `node-preload.ts`). That line is one short write on loopback, so it arrives in one chunk.
    */
   #identifyCaller(to: ProxiedNode, socket: Socket): void {
     this.#unidentifiedSockets.add(socket)
@@ -240,7 +240,7 @@ class ProxiedConnection {
 
   /** Applies the current state of the links to this connection. Call it whenever a link has changed. */
   update(): void {
-    // The TCP handshake succeeds only if both directions are open.
+    // Connect to the target node only once both directions are open, as a TCP handshake would.
     const isOpen = this.#links.toTarget.state === 'open' && this.#links.toCaller.state === 'open'
     if (this.#targetSocket === undefined && isOpen && !this.#callerSocket.destroyed) this.#connect()
     for (const pipe of this.#pipes ?? []) pipe.sendDueBytes()
@@ -297,7 +297,8 @@ class Pipe {
     this.#to = to
     this.#link = link
     from.on('data', (bytes: Buffer) => {
-      // Bytes keep their order despite the jitter.
+      // Never let a chunk arrive before the previous chunk, because TCP keeps the bytes in order despite
+      // jitter.
       this.#lastArrivalTime = Math.max(this.#lastArrivalTime, link.drawArrivalTime(performance.now()))
       this.#queue.push({ bytes, arrivalTime: this.#lastArrivalTime })
       this.#queuedBytes += bytes.length

@@ -34,7 +34,8 @@ export async function pickFile(
       if (name.endsWith('.values') !== (part === 'values')) continue
       // A running node may have removed the file since the directory was read.
       const stats = statSync(path, { throwIfNoEntry: false })
-      // Skips the directories of checkpoints, because they disappear soon.
+      // Take only files that are not empty. That also skips the directories of checkpoints, which disappear
+      // soon.
       if (stats?.isFile() === true && stats.size > 0) files.push({ path, size: stats.size })
     }
   }
@@ -47,16 +48,16 @@ export async function pickFile(
 }
 
 /**
- * A file's weight in the random choice. Small files get extra weight, because files such as LevelDB's
- * manifest are small but name all the others.
+ * A file's weight in the random choice of a file to corrupt. The weight grows more slowly than the size,
+ * because small files matter too: LevelDB's manifest is small, but lists all its other files.
  */
 function fileWeight(size: number): number {
   return Math.sqrt(size) + 64
 }
 
 /**
- * Flips a random bit before the file's trailing zeros, so that the bit belongs to written data. Returns a
- * description of the change.
+ * Flips a random bit of a file, and returns a description of the change. The zeros at the end of the file are
+ * excluded, because they may be unused space, where a flip would do no harm.
  */
 export async function flipBit(path: string, random: Random): Promise<string> {
   const bytes = await readFile(path)

@@ -21,7 +21,7 @@ const partNames: Readonly<Record<DataPart, string>> = { log: 'log', level: 'Leve
 
 /**
  * Deletes a node's record of its repairs, as an operator would. A node that needs a second repair within an
- * hour stops and waits for an operator, so the run does this before it corrupts the node again.
+ * hour exits and waits for an operator. So a fault calls this function before it corrupts a node's data.
  */
 async function forgetRepairs(cluster: ProcessCluster, id: string): Promise<void> {
   await rm(join(cluster.node(id).data, 'repairs.json'), { force: true })
@@ -159,8 +159,9 @@ export const diskFaults: readonly Fault[] = [
       const openPaths = pid === undefined ? new Set<string>() : await openFilesOf(pid)
       const part = random.pick(['log', 'level'] as const)
       const file = await pickFile(cluster.node(victim).data, part, random, openPaths)
-      // Allow the node to exit if a read hits this corruption. A node exits instead of repairing itself twice
-      // within an hour, and a running node remembers its last repair although the record on disk was deleted.
+      // Allow the node to exit if it finds this corruption while it runs. A node exits instead of repairing
+      // itself twice within an hour. Deleting the record of repairs above does not prevent that, because a
+      // running node also has its last repair in memory.
       cluster.allowCrash(victim, /its disk is not to be trusted/)
       const changeDescription = file === undefined ? undefined : await flipBit(file, random)
       return {
@@ -170,7 +171,7 @@ export const diskFaults: readonly Fault[] = [
             : `${victim}: ${changeDescription}`,
         nodes: [victim],
         corruption: file === undefined ? undefined : corruptionOf(victim, part, file),
-        // Restarts the node, because the next start must detect the corruption.
+        // Restart the node at the end of the fault, so that the checks at its start find the corruption.
         heal: async () => {
           await cluster.stop(victim, stopTimeoutSeconds)
           cluster.allowCrash(victim, undefined)

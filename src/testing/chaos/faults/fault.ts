@@ -5,8 +5,8 @@ import { Random } from '../../simulator/random.ts'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
 
 /**
- * One fault in a step of the schedule. The fault chooses its targets when it begins, among the nodes that
- * exist then.
+ * A fault that is planned for one step of the schedule. It does not name its target nodes. The fault chooses
+ * them when it begins, among the nodes that exist then.
  */
 export type Injection = {
   readonly fault: string
@@ -18,7 +18,7 @@ export type Injection = {
 
 /**
  * Identifies the data that a fault has corrupted, so that the node's later repair does not count as a
- * violation. `file` is a base name.
+ * violation. `fileName` has no directory.
  */
 export type Corruption = { readonly node: string; readonly dataPart: 'log' | 'state'; readonly fileName: string }
 
@@ -50,11 +50,11 @@ export type Fault = {
   readonly needsProcfs?: true
   /** Whether the fault replaces a node with a new node that has another address. */
   readonly changesEndpoints?: true
-  /** Whether the fault is mild enough to run in the background of another fault. */
+  /** Whether the fault is mild enough to be added to another fault in the same step. */
   readonly canRunInBackground: boolean
   /**
-   * Whether the fault must not be combined with others, for example because it destroys data that a node has
-   * acknowledged.
+   * Whether no other fault may run at the same time, for example because this fault destroys data that a node
+   * has acknowledged.
    */
   readonly mustRunAlone: boolean
   /** Whether a majority works normally during the fault, so that writes must succeed. */
@@ -112,8 +112,8 @@ export class FaultTargets {
 export async function nothingToHeal(): Promise<void> {}
 
 /**
- * Waits up to 30 s until the node serves clients. It does not reject after that time, because the recovery
- * after each fault has its own deadline.
+ * Waits up to 30 s until the node serves clients. It does not reject after that time, because the run itself
+ * checks after each fault that all nodes serve again.
  */
 export async function waitUntilServing(cluster: ProcessCluster, id: string): Promise<void> {
   const deadline = performance.now() + 30_000

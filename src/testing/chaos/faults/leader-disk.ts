@@ -18,7 +18,8 @@ function leaderDiskFault(
     description: `${symptom} at the leader, until it has handed over and raised an alarm`,
     needsDiskHook: true,
     canRunInBackground: false,
-    // The fault runs alone, because other faults could leave no healthier node to take over.
+    // A second fault could make the other nodes unhealthy too, and then no node could take over the
+    // leadership.
     mustRunAlone: true,
     staysAvailable: true,
     begin: async ({ cluster }) => {

@@ -76,8 +76,8 @@ export const memberFaults: readonly Fault[] = [
       await changeMembership(targets, { method: 'POST', path: '/v1/cluster/members', body })
       await waitUntilServingAsReplica(cluster, id)
       await cluster.kill(victim)
-      // Wait for the read replica to serve only if there are at least three voters. With fewer, the killed
-      // voter has cost the cluster its quorum.
+      // Check that the read replica still serves, but only if there are at least three voters. With fewer
+      // voters, killing one has cost the cluster its quorum.
       if (targets.nodeOrder.length > 2) await waitUntilServingAsReplica(cluster, id)
       await delay(targets.randomBetween(1000, 2000))
       const isFrozen = targets.random.happens(0.5)
@@ -142,7 +142,8 @@ async function changeMembership(
               : { headers: { 'content-type': 'application/json' }, body: JSON.stringify(request.body) }),
           })
           lastResponse = `${id} answered ${response.status}: ${await response.text()}`
-          // An earlier attempt may have made the change, although its node failed before it could report
+          // The errors `member-exists` and `not-found` count as success after an earlier attempt has failed.
+          // That attempt may have made the change, and its node may have failed only before it could report
           // success.
           const isAlreadyChanged = /^(member-exists|not-found)$/.test(
             response.headers.get('trivet-error') ?? '',

@@ -9,9 +9,7 @@ export type FaultStep = {
   readonly number: number
   /** Whether this is one of the fixed first steps, which run even if the run's time is up. */
   readonly isFixedFirstStep: boolean
-  /**
-   * The time without faults before the step, in milliseconds. `faultMs` is how long the step's faults last.
-   */
+  /** The time without faults before the step, in milliseconds. The step's faults then last for `faultMs`. */
   readonly gapMs: number
   readonly faultMs: number
   /** The faults of the step. They begin one after the other, and end together. */
@@ -25,9 +23,9 @@ const faultRangeMs = { min: 1000, max: 6000 }
 const fixedFirstSteps = { faults: ['kill', 'partition'], gapMs: 500, faultMs: 3000 }
 
 /**
- * Generates an endless schedule. Every fault occurs once before any fault occurs again. Sometimes a fault is
- * combined with a second one, but not if it destroys data, because the second fault could hit the only
- * remaining copies.
+ * Generates an endless schedule of steps. Each step has one main fault, and every fault is the main fault
+ * once before any repeats. Some steps add a mild second fault. A fault that destroys data never gets a second
+ * fault, because that fault could hit the only remaining copies.
  */
 export function* generateSchedule(options: {
   readonly seed: number
@@ -51,8 +49,8 @@ export function* generateSchedule(options: {
     if (remainingFaults.length === 0) remainingFaults = shuffled(options.faults, random)
     const fault = faultNamed(remainingFaults.pop() ?? random.pick(options.faults))
     const injections = [createInjection(fault, random)]
-    // Draw this random number even if it is not used, so that adding or removing a fault shifts the later
-    // random numbers as little as possible.
+    // Draw this random number even for a fault that cannot be combined. The later random numbers then depend
+    // less on which faults are selected, so a seed keeps a similar schedule.
     const randomForCombining = random.next()
     const combinableFaults = backgroundFaults.filter(({ name }) => name !== fault.name)
     if (randomForCombining < 0.35 && combinableFaults.length > 0 && !fault.mustRunAlone)

@@ -176,7 +176,10 @@ export const roleNames: Readonly<Record<ObservedRole, string>> = {
 }
 
 function drawFaultLane(steps: readonly StepRecord[], timeToX: TimeScale): LaneDrawing {
-  /** For each row, the x coordinate up to which it is occupied. */
+  /**
+   * Faults that overlap in the chart are drawn in separate rows. This is the x coordinate up to which each
+   * row is occupied.
+   */
   const rowEnds: number[] = []
   const bars = steps.flatMap((step) => {
     const { startedAtMs, healedAtMs, recoveredAtMs, number } = step
@@ -205,8 +208,8 @@ function drawFaultLane(steps: readonly StepRecord[], timeToX: TimeScale): LaneDr
 }
 
 /**
- * Draws the output of the user's command. Lines at the same x position share one mark, which links to the
- * first of them.
+ * Draws one mark for each line that the user's command has printed. Lines at nearly the same time share a
+ * mark, which links to the first of them in the report.
  */
 function drawOutputLane({ lines }: CommandRecord, timeToX: TimeScale): LaneDrawing {
   const rows = (['stdout', 'stderr'] as const).map((stream, row) => {

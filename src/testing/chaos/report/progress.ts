@@ -31,7 +31,7 @@ export class Progress implements RunListener {
 
   onClientsStarted(view: LiveRunView): void {
     this.#view = view
-    // A status line would overwrite the command's output.
+    // Show no status line if the user's command runs, because the line would overwrite that command's output.
     if (this.#options.command !== undefined) return
     this.#timer = setInterval(
       () => this.#showStatusLine(view),
@@ -78,7 +78,10 @@ function statusLine(view: LiveRunView, seconds: number): string {
   return statusParts.join(' · ')
 }
 
-/** Counts the calls that succeeded in the last window, and finds the highest latency among them. */
+/**
+ * Counts the calls that succeeded in the last `rateWindowMs` milliseconds, and finds the highest latency
+ * among them.
+ */
 function recentCallStats(
   { events }: LiveRunView,
   now: number,
@@ -88,7 +91,8 @@ function recentCallStats(
   let slowestMs = 0
   for (let index = events.length - 1; index >= 0; index--) {
     const event = events[index]
-    // Older events do not matter, because no call takes longer than a few windows.
+    // Stop at events that are too old to be the start of a recent call. No call takes three times
+    // `rateWindowMs`.
     if (event === undefined || event.time < now - 3 * rateWindowMs) break
     if (event.type === 'ok' && event.time > now - rateWindowMs) {
       successCount += 1

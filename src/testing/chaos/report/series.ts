@@ -9,6 +9,9 @@ import type { HistoryEvent } from '../../linearizability/history.ts'
 type Bucket = {
   /** The start of the interval, in milliseconds since the run began. */
   readonly time: number
+  /**
+   * The number of calls that succeeded. `refused` calls had no effect, and `unknown` calls may have had one.
+   */
   readonly answered: number
   readonly refused: number
   readonly unknown: number
@@ -25,7 +28,8 @@ const minBucketMs = 500
 
 export function seriesOf(events: readonly HistoryEvent[], durationMs: number): Series {
   const bucketMs = Math.max(minBucketMs, Math.ceil(durationMs / maxBuckets / 500) * 500)
-  // Drops the partial bucket at the end, which is too short for a meaningful rate.
+  // Round down, which drops the partial interval at the end of the run. That interval is too short for a
+  // meaningful rate.
   const bucketCount = Math.max(1, Math.floor(durationMs / bucketMs))
   const startTimeByCall = new Map<number, number>()
   const bucketSamples = Array.from({ length: bucketCount }, () => ({
@@ -39,7 +43,7 @@ export function seriesOf(events: readonly HistoryEvent[], durationMs: number): S
       continue
     }
     const bucket = bucketSamples[Math.floor(event.time / bucketMs)]
-    // Skips the reads of the final check, which are not part of the load.
+    // Skip the calls that ended after the last interval, such as the reads of the final check.
     if (bucket === undefined) continue
     if (event.type === 'ok')
       bucket.latencies.push(event.time - (startTimeByCall.get(event.call) ?? event.time))
@@ -60,7 +64,10 @@ export function seriesOf(events: readonly HistoryEvent[], durationMs: number): S
   return { bucketMs, buckets }
 }
 
-/** Returns the quantile `part`, from 0 to 1. `sorted` must be in ascending order. */
+/**
+ * Returns a quantile of the values, such as the median for the `fraction` 0.5. `sorted` must be in ascending
+ * order.
+ */
 export function quantile(sorted: readonly number[], fraction: number): number | undefined {
   return sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * fraction))]
 }

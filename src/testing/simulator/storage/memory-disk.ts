@@ -1,8 +1,8 @@
 // An in-memory disk. A seed decides which unsynced writes it keeps, tears or loses, as a real disk may. Tests
 // can also make it fail, fill up or hang.
 //
-// Each file has two contents: the page cache, which reads return, and the durable bytes on the platter. A
-// write changes the cache, and a sync copies the change to the platter. File names work the same way: a
+// Each file has two contents: the page cache, which reads return, and the durable bytes, which survive a
+// power loss. A write changes the cache, and a sync makes the change durable. File names work the same way: a
 // change becomes durable when its directory is synced.
 
 import { dirname } from 'node:path'
@@ -25,7 +25,7 @@ export type DiskCall =
   | 'sync'
   | 'close'
 
-/** A file or directory, independent of its name, like an inode. */
+/** A file or directory, independent of its name. */
 type Inode = { readonly type: 'directory' } | MemoryFile
 
 /**
@@ -45,15 +45,16 @@ type MemoryDiskOptions = {
   /** With `false`, syncs succeed without making anything durable. */
   readonly syncs?: boolean
   /**
-   * Simulates the latency of a call, before the call takes effect. Default: a few microtasks. If the process
-   * ends during the pause of a write, the write may be torn.
+   * Simulates the latency of a call: the call takes effect when the returned promise resolves. Default: a few
+   * microtasks. If the process ends during this wait, a write may be torn, which means that only a part of it
+   * is written.
    */
   readonly pause?: (call: DiskCall, path: string) => Promise<void>
 }
 
 /**
- * The calls that change the disk. A test needs to crash only at these, because a crash at any other call
- * leaves the same disk as a crash after the previous change.
+ * The calls that change the disk. Crash tests stop the process only at these calls. A crash at any other call
+ * would leave the same disk as a crash right after the previous change.
  */
 const diskChangingCalls: ReadonlySet<DiskCall> = new Set([
   'makeDirectory',
@@ -70,7 +71,9 @@ type ScheduledHang = {
   readonly call: DiskCall
   readonly path: string
   readonly released: Promise<void>
+  /** How many more matching calls pass before the first call hangs. */
   skip: number
+  /** How many more matching calls will hang. */
   count: number
 }
 
@@ -94,6 +97,10 @@ export class MemoryDisk implements Disk {
   #scheduledFailures: ScheduledFailure[] = []
   #hangs: ScheduledHang[] = []
   readonly #hangReleases = new Set<() => void>()
+  /**
+   * The write that `misdirectNextWrite` has scheduled. Its state is `ordered` until the write happens, and
+   * then `fresh` until the next write to the same file.
+   */
   #misdirectedWrite: { readonly path: string; readonly state: 'ordered' | 'fresh' } | undefined
   #stopAtCall = Number.POSITIVE_INFINITY
   #isStopped = false
@@ -109,9 +116,9 @@ export class MemoryDisk implements Disk {
   }
 
   /**
-   * Simulates the death of the process at the given number of disk calls from now, counted like the field
-   * `calls`. If that call is a write, it is torn. Later calls have no effect and never return. Resolves when
-   * the process has stopped.
+   * Simulates the death of the process during a later disk call. `calls` says which call that is, counted
+   * from now like `changingCallCount`. If the call is a write, only a part of it is written. Later calls have
+   * no effect and never return. Resolves when the process has stopped.
    */
   stopAfter(calls: number): Promise<void> {
     this.#stopAtCall = this.changingCallCount + calls
@@ -121,8 +128,8 @@ export class MemoryDisk implements Disk {
   }
 
   /**
-   * Simulates a killed and restarted process. Its writes stay readable, synced or not. The cache may drop
-   * only the sectors of a failed sync.
+   * Simulates a killed and restarted process. Its writes stay readable, synced or not, because the page cache
+   * survives. Only the sectors whose sync has failed may be lost from the cache.
    */
   crash(): void {
     this.#restart()
@@ -223,8 +230,8 @@ export class MemoryDisk implements Disk {
   }
 
   /**
-   * The offset of the file's last durable write that was not all zeros. All data before that offset has been
-   * acknowledged.
+   * The offset at which the file's last durable write began. Writes of only zeros do not count. In a log, the
+   * data before this offset belongs to earlier writes, which have been acknowledged.
    */
   lastDurable(path: string): number {
     return this.#fileAt(path).lastDurable
@@ -239,8 +246,9 @@ export class MemoryDisk implements Disk {
   }
 
   /**
-   * Whether a misdirected write (one that lands at a wrong offset) is scheduled, or is still the last write
-   * to its file. Until a later write, the file just seems to end earlier, so a reader cannot detect the loss.
+   * Whether a misdirected write, which lands at a wrong offset, is scheduled or is still the last write to
+   * its file. A node cannot detect such a write until the next write to the file, because until then the file
+   * just seems to end earlier.
    */
   get hasMisdirectedWrite(): boolean {
     return this.#misdirectedWrite !== undefined
@@ -341,15 +349,15 @@ export class MemoryDisk implements Disk {
       this.#expectDirectory(directory, 'syncDirectory')
       if (!this.#syncs) return
       const pendingChanges = this.#unsyncedNameChanges
-      // Syncing a directory makes a change durable if the change's source or target is in that directory.
-      // Those are the first two paths of a change. Further paths are the contents of a renamed directory, and
-      // become durable with the rename.
+      // Syncing a directory makes those changes durable that add or remove a name in the directory. Only the
+      // first two paths of a change matter here: they are a rename's source and target. Any further paths are
+      // the contents of a renamed directory, and become durable with the rename.
       const becomesDurable = (change: NameChange) =>
         change.slice(0, 2).some(({ path }) => dirname(path) === directory)
       this.#unsyncedNameChanges = pendingChanges.filter((change, index) => {
         if (!becomesDurable(change)) {
-          // A durable rename of a directory already includes the earlier changes inside it, so those are no
-          // longer pending.
+          // This change stays pending, unless it lies inside a directory that was renamed later. If that
+          // rename becomes durable now, it already includes this change.
           return !pendingChanges
             .slice(index + 1)
             .some((later) => becomesDurable(later) && renamesAncestorOf(later, change))
@@ -422,8 +430,8 @@ export class MemoryDisk implements Disk {
     else for (let microtasks = Math.floor(this.#random() * 3); microtasks > 0; microtasks--) await undefined
     this.#tornWriteCallbacks.delete(tearWrite)
     if (this.#isStopped || generation !== this.#generation) return new Promise<never>(() => {})
-    // Do not inject a sync failure here. `#failSync` injects it, because a durable write contains a sync too
-    // and must fail in the same way.
+    // Inject a scheduled failure, unless the call is a sync. `#failSync` injects the failures of syncs,
+    // because they must also hit the sync that is part of a durable write.
     const code = call === 'sync' ? undefined : this.#takeFailureCode(call, path)
     if (code !== undefined) {
       tearWrite()
@@ -559,7 +567,9 @@ function applyNameChange(inodeByPath: Map<string, Inode>, change: NameChange): v
   }
 }
 
-/** Whether the first change renames a directory, and `change` affects a path inside that directory. */
+/**
+ * Whether the first argument is the rename of a directory, and `change` affects a path inside that directory.
+ */
 function renamesAncestorOf([from, to]: NameChange, change: NameChange): boolean {
   if (from === undefined || from.inode !== undefined || to?.inode?.type !== 'directory') return false
   return change.some(({ path }) => path.startsWith(`${from.path}/`))

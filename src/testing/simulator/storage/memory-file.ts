@@ -1,5 +1,5 @@
-// A file of the in-memory disk. It keeps the cached contents, which reads return, and the durable contents on
-// the platter. It also tracks the sectors in which the two differ.
+// A file of the in-memory disk. It keeps the cached contents, which reads return, and the durable contents,
+// which survive a power loss. It also tracks the sectors in which the two differ.
 
 const sectorBytes = 512
 
@@ -9,7 +9,10 @@ export class MemoryFile {
   #durableBytes = new GrowableBytes()
   /** The sectors that the next sync will make durable. */
   readonly #dirtySectors = new Set<number>()
-  /** The sectors of a failed sync. The page cache treats them as clean, but they never became durable. */
+  /**
+   * The sectors whose sync has failed. As on Linux, the page cache treats them as written, so no later sync
+   * makes them durable.
+   */
   readonly #failedSyncSectors = new Set<number>()
   #lastDurableOffset = 0
 
@@ -51,8 +54,8 @@ export class MemoryFile {
   }
 
   /**
-   * Simulates a failed sync: the dirty sectors count as clean from now on, although they are not on the
-   * platter.
+   * Simulates a failed sync. The unsynced sectors do not become durable, but the cache treats them as
+   * written, so no later sync retries them.
    */
   failSync(): void {
     for (const sector of this.#dirtySectors) this.#failedSyncSectors.add(sector)
@@ -60,8 +63,8 @@ export class MemoryFile {
   }
 
   /**
-   * Lets the cache drop sectors of a failed sync, which it treats as clean. Reads of these sectors then
-   * return the old bytes from the platter.
+   * Drops sectors whose sync has failed from the cache, as the kernel may do at any time. Reads of these
+   * sectors then return the old, durable bytes.
    */
   evictFailedSyncSectors(shouldEvict: () => boolean): void {
     for (const sector of this.#failedSyncSectors) {
@@ -75,8 +78,8 @@ export class MemoryFile {
   }
 
   /**
-   * Drops the cache. `survivesPowerLoss` decides for each unsynced sector whether it reached the platter before the
-   * power loss.
+   * Simulates a power loss, which drops the cache. `survivesPowerLoss` decides for each unsynced sector
+   * whether it had reached the disk.
    */
   losePower(survivesPowerLoss: () => boolean): void {
     this.#persist([...this.#dirtySectors].sort((a, b) => a - b).filter(survivesPowerLoss))

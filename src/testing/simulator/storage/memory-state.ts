@@ -15,8 +15,9 @@ type Batch = {
   readonly operations: readonly Operation[]
   isDurable: boolean
   /**
-   * What happened to the batch. A `taken` batch was written. A `failed` batch may or may not be on the disk.
-   * A `swallowed` batch was accepted after a failure, and never reaches the disk.
+   * What happened to the batch. A `taken` batch was written. A `failed` batch threw an error, and may or may
+   * not be on the disk. A `swallowed` batch came after a failed batch: it was reported as written, but never
+   * reaches the disk.
    */
   readonly writeOutcome: 'taken' | 'failed' | 'swallowed'
 }
@@ -39,13 +40,16 @@ type MemoryStateOptions = {
    */
   readonly pause?: () => Promise<unknown>
   /**
-   * How many recent batches are tracked individually, so that a test can drop them. Older durable batches are
-   * merged into the rows. By default all batches are tracked.
+   * How many recent write batches are kept apart, so that a test can drop any one of them. Older durable
+   * batches are merged into one set of rows. By default all batches are kept apart.
    */
   readonly trackedBatchCount?: number
 }
 
-/** The methods that abstract-level calls in its implementations. Its types do not export them. */
+/**
+ * The private methods of `MemoryLevel` that this file overrides or calls. The library's type declarations
+ * omit them.
+ */
 type LevelInternals = {
   _batch(operations: readonly Operation[], options: object): Promise<void>
   _get(key: Uint8Array, options: object): Promise<Uint8Array | undefined>
@@ -92,11 +96,11 @@ class MemoryCheckpoint extends MemoryLevel<Uint8Array, Uint8Array> {
 
 /**
  * A simulated LevelDB. A batch first becomes readable, and is synced later. A power loss keeps the synced
- * batches and any subset of the others. The real LevelDB can even lose unsynced batches from before a synced
- * batch, if it switches to a new log file in between.
+ * batches and any subset of the others, even of those before a synced batch. The real LevelDB can lose such a
+ * batch too, if it has switched to a new log file in between.
  *
- * This class ends the process if a batch is written while a snapshot is open, because the real LevelDB may
- * then return an older value, even days later.
+ * This class ends the process if a batch is written while a snapshot is open. Trivet must never do that,
+ * because it triggers a bug after which the real LevelDB may return an older value, even days later.
  */
 export class MemoryState extends MemoryLevel<Uint8Array, Uint8Array> implements StateLevel {
   readonly lock = new ReadWriteLock()
@@ -104,7 +108,7 @@ export class MemoryState extends MemoryLevel<Uint8Array, Uint8Array> implements 
   #openSnapshots = 0
   #isWriting = false
   readonly #options: MemoryStateOptions
-  /** The merged result of all batches that are older than `#batches`, by key. */
+  /** The rows that result from all old batches, which are no longer kept in `#batches`. */
   readonly #rows: Map<string, Operation>
   #batches: Batch[] = []
   #batchesUntilFailure = Number.POSITIVE_INFINITY
@@ -121,8 +125,8 @@ export class MemoryState extends MemoryLevel<Uint8Array, Uint8Array> implements 
   }
 
   /**
-   * Makes the n-th batch from now fail. That poisons the handle: it accepts later batches, but none of them
-   * reaches the disk.
+   * Makes the n-th batch from now fail. After that, this handle reports later batches as written, but none of
+   * them reaches the disk.
    */
   failWrite(n: number, code: WriteFault): void {
     this.#batchesUntilFailure = n
@@ -163,13 +167,16 @@ export class MemoryState extends MemoryLevel<Uint8Array, Uint8Array> implements 
     return this.#survivingState(({ writeOutcome }) => writeOutcome === 'taken')
   }
 
-  /** Like `restart`, but a failed batch may have reached the disk. */
+  /** Like `restart`, but a batch whose write failed may have reached the disk after all. */
   async restartAfterFailedWrite(seed: number): Promise<MemoryState> {
     const random = xorshift(seed)
     return this.#survivingState(({ writeOutcome }) => writeOutcome === 'taken' || (writeOutcome === 'failed' && random() < 0.5))
   }
 
-  /** Like `restart`, without the batches for which `keep` is false; they are numbered from 0. */
+  /**
+   * Like `restart`, but loses the batches for which `shouldKeep` returns false. The batches are numbered from
+   * 0.
+   */
   async restartWithBatches(shouldKeep: (index: number) => boolean): Promise<MemoryState> {
     return this.#survivingState(({ writeOutcome }, index) => writeOutcome === 'taken' && shouldKeep(index))
   }
@@ -199,7 +206,10 @@ export class MemoryState extends MemoryLevel<Uint8Array, Uint8Array> implements 
     return rows
   }
 
-  /** Returns all values that a key has ever had, oldest first. A delete appears as undefined. */
+  /**
+   * Returns the values that the tracked batches have written to a key, oldest first. A delete appears as
+   * undefined.
+   */
   valuesWrittenTo(key: Uint8Array): readonly (Uint8Array | undefined)[] {
     return this.#batches
       .flatMap(({ operations }) => operations)
@@ -207,12 +217,15 @@ export class MemoryState extends MemoryLevel<Uint8Array, Uint8Array> implements 
       .map((operation) => (operation.type === 'put' ? operation.value : undefined))
   }
 
-  /** The number of individually tracked batches, which `without` can drop. */
+  /** The number of recent batches that are kept apart, and that `restartWithBatches` can therefore drop. */
   get trackedBatchCount(): number {
     return this.#batches.length
   }
 
-  /** Changes rows silently and durably: rows may vanish, flip a bit or revert to an older version. */
+  /**
+   * Simulates corruption: applies these operations durably, without the node's knowledge. A test uses it to
+   * remove a row, flip a bit, or bring back an older value.
+   */
   async corrupt(operations: readonly Operation[]): Promise<void> {
     await memoryLevelMethods._batch.call(this, operations, {})
     this.#batches.push({ operations, isDurable: true, writeOutcome: 'taken' })
@@ -231,8 +244,7 @@ export class MemoryState extends MemoryLevel<Uint8Array, Uint8Array> implements 
   }
 
   /**
-   * Merges old durable batches into `#rows`, so that only about `remembered` batches are tracked
-   * individually.
+   * Merges old durable batches into `#rows`, so that only about `trackedBatchCount` batches are kept apart.
    */
   #mergeOldBatches(): void {
     const { trackedBatchCount: trackedBatchCount = Number.POSITIVE_INFINITY } = this.#options
@@ -280,7 +292,8 @@ export class MemoryState extends MemoryLevel<Uint8Array, Uint8Array> implements 
   }
 
   /**
-   * Runs a read with an open snapshot, because the real LevelDB keeps a snapshot while another thread reads.
+   * Runs a read, and counts it as an open snapshot meanwhile. The real LevelDB takes an implicit snapshot for
+   * each asynchronous read.
    */
   async #readWithSnapshot<T>(read: () => Promise<T>): Promise<T> {
     this.#openSnapshot()

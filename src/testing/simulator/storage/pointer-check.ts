@@ -1,6 +1,6 @@
-// Checks that no LevelDB row points into a value file that has been removed (rule 29). The check runs
-// whenever a value file is removed or a batch is written. Checking at a later read would miss most
-// violations, because old history is rarely read.
+// Checks that no LevelDB row points into a value file that has been removed (`safety.md`, rule 29). It
+// records the pointers of every written batch, and checks them whenever a value file is removed. Waiting for
+// a read to fail would miss most violations, because old history is rarely read.
 
 import { basename } from 'node:path'
 import type { Row } from '../../../store/engine/overlay.ts'
@@ -8,8 +8,8 @@ import { valueFilesRange } from '../../../store/rows/rows.ts'
 import { decodePointer, decodeValueFile, isPointer } from '../../../store/values/value-pointer.ts'
 
 /**
- * Tracks the pointers into value files that were written since a state was opened. Each opening has its own
- * instance.
+ * Tracks the pointers into value files that a node has written since it opened its state. A new instance is
+ * created each time the state is opened.
  */
 export class PointerCheck {
   readonly #onViolation: (details: string) => void
@@ -24,8 +24,8 @@ export class PointerCheck {
   /** Runs `write`, which must write these rows to LevelDB, and records their pointers. */
   async trackBatch(rows: readonly Row[], write: () => Promise<void>): Promise<void> {
     if (this.#hasFailed) this.#onViolation('a batch follows one that failed')
-    // Extract the pointers before the write, because a lazily encoded row can no longer be read once it has
-    // been written.
+    // Extract the pointers before the write. Some rows are encoded only on demand, and their bytes are no
+    // longer available after the write.
     const pointers = rows.map(({ key, value }) => ({
       key: Buffer.from(key).toString('hex'),
       file: value && valueFileNumberOf(key, value),
@@ -51,7 +51,8 @@ export class PointerCheck {
 }
 
 /**
- * The number of the value file that a row refers to, either as a pointer or as the record of the file's size.
+ * Returns the number of the value file that a row refers to, or undefined if there is none. Two kinds of rows
+ * refer to a file: a pointer to a large row in the file, and the row that records the file's size.
  */
 function valueFileNumberOf(key: Uint8Array, row: Uint8Array): number | undefined {
   if (isPointer(row)) return decodePointer(key, row).file
