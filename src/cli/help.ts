@@ -41,9 +41,9 @@ class HelpWithOwnFlagsFirst extends Help {
     visible: Item[],
     headingOf: (item: Item) => string,
   ): Map<string, Item[]> {
-    const groups = [...super.groupItems(unsorted, visible, headingOf)]
+    const groupsByHeading = [...super.groupItems(unsorted, visible, headingOf)]
     return new Map(
-      groups.sort(([a], [b]) => Number(a === connectionHeading) - Number(b === connectionHeading)),
+      groupsByHeading.sort(([a], [b]) => Number(a === connectionHeading) - Number(b === connectionHeading)),
     )
   }
 }

@@ -39,10 +39,10 @@ export function addAppCommands(program: Command): void {
     .description('Changes the given settings and keeps the others. The value none removes a setting.')
     .addHelpText('after', helpExample('app update com.example.todo --max-bytes 100MiB'))
     .action(async (id: string, options: AppOptions, command: Command) => {
-      const changes = settingChangesOf(command)
+      const settingChanges = settingChangesOf(command)
       await confirmTurningOffHistory(command, id)
       using api = new ApiClient(await connectionOf(options))
-      const { body } = await api.administer((admin) => admin.updateApp(id, changes, {}))
+      const { body } = await api.administer((admin) => admin.updateApp(id, settingChanges, {}))
       print(options, body, `${id} is updated`)
     })
 

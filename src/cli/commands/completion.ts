@@ -175,8 +175,8 @@ function fishScript(completions: readonly CommandCompletions[]): string {
       ),
       ...(choices.length > 0 ? [`${completeCommandStart} -f -a '${choices.join(' ')}'`] : []),
       ...flags.map(({ text, description, takesValue, choices: values }) => {
-        const value = values.length > 0 ? ` -x -a '${values.join(' ')}'` : takesValue ? ' -r' : ''
-        return `${completeCommandStart}${hasFixedArguments ? ' -f' : ''} -l ${text.slice(2)}${value} -d ${quoteForShell(description.replaceAll('\\', '\\\\'))}`
+        const valueCompletionFlags = values.length > 0 ? ` -x -a '${values.join(' ')}'` : takesValue ? ' -r' : ''
+        return `${completeCommandStart}${hasFixedArguments ? ' -f' : ''} -l ${text.slice(2)}${valueCompletionFlags} -d ${quoteForShell(description.replaceAll('\\', '\\\\'))}`
       }),
     ]
   })

@@ -105,10 +105,10 @@ function addReadSubcommands(leaseCommand: Command): void {
 async function renewUntilLost(
   leases: RestLeases,
   id: string,
-  times: { readonly ttlMs: number; readonly sentAt: number },
+  leaseTiming: { readonly ttlMs: number; readonly sentAt: number },
 ): Promise<never> {
   const leaseLostSignal = new KeepAlive({
-    ...times,
+    ...leaseTiming,
     subject: `The lease ${id}`,
     renew: (renewal) => leases.renew(id, renewal),
   }).signal

@@ -138,12 +138,12 @@ function withAddressFlags(command: Command): Command {
  */
 async function waitUntilCaughtUp(
   client: RemoteClient,
-  target: { readonly id: string; readonly peer?: string },
+  newMember: { readonly id: string; readonly peer?: string },
   options: WaitingOptions & { readonly readOnly?: true; readonly mustVote?: true },
 ): Promise<void> {
-  const { id, peer } = target
+  const { id, peer } = newMember
   if (!options.wait)
-    return print(options, target, `${id} is a ${options.readOnly ? 'read replica' : 'learner'}`)
+    return print(options, newMember, `${id} is a ${options.readOnly ? 'read replica' : 'learner'}`)
   const progress = createProgressBar()
   // The cluster's commit index at each of the last four polls. A read replica counts as caught up when it has
   // applied the oldest of these indexes. The newest index would be too strict, because under load a distant
@@ -161,7 +161,7 @@ async function waitUntilCaughtUp(
     const hasCaughtUp = (member.lastApplied ?? -1) >= Math.min(...recentCommitIndexes)
     if (member.voter || (member.readOnly && !options.mustVote && hasCaughtUp)) {
       progress.end()
-      return print(options, target, `${id} is a ${member.voter ? 'voter' : 'read replica'}`)
+      return print(options, newMember, `${id} is a ${member.voter ? 'voter' : 'read replica'}`)
     }
     const { message, completedFraction } = learnerProgress(cluster, member)
     progress.show(message, completedFraction)

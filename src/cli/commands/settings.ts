@@ -58,7 +58,7 @@ export function settingChangesOf(command: Command): StoreChanges {
 export function tableWithSettings<Row extends SettingsDescription>(
   titles: readonly string[],
   rows: readonly Row[],
-  cellsOf: (row: Row) => readonly Cell[],
+  cellsOf: (row: Row) => readonly TableCell[],
 ): string {
   if (rows.flatMap(settingCells).every((cell) => cell === undefined)) return table(titles, rows.map(cellsOf))
   return table(
@@ -67,9 +67,9 @@ export function tableWithSettings<Row extends SettingsDescription>(
   )
 }
 
-type Cell = string | number | undefined
+type TableCell = string | number | undefined
 
-function settingCells({ history, maxKeys, maxBytes }: SettingsDescription): readonly Cell[] {
+function settingCells({ history, maxKeys, maxBytes }: SettingsDescription): readonly TableCell[] {
   return [history, maxKeys, maxBytes === undefined ? undefined : bytesText(maxBytes)]
 }
 

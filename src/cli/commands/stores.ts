@@ -49,10 +49,10 @@ export function addStoreCommands(program: Command): void {
     .description('Changes the given settings and keeps the others. The value none removes a setting.')
     .addHelpText('after', helpExample('store update default --history 7d --max-bytes 10GiB'))
     .action(async (name: string, options: StoreOptions, command: Command) => {
-      const changes = settingChangesOf(command)
+      const settingChanges = settingChangesOf(command)
       await confirmTurningOffHistory(command, name)
       using api = new ApiClient(await connectionOf(options))
-      const { body } = await api.administer((admin) => admin.updateStore(name, changes, {}))
+      const { body } = await api.administer((admin) => admin.updateStore(name, settingChanges, {}))
       print(options, body, `${name} is updated`)
     })
 

@@ -152,8 +152,8 @@ function addUpdateCommand(tokenCommand: Command): void {
       if (flagError !== undefined) command.error(`error: ${flagError}`, { exitCode: 2 })
       const store = await storesOf(options)
       using api = new ApiClient(await connectionOf(options))
-      const changes = hasGrants ? { ...permissionsOf({ ...options, store }), ttl } : { ttl: ttl ?? 'none' }
-      const { result, body } = await api.administer((admin) => admin.updateToken(name, changes, {}))
+      const tokenChanges = hasGrants ? { ...permissionsOf({ ...options, store }), ttl } : { ttl: ttl ?? 'none' }
+      const { result, body } = await api.administer((admin) => admin.updateToken(name, tokenChanges, {}))
       print(options, body, `${name} is updated\n${expiryText(name, result.expires)}`)
     })
 }

@@ -87,7 +87,7 @@ class DevCluster {
   readonly #options: RunOptions
   readonly #secret: string
   readonly #nodes: readonly SupervisedNode[]
-  readonly #threads: number
+  readonly #threadCount: number
   #isStopping = false
   #hasBeenReady = false
 
@@ -96,7 +96,7 @@ class DevCluster {
     this.#files = files
     this.#options = options
     this.#secret = secret
-    this.#threads = options.threads ?? defaultThreadCount(plan.nodes.length)
+    this.#threadCount = options.threads ?? defaultThreadCount(plan.nodes.length)
     this.#nodes = plan.nodes.map((node) => ({
       node,
       process: undefined,
@@ -123,8 +123,8 @@ class DevCluster {
     for (const supervised of this.#nodes) this.#startNode(supervised)
     let status = 0
     try {
-      const startup = this.#waitUntilReady().then((ready) => (ready ? this.#finishStartup() : undefined))
-      await Promise.race([stopRequest, Promise.all([startup, this.#monitorRestarts()])])
+      const startupFinished = this.#waitUntilReady().then((ready) => (ready ? this.#finishStartup() : undefined))
+      await Promise.race([stopRequest, Promise.all([startupFinished, this.#monitorRestarts()])])
     } catch (error) {
       await this.#stop()
       throw error
@@ -156,7 +156,7 @@ class DevCluster {
     const { node } = supervised
     const process = startNode(node, {
       configPath: this.#files.configPath,
-      threads: this.#threads,
+      threads: this.#threadCount,
       redis: this.#redisAddressOf(node),
       environment: environmentOf(this.#plan, node, this.#options.host, this.#secret),
       printLine: (line, streamName) => {
@@ -178,8 +178,8 @@ class DevCluster {
     // Mention the log only if it exists. A node that fails because of its configuration exits before it
     // creates the log.
     const logHint = existsSync(logPath(node.data)) ? `; its log is ${logPath(node.data)}` : ''
-    const reason = await this.#lastErrorText(supervised, process.pid)
-    printLine(`${node.id} ${describeExit(exit)}${logHint}.${reason} Bring it back with:`, 'stderr')
+    const reasonText = await this.#lastErrorText(supervised, process.pid)
+    printLine(`${node.id} ${describeExit(exit)}${logHint}.${reasonText} Bring it back with:`, 'stderr')
     printLine(`  ${this.#restartCommand(node)}`, 'stderr')
     if (this.#hasBeenReady && this.#runningNodes().length === 0)
       printLine('No node is left running.', 'stderr')
@@ -205,7 +205,7 @@ class DevCluster {
   #restartCommand(node: DevNode): string {
     const { configPath, tokenPath } = this.#files
     const environment = environmentOf(this.#plan, node, this.#options.host, '')
-    const assignments = Object.entries(environment).map(([name, value]) =>
+    const variableAssignments = Object.entries(environment).map(([name, value]) =>
       name === adminTokenVariable
         ? `${name}="${tokenReadingExpression(tokenPath)}"`
         : `${name}=${shellWord(value)}`,
@@ -213,9 +213,9 @@ class DevCluster {
     const commandWords = [
       shortPath(process.execPath),
       shortPath(mainFile),
-      ...startArguments(node, configPath, { threads: this.#threads, redis: this.#redisAddressOf(node) }),
+      ...startArguments(node, configPath, { threads: this.#threadCount, redis: this.#redisAddressOf(node) }),
     ]
-    return [...assignments, ...commandWords.map(shellWord)].join(' ')
+    return [...variableAssignments, ...commandWords.map(shellWord)].join(' ')
   }
 
   #runningNodes(): readonly SupervisedNode[] {
@@ -241,12 +241,12 @@ class DevCluster {
       }
       await Promise.all(
         startingNodes.map(async (supervised) => {
-          const reason = await notReadyReason(supervised.node)
+          const reasonText = await notReadyReason(supervised.node)
           if (supervised.state !== 'starting') return
-          if (reason === undefined) supervised.state = 'ready'
-          else if (isReportDue && lastReasonByNode.get(supervised.node.id) !== reason) {
-            lastReasonByNode.set(supervised.node.id, reason)
-            printLine(`${supervised.node.id} is not ready: ${reason}`, 'stdout')
+          if (reasonText === undefined) supervised.state = 'ready'
+          else if (isReportDue && lastReasonByNode.get(supervised.node.id) !== reasonText) {
+            lastReasonByNode.set(supervised.node.id, reasonText)
+            printLine(`${supervised.node.id} is not ready: ${reasonText}`, 'stdout')
           }
         }),
       )
@@ -357,7 +357,7 @@ class DevCluster {
       process === undefined || process.exitStatus !== undefined ? [] : [{ id: node.id, process }],
     )
     if (runningChildren.length > 0) printLine('Stopping.', 'stdout')
-    const timer = setTimeout(() => {
+    const killTimer = setTimeout(() => {
       for (const { id, process } of runningChildren) {
         if (process.exitStatus === undefined)
           printLine(`${id} has not stopped within ${stopTimeoutMs / 1000} s and is killed.`, 'stderr')
@@ -367,7 +367,7 @@ class DevCluster {
     const exits = await Promise.all(
       runningChildren.map(async ({ id, process }) => ({ id, exit: await process.end('SIGTERM') })),
     )
-    clearTimeout(timer)
+    clearTimeout(killTimer)
     const failedExits = exits.filter(({ exit }) => exit.code !== 0)
     for (const { id, exit } of failedExits) printLine(`${id} ${describeExit(exit)} while stopping.`, 'stderr')
     for (const { node, state } of this.#nodes) {

@@ -8,7 +8,7 @@ import { json } from 'node:stream/consumers'
 import { kubernetesIssuerOf } from '../../node/config/config-logins.ts'
 import { AccessDeniedError } from './pod.ts'
 
-type Resource = { readonly replicas: unknown }
+type KubernetesResource = { readonly replicas: unknown }
 
 /** The address of the API server, and the directory of the service account's files. */
 type ApiServerAccess = { readonly apiServer: string | undefined; readonly account: string }
@@ -36,7 +36,7 @@ const clockSkewMs = 60_000
 export async function readResource(
   path: (namespace: string) => string,
   access: ApiServerAccess = kubernetesIssuerOf(process.env),
-): Promise<Resource | undefined> {
+): Promise<KubernetesResource | undefined> {
   return resourceFromResponse(await sendApiRequest(access, path))
 }
 
@@ -61,7 +61,7 @@ export async function createSecret(name: string, values: Readonly<Record<string,
  * or is being deleted. Throws for any other failure. Otherwise the caller could mistake a failure for a
  * deleted StatefulSet, and remove that StatefulSet's members from the cluster.
  */
-export function resourceFromResponse({ path, status, body, token }: ApiResponse): Resource | undefined {
+export function resourceFromResponse({ path, status, body, token }: ApiResponse): KubernetesResource | undefined {
   const { metadata, spec, reason } = Object(body)
   if (status === 404 && reason === 'NotFound') return undefined
   // Distinguish an expired token from a denied request. The caller takes a denial as a sign that the Helm

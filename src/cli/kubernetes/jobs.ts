@@ -107,15 +107,15 @@ async function runSetupJob(options: SetupOptions): Promise<void> {
     if (revision < minRestoredRevision) await restoreFrom(options.restore, options)
     else process.stdout.write('skipped the restore, because this cluster has been restored or recovered\n')
   }
-  const refusals: string[] = []
+  const refusalMessages: string[] = []
   for (const name of ['monitor', 'backup'] as const) {
     const path = options[`${name}TokenFile`]
     if (path === undefined) continue
     const secret = parseToken((await readIfExists(path)) ?? '', `The token file ${path}`)
-    const refusal = await activateTokenSecret(admin, connection, { name, secret })
-    if (refusal !== undefined) refusals.push(refusal)
+    const refusalMessage = await activateTokenSecret(admin, connection, { name, secret })
+    if (refusalMessage !== undefined) refusalMessages.push(refusalMessage)
   }
-  if (refusals.length > 0) throw new Error(refusals.join(' '))
+  if (refusalMessages.length > 0) throw new Error(refusalMessages.join(' '))
 }
 
 async function restoreFrom(path: string, options: JobOptions): Promise<void> {

@@ -116,7 +116,7 @@ export class Pod {
         await this.#removeLeavingMember()
         this.#lastWarning = undefined
       } catch (error) {
-        this.#warn('cannot make the members match the StatefulSet', error)
+        this.#warnUnlessRepeated('cannot make the members match the StatefulSet', error)
       }
     }
   }
@@ -228,7 +228,7 @@ export class Pod {
       // too few voters would be left once their pods are gone.
       if (leavingMembers.length > 0) return `${idsOf(leavingMembers)} must be removed from the cluster first`
     } catch (error) {
-      this.#warn('cannot tell whether the StatefulSet was scaled down', error)
+      this.#warnUnlessRepeated('cannot tell whether the StatefulSet was scaled down', error)
       if (error instanceof AccessDeniedError) {
         if (now - deniedSince >= maxDeniedMs) return undefined
         this.#deniedSince = deniedSince
@@ -264,7 +264,7 @@ export class Pod {
     }
   }
 
-  #warn(context: string, error: unknown): void {
+  #warnUnlessRepeated(context: string, error: unknown): void {
     const warning = `${context}: ${error instanceof Error ? error.message : String(error)}`
     if (warning !== this.#lastWarning) this.#dependencies.logger.warn(warning)
     this.#lastWarning = warning

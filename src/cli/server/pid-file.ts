@@ -43,8 +43,8 @@ export async function claimDirectory(directory: string, pidPath: string): Promis
  */
 export async function refuseIfClaimed(directory: string, pidPath: string): Promise<void> {
   if (!existsSync(join(directory, 'lock'))) return
-  const release = await claimDirectory(directory, pidPath)
-  await release()
+  const releaseDirectory = await claimDirectory(directory, pidPath)
+  await releaseDirectory()
 }
 
 /**

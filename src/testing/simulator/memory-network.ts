@@ -94,7 +94,7 @@ type MemoryConnection = { readonly dialer: MemoryTransport; readonly listener: M
  * One direction of a connection. For control and bulk messages separately, it has the arrival time of the
  * last message, and the bytes in flight.
  */
-type Direction = { readonly lastArrivalAt: Record<Lane, number>; readonly inFlightBytes: Record<Lane, number> }
+type DirectionState = { readonly lastArrivalAt: Record<Lane, number>; readonly inFlightBytes: Record<Lane, number> }
 
 export class MemoryNetwork {
   readonly #scheduler: Scheduler
@@ -112,7 +112,7 @@ export class MemoryNetwork {
    */
   readonly #displacedNodes = new Set<MemoryTransport>()
   readonly #connections = new Map<string, MemoryConnection>()
-  readonly #directions = new WeakMap<MemoryConnection, Map<MemoryTransport, Direction>>()
+  readonly #directions = new WeakMap<MemoryConnection, Map<MemoryTransport, DirectionState>>()
   /** The ordered pairs of nodes between which all messages are dropped. */
   readonly #cutLinks = new Set<string>()
   /**
@@ -224,17 +224,17 @@ export class MemoryNetwork {
   updateConnections(node: MemoryTransport): void {
     for (const connection of [...this.#connections.values()]) {
       if (connection.dialer !== node && connection.listener !== node) continue
-      const other = connection.dialer === node ? connection.listener : connection.dialer
-      if (!node.hasPeer(other.self)) this.#closeConnection(connection, node)
+      const otherNode = connection.dialer === node ? connection.listener : connection.dialer
+      if (!node.hasPeer(otherNode.self)) this.#closeConnection(connection, node)
     }
     for (const peer of node.peerIds)
       this.#scheduler.after(this.#drawDelayMs(), () => this.#connect(node, peer))
     // Also let nodes of another cluster dial this node, if they list it as a peer. Real nodes would do that,
     // and this node must refuse them.
     const { clusterId } = node.hello
-    for (const other of clusterId === undefined ? [] : this.#nodes.values()) {
-      if ((other.hello.clusterId ?? clusterId) !== clusterId && other.hasPeer(node.self))
-        this.#scheduler.after(this.#drawDelayMs(), () => this.#connect(other, node.self))
+    for (const otherNode of clusterId === undefined ? [] : this.#nodes.values()) {
+      if ((otherNode.hello.clusterId ?? clusterId) !== clusterId && otherNode.hasPeer(node.self))
+        this.#scheduler.after(this.#drawDelayMs(), () => this.#connect(otherNode, node.self))
     }
   }
 
@@ -242,7 +242,7 @@ export class MemoryNetwork {
   deliverMessage(from: MemoryTransport, to: string, message: PeerMessage): boolean {
     const connection = this.connection(from, to)
     if (connection === undefined) return false
-    const target = connection.dialer === from ? connection.listener : connection.dialer
+    const receiver = connection.dialer === from ? connection.listener : connection.dialer
     const link = { from: from.self, to }
     this.#options.tap?.(from.self, to, message)
     const bytes = encodePeerMessage(
@@ -270,8 +270,8 @@ export class MemoryNetwork {
         direction.inFlightBytes[lane] -= bytes.length
         if (isLost || !connection.isOpen || this.#isCut(from.self, to)) return
         for (let deliveredBytes = progressIntervalBytes; deliveredBytes < bytes.length; deliveredBytes += progressIntervalBytes)
-          target.handlers?.progress(from.self)
-        target.handlers?.message(from.self, decodePeerMessage(Buffer.from(bytes), link), hello)
+          receiver.handlers?.progress(from.self)
+        receiver.handlers?.message(from.self, decodePeerMessage(Buffer.from(bytes), link), hello)
       })
     }
     return true
@@ -302,11 +302,11 @@ export class MemoryNetwork {
       if (this.#isCut(from.self, to)) return
       const connection = this.connection(from, to)
       const connectedPeer = connection?.dialer === from ? connection.listener : connection?.dialer
-      const target = connectedPeer ?? this.#nodes.get(to)
-      if (target?.handlers === undefined) reject(new Error(`${to} cannot be reached.`))
-      else if (target.hasPeer(from.self)) {
+      const receiver = connectedPeer ?? this.#nodes.get(to)
+      if (receiver?.handlers === undefined) reject(new Error(`${to} cannot be reached.`))
+      else if (receiver.hasPeer(from.self)) {
         const rejectAsUnanswered = (error: unknown) => reject(new UnansweredError(to, error))
-        target.handlers.request(from.self, decodeRequest(bytes)).then(sendResponse, rejectAsUnanswered)
+        receiver.handlers.request(from.self, decodeRequest(bytes)).then(sendResponse, rejectAsUnanswered)
       } else if (this.#options.rejectsSilently === true) reject(new UnansweredError(to))
       else {
         const reason = `${from.self} is not a member of the cluster of ${to}.`
@@ -322,52 +322,52 @@ export class MemoryNetwork {
   }
 
   #connect(node: MemoryTransport, peer: string): void {
-    const other = this.#nodes.get(peer)
+    const otherNode = this.#nodes.get(peer)
     const key = pairKey(node.self, peer)
-    if (other === undefined || this.#nodes.get(node.address) !== node) return
+    if (otherNode === undefined || this.#nodes.get(node.address) !== node) return
     if (this.connection(node, peer) !== undefined) return
     if (this.#isCut(node.self, peer) || this.#isCut(peer, node.self) || !node.hasPeer(peer)) return
-    if (!other.hasPeer(node.self)) {
-      other.recordRefusal('connection', node.self, `refused ${node.self}: it is not a member of this cluster.`)
+    if (!otherNode.hasPeer(node.self)) {
+      otherNode.recordRefusal('connection', node.self, `refused ${node.self}: it is not a member of this cluster.`)
       // If the refused node belongs to another cluster, tell `other` that this cluster lists it as a member.
       // A real node accepts such a claim only with a proof that uses the cluster's secret. The simulation
       // skips the proof, and assumes that all nodes share one secret.
       const { clusterId } = node.hello
-      if (clusterId !== undefined && clusterId !== other.hello.clusterId) other.handlers?.claimed(node.hello)
+      if (clusterId !== undefined && clusterId !== otherNode.hello.clusterId) otherNode.handlers?.claimed(node.hello)
       if (this.#options.rejectsSilently !== true) {
         node.reportRefusal(peer, `refused by ${peer}: ${node.self} is not a member.`)
-        this.#handleRefusal(node, other, { isOtherCluster: false })
+        this.#handleRefusal(node, otherNode, { isOtherCluster: false })
       }
       return
     }
     const ownClusterId = node.hello.clusterId
-    const peerClusterId = other.hello.clusterId
+    const peerClusterId = otherNode.hello.clusterId
     if (ownClusterId === undefined || peerClusterId === undefined) return
     if (ownClusterId !== peerClusterId) {
-      const reason = `belongs to cluster ${ownClusterId}, ${other.hello.id} to ${peerClusterId}.`
-      other.recordRefusal('stream', node.self, `refused a peer: ${node.hello.id} ${reason}`)
-      node.reportRefusal(peer, `refused by ${other.hello.id}: ${node.hello.id} ${reason}`)
-      this.#handleRefusal(node, other, { isOtherCluster: true })
+      const reason = `belongs to cluster ${ownClusterId}, ${otherNode.hello.id} to ${peerClusterId}.`
+      otherNode.recordRefusal('stream', node.self, `refused a peer: ${node.hello.id} ${reason}`)
+      node.reportRefusal(peer, `refused by ${otherNode.hello.id}: ${node.hello.id} ${reason}`)
+      this.#handleRefusal(node, otherNode, { isOtherCluster: true })
       return
     }
-    if (!this.#winsOverDuplicateProcess(node, other)) return
-    this.#connections.set(key, { dialer: node, listener: other, isOpen: true })
+    if (!this.#winsOverDuplicateProcess(node, otherNode)) return
+    this.#connections.set(key, { dialer: node, listener: otherNode, isOpen: true })
     node.handlers?.connected(peer)
-    other.handlers?.connected(node.self)
+    otherNode.handlers?.connected(node.self)
   }
 
   /**
    * Tells `node` that `other` has refused its connection, and schedules a redial. A real node also keeps
    * dialling, because each refusal tells it whether `other` is serving clients.
    */
-  #handleRefusal(node: MemoryTransport, other: MemoryTransport, cause: { isOtherCluster: boolean }): void {
-    node.handlers?.refusedByPeer(other.self, { ...cause, serves: other.handlers?.serves?.() === true })
-    const key = `${node.address} ${other.self}`
+  #handleRefusal(node: MemoryTransport, otherNode: MemoryTransport, cause: { isOtherCluster: boolean }): void {
+    node.handlers?.refusedByPeer(otherNode.self, { ...cause, serves: otherNode.handlers?.serves?.() === true })
+    const key = `${node.address} ${otherNode.self}`
     if (this.#pendingRedials.get(key) === node) return
     this.#pendingRedials.set(key, node)
     this.#scheduler.after(redialMs, () => {
       if (this.#pendingRedials.get(key) === node) this.#pendingRedials.delete(key)
-      this.#connect(node, other.self)
+      this.#connect(node, otherNode.self)
     })
   }
 
@@ -377,13 +377,13 @@ export class MemoryNetwork {
    * has dialled both, it keeps the newer connection. Returns whether the connection that `node` is dialling
    * survives.
    */
-  #winsOverDuplicateProcess(node: MemoryTransport, other: MemoryTransport): boolean {
-    const existingConnection = this.#connections.get(pairKey(node.self, other.self))
+  #winsOverDuplicateProcess(node: MemoryTransport, otherNode: MemoryTransport): boolean {
+    const existingConnection = this.#connections.get(pairKey(node.self, otherNode.self))
     if (existingConnection === undefined) return true
     if (this.#displacedNodes.has(node)) return false
-    const keepsNewConnection = existingConnection.dialer.self === node.self || node.self < other.self
+    const keepsNewConnection = existingConnection.dialer.self === node.self || node.self < otherNode.self
     const losingEndpoints = keepsNewConnection
-      ? [existingConnection.dialer, existingConnection.listener].filter((end) => end !== node && end !== other)
+      ? [existingConnection.dialer, existingConnection.listener].filter((end) => end !== node && end !== otherNode)
       : [node]
     for (const loser of losingEndpoints) {
       this.#displacedNodes.add(loser)
@@ -438,8 +438,8 @@ export class MemoryNetwork {
     return min + this.#random() * (max - min)
   }
 
-  #direction(connection: MemoryConnection, from: MemoryTransport): Direction {
-    const directionBySender = this.#directions.get(connection) ?? new Map<MemoryTransport, Direction>()
+  #direction(connection: MemoryConnection, from: MemoryTransport): DirectionState {
+    const directionBySender = this.#directions.get(connection) ?? new Map<MemoryTransport, DirectionState>()
     this.#directions.set(connection, directionBySender)
     const direction = directionBySender.get(from) ?? {
       lastArrivalAt: { control: 0, bulk: 0 },

@@ -39,13 +39,13 @@ const realTimeAndRandomSources = [
 /** Reports every use of the machine's real time or randomness, until the returned function is called. */
 export function forbidRealTime(report: (what: string) => void): () => void {
   const restoreFunctions = realTimeAndRandomSources.map(([owner, name]) => {
-    const original: unknown = Reflect.get(owner, name)
-    if (typeof original !== 'function') throw new Error(`there is no ${name}`)
+    const originalFunction: unknown = Reflect.get(owner, name)
+    if (typeof originalFunction !== 'function') throw new Error(`there is no ${name}`)
     Reflect.set(owner, name, (...args: unknown[]) => {
       report(`somebody calls ${name}`)
-      return Reflect.apply(original, owner, args)
+      return Reflect.apply(originalFunction, owner, args)
     })
-    return () => Reflect.set(owner, name, original)
+    return () => Reflect.set(owner, name, originalFunction)
   })
   return () => {
     for (const restore of restoreFunctions) restore()
@@ -151,16 +151,16 @@ class EventQueue {
   push(event: ScheduledEvent): void {
     this.#pushedCount += 1
     const heap = this.#heap
-    let at = heap.length
+    let heapIndex = heap.length
     heap.push(event)
-    while (at > 0) {
-      const parentIndex = (at - 1) >> 1
+    while (heapIndex > 0) {
+      const parentIndex = (heapIndex - 1) >> 1
       const parent = heap[parentIndex]
       if (parent === undefined || isEarlier(parent, event)) break
-      heap[at] = parent
-      at = parentIndex
+      heap[heapIndex] = parent
+      heapIndex = parentIndex
     }
-    heap[at] = event
+    heap[heapIndex] = event
   }
 
   /** Removes and returns the earliest event, if its time is at most `until`. */
@@ -170,19 +170,19 @@ class EventQueue {
     if (earliestEvent === undefined || earliestEvent.at > until) return undefined
     const lastEvent = heap.pop()
     if (lastEvent === undefined || heap.length === 0) return earliestEvent
-    let at = 0
+    let heapIndex = 0
     for (;;) {
-      let childIndex = 2 * at + 1
+      let childIndex = 2 * heapIndex + 1
       const left = heap[childIndex]
       if (left === undefined) break
       const right = heap[childIndex + 1]
       const child = right !== undefined && isEarlier(right, left) ? right : left
       if (child === right) childIndex += 1
       if (isEarlier(lastEvent, child)) break
-      heap[at] = child
-      at = childIndex
+      heap[heapIndex] = child
+      heapIndex = childIndex
     }
-    heap[at] = lastEvent
+    heap[heapIndex] = lastEvent
     return earliestEvent
   }
 }

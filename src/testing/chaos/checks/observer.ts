@@ -62,7 +62,7 @@ export class RoleObserver {
   async #pollUntilStopped(): Promise<void> {
     while (!this.#isStopping) {
       const { ids } = this.#cluster
-      await Promise.all([delay(pollIntervalMs), ...ids.map((id) => this.#poll(id))])
+      await Promise.all([delay(pollIntervalMs), ...ids.map((id) => this.#pollNode(id))])
       for (const node of [...this.#lastRoles.keys()]) {
         if (this.#cluster.ids.includes(node)) continue
         this.#recordRole(node, 'gone', undefined)
@@ -71,7 +71,7 @@ export class RoleObserver {
     }
   }
 
-  async #poll(node: string): Promise<void> {
+  async #pollNode(node: string): Promise<void> {
     const state = this.#cluster.state(node)
     if (state !== 'up') {
       this.#recordRole(node, state, undefined)

@@ -105,9 +105,9 @@ export function describeReplicaDifferences(replicas: readonly ReplicaContents[])
       firstDigest.index === otherDigest?.index &&
       firstDigest.digest !== otherDigest.digest
     ) {
-      const subject = `the digest of the state at entry ${firstDigest.index}`
+      const messagePrefix = `the digest of the state at entry ${firstDigest.index}`
       differences.push(
-        `${subject} is ${firstDigest.digest} at ${firstReplica.node}, ${otherDigest.digest} at ${otherReplica.node}`,
+        `${messagePrefix} is ${firstDigest.digest} at ${firstReplica.node}, ${otherDigest.digest} at ${otherReplica.node}`,
       )
     }
     for (const key of new Set([...firstReplica.keys.keys(), ...otherReplica.keys.keys()])) {

@@ -60,13 +60,13 @@ export function findStreamViolations(events: readonly HistoryEvent[], streams: R
   return [
     ...streams.listings.flatMap((listing) => {
       const [firstError] = listingErrors(listing, knownChanges)
-      const subject = `${listing.client}, listing of "${listing.prefix}" at revision ${listing.revision}`
-      return firstError === undefined ? [] : [{ type: 'wrong-listing', text: `${subject}: ${firstError}` } as const]
+      const messagePrefix = `${listing.client}, listing of "${listing.prefix}" at revision ${listing.revision}`
+      return firstError === undefined ? [] : [{ type: 'wrong-listing', text: `${messagePrefix}: ${firstError}` } as const]
     }),
     ...streams.watches.flatMap((watch) => {
       const [firstError] = watchErrors(watch, knownChanges)
-      const subject = `${watch.client}, watch of "${watch.prefix}" from revision ${watch.fromRevision} to ${watch.toRevision}`
-      return firstError === undefined ? [] : [{ type: 'wrong-watch', text: `${subject}: ${firstError}` } as const]
+      const messagePrefix = `${watch.client}, watch of "${watch.prefix}" from revision ${watch.fromRevision} to ${watch.toRevision}`
+      return firstError === undefined ? [] : [{ type: 'wrong-watch', text: `${messagePrefix}: ${firstError}` } as const]
     }),
   ]
 }

@@ -179,9 +179,9 @@ function unexplainedRepairs({ repairs, steps }: RunFindings): readonly Violation
 function createPerTypeLimitFilter(): (violation: Violation) => boolean {
   const countByType = new Map<string, number>()
   return ({ type }) => {
-    const count = (countByType.get(type) ?? 0) + 1
-    countByType.set(type, count)
-    return count <= maxReportedPerType
+    const countOfType = (countByType.get(type) ?? 0) + 1
+    countByType.set(type, countOfType)
+    return countOfType <= maxReportedPerType
   }
 }
 
@@ -287,9 +287,9 @@ function miscountViolations(
   events: readonly HistoryEvent[],
   replicas: readonly ReplicaContents[],
 ): readonly Violation[] {
-  const tallies = [...talliesOf(events)]
+  const tallyEntries = [...talliesOf(events)]
   return replicas.flatMap(({ node, keys }) =>
-    tallies.flatMap(([key, tally]): Violation[] => {
+    tallyEntries.flatMap(([key, tally]): Violation[] => {
       const miscountText = describeMiscount(tally, keys.get(key)?.value)
       return miscountText === undefined
         ? []

@@ -171,13 +171,13 @@ export class AbortingClients {
       return
     }
     const options = { prefix: choosePrefix(random), signal: signalWithTimeout(3000, stopSignal) }
-    const items = random.pick<() => AsyncIterable<unknown>>([
+    const streamedItems = random.pick<() => AsyncIterable<unknown>>([
       () => store.getKeys(options),
       () => store.entries(options),
       () => store.watch({ ...options, snapshot: true }),
     ])()
     let remainingItems = logUniformBelow(random, 160)
-    for await (const _ of items) {
+    for await (const _ of streamedItems) {
       if (remainingItems-- > 0) continue
       await sleepUnlessAborted(chooseStallMs(random), stopSignal)
       break

@@ -20,7 +20,7 @@ export class Auditor {
   }
 
   start(loops: ClientLoops): void {
-    loops.add('sdk-audit', 1000, (iteration) => this.#audit(iteration))
+    loops.add('sdk-audit', 1000, (iteration) => this.#deleteRangeAndCheckLog(iteration))
     loops.add('sdk-levels', 3000, (iteration) => this.#countAndList(iteration))
   }
 
@@ -29,7 +29,7 @@ export class Auditor {
    * ranges contain no keys, because the linearizability checker cannot model a range delete that removes
    * keys.
    */
-  async #audit({ random, signal }: Iteration): Promise<void> {
+  async #deleteRangeAndCheckLog({ random, signal }: Iteration): Promise<void> {
     await using sdkClient = this.#cluster.connect(random)
     const range = { prefix: `audited/${this.#revisionByDeletedPrefix.size}/` }
     this.#revisionByDeletedPrefix.set(range.prefix, undefined)

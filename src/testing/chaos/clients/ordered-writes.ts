@@ -40,8 +40,8 @@ export function startOrderClients(cluster: ProcessCluster, loops: ClientLoops): 
   for (const clientNumber of [1, 2]) {
     loops.add(`order-${clientNumber}`, 500, async ({ client: name, random }) => {
       await using client = cluster.connect(random)
-      const burst = { random, prefix: `${name}/`, callCount: 40, maxPauseMs: 30 }
-      await checkOrder(client, client.store(orderedStoreName), burst)
+      const burstOptions = { random, prefix: `${name}/`, callCount: 40, maxPauseMs: 30 }
+      await checkOrder(client, client.store(orderedStoreName), burstOptions)
     })
   }
 }

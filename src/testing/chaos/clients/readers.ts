@@ -51,7 +51,7 @@ export class ListingAndWatchClients {
     for (let cursorParameter = ''; ; ) {
       const minRevision = this.#acknowledgedRevision()
       const { keys, revision, cursor } = (await (
-        await this.#get(iteration, path + cursorParameter)
+        await this.#getFromRandomNode(iteration, path + cursorParameter)
       ).json()) as KeyPage
       const throughKey = cursor === undefined ? undefined : (keys.at(-1)?.key ?? afterKey ?? '')
       const items = keys.map((key) => changeOfListedKey(key, includesValues))
@@ -69,7 +69,7 @@ export class ListingAndWatchClients {
     const reverse = random.happens(0.3)
     const minRevision = this.#acknowledgedRevision()
     const path = `keys?prefix=${prefix}&values=${includesValues}&reverse=${reverse}`
-    const response = await this.#get(iteration, path, { accept: 'application/x-ndjson' })
+    const response = await this.#getFromRandomNode(iteration, path, { accept: 'application/x-ndjson' })
     const items: Change[] = []
     for await (const text of linesOf(bodyOf(response), { idleTimeoutMs: timeoutMs })) {
       const line = JSON.parse(text) as ListedKey | StreamEnd
@@ -155,7 +155,7 @@ export class ListingAndWatchClients {
     const minRevision = this.#acknowledgedRevision()
     const query = Object.entries({ prefix, values: true, ...watchStart }).map((pair) => pair.join('='))
     const signal = signalWithTimeout(500 + iteration.random.below(3000), iteration.signal)
-    const response = await this.#get({ ...iteration, signal }, `watch?${query.join('&')}`)
+    const response = await this.#getFromRandomNode({ ...iteration, signal }, `watch?${query.join('&')}`)
     async function* events(): AsyncGenerator<WatchEvent> {
       for await (const event of eventsOf(bodyOf(response), { idleTimeoutMs: timeoutMs })) {
         if (['closing', 'lagged', 'compacted'].includes(event.event)) return
@@ -222,7 +222,7 @@ export class ListingAndWatchClients {
     }
   }
 
-  async #get(
+  async #getFromRandomNode(
     { random, signal }: Iteration,
     path: string,
     headers: Record<string, string> = {},

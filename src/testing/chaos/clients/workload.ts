@@ -83,14 +83,14 @@ export class Workload {
     const writes = largeKeys
       .map((key) => ({ key, bytes: chooseLargeSize(key, random), node: random.pick(this.#cluster.ids) }))
       .values()
-    const writers = Array.from({ length: 8 }, async (_, clientIndex) => {
+    const writerLoops = Array.from({ length: 8 }, async (_, clientIndex) => {
       for (const { key, bytes, node } of writes) {
         await eventually(`${key} to be written`, () =>
           this.#recordRestCall(`first-${clientIndex + 1}`, node, { type: 'set', key, value: newValue(bytes) }),
         )
       }
     })
-    await Promise.all(writers)
+    await Promise.all(writerLoops)
   }
 
   start(): void {
@@ -109,7 +109,7 @@ export class Workload {
 
   /** Reads every key through every node, after all other clients have stopped. */
   async readAllKeys(): Promise<void> {
-    const readers = this.#cluster.ids.flatMap((node) => {
+    const readerLoops = this.#cluster.ids.flatMap((node) => {
       const keys = this.keys.values()
       return Array.from({ length: 4 }, async (_, clientIndex) => {
         for (const key of keys) {
@@ -120,7 +120,7 @@ export class Workload {
         }
       })
     })
-    await Promise.all(readers)
+    await Promise.all(readerLoops)
   }
 
   async #runClient(clientIndex: number): Promise<void> {
@@ -298,8 +298,8 @@ function recordOutcome(invocation: Invocation, outcome: CallOutcome): Result | u
 }
 
 function valueGeneratorOf(client: string, random: Random): ValueGenerator {
-  let count = 0
-  return (bytes = chooseValueSize(random)) => valueName(`${client}.${++count}`, bytes)
+  let valueCount = 0
+  return (bytes = chooseValueSize(random)) => valueName(`${client}.${++valueCount}`, bytes)
 }
 
 /**

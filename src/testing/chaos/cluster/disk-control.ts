@@ -65,8 +65,8 @@ export type DiskHook = Disposable & { readonly path?: string; readonly unavailab
 /** Builds the library that intercepts the disk calls of nodes. */
 export async function buildDiskHook(): Promise<DiskHook> {
   const directory = await mkdtemp(join(tmpdir(), 'trivet-chaos-hook-'))
-  const disposable = { [Symbol.dispose]: () => rmSync(directory, { recursive: true, force: true }) }
-  if (process.platform !== 'linux') return { ...disposable, unavailableReason: 'they need Linux' }
+  const directoryCleanup = { [Symbol.dispose]: () => rmSync(directory, { recursive: true, force: true }) }
+  if (process.platform !== 'linux') return { ...directoryCleanup, unavailableReason: 'they need Linux' }
   const path = join(directory, 'disk-hook.so')
   const sourcePath = join(import.meta.dirname, '../assets/disk-hook.c')
   try {
@@ -76,11 +76,11 @@ export async function buildDiskHook(): Promise<DiskHook> {
     const { stderr } = await promisify(execFile)(process.execPath, ['--version'], {
       env: { ...process.env, LD_PRELOAD: path },
     })
-    return stderr === '' ? { ...disposable, path } : { ...disposable, unavailableReason: stderr.trim() }
+    return stderr === '' ? { ...directoryCleanup, path } : { ...directoryCleanup, unavailableReason: stderr.trim() }
   } catch (error) {
     const isCompilerMissing = error instanceof Error && 'code' in error && error.code === 'ENOENT'
     return {
-      ...disposable,
+      ...directoryCleanup,
       unavailableReason: isCompilerMissing ? 'they need a C compiler (cc)' : `cc failed: ${String(error)}`,
     }
   }

@@ -208,9 +208,9 @@ class ProxiedConnection {
   readonly #nodeIds: readonly [string, string]
   readonly #links: { readonly toTarget: Link; readonly toCaller: Link }
   readonly #callerSocket: Socket
-  readonly #port: number
+  readonly #targetPort: number
   readonly #onClosed: () => void
-  #pipes: readonly Pipe[] | undefined
+  #pipes: readonly OneWayPipe[] | undefined
   #targetSocket: Socket | undefined
 
   constructor(
@@ -226,7 +226,7 @@ class ProxiedConnection {
     this.#nodeIds = [endpoints.from, endpoints.to]
     this.#links = endpoints.links
     this.#callerSocket = endpoints.callerSocket
-    this.#port = endpoints.port
+    this.#targetPort = endpoints.port
     this.#onClosed = onClosed
     this.#callerSocket.setNoDelay(true)
     this.#callerSocket.once('close', () => {
@@ -254,13 +254,13 @@ class ProxiedConnection {
 
   #connect(): void {
     const callerSocket = this.#callerSocket
-    const targetSocket = dial({ host, port: this.#port, allowHalfOpen: true, noDelay: true })
+    const targetSocket = dial({ host, port: this.#targetPort, allowHalfOpen: true, noDelay: true })
     this.#targetSocket = targetSocket
     targetSocket.on('error', ignoreError)
     targetSocket.once('connect', () => {
       this.#pipes = [
-        new Pipe(callerSocket, targetSocket, this.#links.toTarget),
-        new Pipe(targetSocket, callerSocket, this.#links.toCaller),
+        new OneWayPipe(callerSocket, targetSocket, this.#links.toTarget),
+        new OneWayPipe(targetSocket, callerSocket, this.#links.toCaller),
       ]
     })
     targetSocket.once('close', () => {
@@ -275,17 +275,17 @@ class ProxiedConnection {
   }
 }
 
-type Chunk = { readonly bytes: Buffer; readonly arrivalTime: number }
+type DelayedChunk = { readonly bytes: Buffer; readonly arrivalTime: number }
 
 /**
  * Copies bytes from one socket to the other with the link's delay and bandwidth, and forwards a close or
  * reset.
  */
-class Pipe {
-  readonly #from: Socket
-  readonly #to: Socket
+class OneWayPipe {
+  readonly #sourceSocket: Socket
+  readonly #destinationSocket: Socket
   readonly #link: Link
-  readonly #queue: Chunk[] = []
+  readonly #queue: DelayedChunk[] = []
   #queuedBytes = 0
   #lastArrivalTime = 0
   #sourceEnd: 'none' | 'ended' | 'reset' = 'none'
@@ -293,8 +293,8 @@ class Pipe {
   #isDone = false
 
   constructor(from: Socket, to: Socket, link: Link) {
-    this.#from = from
-    this.#to = to
+    this.#sourceSocket = from
+    this.#destinationSocket = to
     this.#link = link
     from.on('data', (bytes: Buffer) => {
       // Never let a chunk arrive before the previous chunk, because TCP keeps the bytes in order despite
@@ -323,7 +323,7 @@ class Pipe {
         this.#scheduleNextSend(firstChunk.arrivalTime - now)
         return
       }
-      if (this.#to.writableNeedDrain && !this.#to.destroyed) return
+      if (this.#destinationSocket.writableNeedDrain && !this.#destinationSocket.destroyed) return
       const byteCount = this.#link.takeBytes(firstChunk.bytes.length, now)
       if (byteCount === 0) {
         this.#scheduleNextSend(this.#link.msUntilIdle(now))
@@ -334,14 +334,14 @@ class Pipe {
     this.#forwardEndIfDue()
   }
 
-  #forward(firstChunk: Chunk, byteCount: number): void {
+  #forward(firstChunk: DelayedChunk, byteCount: number): void {
     // Bytes for a closed socket are dropped. The pipe in the other direction forwards the close.
-    if (this.#to.writable) this.#to.write(firstChunk.bytes.subarray(0, byteCount))
+    if (this.#destinationSocket.writable) this.#destinationSocket.write(firstChunk.bytes.subarray(0, byteCount))
     this.#link.deliveredBytes += byteCount
     this.#queuedBytes -= byteCount
     if (byteCount === firstChunk.bytes.length) this.#queue.shift()
     else this.#queue[0] = { bytes: firstChunk.bytes.subarray(byteCount), arrivalTime: firstChunk.arrivalTime }
-    if (this.#queuedBytes < windowBytes) this.#from.resume()
+    if (this.#queuedBytes < windowBytes) this.#sourceSocket.resume()
   }
 
   #onSourceEnd(mode: 'ended' | 'reset'): void {
@@ -359,8 +359,8 @@ class Pipe {
     }
     if (this.#sourceEnd === 'reset') {
       this.#isDone = true
-      this.#to.resetAndDestroy()
-    } else if (this.#to.writable) this.#to.end()
+      this.#destinationSocket.resetAndDestroy()
+    } else if (this.#destinationSocket.writable) this.#destinationSocket.end()
   }
 
   #scheduleNextSend(ms: number): void {

@@ -4,7 +4,7 @@ import { faultNamed, faults } from './faults.ts'
 
 export type SkippedFaults = { readonly faults: readonly string[]; readonly reason: string }
 
-type Capabilities = {
+type MachineCapabilities = {
   /** The reason why the library that intercepts disk calls is unavailable, if it is. */
   readonly diskHookUnavailableReason: string | undefined
   readonly hasProcfs: boolean
@@ -17,7 +17,7 @@ type Capabilities = {
  */
 export function selectFaults(
   requested: readonly string[] | 'all',
-  { diskHookUnavailableReason, hasProcfs, hasCommand }: Capabilities,
+  { diskHookUnavailableReason, hasProcfs, hasCommand }: MachineCapabilities,
 ): { readonly names: readonly string[]; readonly skipped: readonly SkippedFaults[] } {
   const requestedNames = requested === 'all' ? faults.map(({ name }) => name) : requested
   const namesBySkipReason = Map.groupBy(requestedNames, (name) => {

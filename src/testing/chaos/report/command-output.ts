@@ -4,11 +4,11 @@ import type { ChaosOutcome } from '../run.ts'
 import { escapeText } from './escape.ts'
 import { formatSeconds } from './summary.ts'
 
-type Row = { readonly time: number; readonly cssClass: string; readonly text: string; readonly id?: string }
+type OutputRow = { readonly time: number; readonly cssClass: string; readonly text: string; readonly id?: string }
 
 export function outputSection({ command, steps }: ChaosOutcome): string {
   if (command === undefined) return ''
-  const rows: Row[] = [
+  const rows: OutputRow[] = [
     ...command.lines.map(({ time, stream, text }, index) => ({
       time,
       cssClass: stream,

@@ -133,7 +133,7 @@ export class MemoryDisk implements Disk {
    */
   crash(): void {
     this.#restart()
-    for (const fileAt of this.#allFiles()) fileAt.evictFailedSyncSectors(() => this.#random() < 0.5)
+    for (const file of this.#allFiles()) file.evictFailedSyncSectors(() => this.#random() < 0.5)
   }
 
   /**
@@ -151,7 +151,7 @@ export class MemoryDisk implements Disk {
       if (path !== '/' && !this.#durableInodeByPath.has(dirname(path))) this.#durableInodeByPath.delete(path)
     }
     this.#inodeByPath = new Map(this.#durableInodeByPath)
-    for (const fileAt of this.#allFiles()) fileAt.losePower(() => this.#random() < keepProbability)
+    for (const file of this.#allFiles()) file.losePower(() => this.#random() < keepProbability)
   }
 
   /**
@@ -169,10 +169,10 @@ export class MemoryDisk implements Disk {
   hang(call: DiskCall, options: { path?: string; skip?: number; count?: number } = {}): () => void {
     const { promise, resolve } = Promise.withResolvers<void>()
     const { path = '', skip = 0, count = Number.POSITIVE_INFINITY } = options
-    const hang = { call, path, released: promise, skip, count }
-    this.#hangs.push(hang)
+    const scheduledHang = { call, path, released: promise, skip, count }
+    this.#hangs.push(scheduledHang)
     const release = () => {
-      this.#hangs = this.#hangs.filter((other) => other !== hang)
+      this.#hangs = this.#hangs.filter((other) => other !== scheduledHang)
       this.#hangReleases.delete(release)
       resolve()
     }
@@ -226,7 +226,7 @@ export class MemoryDisk implements Disk {
 
   /** The total size of all files, in bytes. */
   get usedBytes(): number {
-    return this.#allFiles().reduce((sum, fileAt) => sum + fileAt.length, 0)
+    return this.#allFiles().reduce((sum, file) => sum + file.length, 0)
   }
 
   /**
@@ -432,10 +432,10 @@ export class MemoryDisk implements Disk {
     if (this.#isStopped || generation !== this.#generation) return new Promise<never>(() => {})
     // Inject a scheduled failure, unless the call is a sync. `#failSync` injects the failures of syncs,
     // because they must also hit the sync that is part of a durable write.
-    const code = call === 'sync' ? undefined : this.#takeFailureCode(call, path)
-    if (code !== undefined) {
+    const failureCode = call === 'sync' ? undefined : this.#takeFailureCode(call, path)
+    if (failureCode !== undefined) {
       tearWrite()
-      throw diskError(code, call, path)
+      throw diskError(failureCode, call, path)
     }
     const result = run()
     await undefined
@@ -444,13 +444,13 @@ export class MemoryDisk implements Disk {
   }
 
   #waitIfHanging(call: DiskCall, path: string): Promise<void> | undefined {
-    for (const hang of this.#hangs) {
-      if (hang.call !== call || hang.count === 0 || !path.includes(hang.path)) continue
-      if (hang.skip === 0) {
-        hang.count -= 1
-        return hang.released
+    for (const scheduledHang of this.#hangs) {
+      if (scheduledHang.call !== call || scheduledHang.count === 0 || !path.includes(scheduledHang.path)) continue
+      if (scheduledHang.skip === 0) {
+        scheduledHang.count -= 1
+        return scheduledHang.released
       }
-      hang.skip -= 1
+      scheduledHang.skip -= 1
     }
     return undefined
   }
@@ -503,10 +503,10 @@ export class MemoryDisk implements Disk {
   }
 
   #failSync(call: DiskCall, path: string, inode: MemoryFile): void {
-    const code = this.#takeFailureCode('sync', path)
-    if (code === undefined) return
+    const failureCode = this.#takeFailureCode('sync', path)
+    if (failureCode === undefined) return
     inode.failSync()
-    throw diskError(code, call, path)
+    throw diskError(failureCode, call, path)
   }
 
   /**
@@ -575,8 +575,8 @@ function renamesAncestorOf([from, to]: NameChange, change: NameChange): boolean 
   return change.some(({ path }) => path.startsWith(`${from.path}/`))
 }
 
-function diskError(code: string, call: DiskCall, path: string): Error {
-  return Object.assign(new Error(`${code}: ${call} ${path}`), { code })
+function diskError(failureCode: string, call: DiskCall, path: string): Error {
+  return Object.assign(new Error(`${failureCode}: ${call} ${path}`), { code: failureCode })
 }
 
 /** Returns a seeded generator of numbers from 0 to 1 (mulberry32). */
