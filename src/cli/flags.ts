@@ -17,7 +17,10 @@ export function helpExample(line: string): string {
 }
 
 /** A Commander parser for a flag that may be repeated. It appends each value to the earlier values. */
-export function collectRepeatedFlag(value: string, earlierValues: readonly string[] | undefined): readonly string[] {
+export function collectRepeatedFlag(
+  value: string,
+  earlierValues: readonly string[] | undefined,
+): readonly string[] {
   return [...(earlierValues ?? []), value]
 }
 

@@ -16,7 +16,9 @@ export function warnOfIgnoredFlags(command: Command, names: readonly string[], r
   for (const name of names) {
     if (command.getOptionValueSource(name) !== 'cli') continue
     const isNegated = command.getOptionValue(name) === false
-    const typedOption = command.options.find((one) => one.attributeName() === name && one.negate === isNegated)
+    const typedOption = command.options.find(
+      (one) => one.attributeName() === name && one.negate === isNegated,
+    )
     warn(`${typedOption?.long} is ignored, because ${reason}.`)
   }
 }

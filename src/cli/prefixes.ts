@@ -19,7 +19,8 @@ export function onePrefixOption(description: string): Option {
  */
 export function onePrefix(command: Command): string {
   const [prefix = '', ...extraPrefixes] = distinctPrefixes(command.getOptionValue('prefix'))
-  if (extraPrefixes.length > 0) command.error(`error: ${command.name()} takes only one --prefix`, { exitCode: 2 })
+  if (extraPrefixes.length > 0)
+    command.error(`error: ${command.name()} takes only one --prefix`, { exitCode: 2 })
   return prefix
 }
 

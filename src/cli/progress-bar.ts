@@ -29,7 +29,10 @@ export class ProgressBar {
   /** Shows the current progress. `completedFraction` is from 0 to 1, or undefined if it is unknown. */
   show(message: string, completedFraction: number | undefined): void {
     const { stream, now } = this.#options
-    const percent = completedFraction === undefined ? undefined : Math.floor(Math.min(1, Math.max(0, completedFraction)) * 100)
+    const percent =
+      completedFraction === undefined
+        ? undefined
+        : Math.floor(Math.min(1, Math.max(0, completedFraction)) * 100)
     if (stream.isTTY === true) {
       this.#updateBar({ message, percent })
       return

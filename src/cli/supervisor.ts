@@ -109,7 +109,13 @@ export class Supervisor {
   async run({ env, terminationRequest, graceMs, mayResume = () => true }: RunOptions): Promise<RunResult> {
     const [executable = '', ...args] = this.#options.command
     const group = await ProcessGroup.start(executable, { args, env, hasOwnGroup: this.#usesOwnGroup })
-    const run: CommandRun = { group, terminationRequest, mayResume, terminatedBy: undefined, changeSignal: undefined }
+    const run: CommandRun = {
+      group,
+      terminationRequest,
+      mayResume,
+      terminatedBy: undefined,
+      changeSignal: undefined,
+    }
     this.#currentRun = run
     const killTimers: NodeJS.Timeout[] = []
     const terminateGroup = (ms: number): void => {

@@ -25,7 +25,8 @@ const integerRule = (min: number, max: number): OptionRule => [
   (value) => typeof value === 'number' && Number.isInteger(value) && value >= min && value <= max,
 ]
 const hasName = (value: unknown) => typeof value === 'object' && value !== null && 'name' in value
-const arrayValidatorOf = (accepts: OptionRule[1]) => (value: unknown) => Array.isArray(value) && value.every(accepts)
+const arrayValidatorOf = (accepts: OptionRule[1]) => (value: unknown) =>
+  Array.isArray(value) && value.every(accepts)
 const isFaultKindList = arrayValidatorOf((value) => faultKinds.some((kind) => kind === value))
 
 export const durationRule: OptionRule = [

@@ -73,7 +73,7 @@ describe('a store of an embedded node', () => {
     const store = await node.open('default', { as: 'admin' })
     const other = await node.open('default', { as: 'admin' })
     const writer = { transaction: () => node.transaction({ as: 'admin' }) }
-    const burst = { random: new Random(1), prefix: 'burst/', calls: 60, maxPauseMs: 1 }
+    const burst = { random: new Random(1), prefix: 'burst/', callCount: 60, maxPauseMs: 1 }
     expect(await checkOrder(writer, store, burst)).toBeGreaterThan(40)
     const aborter = new AbortController()
     const settled = Promise.allSettled([

@@ -6,7 +6,12 @@ import { connectionOf, print, withConnectionFlags } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
 import { helpExample } from '../flags.ts'
 import { bytesText } from '../progress-bar.ts'
-import { settingChangesOf, confirmTurningOffHistory, tableWithSettings, withSettingFlags } from './settings.ts'
+import {
+  confirmTurningOffHistory,
+  settingChangesOf,
+  tableWithSettings,
+  withSettingFlags,
+} from './settings.ts'
 
 type AppOptions = ConnectionOptions & { readonly json?: true }
 

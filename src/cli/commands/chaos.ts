@@ -63,7 +63,8 @@ export function addChaosCommand(program: Command, setExitStatus: (status: number
     .action(async (command: readonly string[], { report, history, ...flags }: ChaosFlags) => {
       requireSupportedPlatform()
       const faults = await parseFaults(flags.faults, chaosCommand)
-      const modeDefaults = command.length === 0 ? defaultsByMode.withoutCommand : { ...defaultsByMode.withCommand, command }
+      const modeDefaults =
+        command.length === 0 ? defaultsByMode.withoutCommand : { ...defaultsByMode.withCommand, command }
       const { runInTerminal } = await import('../../testing/chaos/terminal.ts')
       setExitStatus(
         await runInTerminal(

@@ -58,7 +58,9 @@ export function addClusterCommands(program: Command): void {
         otherFindings.length === 0 &&
         looksHealthy(bestView)
       const paragraphs = [
-        [...notes, ...upgradeNotes(bestView, clusterDescriptions, { hasFindings: findings.length > 0 })].join('\n'),
+        [...notes, ...upgradeNotes(bestView, clusterDescriptions, { hasFindings: findings.length > 0 })].join(
+          '\n',
+        ),
         ...findings.map(findingText),
         ...(isAllHealthy ? ['All is well.'] : []),
       ]

@@ -57,11 +57,17 @@ function completionsOf(command: Command, path = ''): readonly CommandCompletions
   const helpFlag = { text: '--help', description: 'display help for command', takesValue: false, choices: [] }
   const commandCompletions: CommandCompletions = {
     path,
-    commands: command.commands.map((subcommand) => ({ text: subcommand.name(), description: subcommand.summary() })),
+    commands: command.commands.map((subcommand) => ({
+      text: subcommand.name(),
+      description: subcommand.summary(),
+    })),
     flags: [...flags, helpFlag],
     choices: command.registeredArguments.flatMap((argument) => argument.argChoices ?? []),
   }
-  return [commandCompletions, ...command.commands.flatMap((subcommand) => completionsOf(subcommand, `${path}/${subcommand.name()}`))]
+  return [
+    commandCompletions,
+    ...command.commands.flatMap((subcommand) => completionsOf(subcommand, `${path}/${subcommand.name()}`)),
+  ]
 }
 
 const scriptBuilders: Readonly<Record<Shell, (completions: readonly CommandCompletions[]) => string>> = {
@@ -175,7 +181,8 @@ function fishScript(completions: readonly CommandCompletions[]): string {
       ),
       ...(choices.length > 0 ? [`${completeCommandStart} -f -a '${choices.join(' ')}'`] : []),
       ...flags.map(({ text, description, takesValue, choices: values }) => {
-        const valueCompletionFlags = values.length > 0 ? ` -x -a '${values.join(' ')}'` : takesValue ? ' -r' : ''
+        const valueCompletionFlags =
+          values.length > 0 ? ` -x -a '${values.join(' ')}'` : takesValue ? ' -r' : ''
         return `${completeCommandStart}${hasFixedArguments ? ' -f' : ''} -l ${text.slice(2)}${valueCompletionFlags} -d ${quoteForShell(description.replaceAll('\\', '\\\\'))}`
       }),
     ]

@@ -8,7 +8,13 @@ import { print } from '../client/command.ts'
 import { collectRepeatedFlag, helpExample, wholeNumber } from '../flags.ts'
 import { disjointPrefixes, distinctPrefixes, prefixOption } from '../prefixes.ts'
 import { jsonLine, printable } from '../terminal-text.ts'
-import { type ReadingOptions, readOptionsOf, withStoreForReading, withReadFlags, withStoreFlags } from './data.ts'
+import {
+  type ReadingOptions,
+  readOptionsOf,
+  withReadFlags,
+  withStoreFlags,
+  withStoreForReading,
+} from './data.ts'
 
 type ListingOptions = ReadingOptions & {
   readonly prefix?: readonly string[]
@@ -55,7 +61,9 @@ export function addListingCommand(program: Command): void {
     )
     .addHelpText('after', helpExample('keys --prefix cart/'))
     .action((options: ListingOptions) =>
-      withStoreForReading(options, (store, resolvedOptions) => (options.count ? countKeys : listKeys)(store, resolvedOptions)),
+      withStoreForReading(options, (store, resolvedOptions) =>
+        (options.count ? countKeys : listKeys)(store, resolvedOptions),
+      ),
     )
 }
 

@@ -132,7 +132,12 @@ export function addServerCommands(program: Command, setExitStatus: (status: numb
     .option('--config <path>', 'the configuration file, the same for every node (default: TRIVET_CONFIG)')
     .option('--node <id>', 'id of this node in the file (default: TRIVET_NODE)')
     .option('--data <directory>', 'data directory (default: TRIVET_DATA, else from the file)')
-    .option('--found-without <id>', 'bootstrap the cluster without this node; may be repeated', collectRepeatedFlag, [])
+    .option(
+      '--found-without <id>',
+      'bootstrap the cluster without this node; may be repeated',
+      collectRepeatedFlag,
+      [],
+    )
     .option(
       '--restored [label]',
       'the data directory was put back from a copy: do not vote before catching up; a label counts only once (default: TRIVET_RESTORED)',

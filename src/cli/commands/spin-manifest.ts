@@ -68,7 +68,9 @@ function componentsOf(manifest: TomlTable, path: string): ReadonlyMap<string, To
   const version = manifest['spin_manifest_version'] ?? manifest['spin_version']
   const components = manifest['component'] ?? {}
   if (version === 2 && isTable(components)) {
-    return new Map(Object.entries(components).filter((entry): entry is [string, TomlTable] => isTable(entry[1])))
+    return new Map(
+      Object.entries(components).filter((entry): entry is [string, TomlTable] => isTable(entry[1])),
+    )
   }
   if (version === '1' && Array.isArray(components)) {
     return new Map(components.filter(isTable).map((component) => [String(component['id']), component]))

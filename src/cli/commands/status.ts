@@ -34,7 +34,11 @@ export async function queryEndpoints(connection: ClusterAccess): Promise<readonl
     )
   const views = await Promise.all(queryAll(Math.min(slowNodeWaitMs, connectionTimeoutMs)))
   const nonRetryableFailure = views.find((view) => 'error' in view && !view.error.retryable)
-  if (nonRetryableFailure === undefined && !views.some(hasResponded) && connectionTimeoutMs > slowNodeWaitMs) {
+  if (
+    nonRetryableFailure === undefined &&
+    !views.some(hasResponded) &&
+    connectionTimeoutMs > slowNodeWaitMs
+  ) {
     const firstLateResponse = await firstResponse(queryAll(connectionTimeoutMs - slowNodeWaitMs))
     if (firstLateResponse !== undefined)
       return views.map((view) => (view.endpoint === firstLateResponse.endpoint ? firstLateResponse : view))
@@ -234,7 +238,9 @@ export function statusNotes(bestView: ClusterDescription, views: readonly Endpoi
       if ('error' in view) {
         const { code, detail } = view.error
         if (code !== 'deadline-exceeded') return [`${nodeLabel} refuses: ${detail}`]
-        const isConnected = bestView.members.some((member) => member.id === id && healthText(member) !== 'down')
+        const isConnected = bestView.members.some(
+          (member) => member.id === id && healthText(member) !== 'down',
+        )
         const isSlow = isConnected && detail.includes('did not respond within')
         return [
           `${nodeLabel} ${isSlow ? 'is slow to answer' : 'does not answer'}: ${withoutAddress(detail, view.endpoint)}`,

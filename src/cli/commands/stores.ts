@@ -8,7 +8,13 @@ import { connectionOf, print, withConnectionFlags } from '../client/command.ts'
 import type { ConnectionOptions } from '../client/connection.ts'
 import { helpExample } from '../flags.ts'
 import { bytesText } from '../progress-bar.ts'
-import { settingChangesOf, confirmTurningOffHistory, parseCount, tableWithSettings, withSettingFlags } from './settings.ts'
+import {
+  confirmTurningOffHistory,
+  parseCount,
+  settingChangesOf,
+  tableWithSettings,
+  withSettingFlags,
+} from './settings.ts'
 
 type StoreOptions = ConnectionOptions & { readonly json?: true }
 type CreateOptions = StoreOptions & Omit<NewStore, 'name'>

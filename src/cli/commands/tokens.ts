@@ -12,7 +12,7 @@ import type { ConnectionOptions } from '../client/connection.ts'
 import { collectRepeatedFlag, helpExample } from '../flags.ts'
 import { warn, warnOfIgnoredFlags } from '../ignored-flags.ts'
 import { readBytes } from '../input.ts'
-import { isStdout, isPipeOrDevice } from '../output.ts'
+import { isPipeOrDevice, isStdout } from '../output.ts'
 import { distinctPrefixes, prefixOption } from '../prefixes.ts'
 import { writeDurably } from '../server/new-files.ts'
 import { spinUrlsText, storesOfComponent } from './spin-manifest.ts'
@@ -152,7 +152,9 @@ function addUpdateCommand(tokenCommand: Command): void {
       if (flagError !== undefined) command.error(`error: ${flagError}`, { exitCode: 2 })
       const store = await storesOf(options)
       using api = new ApiClient(await connectionOf(options))
-      const tokenChanges = hasGrants ? { ...permissionsOf({ ...options, store }), ttl } : { ttl: ttl ?? 'none' }
+      const tokenChanges = hasGrants
+        ? { ...permissionsOf({ ...options, store }), ttl }
+        : { ttl: ttl ?? 'none' }
       const { result, body } = await api.administer((admin) => admin.updateToken(name, tokenChanges, {}))
       print(options, body, `${name} is updated\n${expiryText(name, result.expires)}`)
     })
@@ -310,7 +312,8 @@ function tokenTableRowOf({
   replaced,
   login,
 }: TokenDescription): readonly (string | undefined)[] {
-  const principalLabel = replaced === true ? 'earlier secret' : login === true ? 'login' : principalText(principal)
+  const principalLabel =
+    replaced === true ? 'earlier secret' : login === true ? 'login' : principalText(principal)
   return [name, principalLabel, grants.map(grantText).join(' ') || undefined, expires]
 }
 

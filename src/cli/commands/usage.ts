@@ -29,7 +29,11 @@ export function addUsageCommand(program: Command): void {
   withConnectionFlags(program.command('usage'))
     .option('--store <name>', 'measure only this store (default: all that the token may read)')
     .addOption(prefixOption('measure the level below this prefix'))
-    .option('--delimiter <text>', 'what ends a prefix; may be repeated (default: / and :)', collectRepeatedFlag)
+    .option(
+      '--delimiter <text>',
+      'what ends a prefix; may be repeated (default: / and :)',
+      collectRepeatedFlag,
+    )
     .option(
       '--limit <number>',
       'maximum number of prefixes of each store, and of tokens',
@@ -69,7 +73,11 @@ async function printUsage(client: RemoteClient, options: UsageOptions, command: 
  * Returns the stores and prefixes to measure. Without `--prefix`, whole stores are measured. If the token may
  * read only some prefixes of a store, those prefixes are measured instead.
  */
-async function prefixesToMeasure(client: RemoteClient, { grants }: Me, options: UsageOptions): Promise<StorePrefix[]> {
+async function prefixesToMeasure(
+  client: RemoteClient,
+  { grants }: Me,
+  options: UsageOptions,
+): Promise<StorePrefix[]> {
   const stores =
     options.store === undefined ? (await client.stores()).map(({ name }) => name) : [options.store]
   return stores.flatMap((store) => {

@@ -7,13 +7,13 @@ import { TrivetError } from '../../protocol/errors.ts'
 import { shellWord } from '../../protocol/shell-word.ts'
 import type { ExitStatus, NodeProcess } from '../../runtime/node-process.ts'
 import { connect } from '../../sdk/client.ts'
-import { isRoutineLine, readLastError, logPath } from '../server/log.ts'
+import { isRoutineLine, logPath, readLastError } from '../server/log.ts'
 import { claimDirectory, nodePidPath, refuseIfClaimed } from '../server/pid-file.ts'
 import { isReachable } from '../server/ports.ts'
 import { ignoreOutputErrors, waitForStopRequest } from '../server/signals.ts'
 import { defaultThreadCount } from '../server/thread-count.ts'
 import { curlLines, shortPath, tokenReadingExpression } from '../shell.ts'
-import { allowOrigins, checkPorts, type DevFiles, devFilesIn, findPlan, createMissingFiles } from './files.ts'
+import { allowOrigins, checkPorts, createMissingFiles, type DevFiles, devFilesIn, findPlan } from './files.ts'
 import {
   adminTokenVariable,
   type DevNode,
@@ -123,7 +123,9 @@ class DevCluster {
     for (const supervised of this.#nodes) this.#startNode(supervised)
     let status = 0
     try {
-      const startupFinished = this.#waitUntilReady().then((ready) => (ready ? this.#finishStartup() : undefined))
+      const startupFinished = this.#waitUntilReady().then((ready) =>
+        ready ? this.#finishStartup() : undefined,
+      )
       await Promise.race([stopRequest, Promise.all([startupFinished, this.#monitorRestarts()])])
     } catch (error) {
       await this.#stop()

@@ -80,7 +80,11 @@ export async function checkPorts(plan: DevPlan, hasClusterFile: boolean, options
  * `cluster.yml` is written last, and atomically. If the first start is interrupted, that file is missing, so
  * the next start completes the other files.
  */
-export async function createMissingFiles(plan: DevPlan, hasClusterFile: boolean, options: DevOptions): Promise<string> {
+export async function createMissingFiles(
+  plan: DevPlan,
+  hasClusterFile: boolean,
+  options: DevOptions,
+): Promise<string> {
   const { configPath, tokenPath } = devFilesIn(options.data)
   await mkdir(options.data, { recursive: true, mode: 0o700 })
   const text = (await readIfExists(tokenPath))?.trim() ?? ''

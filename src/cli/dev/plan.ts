@@ -131,7 +131,8 @@ export function readPlan(text: string, path: string, options: DevOptions): DevPl
     }
     return { id, http, p2p, data: join(options.data, id) }
   })
-  const hasSeparateListenAddress = fieldOf(fieldOf(fileContent, 'listen'), 'http') === `\${${httpListenVariable}}`
+  const hasSeparateListenAddress =
+    fieldOf(fieldOf(fileContent, 'listen'), 'http') === `\${${httpListenVariable}}`
   if (nodes.length === 0) throw new Error(`${path} names no nodes: trivet dev cannot run it.`)
   refuseConflictingFlags(nodes, hasSeparateListenAddress, path, options)
   return { nodes, hasSeparateListenAddress }
@@ -172,7 +173,12 @@ function refuseConflictingFlags(
 export function portsOf(
   plan: DevPlan,
   host: string,
-): readonly { readonly listenerName: string; readonly host: string; readonly port: number; readonly flag: string }[] {
+): readonly {
+  readonly listenerName: string
+  readonly host: string
+  readonly port: number
+  readonly flag: string
+}[] {
   return plan.nodes.flatMap((node) => {
     const url = URL.parse(node.http)
     const p2p = tcpAddress(node.p2p)

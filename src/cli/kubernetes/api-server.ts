@@ -61,7 +61,12 @@ export async function createSecret(name: string, values: Readonly<Record<string,
  * or is being deleted. Throws for any other failure. Otherwise the caller could mistake a failure for a
  * deleted StatefulSet, and remove that StatefulSet's members from the cluster.
  */
-export function resourceFromResponse({ path, status, body, token }: ApiResponse): KubernetesResource | undefined {
+export function resourceFromResponse({
+  path,
+  status,
+  body,
+  token,
+}: ApiResponse): KubernetesResource | undefined {
   const { metadata, spec, reason } = Object(body)
   if (status === 404 && reason === 'NotFound') return undefined
   // Distinguish an expired token from a denied request. The caller takes a denial as a sign that the Helm

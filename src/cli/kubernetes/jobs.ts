@@ -79,11 +79,16 @@ export function addKubernetesCommands(program: Command): void {
     .action(runBackupJob)
 }
 
-async function runBackupJob(directory: string, options: JobOptions & { readonly keep: number }): Promise<void> {
+async function runBackupJob(
+  directory: string,
+  options: JobOptions & { readonly keep: number },
+): Promise<void> {
   const storage = options.rclone ? rcloneStorage : directoryStorage
   const name = `trivet-${new Date().toISOString().replace(/[-:]|\.\d+/g, '')}.backup`
   await withProgress((progress) => storage.write(storage.pathOf(directory, name), options, progress))
-  const otherFiles = ((await storage.listFileNames(directory)) ?? []).filter((fileName) => fileName !== name).sort()
+  const otherFiles = ((await storage.listFileNames(directory)) ?? [])
+    .filter((fileName) => fileName !== name)
+    .sort()
   const oldBackups = otherFiles
     .filter((fileName) => backupNamePattern.test(fileName))
     .reverse()

@@ -36,7 +36,9 @@ export async function preparePod(options: PodOptions): Promise<StartPod> {
   const { statefulSet, ownNode, data } = options
   const isVoter = ordinalOf(ownNode.id, statefulSet) !== undefined
   if (!isVoter && ordinalOf(ownNode.id, readReplicaStatefulSetOf(statefulSet)) === undefined)
-    throw new Error(`${ownNode.id} is not a pod of the StatefulSet ${statefulSet}: correct TRIVET_STATEFUL_SET.`)
+    throw new Error(
+      `${ownNode.id} is not a pod of the StatefulSet ${statefulSet}: correct TRIVET_STATEFUL_SET.`,
+    )
   const hasNoPeerKey = (await readPeerKey(peerKeyPath(data))) === undefined
   // Give a new node a random peer key if it will join an existing cluster. A node without a key uses its
   // bootstrap key, which is derived from the cluster's secret. That key is meant for the initial members, and

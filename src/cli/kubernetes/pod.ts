@@ -175,7 +175,8 @@ export class Pod {
       removableMembers.find(({ role }) => role === 'unknown') ??
       removableMembers.find(({ self }) => !self) ??
       removableMembers[0]
-    if (memberToRemove !== undefined) await (await this.#dependencies.getAdminClient()).removeMember(memberToRemove.id)
+    if (memberToRemove !== undefined)
+      await (await this.#dependencies.getAdminClient()).removeMember(memberToRemove.id)
   }
 
   /**

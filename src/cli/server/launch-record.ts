@@ -23,7 +23,12 @@ type LaunchDetails = {
   readonly statefulSet: string | undefined
 }
 
-export function launchRecordOf({ config, isConfigRegularFile, usesConfiguredDataDirectory, statefulSet }: LaunchDetails): LaunchRecord {
+export function launchRecordOf({
+  config,
+  isConfigRegularFile,
+  usesConfiguredDataDirectory,
+  statefulSet,
+}: LaunchDetails): LaunchRecord {
   // Detect that systemd runs this node from the unit deploy/trivet.service. systemd sets `INVOCATION_ID` for
   // every service, and that unit has the user `trivet`.
   const isSystemdService = process.env['INVOCATION_ID'] !== undefined && process.env['USER'] === 'trivet'

@@ -141,7 +141,9 @@ export async function readLastError(directory: string, pid: number): Promise<str
 function messageOf(record: Readonly<Record<string, unknown>>): string {
   const { msg, err } = record
   const errorMessage = typeof err === 'object' && err !== null ? Reflect.get(err, 'message') : undefined
-  const messageParts = [msg, errorMessage].filter((part): part is string => typeof part === 'string' && part !== '')
+  const messageParts = [msg, errorMessage].filter(
+    (part): part is string => typeof part === 'string' && part !== '',
+  )
   return [...new Set(messageParts)].join(': ')
 }
 

@@ -119,7 +119,10 @@ async function probeOtherNodes(
   // Do not verify certificates. A running node whose certificate this machine does not trust would otherwise
   // seem to be down, and the recovery would go ahead although that node still runs.
   const probeByAddress = new Map(
-    addresses.map((http) => [http, probeReadiness(http, { timeoutMs: probeTimeoutMs, verifiesCertificate: false })]),
+    addresses.map((http) => [
+      http,
+      probeReadiness(http, { timeoutMs: probeTimeoutMs, verifiesCertificate: false }),
+    ]),
   )
   const answerByNode = new Map<string, ReadinessResponse>()
   for (const { id, http } of otherNodes) {

@@ -51,7 +51,9 @@ export type ServiceOptions = {
 export async function runService(options: ServiceOptions): Promise<number> {
   const { id, data, logLevel, logOutput, shutdownDelayMs, startNode } = options
   const serviceStarted = Promise.withResolvers<RunningNode>()
-  const reloadTargets: { log?: NodeLog; readonly service: Promise<RunningNode> } = { service: serviceStarted.promise }
+  const reloadTargets: { log?: NodeLog; readonly service: Promise<RunningNode> } = {
+    service: serviceStarted.promise,
+  }
   const stopRequest = waitForStopRequest({
     onSecondInterrupt: () => {
       reloadTargets.log?.logger.warn('second interrupt: stopping immediately')

@@ -46,9 +46,13 @@ async function trimLoop(): Promise<void> {
   let mallocTrim: (() => Promise<unknown>) | undefined
   let lastTrim = { endedAt: 0, durationMs: 0, waitMs: 0, bytesAfterTrim: 0 }
   for (let bytesBeforeTrim = 0; ; ) {
-    await sleep(bytesBeforeTrim < pressure.high / 2 ? trimIntervalMs.atLowMemoryUse : trimIntervalMs.min, undefined, {
-      ref: false,
-    })
+    await sleep(
+      bytesBeforeTrim < pressure.high / 2 ? trimIntervalMs.atLowMemoryUse : trimIntervalMs.min,
+      undefined,
+      {
+        ref: false,
+      },
+    )
     bytesBeforeTrim = measureProcessBytes()
     if (bytesBeforeTrim < pressure.high) continue
     const cooldownMs =

@@ -11,7 +11,7 @@ import { connectionOf, print, withConnectionFlags } from '../client/command.ts'
 import type { ClusterAccess, ConnectionOptions } from '../client/connection.ts'
 import { helpExample } from '../flags.ts'
 import { parsePoint, pointHelp, resolvePoint } from '../history/point.ts'
-import { isStdout, isPipeOrDevice, Output, partialPath } from '../output.ts'
+import { isPipeOrDevice, isStdout, Output, partialPath } from '../output.ts'
 import { commonPrefix, disjointPrefixes, prefixOption } from '../prefixes.ts'
 import { bytesText, createProgressBar, keysText, type ProgressBar } from '../progress-bar.ts'
 import { linesOf } from './lines.ts'
@@ -64,9 +64,8 @@ async function exportKeys(file: string, options: ExportOptions, connection: Clus
     const earlierProgress =
       options.continue === true ? await progressOfPartialFile(partialPath(file)) : nothingWritten
     await using output = await Output.open(file, earlierProgress.bytes)
-    const endLine = await copyLines(
-      { connection, options, earlierProgress, progress },
-      (bytes) => output.write(bytes),
+    const endLine = await copyLines({ connection, options, earlierProgress, progress }, (bytes) =>
+      output.write(bytes),
     )
     await output.commit()
     progress.end()

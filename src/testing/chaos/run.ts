@@ -5,9 +5,9 @@ import { rmSync } from 'node:fs'
 import { setTimeout as delay } from 'node:timers/promises'
 import { History, type HistoryEvent } from '../linearizability/history.ts'
 import { findLeaks, type NodeResources, resourcesOf } from './checks/leaks.ts'
-import { RoleObserver, type RoleChange } from './checks/observer.ts'
-import { type ReplicaContents, fetchAllReplicaContents } from './checks/replicas.ts'
-import { type RunFindings, findViolations, type StepRecord, type Violation } from './checks/verdict.ts'
+import { type RoleChange, RoleObserver } from './checks/observer.ts'
+import { fetchAllReplicaContents, type ReplicaContents } from './checks/replicas.ts'
+import { findViolations, type RunFindings, type StepRecord, type Violation } from './checks/verdict.ts'
 import { Vitals } from './checks/vitals.ts'
 import { AbortingClients } from './clients/aborting-clients.ts'
 import { Auditor } from './clients/auditor.ts'
@@ -20,7 +20,7 @@ import { buildDiskHook } from './cluster/disk-control.ts'
 import { defaultThreads, hasProcfs, host } from './cluster/local-nodes.ts'
 import { type Crash, ProcessCluster } from './cluster/process-cluster.ts'
 import { startRedisBalancer } from './cluster/redis-balancer.ts'
-import { type Effect, type Injection, FaultTargets } from './faults/fault.ts'
+import { type Effect, FaultTargets, type Injection } from './faults/fault.ts'
 import { faultNamed } from './faults/faults.ts'
 import { type FaultStep, generateSchedule } from './faults/schedule.ts'
 import { describeSkipped, type SkippedFaults, selectFaults } from './faults/selection.ts'
@@ -224,7 +224,8 @@ class ChaosRun {
     cluster.onLine = (node, line) => {
       if (line.includes(falseAlarmMessage)) this.#vitals.recordFalseAlarm(node, line)
       if (internalErrorPattern.test(line)) this.#loggedErrors.push({ time: now(), client: node, text: line })
-      if (threadEndedPattern.test(line)) cluster.onCrash({ node, exitDescription: 'lost a client thread', output: line })
+      if (threadEndedPattern.test(line))
+        cluster.onCrash({ node, exitDescription: 'lost a client thread', output: line })
     }
     cluster.onCrash = (crash) => {
       listener.log(`${crash.node} ${crash.exitDescription}`)
@@ -278,7 +279,11 @@ class ChaosRun {
     const findings: RunFindings = {
       events: this.#history.events,
       steps: this.#steps,
-      unexpectedResponses: [...this.#workload.unexpectedResponses, ...this.#clientLoops.unexpectedResponses, ...this.#loggedErrors],
+      unexpectedResponses: [
+        ...this.#workload.unexpectedResponses,
+        ...this.#clientLoops.unexpectedResponses,
+        ...this.#loggedErrors,
+      ],
       streams: { listings, watches, abandonedWrites: this.abortingClients.abandonedWrites },
       repairs,
       peakMemoryBytes,
@@ -299,7 +304,8 @@ class ChaosRun {
     // restart nodes, and a restart releases the leaked resources that the final check looks for.
     const faultFreeEndMs = command === undefined ? Math.min(15_000, seconds * 200) : 0
     for (const step of faultNames.length === 0 ? [] : generateSchedule({ seed, faults: faultNames })) {
-      if (!step.isFixedFirstStep && this.#now() + step.gapMs + step.faultMs > faultDeadline - faultFreeEndMs) break
+      if (!step.isFixedFirstStep && this.#now() + step.gapMs + step.faultMs > faultDeadline - faultFreeEndMs)
+        break
       if (!(await this.#wait(step.gapMs))) return
       const stepRecord = await this.#runStep(step)
       this.#steps.push(stepRecord)
@@ -360,7 +366,9 @@ class ChaosRun {
         failure ??= `it could not be healed: ${String(error)}`
       }
     }
-    const recoveryFailure = await this.#cluster.waitUntilAllServe(recoverySeconds).then(() => undefined, messageOf)
+    const recoveryFailure = await this.#cluster
+      .waitUntilAllServe(recoverySeconds)
+      .then(() => undefined, messageOf)
     this.#currentFault = undefined
     failure ??= recoveryFailure
     const recoveredAtMs = recoveryFailure === undefined ? this.#now() : undefined

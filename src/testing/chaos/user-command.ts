@@ -134,7 +134,12 @@ export class OutputLog {
 
   finish(exitStatus: number): CommandRecord {
     this.#dropMiddleLines()
-    return { exitStatus, endedAtMs: this.#now(), lines: [...this.#lines], omittedLineCount: this.#omittedLines }
+    return {
+      exitStatus,
+      endedAtMs: this.#now(),
+      lines: [...this.#lines],
+      omittedLineCount: this.#omittedLines,
+    }
   }
 
   #dropMiddleLines(): void {

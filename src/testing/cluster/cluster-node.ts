@@ -110,9 +110,10 @@ export class ClusterNode {
       this.#servers = undefined
       this.#options.onListening?.(this.id, false)
       for (const { server } of this.#connections) server.destroy()
-      this.#previousProcessStopped = Promise.all([this.#machine.crash(), ...servers.map((server) => server.close())]).catch(
-        this.#reportFailure,
-      )
+      this.#previousProcessStopped = Promise.all([
+        this.#machine.crash(),
+        ...servers.map((server) => server.close()),
+      ]).catch(this.#reportFailure)
     }
     await this.#previousProcessStopped
   }

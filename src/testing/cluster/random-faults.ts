@@ -33,7 +33,12 @@ export function* scheduleFaults(random: Random, kinds: readonly FaultKind[]): Ge
     const startMs = endMs + (number === 1 ? 200 : 3000) ** random.next()
     endMs = startMs + random.pick(durationsMs)
     const faultRandom = new Random(random.below(2 ** 32))
-    yield { number, startMs, endMs, createFault: (targets) => drawFault(faultRandom.pick(kinds), targets, faultRandom) }
+    yield {
+      number,
+      startMs,
+      endMs,
+      createFault: (targets) => drawFault(faultRandom.pick(kinds), targets, faultRandom),
+    }
   }
 }
 

@@ -45,7 +45,9 @@ export function checkLinearizability<S, O, R>(
     const searchResult = search(model, group, budget)
     if (searchResult.type === 'undecided') undecidedKeys.push(...keysOf(model, group))
     if (searchResult.type !== 'none') continue
-    const minimalCalls = minimizeViolation(model, callsStartedBy(group, searchResult.until), { remainingSteps: maxSteps / 5 })
+    const minimalCalls = minimizeViolation(model, callsStartedBy(group, searchResult.until), {
+      remainingSteps: maxSteps / 5,
+    })
     const steps = maxSteps - budget.remainingSteps
     const text = renderViolation(model, group, minimalCalls)
     return { type: 'violation', steps, keys: keysOf(model, group), calls: minimalCalls, text }
@@ -69,7 +71,8 @@ function independentGroupsOf<S, O, R>(model: Model<S, O, R>, calls: readonly Cal
   for (const { operation } of calls) {
     const [firstKey, ...otherKeys] = model.keys(operation)
     if (firstKey === undefined) throw new Error('Every operation must have at least one key.')
-    for (const key of otherKeys) if (rootOf(key) !== rootOf(firstKey)) parentByKey.set(rootOf(key), rootOf(firstKey))
+    for (const key of otherKeys)
+      if (rootOf(key) !== rootOf(firstKey)) parentByKey.set(rootOf(key), rootOf(firstKey))
   }
   const groups = new Map<string, Call<O, R>[]>()
   for (const call of calls) {
@@ -97,7 +100,11 @@ function callsStartedBy<O, R>(calls: readonly Call<O, R>[], time: number): Call<
  * An unknown outcome only allows more orders, so the remaining violation is also a violation of the full
  * history. Returns the calls whose results are still known.
  */
-function minimizeViolation<S, O, R>(model: Model<S, O, R>, calls: readonly Call<O, R>[], budget: StepBudget): Call<O, R>[] {
+function minimizeViolation<S, O, R>(
+  model: Model<S, O, R>,
+  calls: readonly Call<O, R>[],
+  budget: StepBudget,
+): Call<O, R>[] {
   let remainingCalls = [...calls].sort((left, right) => left.invokedAt - right.invokedAt)
   const stillViolates = (weakerCalls: readonly Call<O, R>[]): boolean => {
     // Give each attempt only part of the step budget. One hard attempt must not prevent the later attempts,
@@ -150,7 +157,9 @@ function renderViolation<S, O, R>(
   const wroteObservedValue = ({ operation }: Call<O, R>) =>
     minimalCalls.some(({ result }) => result !== undefined && model.wroteValueOf(operation, result))
   const observedWrites = allCalls.filter((call) => !minimalCalls.includes(call) && wroteObservedValue(call))
-  const shownCalls = [...minimalCalls, ...observedWrites].sort((left, right) => left.invokedAt - right.invokedAt)
+  const shownCalls = [...minimalCalls, ...observedWrites].sort(
+    (left, right) => left.invokedAt - right.invokedAt,
+  )
   const noteWidth = Math.max(...shownCalls.map(({ note }) => note?.length ?? 0))
   const renderedLines = shownCalls.map((call) => {
     const linePrefix = minimalCalls.includes(call) ? '  ' : ' ('

@@ -95,7 +95,8 @@ export function callsOf(events: readonly HistoryEvent[]): Call<Operation, Result
     const stalenessText = maxStale === undefined ? '' : `, maxStale ${maxStale} ms`
     const note = `${client} at ${node}, ${time.toFixed(1)}–${endTimeText} ms${stalenessText}`
     const result = callEnd?.event.type === 'ok' ? callEnd.event.result : undefined
-    const returnedAt = callEnd === undefined || result === undefined ? Number.POSITIVE_INFINITY : callEnd.index
+    const returnedAt =
+      callEnd === undefined || result === undefined ? Number.POSITIVE_INFINITY : callEnd.index
     const invokedAt = maxStale === undefined ? index : positionAt(events, time - maxStale, index)
     calls.push({ operation, result, invokedAt, returnedAt, note })
   }
@@ -136,7 +137,9 @@ export function parseHistory(text: string): HistoryEvent[] {
     const isInvoke = event.type === 'invoke'
     const seenCalls = isInvoke ? startedCalls : endedCalls
     if (seenCalls.has(event.call) || (!isInvoke && !startedCalls.has(event.call)))
-      throw new Error(`Line ${index + 2}: call ${event.call} ${isInvoke ? 'begins twice' : 'cannot end here'}.`)
+      throw new Error(
+        `Line ${index + 2}: call ${event.call} ${isInvoke ? 'begins twice' : 'cannot end here'}.`,
+      )
     seenCalls.add(event.call)
     return event
   })

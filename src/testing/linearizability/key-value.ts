@@ -134,7 +134,11 @@ export const keyValueModel: Model<State, Operation, Result> = {
     const transactionCondition = operation.type === 'transaction' ? operation.when : undefined
     const needsConditionKey =
       transactionCondition !== undefined &&
-      mayNeedConditionKeyChanged(state.get(transactionCondition.key) ?? unwrittenState, transactionCondition.condition, result)
+      mayNeedConditionKeyChanged(
+        state.get(transactionCondition.key) ?? unwrittenState,
+        transactionCondition.condition,
+        result,
+      )
     const keys = singleKeyPartsOf(operation, result).flatMap(([part, partResult]) => {
       return mayNeedEarlierWrite(state.get(part.key) ?? unwrittenState, part, partResult) ? [part.key] : []
     })
@@ -345,7 +349,8 @@ function isNeverLegal(
   operation: KeyOperation,
   result: KeyResult,
 ): boolean {
-  const isOutdated = (seenVersion: number) => seenVersion < version || (seenVersion === version && !isVersionExact)
+  const isOutdated = (seenVersion: number) =>
+    seenVersion < version || (seenVersion === version && !isVersionExact)
   const condition = conditionOf(operation)
   if (condition?.type === 'version' && result.type !== 'refused' && isOutdated(condition.version)) return true
   switch (result.type) {
@@ -403,7 +408,8 @@ function stepIncrement(state: KeyState, by: number, result: KeyResult | undefine
  */
 function stepTouch(state: KeyState, withHistory: boolean, result: KeyResult | undefined): NextKeyState {
   if (state.value === undefined) return result === undefined || result.type === 'absent' ? state : illegal
-  if (result === undefined) return withHistory && state.isVersionExact ? { ...state, isVersionExact: false } : state
+  if (result === undefined)
+    return withHistory && state.isVersionExact ? { ...state, isVersionExact: false } : state
   if (result.type !== 'renewed') return illegal
   const { version } = result
   if (version === undefined) return state

@@ -136,10 +136,14 @@ class Search<S, O, R> {
    */
   #placeReadOnlyCalls(from: SearchPosition<S>): SearchPosition<S> {
     let position = from
-    for (let hasPlacedCall = true; hasPlacedCall && position.firstUnplacedIndex < this.#completedCalls.length; ) {
+    for (
+      let hasPlacedCall = true;
+      hasPlacedCall && position.firstUnplacedIndex < this.#completedCalls.length;
+    ) {
       hasPlacedCall = false
       for (const callIndex of this.#nextCallCandidatesOf(position)) {
-        if (callIndex < position.firstUnplacedIndex || position.placedLaterIndexes.includes(callIndex)) continue
+        if (callIndex < position.firstUnplacedIndex || position.placedLaterIndexes.includes(callIndex))
+          continue
         const { operation, result } = this.#callAt(callIndex)
         if (!this.#model.isReadOnly(operation, result)) continue
         if (this.#step(position.state, operation, result) !== position.state) continue
@@ -161,7 +165,12 @@ class Search<S, O, R> {
     return false
   }
 
-  #visitIfNew({ state, firstUnplacedIndex, placedLaterIndexes, placedUnknownCounts }: SearchPosition<S>): boolean {
+  #visitIfNew({
+    state,
+    firstUnplacedIndex,
+    placedLaterIndexes,
+    placedUnknownCounts,
+  }: SearchPosition<S>): boolean {
     const positionKey = `${firstUnplacedIndex};${placedLaterIndexes.join()};${this.#model.stateIdOf(state)}`
     const visitedCounts = this.#visitedPositions.get(positionKey)
     if (visitedCounts === undefined) {
@@ -204,7 +213,11 @@ class Search<S, O, R> {
     const group = this.#unknownOutcomeGroups[groupIndex]
     const placedCount = position.placedUnknownCounts[groupIndex] ?? 0
     const invokedAt = group?.invokedAt[placedCount]
-    if (group === undefined || invokedAt === undefined || invokedAt > this.#endTimeOf(position.firstUnplacedIndex))
+    if (
+      group === undefined ||
+      invokedAt === undefined ||
+      invokedAt > this.#endTimeOf(position.firstUnplacedIndex)
+    )
       return undefined
     if (this.#hasSeveralKeys && !this.#mayBeNeededNext(position, group.operation)) return undefined
     const state = this.#step(position.state, group.operation, undefined)
@@ -214,7 +227,11 @@ class Search<S, O, R> {
     // outcome. No result can have shown that effect, so the search finds the same state in the order without
     // the previous call.
     if (position.positionBeforeUnknownCall !== undefined) {
-      const stateWithoutPrevious = this.#step(position.positionBeforeUnknownCall.state, group.operation, undefined)
+      const stateWithoutPrevious = this.#step(
+        position.positionBeforeUnknownCall.state,
+        group.operation,
+        undefined,
+      )
       if (
         stateWithoutPrevious !== illegal &&
         this.#model.stateIdOf(stateWithoutPrevious) === this.#model.stateIdOf(state)
@@ -242,7 +259,8 @@ class Search<S, O, R> {
     const keys = this.#model.keys(operation)
     if (keys.length === 1 && keys.some((key) => this.#keysAffectingUnknownCalls.has(key))) return true
     return this.#nextCallCandidatesOf(position).some((callIndex) => {
-      if (callIndex < position.firstUnplacedIndex || position.placedLaterIndexes.includes(callIndex)) return false
+      if (callIndex < position.firstUnplacedIndex || position.placedLaterIndexes.includes(callIndex))
+        return false
       const { operation: next, result } = this.#callAt(callIndex)
       this.#budget.remainingSteps--
       const relevantKeys =

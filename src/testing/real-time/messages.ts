@@ -6,7 +6,11 @@ import type { Addresses, Cluster } from '../types.ts'
 
 export type ClusterMethod = keyof Controls | 'start' | 'close' | 'addresses'
 
-export type ClusterCall = { readonly cluster: number; readonly method: ClusterMethod; readonly args: readonly unknown[] }
+export type ClusterCall = {
+  readonly cluster: number
+  readonly method: ClusterMethod
+  readonly args: readonly unknown[]
+}
 
 /**
  * A call to the worker thread, which posts its response to `port`. A synchronous caller blocks until the

@@ -9,7 +9,7 @@ import { MemoryCluster } from '../cluster/memory-cluster.ts'
 import { type Protocol, restProtocol } from '../cluster/protocols.ts'
 import { defaultClient, nodeNames } from '../options.ts'
 import type { Addresses, ClusterOptions } from '../types.ts'
-import type { StartedClusterInfo, ClusterMethod } from './messages.ts'
+import type { ClusterMethod, StartedClusterInfo } from './messages.ts'
 import { host, ReservedPort } from './port.ts'
 import { RealTimeWorld } from './real-time-world.ts'
 
@@ -19,7 +19,9 @@ const redisProtocol: Protocol = {
     let isInMultiBlock = false
     return (bytes) => {
       let isWrite = false
-      for (const [, commandName = ''] of bytes.toString('latin1').matchAll(/^\*\d+\r\n\$\d+\r\n(\w+)\r\n/gm)) {
+      for (const [, commandName = ''] of bytes
+        .toString('latin1')
+        .matchAll(/^\*\d+\r\n\$\d+\r\n(\w+)\r\n/gm)) {
         const name = commandName.toUpperCase()
         if (['MULTI', 'EXEC', 'DISCARD', 'RESET'].includes(name)) isInMultiBlock = name === 'MULTI'
         isWrite ||= name === 'EXEC' || (!isInMultiBlock && commandTable.get(name)?.access === 'write')
@@ -118,7 +120,8 @@ export class ServedCluster {
     const onConnection = (socket: Socket) => {
       const runningNodes = this.#cluster?.runningNodeIds ?? []
       const targetNode = node ?? runningNodes[this.#roundRobinIndex++ % runningNodes.length]
-      const memorySocket = targetNode === undefined ? undefined : this.#cluster?.connect(client, targetNode, protocol)
+      const memorySocket =
+        targetNode === undefined ? undefined : this.#cluster?.connect(client, targetNode, protocol)
       if (memorySocket === undefined) {
         socket.resetAndDestroy()
         return

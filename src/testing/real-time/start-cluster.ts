@@ -9,7 +9,13 @@ import { createControls } from '../controls.ts'
 import { checkOptions, clusterRules, defaultClient } from '../options.ts'
 import type { Addresses, ClusterOptions, RunningCluster } from '../types.ts'
 import { isSimulating } from '../virtual-time/overrides.ts'
-import type { ClusterCall, StartedClusterInfo, ClusterMethod, WorkerRequest, WorkerResponse } from './messages.ts'
+import type {
+  ClusterCall,
+  ClusterMethod,
+  StartedClusterInfo,
+  WorkerRequest,
+  WorkerResponse,
+} from './messages.ts'
 
 const syncTimeoutMs = 60_000
 
@@ -46,7 +52,9 @@ export async function startCluster(options: ClusterOptions = {}): Promise<Runnin
       new Error('The cluster is closed, so its calls must come before close() and be awaited'),
     )
     await Promise.all(clients.map((client) => client.close()))
-    await thread.call({ cluster: clusterId, method: 'close', args: [] }).finally(() => thread.unregisterCluster())
+    await thread
+      .call({ cluster: clusterId, method: 'close', args: [] })
+      .finally(() => thread.unregisterCluster())
   }
   let closePromise: Promise<void> | undefined
   const close = (): Promise<void> => {

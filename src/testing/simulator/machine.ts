@@ -168,7 +168,9 @@ export class Machine {
    * A callback (`run`) that a test has scheduled to run during a later disk call, after `callsToSkip` other
    * calls. See `armDiskTrap`.
    */
-  #diskTrap: { callsToSkip: number; trigger: DiskCallFilter | undefined; readonly run: () => void } | undefined
+  #diskTrap:
+    | { callsToSkip: number; trigger: DiskCallFilter | undefined; readonly run: () => void }
+    | undefined
   /** Multiplies the latency of the disk. A value above 1 makes the disk slow. */
   diskLatencyFactor = 1
   /** Extra milliseconds for each sync of the log and of the state. */
@@ -511,7 +513,11 @@ export class Machine {
     const ms = extraDelayMs + baseMs * this.diskLatencyFactor * (this.#random.happens(0.02) ? 10 : 1)
     if (call === 'remove' && isValueFile(path)) this.#options.countEvent('value files removed')
     if (this.#diskTrap?.trigger?.(call, path) === true) this.#diskTrap.trigger = undefined
-    if (this.#diskTrap !== undefined && this.#diskTrap.trigger === undefined && this.#diskTrap.callsToSkip-- <= 0) {
+    if (
+      this.#diskTrap !== undefined &&
+      this.#diskTrap.trigger === undefined &&
+      this.#diskTrap.callsToSkip-- <= 0
+    ) {
       this.#process.after(ms * this.#random.next(), this.#diskTrap.run)
       this.#diskTrap = undefined
     }

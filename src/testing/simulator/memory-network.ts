@@ -88,13 +88,20 @@ const duplicateProcessRedialMs = 400
  * A bidirectional connection between two nodes. Each reconnection creates a new object, so that late messages
  * of the old connection can be recognized and dropped.
  */
-type MemoryConnection = { readonly dialer: MemoryTransport; readonly listener: MemoryTransport; isOpen: boolean }
+type MemoryConnection = {
+  readonly dialer: MemoryTransport
+  readonly listener: MemoryTransport
+  isOpen: boolean
+}
 
 /**
  * One direction of a connection. For control and bulk messages separately, it has the arrival time of the
  * last message, and the bytes in flight.
  */
-type DirectionState = { readonly lastArrivalAt: Record<Lane, number>; readonly inFlightBytes: Record<Lane, number> }
+type DirectionState = {
+  readonly lastArrivalAt: Record<Lane, number>
+  readonly inFlightBytes: Record<Lane, number>
+}
 
 export class MemoryNetwork {
   readonly #scheduler: Scheduler
@@ -196,7 +203,8 @@ export class MemoryNetwork {
     this.#nodes.delete(address)
     node.detachHandlers()
     for (const connection of [...this.#connections.values()]) {
-      if (connection.dialer === node || connection.listener === node) this.#closeConnection(connection, undefined)
+      if (connection.dialer === node || connection.listener === node)
+        this.#closeConnection(connection, undefined)
     }
   }
 
@@ -269,7 +277,11 @@ export class MemoryNetwork {
       this.#scheduler.after(arrivalTime - now, () => {
         direction.inFlightBytes[lane] -= bytes.length
         if (isLost || !connection.isOpen || this.#isCut(from.self, to)) return
-        for (let deliveredBytes = progressIntervalBytes; deliveredBytes < bytes.length; deliveredBytes += progressIntervalBytes)
+        for (
+          let deliveredBytes = progressIntervalBytes;
+          deliveredBytes < bytes.length;
+          deliveredBytes += progressIntervalBytes
+        )
           receiver.handlers?.progress(from.self)
         receiver.handlers?.message(from.self, decodePeerMessage(Buffer.from(bytes), link), hello)
       })
@@ -328,12 +340,17 @@ export class MemoryNetwork {
     if (this.connection(node, peer) !== undefined) return
     if (this.#isCut(node.self, peer) || this.#isCut(peer, node.self) || !node.hasPeer(peer)) return
     if (!otherNode.hasPeer(node.self)) {
-      otherNode.recordRefusal('connection', node.self, `refused ${node.self}: it is not a member of this cluster.`)
+      otherNode.recordRefusal(
+        'connection',
+        node.self,
+        `refused ${node.self}: it is not a member of this cluster.`,
+      )
       // If the refused node belongs to another cluster, tell `other` that this cluster lists it as a member.
       // A real node accepts such a claim only with a proof that uses the cluster's secret. The simulation
       // skips the proof, and assumes that all nodes share one secret.
       const { clusterId } = node.hello
-      if (clusterId !== undefined && clusterId !== otherNode.hello.clusterId) otherNode.handlers?.claimed(node.hello)
+      if (clusterId !== undefined && clusterId !== otherNode.hello.clusterId)
+        otherNode.handlers?.claimed(node.hello)
       if (this.#options.rejectsSilently !== true) {
         node.reportRefusal(peer, `refused by ${peer}: ${node.self} is not a member.`)
         this.#handleRefusal(node, otherNode, { isOtherCluster: false })
@@ -360,8 +377,15 @@ export class MemoryNetwork {
    * Tells `node` that `other` has refused its connection, and schedules a redial. A real node also keeps
    * dialling, because each refusal tells it whether `other` is serving clients.
    */
-  #handleRefusal(node: MemoryTransport, otherNode: MemoryTransport, cause: { isOtherCluster: boolean }): void {
-    node.handlers?.refusedByPeer(otherNode.self, { ...cause, serves: otherNode.handlers?.serves?.() === true })
+  #handleRefusal(
+    node: MemoryTransport,
+    otherNode: MemoryTransport,
+    cause: { isOtherCluster: boolean },
+  ): void {
+    node.handlers?.refusedByPeer(otherNode.self, {
+      ...cause,
+      serves: otherNode.handlers?.serves?.() === true,
+    })
     const key = `${node.address} ${otherNode.self}`
     if (this.#pendingRedials.get(key) === node) return
     this.#pendingRedials.set(key, node)
@@ -383,7 +407,9 @@ export class MemoryNetwork {
     if (this.#displacedNodes.has(node)) return false
     const keepsNewConnection = existingConnection.dialer.self === node.self || node.self < otherNode.self
     const losingEndpoints = keepsNewConnection
-      ? [existingConnection.dialer, existingConnection.listener].filter((end) => end !== node && end !== otherNode)
+      ? [existingConnection.dialer, existingConnection.listener].filter(
+          (end) => end !== node && end !== otherNode,
+        )
       : [node]
     for (const loser of losingEndpoints) {
       this.#displacedNodes.add(loser)

@@ -11,7 +11,11 @@ export function installRandomness(overrides: Overrides, world: World): void {
   const cryptoBytes = byteSource(world, 'crypto')
   const { randomBytes, randomFillSync, randomInt } = crypto
   const getRandomValues = crypto.webcrypto.getRandomValues.bind(crypto.webcrypto)
-  const fillWithSeededBytes = <View extends ArrayBufferView | ArrayBuffer>(view: View, offset = 0, size?: number): View => {
+  const fillWithSeededBytes = <View extends ArrayBufferView | ArrayBuffer>(
+    view: View,
+    offset = 0,
+    size?: number,
+  ): View => {
     const allBytes = ArrayBuffer.isView(view)
       ? Buffer.from(view.buffer, view.byteOffset, view.byteLength)
       : Buffer.from(view)

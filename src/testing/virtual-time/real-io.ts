@@ -141,17 +141,13 @@ export function guardFetch(
 ): void {
   const previousFetch = globalThis.fetch
   const isMocked = !Function.prototype.toString.call(previousFetch).includes('undici')
-  overrides.replace(
-    globalThis,
-    'fetch',
-    async (input: string | URL | Request, init?: RequestInit) => {
-      const url = input instanceof Request ? input.url : String(input)
-      const origin = URL.parse(url)?.origin ?? url
-      if (endpoints.includes(origin)) return clusterFetch(input, init)
-      if (isMocked || !/^https?:/.test(origin)) return previousFetch(input, init)
-      const error = new RealIoError(`fetch of ${origin}`)
-      fail(error)
-      throw error
-    },
-  )
+  overrides.replace(globalThis, 'fetch', async (input: string | URL | Request, init?: RequestInit) => {
+    const url = input instanceof Request ? input.url : String(input)
+    const origin = URL.parse(url)?.origin ?? url
+    if (endpoints.includes(origin)) return clusterFetch(input, init)
+    if (isMocked || !/^https?:/.test(origin)) return previousFetch(input, init)
+    const error = new RealIoError(`fetch of ${origin}`)
+    fail(error)
+    throw error
+  })
 }

@@ -30,7 +30,8 @@ export async function shrink(
     if (remainingRuns-- <= 0 || remainingEvents <= 0) return false
     const run = await rerun(only)
     remainingEvents -= run.events
-    if (run.type === 'passed' || failureSignature(run.error) !== failureSignature(originalRun.error)) return false
+    if (run.type === 'passed' || failureSignature(run.error) !== failureSignature(originalRun.error))
+      return false
     smallestRun = run
     return true
   }
@@ -41,13 +42,18 @@ export async function shrink(
   for (let chunkSize = smallestRun.injected.length; chunkSize >= 1; ) {
     const runBeforePass = smallestRun
     for (let chunkStart = 0; chunkStart < smallestRun.injected.length; ) {
-      if (!(await stillFailsWithFaults(smallestRun.injected.toSpliced(chunkStart, chunkSize)))) chunkStart += chunkSize
+      if (!(await stillFailsWithFaults(smallestRun.injected.toSpliced(chunkStart, chunkSize))))
+        chunkStart += chunkSize
     }
     // Halve the number of faults that each attempt drops. Once attempts drop single faults, repeat the pass
     // until it drops nothing more, because dropping one fault may have made an earlier fault unnecessary.
     if (chunkSize > 1 || smallestRun === runBeforePass) chunkSize >>= 1
   }
-  return { run: smallestRun, dropped: originalRun.injected.length - smallestRun.injected.length, repeats: true }
+  return {
+    run: smallestRun,
+    dropped: originalRun.injected.length - smallestRun.injected.length,
+    repeats: true,
+  }
 }
 
 /**

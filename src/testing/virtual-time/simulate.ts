@@ -29,7 +29,8 @@ export async function simulate<Value>(
   first: SimulateOptions | Test<Value>,
   second?: Test<Value>,
 ): Promise<SimulationResult<Value>[]> {
-  const [givenOptions, test] = typeof first === 'function' && second === undefined ? [{}, first] : [first, second]
+  const [givenOptions, test] =
+    typeof first === 'function' && second === undefined ? [{}, first] : [first, second]
   if (typeof test !== 'function')
     throw new TypeError('The last argument of simulate() must be the test function')
   if (isSimulating()) throw new Error('simulate() must not be called inside another simulation')

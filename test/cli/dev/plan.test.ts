@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { parse } from 'yaml'
 
-import { checkPorts, devFilesIn, findPlan, createMissingFiles } from '../../../src/cli/dev/files.ts'
+import { checkPorts, createMissingFiles, devFilesIn, findPlan } from '../../../src/cli/dev/files.ts'
 import {
   checkRedisPorts,
   clusterFile,
@@ -28,7 +28,15 @@ beforeEach(async () => {
 
 function options(changes: Partial<DevOptions> & { readonly flags?: readonly string[] } = {}): DevOptions {
   const { flags = [], ...rest } = changes
-  return { nodes: 3, data, httpPort: 7001, p2pPort: 7101, host: '127.0.0.1', typedFlags: new Set(flags), ...rest }
+  return {
+    nodes: 3,
+    data,
+    httpPort: 7001,
+    p2pPort: 7101,
+    host: '127.0.0.1',
+    typedFlags: new Set(flags),
+    ...rest,
+  }
 }
 
 /** Returns the syntax with which a configuration file refers to an environment variable. */
@@ -110,7 +118,9 @@ describe('the files of a first start', () => {
     expect(await createMissingFiles(second.plan, second.hasClusterFile, options())).toBe(secret)
     expect(await readFile(configPath, 'utf8')).toBe(before)
     await writeFile(tokenPath, '')
-    await expect(createMissingFiles(second.plan, second.hasClusterFile, options())).rejects.toThrow(/admin\.token is missing/)
+    await expect(createMissingFiles(second.plan, second.hasClusterFile, options())).rejects.toThrow(
+      /admin\.token is missing/,
+    )
   })
 
   it('creates the missing files after an interrupted first start', async () => {
@@ -125,7 +135,9 @@ describe('the files of a first start', () => {
     const { plan } = await findPlan(options())
     await mkdir(data)
     await writeFile(devFilesIn(data).tokenPath, 'my own words\n')
-    await expect(createMissingFiles(plan, false, options())).rejects.toThrow(/admin\.token must contain only a token/)
+    await expect(createMissingFiles(plan, false, options())).rejects.toThrow(
+      /admin\.token must contain only a token/,
+    )
     expect((await findPlan(options())).hasClusterFile).toBe(false)
   })
 })

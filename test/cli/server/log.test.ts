@@ -5,11 +5,11 @@ import { join } from 'node:path'
 import { expect, it } from 'vitest'
 
 import {
+  chooseLogLevel,
   createLog,
   isRoutineLine,
-  readLastError,
-  chooseLogLevel,
   logPath,
+  readLastError,
   toReadableLine,
 } from '../../../src/cli/server/log.ts'
 import { eventually } from '../../../src/testing/eventually.ts'

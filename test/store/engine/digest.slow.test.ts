@@ -241,7 +241,9 @@ describe('a corrupt row in LevelDB', () => {
 
   it('fails the state machine as corrupt when a row is missing, and serves no more reads', async () => {
     const level = await levelAfterKill(9)
-    const { state } = await testStates.open(await level.restartWithRow(recordKey(1, bytes('key-9')), undefined))
+    const { state } = await testStates.open(
+      await level.restartWithRow(recordKey(1, bytes('key-9')), undefined),
+    )
     expect((await state.reads.list({ store: 'default', limit: 9, maxBytes: 999 })).items).toHaveLength(4)
     await expect(state.verifyRows()).rejects.toThrow(StateCorruptError)
     expect(testStates.failures.map(({ type }) => type)).toEqual(['corrupt'])

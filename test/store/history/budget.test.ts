@@ -112,7 +112,9 @@ it("each delete uses up part of the history's byte budget, even across a restart
   const { level, machine: first, before } = await setUp(testStates, 3000)
   await first.run(del('k0'), del('k1'))
   await first.state.close()
-  const machine = first.on((await testStates.open(await level.restartAfterFailedWrite(1), { bootstrapRecord })).state)
+  const machine = first.on(
+    (await testStates.open(await level.restartAfterFailedWrite(1), { bootstrapRecord })).state,
+  )
   expect(await textAt(machine, 'k0', before)).toBe(value)
   await machine.run(del('k2'), limit(undefined), del('k3'))
   expect(machine.state.catalog.store(store)?.reach?.revision).toBe(before + 3)

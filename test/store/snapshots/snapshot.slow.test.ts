@@ -359,7 +359,10 @@ describe('a receiver', () => {
       const survivor = await level.restartWithBatches((index) => index !== lost)
       await expect(load(survivor, snapshot)).rejects.toThrow(`batch ${lost + 1} is missing`)
     }
-    const shorter = await load(await level.restartWithBatches((index) => index !== chunks.length - 1), snapshot)
+    const shorter = await load(
+      await level.restartWithBatches((index) => index !== chunks.length - 1),
+      snapshot,
+    )
     expect(shorter.complete).toBe(false)
     await transfer(snapshot, shorter, maxBytes)
     await shorter.finish()
@@ -478,7 +481,9 @@ describe("corruption on the sender's disk", () => {
     }
     let tried = 0
     for (const [key, now] of await rows(level)) {
-      const older = level.valuesWrittenTo(key).find((one) => one !== undefined && Buffer.compare(one, now) !== 0)
+      const older = level
+        .valuesWrittenTo(key)
+        .find((one) => one !== undefined && Buffer.compare(one, now) !== 0)
       for (const value of [undefined, ...(older === undefined ? [] : [older])]) {
         const corruptState = await level.restartWithRow(key, value)
         const opened = await testStates.open(corruptState).catch((error: unknown) => {
@@ -504,7 +509,9 @@ describe('snapshot verification', () => {
   /** Returns a snapshot of a state that has silently lost one row. */
   async function snapshotWithMissingRow(): Promise<StateSnapshot> {
     const { level } = await sender()
-    const { state } = await testStates.open(await level.restartWithRow(recordKey(1, bytes('shared')), undefined))
+    const { state } = await testStates.open(
+      await level.restartWithRow(recordKey(1, bytes('shared')), undefined),
+    )
     return state.copies.snapshot()
   }
 

@@ -49,7 +49,8 @@ it('a chaos cluster routes all peer traffic through its proxies, so that a parti
     const seen = await Promise.all(ids.map((id) => cluster.tryFetchClusterStatus(id)))
     return seen.every((view) => view !== undefined && view.leader === undefined)
   })
-  const sum = () => ids.flatMap((from) => ids.map((to) => mesh.deliveredBytes(from, to))).reduce((a, b) => a + b)
+  const sum = () =>
+    ids.flatMap((from) => ids.map((to) => mesh.deliveredBytes(from, to))).reduce((a, b) => a + b)
   const before = sum()
   mesh.heal()
   await cluster.waitUntilAllServe(30)

@@ -129,7 +129,7 @@ it('every increment counts exactly once while the leader is partitioned, killed 
   for (const [at, fault] of strikes.entries()) {
     await rises(100)
     const effect = await faultNamed(fault).begin(
-      await FaultTargets.choose(cluster, { fault, seed: seed + at, onLeader: true }),
+      await FaultTargets.choose(cluster, { fault, seed: seed + at, targetsLeader: true }),
     )
     // The other nodes must elect a leader and continue counting.
     await rises(300)

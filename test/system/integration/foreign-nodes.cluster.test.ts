@@ -142,7 +142,8 @@ it.concurrent('two nodes that have lost their data directories do not bootstrap 
     await writeFile(join(cluster.node(wiped).data, 'peer.key'), key, { mode: 0o600 })
   }
   for (const node of cluster.ids) cluster.start(node)
-  const firstStatus = (node: string) => eventually(`${node} to listen`, () => cluster.statusCodeOf(node, '/readyz'))
+  const firstStatus = (node: string) =>
+    eventually(`${node} to listen`, () => cluster.statusCodeOf(node, '/readyz'))
   for (const wiped of ['n1', 'n2']) {
     await eventually(`${wiped} to say what it waits for`, () =>
       cluster.output(wiped).includes('The data directory was empty') ? true : undefined,

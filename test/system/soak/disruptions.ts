@@ -56,7 +56,12 @@ function replace(name: 'wipe' | 'members'): Disruption {
   return async (cluster, random) => {
     await makeLeader(cluster, survivor)
     let targets: FaultTargets
-    do targets = await FaultTargets.choose(cluster, { fault: name, seed: random.below(2 ** 31), onLeader: false })
+    do
+      targets = await FaultTargets.choose(cluster, {
+        fault: name,
+        seed: random.below(2 ** 31),
+        targetsLeader: false,
+      })
     while (targets.victim === survivor)
     const fault = memberFaults.find((candidate) => candidate.name === name) ?? assert.fail()
     const effect = await fault.begin(targets)

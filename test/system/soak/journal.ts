@@ -87,7 +87,8 @@ export class Journal {
     const end = async (): Promise<void> => {
       await sleepUnlessAborted(random.below(60_000), AbortSignal.any([signal, ending.signal]))
       until = this.revision
-      if ((seen.at(-1)?.revision ?? from) < until) await sleepUnlessAborted(maxDisruptionSeconds * 1000, ending.signal)
+      if ((seen.at(-1)?.revision ?? from) < until)
+        await sleepUnlessAborted(maxDisruptionSeconds * 1000, ending.signal)
     }
     await Promise.race([follow(), end()]).finally(() => ending.abort())
     assert.deepEqual(

@@ -8,9 +8,12 @@ import { inspect } from 'node:util'
 import { allocatorSettings } from '../../../src/cli/server/allocator.ts'
 import { connect } from '../../../src/sdk/index.ts'
 import { findLeaks, resourcesOf } from '../../../src/testing/chaos/checks/leaks.ts'
-import { describeReplicaDifferences, fetchAllReplicaContents } from '../../../src/testing/chaos/checks/replicas.ts'
+import {
+  describeReplicaDifferences,
+  fetchAllReplicaContents,
+} from '../../../src/testing/chaos/checks/replicas.ts'
 import { Vitals } from '../../../src/testing/chaos/checks/vitals.ts'
-import { sleepUnlessAborted, signalWithTimeout } from '../../../src/testing/chaos/clients/client-loops.ts'
+import { signalWithTimeout, sleepUnlessAborted } from '../../../src/testing/chaos/clients/client-loops.ts'
 import { storeName } from '../../../src/testing/chaos/clients/keys.ts'
 import { host } from '../../../src/testing/chaos/cluster/local-nodes.ts'
 import { Random } from '../../../src/testing/simulator/random.ts'
@@ -64,7 +67,8 @@ export async function soak(options: SoakOptions): Promise<ReadonlyMap<string, nu
   using _logs = { [Symbol.dispose]: () => keepLogs(cluster, options.out) }
   const vitals = new Vitals(cluster, now)
   cluster.beforeProcessEnd = () => vitals.sample()
-  cluster.onCrash = ({ node, exitDescription: how, output }) => onFailure(node, `${how}\n${output.slice(-1800)}`)
+  cluster.onCrash = ({ node, exitDescription: how, output }) =>
+    onFailure(node, `${how}\n${output.slice(-1800)}`)
   for (const node of cluster.ids) cluster.start(node)
   await cluster.ready(cluster.ids, maxDisruptionSeconds)
   const fresh = await resourcesOf(cluster, survivor)

@@ -152,7 +152,8 @@ export class Workload implements AsyncDisposable {
   async stop(): Promise<void> {
     await Promise.all([this.#loops.stop(), this.#abortingLoops.stop()])
     this.rounds.set('clients that hang up', this.#aborting.abandonedCount)
-    for (const { client, text } of this.#abortingLoops.unexpectedResponses) this.#options.onError(client, text)
+    for (const { client, text } of this.#abortingLoops.unexpectedResponses)
+      this.#options.onError(client, text)
     for (const { key, value } of this.#aborting.abandonedWrites) this.#expected.allow(key, value)
   }
 

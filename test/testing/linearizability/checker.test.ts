@@ -385,7 +385,9 @@ describe('a history generated from a sequential store', () => {
         fc.record({ at: fc.nat(), how: fc.nat() }),
         (plans, options, choice) => {
           const calls = mutate(generateHistory(plans, options), choice)
-          expect(checkLinearizability(keyValueModel, calls).type === 'linearizable').toBe(isLinearizable(calls))
+          expect(checkLinearizability(keyValueModel, calls).type === 'linearizable').toBe(
+            isLinearizable(calls),
+          )
         },
       ),
       { numRuns: 1500 },
@@ -496,7 +498,10 @@ describe('a violation', () => {
 
   it('the report of a violation names its key, and omits other keys', () => {
     const other: Operation = { type: 'set', key: 'other', value: 'x' }
-    const verdict = checkLinearizability(keyValueModel, [call(0, 1, other, written), ...(bad['a read of the future'] ?? [])])
+    const verdict = checkLinearizability(keyValueModel, [
+      call(0, 1, other, written),
+      ...(bad['a read of the future'] ?? []),
+    ])
     expect(verdict).toMatchObject({ type: 'violation', keys: ['k'] })
   })
 })
@@ -529,7 +534,9 @@ describe('the search', () => {
 
   it('the search ends as undecided when it runs out of steps', () => {
     const calls = Array.from({ length: 200 }, (_, n) => call(0, 1000, set(`v${n}`), written))
-    const verdict = checkLinearizability(keyValueModel, [...calls, call(2000, 2001, get, absent)], { maxSteps: 10_000 })
+    const verdict = checkLinearizability(keyValueModel, [...calls, call(2000, 2001, get, absent)], {
+      maxSteps: 10_000,
+    })
     expect(verdict).toMatchObject({ type: 'undecided', keys: ['k'] })
   })
 
@@ -553,7 +560,9 @@ describe('the search', () => {
       lost: n % 97 === 0,
       effect: n % 2 === 0,
     }))
-    expect(checkLinearizability(keyValueModel, generateHistory(plans, { keys: 1, versions: true })).type).toBe('linearizable')
+    expect(
+      checkLinearizability(keyValueModel, generateHistory(plans, { keys: 1, versions: true })).type,
+    ).toBe('linearizable')
   })
 
   it("the checker can explain a counter's value as the sum of several increments whose outcomes are unknown", () => {
@@ -579,7 +588,8 @@ describe('the search', () => {
       returnedAt: Number.POSITIVE_INFINITY,
     }))
     const read = (result: number) => ({ operation: 0, result, invokedAt: 1, returnedAt: 2 })
-    for (const sum of [0, 1, 2, 3]) expect(checkLinearizability(counter, [...lost, read(sum)]).type).toBe('linearizable')
+    for (const sum of [0, 1, 2, 3])
+      expect(checkLinearizability(counter, [...lost, read(sum)]).type).toBe('linearizable')
     expect(checkLinearizability(counter, [...lost, read(4)]).type).toBe('violation')
   })
 
@@ -610,6 +620,9 @@ describe('the search', () => {
     ]
     expect(checkLinearizability(token, moves).type).toBe('linearizable')
     const twice = { operation: { from: 'b', to: 'd' }, result: true, invokedAt: 4, returnedAt: 5 }
-    expect(checkLinearizability(token, [...moves, twice])).toMatchObject({ type: 'violation', keys: ['a', 'b', 'c', 'd'] })
+    expect(checkLinearizability(token, [...moves, twice])).toMatchObject({
+      type: 'violation',
+      keys: ['a', 'b', 'c', 'd'],
+    })
   })
 })

@@ -5,7 +5,7 @@ import { TrivetError } from '../../../src/protocol/errors.ts'
 import type { Condition as StoreCondition } from '../../../src/store/model/commands.ts'
 import type { Item } from '../../../src/store/model/items.ts'
 import type { OperationResult, Outcome } from '../../../src/store/model/outcomes.ts'
-import type { History, Invocation, CallRequest } from '../../../src/testing/linearizability/history.ts'
+import type { CallRequest, History, Invocation } from '../../../src/testing/linearizability/history.ts'
 import type {
   Condition,
   KeyOperation,

@@ -104,7 +104,12 @@ export function generateHistory(
       return { operation, result: undefined, invokedAt, returnedAt: Number.POSITIVE_INFINITY }
     }
     const result = store.run(operation)
-    return { operation, result: options.versions ? result : bare(result), invokedAt, returnedAt: at + plan.after }
+    return {
+      operation,
+      result: options.versions ? result : bare(result),
+      invokedAt,
+      returnedAt: at + plan.after,
+    }
   })
 }
 

@@ -2,7 +2,12 @@
 
 import { describe, expect, it } from 'vitest'
 import { checkLinearizability } from '../../../src/testing/linearizability/checker.ts'
-import { callsOf, parseHistory, History, serializeHistory } from '../../../src/testing/linearizability/history.ts'
+import {
+  callsOf,
+  History,
+  parseHistory,
+  serializeHistory,
+} from '../../../src/testing/linearizability/history.ts'
 import type { Operation } from '../../../src/testing/linearizability/key-value.ts'
 import { keyValueModel } from '../../../src/testing/linearizability/key-value.ts'
 
@@ -33,7 +38,9 @@ describe('a read with maxStale', () => {
       history.invoke({ ...caller, operation: { type: 'set', key: 'k', value: 'v' } }).ok({ type: 'written' })
       now = 100
       history.invoke({ ...caller, operation: { type: 'get', key: 'k' }, maxStale }).ok({ type: 'absent' })
-      expect(checkLinearizability(keyValueModel, callsOf(parseHistory(serializeHistory(history.events)))).type).toBe(verdict)
+      expect(
+        checkLinearizability(keyValueModel, callsOf(parseHistory(serializeHistory(history.events)))).type,
+      ).toBe(verdict)
     },
   )
 })

@@ -74,7 +74,8 @@ export function leaksIn(
     ['sockets', 0],
     [
       'other descriptors',
-      allowedExtraDescriptors + descriptorsPerWorker * estimateScriptWorkers(descriptors, initialResources.descriptors),
+      allowedExtraDescriptors +
+        descriptorsPerWorker * estimateScriptWorkers(descriptors, initialResources.descriptors),
     ],
   ] as const) {
     const countOfKind = (targets: readonly string[]) =>
@@ -119,7 +120,10 @@ export async function findLeaks(
  * These threads stay for minutes after their last script, so their descriptors are not leaks. The estimate is
  * capped, because each of the node's original threads starts at most two workers.
  */
-function estimateScriptWorkers(descriptors: readonly string[], initialDescriptors: readonly string[]): number {
+function estimateScriptWorkers(
+  descriptors: readonly string[],
+  initialDescriptors: readonly string[],
+): number {
   const countEventLoops = (targets: readonly string[]) =>
     targets.filter((target) => target.includes('[eventpoll]')).length
   return Math.min(

@@ -21,7 +21,10 @@ export type ReplicaContents = {
  * Reads the data of all nodes. Repeats that until they have the same revision, or `seconds` have passed.
  * Clients must not write in the meantime.
  */
-export async function fetchAllReplicaContents(cluster: ProcessCluster, seconds: number): Promise<readonly ReplicaContents[]> {
+export async function fetchAllReplicaContents(
+  cluster: ProcessCluster,
+  seconds: number,
+): Promise<readonly ReplicaContents[]> {
   const deadline = performance.now() + seconds * 1000
   for (;;) {
     const replicas = await Promise.all(cluster.ids.map((id) => fetchReplicaContents(cluster, id)))
@@ -74,7 +77,9 @@ async function fetchStoredValue(
   key: string,
   listedRevision: number,
 ): Promise<StoredValue> {
-  const response = await cluster.fetch(node, `${storePath}/keys/${key}?consistency=stale`, { ms: smallRequestTimeoutMs })
+  const response = await cluster.fetch(node, `${storePath}/keys/${key}?consistency=stale`, {
+    ms: smallRequestTimeoutMs,
+  })
   const bytes = await response.bytes()
   const revision = Number(response.headers.get('etag')?.replaceAll('"', ''))
   if (response.status === 404) return { revision: listedRevision, value: '(listed, but not there)' }
@@ -111,8 +116,13 @@ export function describeReplicaDifferences(replicas: readonly ReplicaContents[])
       )
     }
     for (const key of new Set([...firstReplica.keys.keys(), ...otherReplica.keys.keys()])) {
-      const [firstValueText, otherValueText] = [firstReplica.keys.get(key), otherReplica.keys.get(key)].map(describeStored)
-      if (firstValueText !== otherValueText) differences.push(`${key} is ${firstValueText} at ${firstReplica.node}, ${otherValueText} at ${otherReplica.node}`)
+      const [firstValueText, otherValueText] = [firstReplica.keys.get(key), otherReplica.keys.get(key)].map(
+        describeStored,
+      )
+      if (firstValueText !== otherValueText)
+        differences.push(
+          `${key} is ${firstValueText} at ${firstReplica.node}, ${otherValueText} at ${otherReplica.node}`,
+        )
     }
   }
   return differences

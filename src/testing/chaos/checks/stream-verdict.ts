@@ -55,18 +55,25 @@ export type RecordedStreams = {
 
 type StreamViolation = { readonly type: 'wrong-listing' | 'wrong-watch'; readonly text: string }
 
-export function findStreamViolations(events: readonly HistoryEvent[], streams: RecordedStreams): readonly StreamViolation[] {
+export function findStreamViolations(
+  events: readonly HistoryEvent[],
+  streams: RecordedStreams,
+): readonly StreamViolation[] {
   const knownChanges = new KnownChanges(events, streams)
   return [
     ...streams.listings.flatMap((listing) => {
       const [firstError] = listingErrors(listing, knownChanges)
       const messagePrefix = `${listing.client}, listing of "${listing.prefix}" at revision ${listing.revision}`
-      return firstError === undefined ? [] : [{ type: 'wrong-listing', text: `${messagePrefix}: ${firstError}` } as const]
+      return firstError === undefined
+        ? []
+        : [{ type: 'wrong-listing', text: `${messagePrefix}: ${firstError}` } as const]
     }),
     ...streams.watches.flatMap((watch) => {
       const [firstError] = watchErrors(watch, knownChanges)
       const messagePrefix = `${watch.client}, watch of "${watch.prefix}" from revision ${watch.fromRevision} to ${watch.toRevision}`
-      return firstError === undefined ? [] : [{ type: 'wrong-watch', text: `${messagePrefix}: ${firstError}` } as const]
+      return firstError === undefined
+        ? []
+        : [{ type: 'wrong-watch', text: `${messagePrefix}: ${firstError}` } as const]
     }),
   ]
 }
@@ -114,7 +121,8 @@ function* watchErrors(
   for (const key of knownChanges.keys.filter((one) => one.startsWith(prefix))) {
     for (const change of knownChanges.changesOf(key)) {
       const isInWatchedRange = change.revision > fromRevision && change.revision <= toRevision
-      if (isInWatchedRange && !deliveredIds.has(changeIdOf(change))) yield `it misses the ${describeChange(change)}`
+      if (isInWatchedRange && !deliveredIds.has(changeIdOf(change)))
+        yield `it misses the ${describeChange(change)}`
     }
   }
 }

@@ -7,8 +7,8 @@ import {
   type KeyWrite,
   keyValueModel,
   type Operation,
-  singleKeyPartsOf,
   type Result,
+  singleKeyPartsOf,
 } from '../../linearizability/key-value.ts'
 import { describeMiscount, talliesOf } from '../../linearizability/tally.ts'
 import { containsWriteId } from '../clients/values.ts'
@@ -130,7 +130,8 @@ export function findViolations(findings: RunFindings): readonly Violation[] {
       : [{ type: 'not-recovered', text: findings.finalCheckError } as const]),
     ...findings.steps.flatMap((step) => availabilityViolations(step, findings.events)),
     ...findings.crashes.map(
-      ({ node, exitDescription, output }) => ({ type: 'death', text: `${node} ${exitDescription}: ${lastLines(output)}` }) as const,
+      ({ node, exitDescription, output }) =>
+        ({ type: 'death', text: `${node} ${exitDescription}: ${lastLines(output)}` }) as const,
     ),
     ...findings.unexpectedResponses.map(
       ({ client, text }) => ({ type: 'surprise', text: `${client}: ${text}` }) as const,
@@ -375,7 +376,11 @@ function availabilityViolations(step: StepRecord, events: readonly HistoryEvent[
  * recovery of all nodes.
  */
 export function longestWriteGapMs(
-  { startedAtMs, healedAtMs, recoveredAtMs }: Pick<StepRecord, 'startedAtMs' | 'healedAtMs' | 'recoveredAtMs'>,
+  {
+    startedAtMs,
+    healedAtMs,
+    recoveredAtMs,
+  }: Pick<StepRecord, 'startedAtMs' | 'healedAtMs' | 'recoveredAtMs'>,
   events: readonly HistoryEvent[],
 ): number {
   const endTime = recoveredAtMs ?? healedAtMs

@@ -4,7 +4,7 @@
 import { connect } from 'node:net'
 import type { Random } from '../../simulator/random.ts'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
-import { type ClientLoops, type Iteration, sleepUnlessAborted, signalWithTimeout } from './client-loops.ts'
+import { type ClientLoops, type Iteration, signalWithTimeout, sleepUnlessAborted } from './client-loops.ts'
 import { choosePrefix, storeName } from './keys.ts'
 import {
   chooseLargeKeys,
@@ -41,7 +41,9 @@ export class AbortingClients {
 
   start(loops: ClientLoops): void {
     for (const clientNumber of [1, 2])
-      loops.add(`rest-quitter-${clientNumber}`, 200, (iteration) => this.#abandonRawRequest(iteration, rawRest))
+      loops.add(`rest-quitter-${clientNumber}`, 200, (iteration) =>
+        this.#abandonRawRequest(iteration, rawRest),
+      )
     for (const clientNumber of [1, 2])
       loops.add(`stream-quitter-${clientNumber}`, 150, (iteration) => this.#abandonStream(iteration))
     loops.add('redis-quitter', 200, (iteration) => this.#abandonRawRequest(iteration, rawRedis))
@@ -53,7 +55,10 @@ export class AbortingClients {
     const { random } = iteration
     const { abortingToken: token } = this.#cluster
     const write = random.happens(0.25) ? this.#chooseWrite(random) : undefined
-    const request = write === undefined ? protocol.buildReadRequest(token, random) : protocol.buildWriteRequest(token, random, write)
+    const request =
+      write === undefined
+        ? protocol.buildReadRequest(token, random)
+        : protocol.buildWriteRequest(token, random, write)
     const sendsWholeRequest = random.happens(write === undefined ? 0.9 : 0.3)
     if (sendsWholeRequest && write !== undefined) this.abandonedWrites.push(write)
     const bytesFromStartOrEnd = logUniformBelow(random, request.length)

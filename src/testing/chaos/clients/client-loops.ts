@@ -38,9 +38,12 @@ export class ClientLoops {
       while (!signal.aborted) {
         // Each iteration gets its own random source. An iteration that fails early draws fewer random
         // numbers, and with a shared source that would change all later iterations.
-        await action({ client, random: new Random(seedSource.below(2 ** 31)), signal }).catch((error: unknown) => {
-          if (!isOutage(error)) this.unexpectedResponses.push({ time: this.#now(), client, text: String(error) })
-        })
+        await action({ client, random: new Random(seedSource.below(2 ** 31)), signal }).catch(
+          (error: unknown) => {
+            if (!isOutage(error))
+              this.unexpectedResponses.push({ time: this.#now(), client, text: String(error) })
+          },
+        )
         await sleepUnlessAborted(2 * pauseMs * seedSource.next(), signal)
       }
     }

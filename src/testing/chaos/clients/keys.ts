@@ -37,7 +37,10 @@ export const largePrefix = 'large/'
  * Keys with about 10 MiB of values in total, so that a listing has several pages. Clients overwrite these
  * keys, but never delete them.
  */
-export const largeKeys = Array.from({ length: 160 }, (_, index) => largePrefix + String(index).padStart(3, '0'))
+export const largeKeys = Array.from(
+  { length: 160 },
+  (_, index) => largePrefix + String(index).padStart(3, '0'),
+)
 
 /** The large keys whose values have the maximum size of 1 MiB. */
 export const largestKeys = largeKeys.filter((_, index) => index % 32 === 16)

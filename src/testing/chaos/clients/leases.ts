@@ -8,7 +8,8 @@ import { leasedStore } from './keys.ts'
 const keysPerLease = 3
 
 export function startLeaseClients(cluster: ProcessCluster, loops: ClientLoops): void {
-  for (const clientNumber of [1, 2, 3]) loops.add(`lease-${clientNumber}`, 500, (iteration) => useLease(cluster, iteration))
+  for (const clientNumber of [1, 2, 3])
+    loops.add(`lease-${clientNumber}`, 500, (iteration) => useLease(cluster, iteration))
 }
 
 /**

@@ -3,7 +3,13 @@
 import type { KeyResult, Transaction } from '../../linearizability/key-value.ts'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
 import { storeName } from './keys.ts'
-import { type CallOutcome, callTimeoutMs, noEffectCodes, failureReasonOf, stalenessQuery } from './rest-client.ts'
+import {
+  type CallOutcome,
+  callTimeoutMs,
+  failureReasonOf,
+  noEffectCodes,
+  stalenessQuery,
+} from './rest-client.ts'
 import { decodeBase64Value } from './values.ts'
 
 /** Represents an atomic read of several keys as a read-only transaction, for the history. */

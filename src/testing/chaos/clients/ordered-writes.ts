@@ -51,7 +51,11 @@ export function startOrderClients(cluster: ProcessCluster, loops: ClientLoops): 
  * successful writes to the same key took effect in the opposite order of their calls. Resolves with the
  * number of successful writes.
  */
-export async function checkOrder(client: TransactionClient, store: Store, options: BurstOptions): Promise<number> {
+export async function checkOrder(
+  client: TransactionClient,
+  store: Store,
+  options: BurstOptions,
+): Promise<number> {
   const { random, callCount, maxPauseMs } = options
   const writes: BurstWrite[] = []
   const responses: Promise<PromiseSettledResult<{ readonly revision: number }>[]>[] = []
@@ -68,11 +72,15 @@ export async function checkOrder(client: TransactionClient, store: Store, option
   })
   for (const laterWrite of successfulWrites) {
     const earlierWrite = successfulWrites.find(
-      (one) => one.callIndex < laterWrite.callIndex && one.revision > laterWrite.revision && mustKeepOrder(one, laterWrite),
+      (one) =>
+        one.callIndex < laterWrite.callIndex &&
+        one.revision > laterWrite.revision &&
+        mustKeepOrder(one, laterWrite),
     )
     if (earlierWrite === undefined) continue
     const [earlierText, laterText] = [earlierWrite, laterWrite].map(
-      ({ callIndex, name, keys, revision }) => `call ${callIndex} (${name} of ${keys.join(', ')}) got revision ${revision}`,
+      ({ callIndex, name, keys, revision }) =>
+        `call ${callIndex} (${name} of ${keys.join(', ')}) got revision ${revision}`,
     )
     throw new Error(`writes took effect out of order: ${earlierText}, and ${laterText}`)
   }

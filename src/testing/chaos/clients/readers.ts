@@ -107,7 +107,9 @@ export class ListingAndWatchClients {
     const prefix = choosePrefix(random)
     const pastRevision = Math.max(0, this.#acknowledgedRevision() - random.below(500))
     const items: Change[] = []
-    for await (const { key, revision, value } of sdkClient.store(storeName).entries({ prefix, at: pastRevision, signal })) {
+    for await (const { key, revision, value } of sdkClient
+      .store(storeName)
+      .entries({ prefix, at: pastRevision, signal })) {
       items.push({ type: 'set', key, revision, value: decodeValue(value) })
     }
     this.listings.push({ client, prefix, minRevision: pastRevision, revision: pastRevision, items })
@@ -165,7 +167,9 @@ export class ListingAndWatchClients {
       }
     }
     // For a watch without `from`, the response header gives the revision after which the watch begins.
-    const from = watchStart.snapshot ? undefined : (watchStart.from ?? Number(response.headers.get('trivet-revision')))
+    const from = watchStart.snapshot
+      ? undefined
+      : (watchStart.from ?? Number(response.headers.get('trivet-revision')))
     await this.#recordWatch(events(), { client: iteration.client, prefix, from, minRevision })
   }
 
@@ -179,7 +183,12 @@ export class ListingAndWatchClients {
     const watchStart: WatchStart = iteration.random.happens(0.5) ? { snapshot: true } : { from: minRevision }
     const signal = signalWithTimeout(5000 + iteration.random.below(30_000), iteration.signal)
     const events = sdkClient.store(storeName).watch({ ...watchStart, signal })
-    await this.#recordWatch(events, { client: iteration.client, prefix: '', from: watchStart.from, minRevision })
+    await this.#recordWatch(events, {
+      client: iteration.client,
+      prefix: '',
+      from: watchStart.from,
+      minRevision,
+    })
   }
 
   #chooseStart({ random }: Iteration): WatchStart {

@@ -176,7 +176,11 @@ async function execTransaction(multi: ChainableCommander): Promise<unknown[]> {
   })
 }
 
-async function getMany(redis: Redis, keys: readonly string[], commandForm: number): Promise<(Buffer | null)[]> {
+async function getMany(
+  redis: Redis,
+  keys: readonly string[],
+  commandForm: number,
+): Promise<(Buffer | null)[]> {
   if (commandForm % 3 === 0) return redis.mgetBuffer(...keys)
   const values =
     commandForm % 3 === 1

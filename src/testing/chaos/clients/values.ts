@@ -67,7 +67,10 @@ export function encodeValue(name: string): Buffer<ArrayBuffer> {
   // A small value has no room for its name, so every byte encodes the value's size. A truncated value then
   // differs from a valid shorter value.
   if (!containsWriteId(name)) return Buffer.alloc(sizeBytes, 0x80 + sizeBytes)
-  return Buffer.concat([Buffer.from(`${name}|`), paddingBytes.subarray(crc32(name) % maxValueBytes)], sizeBytes)
+  return Buffer.concat(
+    [Buffer.from(`${name}|`), paddingBytes.subarray(crc32(name) % maxValueBytes)],
+    sizeBytes,
+  )
 }
 
 export class WrongValueError extends Error {}

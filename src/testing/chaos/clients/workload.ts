@@ -3,7 +3,7 @@
 
 import { setTimeout as delay } from 'node:timers/promises'
 import { eventually } from '../../eventually.ts'
-import type { History, Invocation, CallRequest } from '../../linearizability/history.ts'
+import type { CallRequest, History, Invocation } from '../../linearizability/history.ts'
 import type { Condition, Result, Step, Transaction } from '../../linearizability/key-value.ts'
 import { Random } from '../../simulator/random.ts'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
@@ -86,7 +86,11 @@ export class Workload {
     const writerLoops = Array.from({ length: 8 }, async (_, clientIndex) => {
       for (const { key, bytes, node } of writes) {
         await eventually(`${key} to be written`, () =>
-          this.#recordRestCall(`first-${clientIndex + 1}`, node, { type: 'set', key, value: newValue(bytes) }),
+          this.#recordRestCall(`first-${clientIndex + 1}`, node, {
+            type: 'set',
+            key,
+            value: newValue(bytes),
+          }),
         )
       }
     })
@@ -95,7 +99,9 @@ export class Workload {
 
   start(): void {
     for (let clientIndex = 0; clientIndex < this.#options.clients; clientIndex++) {
-      this.#runningClients.push(clientIndex % 4 === 3 ? this.#runRedisClient(clientIndex) : this.#runClient(clientIndex))
+      this.#runningClients.push(
+        clientIndex % 4 === 3 ? this.#runRedisClient(clientIndex) : this.#runClient(clientIndex),
+      )
     }
     // `stop` reports a client's error. Until then the error must not count as an unhandled rejection.
     for (const runningClient of this.#runningClients) runningClient.catch(() => {})
@@ -271,7 +277,10 @@ export class Workload {
       outcome = { type: request.operation.type === 'get' ? 'fail' : 'info', reason }
     }
     if (outcome.type === 'ok' && 'version' in outcome.result) {
-      this.highestAcknowledgedRevision = Math.max(this.highestAcknowledgedRevision, outcome.result.version ?? 0)
+      this.highestAcknowledgedRevision = Math.max(
+        this.highestAcknowledgedRevision,
+        outcome.result.version ?? 0,
+      )
     }
     return recordOutcome(invocation, outcome)
   }

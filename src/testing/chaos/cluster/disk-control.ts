@@ -76,7 +76,9 @@ export async function buildDiskHook(): Promise<DiskHook> {
     const { stderr } = await promisify(execFile)(process.execPath, ['--version'], {
       env: { ...process.env, LD_PRELOAD: path },
     })
-    return stderr === '' ? { ...directoryCleanup, path } : { ...directoryCleanup, unavailableReason: stderr.trim() }
+    return stderr === ''
+      ? { ...directoryCleanup, path }
+      : { ...directoryCleanup, unavailableReason: stderr.trim() }
   } catch (error) {
     const isCompilerMissing = error instanceof Error && 'code' in error && error.code === 'ENOENT'
     return {

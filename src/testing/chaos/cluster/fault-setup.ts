@@ -47,7 +47,11 @@ export const faultSettings = {
  */
 export function faultEnvironment(
   node: LocalNode,
-  { main, diskHookPath, abortingToken }: FaultOptions & { readonly main: string; readonly abortingToken: string },
+  {
+    main,
+    diskHookPath,
+    abortingToken,
+  }: FaultOptions & { readonly main: string; readonly abortingToken: string },
 ): NodeJS.ProcessEnv {
   const inheritedVariables = Object.entries(process.env).filter(
     ([name]) => !/^(TRIVET_|VITEST|NODE_OPTIONS)/.test(name),

@@ -350,7 +350,9 @@ export class ProcessCluster implements AsyncDisposable {
   /** The status code of a GET without a token, or undefined if the node does not respond. */
   async statusCodeOf(id: string, path: string): Promise<number | undefined> {
     try {
-      const response = await fetch(`${this.url(id)}${path}`, { signal: AbortSignal.timeout(smallRequestTimeoutMs) })
+      const response = await fetch(`${this.url(id)}${path}`, {
+        signal: AbortSignal.timeout(smallRequestTimeoutMs),
+      })
       await response.arrayBuffer()
       return response.status
     } catch {
@@ -364,7 +366,10 @@ export class ProcessCluster implements AsyncDisposable {
   }
 
   /** Fetches the cluster status (`/v1/cluster`) from a node. */
-  async fetchClusterStatus(id: string, timeout: { readonly ms?: number } = {}): Promise<ClusterStatusResponse> {
+  async fetchClusterStatus(
+    id: string,
+    timeout: { readonly ms?: number } = {},
+  ): Promise<ClusterStatusResponse> {
     const response = await this.fetch(id, '/v1/cluster', timeout)
     if (!response.ok) throw new Error(`${id} answered ${response.status}: ${await response.text()}`)
     return (await response.json()) as ClusterStatusResponse

@@ -28,7 +28,11 @@ export type LinkQuality = {
  */
 type LinkState = 'open' | 'held' | 'refused'
 
-export const perfectLink: LinkQuality = { latencyMs: 0, jitterMs: 0, bytesPerSecond: Number.POSITIVE_INFINITY }
+export const perfectLink: LinkQuality = {
+  latencyMs: 0,
+  jitterMs: 0,
+  bytesPerSecond: Number.POSITIVE_INFINITY,
+}
 
 export type ProxiedNode = {
   readonly id: string
@@ -336,7 +340,8 @@ class OneWayPipe {
 
   #forward(firstChunk: DelayedChunk, byteCount: number): void {
     // Bytes for a closed socket are dropped. The pipe in the other direction forwards the close.
-    if (this.#destinationSocket.writable) this.#destinationSocket.write(firstChunk.bytes.subarray(0, byteCount))
+    if (this.#destinationSocket.writable)
+      this.#destinationSocket.write(firstChunk.bytes.subarray(0, byteCount))
     this.#link.deliveredBytes += byteCount
     this.#queuedBytes -= byteCount
     if (byteCount === firstChunk.bytes.length) this.#queue.shift()

@@ -20,7 +20,11 @@ export type Injection = {
  * Identifies the data that a fault has corrupted, so that the node's later repair does not count as a
  * violation. `fileName` has no directory.
  */
-export type Corruption = { readonly node: string; readonly dataPart: 'log' | 'state'; readonly fileName: string }
+export type Corruption = {
+  readonly node: string
+  readonly dataPart: 'log' | 'state'
+  readonly fileName: string
+}
 
 export type Effect = {
   /** Describes what the fault did, for example `n1 n3 | n2` for a partition. */

@@ -1,10 +1,10 @@
 // The list of all chaos faults, and the faults that kill, pause or restart processes.
 
 import { setTimeout as delay } from 'node:timers/promises'
-import { stopTimeoutSeconds, smallRequestTimeoutMs } from '../cluster/local-nodes.ts'
+import { smallRequestTimeoutMs, stopTimeoutSeconds } from '../cluster/local-nodes.ts'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
 import { diskFaults } from './disk.ts'
-import { type Fault, nothingToHeal, type FaultTargets, waitUntilServing } from './fault.ts'
+import { type Fault, type FaultTargets, nothingToHeal, waitUntilServing } from './fault.ts'
 import { leaderDiskFaults } from './leader-disk.ts'
 import { memberFaults } from './members.ts'
 import { networkFaults } from './network.ts'
@@ -24,7 +24,11 @@ const processFaults: readonly Fault[] = [
     begin: async (targets) => {
       const nodes = targets.pickMinority()
       await targets.cluster.kill(...nodes)
-      return { description: `killed ${nodes.join(', ')}`, nodes, heal: async () => startAll(targets.cluster, nodes) }
+      return {
+        description: `killed ${nodes.join(', ')}`,
+        nodes,
+        heal: async () => startAll(targets.cluster, nodes),
+      }
     },
   },
   {
@@ -34,7 +38,11 @@ const processFaults: readonly Fault[] = [
     staysAvailable: false,
     begin: async ({ cluster, nodeOrder }) => {
       await cluster.kill(...nodeOrder)
-      return { description: 'killed all at once', nodes: nodeOrder, heal: async () => startAll(cluster, nodeOrder) }
+      return {
+        description: 'killed all at once',
+        nodes: nodeOrder,
+        heal: async () => startAll(cluster, nodeOrder),
+      }
     },
   },
   {
@@ -98,7 +106,11 @@ const processFaults: readonly Fault[] = [
         await transferLeadership(targets, id)
         await delay(targets.randomBetween(0, 400))
       }
-      return { description: `handed leadership to ${newLeaders.join(', ')}`, nodes: newLeaders, heal: nothingToHeal }
+      return {
+        description: `handed leadership to ${newLeaders.join(', ')}`,
+        nodes: newLeaders,
+        heal: nothingToHeal,
+      }
     },
   },
   {

@@ -36,7 +36,8 @@ function leaderDiskFault(
       return {
         description: `${leader}: ${symptom}`,
         nodes: [leader],
-        waitForReaction: () => eventually(`${leader} to hand over and raise an alarm`, hasReacted, handoverSeconds),
+        waitForReaction: () =>
+          eventually(`${leader} to hand over and raise an alarm`, hasReacted, handoverSeconds),
         heal: () => setFaulty(disk, false),
       }
     },

@@ -5,7 +5,7 @@ import { rm } from 'node:fs/promises'
 import { setTimeout as delay } from 'node:timers/promises'
 import { eventually } from '../../eventually.ts'
 import type { ProcessCluster } from '../cluster/process-cluster.ts'
-import { type Fault, nothingToHeal, type FaultTargets, waitUntilServing } from './fault.ts'
+import { type Fault, type FaultTargets, nothingToHeal, waitUntilServing } from './fault.ts'
 
 const faultDefaults = {
   needsDiskHook: false,

@@ -126,7 +126,9 @@ function slowLinks(targets: FaultTargets, nodes: readonly string[], quality: Lin
     ? `${quality.bytesPerSecond / 1024} KiB/s`
     : ''
   const delayText =
-    quality.latencyMs + quality.jitterMs > 0 ? `${quality.latencyMs}–${quality.latencyMs + quality.jitterMs} ms` : ''
+    quality.latencyMs + quality.jitterMs > 0
+      ? `${quality.latencyMs}–${quality.latencyMs + quality.jitterMs} ms`
+      : ''
   const affectedText = nodes.length === targets.nodeOrder.length ? 'all links' : nodes.join(', ')
   return networkEffect(targets, nodes, `${affectedText}: ${delayText}${bandwidthText}`)
 }

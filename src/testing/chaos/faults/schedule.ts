@@ -32,7 +32,9 @@ export function* generateSchedule(options: {
   readonly faults: readonly string[]
 }): Generator<FaultStep, never> {
   const random = new Random(options.seed)
-  const backgroundFaults = options.faults.map(faultNamed).filter(({ canRunInBackground }) => canRunInBackground)
+  const backgroundFaults = options.faults
+    .map(faultNamed)
+    .filter(({ canRunInBackground }) => canRunInBackground)
   const fixedFirstFaults = fixedFirstSteps.faults.filter((name) => options.faults.includes(name))
   for (const [index, fault] of fixedFirstFaults.entries()) {
     const injections = [{ fault, seed: random.below(2 ** 31), targetsLeader: true }]

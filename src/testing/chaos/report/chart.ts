@@ -1,6 +1,6 @@
 // The chart of a run: load, latency, roles and faults on one time axis, as a self-contained SVG.
 
-import type { RoleChange, ObservedRole } from '../checks/observer.ts'
+import type { ObservedRole, RoleChange } from '../checks/observer.ts'
 import type { StepRecord } from '../checks/verdict.ts'
 import type { ChaosOutcome } from '../run.ts'
 import type { CommandRecord } from '../user-command.ts'
@@ -35,15 +35,23 @@ export function chart(
   series: Series,
 ): { readonly svg: string; readonly frame: ChartFrame } {
   const { durationMs, command } = outcome
-  const spanMs = Math.max(durationMs, ...outcome.steps.map(({ healedAtMs, recoveredAtMs }) => recoveredAtMs ?? healedAtMs))
+  const spanMs = Math.max(
+    durationMs,
+    ...outcome.steps.map(({ healedAtMs, recoveredAtMs }) => recoveredAtMs ?? healedAtMs),
+  )
   const timeToX: TimeScale = (time) =>
     roundToTenth(leftMargin + (Math.min(time, spanMs) / spanMs) * (chartWidth - leftMargin - rightMargin))
   const lanes: readonly { readonly title: string; readonly drawing: LaneDrawing }[] = [
     { title: 'calls per second of the built-in clients', drawing: drawLoadLane(series, timeToX) },
     { title: 'latency of answered calls', drawing: drawLatencyLane(series, timeToX) },
     { title: 'roles, as each node reports them', drawing: drawRoleLane(outcome, spanMs, timeToX) },
-    { title: 'faults, and the time until all nodes served again', drawing: drawFaultLane(outcome.steps, timeToX) },
-    ...(command === undefined ? [] : [{ title: 'command output', drawing: drawOutputLane(command, timeToX) }]),
+    {
+      title: 'faults, and the time until all nodes served again',
+      drawing: drawFaultLane(outcome.steps, timeToX),
+    },
+    ...(command === undefined
+      ? []
+      : [{ title: 'command output', drawing: drawOutputLane(command, timeToX) }]),
   ]
   let laneTop = 0
   const svgParts: string[] = []
@@ -110,7 +118,9 @@ function drawLoadLane({ buckets, bucketMs }: Series, timeToX: TimeScale): LaneDr
     })
   })
   return {
-    svg: drawGridLines([0, axisMax / 2, axisMax].map((value) => [valueToY(value), String(value)])) + bars.join(''),
+    svg:
+      drawGridLines([0, axisMax / 2, axisMax].map((value) => [valueToY(value), String(value)])) +
+      bars.join(''),
     height,
   }
 }
@@ -196,10 +206,15 @@ function drawFaultLane(steps: readonly StepRecord[], timeToX: TimeScale): LaneDr
       rowEnds[row] = endX
       const y = row * laneHeights.fault
       const recoveryText =
-        recoveredAtMs === undefined ? 'not recovered' : `recovered after ${formatSeconds(recoveredAtMs - healedAtMs)}`
+        recoveredAtMs === undefined
+          ? 'not recovered'
+          : `recovered after ${formatSeconds(recoveredAtMs - healedAtMs)}`
       const title = `${number}. ${fault}: ${description}\n${formatSeconds(startedAtMs)} – ${formatSeconds(healedAtMs)}, ${recoveryText}`
       const barWidth = roundToTenth(Math.max(2, timeToX(healedAtMs) - x))
-      const recoveryWidth = recoveredAtMs === undefined ? 0 : roundToTenth(Math.max(0, timeToX(recoveredAtMs) - timeToX(healedAtMs)))
+      const recoveryWidth =
+        recoveredAtMs === undefined
+          ? 0
+          : roundToTenth(Math.max(0, timeToX(recoveredAtMs) - timeToX(healedAtMs)))
       const cssClass = step.failure === undefined ? 'fault' : 'fault failed'
       return `<g class="${cssClass}"><title>${escapeText(title)}</title><rect class="held" x="${x}" y="${y + 2}" width="${barWidth}" height="${laneHeights.fault - 4}" rx="2"/><rect class="recovery" x="${roundToTenth(x + barWidth)}" y="${y + laneHeights.fault - 5}" width="${recoveryWidth}" height="3"/><text x="${roundToTenth(x + 4)}" y="${y + 13}">${escapeText(label)}</text></g>`
     })

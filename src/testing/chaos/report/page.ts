@@ -79,9 +79,15 @@ function describeVerdict({ violations, nodes, steps, durationMs, replicas }: Cha
 function reproductionCommandOf({ options, faults }: ChaosOutcome): string {
   const { seconds, seed, nodes, rate, clients, threads, command } = options
   const faultsFlagValue = options.faults === 'all' ? 'all' : faults.join(',') || 'none'
-  const flags = Object.entries({ seconds, nodes, seed, rate, clients, threads, faults: faultsFlagValue }).flatMap(
-    ([flag, value]) => (value === undefined ? [] : [`--${flag} ${value}`]),
-  )
+  const flags = Object.entries({
+    seconds,
+    nodes,
+    seed,
+    rate,
+    clients,
+    threads,
+    faults: faultsFlagValue,
+  }).flatMap(([flag, value]) => (value === undefined ? [] : [`--${flag} ${value}`]))
   const quoteForShell = (word: string) =>
     /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`
   return [
@@ -128,7 +134,10 @@ function legend(): string {
     ['p50', 'p50'],
     ['p99', 'p99'],
   ]
-  const entries = [...callLegendEntries, ...Object.entries(roleNames).map(([role, name]) => [`role ${role}`, name])]
+  const entries = [
+    ...callLegendEntries,
+    ...Object.entries(roleNames).map(([role, name]) => [`role ${role}`, name]),
+  ]
   return `<p class="legend">${entries.map(([cssClass, name]) => `<span><i class="${cssClass}"></i>${name}</span>`).join('')}</p>`
 }
 
@@ -179,7 +188,9 @@ function violationSection({ violations, events, keptDirectory }: ChaosOutcome): 
       `<article><h3>${escapeText(violation.type)}</h3><pre>${escapeText(violation.text)}</pre>${violationCallTable(violation, calls)}</article>`,
   )
   const dataLocationNote =
-    keptDirectory === undefined ? '' : `<p>Data and logs of the nodes: <code>${escapeText(keptDirectory)}</code></p>`
+    keptDirectory === undefined
+      ? ''
+      : `<p>Data and logs of the nodes: <code>${escapeText(keptDirectory)}</code></p>`
   return `<section class="violations"><h2>Violations</h2>${htmlParts.join('\n')}${dataLocationNote}</section>`
 }
 

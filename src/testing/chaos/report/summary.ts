@@ -48,7 +48,10 @@ type MedianAndMax = { readonly median: number; readonly max: number }
  * For each fault: how often it occurred, how long the nodes needed to serve again, and how long no write
  * succeeded.
  */
-export function faultStatsOf({ steps, events }: Pick<ChaosOutcome, 'steps' | 'events'>): readonly FaultStats[] {
+export function faultStatsOf({
+  steps,
+  events,
+}: Pick<ChaosOutcome, 'steps' | 'events'>): readonly FaultStats[] {
   const stepsByFault = Map.groupBy(
     steps.flatMap((step) => step.injections.map(({ fault }) => ({ fault, step }))),
     ({ fault }) => fault,
@@ -58,7 +61,9 @@ export function faultStatsOf({ steps, events }: Pick<ChaosOutcome, 'steps' | 'ev
       fault,
       count: occurrences.length,
       recoveryMs: medianAndMaxOf(
-        occurrences.flatMap(({ step }) => (step.recoveredAtMs === undefined ? [] : [step.recoveredAtMs - step.healedAtMs])),
+        occurrences.flatMap(({ step }) =>
+          step.recoveredAtMs === undefined ? [] : [step.recoveredAtMs - step.healedAtMs],
+        ),
       ),
       writeGapMs: medianAndMaxOf(occurrences.map(({ step }) => longestWriteGapMs(step, events))),
     }))
@@ -71,7 +76,10 @@ function medianAndMaxOf(values: readonly number[]): MedianAndMax {
 }
 
 /** The selected faults that never occurred, because the run ended first. */
-export function faultsNeverInjected({ faults, steps }: Pick<ChaosOutcome, 'faults' | 'steps'>): readonly string[] {
+export function faultsNeverInjected({
+  faults,
+  steps,
+}: Pick<ChaosOutcome, 'faults' | 'steps'>): readonly string[] {
   const injectedFaults = new Set(steps.flatMap(({ injections }) => injections.map(({ fault }) => fault)))
   return faults.filter((fault) => !injectedFaults.has(fault))
 }
@@ -87,7 +95,17 @@ export function commandSummary({ exitStatus, endedAtMs }: CommandRecord, faults:
 }
 
 export function summaryOf(outcome: ChaosOutcome): string {
-  const { options, violations, steps, replicas, keptDirectory, streams, abandonedRequestCount, repairs, peakMemoryBytes } = outcome
+  const {
+    options,
+    violations,
+    steps,
+    replicas,
+    keptDirectory,
+    streams,
+    abandonedRequestCount,
+    repairs,
+    peakMemoryBytes,
+  } = outcome
   const { calls, ok, failed, unknown, writes, increments } = countCalls(outcome.events)
   const { command, skipped = [] } = outcome
   const rows = faultStatsOf(outcome)

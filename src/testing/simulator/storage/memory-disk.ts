@@ -77,7 +77,12 @@ type ScheduledHang = {
   count: number
 }
 
-type ScheduledFailure = { readonly call: DiskCall; readonly code: string; readonly path: string; skip: number }
+type ScheduledFailure = {
+  readonly call: DiskCall
+  readonly code: string
+  readonly path: string
+  skip: number
+}
 
 export class MemoryDisk implements Disk {
   /** The number of calls so far that change the disk or open a file. */
@@ -159,7 +164,12 @@ export class MemoryDisk implements Disk {
    * match. A failed sync loses the data that was not durable yet.
    */
   fail(fault: { call: DiskCall; code: string; path?: string; skip?: number }): void {
-    this.#scheduledFailures.push({ call: fault.call, code: fault.code, path: fault.path ?? '', skip: fault.skip ?? 0 })
+    this.#scheduledFailures.push({
+      call: fault.call,
+      code: fault.code,
+      path: fault.path ?? '',
+      skip: fault.skip ?? 0,
+    })
   }
 
   /**
@@ -263,7 +273,9 @@ export class MemoryDisk implements Disk {
     return this.#call('list', directory, () => {
       this.#expectDirectory(directory, 'list')
       const prefix = directory === '/' ? '/' : `${directory}/`
-      const pathsBelow = [...this.#inodeByPath.keys()].filter((path) => path !== '/' && path.startsWith(prefix))
+      const pathsBelow = [...this.#inodeByPath.keys()].filter(
+        (path) => path !== '/' && path.startsWith(prefix),
+      )
       return pathsBelow.map((path) => path.slice(prefix.length)).filter((name) => !name.includes('/'))
     })
   }
@@ -302,7 +314,10 @@ export class MemoryDisk implements Disk {
         { path: from, inode: undefined },
         { path: to, inode },
         ...childPaths.map((path) => ({ path, inode: undefined })),
-        ...childPaths.map((path) => ({ path: to + path.slice(from.length), inode: this.#inodeByPath.get(path) })),
+        ...childPaths.map((path) => ({
+          path: to + path.slice(from.length),
+          inode: this.#inodeByPath.get(path),
+        })),
       ])
     })
   }
@@ -445,7 +460,8 @@ export class MemoryDisk implements Disk {
 
   #waitIfHanging(call: DiskCall, path: string): Promise<void> | undefined {
     for (const scheduledHang of this.#hangs) {
-      if (scheduledHang.call !== call || scheduledHang.count === 0 || !path.includes(scheduledHang.path)) continue
+      if (scheduledHang.call !== call || scheduledHang.count === 0 || !path.includes(scheduledHang.path))
+        continue
       if (scheduledHang.skip === 0) {
         scheduledHang.count -= 1
         return scheduledHang.released
@@ -556,7 +572,9 @@ export class MemoryDisk implements Disk {
 
 /** Copies all files. Hard links to one file still share one copy, and directories stay the same objects. */
 function copyOf(inodeByPath: DiskImage): Map<string, Inode> {
-  const copyByInode = new Map([...inodeByPath.values()].map((inode) => [inode, inode.type === 'file' ? inode.copy() : inode]))
+  const copyByInode = new Map(
+    [...inodeByPath.values()].map((inode) => [inode, inode.type === 'file' ? inode.copy() : inode]),
+  )
   return new Map([...inodeByPath].map(([path, inode]) => [path, copyByInode.get(inode) ?? inode]))
 }
 

@@ -45,7 +45,8 @@ export class MemoryFile {
   /** Syncs only the sectors of this range, as a durable write does. */
   syncRange(position: number, length: number): void {
     this.#persist(sectorsOf(position, position + length))
-    if (!isAllZeros(this.#cache.view.subarray(position, position + length))) this.#lastDurableOffset = position
+    if (!isAllZeros(this.#cache.view.subarray(position, position + length)))
+      this.#lastDurableOffset = position
   }
 
   /** The offset of the last durable write that was not all zeros. */
@@ -84,7 +85,8 @@ export class MemoryFile {
   losePower(survivesPowerLoss: () => boolean): void {
     this.#persist([...this.#dirtySectors].sort((a, b) => a - b).filter(survivesPowerLoss))
     // The file's length can become durable without its data. The unwritten part then reads as zeros.
-    if (this.#cache.length > this.#durableBytes.length && survivesPowerLoss()) this.#durableBytes.extend(this.#cache.length)
+    if (this.#cache.length > this.#durableBytes.length && survivesPowerLoss())
+      this.#durableBytes.extend(this.#cache.length)
     this.#cache = this.#durableBytes.copy()
     this.#dirtySectors.clear()
     this.#failedSyncSectors.clear()
@@ -131,7 +133,10 @@ export function isAllZeros(bytes: Uint8Array): boolean {
 
 function sectorsOf(start: number, end: number): number[] {
   const firstSector = Math.floor(start / sectorBytes)
-  return Array.from({ length: Math.ceil(end / sectorBytes) - firstSector }, (_, offset) => firstSector + offset)
+  return Array.from(
+    { length: Math.ceil(end / sectorBytes) - firstSector },
+    (_, offset) => firstSector + offset,
+  )
 }
 
 /** A growable byte array. Bytes that were never written are zero. */

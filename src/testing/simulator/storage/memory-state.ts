@@ -150,13 +150,16 @@ export class MemoryState extends MemoryLevel<Uint8Array, Uint8Array> implements 
 
   /** The number of unsynced batches, which a power loss could destroy. */
   get unsyncedBatchCount(): number {
-    return this.#batches.filter(({ isDurable, writeOutcome }) => !isDurable && writeOutcome === 'taken').length
+    return this.#batches.filter(({ isDurable, writeOutcome }) => !isDurable && writeOutcome === 'taken')
+      .length
   }
 
   /** Returns the database as it would be after a power loss now. This handle must not be used afterwards. */
   async afterPowerLoss(seed: number): Promise<MemoryState> {
     const random = xorshift(seed)
-    return this.#survivingState(({ isDurable, writeOutcome }) => isDurable || (writeOutcome !== 'swallowed' && random() < 0.5))
+    return this.#survivingState(
+      ({ isDurable, writeOutcome }) => isDurable || (writeOutcome !== 'swallowed' && random() < 0.5),
+    )
   }
 
   /**
@@ -170,7 +173,9 @@ export class MemoryState extends MemoryLevel<Uint8Array, Uint8Array> implements 
   /** Like `restart`, but a batch whose write failed may have reached the disk after all. */
   async restartAfterFailedWrite(seed: number): Promise<MemoryState> {
     const random = xorshift(seed)
-    return this.#survivingState(({ writeOutcome }) => writeOutcome === 'taken' || (writeOutcome === 'failed' && random() < 0.5))
+    return this.#survivingState(
+      ({ writeOutcome }) => writeOutcome === 'taken' || (writeOutcome === 'failed' && random() < 0.5),
+    )
   }
 
   /**
@@ -247,7 +252,7 @@ export class MemoryState extends MemoryLevel<Uint8Array, Uint8Array> implements 
    * Merges old durable batches into `#rows`, so that only about `trackedBatchCount` batches are kept apart.
    */
   #mergeOldBatches(): void {
-    const { trackedBatchCount: trackedBatchCount = Number.POSITIVE_INFINITY } = this.#options
+    const { trackedBatchCount = Number.POSITIVE_INFINITY } = this.#options
     if (this.#batches.length <= 2 * trackedBatchCount) return
     const firstUnsyncedIndex = this.#batches.findIndex(({ isDurable }) => !isDurable)
     const mergeCount = Math.min(

@@ -224,7 +224,8 @@ export class Observer {
       seen.savedIndex === savedIndex &&
       seen.lastApplied === lastApplied
     if (isSame) return
-    for (const value of [term, lastIndex, commitIndex, savedIndex, lastApplied]) this.#transcript.hashNumber(value)
+    for (const value of [term, lastIndex, commitIndex, savedIndex, lastApplied])
+      this.#transcript.hashNumber(value)
     this.#must(term >= seen.term, 'terms only grow', () => `${machine.id}: ${seen.term}, then ${term}`)
     this.#must(
       lastApplied <= commitIndex,

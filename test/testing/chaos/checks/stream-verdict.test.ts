@@ -79,5 +79,7 @@ it.each<[string, Change[]]>([
 it('a delete with an unknown outcome explains a missing key, unless a watch shows that it did not happen', () => {
   const given = { listing: { revision: 5, items: [] }, unknown: { type: 'delete', key: 'a' } } as const
   expect(errorsOf(given)).toEqual([])
-  expect(errorsOf({ ...given, watch: { toRevision: 5 } })).toEqual([expect.stringContaining('misses the set of a')])
+  expect(errorsOf({ ...given, watch: { toRevision: 5 } })).toEqual([
+    expect.stringContaining('misses the set of a'),
+  ])
 })

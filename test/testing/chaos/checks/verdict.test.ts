@@ -3,10 +3,10 @@
 import { describe, expect, it } from 'vitest'
 import type { ReplicaContents } from '../../../../src/testing/chaos/checks/replicas.ts'
 import {
-  type RunFindings,
   findViolations,
   longestWriteGapMs,
   noFindings,
+  type RunFindings,
   type StepRecord,
 } from '../../../../src/testing/chaos/checks/verdict.ts'
 import type { Corruption } from '../../../../src/testing/chaos/faults/fault.ts'
@@ -154,7 +154,9 @@ describe('the verdict', () => {
     expect(
       typesOf({ crashes: [{ node: 'n1', exitDescription: 'ended with status 1', output: 'why', time: 1 }] }),
     ).toEqual(['death'])
-    expect(typesOf({ unexpectedResponses: [{ time: 1, client: 'c', text: '500 internal' }] })).toEqual(['surprise'])
+    expect(typesOf({ unexpectedResponses: [{ time: 1, client: 'c', text: '500 internal' }] })).toEqual([
+      'surprise',
+    ])
     expect(typesOf({ splitBrains: [{ time: 1, term: 3, nodes: ['n1', 'n2'] }] })).toEqual(['two-leaders'])
     expect(typesOf({ finalCheckError: 'n1 does not serve' })).toEqual(['not-recovered'])
   })

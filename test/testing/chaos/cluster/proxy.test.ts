@@ -86,7 +86,11 @@ describe('the proxies between nodes', () => {
     await hears(listener(1), 'to')
     listener(1).sockets[0]?.write('back!')
     await hears(caller, 'back!')
-    expect([mesh.deliveredBytes('a', 'b'), mesh.deliveredBytes('b', 'a'), mesh.deliveredBytes('a', 'c')]).toEqual([2, 5, 0])
+    expect([
+      mesh.deliveredBytes('a', 'b'),
+      mesh.deliveredBytes('b', 'a'),
+      mesh.deliveredBytes('a', 'c'),
+    ]).toEqual([2, 5, 0])
   })
 
   it('the proxies forward the close and the reset of a connection', async () => {

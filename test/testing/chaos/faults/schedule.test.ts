@@ -60,9 +60,9 @@ describe('the selection of faults', () => {
       ['lose-values', 'flip-cold'],
       ['members'],
     ])
-    expect(selectFaults('all', { diskHookUnavailableReason: undefined, hasProcfs: true, hasCommand: false }).names).toEqual(
-      names,
-    )
+    expect(
+      selectFaults('all', { diskHookUnavailableReason: undefined, hasProcfs: true, hasCommand: false }).names,
+    ).toEqual(names)
   })
 
   it('the fault selection fails only if none of the requested faults is possible', () => {

@@ -24,7 +24,9 @@ const steps: readonly StepRecord[] = [
     healedAtMs: 9000,
     recoveredAtMs: undefined,
     failure: 'not within 60 s: <n2>',
-    injections: [{ fault: 'partition', description: 'n1 | n2 n3, held', nodes: ['n1'], staysAvailable: true }],
+    injections: [
+      { fault: 'partition', description: 'n1 | n2 n3, held', nodes: ['n1'], staysAvailable: true },
+    ],
   },
 ]
 
