@@ -1,4 +1,5 @@
-// Read-modify-write of one key with the SDK's `update`: alone, and with 50 callers that share a client or each have their own.
+// Read-modify-write of one key with the SDK's `update`: alone, and with 50 callers that share a client or
+// each have their own.
 
 import { adminTokenVariable } from '../../src/cli/dev/plan.ts'
 import { connect, type Store, TrivetError } from '../../src/sdk/index.ts'

@@ -1,4 +1,5 @@
-// Trivet as an operator runs it: one process of the built command per node, from the cluster.yml of a new cluster.
+// Trivet as an operator runs it: one process of the built command per node, from the cluster.yml of a new
+// cluster.
 
 import { appendFile, readdir, stat } from 'node:fs/promises'
 import { join, resolve } from 'node:path'

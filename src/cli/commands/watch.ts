@@ -79,7 +79,7 @@ export function formatLongEvent(event: WatchEvent): string | undefined {
   return `${line}  at ${event.time.toISOString()}${event.by === undefined ? '' : ` by ${printable(event.by)}`}`
 }
 
-/** Formats an event as one line, or returns undefined for a progress event. `show` formats the key. */
+/** Formats an event as one line, or returns undefined for a progress event. `formatKey` formats the key. */
 export function formatEvent(event: WatchEvent, formatKey: (key: string) => string): string | undefined {
   switch (event.type) {
     case 'set':

@@ -11,8 +11,8 @@ import { connect, createServer } from 'node:net'
 export type PortHints = { readonly port: string; readonly host: string }
 
 /**
- * Rejects if this process cannot listen on an address. `what` names the listener for the error message.
- * Changes nothing.
+ * Rejects if this process cannot listen on an address. `listenerName` names the listener for the error
+ * message. Changes nothing.
  */
 export async function checkCanListen(
   { host, port }: { readonly host: string; readonly port: number },

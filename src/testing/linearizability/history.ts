@@ -78,7 +78,8 @@ export class History {
 }
 
 /**
- * Converts the events of a history into calls for `check`. Omits failed calls, because they had no effect.
+ * Converts the events of a history into calls for `checkLinearizability`. Omits failed calls, because they
+ * had no effect.
  */
 export function callsOf(events: readonly HistoryEvent[]): Call<Operation, Result>[] {
   const endByCall = new Map<number, { readonly index: number; readonly event: HistoryEvent }>()

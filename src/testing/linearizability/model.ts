@@ -8,8 +8,8 @@ export const illegal = Symbol('illegal')
 export type Call<O, R> = {
   readonly operation: O
   /**
-   * The result. Undefined when the outcome is unknown: the call may take effect at any time after `invoked`,
-   * or never.
+   * The result. Undefined when the outcome is unknown: the call may take effect at any time after
+   * `invokedAt`, or never.
    */
   readonly result: R | undefined
   /**

@@ -103,8 +103,8 @@ describe('the token of a job', () => {
     const isValid = async (secret: string) =>
       (await fetch(`${cluster.next()}/v1/me`, { headers: { authorization: `Bearer ${secret}` } })).ok
     /**
-     * Calls `activateTokenSecret`, and checks that the secret is valid exactly if it was not refused. Resolves with
-     * the refusal, or with `valid`.
+     * Calls `activateTokenSecret`, and checks that the secret is valid exactly if it was not refused.
+     * Resolves with the refusal, or with `valid`.
      */
     const provide = async (secret: string) => {
       const refusal = await activateTokenSecret(client, access, { name: 'backup', secret })

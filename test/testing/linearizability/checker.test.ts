@@ -17,7 +17,7 @@ import { generateHistory, mutate, type Plan } from './generated-histories.ts'
 
 type Known = Call<Operation, Result>
 
-/** A completed call that lasts from `invoked` to `returned`. */
+/** A completed call that lasts from `invokedAt` to `returnedAt`. */
 function call(invokedAt: number, returnedAt: number, operation: Operation, result: Result): Known {
   return { operation, result, invokedAt, returnedAt }
 }

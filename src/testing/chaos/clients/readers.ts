@@ -24,7 +24,7 @@ export class ListingAndWatchClients {
   readonly #cluster: ProcessCluster
   readonly #acknowledgedRevision: () => number
 
-  /** `acknowledged` returns the highest revision that a client has seen so far. */
+  /** `acknowledgedRevision` returns the highest revision that a client has seen so far. */
   constructor(cluster: ProcessCluster, acknowledgedRevision: () => number) {
     this.#cluster = cluster
     this.#acknowledgedRevision = acknowledgedRevision

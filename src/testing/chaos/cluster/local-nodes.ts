@@ -68,8 +68,8 @@ export const smallRequestTimeoutMs = 3000
 export const stopTimeoutSeconds = 20
 
 /**
- * Finds `count` consecutive ports that are free now, and returns the first. `draw` proposes a candidate for
- * the first port.
+ * Finds `count` consecutive ports that are free now, and returns the first. `proposeFirstPort` proposes a
+ * candidate for the first port.
  */
 export async function findPorts(count: number, proposeFirstPort: () => number): Promise<number> {
   for (;;) {

@@ -129,7 +129,8 @@ export class Steps {
     // otherwise.
     const listed = servingMembers(this.#cluster).find(({ id }) => id === machine.id)
     if (newKey !== true && (listed === undefined) === (action === 'replace')) return 'nothing to do'
-    // No member is listed while a new leader catches up. The machine's old key then names the replaced member.
+    // No member is listed while a new leader catches up. The machine's old key then names the replaced
+    // member.
     const replaces = listed?.peer ?? machine.peer
     if (newKey === true) await this.#commands.renew(machine)
     const how = action === 'replace' ? { readOnly, replaces } : { readOnly }
