@@ -43,7 +43,12 @@ export async function recoverNode({ data, force, salvage }: RecoverOptions): Pro
   const answerByNode = await probeOtherNodes(findings, launchRecord)
   const isPod = (process.env['TRIVET_STATEFUL_SET'] ?? '') !== ''
   const host = launchRecord?.host ?? { type: isPod ? 'kubernetes' : 'shell' }
-  const decision = decideRecovery({ stoppedNode: findings, data: resolve(data), host, responses: answers: answerByNode })
+  const decision = decideRecovery({
+    stoppedNode: findings,
+    data: resolve(data),
+    host,
+    responses: answerByNode,
+  })
   printLines(process.stdout, describeNode(findings, answerByNode))
   if (decision.type === 'refused') {
     printLines(process.stderr, [findingText(decision.finding), '', 'Nothing was changed.'])
