@@ -58,7 +58,7 @@ describe('the state view of a node', () => {
     await stream.close()
   })
 
-  it('rejects reads with not-ready until a reopened state has caught up with the previous state', async () => {
+  it('rejects reads with not-ready while a rebuilt state machine is still behind the one that it replaces', async () => {
     await using testStates = new TestStates()
     const before = await testStates.open(new MemoryState())
     await before.run(set('k', 'v'))
@@ -143,7 +143,7 @@ describe("a key that has expired by the leader's clock", () => {
     ],
   ]
 
-  it.each(reads)('does not return an expired key from %s (rule 23)', async (_, read) => {
+  it.each(reads)('is hidden from every kind of read: %s (rule 23)', async (_, read) => {
     await using testStates = new TestStates()
     const { state, time, reached } = await setUpExpiringKeys(testStates)
     time.leaderTime = bootstrappedAt + 9

@@ -65,7 +65,7 @@ describe('a revoked admin token', () => {
     },
   )
 
-  it('an admin token cannot finish a leader transfer that it began before its revocation', async () => {
+  it("refuses a leader transfer if the token is revoked between the request's headers and its body", async () => {
     const { port, revoke } = await setUp()
     const client = await RawClient.connect(port)
     onTestFinished(() => client.close())
@@ -78,7 +78,7 @@ describe('a revoked admin token', () => {
     expect(client.answers.map(({ status }) => status)).toEqual([100, 401])
   })
 
-  it("a client thread learns that a token was revoked even if it never forwards that token's writes", async () => {
+  it("a client-serving thread learns of the revocation even if it rejects all of the token's requests itself as invalid", async () => {
     const { url, revoke } = await setUp()
     const put = async () =>
       (await ask(url, 'PUT', '/v1/stores/default/keys/k?ttl=x', { token: 'former' })).status
@@ -88,7 +88,7 @@ describe('a revoked admin token', () => {
   })
 })
 
-it('a client thread reloads the stores after a lost state has been replayed', async () => {
+it('a client-serving thread sees the stores again after the node has rebuilt its lost database from the log', async () => {
   const { node, remote } = await setUp()
   await using testStates = new TestStates()
   await node.apply(set('k', 'v', { token }))
@@ -102,7 +102,7 @@ it('a client thread reloads the stores after a lost state has been replayed', as
 })
 
 it.each([3, 1100])(
-  'a client thread learns of all stores that were created or dropped since its last message: %i stores',
+  'a client-serving thread learns of all stores that were created or dropped since its last update: %i stores',
   async (count) => {
     const { node, remote } = await setUp()
     await node.apply({ type: 'createStore', token, definition: { name: 'old' } })
@@ -115,7 +115,7 @@ it.each([3, 1100])(
   },
 )
 
-it('a client thread does not trust its cached tokens while a long list of new stores is arriving', async () => {
+it('a client-serving thread does not accept a revoked token from its cache while a long update of the store list is arriving', async () => {
   const { node, remote, revoke } = await setUp()
   await remote.prefetch?.({ tokenHash: token })
   await remote.prefetch?.({ tokenHash: hashOf('former') })
@@ -132,7 +132,7 @@ it('a client thread does not trust its cached tokens while a long list of new st
   expect([known(), await answered]).toEqual([names.length, names.length])
 })
 
-it("a client thread learns all stores after the node's state was replaced", async () => {
+it("a client-serving thread learns of all stores after the node's database was replaced", async () => {
   const { node, remote } = await setUp()
   await using testStates = new TestStates()
   await node.apply({ type: 'createStore', token, definition: { name: 'old' } })
@@ -145,7 +145,7 @@ it("a client thread learns all stores after the node's state was replaced", asyn
   expect(['old', 'new'].filter((name) => remote.state.store(name) !== undefined)).toEqual(['new'])
 })
 
-it('sends large values that transactions have read to a client thread without mixing them up', async () => {
+it('sends large values that transactions have read to a client-serving thread without mixing them up', async () => {
   const node = await FakeNode.start({ ...bootstrapRecord, valueBytes: 2 ** 20 })
   const { node: remote, close } = await serveOverPort(node)
   onTestFinished(() => close().then(() => node.close()))
@@ -190,7 +190,7 @@ it('returns a page or a read of many keys complete and in order, although it com
   expect(posts).toHaveBeenCalledTimes(8)
 })
 
-it("sends commands to the node's thread as bytes, and a small command does not keep a large message in memory", async () => {
+it('passes commands between threads as bytes, and a small command does not keep a large message in memory', async () => {
   const { node, remote } = await setUp()
   const executed = vi.spyOn(node, 'executeEncoded')
   const values = ['small', 'refused', 'x'.repeat(1_000_000)]
@@ -214,7 +214,7 @@ it("sends commands to the node's thread as bytes, and a small command does not k
   expect(small instanceof Uint8Array && small.buffer.byteLength).toBeLessThan(100_000)
 })
 
-it('begins a watch at the revision that its response header names, even if the node has moved on', async () => {
+it('a watch delivers every change after the revision in its response header, even a write made while the watch was opening', async () => {
   const { node, remote, port } = await setUp()
   const watch = remote.watch.bind(remote)
   remote.watch = async (...query) => {

@@ -107,7 +107,7 @@ class Fixture {
   }
 }
 
-describe('the admission queue while apply keeps up', () => {
+describe('the admission queue for expensive commands, under normal load', () => {
   it('lets plain writes, cheap commands and commands with unknown tokens bypass the admission queue', () => {
     const fixture = new Fixture()
     for (const command of [set('k', 'v'), commandWithCost('cheap'), commandWithCost('full', 'unknown')])
@@ -119,7 +119,7 @@ describe('the admission queue while apply keeps up', () => {
     ['medium', 4],
     ['full', 1],
   ])(
-    'admits expensive commands only until their total estimated cost reaches the limit: %s commands',
+    'admits commands only until their total estimated cost reaches the limit; cost of each: %s',
     async (cost, atOnce) => {
       const fixture = new Fixture()
       for (let n = 0; n < 60; n++) void fixture.add(cost, commandWithCost(cost))
@@ -150,7 +150,7 @@ describe('the admission queue while apply keeps up', () => {
   })
 })
 
-describe('fairness between teams', () => {
+describe('fairness between teams (tenants) in the admission queue', () => {
   it("serves teams round-robin, and each team's commands in order", async () => {
     const fixture = new Fixture()
     for (const name of ['a1', 'a2', 'a3']) void fixture.add(name)
@@ -159,7 +159,7 @@ describe('fairness between teams', () => {
     expect(fixture.proposed).toEqual(['a1', 'b1', 'a2', 'b2', 'a3'])
   })
 
-  it("lets a bounded number of small commands overtake another team's large commands", async () => {
+  it("admits only five small commands ahead of another team's waiting large command", async () => {
     const fixture = new Fixture()
     for (const name of ['large', 'waits']) void fixture.add(name)
     for (let n = 0; n < 20; n++) void fixture.add('tiny', commandWithCost('tiny', tokens.cart.hash))
@@ -183,7 +183,7 @@ describe('fairness between teams', () => {
   })
 })
 
-it('admits a large command even if many other teams have small commands in the log', async () => {
+it('admits a large command even while 60 other teams (tenants) each have a small command in flight', async () => {
   const fixture = new Fixture()
   for (let n = 0; n < 60; n++) {
     const command = { bytes: encodeCommand(commandWithCost('tiny')), lane: `team ${n}` }
@@ -196,7 +196,7 @@ it('admits a large command even if many other teams have small commands in the l
 })
 
 describe('the admission queue under overload', () => {
-  it('a token revocation does not queue behind the range deletes of the same team', () => {
+  it("does not make a token revocation wait behind the same team's range deletes", () => {
     const { queue } = new Fixture()
     const revocation: Command = { type: 'revokeToken', token: tokens.admin.hash, name: 'flooder' }
     const lanes = [commandWithCost('full'), revocation].map((one) => queue.classify(encodeCommand(one))?.lane)
@@ -204,7 +204,7 @@ describe('the admission queue under overload', () => {
     expect(lanes).not.toContain(undefined)
   })
 
-  it('lets commands wait in the queue for the usual time again once a slow command is ten seconds in the past', async () => {
+  it('restores the usual maximum queueing time ten seconds after a slow command has shortened it', async () => {
     const fixture = new Fixture()
     void fixture.add('slow')
     await fixture.advance(4000)
@@ -231,7 +231,7 @@ describe('the admission queue under overload', () => {
     ['full', 500],
     ['medium', 2500],
   ])(
-    'shortens the time that commands may wait in the queue only after a slow command of the highest cost: %s cost, %i ms',
+    'refuses queued commands sooner after a slow command, but only if that command had the highest cost: %s cost, %i ms',
     async (cost, waitMs) => {
       const fixture = new Fixture()
       void fixture.add('slow', commandWithCost(cost))
@@ -300,7 +300,7 @@ describe('the admission queue under overload', () => {
   )
 
   it.each(['hangs up', 'times out'])(
-    'an admitted command counts against the work limit until it is applied, even if its client %s',
+    'admits no next command until an expensive command is applied, even if its client has left: the client %s',
     async (end) => {
       const fixture = new Fixture()
       const client = new AbortController()
@@ -322,7 +322,7 @@ describe('the admission queue under overload', () => {
 })
 
 describe('a large range delete', () => {
-  it('prefetches a large range before proposing its delete, one range at a time', async () => {
+  it('is proposed only after its rows were read into the cache, one range at a time', async () => {
     const fixture = new Fixture()
     for (const name of ['first', 'second'])
       void fixture.add(name, commandWithCost('range'), { timeoutMs: 60_000 })
@@ -333,7 +333,7 @@ describe('a large range delete', () => {
     expect([fixture.proposed, fixture.prefetches.length]).toEqual([['first'], 0])
   })
 
-  it('never proposes a large range delete whose deadline passes while its rows are prefetched', async () => {
+  it('is never proposed if its deadline passes while its rows are read into the cache', async () => {
     const fixture = new Fixture()
     const late = fixture.add('late', commandWithCost('range'))
     await fixture.advance(4999)
@@ -347,7 +347,7 @@ describe('a large range delete', () => {
   })
 
   it.each([{ maxWaiting: 3 }, { maxBytes: 3 * encodeCommand(commandWithCost('range')).length }])(
-    "counts range deletes towards the queue's limit while they wait for old tombstones to be removed (rule 25): %o",
+    'is refused as overloaded when range deletes that wait for tombstone cleanup fill the queue: %o (rule 25)',
     async (bounds) => {
       const fixture = new Fixture(bounds)
       fixture.isShortOfTombstones = true
@@ -360,7 +360,7 @@ describe('a large range delete', () => {
     },
   )
 
-  it('a large range delete waits while too many tombstones exist, and smaller deletes pass it', async () => {
+  it('waits while too many range tombstones await cleanup, and lets smaller deletes go first', async () => {
     const fixture = new Fixture()
     fixture.isShortOfTombstones = true
     void fixture.add('large', commandWithCost('range'))
@@ -434,7 +434,7 @@ it.each([1, 2, 3])(
   },
 )
 
-it("one user's command overtakes a flood of commands from another user of the same team", async () => {
+it("one user's command overtakes a flood of commands from another user of the same team (tenant)", async () => {
   const fixture = new Fixture({ maxWaiting: 12 })
   const flood = Array.from({ length: 12 }, (_, n) => fixture.add(`ann ${n}`, commandWithCost('full', 'ann')))
   void fixture.add('bob', commandWithCost('full', 'bob'))
@@ -446,7 +446,7 @@ it("one user's command overtakes a flood of commands from another user of the sa
   expect(fixture.proposed).toHaveLength(8)
 })
 
-it("a user whose earlier command was applied can again overtake another user's flood of commands", async () => {
+it("does not make a user wait behind another user's flood of commands just because the user was served before", async () => {
   const fixture = new Fixture()
   void fixture.add('bob', commandWithCost('full', 'bob'))
   await fixture.apply()

@@ -45,7 +45,7 @@ function enter(order: SessionOrder, ...commands: readonly Command[]) {
   return place
 }
 
-describe("the order of a session's calls", () => {
+describe('the order of writes within a client session', () => {
   it.each<readonly [string, Command, Command, boolean]>([
     ['a key in the range', range('a/'), write('a/\u00ff'), true],
     ['the prefix itself', range('a/'), write('a/'), true],
@@ -89,7 +89,7 @@ describe("the order of a session's calls", () => {
     },
   )
 
-  it('a write waits behind an earlier batch that is itself waiting', async () => {
+  it('a write waits for an earlier batch that writes the same key, even while that batch is itself waiting', async () => {
     const order = new SessionOrder(realClock)
     const first = enter(order, range('a/'))
     const batch = enter(order, write('a/1'), write('b'))
@@ -112,7 +112,7 @@ describe("the order of a session's calls", () => {
     await batch?.ready
   })
 
-  it("a batch still waits for an earlier delete of its keys if the batch's first write was already refused", () => {
+  it('a batch waits for an earlier delete of its keys, even if one write of the batch was already refused', () => {
     const order = new SessionOrder(realClock)
     enter(order, range('a/'))
     expect(order.hasEarlier([new TrivetError('overloaded', 'refused'), encodeCommand(write('a/1'))])).toBe(
@@ -120,7 +120,7 @@ describe("the order of a session's calls", () => {
     )
   })
 
-  it("removing a call from the session's queue twice does not remove a later call", () => {
+  it('removing a finished call from the queue twice does not remove a later call by mistake', () => {
     const order = new SessionOrder(realClock)
     const first = enter(order, range('a/'))
     first?.leave()
@@ -129,7 +129,7 @@ describe("the order of a session's calls", () => {
     expect(order.hasEarlier([encodeCommand(write('b/1'))])).toBe(true)
   })
 
-  it('a write waits even for unrelated earlier calls of its session once those calls have over 16,000 keys', async () => {
+  it('a write waits for all earlier calls, even on other keys, once they have too many keys to track (over 16,000)', async () => {
     const order = new SessionOrder(realClock)
     const places = Array.from({ length: 17 }, (_, call) =>
       enter(

@@ -49,7 +49,7 @@ function minimalConfig(more = ''): string {
 }
 
 describe('a valid configuration', () => {
-  test('reports which keys of a configuration file are too new for the previous release', () => {
+  test('lists the settings of a configuration file that the previous release would not understand', () => {
     const more =
       'limits: { keyBytes: 100, atomicKeys: 5000 }\nraft: { election: 1s500ms, heartbeat: 100ms }\n'
     expect(load(minimalConfig(more)).newKeys).toEqual(['limits.atomicKeys', 'raft.election'])
@@ -574,7 +574,7 @@ ${hosts
     ])
   })
 
-  test('never prints a secret that is in the wrong place of the token list', () => {
+  test('never prints a token secret in an error message, even if it was put into the wrong field', () => {
     const found = errorsOf(
       minimalConfig(`tokens: ["${secret}", { name: a, admin: "\${S}", secret: "\${S}" }]\n`),
       {

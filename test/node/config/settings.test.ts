@@ -2,8 +2,8 @@ import { describe, expect, it } from 'vitest'
 import { composeBootstrapRecord, type NodeSettings } from '../../../src/node/config/settings.ts'
 import { commandVersion, defaultBootstrapVersion } from '../../../src/store/model/features.ts'
 
-describe('a bootstrap record', () => {
-  it('records the newest command version only for the node that starts the bootstrap', () => {
+describe('the bootstrap record of a new cluster', () => {
+  it('lists the newest command format version for the node that creates it, and a default version for the other members', () => {
     const node = (id: string) => ({
       id,
       peer: `peer of ${id}`,

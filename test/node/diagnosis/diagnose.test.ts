@@ -67,7 +67,7 @@ function summarize(steps: readonly Step[] = []): string {
 const withLeader = { leader: 'n2' }
 const refusing = (refusal: MemberFacts['refusal']): MemberFacts => ({ ...down('n2'), refusal })
 
-describe('the diagnosis', () => {
+describe("the diagnosis of a cluster's problems", () => {
   it('reports no finding for a healthy cluster', () => {
     expect(diagnose(factsOf([up('n1'), up('n2'), up('r1')], withLeader))).toEqual([])
   })
@@ -104,7 +104,7 @@ describe('the diagnosis', () => {
     ['an earlier cluster claims the node', factsOf([up('n1')], { exclusion: { type: 'claimed', by: 'n2', clusterId: 'c' } }), 'second-cluster', 'stop n1, empty n1, start n1'],
     ['a node is missing for the bootstrap', factsOf([down('n1'), down('n2')], { bootstrap: { type: 'absent', nodes: ['n2'] } }), 'bootstrapping', 'start n2', 'restore n1'],
     ['an empty node is not a member', factsOf([down('n1')], { bootstrap: { type: 'not-member', nodes: ['n2'], isCertain: true } }), 'not-a-member', 'replace n1, add n1'],
-  ])('reports the right problem and steps if %s', (_, facts, problem, steps, ifLost = '') => {
+  ])('names the problem and the steps that an operator should take: %s', (_, facts, problem, steps, ifLost = '') => {
     const [finding] = diagnose(facts)
     expect([finding?.problem, summarize(finding?.steps), summarize(finding?.ifLost?.steps)]).toEqual([problem, steps, ifLost])
     for (const plan of [finding, finding?.ifLost]) {
@@ -119,7 +119,7 @@ describe('the diagnosis', () => {
     { type: 'silent', nodes: ['n2'] },
     { type: 'not-member', nodes: ['n2'], isCertain: true },
   ])(
-    'tells an empty node how to replace a lost member, without advising trivet recover: $type',
+    'advises a node without data that cannot join to replace the lost member, and not to run trivet recover: $type',
     (bootstrap) => {
       const [finding] = diagnose(factsOf([down('n1'), down('n2')], { bootstrap }))
       expect(finding?.steps.find(({ action }) => action === 'replace')?.text).toContain('lost for good')
@@ -189,7 +189,7 @@ it.each([
   { isNewPod: false, seconds: 0 },
   { isNewPod: true, seconds: 30 },
 ])(
-  'delays the log line about a missing quorum only in a new Kubernetes pod: $seconds s, new pod: $isNewPod',
+  'logs a missing quorum at once, except in a new Kubernetes pod, where it waits 30 s: $seconds s, new pod: $isNewPod',
   ({ isNewPod, seconds }) => {
     const loggedAt: number[] = []
     let now = 0
@@ -200,7 +200,7 @@ it.each([
   },
 )
 
-it('keeps recovery commands out of the log, but logs the command that replaces a pod', () => {
+it('does not log the risky commands of a forced recovery, but does log the command that replaces a pod', () => {
   const logged = (facts: Facts): string => {
     const lines: string[] = []
     new FindingLog(pino({}, { write: (line) => lines.push(line) })).update(diagnose(facts), 0)

@@ -42,7 +42,7 @@ describe('clock skew', () => {
     expect(logLines).toEqual([])
   })
 
-  it('raises an alarm for a wrong cluster time, and says how it will be corrected', () => {
+  it("raises an alarm if the cluster's shared time is far from the members' clocks, and says how it will be corrected", () => {
     expect(setUp().run(5_000, { time: -7_200_000 })).toEqual([
       "the cluster's time is 7200 s behind the median of its clocks: it runs 10 % faster until they agree, or at once when all " +
         'nodes are stopped and started again',

@@ -30,14 +30,14 @@ function setUp() {
   return { clock, time, pass, run }
 }
 
-describe('cluster time', () => {
-  it('keeps the cluster time at the median of the clocks', () => {
+describe('the cluster time (the shared clock that the leader keeps)', () => {
+  it("stays at the median of the members' clocks", () => {
     const { clock, run } = setUp()
     expect(run(60 * second)).toBe(clock.median)
   })
 
   it.each([hour, -hour, 520 * week])(
-    "speeds up or slows down the cluster time by at most 10 percent when the voters' clocks jump (rule 23): %i ms",
+    "runs at most 10 percent faster or slower after the voters' clocks jump: by %i ms (rule 23)",
     (jump) => {
       const { clock, run } = setUp()
       const before = run(61 * second)
@@ -48,7 +48,7 @@ describe('cluster time', () => {
     },
   )
 
-  it('moves the cluster time gradually to a median that is ahead or behind', () => {
+  it("moves gradually to the median of the members' clocks if that median is ahead or behind", () => {
     for (const off of [20 * second, -20 * second]) {
       const { clock, run } = setUp()
       run(61 * second)
@@ -57,12 +57,12 @@ describe('cluster time', () => {
     }
   })
 
-  it('sets the cluster time to the median at once after all nodes were down for a week (rule 23)', () => {
+  it("jumps to the median of the members' clocks after all nodes were down for a week (rule 23)", () => {
     const { clock, time } = setUp()
     expect(time.advance(clock.median, 9 * week)).toBe(10 * week)
   })
 
-  it("jumps forward with the voters' clocks during the first minute, when they may still be synchronizing", () => {
+  it("follows a forward jump of the voters' clocks at once during the first minute, when they may still be synchronizing", () => {
     const { clock, time, pass } = setUp()
     expect(time.advance(0, 9 * week)).toBe(9 * week)
     pass(50 * second)
@@ -73,7 +73,7 @@ describe('cluster time', () => {
     expect(time.now).toBe(clock.median)
   })
 
-  it('takes the cluster time from a node that kept running, instead of from the median of the clocks (rule 23)', () => {
+  it('continues from the time of a peer that kept running, instead of restarting from the median of the clocks (rule 23)', () => {
     const { clock, time, pass } = setUp()
     time.advance(clock.median, 0)
     time.adoptPeerTime(9 * week, false)
@@ -81,14 +81,14 @@ describe('cluster time', () => {
     expect(time.advance(clock.median, 0)).toBe(9 * week + 1.1 * second)
   })
 
-  it("keeps the cluster time advancing when the last entry's timestamp is ahead of all clocks", () => {
+  it("keeps advancing when the last log entry's timestamp is ahead of all clocks", () => {
     const { run } = setUp()
     const state = 10 * week + hour
     expect(run(0, state)).toBe(state)
     expect(run(100 * second, state) - state).toBeGreaterThanOrEqual(89 * second)
   })
 
-  it("needs the voters' clocks to start the cluster time, but not to keep it running", () => {
+  it("cannot start without the voters' clock readings, but keeps running without them once it has started", () => {
     const { clock, time, pass } = setUp()
     expect(time.advance(undefined, 5)).toBeUndefined()
     expect(time.now).toBeUndefined()
@@ -97,7 +97,7 @@ describe('cluster time', () => {
     expect(time.advance(undefined, 5)).toBe(begun + hour)
   })
 
-  it("always adopts the leader's time, and adopts a follower's time only if it has no time yet", () => {
+  it("always adopts the time that the leader reports, and a follower's time only while this node has none", () => {
     const { time, pass } = setUp()
     time.adoptPeerTime(100, false)
     time.adoptPeerTime(900, false)
@@ -108,7 +108,7 @@ describe('cluster time', () => {
   })
 })
 
-it('takes the earlier of the two middle clocks as the median of an even number', () => {
+it('takes the earlier of the two middle readings as the median of an even number of clocks', () => {
   expect(medianOf([9, 1, 4, 5])).toBe(4)
   expect(medianOf([])).toBeUndefined()
 })

@@ -57,7 +57,7 @@ function setUp() {
 /** Returns the commit index and the term of the observing node. */
 const own = (commitIndex: number) => ({ commitIndex, term: 3, role: 'follower' }) as const
 
-describe('the cluster view', () => {
+describe("a node's view of the other members", () => {
   it("shows this node's own status, and members that have sent no status as unknown", () => {
     const { shown } = setUp()
     expect(shown()).toMatchObject([
@@ -87,7 +87,7 @@ describe('the cluster view', () => {
     expect(view.lastApplied()).toEqual([9])
   })
 
-  it("measures a member's lag against the commit index at the time of its status", () => {
+  it("reports a member's lag as this node's commit index minus the member's applied index", () => {
     const { view, shown } = setUp()
     view.onStatus('b', status({ commitIndex: 8, lastApplied: 7 }), own(9))
     expect(shown()[1]).toMatchObject({ lag: 2, lastApplied: 7 })
@@ -129,12 +129,12 @@ describe('the cluster view', () => {
     expect(view.nextEntryTime(members, 0)).toBe(1_003_001)
   })
 
-  it('reports no clock offsets while no members are known', () => {
+  it('reports the clock skew as unknown while no members are known', () => {
     const { view } = setUp()
     expect(view.clockOffsets([])).toEqual({ clock: undefined, time: undefined })
   })
 
-  it("adopts the leader's time, so that the next leader continues from it (rule 23)", () => {
+  it('adopts the cluster time that the leader reports, so that the next leader continues from it (rule 23)', () => {
     const { clock, view } = setUp()
     view.onStatus('b', status({ role: 'leader', clock: 9_000_000, time: 1_000_000 }), own(10))
     view.onStatus('c', status({ clock: 9_000_000, time: 9_000_000 }), own(10))
@@ -147,7 +147,7 @@ describe('the cluster view', () => {
     ['ahead', 1_005_000],
     ['behind', 995_000],
   ])(
-    "an old leader adopts the new leader's time only after it has stepped down (rule 23): the new time is %s",
+    "a deposed leader adopts its successor's cluster time only after it has stepped down: the successor is %s (rule 23)",
     (_, time) => {
       const { clock, view } = setUp()
       view.onStatus('b', status({ role: 'leader', time: 1_000_000 }), own(10))
@@ -163,7 +163,7 @@ describe('the cluster view', () => {
     },
   )
 
-  it("includes the time that the machine was suspended when it adopts a new leader's time (rule 23)", () => {
+  it('adds the time that this machine was suspended to the cluster time that a new leader reported before (rule 23)', () => {
     const { clock, view } = setUp()
     view.onStatus('b', status({ role: 'leader', time: 1_000_000 }), own(10))
     const leading = { commitIndex: 10, term: 4, role: 'leader' } as const
@@ -173,7 +173,7 @@ describe('the cluster view', () => {
     expect(view.clusterTime).toBe(4_605_000)
   })
 
-  it("an old leader does not adopt its successor's time if a still later term has begun (rule 23)", () => {
+  it('a deposed leader discards the cluster time that its successor reported if a still later term has begun (rule 23)', () => {
     const { view } = setUp()
     view.onStatus('b', status({ role: 'leader', time: 1_000_000 }), own(10))
     view.onStatus('c', status({ role: 'leader', term: 5, time: 1_005_000 }), {
@@ -186,7 +186,7 @@ describe('the cluster view', () => {
   })
 })
 
-describe('a duration after the clocks have jumped forward', () => {
+describe('a relative time such as "10 minutes ago"', () => {
   const minute = 60_000
 
   /**
@@ -207,7 +207,7 @@ describe('a duration after the clocks have jumped forward', () => {
     }
   }
 
-  it('counts a forward jump of the clocks as elapsed time when it resolves a duration', () => {
+  it("counts a forward jump of most members' clocks as time that has passed", () => {
     const step = setUpJump()
     step(0, [0, 0])
     expect(step(5, [20, 20], [2, 10, 25, 30])).toEqual([3, 0, 0, -5])
@@ -215,7 +215,7 @@ describe('a duration after the clocks have jumped forward', () => {
     expect(step(105, [10, 10], [115, 130])).toEqual([0, -10])
   })
 
-  it('does not mistake a single wrong clock or a corrected clock for a forward jump of time', () => {
+  it('is not shifted by a single wrong clock, or by wrong clocks that were corrected', () => {
     const step = setUpJump()
     step(0, [0, 0])
     expect(step(1, [20, 0], [10])).toEqual([-9])
@@ -238,7 +238,7 @@ it("reports the lag of the slowest member until that member's status is outdated
   expect(view.maxLag).toBe(0)
 })
 
-describe('real time', () => {
+describe('the estimate of the wall-clock time', () => {
   const right = 10_000_000
   const behind = 6_400_000
   const ahead = 13_600_000
@@ -252,19 +252,16 @@ describe('real time', () => {
     ['follows the clock of the only voter', 'b', { a: ahead, b: right }, [right, right]],
     ['is unknown if only one of several voters has reported', 'abc', { a: right }],
     ['is unknown without voters', '', { a: right }],
-  ])(
-    "estimates the real time from the voters' clocks: the estimate %s",
-    (_, voters, { a = 0, ...others }, range) => {
-      const { clock, view } = setUp()
-      clock.wall = a
-      for (const [peer, time] of Object.entries(others)) view.onStatus(peer, status({ clock: time }), own(10))
-      const present = members.map((member) => ({ ...member, voter: voters.includes(member.peer) }))
-      expect(view.realTime(present)).toEqual(range && { earliest: range[0], latest: range[1] })
-    },
-  )
+  ])("is computed from the voters' clocks: the estimate %s", (_, voters, { a = 0, ...others }, range) => {
+    const { clock, view } = setUp()
+    clock.wall = a
+    for (const [peer, time] of Object.entries(others)) view.onStatus(peer, status({ clock: time }), own(10))
+    const present = members.map((member) => ({ ...member, voter: voters.includes(member.peer) }))
+    expect(view.realTime(present)).toEqual(range && { earliest: range[0], latest: range[1] })
+  })
 })
 
-it('keeps its time when a leader of an earlier term reports another one (rule 23)', () => {
+it('ignores the cluster time that a leader of an earlier term reports (rule 23)', () => {
   const { view } = setUp()
   view.onStatus('b', status({ role: 'leader', time: 1_000_000 }), own(10))
   view.onStatus('c', status({ role: 'leader', term: 2, time: 1_005_000 }), own(10))

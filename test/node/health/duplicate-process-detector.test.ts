@@ -50,39 +50,39 @@ function stopsAfter(
   return hasStopped
 }
 
-it('stops a process as a duplicate if members keep naming it as the leader although it does not lead', () => {
+it('stops a follower that members keep naming as their leader, because a second process must be using its identity', () => {
   expect(stopsAfter(4, { role: 'follower', term: 5 })).toBe(true)
   expect(stopsAfter(4, { role: 'leader', term: 4 })).toBe(true)
 })
 
-it('does not mistake a restarted leader for a duplicate process while members still name it as the leader', () => {
+it('does not stop a restarted leader as a duplicate process just because members briefly still name it as their leader', () => {
   expect(stopsAfter(3.5, { role: 'follower', term: 5 })).toBe(false)
   expect(stopsAfter(60, { role: 'follower', term: 5 }, { everyMs: 60_000 })).toBe(false)
 })
 
-it('detects a duplicate process even if only a read replica reports it', () => {
+it("detects a second process with this node's identity, even if only a read replica names this follower as its leader", () => {
   expect(stopsAfter(4, { role: 'follower', term: 5 }, { replicaConnectsEveryMs: 500 })).toBe(true)
 })
 
-it('does not mistake a restarted leader for a duplicate process, however long a read replica names it as the leader', () => {
+it("does not stop a restarted leader as a duplicate process because of one read replica's outdated reports on one connection", () => {
   expect(stopsAfter(60, { role: 'follower', term: 5 }, { replicaConnectsEveryMs: 3_600_000 })).toBe(false)
 })
 
-it('does not mistake a process for a duplicate if it really was the leader in the term that members report', () => {
+it('does not stop a former leader as a duplicate process when members name it as the leader of a term that it did lead', () => {
   expect(stopsAfter(60, { role: 'leader', term: 5 })).toBe(false)
 })
 
-it('does not stop a process that follows a leader, or whose peers report another node as the leader', () => {
+it("does not suspect a second process with this node's identity if this node or its peers follow another leader", () => {
   expect(stopsAfter(60, { role: 'follower', term: 6, leader: 'n2' })).toBe(false)
   expect(stopsAfter(60, { role: 'follower', term: 5 }, { reported: 'n2' })).toBe(false)
 })
 
-it('does not mistake a restarted leader for a duplicate process when many paused read replicas resume', () => {
+it('does not stop a restarted leader as a duplicate process when many read replicas reconnect and still name it as leader', () => {
   const reports = { replicaConnectsEveryMs: 2000, replicas: 10 }
   expect(stopsAfter(19, { role: 'follower', term: 5 }, reports)).toBe(false)
 })
 
-it('detects a duplicate process from the reports of several read replicas', () => {
+it("detects a second process with this node's identity when several read replicas keep naming this follower as their leader", () => {
   const reports = { replicaConnectsEveryMs: 500, replicas: 3 }
   expect(stopsAfter(5, { role: 'follower', term: 5 }, reports)).toBe(true)
 })

@@ -102,9 +102,9 @@ describe('a disk that is low on space', () => {
   )
 })
 
-describe('the reserve of a node', () => {
+describe('the file that reserves disk space for emergencies', () => {
   it(
-    'allocates the reserve file only if enough free space remains (rule 27)',
+    'is allocated only on nodes that have enough free space (rule 27)',
     inVirtualTime(async () => {
       await using cluster = await SimulatedCluster.start({ seed: 5, free: { n2: 310 * MiB } })
       const has = async (id: string) => (await cluster.disk(id).list('/data')).includes('reserve')

@@ -69,7 +69,7 @@ function connection() {
 
 const large = Buffer.alloc(2_000_000, 'seven b')
 
-test('log entries and large responses share one send window, and a short response bypasses it', async () => {
+test('log entries and large responses to a peer share one limit on unacknowledged bytes, which a short response bypasses', async () => {
   const { send, acknowledgeUntilEnd } = connection()
   const streams = [send('response', large), send('lane', large), send('response', large)]
   await turn()
@@ -83,7 +83,7 @@ test('log entries and large responses share one send window, and a short respons
   }
 })
 
-test('keeps sending after a response or the probe stream has closed midway', async () => {
+test("finishes sending a large response after another response's stream and the stream that measures latency were reset", async () => {
   const { send, acknowledgeUntilEnd, probes, aborts } = connection()
   const first = send('response', large)
   const second = send('response', large)
@@ -95,7 +95,7 @@ test('keeps sending after a response or the probe stream has closed midway', asy
   expect([first.bytes.length < large.length, second.bytes.equals(large), aborts]).toEqual([true, true, []])
 })
 
-test('closes the connection if the peer acknowledges a delay probe that was never sent', async () => {
+test('closes the connection if the peer acknowledges a latency probe that was never sent', async () => {
   const { send, probes, aborts } = connection()
   send('lane', Buffer.from('hello'))
   await turn()

@@ -63,7 +63,7 @@ async function setUp({ secret = 'shared', isBootstrapped = true, allows = true }
       .catch((error: unknown) => error)
 }
 
-it("a node without data trusts a member whose key was replaced, if that member proves it knows the cluster's secret", async () => {
+it('a node without data trusts a member with an unexpected peer key if that member proves that it knows the cluster secret', async () => {
   const ask = await setUp({})
   await eventually(async () => expect(await ask()).toMatchObject(identity))
 })
@@ -74,7 +74,7 @@ it("a member refuses a non-member even if that node has the cluster's secret", a
 })
 
 it.each([{ secret: 'another' }, { isBootstrapped: false }])(
-  'an empty node does not trust a peer with an unexpected key if the peer has another secret or no cluster: %j',
+  'a node without data distrusts a peer with an unexpected key if the peer has the wrong secret or belongs to no cluster: %j',
   async (options) => {
     const ask = await setUp(options)
     await eventually(async () => expect(await ask()).toBeInstanceOf(UnansweredError))
@@ -85,7 +85,7 @@ it.each([
   { secret: 'shared', claims: ['n2'] },
   { secret: 'another', claims: [] },
 ])(
-  'a node believes a peer that calls it a member of another cluster only if the peer knows the secret: %j',
+  "a node accepts a peer's claim that the node belongs to another cluster only if the peer knows the cluster secret: %j",
   async ({ secret, claims }) => {
     const p2p = `/ip4/127.0.0.1/tcp/${await freePorts(1)}`
     const directory = await mkdtemp(join(tmpdir(), 'trivet-key-'))

@@ -120,7 +120,7 @@ test("derives a node's initial peer key from the secret, the cluster name and th
   expect(new Set([seed, ...others].map(peerOfSeed)).size).toBe(4)
 })
 
-test('keeps using a key that was replaced by a random one, instead of deriving the initial key again', async () => {
+test('loads the random key after a key renewal, instead of deriving the initial key from the cluster secret again', async () => {
   const seed = firstSeed('0123456789abcdef0123456789abcdef', { cluster: 'dev', id: 'n1' })
   const { peer } = await loadPeerKey(directory, seed)
   const renewed = await renewPeerKey(directory)

@@ -127,7 +127,7 @@ test('keeps the connection dialled by the lower peer id, and drops the duplicate
   expect(events).toEqual(['connected'])
 })
 
-test('closes a duplicate connection that this node dialled as soon as the newer one is in use', async () => {
+test('closes the older connection when this node has dialled the same peer twice', async () => {
   const { events, connect } = makeLink()
   const first = await connect(true)
   const second = await connect(true)
@@ -162,7 +162,7 @@ test('closes the old connections of a peer that has restarted, and reports that 
   expect(events).toEqual(['connected', 'disconnected', 'connected'])
 })
 
-test('resets the link when the peer announces on the active connection that it has restarted', async () => {
+test("reports a disconnect and a reconnect when the peer's handshake on the current connection shows that it has restarted", async () => {
   const { link, events, connect } = makeLink()
   link.onHello(await connect(false), hello)
   const alive = await connect(true)
@@ -205,7 +205,7 @@ test('reopens a lost stream on the same connection, and sends the queued message
   expect(events).toEqual(['connected'])
 })
 
-test('retries a peer that refuses this node with backoff, and at once when that peer sends its hello', async () => {
+test('retries a refused handshake with backoff, but at once when the peer starts a handshake itself', async () => {
   const { link, events, connect } = makeLink()
   const refusal = { type: 'refusal', refusal: { cause: 'empty', reason: 'not yet' } } as const
   const connection = await connect(true, refusal)

@@ -53,13 +53,16 @@ test.each([
   { roundTripMs: 80, rate: 12_500 },
   { roundTripMs: 80, rate: 125_000 },
   { roundTripMs: 300, rate: 12_500 },
-])('the send window fills a link of $roundTripMs ms and $rate kB/s, and keeps its queue short', (shape) => {
-  const link = new ModelLink(shape)
-  link.run(5_000)
-  const { utilization, maxQueueMs } = link.run(60_000)
-  expect(utilization).toBeGreaterThan(0.85)
-  expect(maxQueueMs).toBeLessThan(shape.roundTripMs + 200)
-})
+])(
+  "the send window uses over 85 percent of a link's bandwidth with little queueing delay: $roundTripMs ms, $rate kB/s",
+  (shape) => {
+    const link = new ModelLink(shape)
+    link.run(5_000)
+    const { utilization, maxQueueMs } = link.run(60_000)
+    expect(utilization).toBeGreaterThan(0.85)
+    expect(maxQueueMs).toBeLessThan(shape.roundTripMs + 200)
+  },
+)
 
 test('the send window grows quickly enough to send 4 MiB in four round trips on a new 80 ms link', () => {
   const link = new ModelLink({ roundTripMs: 80, rate: 1e6 })

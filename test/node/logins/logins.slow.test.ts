@@ -41,7 +41,7 @@ async function start(options: { readonly commandVersion?: number } = {}) {
   return { cluster, node, run, mint, tokenOf }
 }
 
-it('gives concurrent first logins of one user valid secrets of the same token', async () => {
+it('creates a single token when a new user logs in concurrently at several nodes, and every login gets a valid secret', async () => {
   const { cluster, node, tokenOf } = await start()
   const { port1, port2 } = new MessageChannel()
   const host = new NodeHost(node, port1)
@@ -56,7 +56,7 @@ it('gives concurrent first logins of one user valid secrets of the same token', 
   expect([given.filter(({ isNew }) => isNew).length, node.state.revision]).toEqual([3, revision + 3])
 })
 
-it("issues a new secret if a user's last secret is revoked, lacks grants or is past half its TTL", async () => {
+it('gives a user who logs in again a new secret if the last one is revoked, lacks grants or is past half its TTL', async () => {
   const { cluster, run, tokenOf } = await start()
   const node = cluster.node('n2')
   const first = await logIn(node)
@@ -87,7 +87,7 @@ it("issues a new secret if a user's last secret is revoked, lacks grants or is p
   expect(await tokenOf(await logIn(survivor), survivor)).toMatchObject({ identity })
 })
 
-it("refuses a login if the rule's service token may not create the user's token", async () => {
+it("refuses a login if the service token named in the login rule is not allowed to create the user's token", async () => {
   const { node, run, mint, tokenOf } = await start()
   await mint('boss', { type: 'admin' })
   await mint('nested', minter, hashSecret('web'))
@@ -125,7 +125,7 @@ it("counts all secrets of one user against that user's limit of open streams", a
   ])
 })
 
-it('refuses logins with a hint to upgrade until every member has command version 9', async () => {
+it('refuses logins with a hint to upgrade while a member runs a release that is too old for logins', async () => {
   const { node } = await start({ commandVersion: 8 })
   await expect(logIn(node)).rejects.toMatchObject({
     code: 'not-ready',
@@ -133,7 +133,7 @@ it('refuses logins with a hint to upgrade until every member has command version
   })
 })
 
-it('fails the check of a login rule with a per-user limit until the cluster is upgraded', async () => {
+it('reports a login rule with a per-user resource limit as not ready until all members are upgraded', async () => {
   const { node } = await start({ commandVersion: 9 })
   const check = { minter: 'web', grants }
   await node.checkLogin(check)

@@ -82,7 +82,7 @@ async function fullRule(subjects: number, grants: readonly Grant[] = [grant]) {
   return { fixture, machine, logIn, countWithoutExpiry, applied: () => last }
 }
 
-it('gives existing user tokens an expiry once their login rule sets `forget`, which makes space for new users', async () => {
+it("expires existing users' tokens once their login rule gets an idle timeout (`forget`), which makes space for new users", async () => {
   const { fixture, machine, logIn, countWithoutExpiry, applied } = await fullRule(1001)
   const forget = 120_000
   await expect(logIn('new', { forget })).rejects.toMatchObject({ field: 'logins of a rule' })
@@ -97,7 +97,7 @@ it('gives existing user tokens an expiry once their login rule sets `forget`, wh
   expect(await logIn('new', { forget })).toMatchObject({ isNew: true })
 })
 
-it('gives existing user tokens an expiry in batches of about 1 MiB, and stops if their login rule changes', async () => {
+it("applies a login rule's new idle timeout to existing tokens in batches of about 1 MiB, and stops if the rule changes again", async () => {
   const grants = Array.from({ length: 100 }, (_, n) => ({ ...grant, prefix: `cart/${n}`.padEnd(4000, 'x') }))
   const { fixture, logIn, countWithoutExpiry, applied } = await fullRule(4, grants)
   await Promise.allSettled([logIn('new', { forget: 120_000 }), logIn('new', {})])
@@ -105,7 +105,7 @@ it('gives existing user tokens an expiry in batches of about 1 MiB, and stops if
   expect([fixture.steps, countWithoutExpiry()]).toEqual([[3], 1])
 })
 
-it('tries again at a later login if the command that gives existing user tokens an expiry has failed', async () => {
+it("retries at a later login if applying a login rule's new idle timeout to existing tokens has failed", async () => {
   const { fixture, logIn, countWithoutExpiry } = await fullRule(3)
   fixture.isBusy = true
   await logIn('run0', { forget: 120_000 })
@@ -116,7 +116,7 @@ it('tries again at a later login if the command that gives existing user tokens 
   await eventually(() => expect(countWithoutExpiry()).toBe(0))
 })
 
-it("warns that a login rule's `forget` and `share` settings cannot take effect until the cluster's upgrade is finished", async () => {
+it("warns that a login rule's idle timeout (`forget`) and per-user limit (`share`) need the cluster's upgrade to finish", async () => {
   const { fixture, machine, logIn, countWithoutExpiry } = await fullRule(3)
   fixture.commandVersion = 9
   await logIn('run0', { forget: 120_000 })
@@ -132,7 +132,7 @@ it("warns that a login rule's `forget` and `share` settings cannot take effect u
   expect([machine.state.commandVersion, countWithoutExpiry()]).toEqual([9, 2])
 })
 
-it('issues a new secret when the per-user limit of a login rule has changed', async () => {
+it("gives a user a new secret at the next login after the login rule's per-user resource limit has changed", async () => {
   const { fixture, logIn } = await fullRule(2)
   await logIn('run0', {})
   expect(fixture.warnings).toEqual([])

@@ -80,7 +80,7 @@ function setsWithTtl(count: number, ttl: number, store = 'default'): readonly Co
   return Array.from({ length: count }, (_, n) => ({ ...set(`k${n}`, 'v', { store }), ttl }) as Command)
 }
 
-describe('the expiry proposer', () => {
+describe("the leader's task that removes expired keys", () => {
   it('proposes no expire command while nothing has expired, or on a follower (rule 23)', async () => {
     await using testStates = new TestStates()
     const { machine, replica, round } = await setUp(testStates)
@@ -148,7 +148,7 @@ describe('the expiry proposer', () => {
     expect(await round()).toEqual([])
   })
 
-  it('proposes one command to switch on exact expiry times as soon as every member supports them', async () => {
+  it('switches the cluster to exact expiry times with one empty command as soon as every member supports them', async () => {
     await using testStates = new TestStates()
     const { machine, replica, round } = await setUp(testStates)
     expect(await round()).toEqual([])
@@ -159,7 +159,7 @@ describe('the expiry proposer', () => {
     expect(await round()).toEqual([])
   })
 
-  it("proposes one command that raises the cluster's command version to 7 as soon as every member supports that version", async () => {
+  it('switches the cluster to a newer command format (version 7) with one command as soon as every member supports it', async () => {
     await using testStates = new TestStates()
     const { machine, replica, round } = await setUp(testStates)
     for (const [understood, inForce] of [

@@ -49,7 +49,7 @@ it('shrinks the largest history first, in steps of 64 MiB, while the disks are f
   expect(await after(100)).toEqual([64, 64, 10])
 })
 
-it('trims the history as fast as writers fill it, even if each round needs several trim commands (rule 32)', async () => {
+it("trims a store's history of old values as fast as writers add to it, even if that takes several commands at once (rule 32)", async () => {
   await using testStates = new TestStates()
   const machine = await testStates.open(await memory(), { bootstrapRecord, flushEveryMs: 0 })
   await machine.run(update({ historyBytes: MiB }))

@@ -61,7 +61,7 @@ describe('expiry during a read', () => {
     expect(replica.proposed).toHaveLength(1)
   })
 
-  it("proposes a second log entry if the first entry's timestamp is too early to expire the key of a later read", async () => {
+  it("proposes a second entry to expire keys if a later read needs a key gone that expires after the first entry's timestamp", async () => {
     await using testStates = new TestStates()
     const { machine, replica, reads } = await setUp(testStates)
     replica.entryTime = bootstrappedAt + 10

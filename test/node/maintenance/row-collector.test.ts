@@ -78,7 +78,7 @@ class Leader {
 }
 
 it(
-  'removes the rows of a deleted range before the rows of a dropped store',
+  'garbage-collects the rows of a deleted range before the rows of a dropped store',
   inVirtualTime(async () => {
     const leader = new Leader({ steps: 3, commitMs: 2 })
     leader.dropped = [7]
@@ -93,7 +93,7 @@ it.each([
   [100, 11],
   [300, 31],
 ])(
-  'pipelines enough commands that slow commits do not slow down the removal of deleted rows: %i ms, %i commands',
+  'pipelines more commands to garbage-collect deleted rows when commits are slower: %i ms a commit, %i commands',
   (commitMs, window) =>
     inVirtualTime(async () => {
       const leader = new Leader({ steps: 100, commitMs })
@@ -103,7 +103,7 @@ it.each([
 )
 
 it(
-  'keeps at most 32 commands of a row removal in flight',
+  'keeps at most 32 commands in flight while it garbage-collects deleted rows',
   inVirtualTime(async () => {
     const leader = new Leader({ steps: 100, commitMs: 2000 })
     await leader.collect()
@@ -114,16 +114,18 @@ it(
 it.each([
   [2, 110],
   [3, 310],
-])('pauses a row removal only if a member lags by more than two entries (lag: %i)', (maxLag, tookMs) =>
-  inVirtualTime(async () => {
-    const leader = new Leader({ steps: 10, commitMs: 1 })
-    leader.view.maxLag = maxLag
-    expect(await leader.collect()).toBeCloseTo(tookMs, -1)
-  })(),
+])(
+  'slows the garbage collection of deleted rows only if a member lags by more than two entries: lag %i',
+  (maxLag, tookMs) =>
+    inVirtualTime(async () => {
+      const leader = new Leader({ steps: 10, commitMs: 1 })
+      leader.view.maxLag = maxLag
+      expect(await leader.collect()).toBeCloseTo(tookMs, -1)
+    })(),
 )
 
 it(
-  "does not pause a row removal if a member lags only by the removal's own pending commands",
+  "does not slow the garbage collection of deleted rows if a member lags only by the collection's own commands",
   inVirtualTime(async () => {
     const leader = new Leader({ steps: 100, commitMs: 100 })
     leader.view.maxLag = 12
@@ -132,7 +134,7 @@ it(
 )
 
 it(
-  'waits for pending writes to be flushed to LevelDB before each step of a row removal',
+  'waits for pending writes to reach LevelDB before each step of garbage-collecting deleted rows',
   inVirtualTime(async () => {
     const leader = new Leader({ steps: 3, commitMs: 0 })
     leader.dropped = [7]
@@ -141,22 +143,24 @@ it(
   }),
 )
 
-it.each(['steps down', 'is refused'])('proposes no further step of a row removal once the leader %s', (end) =>
-  inVirtualTime(async () => {
-    const leader = new Leader({ steps: 100, commitMs: 50 })
-    leader.onApplied = () => {
-      if (leader.proposed.length === 1) return
-      if (end === 'is refused') throw new TrivetError('outcome-unknown', 'Too late')
-      leader.raft.role = 'follower'
-    }
-    await leader.collect()
-    await sleep(1000)
-    expect(leader.proposed).toHaveLength(1 + 6)
-  })(),
+it.each(['steps down', 'is refused'])(
+  'stops garbage-collecting deleted rows when the leader steps down or a command fails: the leader %s',
+  (end) =>
+    inVirtualTime(async () => {
+      const leader = new Leader({ steps: 100, commitMs: 50 })
+      leader.onApplied = () => {
+        if (leader.proposed.length === 1) return
+        if (end === 'is refused') throw new TrivetError('outcome-unknown', 'Too late')
+        leader.raft.role = 'follower'
+      }
+      await leader.collect()
+      await sleep(1000)
+      expect(leader.proposed).toHaveLength(1 + 6)
+    })(),
 )
 
 it(
-  'keeps several commands in flight when it removes the rows of a dropped store',
+  'keeps several commands in flight while it garbage-collects the rows of a dropped store',
   inVirtualTime(async () => {
     const leader = new Leader({ steps: 0, commitMs: 100 })
     leader.dropped = Array(100).fill(7)

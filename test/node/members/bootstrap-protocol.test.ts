@@ -234,7 +234,7 @@ describe('the bootstrap of a cluster', () => {
     { clocks: [1_000_000, 0, 1_000_020], time: 1_000_000, which: 'another node' },
     { clocks: [1_000_000, 4_600_000], time: 1_000_000, which: 'one of two nodes' },
   ])(
-    "starts the cluster's time at the median of all clocks when the clock of $which is wrong (rule 23)",
+    "starts the cluster's time at the median of all clocks, even if one clock is wrong: the clock of $which (rule 23)",
     async ({ clocks, time }) => {
       const cluster = new InProcessCluster(clocks.map((_, at) => `n${at + 1}`))
       for (const [at, node] of cluster.all.entries()) node.clock = clocks[at] ?? 0
@@ -338,7 +338,7 @@ describe('the bootstrap of a cluster', () => {
     })
 
     it.each([true, false])(
-      'does not bootstrap a second cluster just because two requests to the existing members failed (rule 10): silent refusal %s',
+      'does not bootstrap a second cluster after its first two requests to the members fail; they refuse silently: %s (rule 10)',
       async (rejectsSilently) => {
         const { node, cluster } = await setUpUnlistedNode({
           rejectsSilently,
@@ -378,7 +378,7 @@ describe('the bootstrap of a cluster', () => {
       { who: 'may have voted with that key', allows: undefined },
       { who: 'the members have replaced', allows: ['n2', 'n3'] },
     ])(
-      'tells a wiped node to rejoin with a new peer key instead of its derived key (rule 10): a node that $who',
+      'must rejoin with a new peer key after its disk was wiped: a node that $who (rule 10)',
       async ({ allows }) => {
         const node = await setUpWipedNode((cluster) => {
           for (const name of ['n2', 'n3']) cluster.node(name).allows = allows
@@ -454,7 +454,7 @@ describe('the bootstrap of a cluster', () => {
       expect(node.joined).toMatchObject({ index: 9, configuration })
     })
 
-    it('gives a joining node the highest incarnation (process start number) that any member remembers for it', async () => {
+    it('tells a joining node the highest restart counter that any member remembers for it', async () => {
       const { node } = await setUpAddedNode({})
       expect(node.joined?.incarnation).toBe(7)
     })
@@ -488,7 +488,7 @@ describe('the bootstrap of a cluster', () => {
     })
   })
 
-  it('sends the bootstrap record and the configuration only to a member', async () => {
+  it("reveals the cluster's membership only to a peer that is a member", async () => {
     const cluster = new InProcessCluster(['n1'])
     await runAll(cluster)
     const { options, bootstrapState } = cluster.node('n1')
@@ -520,7 +520,7 @@ describe('the bootstrap of a cluster', () => {
     }
   })
 
-  it('does not let a wiped node bootstrap a second cluster with --found-without (rule 10)', async () => {
+  it('does not let a wiped node bootstrap a second cluster by leaving out a member with --found-without (rule 10)', async () => {
     const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
     await runAll(cluster)
     cluster.node('n1').wipe()
@@ -531,7 +531,7 @@ describe('the bootstrap of a cluster', () => {
   })
 
   it.each(['found', 'begin'] as const)(
-    'completes the bootstrap on a retry if the initiating node crashed before it had saved a step: %s',
+    'completes on a retry if the initiating node crashed midway; the step that it had not saved: %s',
     async (step) => {
       const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
       cluster.node('n1').crashBefore = step
@@ -544,7 +544,7 @@ describe('the bootstrap of a cluster', () => {
   )
 
   it.each(['found', 'begin'] as const)(
-    'completes the bootstrap on a retry if a node other than the initiator crashed before it had saved a step: %s',
+    'completes on a retry if a node other than the initiator crashed midway; the step that it had not saved: %s',
     async (step) => {
       const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
       cluster.node('n2').crashBefore = step

@@ -133,14 +133,14 @@ describe('a membership change', () => {
     expect(await answer).toEqual({ type: 'changed', index: 11 })
   })
 
-  it('keeps the recorded address of a member that reports a wildcard address', async () => {
+  it("does not overwrite a member's recorded address with a wildcard address such as 0.0.0.0", async () => {
     const controlled = new TestController(three)
     controlled.setStatus('n2', { http: 'http://0.0.0.0:7001', p2p: '/dns4/moved/tcp/1' })
     await controlled.advanceTime(60)
     expect(controlled.members[1]).toMatchObject({ http: 'http://n2', p2p: '/dns4/moved/tcp/1' })
   })
 
-  it("queues a membership change behind the leader's automatic change, but refuses a second concurrent request", async () => {
+  it('waits behind an address update that the leader started itself, while a second concurrent request is refused', async () => {
     const controlled = new TestController(three)
     controlled.setStatus('n2', { http: 'http://moved' })
     await controlled.advanceTime(60)
@@ -191,7 +191,7 @@ describe('a membership change', () => {
     expect(await answer).toMatchObject({ code: 'outcome-unknown' })
   })
 
-  it('accepts a membership change that is already in effect only if the request is a retry', async () => {
+  it('succeeds for an already added or removed member only if the request is marked as a retry', async () => {
     const controlled = new TestController([...three, member('n4', { voter: false })])
     expect(await controlled.controller.change(add, attempt)).toMatchObject({
       code: 'member-exists',
@@ -232,7 +232,7 @@ describe('a membership change', () => {
     expect(silent.drained).toEqual([])
   })
 
-  it('waits for the status of a voter that has just recovered before it refuses a removal', async () => {
+  it('waits briefly for a voter that the quorum needs to become healthy again, instead of refusing a removal at once', async () => {
     const controlled = new TestController(three)
     const healthyStatus = controlled.statuses.get('peer-n2')
     controlled.setStatus('n2', { rebuilding: 9 })
@@ -246,7 +246,7 @@ describe('a membership change', () => {
     expect(await answer).toMatchObject({ type: 'changed' })
   })
 
-  it('completes a removal after waiting for a voter that reconnects during the drain', async () => {
+  it('completes a removal if another voter drops out and returns while the leaving member drains its requests', async () => {
     const controlled = new TestController(three)
     const healthyStatus = controlled.statuses.get('peer-n2')
     const answer = controlled.controller.change(removeLast, attempt)
@@ -305,7 +305,7 @@ describe('a learner', () => {
   })
 })
 
-describe('catch-up rounds', () => {
+describe('the check whether a learner has caught up', () => {
   it("counts a learner as caught up only while it replicates the leader's new entries within a short time", () => {
     const catchUp = new CatchUp(0, 100)
     catchUp.check({ now: 0, matchIndex: 0, lastIndex: 1000 })
@@ -341,7 +341,7 @@ describe('a member that lost its log', () => {
     expect(controlled.members[2]).toMatchObject({ voter: true, since: 77 })
   })
 
-  it('makes a learner that has lost its log catch up again, whatever its earlier progress', async () => {
+  it('does not promote a learner on the basis of the progress that it had made before it lost its log', async () => {
     const controlled = new TestController([...three, member('n4', { voter: false })])
     controlled.raft.progress.set('peer-n4', { matchIndex: 10 })
     controlled.setStatus('n4', { rebuilding: 5 })
@@ -363,12 +363,12 @@ describe('a member that lost its log', () => {
   })
 })
 
-describe('the log of a member (rule 7)', () => {
+describe('detecting a member whose Raft log is new or outdated (rule 7)', () => {
   const log = { id: 'a', start: 2, nonce: 22, boot: 5 }
   const named = ['n1', 'n2', 'n3'].map((id) => member(id, { log }))
   const registered = { id: 'a', starts: 2, nonces: [22, 11] }
 
-  it("records a member's restart in the configuration, unless the member runs on an older copy of its log", async () => {
+  it("records a member's restart in the configuration, unless the member has restarted from an old copy of its disk", async () => {
     const controlled = new TestController(named)
     controlled.setStatus('n2', { log: { id: 'a', starts: 3, nonces: [33, 22, 11] } })
     controlled.setStatus('n3', { log: { id: 'a', starts: 3, nonces: [44, 55, 11] } })
@@ -376,7 +376,7 @@ describe('the log of a member (rule 7)', () => {
     expect(controlled.members.map((each) => each.log?.nonce)).toEqual([22, 33, 22])
   })
 
-  it('demotes a member that reports a new log, even if no log id was recorded for it before', async () => {
+  it('demotes a voter that reports a newly created log, even if the configuration has no id of its previous log', async () => {
     const controlled = new TestController(named.with(2, member('n3')))
     controlled.setStatus('n2', { log: registered })
     controlled.setStatus('n3', { log: { id: 'b', starts: 1, nonces: [1] }, rebuilding: 77 })
@@ -384,7 +384,7 @@ describe('the log of a member (rule 7)', () => {
     expect(controlled.members[2]).toMatchObject({ voter: false, log: { id: 'b' } })
   })
 
-  it('does not count a member with outdated restored data when it checks the quorum for a removal', async () => {
+  it('refuses a removal if the remaining quorum would depend on a member that was restored from an old copy', async () => {
     const controlled = new TestController(named)
     controlled.setStatus('n2', { log: { id: 'a', starts: 1, nonces: [11] } })
     const answer = controlled.controller.change(removeLast, attempt)
@@ -393,7 +393,7 @@ describe('the log of a member (rule 7)', () => {
   })
 })
 
-describe('the command version of a member (rule 21)', () => {
+describe('the command format version that each member supports (rule 21)', () => {
   const withVersions = (...versions: number[]) =>
     new TestController(versions.map((commandVersion, at) => member(`n${at + 1}`, { commandVersion })))
   const versionsOf = ({ members }: TestController) => members.map(({ commandVersion }) => commandVersion)
@@ -404,7 +404,7 @@ describe('the command version of a member (rule 21)', () => {
     { inForce: 7, reported: 5, recorded: 7 },
     { inForce: 8, reported: 7, recorded: 8 },
   ])(
-    "records the command version that a member reports, but never one below the cluster's: $recorded for $reported in a cluster at $inForce",
+    'is recorded as the member reports it, but never below the version in use: recorded $recorded, reported $reported, in use $inForce',
     async ({ inForce, reported, recorded }) => {
       const controlled = withVersions(8, 8, 8)
       controlled.machine.commandVersion = inForce
@@ -426,7 +426,7 @@ describe('the command version of a member (rule 21)', () => {
     expect(versionsOf(controlled)).toEqual([7, 8, 7])
   })
 
-  it("records a member's upgrade without waiting for a silent member, unless that would finish the cluster's upgrade", async () => {
+  it("records one member's upgrade without waiting for a silent member while other members are still on the old version", async () => {
     const controlled = withVersions(7, 7, 7)
     controlled.machine.commandVersion = 7
     controlled.setStatus('n1', { commandVersion: 8 })
@@ -435,7 +435,7 @@ describe('the command version of a member (rule 21)', () => {
     expect(versionsOf(controlled)).toEqual([8, 7, 7])
   })
 
-  it("does not lower a member's command version before the leader has applied the entries of earlier leaders", async () => {
+  it('is not lowered for a downgraded member until the leader has applied the entries of earlier terms', async () => {
     const controlled = withVersions(8, 8, 8)
     controlled.machine.lastAppliedTerm = 2
     controlled.setStatus('n3', { commandVersion: 7 })

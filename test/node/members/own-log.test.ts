@@ -46,7 +46,7 @@ it.each([
   ['names a different start with the number of an earlier start', { start: 2, nonce: 21 }, 1],
   ['names another log', { id: 'other' }, 1],
 ])(
-  "gives the node's Raft log a new id only if the committed configuration shows that the log is outdated: it %s",
+  'a node treats its Raft log as an old copy only if the committed configuration lists another log or an unknown restart: it %s',
   (_, log, renewals) => {
     const { own, seen } = setUp()
     own.check(configurationNaming(5, log))
@@ -59,7 +59,7 @@ it.each([
   ['waits to be admitted', { rebuilding: 1 }],
   ['is named by a later, uncommitted configuration', { configurations: [configurationNaming(6, {})] }],
 ])(
-  'keeps the id of a new Raft log although the committed configuration still lists the old log: the new log %s',
+  "a node does not reset its new Raft log's id again while the committed configuration still lists its old log: the new log %s",
   (_, options) => {
     const { own, seen } = setUp(options)
     own.check(configurationNaming(5, { id: 'other' }))
@@ -73,7 +73,7 @@ it.each([
   ['is not admitted', { rebuilding: 1 }, 0],
   ['is an older copy itself', { log: { ...identity, starts: 2 } }, 0],
 ])(
-  "treats the only voter's log as outdated only if a trustworthy read replica is ahead of it: the replica %s",
+  'the only voter treats its log as an old copy only if a read replica with a valid log is ahead of it: the replica %s',
   (_, status, renewals) => {
     const { own, seen } = setUp({ voters: ['a'] })
     for (const replica of configurationNaming(1, {}).members)
@@ -82,7 +82,7 @@ it.each([
   },
 )
 
-it('stops the node as a duplicate process after its Raft log was found outdated four times in a row', async () => {
+it('a node stops if the cluster lists another Raft log for it four times in a row, because a second process must use its identity', async () => {
   const { own, seen } = setUp()
   for (let round = 0; round < 4; round++) {
     own.check(configurationNaming(5, { id: 'other' }))

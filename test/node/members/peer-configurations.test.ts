@@ -18,7 +18,7 @@ function members(...ids: string[]): Member[] {
 
 const own = { index: 5, members: members('a', 'b', 'self') }
 
-describe('the configurations of peers', () => {
+describe('the member lists that peers announce', () => {
   it('sends the current members only to a peer that has an older configuration', () => {
     const known = new PeerConfigurations('self')
     expect(known.recordIndex(4, 5)).toBe(true)
@@ -26,7 +26,7 @@ describe('the configurations of peers', () => {
     expect(known.recordIndex(6, 5)).toBe(false)
   })
 
-  it("remembers the members that peers announce until this node's log has caught up (rule 15)", () => {
+  it("remembers a peer's newer member list until this node's own log has caught up with it (rule 15)", () => {
     const known = new PeerConfigurations('self')
     expect(known.recordAnnouncement('a', { index: 7, members: members('a', 'c', 'self') })).toBe(true)
     expect(known.recordAnnouncement('a', { index: 7, members: members('a', 'c', 'self') })).toBe(false)
@@ -36,7 +36,7 @@ describe('the configurations of peers', () => {
     expect(known.announcedMembers).toEqual([])
   })
 
-  it('forgets the members that a peer has announced once that peer may no longer connect', () => {
+  it("forgets a peer's member list once that peer is no longer allowed to connect", () => {
     const known = new PeerConfigurations('self')
     known.recordAnnouncement('x', { index: 7, members: members('x', 'y') })
     known.retain(own, new Set(['a', 'b']))
@@ -44,7 +44,7 @@ describe('the configurations of peers', () => {
     expect(known.newest(own)).toBe(own)
   })
 
-  it('distinguishes a removed node from a node that only lags behind (rule 15)', () => {
+  it('concludes that this node was removed only if the newest known member list omits it (rule 15)', () => {
     const known = new PeerConfigurations('self')
     const without = { index: 5, members: members('a', 'b') }
     expect(known.isRemoved(without), 'nobody has said anything').toBe(false)

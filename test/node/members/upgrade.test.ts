@@ -25,7 +25,7 @@ it.each([
   [inUse, undefined],
   [undefined, undefined],
 ])(
-  'reports a cluster as never upgraded only if it was bootstrapped with the current command version: %s gives %s',
+  'reports a cluster as never upgraded only if it was created with the command format that it uses now: created with %s, reported %s',
   (bootstrapVersion, expected) => {
     const { members } = configurationOf(['a'])
     const facts = { members, inUse: commandVersion, configurationIndex: 5, hasLeader: true }

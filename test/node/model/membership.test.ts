@@ -177,7 +177,7 @@ describe('an automatic change by the leader', () => {
     expect(demoted).toMatchObject({ voter: false, since: 77 })
   })
 
-  it("never lowers the process start number below which a member's messages are ignored, on promotion or demotion", () => {
+  it('promoting or demoting a member never lowers the restart counter below which its messages are ignored as stale', () => {
     const members = [member(1), member(2, { voter: false, since: 77 })]
     const promoted = changed({ members }, { type: 'promote', peer: 'peer-2' }).members[1]
     expect(promoted).toMatchObject({ voter: true, since: 77 })

@@ -40,7 +40,7 @@ function applied(index: number, fields: Partial<AuditRecord> = {}): AppliedComma
   }
 }
 
-it('marks audit lines as replayed if an earlier process may already have written them (rule 35)', () => {
+it('marks audit log lines as replayed if the node may already have written them before its restart (rule 35)', () => {
   const { log, lines } = open()
   log.logAppliedCommands([applied(1), applied(2)], 1)
   log.logAppliedCommands([applied(1), applied(2), applied(3)], 1)

@@ -25,7 +25,7 @@ function setUp() {
   return { clock, barrier, isLocal, id: barrier.startRound() }
 }
 
-describe('the staleness of a state', () => {
+describe("the staleness of a node's local data", () => {
   it('measures staleness from the time at which the last completed ReadIndex request was sent (rule 36)', () => {
     const { clock, barrier, isLocal, id } = setUp()
     expect(isLocal()).toBe(false)
@@ -55,7 +55,7 @@ describe('the staleness of a state', () => {
     [1, 21],
     [80, 101],
   ])(
-    'keeps the data fresh for constant maxStale reads with few ReadIndex requests: %d ms to the leader, %d requests a second',
+    'serves a steady stream of maxStale reads locally, with few ReadIndex requests: %d ms to the leader, %d requests a second',
     (latency, max) => {
       const { clock, barrier, isLocal, id } = setUp()
       const responses = new Map([[latency, id]])

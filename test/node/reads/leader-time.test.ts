@@ -4,8 +4,8 @@ import type { Message } from '../../../src/raft/types.ts'
 
 const answer: Message = { type: 'readIndexAnswer', id: 1, index: 7, from: 'a', to: 'b', term: 3 }
 
-describe("the leader's time", () => {
-  it('the leader adds its time to a ReadIndex response only if all members support that field', () => {
+describe("the leader's clock reading in ReadIndex responses", () => {
+  it('is included only if all members run a release that supports the field', () => {
     const logTime = () => 1000
     expect(withLeaderTime(answer, { version: () => 4, logTime: logTime })).toEqual({ ...answer, time: 1000 })
     expect(withLeaderTime(answer, { version: () => 3, logTime: logTime })).toBe(answer)
@@ -15,7 +15,7 @@ describe("the leader's time", () => {
     expect(withLeaderTime(other, { version: () => 4, logTime: logTime })).toBe(other)
   })
 
-  it("the recorded leader time never decreases within a term, but a new leader's time replaces it", () => {
+  it('never goes back at a follower within one term, but may go back with a new leader', () => {
     const time = new LeaderTime()
     expect(time.latest).toBe(0)
     time.recordFromMessage({ ...answer, time: 1000 })

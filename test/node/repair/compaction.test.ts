@@ -30,7 +30,7 @@ describe('compaction', () => {
     expect(compactUpTo({ ...wide, needed: [10] })).toBe(3000 - 1025)
   })
 
-  it('keeps a margin of log entries beyond those that the slowest follower or a snapshot needs (rule 26)', () => {
+  it('keeps some extra log entries before the oldest entry that a follower or a snapshot still needs (rule 26)', () => {
     expect(compactUpTo(limits())).toBe(80)
     expect(compactUpTo(limits({ needed: [100, 120] }))).toBe(80)
     expect(compactUpTo(limits({ needed: [90, 50] }))).toBe(30)

@@ -23,7 +23,7 @@ function comparisonOf(
   return digests
 }
 
-describe('the digests of the members', () => {
+describe("comparing the members' digests (hashes of their data)", () => {
   it('reports agreement when all known digests at an index are equal', () => {
     expect(comparisonOf({ a: { 1024: 'x' }, b: { 1024: 'x' } }).compare(abc)).toMatchObject({
       type: 'agreed',
@@ -59,7 +59,7 @@ describe('the digests of the members', () => {
     expect(comparisonOf(five).compare([...abc, 'd', 'e'])).toMatchObject({ type: 'disputed', index: 1024 })
   })
 
-  it("ignores a member's digest for the majority while its data is an unconfirmed copy of another member's data (rule 9)", () => {
+  it('does not count a member towards a majority while its data is an unconfirmed snapshot of another member (rule 9)', () => {
     const reported = { a: { 1024: 'x' }, b: { 1024: 'y' }, c: { 1024: 'y' } }
     expect(comparisonOf(reported).compare(abc, new Set(['c']))).toEqual({
       type: 'disputed',

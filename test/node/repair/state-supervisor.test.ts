@@ -58,7 +58,7 @@ async function leaveBehind(cluster: SimulatedCluster) {
 }
 
 it(
-  'removes the log segments that restarts have left behind, although they hold few entries',
+  'compacts away the nearly empty log segments that repeated restarts leave behind',
   inVirtualTime(async () => {
     await using cluster = await SimulatedCluster.start({ seed: 1, nodes: 1, parts: { keepBytes: 65_536 } })
     for (let round = 0; round < 8; round++) {
@@ -199,7 +199,7 @@ describe('a node whose state differs from that of the majority', () => {
   )
 
   it(
-    'does not repair a node a second time because of digests from the data that it has already replaced (rule 9)',
+    'is not repaired a second time because of an outdated digest from before its repair (rule 9)',
     inVirtualTime(async () => {
       await using cluster = await SimulatedCluster.start({ seed: 47 })
       const { leader, follower } = await rolesOf(cluster)
@@ -307,7 +307,7 @@ describe('a node whose files are intact', () => {
   )
 
   it(
-    'verifies all rows at a start if the check of the files is inconclusive',
+    'verifies every database row at startup if the check of the LevelDB files is inconclusive',
     inVirtualTime(async () => {
       let files: LevelFileCheckResult = { type: 'intact', bytes: 1 }
       await using cluster = await SimulatedCluster.start({

@@ -35,7 +35,7 @@ async function withStraggler(parts = {}) {
 
 describe('a failure of the write-ahead log', () => {
   it.each(['append', 'confirmTail'] as const)(
-    'a node stops if its write-ahead log fails in %s',
+    'stops a follower if it happens while entries are appended or confirmed on disk: %s',
     inVirtualTime(async (method: 'append' | 'confirmTail') => {
       await using cluster = await SimulatedCluster.start({ seed: 4 })
       const leader = await cluster.leader()

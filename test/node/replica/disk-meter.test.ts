@@ -22,8 +22,8 @@ function metered() {
   return { clock, meter, save }
 }
 
-describe('the disk meter', () => {
-  it('makes allowance for the size of a large write when it judges the disk, but reports the full duration to peers', () => {
+describe('the meter that detects a slow disk', () => {
+  it("scales a large write's duration by its size to judge the disk's speed, but reports the unscaled duration to peers", () => {
     const { meter, save } = metered()
     save({ times: 8, ms: 320, bytes: 32_000 })
     expect(meter.sustained('log')).toEqual({ ms: 320, unitMs: 10 })
@@ -40,7 +40,7 @@ describe('the disk meter', () => {
     expect(meter.reportedMs('log')).toBe(700)
   })
 
-  it('a long write of the state counts as a hanging disk only while it makes no progress', () => {
+  it('counts a long write to LevelDB as hanging only for the time since it last made progress', () => {
     const { clock, meter } = metered()
     const state = { batchProgress: 1, overlay: { bytes: 0, bound: 0 }, observeWrites: () => {} }
     meter.tick(state)

@@ -38,21 +38,21 @@ function clock(sleepTicks: number) {
   return { ticker, seen, advance, total: () => seen.ticks.reduce((sum, count) => sum + count, 0) }
 }
 
-describe('the ticker of a replica', () => {
-  it('the ticker fires at every tick while the replica is busy', () => {
+describe("the timer that drives Raft's ticks", () => {
+  it('fires at every tick while the node is busy', () => {
     const { seen, advance } = clock(1)
     advance(100)
     expect(seen.ticks).toEqual(new Array(20).fill(1))
   })
 
-  it('the ticker fires rarely while the replica is idle, but counts every tick', () => {
+  it('fires rarely while the node is idle, but still counts every tick that has passed', () => {
     const { seen, advance, total } = clock(20)
     advance(1005)
     expect(total()).toBe(201)
     expect(seen.ticks.length).toBeLessThan(12)
   })
 
-  it('counts each tick that passes while the ticker sleeps exactly once, even if the count is read during the sleep', () => {
+  it('counts each tick of an idle period exactly once, even if the count is read in the middle of that period', () => {
     const { ticker, advance, total } = clock(20)
     advance(5)
     advance(52)
@@ -64,7 +64,7 @@ describe('the ticker of a replica', () => {
     expect(total()).toBe(2)
   })
 
-  it('the ticker ends its sleep when work arrives', () => {
+  it('ends its idle sleep when work arrives', () => {
     const { ticker, seen, advance } = clock(20)
     advance(5)
     seen.ticks = []
@@ -86,7 +86,7 @@ describe('the ticker of a replica', () => {
     expect(ticker.takeElapsed()).toBe(10)
   })
 
-  it('the ticker fires no more after it is stopped', () => {
+  it('fires no more after it is stopped', () => {
     const { ticker, seen, advance } = clock(20)
     advance(5)
     ticker.stop()

@@ -71,7 +71,7 @@ function backupWith(fields: Partial<BackupHeader> = {}): AsyncIterable<Uint8Arra
   return encodeBackup({ ...header, ...fields }, rows())
 }
 
-it('restores a backup with commands that older members understand, unless the backup contains the empty key', async () => {
+it('restores a backup with commands that older releases understand, unless a key in the backup is the empty string', async () => {
   await using testStates = new TestStates()
   const source = await testStates.open(await memory())
   const restore = async () => {
@@ -86,7 +86,7 @@ it('restores a backup with commands that older members understand, unless the ba
   expect((await restore()).versions).toEqual([3, 3, 3])
 })
 
-it("reuses no revision when a backup is restored twice, and keeps the revisions of the backup's keys", async () => {
+it('never reissues a revision when the same backup is restored a second time, and restored keys keep their revisions', async () => {
   await using testStates = new TestStates()
   const first = await testStates.open(await memory())
   const second = await testStates.open(await memory())

@@ -21,7 +21,7 @@ it.each([
   ['many lists', `${'],"a":['.repeat(1000)}`],
   ['a large object outside its lists', `],"a":{${'"b":0,'.repeat(1000)}"b":0},"c":[`],
   ['one very large item', `[${'0,'.repeat(200_000)}0]`],
-])('refuses a backup header with %s before parsing it', (_, tokens) => {
+])('refuses a backup header with implausibly many JSON items before parsing it: %s', (_, tokens) => {
   expect(() => check(tokens)).toThrow('more fields and items than any cluster writes')
 })
 

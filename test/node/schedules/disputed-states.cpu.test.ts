@@ -99,7 +99,7 @@ it(
 )
 
 it(
-  'counts a member that got a snapshot towards a majority once all members have confirmed its digest',
+  'lets a member that was filled by a snapshot help outvote wrong data, once all members have confirmed its digest',
   inVirtualTime(async () => {
     const { cluster, leader, faulty, away } = await startWithOneMemberDown()
     await using _ = cluster
@@ -151,7 +151,7 @@ it(
 )
 
 it(
-  'keeps the quorum of two voters when the operator deletes the wrong data, as the alarm advises',
+  "a two-voter cluster whose data has diverged serves again after the operator deletes the wrong member's database",
   inVirtualTime(async () => {
     await using cluster = await startScheduleCluster({ nodes: 2, parts })
     await makeLeader(cluster, 'n1')
@@ -167,7 +167,7 @@ it(
 )
 
 it(
-  'sends snapshots again once the member with conflicting data has stayed down',
+  'resumes sending snapshots, which a data mismatch had blocked, once the mismatching member has stayed down',
   inVirtualTime(async () => {
     const { cluster, leader, faulty, away } = await startWithOneMemberDown()
     await using _ = cluster

@@ -17,7 +17,7 @@ import {
 } from './steps.ts'
 
 it(
-  'stops an emptied node from serving a second cluster once a member of the first cluster reaches it',
+  'a wiped node that has bootstrapped a second cluster stops serving it once a member of the original cluster connects',
   inVirtualTime(async () => {
     await using cluster = await startScheduleCluster({ nodes: 1 })
     for (const id of ['n2', 'n3']) await addVoter(cluster, id)
@@ -32,7 +32,7 @@ it(
 )
 
 it(
-  'does not advise emptying all data directories while a node that may have writes is absent',
+  'after an interrupted bootstrap, advises starting the absent node, which may have writes, instead of wiping all nodes',
   inVirtualTime(async () => {
     await using cluster = await startScheduleCluster()
     const finishWrite = await hangBootstrap(cluster)
@@ -52,7 +52,7 @@ it(
 )
 
 it(
-  'resumes serving a new cluster once the last member of the earlier cluster is stopped',
+  "a wiped node that has bootstrapped a second cluster serves it again once the original cluster's last member is stopped",
   inVirtualTime(async () => {
     await using cluster = await startScheduleCluster({ nodes: 1 })
     await addVoter(cluster, 'n2')

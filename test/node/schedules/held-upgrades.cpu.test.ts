@@ -147,7 +147,7 @@ it.each([0, 10_000])(
 )
 
 it(
-  "does not report a downgrade as possible while the leader has not learned of a member's --hold-upgrade",
+  "does not promise that a downgrade is possible while a partition hides a member's --hold-upgrade flag from the leader",
   inVirtualTime(async () => {
     await using cluster = await startHeld()
     await restart(cluster, ['n2', 'n3'], false)
@@ -165,7 +165,7 @@ it(
 )
 
 it(
-  'does not report a downgrade as possible at a member that was down while the upgrade finished',
+  'a member that was down while the upgrade finished does not wrongly report that a downgrade is still possible',
   inVirtualTime(async () => {
     await using cluster = await startHeld()
     await restart(cluster, ['n2', 'n3'], false)

@@ -143,7 +143,7 @@ it.each(['leader', 'follower'])(
 it.each([
   ['has waited too long', 'overloaded'],
   ['is still waiting when its node stops', 'shutting-down'],
-])('rejects a queued range delete with an error that says why it never ran: it %s, %s', (_, code) =>
+])('rejects a queued range delete with an error that says why it never ran: it %s, and gets %s', (_, code) =>
   inVirtualTime(async () => {
     await using cluster = await SimulatedCluster.start({ seed: 1, parts: { sizes }, electionMs: 5000 })
     const { leader, followers } = await setUp(cluster)
@@ -160,7 +160,7 @@ it.each([
 )
 
 it(
-  'gives each step of a row removal its own log entry',
+  'garbage-collects the rows of a deleted range in small steps, each in its own log entry',
   inVirtualTime(async () => {
     await using cluster = await SimulatedCluster.start({ seed: 1, parts: { sizes }, electionMs: 5000 })
     const { leader } = await setUp(cluster)

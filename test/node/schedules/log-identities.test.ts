@@ -23,7 +23,7 @@ const logsOf = (cluster: SimulatedCluster, id: string) =>
 
 describe('a restart', () => {
   it(
-    "keeps every member's log id and vote across power losses of the whole cluster",
+    'does not make any member look as if it had lost its log, even after power losses of the whole cluster',
     inVirtualTime(async () => {
       await using cluster = await startScheduleCluster()
       for (let round = 0; round < 3; round++) {
@@ -41,7 +41,7 @@ describe('a restart', () => {
   )
 
   it(
-    "keeps a node's log id even after more offline restarts than the log can remember",
+    "does not make a node's log count as lost, even after more restarts without a quorum than the log keeps records of",
     inVirtualTime(async () => {
       await using cluster = await startScheduleCluster()
       await cluster.crash('n1', 'n2')
@@ -57,7 +57,7 @@ describe('a restart', () => {
 })
 
 it(
-  'gives a new log id to an old disk that is put back after it was replaced',
+  "treats a node's log as a new log, and catches it up, if the node's old disk is put back after it was replaced",
   inVirtualTime(async () => {
     await using cluster = await startScheduleCluster()
     await makeLeader(cluster, 'n1')
@@ -82,7 +82,7 @@ describe('a cluster with older members', () => {
     memberHistoryOf(cluster, id).at(-1)?.log !== undefined
 
   it(
-    'keeps all voters through an upgrade that introduces log ids, even after one has lost its log',
+    'demotes no voter when an upgrade starts tracking the identity of each log, even a voter that lost its log earlier',
     inVirtualTime(async () => {
       await using cluster = await startScheduleCluster({ commandVersion: 8 })
       await repair(cluster, 'n3')

@@ -102,7 +102,7 @@ it.each([9, 8])(
 )
 
 it(
-  "does not commit a deposed leader's entries on a follower that has just lost its log",
+  'keeps the replicas identical when a deposed leader sends its uncommitted entries to a follower that has just lost its log',
   inVirtualTime(async () => {
     await using cluster = await startScheduleCluster()
     const { network } = cluster
@@ -159,7 +159,7 @@ it(
 )
 
 it(
-  'accepts writes after a recovery from a member that has lost its log for the third time in a day',
+  'keeps old writes and accepts new ones after trivet recover on a member that has lost its log three times in a day',
   inVirtualTime(async () => {
     await using cluster = await startScheduleCluster()
     await repair(cluster, 'n3')

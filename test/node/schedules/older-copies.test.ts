@@ -59,7 +59,7 @@ it(
 )
 
 it(
-  'does not commit an overwritten entry that comes back with a node restored from an old copy',
+  'does not commit an entry that a later leader overwrote, when a node restored from an old disk copy brings it back',
   inVirtualTime(async () => {
     await using cluster = await startScheduleCluster()
     await makeLeader(cluster, 'n1')
@@ -83,7 +83,7 @@ it(
 )
 
 it.each(['declared restored', 'corrupt'])(
-  'does not count the vote of a node restored from a copy made while its log was being repaired: the log was %s',
+  'keeps an acknowledged write when a node is restored from a disk copy taken during a repair of its log: the log was %s',
   inVirtualTime(async (cause: string) => {
     await using cluster = await startScheduleCluster()
     await write(cluster, 'n3', 'filler')

@@ -16,7 +16,7 @@ function replicaOf(cluster: SimulatedCluster, id: string) {
 }
 
 it(
-  "treats a member's restart as recorded only once the configuration entry is committed",
+  'a restarted member considers its restart registered with the cluster only once the entry that records it is committed',
   inVirtualTime(async () => {
     await using cluster = await startScheduleCluster()
     await makeLeader(cluster, 'n1')
@@ -34,7 +34,7 @@ it(
 )
 
 it(
-  "the leader appends a forwarded write only if the sender's log id and latest start match the cluster's configuration",
+  "the leader drops a forwarded write if the sender's Raft log or process is not the one registered in the configuration",
   inVirtualTime(async () => {
     await using cluster = await startScheduleCluster()
     await makeLeader(cluster, 'n1')

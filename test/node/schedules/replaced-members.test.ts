@@ -51,7 +51,7 @@ async function putBackAfterReplacements(): Promise<SimulatedCluster> {
 }
 
 it(
-  'a node on an old copy that lists only removed members rejoins only if it starts with --restored (rule 15)',
+  'a node restored from a disk copy whose peers have all been replaced since rejoins only with --restored (rule 15)',
   inVirtualTime(async () => {
     await using cluster = await putBackAfterReplacements()
     await cluster.start('n3')
@@ -64,7 +64,7 @@ it(
 )
 
 it(
-  'lets a node without a log catch up from its configured peers after all its known members were replaced',
+  'a node that has lost its log catches up from the peers in its configuration file after all its former peers were replaced',
   inVirtualTime(async () => {
     await using cluster = await putBackAfterReplacements()
     await remove(cluster, 'n3', /^log$/)
@@ -74,7 +74,7 @@ it(
 )
 
 it(
-  'lets a restored node accept unknown peers from its configuration file only until it finds a leader',
+  'a node started with --restored accepts non-members that its configuration file lists, but only until it finds a leader',
   inVirtualTime(async () => {
     await using cluster = await startScheduleCluster()
     await cluster.build('n4')

@@ -36,10 +36,10 @@ async function putBackUnseen(cluster: SimulatedCluster): Promise<void> {
 }
 
 describe.each([9, 8])(
-  'a data directory that is started with --restored, under command version %i',
+  'a node started with --restored, which declares its data an old copy (command version %i)',
   (commandVersion) => {
     it(
-      'does not let a node with --restored vote, even if no running member can tell that its data is old',
+      'does not vote before it has caught up, even if no running member can tell that its data is old',
       inVirtualTime(async () => {
         await using cluster = await startScheduleCluster({ commandVersion })
         await putBackUnseen(cluster)
@@ -71,7 +71,7 @@ describe.each([9, 8])(
     )
 
     it(
-      'demotes a node once for each label of --restored, and warns when a label was used before',
+      'demotes the node once for each new value of --restored=<label>, and only warns when a label is repeated',
       inVirtualTime(async () => {
         const notices: string[] = []
         const onLog = (_: string, line: string) => line.includes('--restored=') && notices.push(line)
@@ -96,7 +96,7 @@ describe.each([9, 8])(
 )
 
 it(
-  'bootstraps an empty data directory despite --restored, and restarts with the same label',
+  'ignores --restored on an empty data directory, and on the next start with the same flag value',
   inVirtualTime(async () => {
     await using cluster = await startScheduleCluster({ nodes: 1 })
     await empty(cluster, 'n1')
@@ -128,7 +128,7 @@ it(
 )
 
 it(
-  'refuses --restored for the only voter, which can still serve without the flag',
+  'refuses to start the only voter with --restored, and serves its data when started without the flag',
   inVirtualTime(async () => {
     await using cluster = await startScheduleCluster({ nodes: 1 })
     await write(cluster, 'n1', 'paid')
@@ -141,7 +141,7 @@ it(
 )
 
 it(
-  'refuses a label of --restored that looks like a boolean',
+  'refuses a value of --restored=<label> that is empty or looks like a boolean',
   inVirtualTime(async () => {
     await using cluster = await startScheduleCluster()
     for (const restored of ['false', 'True', '0', '']) {
@@ -176,7 +176,7 @@ it(
 )
 
 it.each(['/data/log', '/data/rebuilding'])(
-  'still treats a node as restored on a second start with the same label if the first start hit a disk error: %s',
+  "still treats a node's data as an old copy when a start with --restored is repeated after a disk error: %s",
   inVirtualTime(async (path: string) => {
     await using cluster = await startScheduleCluster()
     await putBackUnseen(cluster)
@@ -191,7 +191,7 @@ it.each(['/data/log', '/data/rebuilding'])(
 )
 
 it(
-  'still treats a node as restored if it restarts without --restored before the cluster has accepted it',
+  "still treats a node's data as an old copy if it restarts without --restored before the cluster has readmitted it",
   inVirtualTime(async () => {
     await using cluster = await startScheduleCluster()
     const identity = () => cluster.node('n3').inside?.replica.status.identity.id
@@ -207,7 +207,7 @@ it(
 )
 
 it(
-  'does not promote a restored node to a voter until the node has deleted its marker file `rebuilding`',
+  'does not promote a restored node to a voter until the node has deleted the file that marks its log as untrusted',
   inVirtualTime(async () => {
     await using cluster = await startScheduleCluster()
     await makeLeader(cluster, 'n1')
@@ -239,7 +239,7 @@ it(
 )
 
 it(
-  'refuses --restored for one of two voters, and loses no write without the flag',
+  'refuses --restored in a two-voter cluster, where a start without the flag loses no write',
   inVirtualTime(async () => {
     await using cluster = await startScheduleCluster({ nodes: 2 })
     const putBack = await copy(cluster, 'n2')
@@ -275,7 +275,7 @@ it(
 )
 
 it(
-  'lets a node restored from before an upgrade follow a leader that was restored from an even older copy',
+  'a node restored from a disk copy taken before an upgrade rejoins under a leader that was restored from an even older copy',
   inVirtualTime(async () => {
     await using cluster = await startScheduleCluster({ commandVersion: 8 })
     await makeLeader(cluster, 'n1')

@@ -84,7 +84,7 @@ it.each([
 )
 
 it(
-  "serves the only voter's older data again after trivet recover on that voter",
+  'the only voter, blocked because it runs on an old disk copy, serves that data again after trivet recover',
   inVirtualTime(async () => {
     const lines: string[] = []
     await using cluster = await putBackSoleVoter({ restarts: 1, onLog: (_, line) => lines.push(line) })

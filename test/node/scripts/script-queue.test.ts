@@ -97,7 +97,7 @@ function setUp() {
   }
 }
 
-describe('a key lock (rule 30)', () => {
+describe('a lock on the keys of a script (rule 30)', () => {
   const store = 'default'
   const lock = (id: string) =>
     keyLockCommand({
@@ -111,7 +111,7 @@ describe('a key lock (rule 30)', () => {
     })
   const release = (id: string) => keyLockCommand({ type: 'release', id, store, count: 1 })
 
-  it("releasing a key lock proposes the holder's write first, then the waiting writes, then the next lock request", () => {
+  it("on release, the holder's write is proposed first, then the blocked writes, then the next request for the lock", () => {
     const { add, queue } = setUp()
     expect(add([set('a', ''), lock('first')])).toEqual(['set 1', 'expire 2'])
     expect(add([set('a', ''), lock('second'), set('z', '')])).toEqual(['set 5'])
@@ -119,7 +119,7 @@ describe('a key lock (rule 30)', () => {
     expect(queue.version).toBeLessThan(5)
   })
 
-  it('a lock request waits for a script on the same key, and the lock expires after its timeout', () => {
+  it('is granted only after a running script on the same key has finished, and expires if it is never released', () => {
     const { add, finish, wait, queue } = setUp()
     expect(add([script('a'), lock('lost')])).toEqual(['start a'])
     expect(finish()).toEqual(['writeSet 1', 'expire 2'])
@@ -129,7 +129,7 @@ describe('a key lock (rule 30)', () => {
 })
 
 describe("the leader's script queue (rule 30)", () => {
-  it('runs scripts that share keys as one group, and lets waiting writes of those keys run between the groups', () => {
+  it('runs scripts with overlapping keys as one group, and lets blocked writes to those keys go before the next group', () => {
     const { add, finish, apply } = setUp()
     expect(add([script('a'), script('b'), script('ab'), script('c')])).toEqual(['start a b ab', 'start c'])
     expect(add([set('a', ''), script('a'), set('z', ''), script('ay')])).toEqual(['set 7'])
@@ -168,7 +168,7 @@ describe("the leader's script queue (rule 30)", () => {
     expect(finish()).toEqual(['start b', 'writeSet 2', 'set 4'])
   })
 
-  it('a retried or abandoned script leaves nothing in the queue, so later writes bypass it', () => {
+  it('keeps nothing queued for a script that was resent or abandoned, so that later writes do not wait', () => {
     const { queue, add, finish, apply, wait } = setUp()
     add([script('a')])
     add([script('ab')])
@@ -178,7 +178,7 @@ describe("the leader's script queue (rule 30)", () => {
     expect([queue.bytes, add([set('a', '')])]).toEqual([0, 'bypassed'])
   })
 
-  it('declines the running scripts when their evaluator is gone, and ignores their late results', () => {
+  it('gives up on a running script when the thread that evaluates it is gone, and ignores its late result', () => {
     const { add, wait, finish, evaluators } = setUp()
     add([script('a')])
     evaluators.clear()
@@ -186,7 +186,7 @@ describe("the leader's script queue (rule 30)", () => {
   })
 })
 
-describe('write sets with very many writes (rule 30)', () => {
+describe('a script with very many writes (rule 30)', () => {
   const many = [...Array.from({ length: 1500 }, (_, n) => `key ${n}`), 'b']
 
   it('a script that writes 1,500 keys delays only the scripts that use those keys, until its writes are applied', () => {

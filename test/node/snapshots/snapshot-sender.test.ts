@@ -64,7 +64,7 @@ describe('the snapshot sender', () => {
     })
   })
 
-  it('refuses snapshot requests while the state is lost, and releases the snapshots of the earlier state', async () => {
+  it('refuses snapshot requests and releases its open snapshots while the node has no intact database', async () => {
     const fixture = await createSender(testStates)
     await pinSnapshot(fixture.sender)
     fixture.machine = undefined
@@ -76,7 +76,7 @@ describe('the snapshot sender', () => {
     })
   })
 
-  it('refuses the last snapshot chunk of a state with a missing row, even if only that chunk is requested', async () => {
+  it('detects a missing row in its own database and refuses the last chunk, even if the earlier chunks were never requested', async () => {
     const intact = await createSender(testStates)
     const lacking = await intact.level.restartWithRow(recordKey(1, bytes('shared')), undefined)
     await lacking.open()

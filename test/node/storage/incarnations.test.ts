@@ -69,7 +69,7 @@ describe('a leader that still uses an older command version', () => {
   )
 
   it(
-    "ignores acknowledgements from a member's process that is older than the start recorded in the configuration (rule 7)",
+    'ignores acknowledgements that a member sent before the restart that the configuration records for it (rule 7)',
     inVirtualTime(async () => {
       const { cluster, replica, peer, incarnation } = await setUp(32, false)
       await using _ = cluster
@@ -98,7 +98,7 @@ it.each([
   { leader: 'names its log', since: identifiedByLogId, usesClock: false },
   { leader: 'does not name its log', since: 0, usesClock: true },
 ])(
-  'a restarted follower numbers its commands by its clock only under an older leader (rule 16): $usesClock if the leader $leader',
+  "a restarted follower bases its command ids on its clock only under an older release's leader: $usesClock if it $leader (rule 16)",
   inVirtualTime(async ({ since, usesClock }: { since: number; usesClock: boolean }) => {
     await using cluster = await SimulatedCluster.start({ seed: 1, commandVersion: 8 })
     const leader = await cluster.leader()

@@ -137,7 +137,7 @@ function open(storage: Storage) {
 }
 
 describe('a data directory', () => {
-  it('treats a data directory as empty until its bootstrap record is durable, and then refuses another node', async () => {
+  it('remembers its bootstrap across a power loss, and then refuses to be opened by a different node', async () => {
     const host = await Host.make()
     const storage = await host.open()
     expect(storage.bootstrapState).toEqual({ type: 'empty' })
@@ -151,7 +151,7 @@ describe('a data directory', () => {
     await expect(host.open({ self: 'another' })).rejects.toThrow('belongs to node')
   })
 
-  it('joins a cluster with a higher start number than any member remembers, whatever the clock says', async () => {
+  it('gives a joining node a restart counter above any that the members remember, even if its clock is behind', async () => {
     const host = await Host.make()
     const storage = await host.open()
     const incarnation = Math.floor(host.now / 10) + 1_000_000
@@ -183,7 +183,7 @@ describe('a data directory', () => {
     expect(await host.names()).toEqual(['catching-up', 'lock', 'log', 'open', 'state-0'])
   })
 
-  it('opens a data directory even if the LevelDB of its lock is corrupt', async () => {
+  it('opens even if the small LevelDB that serves as its lock file is corrupt', async () => {
     const { host } = await stoppedNode()
     host.corruptPaths.add('/data/lock')
     const remove = host.disk.removeDirectory.bind(host.disk)
@@ -220,7 +220,7 @@ describe('a lost log', () => {
     ])
   })
 
-  it("reuses no start number of the node when a log segment's header is unreadable (rule 7)", async () => {
+  it("never reuses a value of the node's restart counter, even if a log segment's header is unreadable (rule 7)", async () => {
     const { host } = await stoppedNode()
     const last = await host.open()
     const { incarnation } = open(last).wal.recovered
@@ -311,7 +311,7 @@ describe('a lost log', () => {
     expect(await host.names()).not.toContain('state-0')
   })
 
-  it("keeps a partly downloaded snapshot when the cluster accepts the node's new log (rule 6)", async () => {
+  it('keeps a partly downloaded snapshot when the cluster readmits the node after the loss of its log (rule 6)', async () => {
     const { host } = await stoppedNode()
     await host.corruptLog('batch')
     const storage = await host.open()
@@ -321,7 +321,7 @@ describe('a lost log', () => {
     expect(await host.names()).toContain(directory)
   })
 
-  it('does not delete the open LevelDB if the cluster accepts the new log during a snapshot install (rule 6)', async () => {
+  it('does not delete the LevelDB in use if the cluster readmits the node in the middle of a snapshot install (rule 6)', async () => {
     const { host } = await stoppedNode()
     await host.corruptLog('batch')
     const storage = await host.open()
@@ -489,7 +489,7 @@ describe('a corrupt state', () => {
     await expect(storage.states.openLevel(directory)).rejects.toThrow(StateCorruptError)
   })
 
-  it('reads the LevelDB files past the page cache after three crashes in an hour, and detects an unreadable file (rule 9)', async () => {
+  it('after three crashes in an hour, rereads the LevelDB files without the page cache and finds an unreadable file (rule 9)', async () => {
     const { host } = await afterUncleanStops(3)
     host.disk.fail({ call: 'readUncached', path: '000005.ldb', code: 'EIO' })
     const storage = await host.open()
@@ -554,7 +554,7 @@ describe('a corrupt state', () => {
     expect([await base, wal.base.index]).toEqual([8, 8])
   })
 
-  it('keeps the marker file `rebuilding` if a disk error prevents the Raft log from getting a new id', async () => {
+  it('keeps the file that marks the Raft log as untrusted if a disk error prevents the log from getting a new id', async () => {
     const { host } = await stoppedNode()
     const storage = await host.open()
     await storage.renewLogIdentity({ why: 'first' })
@@ -596,7 +596,7 @@ describe('a state whose files are intact', () => {
     expect((await host.open()).verification).toEqual({ type: 'verified', verifiedAgoMs: hour })
   })
 
-  it('treats the rows as unverified after a power loss while LevelDB was opening files that may be corrupt (rule 9)', async () => {
+  it('requires a new verification of all rows if the power failed while LevelDB was opening possibly corrupt files (rule 9)', async () => {
     const { host } = await stoppedNode()
     host.files = intactFiles
     const storage = await host.open()
@@ -618,7 +618,7 @@ describe('a state whose files are intact', () => {
     expect((await host.open()).verification.type).toBe('verified')
   })
 
-  it('treats a state as unverified in a new directory, or after a start without a check of its files', async () => {
+  it('requires a new verification of all rows after LevelDB was rebuilt, or after a start that did not check its files', async () => {
     const { host } = await stoppedNode()
     host.files = intactFiles
     const storage = await host.open()
@@ -638,7 +638,7 @@ describe('a state whose files are intact', () => {
     expect((await host.open()).verification.type).toBe('unverified')
   })
 
-  it('treats a verified state as corrupt without reading its rows if a file fails its checksum', async () => {
+  it('reports a LevelDB file that fails its checksum at startup, even though all rows were verified earlier', async () => {
     const { host } = await stoppedNode()
     host.files = intactFiles
     const storage = await host.open()

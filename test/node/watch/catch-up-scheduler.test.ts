@@ -64,7 +64,7 @@ async function servedBefore(fixture: WatchFixture, crowd: readonly Reader[], tok
 }
 
 describe('a watch that has missed one change', () => {
-  it('a resumed watch waits for at most one page read by another team, however many tokens that team has', async () => {
+  it("catches up after at most one of another team's many lagging watches, however many tokens that team (tenant) uses", async () => {
     await using testStates = new TestStates()
     const fixture = await WatchFixture.make(testStates)
     const hashes = await mintCrowd(fixture)
@@ -74,7 +74,7 @@ describe('a watch that has missed one change', () => {
     expect(await servedBefore(fixture, crowd, tokens.cart.hash)).toBeLessThanOrEqual(1)
   })
 
-  it('a resumed watch waits for at most four pages while other watchers of its team read a large revision', async () => {
+  it("catches up after at most four of its own team's many watches that are reading a large range delete", async () => {
     await using testStates = new TestStates()
     const fixture = await WatchFixture.make(testStates, { maxDeliveries: 1 })
     await setKeys(fixture)
@@ -85,8 +85,8 @@ describe('a watch that has missed one change', () => {
   })
 })
 
-describe('the memory for pages', () => {
-  it('lets only two watch streams of a team wait for memory at once, and two more after a second', async () => {
+describe('the memory that lagging watches reserve to read past changes', () => {
+  it('only two watches of a team (tenant) may wait for memory at once, and two more after a second', async () => {
     await using testStates = new TestStates()
     const fixture = await WatchFixture.make(testStates)
     const hashes = await mintCrowd(fixture)
@@ -108,7 +108,7 @@ describe('the memory for pages', () => {
     expect(reserving()).toBe(4)
   })
 
-  it('a stream releases its reserved memory after a page without events', async () => {
+  it('is released when a page of past changes has no events for the watch', async () => {
     await using testStates = new TestStates()
     const fixture = await WatchFixture.make(testStates)
     await setKeys(fixture)
@@ -120,8 +120,8 @@ describe('the memory for pages', () => {
   })
 })
 
-describe('a stream that waits for its page', () => {
-  it('a stream that waits to read past changes gets a keep-alive every 4 s, and no progress event', async () => {
+describe('a lagging watch that waits to read past changes from disk', () => {
+  it('gets a keep-alive every 4 s, and no progress event', async () => {
     await using testStates = new TestStates()
     const { clock, blockNextPause } = pausingClock()
     const fixture = await WatchFixture.make(testStates, { clock })
@@ -151,7 +151,7 @@ describe('a stream that waits for its page', () => {
     expect(paced.every(hasAll)).toBe(true)
   })
 
-  it('a waiting stream gets no keep-alives once a disk read has hung for 5 s', async () => {
+  it('gets no more keep-alives once a disk read has hung for 5 s', async () => {
     await using testStates = new TestStates()
     const fixture = await WatchFixture.make(testStates)
     await setKeys(fixture)
@@ -175,7 +175,7 @@ describe('a stream that waits for its page', () => {
     expect(waiting.types).toEqual(['reserve', 'keep-alive'])
   })
 
-  it('a waiting stream gets no keep-alives while a flush to disk hangs for more than 5 s', async () => {
+  it('gets no more keep-alives while a flush to disk hangs for more than 5 s', async () => {
     await using testStates = new TestStates()
     const fixture = await WatchFixture.make(testStates)
     const passTicks = async (count: number): Promise<void> => {
@@ -201,7 +201,7 @@ describe('a stream that waits for its page', () => {
   })
 })
 
-describe('the scheduler', () => {
+describe('the scheduler of watches that read past changes from disk', () => {
   /**
    * Lets each team read three pages, and returns how many turns of the event loop the scheduler has paused
    * for.
@@ -221,12 +221,12 @@ describe('the scheduler', () => {
     return clock.turn.mock.calls.length
   }
 
-  it('the scheduler pauses after a page only if another stream waits', async () => {
+  it('yields to the event loop after each page of changes only if another watch is waiting', async () => {
     expect(await pausesFor(['a'])).toBe(0)
     expect(await pausesFor(['a', 'b'])).toBe(5 * 10)
   })
 
-  it("watch streams that wait for memory delay the streams of their team's other tokens by at most one second", async () => {
+  it("lets watches that wait for memory delay the watches of the same team's other tokens by at most one second", async () => {
     let now = 0
     const clock = { ...realClock, monotonic: () => now }
     const scheduler = new CatchUpScheduler({ clock, waitForApply: () => undefined })
@@ -241,7 +241,7 @@ describe('the scheduler', () => {
     expect(granted).toHaveBeenCalled()
   })
 
-  it('pauses reading past changes during a flush to disk, so that a stream that needs the flush is served next', async () => {
+  it('pauses during a flush to disk, so that a watch that needs the flushed changes is served next', async () => {
     const scheduler = new CatchUpScheduler({ clock: realClock, waitForApply: () => undefined })
     const served: string[] = []
     const readPage = async (team: string): Promise<void> => {

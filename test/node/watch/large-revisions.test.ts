@@ -40,7 +40,7 @@ function expectIdsInOrder({ events }: Reader): void {
   expect(places).toEqual(places.toSorted((one, other) => one - other))
 }
 
-describe('a large revision', () => {
+describe('a revision that changes many keys', () => {
   it('a resumed watch reads the latest revision to its end, even if that revision takes several pages', async () => {
     await using testStates = new TestStates()
     const fixture = await WatchFixture.make(testStates, {
@@ -62,7 +62,7 @@ describe('a large revision', () => {
     [2500, 125],
     [100, 10],
   ])(
-    'pushes at most maxDeliveries events of a large revision, and watchers read the rest from disk: limit %i, %i pushed',
+    'pushes only a limited number of events to watchers from memory, and they read the rest from disk: limit %i, %i pushed',
     async (maxDeliveries, count) => {
       await using testStates = new TestStates()
       const fixture = await WatchFixture.make(testStates, { maxDeliveries })
@@ -83,7 +83,7 @@ describe('a large revision', () => {
     },
   )
 
-  it('the state machine tells its listeners how many changes a multi-key revision has, and 0 for a single write', async () => {
+  it('the state machine tells its listeners how many changes to expect from a transaction, and 0 for a single write', async () => {
     await using testStates = new TestStates()
     const { machine } = await WatchFixture.make(testStates)
     await machine.run(...keysOf('k', 3).map((key) => set(key, 'v')))
@@ -245,7 +245,7 @@ describe('streams that catch up on past changes', () => {
     expect(await turnsOf(Promise.all(readers.map((reader) => reader.upTo(1))))).toBeLessThan(50 * 3)
   })
 
-  it('resumed watches yield fewer turns of the event loop between pages when the event loop is slow', async () => {
+  it('resumed watches yield less often between pages of changes when the event loop is slow, so that they still catch up', async () => {
     await using testStates = new TestStates()
     const fixture = await WatchFixture.make(testStates)
     await fixture.machine.run(...keysOf('k', 100).map((key) => set(key, 'v')))
@@ -303,7 +303,7 @@ describe('streams that catch up on past changes', () => {
     expect(await Promise.race([waiting?.then(() => 'over'), turn()])).toBe('over')
   })
 
-  it('streams that catch up do not pause for key expiry, which may go on endlessly', async () => {
+  it('lagging watches do not wait for a large batch of key expiries, because such batches may never end', async () => {
     await using testStates = new TestStates()
     const records = keysOf('k', 40).map((key, at) => ({ store: 1, key: bytes(key), revision: at + 1 }))
     const { state, applying, goOn } = await pausedIn(testStates, { type: 'expire', records, tokens: [] })
@@ -360,7 +360,7 @@ it('wakes at most 64 streams per turn of the event loop after a change', async (
   ])
 })
 
-it('revoking a token or dropping a store reauthorizes only the watchers of that token or store', async () => {
+it("rechecks a watch's permission when its own token is rotated, but not when other tokens or stores change", async () => {
   await using testStates = new TestStates()
   const fixture = await WatchFixture.make(testStates)
   for (let count = 0; count < 50; count++) await fixture.watch().read()

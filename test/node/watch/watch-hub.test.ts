@@ -123,7 +123,7 @@ describe('a watch stream', () => {
     expect(fixture.hub.queues.at(-1)).toMatchObject({ queue: 'watch events', size: 0 })
   })
 
-  it("a token can open a watch while another token has reached the node's stream limit", async () => {
+  it("a token can still open a watch after another token has used up the node's limit of watches", async () => {
     await using testStates = new TestStates()
     const fixture = await WatchFixture.make(testStates, { maxWatchers: 20 })
     const other = { name: 'other', hash: 'o'.repeat(43), principal: { type: 'admin' } } as const
@@ -164,7 +164,7 @@ describe('a watch stream', () => {
     expect(atOnce.map(({ types }) => types.includes('closing'))).toEqual([false, true])
   })
 
-  it("another team can open a watch while the users of one app fill the node's limit of streams", async () => {
+  it("another team (tenant) can still open a watch after the users of one app have used up the node's limit of watches", async () => {
     await using testStates = new TestStates()
     const fixture = await WatchFixture.make(testStates, { maxWatchers: 40 })
     const [ann = '', bob = '', eve = ''] = ['a', 'b', 'e'].map((id) => id.repeat(43))
@@ -324,7 +324,7 @@ describe('a revision of several changes', () => {
     expect(eventLines(whole)).toEqual(['set a new a', 'set b new b', 'set c new c', 'progress'])
   })
 
-  it('sends a progress event at the end of a transaction to a watcher that does not get its last change', async () => {
+  it('marks the end of a transaction with a progress event for a watcher that sees only its earlier changes', async () => {
     await using testStates = new TestStates()
     const fixture = await WatchFixture.make(testStates)
     const readers = [['a', 'b'], ['a', 'c'], ['d']].map((keys) => fixture.watch({ keys: keys.map(bytes) }))

@@ -95,7 +95,7 @@ describe('frames', () => {
     )
   })
 
-  test('a message that is given in parts has the same frames as the whole message', async () => {
+  test('framing a message from several buffers gives the same bytes as framing it from one buffer', async () => {
     await fc.assert(
       fc.property(
         message,

@@ -527,7 +527,7 @@ describe('messages between members', () => {
   })
 })
 
-describe('greetings, requests and responses', () => {
+describe('handshakes (greetings), requests and responses between members', () => {
   test('greetings, requests and responses decode to what was encoded', () => {
     for (const greeting of greetings) expect(decodeGreeting(encodeGreeting(greeting))).toEqual(greeting)
     for (const question of requests) expect(decodeRequest(encodeRequest(question))).toEqual(question)
@@ -554,7 +554,7 @@ describe('greetings, requests and responses', () => {
   })
 })
 
-test('omits the unknown fields of a bootstrap record, without modifying the original', () => {
+test("encoding a bootstrap request drops unknown fields, without modifying the caller's object", () => {
   const later = { ...founding, stores: [{ name: 'default', colour: 'red' }] }
   const encoded = encodeRequest({ type: 'found', founding: later })
   expect(decodeRequest(encoded)).toEqual({
@@ -602,7 +602,7 @@ describe('untrusted MessagePack', () => {
   })
 })
 
-describe('the scan before decoding', () => {
+describe("the check of a peer's MessagePack before decoding", () => {
   test('rejects excessive nesting and impossible item counts before decoding MessagePack', () => {
     const deep = Buffer.concat([Buffer.alloc(500_000, 0x91), Buffer.of(0xc0)])
     expect(() => decodeGreeting(Buffer.concat([Buffer.of(1, 64), deep]))).toThrow('nested too deeply')

@@ -21,7 +21,7 @@ function batch(...numbers: number[]): CommandBatch {
   return { peer: 'b', incarnation: 1, acked: 0, commands: numbers.map((number) => ({ number, bytes })) }
 }
 
-describe('forwarded commands', () => {
+describe('commands that followers forward to the leader', () => {
   function setUp() {
     const refusals: [string, number, readonly number[], string, number?][] = []
     const forwarded = new ForwardedCommands((to, { attempt, numbers, code, after }) =>
@@ -98,7 +98,7 @@ describe('forwarded commands', () => {
     expect(refusals).toEqual([['b', 1, [1], 'invalid-request']])
   })
 
-  it('refuses a forwarded command that is too new for some member, and accepts the rest of its batch (rule 21)', () => {
+  it('refuses a command whose format some member cannot read yet, and accepts the rest of its batch (rule 21)', () => {
     const { forwarded, refusals, add } = setUp()
     // The second byte is the version.
     const doctored = Buffer.from(bytes)
@@ -108,7 +108,7 @@ describe('forwarded commands', () => {
     expect(forwarded.take(1000)).toEqual([batch(2)])
   })
 
-  it('refuses a forwarded command of a version that this node does not know, whatever the members support', () => {
+  it('refuses a command in a format version that the leader itself does not know as invalid', () => {
     const { forwarded, refusals, leading } = setUp()
     const doctored = Buffer.from(bytes)
     doctored[1] = 99
@@ -147,7 +147,7 @@ describe('forwarded commands', () => {
     expect(refusals).toEqual([])
   })
 
-  it('tells a node that asks about its commands which of them are neither queued nor in the log', () => {
+  it('tells a follower that asks about its unanswered commands which of them the leader has neither queued nor logged', () => {
     const { refusals, add, append, nextInquiry } = setUp()
     append(1)
     add('b', batch(2))

@@ -57,7 +57,7 @@ function setUp(commands: readonly Command[], signal?: AbortSignal) {
 }
 
 describe('commands on one key', () => {
-  it('a follower forwards a command only after earlier commands of another type on its key have their results', () => {
+  it('a follower holds back an increment until earlier sets of its key have finished, and a set until earlier increments have', () => {
     const { pending, take } = setUp([
       set('a', '1'),
       increment('a'),
@@ -140,7 +140,7 @@ describe('commands on one key', () => {
     await fc.assert(property, { seed: 1, numRuns: 200 })
   })
 
-  it('asks the leader about an unanswered command on time, even if an earlier command was sent late', () => {
+  it('asks the leader about a command that is unanswered for a second, even if an earlier command was only just sent', () => {
     const { clock, pending, take } = setUp([set('a', '1'), remove('a'), set('b', '1')])
     take()
     clock.now = 1000
@@ -151,7 +151,7 @@ describe('commands on one key', () => {
   })
 
   it.each(['deadline', 'abort'])(
-    'never sends a command whose call ends while it waits behind an earlier write to its key: ended by %s',
+    'never sends a write that times out or is aborted while it waits behind an earlier write to its key: %s',
     async (end) => {
       const caller = new AbortController()
       const { clock, pending, results, take } = setUp([set('a', '1'), remove('a')], caller.signal)
@@ -170,7 +170,7 @@ describe('commands on one key', () => {
   )
 
   it(
-    'the commands of a call share one entry at the leader, and have the same results at every node',
+    'a batch of writes to one key is applied in order, whichever node receives it',
     inVirtualTime(async () => {
       await using cluster = await SimulatedCluster.start({
         seed: 1,

@@ -53,7 +53,7 @@ function sendAgain(commands: PendingProposals, refuse: (attempt: number, code: E
   refuse(2, 'not-found')
 }
 
-describe('pending proposals', () => {
+describe("a node's commands that wait to be committed", () => {
   it('numbers commands from 1, and sends them in order with the ids of this node and its process', () => {
     const { commands, add } = setUp()
     add()
@@ -67,7 +67,7 @@ describe('pending proposals', () => {
     expect(commands.take(1000)).toBeUndefined()
   })
 
-  it("fails a sent command with outcome-unknown instead of resending it when the node's incarnation changes (rule 16)", async () => {
+  it('fails a sent command with outcome-unknown, instead of resending it, if the sender id that deduplicates it changes (rule 16)', async () => {
     const { commands, add, asked } = setUp()
     const sent = add()
     commands.take(1000)
@@ -88,7 +88,7 @@ describe('pending proposals', () => {
     expect(commands.take(1)?.batch.commands).toHaveLength(1)
   })
 
-  it('reports a command number as acknowledged only when all commands up to it have their results', async () => {
+  it('tells the leader that commands up to a number are finished only when every one of them has its result', async () => {
     const { commands, add, taken } = setUp()
     const first = add()
     const second = add()
@@ -130,7 +130,7 @@ describe('pending proposals', () => {
     }
   })
 
-  it('resends a command that the leader cannot find only after this node has applied as much of the log as the leader', () => {
+  it("resends a command that the leader cannot find, but only after applying the log up to the index in the leader's reply", () => {
     const { log, commands, add, taken, refuse } = setUp()
     add()
     taken()
@@ -144,7 +144,7 @@ describe('pending proposals', () => {
     expect(taken()).toEqual([1])
   })
 
-  it('resends a command if an older leader does not understand the question whether it has that command', () => {
+  it('resends a command if the leader runs an older release that cannot be asked whether it has the command', () => {
     const { commands, add, taken, refuse } = setUp()
     add()
     taken()
@@ -220,7 +220,7 @@ describe('pending proposals', () => {
     await expect(promise).rejects.toMatchObject({ code: 'no-leader' })
   })
 
-  it('ignores a duplicate refusal of an earlier attempt', async () => {
+  it('ignores a duplicated refusal of the first attempt after the command has been resent', async () => {
     const { clock, commands, add, taken, refuse } = setUp()
     const promise = add(10, 100)
     taken()
@@ -233,7 +233,7 @@ describe('pending proposals', () => {
     await expect(promise).rejects.toMatchObject({ code: 'outcome-unknown' })
   })
 
-  it('does not trust a refusal from a node that may have logged the command and then restarted', async () => {
+  it('reports outcome-unknown despite a refusal if the leader disconnected in between, because it may have logged the command', async () => {
     const { clock, commands, add, taken, refuse } = setUp()
     const promise = add(10, 100)
     taken()
@@ -256,7 +256,7 @@ describe('pending proposals', () => {
     expect(taken()).toEqual([1, 2])
   })
 
-  it("fails a command with the leader's error code if no log can have it", async () => {
+  it("fails a command with the leader's error code if the leader has refused its only attempt", async () => {
     const { commands, add, taken, refuse } = setUp()
     const promise = add()
     taken()
@@ -265,7 +265,7 @@ describe('pending proposals', () => {
     expect(commands.size).toBe(0)
   })
 
-  it("refuses a command that is too new for a member before it enters this node's log", async () => {
+  it('refuses a command with not-ready, before logging it, if some member cannot read its format yet', async () => {
     const { commands, addBytes } = setUp()
     const old = addBytes(Uint8Array.of(0x91, 1))
     const tooNew = addBytes(Uint8Array.of(0x91, 2))
@@ -275,7 +275,7 @@ describe('pending proposals', () => {
     await expect(old).resolves.toBe(executed)
   })
 
-  it('does not refuse a command that is too new for a member if the command may already be in a log', async () => {
+  it('reports outcome-unknown, not a refusal, for a command that some member cannot read if it may already be in a log', async () => {
     const { clock, commands, addBytes, refuse } = setUp()
     const promise = addBytes(Uint8Array.of(0x91, 2), 100)
     commands.take(1000)
@@ -315,7 +315,7 @@ describe('pending proposals', () => {
     expect(taken()).toEqual([2])
   })
 
-  it('refuses a command at once while this node leads and its log is full', async () => {
+  it('refuses a command as overloaded at once if this node is the leader and its log has no capacity left', async () => {
     const { log, commands, add } = setUp()
     log.freeBytes = 0
     await expect(add(1)).rejects.toMatchObject({ code: 'overloaded', outcome: 'none' })

@@ -51,7 +51,7 @@ describe('a negotiation', () => {
   )
 })
 
-describe('the guard of a connection or stream', () => {
+describe("the guard that checks libp2p's protocol negotiation", () => {
   /**
    * A fake connection or stream. libp2p calls `onData` with incoming data, and `abort` with the reason for
    * closing it.
@@ -66,7 +66,7 @@ describe('the guard of a connection or stream', () => {
     }
   }
 
-  it('the negotiation guard forwards data, and removes itself once a protocol is agreed on', () => {
+  it('passes valid bytes through, and removes itself once a protocol is agreed on', () => {
     const stream = new Source()
     guardNegotiation(stream, ['/noise'])
     stream.onData(header)
@@ -84,7 +84,7 @@ describe('the guard of a connection or stream', () => {
     expect(stream.seen).toEqual(['the incoming bytes are not a protocol negotiation'])
   })
 
-  it('throws if the internals of libp2p have changed', () => {
+  it('throws at installation if libp2p no longer has the private method that the guard wraps', () => {
     expect(() => guardNegotiation({}, ['/noise'])).toThrow('libp2p has changed')
   })
 })

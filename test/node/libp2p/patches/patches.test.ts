@@ -46,7 +46,7 @@ async function converse({ messages, bytes, sender, receiver, encrypter }: Conver
   }
 }
 
-describe('the corking patch', () => {
+describe('the patch that batches socket writes (corking)', () => {
   /** Counts the system calls that send 50 messages. */
   async function calls(isCorked: boolean): Promise<number> {
     const all = (['_write', '_writev'] as const).map((name) =>
@@ -68,7 +68,7 @@ describe('the corking patch', () => {
   })
 })
 
-describe('the last-frame patch', () => {
+describe("the patch that stops libp2p's decoder after the last complete frame", () => {
   /**
    * Counts the RangeErrors that 50 messages cause. A message of 100,000 bytes has several frames, which
    * arrive in several chunks.
@@ -81,14 +81,14 @@ describe('the last-frame patch', () => {
   }
 
   it.each([100, 100_000])(
-    'the patched frame decoder avoids the exception that libp2p throws and catches for every message: %i bytes',
+    'avoids the exception that unpatched libp2p throws and catches for every message: %i bytes',
     async (bytes) => {
       expect(await errors(bytes, stopAtLastFrame)).toBeLessThan(5)
       expect(await errors(bytes)).toBeGreaterThanOrEqual(50)
     },
   )
 
-  it('the patched frame decoder returns each frame as early as the unpatched decoder, wherever the bytes are split', async () => {
+  it('returns each frame as early as the unpatched decoder, wherever the bytes are split', async () => {
     const frames = fc.array(fc.uint8Array({ maxLength: 40 }))
     await fc.assert(
       fc.asyncProperty(frames, fc.array(fc.nat(60)), async (all, sizes) => {
@@ -129,7 +129,7 @@ describe('a socket', () => {
   })
 })
 
-describe('the window-update patch', () => {
+describe("the patch that batches yamux's flow-control window updates", () => {
   /** Counts the window updates that the receiver of one megabyte sends. */
   async function updates(isSparing: boolean): Promise<number> {
     let created = 0
@@ -147,7 +147,7 @@ describe('the window-update patch', () => {
     return created
   }
 
-  it('one megabyte causes about ten window updates, where unpatched yamux sends one per chunk', async () => {
+  it('sends at most 16 window updates for a megabyte, where unpatched yamux sends one per chunk', async () => {
     expect(await updates(true)).toBeLessThanOrEqual(16)
     expect(await updates(false)).toBeGreaterThanOrEqual(256)
   })
