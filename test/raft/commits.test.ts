@@ -30,10 +30,10 @@ function unnotifiedFollowers(cluster: RaftCluster, leader: MemberId): MemberId[]
     .map(([peer]) => peer)
 }
 
-describe.each([1, 2, 3, 4])('commit notifications in random schedule %i', (seed) => {
+describe.each([1, 2, 3, 4])('how followers learn the commit index, under random message timing: seed %i', (seed) => {
   const tuning = { heartbeatTicks: 9, saveStallTicks: 1000 }
 
-  it('the leader announces every commit by the next tick, even after disconnects, restarts and transfers', () => {
+  it('the leader sends every follower the new commit index by the next tick, despite disconnects and restarts', () => {
     const random = new Random(seed)
     const cluster = clusterWithLeader({ learners: ['e'], tuning }, members)
     for (let step = 0; step < 3000; step++) {
@@ -57,7 +57,7 @@ describe.each([1, 2, 3, 4])('commit notifications in random schedule %i', (seed)
     expect(Math.max(...members.map((id) => cluster.raft(id).log.commitIndex))).toBeGreaterThan(10)
   })
 
-  it('the leader announces a commit at once to a member whose client waits, and to others at most once per tick', () => {
+  it('the leader sends a new commit index at once to a follower whose client waits, and to others once per tick', () => {
     const random = new Random(seed)
     const allowed = new Set<MemberId>()
     const watched = { isOn: false, commits: 0 }

@@ -64,7 +64,7 @@ it("delays its own pre-vote briefly after granting another replica's pre-vote", 
   expect(preVoteTicks(election, 9, 20)).toEqual([14])
 })
 
-it('starts three quick pre-votes after the leader disconnects, and then one per election timeout (rule 12)', () => {
+it('a follower retries its pre-vote quickly three times after the leader disconnects, then once per timeout (rule 12)', () => {
   const election = electionOf(['a', 'b', 'c'])
   election.heardLeader(1)
   election.grantedPreVote('b', 2)
@@ -92,7 +92,7 @@ it('delays its own campaign after granting a vote, even if the leader has discon
   expect(preVoteTicks(election, 2, 7)).toEqual([7])
 })
 
-it("a disk write extends the delay of a replica's own campaign, but only if that delay has not ended yet (rule 12)", () => {
+it('a replica that is postponing its campaign postpones it further while it writes to disk (rule 12)', () => {
   const deferring = electionOf(['a', 'b', 'c'])
   const free = electionOf(['a', 'b', 'c'])
   for (const election of [deferring, free]) election.deferCampaign(4)
@@ -102,7 +102,7 @@ it("a disk write extends the delay of a replica's own campaign, but only if that
   expect(preVoteTicks(free, 9, 19)).toEqual([10])
 })
 
-it("constant disk writes do not delay a replica's campaign once it has heard from a new leader (rule 12)", () => {
+it('a follower that has heard from a new leader campaigns at its normal timeout, even while it writes to disk (rule 12)', () => {
   const election = electionOf(['a', 'b', 'c'])
   election.grantedVote(1)
   election.heardLeader(2)
@@ -110,14 +110,14 @@ it("constant disk writes do not delay a replica's campaign once it has heard fro
   expect(preVoteTicks(election, 11, 20)).toEqual([12])
 })
 
-it('cancels the fast failover when it hears from a leader', () => {
+it("a follower cancels the early pre-votes that a leader's disconnect has scheduled once it hears from a leader", () => {
   const election = electionOf(['a', 'b', 'c'])
   election.lostLeader('b', 2)
   election.heardLeader(2)
   expect(preVoteTicks(election, 2, 11)).toEqual([])
 })
 
-it('does not interrupt its running election with another failover attempt', () => {
+it('a candidate waits a full election timeout before its next pre-vote, even if the leader has disconnected', () => {
   const election = electionOf(['a', 'b', 'c'])
   election.lostLeader('b', 2)
   election.campaign(2, 2)
@@ -155,7 +155,7 @@ it('campaigns at the first tick in a single-node cluster, without pre-votes', ()
   expect(election.startPreVote(2)).toBe('campaign')
 })
 
-it("loses an election at once when the other voters refuse, without waiting for the disconnected leader's vote", () => {
+it("a candidate loses at once when the other voters refuse, without waiting for the disconnected leader's vote", () => {
   const election = electionOf(['a', 'b', 'c'])
   election.lostLeader('c', 1)
   election.campaign(3, 2)
@@ -163,7 +163,7 @@ it("loses an election at once when the other voters refuse, without waiting for 
   expect(election.countVote(vote('b', 3, { preVote: false, granted: false }))).toBe('lost')
 })
 
-it("waits for the disconnected leader's vote again after an election timeout, because that member may be back", () => {
+it('a candidate stops counting the disconnected leader as a refusal once an election timeout has passed', () => {
   const election = electionOf(['a', 'b'])
   election.lostLeader('b', 1)
   expect(election.startPreVote(3)).toBe('lost')

@@ -259,7 +259,7 @@ describe('the log of a candidate (5.4.1)', () => {
   }
 })
 
-describe('check-quorum and stickiness (6.2)', () => {
+describe('check-quorum, and refusing votes while a leader is alive (6.2)', () => {
   it('a leader steps down when it has not heard from a majority for an election timeout', () => {
     const cluster = clusterWithLeader()
     cluster.network.isolate('a')
@@ -269,7 +269,7 @@ describe('check-quorum and stickiness (6.2)', () => {
     expect(cluster.raft('a').status).toMatchObject({ role: 'follower', leader: undefined, term: 2 })
   })
 
-  it('a leader keeps its quorum while it receives parts of long messages from a majority', () => {
+  it('a leader does not step down while a large message from a follower is still arriving', () => {
     const cluster = clusterWithLeader()
     cluster.network.isolate('a')
     for (let tick = 0; tick < 40; tick++) {
@@ -290,7 +290,7 @@ describe('check-quorum and stickiness (6.2)', () => {
     }
   })
 
-  it('a replica with a live leader grants its vote for a leadership transfer (rule 11)', () => {
+  it('a replica grants its vote despite a live leader if the election is part of a leadership transfer (rule 11)', () => {
     const cluster = clusterWithLeader()
     for (const to of ['a', 'b']) {
       cluster.inject(requestVote('c', to, 3, { transfer: true }))
@@ -327,8 +327,8 @@ describe('check-quorum and stickiness (6.2)', () => {
   })
 })
 
-describe('a deferred campaign (rule 12)', () => {
-  it('a follower whose disk write hangs still gives up on a silent leader', () => {
+describe('a follower that postpones its campaign for another candidate (rule 12)', () => {
+  it('a follower whose disk write hangs still stops following a leader that has gone silent', () => {
     const cluster = clusterWithLeader({ tuning: { saveStallTicks: 20 } })
     cluster.node('b').savesPaused = true
     cluster.propose('a', new Uint8Array(1))
@@ -363,17 +363,17 @@ describe('the immediate pre-vote after the leader disconnects (rule 12)', () => 
     expect(cluster.raft('b').leader).toBe('a')
   })
 
-  it('a follower that closed the connection to the leader itself starts no failover', () => {
+  it('a follower starts no early election if it has closed the connection to the leader itself', () => {
     expect(asking(clusterWithLeader(), { byUs: true })).toEqual([])
   })
 
-  it('a follower whose state machine is lost starts no failover (rule 8)', () => {
+  it('a follower that has lost its state machine starts no early election when the leader disconnects (rule 8)', () => {
     const cluster = clusterWithLeader()
     cluster.loseState('b')
     expect(asking(cluster)).toEqual([])
   })
 
-  it('a follower whose save hangs starts no failover (rule 14)', () => {
+  it('a follower whose disk write hangs starts no early election when the leader disconnects (rule 14)', () => {
     const cluster = clusterWithLeader()
     cluster.node('b').savesPaused = true
     cluster.propose('a', new Uint8Array(1))

@@ -39,7 +39,7 @@ describe('the identity of a log', () => {
       { isRecordedLog: false, isRegistered: false, isRolledBack: true },
     ],
   ])(
-    "tells a member's current log from an older copy by the process starts that the log has recorded: %s",
+    "detects that a member's log was rolled back to an older copy, from the node starts that the log lists: %s",
     (_, nonces, expected) => {
       const log = logAfter(nonces)
       expect({
@@ -50,21 +50,21 @@ describe('the identity of a log', () => {
     },
   )
 
-  it('a log with another id, or with no id, does not match the log that the configuration records', () => {
+  it('a log with a different or missing id is not accepted as the log that the configuration lists for a member', () => {
     expect(isRecordedLog(member, { ...logAfter([11, 12]), id: 'other' })).toBe(false)
     expect(isRecordedLog(member, undefined)).toBe(false)
   })
 
   const manyNonces = Array.from({ length: 3 * maxRememberedStarts }, (_, at) => 100 + at)
 
-  it('an older copy of a log is detected however often it restarts', () => {
+  it('a log that was rolled back to an older copy is still detected after its node restarts many times', () => {
     const before = { ...member, log: logRecordAt(1, logAfter([11])) }
     const copy = manyNonces.reduce((log, nonce) => identityAfterStart(log, nonce, before), logAfter([11]))
     expect(isRolledBack(member, copy)).toBe(true)
     expect(copy.nonces).toHaveLength(maxRememberedStarts)
   })
 
-  it("a member's log still matches the configuration after any number of restarts", () => {
+  it("a member's log is not mistaken for an older copy, however often its node restarts", () => {
     const looped = manyNonces.reduce(
       (log, nonce) => identityAfterStart(log, nonce, member),
       logAfter([11, 12]),
@@ -76,7 +76,7 @@ describe('the identity of a log', () => {
   })
 })
 
-it('accepts messages of candidates and upgraded leaders even if their process start number looks outdated', () => {
+it("only vote requests and messages of upgraded leaders skip the check that drops messages from a node's earlier process", () => {
   const route = { from: 'a', to: 'b', term: 2 }
   const heartbeat = { ...route, type: 'heartbeat', round: 1, commitIndex: 0 } as const
   const messages: Message[] = [
@@ -120,7 +120,7 @@ const unnamed = {
 }
 
 describe.each(Object.entries(unnamed))(
-  '%s that differs from the log recorded in the configuration (rule 7)',
+  'a member that restarts with a log that the configuration does not list (rule 7): %s',
   (_, begin) => {
     it('the leader ignores acknowledgements from a member whose log was replaced', () => {
       const cluster = begin()
@@ -209,8 +209,8 @@ describe.each(Object.entries(unnamed))(
   },
 )
 
-describe('an older copy of a log, from before a restart that the cluster has recorded (rule 7)', () => {
-  it('an older copy of a log is not detected until the record of the later restart is committed', () => {
+describe('a member whose log is rolled back to a copy from before its last restart (rule 7)', () => {
+  it("a rollback of a member's log is detected only once the cluster has committed a record of the member's last restart", () => {
     const cluster = clusterWithLeader()
     const copy = cluster.node('c').disk.copy()
     replace(cluster, 'c', () => {})
@@ -232,8 +232,8 @@ describe('an older copy of a log, from before a restart that the cluster has rec
   })
 })
 
-describe('a new log (rule 7)', () => {
-  it('a replica that has replaced its log by a new one grants no vote', () => {
+describe('a member that has lost its log and starts a new log (rule 7)', () => {
+  it('a replica that has lost its log and started a new log refuses votes and pre-votes', () => {
     const cluster = unnamed['a new log']()
     cluster.network.slow('c', 'b')
     cluster.run(cluster.tuning.electionTicks, ['c'])
@@ -244,7 +244,7 @@ describe('a new log (rule 7)', () => {
     expect(cluster.network.inFlight('c', 'b')).toMatchObject([{ granted: false }, { granted: false }])
   })
 
-  it("a follower accepts a leader even if the follower's outdated configuration lists another log id for that leader", () => {
+  it('a follower accepts a leader even if its own configuration still lists the log that this leader has lost', () => {
     const cluster = unnamed['a new log']()
     cluster.inject({ type: 'heartbeat', from: 'c', to: 'b', term: 9, since: 0, round: 1, commitIndex: 0 })
     expect(cluster.raft('b').leader).toBe('c')
@@ -257,7 +257,7 @@ describe('a new log (rule 7)', () => {
     expect(cluster.raft('a').progress?.get('c')?.matchIndex).toBe(0)
   })
 
-  it('a leader steps down when its log gets a new identity', () => {
+  it('a leader steps down when its log is given a new id because the log turned out to be an older copy', () => {
     const raft = clusterWithLeader().raft('a')
     raft.renew({ id: 'new', starts: 1, nonces: [1] })
     expect(raft.status).toMatchObject({ role: 'follower', rebuilding: expect.any(Number) })
@@ -283,7 +283,7 @@ describe('a follower (rule 7)', () => {
     return cluster
   }
 
-  it('a follower commits only entries that it has compared with the current leader since its restart', () => {
+  it("a restarted follower commits no entry before it has checked that the entry matches the leader's log", () => {
     const cluster = withReplacedTail()
     const told = { from: 'b', to: 'a', term: 3, commitIndex: 2 } as const
     cluster.inject({ ...told, type: 'commit' })
@@ -294,7 +294,7 @@ describe('a follower (rule 7)', () => {
     expect(cluster.raft('a').log).toMatchObject({ commitIndex: 2, lastTerm: 3 })
   })
 
-  it("a follower compares its log with each new leader's log again before it commits", () => {
+  it("a follower ignores a new leader's commit index until it has checked its entries against that leader's log", () => {
     const cluster = clusterWithLeader()
     cluster.network.slow('c', 'a')
     cluster.network.slow('b', 'a')

@@ -156,7 +156,7 @@ describe('the log', () => {
     )
   })
 
-  it('hands out each entry for saving once, and hands out the new entry if a leader overwrites it', () => {
+  it('returns each new entry for writing to disk only once, and also returns an entry that a leader has replaced', () => {
     const log = emptyLog()
     const first = [makeEntry(1, 1, 3), makeEntry(2, 1, 3)]
     log.appendFromLeader(0, 0, first)
@@ -171,7 +171,7 @@ describe('the log', () => {
     expect(log.savedIndex).toBe(2)
   })
 
-  it('finds the index at which two logs diverge in one round trip per term', async () => {
+  it("finds where a follower's log diverges from the leader's with about one rejected append per conflicting term", async () => {
     await fc.assert(
       fc.property(histories, fc.nat(), fc.nat(), (leaders, one, other) => {
         const mine = leaders[one % leaders.length] ?? []
@@ -199,7 +199,7 @@ describe('the log', () => {
     )
   })
 
-  it('returns a slice of about the requested size, with at least one entry and only from the cache', async () => {
+  it('returns as many cached entries as fit in the requested bytes, and always at least one entry', async () => {
     await fc.assert(
       fc.property(
         fc.array(fc.nat(90), { minLength: 1, maxLength: 30 }),
@@ -241,7 +241,7 @@ describe('the log', () => {
     )
   })
 
-  it('detects log positions that conflict with a committed entry, even if that entry was compacted', () => {
+  it('detects that a given index and term conflict with a committed entry, even if that entry was compacted', () => {
     const log = emptyLog()
     log.append([1, 2, 2, 3, 3].map((term, at) => makeEntry(at + 1, term, 0)))
     log.takeUnsaved()

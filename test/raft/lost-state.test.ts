@@ -5,7 +5,7 @@ import { describe, expect, it } from 'vitest'
 import { clusterWithLeader, proposeSome } from './cluster-with-leader.ts'
 import type { ClusterEvent, RaftCluster, RaftClusterOptions } from './raft-cluster.ts'
 
-describe('a replica that lost its state (rule 8)', () => {
+describe('a replica that has lost its state machine but still has its log (rule 8)', () => {
   /** Returns a cluster in which `c` has the complete log but no state machine, and gets no snapshot. */
   function withLostState(options: Partial<RaftClusterOptions> = {}): RaftCluster {
     const cluster = clusterWithLeader(options)
@@ -73,7 +73,7 @@ describe('a replica that lost its state (rule 8)', () => {
     expect(cluster.raft('a').status).toMatchObject({ isStateLost: true, role: 'follower' })
   })
 
-  it('a replica resumes applying if its state machine turns out to be intact (rule 8)', () => {
+  it('a replica applies the entries that it missed when a state machine that was thought lost proves intact (rule 8)', () => {
     const applied: number[] = []
     const watch = (event: ClusterEvent): void => {
       if (event.type !== 'applied' || event.member !== 'c') return
@@ -109,7 +109,7 @@ describe('a replica that lost its state (rule 8)', () => {
 })
 
 describe('a restarted member', () => {
-  it('the leader probes a restarted member again, and does not count it until it responds', () => {
+  it("the leader resets a restarted member's match index, and replicates to the member again once it responds", () => {
     const cluster = clusterWithLeader()
     cluster.network.isolate('b')
     cluster.network.slow('c', 'a')
@@ -123,7 +123,7 @@ describe('a restarted member', () => {
     expect(raft.log.commitIndex).toBe(2)
   })
 
-  it('the leader remembers that a member is being removed after that member restarts', () => {
+  it('the leader stops replicating to an unreachable removed member, even if that member restarts meanwhile', () => {
     const cluster = clusterWithLeader()
     cluster.network.isolate('c')
     const { members } = cluster.bootstrapRecord

@@ -189,7 +189,7 @@ describe('a removed member', () => {
     expect(['b', 'c']).toContain(cluster.leader())
   })
 
-  it('a removed leader campaigns once more if only its log has the entry that removes it (thesis 4.2.2)', () => {
+  it("a two-voter cluster regains a leader even if the old leader's self-removal never reached the other voter (thesis 4.2.2)", () => {
     const cluster = clusterWithLeader({}, ['a', 'b'])
     cluster.network.isolate('a')
     cluster.change('a', configurationOf(['b']))

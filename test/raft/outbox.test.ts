@@ -40,7 +40,7 @@ function begin(box: Outbox, hardState: HardState = start): SaveAction {
   return action
 }
 
-it('sends an ordinary message during a save, but a vote only after the save', () => {
+it('holds a vote back until it is written to disk, while other messages are sent at once', () => {
   const { box } = boxOf()
   box.promise(vote('b'))
   box.send(vote('c'))
@@ -51,7 +51,7 @@ it('sends an ordinary message during a save, but a vote only after the save', ()
   expect(box.takeMessages()).toEqual([vote('b')])
 })
 
-it('holds back an acknowledgement that was queued during a save until the next save is durable', () => {
+it('holds back the acknowledgement of an entry that arrived during a disk write until the next write is durable', () => {
   const { box, log } = boxOf()
   log.append([{ type: 'noop', index: 1, term: 1 }])
   const first = begin(box)
@@ -73,14 +73,14 @@ it('sends an acknowledgement at once if the state that it depends on is already 
   expect(box.takeMessages()).toEqual([appended(0)])
 })
 
-it("returns a candidate's vote for itself when the save finishes, instead of sending it (rule 5)", () => {
+it("hands a candidate's own vote back for counting once it is on disk, instead of sending it (rule 5)", () => {
   const { box } = boxOf()
   box.promise(vote('a'))
   expect(box.saved(begin(box, { term: 2, votedFor: 'a' }))).toEqual([vote('a')])
   expect(box.takeMessages()).toEqual([])
 })
 
-it('merges acknowledgements for the same term and leader, and never lowers them', () => {
+it('merges queued acknowledgements to the same leader and term into one that has the highest index', () => {
   const { box } = boxOf()
   box.promise(appended(4))
   box.promise(appended(7))
@@ -91,7 +91,7 @@ it('merges acknowledgements for the same term and leader, and never lowers them'
   expect(box.takeMessages()).toEqual([appended(7), appended(9, { to: 'c' }), appended(2, { term: 2 })])
 })
 
-it('reports a stalled disk once a save exceeds the time limit, until a save succeeds', () => {
+it('reports a stalled disk once a write exceeds the time limit, until a write succeeds', () => {
   const { box } = boxOf()
   for (let tick = 0; tick < 9; tick++) box.tick()
   expect(box.stalled).toBe(false)

@@ -23,7 +23,7 @@ function replicating(matchIndex: number): Progress {
   return progress
 }
 
-describe('progress', () => {
+describe("the leader's record of a follower's replication progress", () => {
   it("a follower's matchIndex never decreases, and stays below its nextIndex", async () => {
     const index = fc.integer({ min: 0, max: 30 })
     const step = fc.oneof(
@@ -62,7 +62,7 @@ describe('progress', () => {
     )
   })
 
-  it("sends one append at a time while it searches for the end of a follower's matching log", () => {
+  it('the leader sends one append at a time while it probes for the last entry that a follower shares with it', () => {
     const progress = new Progress({ nextIndex: 5, now: 0 })
     expect(progress.maySend(100)).toBe(true)
     progress.sent([])
@@ -93,7 +93,7 @@ describe('progress', () => {
     expect(progress.maySend(window)).toBe(true)
   })
 
-  it('reports a stall after a whole heartbeat interval in which no in-flight entry was acknowledged', () => {
+  it('reports a follower as stalled if it acknowledges no outstanding entry between two heartbeats', () => {
     const progress = replicating(0)
     expect(progress.stalledAtHeartbeat()).toBe(false)
     progress.sent(entriesFrom(1, 2))
@@ -107,7 +107,7 @@ describe('progress', () => {
     expect(progress.stalledAtHeartbeat()).toBe(true)
   })
 
-  it('stops waiting for entries from disk when the follower no longer needs them', () => {
+  it('the leader stops waiting for its disk read of old entries once the follower acknowledges those entries', () => {
     const progress = replicating(3)
     progress.fetchingFrom = 4
     expect(progress.maySend(100)).toBe(false)

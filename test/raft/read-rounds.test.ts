@@ -5,7 +5,7 @@ import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { ReadRounds } from '../../src/raft/read-rounds.ts'
 
-describe('read rounds', () => {
+describe('the heartbeat rounds that confirm linearizable reads', () => {
   it('confirms each read once, and only by a heartbeat round that began after the read arrived (rule 19)', async () => {
     const step = fc.oneof(
       fc.constant({ type: 'join' as const }),
@@ -60,14 +60,14 @@ describe('read rounds', () => {
     )
   })
 
-  it('begins a round for a read even while a periodic heartbeat is in flight', () => {
+  it('starts a new heartbeat round for a read instead of waiting for a periodic heartbeat that is in flight', () => {
     const rounds = new ReadRounds()
     rounds.begin()
     rounds.join({ from: 'a', id: 1 }, 0)
     expect(rounds.due).toBe(true)
   })
 
-  it('begins a heartbeat round only if reads wait and no round for reads is in flight', () => {
+  it("a read that arrives during another read's heartbeat round gets its own round only after that round ends", () => {
     const rounds = new ReadRounds()
     expect(rounds.due).toBe(false)
     rounds.join({ from: 'a', id: 1 }, 0)

@@ -39,7 +39,7 @@ describe('replication (5.3)', () => {
     }
   })
 
-  it('announces a commit at once to followers with waiting clients, and to others with the next message or tick', () => {
+  it('the leader sends a new commit index at once to followers whose clients wait, and later to the others', () => {
     const cluster = clusterWithLeader()
     // The leader announces the first commit after a quiet tick to all followers.
     cluster.propose('a', bytes('first'), [])
@@ -64,7 +64,7 @@ describe('replication (5.3)', () => {
     expect(told()[1]).toBe(5)
   })
 
-  it('the leader announces a commit to all followers at once only if the cluster was idle before the write', () => {
+  it('the leader sends a new commit index to all followers at once only for the first write after an idle period', () => {
     const cluster = clusterWithLeader({ tuning: { heartbeatTicks: 9 } })
     const write = (meanwhile = () => {}) => {
       cluster.propose('a', bytes('one'), [])
@@ -192,7 +192,7 @@ describe('replication (5.3)', () => {
     expect(cluster.raft('a').progress?.get('b')?.matchIndex).toBe(1)
   })
 
-  it('does not resend the whole log after a late append from an earlier term of the same leader', () => {
+  it('the leader does not resend its log when a follower rejects a delayed append from an earlier term', () => {
     const cluster = clusterWithLeader()
     for (const text of ['one', 'two', 'three']) cluster.propose('a', bytes(text))
     cluster.settle()
@@ -401,7 +401,7 @@ describe('reads (6.4, rule 19)', () => {
   })
 
   it.each([1, 3])(
-    'the leader confirms a ReadIndex request from another term only after a round of heartbeats (rule 19): term %d',
+    'the leader sends heartbeats before it answers a ReadIndex request from another term (rule 19): term %d',
     (term) => {
       const cluster = clusterWithLeader()
       cluster.inject({ type: 'readIndex', from: 'b', to: 'a', term, id: 1 })
@@ -432,7 +432,7 @@ describe('leadership transfer (3.10)', () => {
     expect(cluster.raft('b').status).toMatchObject({ role: 'leader', commitIndex: 3 })
   })
 
-  it('picks the connected, recently heard voter with the longest log as the successor', () => {
+  it('the leader picks the connected voter with the longest log as the target of a leadership transfer', () => {
     const cluster = clusterWithLeader()
     cluster.network.cut('a', 'b')
     cluster.propose('a', bytes('one'))
@@ -455,7 +455,7 @@ describe('a disk that hangs (rule 14)', () => {
     expect(cluster.raft('a').leader).toBe('b')
   })
 
-  it('a leader whose disk hangs steps down if it has no successor (rule 14)', () => {
+  it('a leader whose disk hangs steps down if no voter can take over the leadership (rule 14)', () => {
     const cluster = clusterWithLeader()
     cluster.node('a').savesPaused = true
     cluster.propose('a', bytes('one'))

@@ -278,7 +278,7 @@ describe('a snapshot install', () => {
     expect(cluster.node('c').disk.hardState.term).toBe(3)
   })
 
-  it('a pre-candidate becomes a follower and installs a snapshot without delay', () => {
+  it('a replica in a pre-vote becomes a follower again when it is offered a snapshot, and starts to install it', () => {
     const cluster = withLaggingFollower()
     cluster.network.isolate('c')
     for (let tick = 0; tick < 20 && cluster.raft('c').role === 'follower'; tick++) cluster.tick('c')

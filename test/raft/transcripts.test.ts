@@ -9,7 +9,7 @@ import { Transcript } from './transcript.ts'
 const folder = join(import.meta.dirname, 'transcripts')
 const recording = process.env['TRIVET_RECORD'] === '1'
 
-describe('transcripts', () => {
+describe('recorded Raft scenarios (transcripts), replayed and compared with their expected output', () => {
   it('the transcript player supports exactly the commands that README.md documents', () => {
     const read = (name: string) => readFileSync(join(import.meta.dirname, name), 'utf8')
     const [source = ''] = read('transcript.ts').split('#isShown(')

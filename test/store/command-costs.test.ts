@@ -59,7 +59,7 @@ async function workOf({ state }: Machine, command: Command): Promise<number> {
   return (await state.costs.measure(command)).work
 }
 
-describe.each(['in LevelDB', 'waiting for a batch'])('the cost of a command whose rows are %s', (place) => {
+describe.each(['in LevelDB', 'waiting for a batch'])('the estimated cost of applying a command, with rows that are: %s', (place) => {
   async function write(machine: Machine, commands: readonly Command[]): Promise<void> {
     await machine.run(...commands)
     if (place === 'in LevelDB') await machine.state.flush()
@@ -89,7 +89,7 @@ describe.each(['in LevelDB', 'waiting for a batch'])('the cost of a command whos
     expect(await workOf(machine, transactionOf(around))).toBe(43)
   })
 
-  it('charges a transaction for the values that it gets or touches', async () => {
+  it("a transaction's estimated cost grows with the size of the values that it reads or whose TTL it changes", async () => {
     await using testStates = new TestStates()
     const machine = await setUp(testStates)
     await write(machine, [...fill('large/', 200, 'v'.repeat(1000)), ...fill('small/', 20)])
@@ -132,7 +132,7 @@ describe.each(['in LevelDB', 'waiting for a batch'])('the cost of a command whos
   })
 })
 
-it('charges a range delete by its bytes if they cost more than its rows', async () => {
+it('estimates the cost of deleting a range of large values from their bytes instead of their number', async () => {
   await using testStates = new TestStates()
   const machine = await setUp(testStates)
   await machine.run(...fill('k', 50, 'v'.repeat(1000)))
@@ -140,7 +140,7 @@ it('charges a range delete by its bytes if they cost more than its rows', async 
   expect(await workOf(machine, range('k'))).toBeGreaterThan((50 * 1000) / 128)
 })
 
-it('charges a read of a value in a value file by the size of the value, not of its pointer', async () => {
+it("estimates the cost of reading a large value from the value's size, not from the size of its pointer in LevelDB", async () => {
   await using testStates = new TestStates()
   const level = await openLevel(await testStates.directory(), { largeBytes: 100, fullBytes: 2 ** 20 })
   const machine = await setUp(testStates, {}, level)
@@ -149,7 +149,7 @@ it('charges a read of a value in a value file by the size of the value, not of i
   expect(await workOf(machine, transactionOf(each('get', 'k', 16)))).toBeCloseTo(130, -1)
 })
 
-it('does not count a transaction as cheap if it cannot measure all its values without waiting for the disk', async () => {
+it('does not estimate a transaction as cheap if finding the sizes of its values would need a disk read', async () => {
   await using testStates = new TestStates()
   const machine = await setUp(testStates, { eagerValueBytes: 100 })
   await machine.run(...fill('k', 16, 'v'.repeat(1000)))
@@ -176,7 +176,7 @@ it("a range delete's estimated cost includes already deleted rows only if the de
   expect([await workOf(machine, range('r/')), await workOf(machine, range('other/'))]).toEqual([520, 23])
 })
 
-it('charges a prefix delete for each time that a transaction repeats it, but measures the range once', async () => {
+it("a transaction's estimated cost includes every repetition of the same prefix delete", async () => {
   await using testStates = new TestStates()
   const machine = await setUp(testStates)
   await machine.run(...fill('r/', 30))
@@ -185,7 +185,7 @@ it('charges a prefix delete for each time that a transaction repeats it, but mea
   expect(await machine.state.costs.measure(transactionOf(prefixes))).toEqual({ work: 500, largeRanges: [] })
 })
 
-it('charges a transaction for each get of a value that the transaction has set itself', async () => {
+it("a transaction's estimated cost includes every read of a value that the same transaction has written", async () => {
   await using testStates = new TestStates()
   const machine = await setUp(testStates)
   const key = bytes('k')
@@ -194,7 +194,7 @@ it('charges a transaction for each get of a value that the transaction has set i
   expect([machine.state.costs.isCheap(command), await workOf(machine, command)]).toEqual([false, 100])
 })
 
-it('charges the revocation of a lease for the number of its keys', async () => {
+it('the estimated cost of revoking a lease grows with the number of its keys', async () => {
   await using testStates = new TestStates()
   const machine = await setUp(testStates)
   const lease = 'a'.repeat(32)
@@ -206,7 +206,7 @@ it('charges the revocation of a lease for the number of its keys', async () => {
   expect([machine.state.costs.isCheap(revoke), await workOf(machine, revoke)]).toEqual([false, 300])
 })
 
-it('reports a shortage of range tombstones once more than three quarters of the allowed number exist', async () => {
+it('reports that range tombstones are running out once more than three quarters of their limit are in use', async () => {
   await using testStates = new TestStates()
   const machine = await setUp(testStates)
   const isShort: boolean[] = []
@@ -217,7 +217,7 @@ it('reports a shortage of range tombstones once more than three quarters of the 
   expect(isShort).toEqual([false, false, false, true])
 })
 
-it('treats a command as expensive once the state machine is closed', async () => {
+it("estimates a command's cost as unknown, and not as cheap, once the state machine is closed", async () => {
   await using testStates = new TestStates()
   const { state } = await setUp(testStates)
   await state.close()

@@ -73,7 +73,7 @@ describe('power loss', () => {
     }
   })
 
-  it('loses no entry up to durableIndex in a power loss', async () => {
+  it('keeps every flushed log entry applied after a power loss', async () => {
     const level = await memory()
     const { state } = await testStates.open(level)
     for (const one of log(5)) {
@@ -113,7 +113,7 @@ describe('power loss', () => {
     { name: 'a timer', requestsFlush: false },
     { name: 'a waiting caller', requestsFlush: true },
   ])(
-    'never writes half a log entry to LevelDB when a flush is requested in the middle of it: by $name',
+    'never writes half a log entry to LevelDB when a flush is requested in the middle of the entry: $name',
     async ({ requestsFlush }) => {
       const level = await memory()
       const { state } = await testStates.open(level, { flushEveryMs: 0 })
@@ -238,7 +238,7 @@ describe('a lost batch', () => {
     expect(shorter.lastApplied).toBe(5)
   })
 
-  it('refuses to open a state whose metadata row names an earlier log entry than its last batch does', async () => {
+  it('refuses to open a state whose metadata row has reverted to an older version', async () => {
     const level = await memory()
     const { state } = await testStates.open(level)
     await state.apply(log(1))
@@ -379,7 +379,7 @@ describe('a failed write to LevelDB', () => {
     expect(testStates.failures.map(({ type }) => type)).toEqual(['corrupt'])
   })
 
-  it('rejects a waiting stream of keys and a waiting apply when a LevelDB write fails', async () => {
+  it('fails both a waiting range read and a waiting apply when a LevelDB write fails', async () => {
     const level = await memory()
     const { state } = await testStates.open(level, { overlayBytes: 10_000, flushEveryMs: 60_000 })
     level.failWrite(1, 'EIO')
@@ -427,7 +427,7 @@ describe('a corrupt row', () => {
     await expect(state.flush()).rejects.toThrow(StateCorruptError)
   })
 
-  it('detects a corrupt row of any in-memory table when the state is opened', async () => {
+  it('refuses to open a state if any row that it loads at startup, such as a token or a store, is corrupt', async () => {
     const level = await memory()
     const { state } = await testStates.open(level, { flushEveryMs: 60_000 })
     await state.apply(log(3))
@@ -462,7 +462,7 @@ describe('a corrupt row', () => {
 })
 
 describe('a disk that hangs', () => {
-  it('stops applying when the overlay is full while the disk hangs, and loses nothing (rule 25)', async () => {
+  it('pauses applying entries when the write buffer fills up while the disk hangs, and loses nothing (rule 25)', async () => {
     const level = await memory()
     const { state } = await testStates.open(level, { overlayBytes: 20_000, flushEveryMs: 0 })
     const release = level.hang()

@@ -75,7 +75,7 @@ describe.each([
   { kind: 'large', count: 32, size: 256 * KiB },
   { kind: 'small', count: 4000, size: 1900 },
 ])('disk space after a delete of $kind values', (values) => {
-  it('reclaims the space of deleted values once their watch log events are old, and not earlier (rule 27)', async () => {
+  it('reclaims the space of deleted values only after their events have aged out of the watch log (rule 27)', async () => {
     await using testStates = new TestStates()
     const { machine, clock, expectToShrink } = await openFilledState(testStates, values)
     await machine.run(deleteAll)
@@ -114,7 +114,7 @@ it.each([false, true])(
 )
 
 describe('while disk space is low', () => {
-  it('collects a value file that is only one third garbage when disk space is low', async () => {
+  it('garbage-collects a value file even if only a third of it is garbage', async () => {
     await using testStates = new TestStates()
     const { machine, expectToShrink } = await openFilledState(testStates, { count: 30, size: MiB })
     await machine.run(...Array.from({ length: 10 }, (_, n) => del(`${3 * n}`)))
@@ -125,7 +125,7 @@ describe('while disk space is low', () => {
     { laterMs: 60_000, since: 9 },
     { laterMs: 600_000, since: 0 },
   ])(
-    'keeps the watch log small for ten minutes after disk space was low: checked after $laterMs ms',
+    'keeps fewer past events for watchers for ten minutes after disk space was low: checked after $laterMs ms',
     async ({ laterMs, since }) => {
       await using testStates = new TestStates()
       const { machine, clock } = await openFilledState(testStates, { count: 8, size: MiB })
@@ -137,7 +137,7 @@ describe('while disk space is low', () => {
     },
   )
 
-  it('keeps the latest changes in the watch log when disk space is low', async () => {
+  it('still keeps a few recent events for watchers when disk space is low', async () => {
     await using testStates = new TestStates()
     const { machine } = await openFilledState(testStates, { count: 10, size: 4 * KiB })
     machine.state.maintain(lowSpace)

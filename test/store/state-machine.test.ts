@@ -50,7 +50,7 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
     return page.items.map(({ key }) => Buffer.from(key).toString())
   }
 
-  it('starts with the state of the bootstrap record, and has the same state after a restart', async () => {
+  it("starts with the cluster's initial stores, tokens and configuration, and still has them after a restart", async () => {
     for (const { state } of [machine, await reopen()]) {
       expect(state.lastApplied).toBe(0)
       expect(state.revision).toBe(0)
@@ -107,7 +107,7 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
     )
   })
 
-  it('returns the outcome of a set before a flush, and reads the value back with its revisions', async () => {
+  it('a set returns its revision, and a get returns the value and its revisions both before and after a flush', async () => {
     expect(await machine.run(set('a', '1'), set('b', 'x'), set('a', '2'))).toEqual([
       { type: 'set', revision: 1, created: true, changed: true },
       { type: 'set', revision: 2, created: true, changed: true },
@@ -234,7 +234,7 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
     expect(machine.state.revision).toBe(0)
   })
 
-  it("gives keys their store's default TTL, counted from the log time of the entry", async () => {
+  it("gives keys their store's default TTL, counted from the timestamp of the log entry", async () => {
     const command = set('a', '1', { store: 'sessions' })
     await machine.apply(entry(1, [batch([[1, command]])], 5_000_000))
     expect((await machine.state.reads.get('sessions', bytes('a')))?.expires).toBe(5_060_000)
@@ -259,7 +259,7 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
     expect(machine.state.catalog.store('sessions')).toMatchObject({ keys: 1, bytes: 2 })
   })
 
-  it('applies a command only once if its origin node sends it again (rule 16)', async () => {
+  it('applies a command only once if the node that proposed it sends it again (rule 16)', async () => {
     const first = batch([[1, set('a', '1')]])
     const [before] = await machine.apply(entry(1, [first, first]))
     expect(await machine.apply(entry(2, [batch([[2, set('a', '2')]]), first]))).toHaveLength(2)
@@ -272,7 +272,7 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
     expect(machine.state.revision).toBe(2)
   })
 
-  it("accepts a node's commands even if their numbers arrive out of order", async () => {
+  it("applies each of a node's commands once, even if their sequence numbers arrive out of order", async () => {
     const applied = await machine.apply(
       entry(1, [
         batch([
@@ -308,7 +308,7 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
     ])
   })
 
-  it('ignores a resent command that its node has already acknowledged, or sent before a restart (rule 16)', async () => {
+  it("ignores a resent command whose result the proposing node has acknowledged, or that predates that node's restart (rule 16)", async () => {
     const late = (number: number, incarnation: number) => batch([[number, set('late', '1')]], { incarnation })
     await machine.apply(
       entry(1, [batch([[1, set('a', '1')]], { incarnation: 2 }), batch([], { incarnation: 2, acked: 130 })]),
@@ -324,13 +324,13 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
     expect(machine.state.revision).toBe(3)
   })
 
-  it('deduplicates the commands of each origin node separately', async () => {
+  it('deduplicates the commands of each proposing node separately', async () => {
     const of = (peer: string) => batch([[1, set(peer, '1')]], { peer })
     expect(await machine.apply(entry(1, [of('peer-1'), of('peer-2'), of('peer-1')]))).toHaveLength(3)
     expect(machine.state.revision).toBe(2)
   })
 
-  it('deletes the stored outcomes that their origin node has acknowledged', async () => {
+  it('deletes the results that it stores for deduplication once the proposing node has acknowledged them', async () => {
     for (let index = 1; index <= 20; index++)
       await machine.run(...Array.from({ length: 20 }, () => del('none')))
     await machine.state.close()
@@ -442,7 +442,7 @@ describe.each(backends)('the state machine on $name', ({ make }) => {
     expect(await machine.text('a')).toBe('2')
   })
 
-  it('applies an entry with many more keys than one fetch reads (rule 22)', async () => {
+  it('applies a log entry of 3,000 writes, although their rows must be read in several groups (rule 22)', async () => {
     const commands = Array.from({ length: 3000 }, (_, n) => [n + 1, set(`k${n % 1500}`, `${n}`)] as const)
     const applied = await machine.apply(entry(1, [batch(commands)]), entry(2, [batch([[5000, del('k0')]])]))
     expect(applied).toHaveLength(3001)

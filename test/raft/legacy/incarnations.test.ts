@@ -22,7 +22,7 @@ function member(configuration: Configuration, id: MemberId) {
   return configuration.members.find(({ peer }) => peer === id)
 }
 
-describe('a replica that lost its log and vote, in a cluster with an older command version (rule 7)', () => {
+describe('a replica that lost its log and vote, under the rules of an older release (rule 7)', () => {
   /**
    * Returns a cluster in which `c` acknowledged the entries up to 4 in term 2, and then restarted without its
    * log.
@@ -179,7 +179,7 @@ describe('a replica that lost its log and vote, in a cluster with an older comma
     expect(messagesInFlight(cluster, 'c', 'a')).toEqual([])
   })
 
-  it('after an upgrade, the leader accepts a replica that lost its log by recording its new log id (rule 7)', () => {
+  it('after an upgrade, the leader records the new log id of a replica that lost its log, and makes it a voter again (rule 7)', () => {
     const cluster = rebuilding()
     cluster.node('a').isUpgraded = true
     for (const change of [register, demote, promote]) {
@@ -191,19 +191,19 @@ describe('a replica that lost its log and vote, in a cluster with an older comma
   })
 })
 
-describe('the incarnation after a lost log', () => {
+describe('the incarnation, a number that grows with each start of a node', () => {
   const now = Date.UTC(2027, 0)
 
-  it('the process start number after a lost log is small enough that an older release can still use it', () => {
+  it('a node that lost its log picks an incarnation that does not overflow the integers of an older release', () => {
     expect(incarnationAfterLogLoss(0, Date.UTC(2033, 0)) * 2 ** 20).toBeLessThan(Number.MAX_SAFE_INTEGER)
   })
 
-  it('a data directory that is restored twice gets a higher process start number the second time', () => {
+  it('a node that loses its log again a second later picks a higher incarnation than the first time', () => {
     expect(incarnationAfterLogLoss(0, now + 1000)).toBeGreaterThan(incarnationAfterLogLoss(0, now) + 10)
   })
 
   it.each([1970, 2021, 2027, 9999])(
-    'the process start number after a lost log exceeds all earlier start numbers, even with a wrong clock: year %i',
+    'a node that lost its log picks an incarnation above its last known number and above its clock: year %i',
     (year) => {
       const wall = Date.UTC(year, 0)
       expect(incarnationAfterLogLoss(0, wall)).toBeGreaterThan(wall / 1000)

@@ -26,7 +26,7 @@ describe('the exhaustive search of the Raft core', () => {
   const core = loadCore()
 
   it.each(Object.keys(scenarios))(
-    'the exhaustive search finds no violated invariant in the scenario %s',
+    'the exhaustive search finds no violated Raft invariant in a scenario: %s',
     (name) => {
       expect(searchScenario(core, name).steps).toBeGreaterThanOrEqual(2)
     },
@@ -40,7 +40,7 @@ describe('the exhaustive search of the Raft core', () => {
     },
   )
 
-  it('the exhaustive search catches a planted bug in which a replacement log keeps its id across a restart', () => {
+  it('the exhaustive search finds a safety violation if a log that is restored from a copy keeps its old id', () => {
     expect(() => searchScenario(core, 'marked-copies', { keepsIds: true })).toThrow('state-machine safety')
   })
 })

@@ -68,8 +68,8 @@ async function expireAt(time: number): Promise<Outcome | undefined> {
   return (await machine.runAt(time, { type: 'expire', ...due }))[0]
 }
 
-describe('a record with a TTL, before command version 4', () => {
-  it('under the rules of an older release, an expired record stays visible until an expire command removes it (rule 23)', async () => {
+describe('a record with a TTL, under the rules of an older release', () => {
+  it('an expired record stays visible until an expire command removes it (rule 23)', async () => {
     await machine.runAt(bootstrappedAt, setWithTtl('a', 10))
     await machine.runAt(bootstrappedAt + 1000, set('other', ''))
     expect(await machine.text('a')).toBe('value')
@@ -81,7 +81,7 @@ describe('a record with a TTL, before command version 4', () => {
     expect(machine.state.revision).toBe(3)
   })
 
-  it('ignores an expire command for a record whose expiry the log time has not reached (rule 23)', async () => {
+  it("ignores an expire command whose log entry has a timestamp before the record's expiry (rule 23)", async () => {
     await machine.runAt(bootstrappedAt, setWithTtl('a', 10))
     const due = await machine.state.garbage.due(Number.MAX_SAFE_INTEGER, 10)
     await machine.runAt(bootstrappedAt + 9, { type: 'expire', ...due })
@@ -249,7 +249,7 @@ describe('a transaction', () => {
     })
   })
 
-  it('refuses further transactions in a session once the outcomes stored for its retries exceed 1 MiB (rule 18)', async () => {
+  it('refuses a transaction once the results that its session stores for retries exceed 1 MiB (rule 18)', async () => {
     machine = await testStates.open(await memory(), { flushEveryMs: 60_000 })
     await machine.run(openSession(1))
     const get = { type: 'get', store: 'default', key: bytes('absent') } as const
@@ -354,7 +354,7 @@ describe('a token', () => {
     ])
   })
 
-  it("limits a minted token to its minter's grants, and revokes it with its minter", async () => {
+  it("a token that another token has created cannot exceed its creator's grants, and is revoked with its creator", async () => {
     const token = tokens.minter.hash
     const grant = (store: string, prefix?: string) =>
       ({
@@ -413,7 +413,7 @@ describe('a token', () => {
 })
 
 describe('the change feed', () => {
-  it('publishes every change of a record, numbered within its revision', async () => {
+  it('publishes each changed key with its revision and its position within that revision', async () => {
     const received: Change[] = []
     const watched = await testStates.open(await memory(), { flushEveryMs: 60_000 })
     watched.state.follow({

@@ -18,7 +18,7 @@ describe('a range with an expired key', () => {
   const range = (prefix: string): Command => ({ type: 'deleteRange', token, store, prefix: bytes(prefix) })
 
   it.each([true, false])(
-    "expired keys count toward a range delete's key limit, before and after an earlier delete's cleanup (rule 21): %s",
+    "an expired key counts toward a range delete's key limit, even after an earlier delete (rule 21): cleaned up %s",
     async (isRemoved) => {
       await using testStates = new TestStates()
       const machine = await testStates.open(await memory(), {
@@ -95,7 +95,7 @@ describe('values of 1 MiB', () => {
   }
 
   it.each(Object.entries(removals))(
-    'removes a large value without reading it from disk (rule 22): by %s',
+    'removes a large value without reading it from disk (rule 22): %s',
     async (_, list) => {
       for (const stores of [[{ name: store }], [{ name: store, history: 60_000 }]]) {
         await using testStates = new TestStates()
@@ -123,7 +123,7 @@ describe('values of 1 MiB', () => {
     [8, 16],
     [9, 17],
   ])(
-    'writes pointers to value files in a format that every member can read (rule 21): command version %i',
+    'uses the newer pointer format for large values only once all members support it (rule 21): command version %i',
     async (commandVersion, format) => {
       await using testStates = new TestStates()
       const level = await openLevel(await testStates.directory())

@@ -49,7 +49,7 @@ function drawCommands(random: Random): readonly Command[] {
 }
 
 it.each(seeds)(
-  'gives the same outcomes and rows whether or not range deletes use tombstones to skip deleted rows, seed %i',
+  'random range deletes give the same results and rows with range tombstones as without them: seed %i',
   async (seed) => {
     await using testStates = new TestStates()
     const random = new Random(seed)

@@ -18,7 +18,7 @@ it.each<Command>([
   { type: 'deleteRange', token, store, prefix: bytes('') },
   { ...transaction([], prefixes), token },
 ])(
-  'refuses to delete a range whose keys are too long in total, from command version 8 on (rule 22): $type',
+  'refuses a range delete whose keys exceed a total byte limit, once all members are upgraded (rule 22): $type',
   async (command) => {
     await using testStates = new TestStates()
     const machine = await testStates.open(await memory(), { limits })
@@ -36,7 +36,7 @@ it.each<Command>([
   },
 )
 
-it("serves watchers from the store's history when a range delete is too large for the watch log (rule 24)", async () => {
+it("a watcher gets every event of a very large range delete from the store's history instead of the watch log (rule 24)", async () => {
   await using testStates = new TestStates()
   const machine = await testStates.open(await memory())
   const { state } = machine

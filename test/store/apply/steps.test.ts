@@ -42,19 +42,19 @@ function groupSizes(bytes: number, valueBytes: number): readonly number[] {
   return parts.map((part) => part.filter(({ type }) => type === 'command').length)
 }
 
-describe('groups of commands whose rows are fetched together', () => {
-  it('groups commands across entries, with at most 1,024 keys in a group (rule 22)', () => {
+describe('grouping commands, so that the rows of a group are read from LevelDB together before it is applied', () => {
+  it('groups the commands of several log entries, with at most 1,024 keys in a group (rule 22)', () => {
     expect(groupSizes(0, 4 * mebibyte)).toEqual([1024, 1024, 952])
     expect(groupSizes(1024 * mebibyte, 1024)).toEqual([1024, 1024, 952])
   })
 
-  it('fetches rows for only as many commands at once as fit in 128 MiB if every value has the maximum size (rule 22)', () => {
+  it('makes a group small enough that its values cannot exceed 128 MiB (rule 22)', () => {
     const max = Math.max(...groupSizes(129 * mebibyte, 4 * mebibyte))
     expect(max).toBe(32)
     expect(groupSizes(1024 * mebibyte, 200 * mebibyte)).toEqual(new Array(3000).fill(1))
   })
 
-  it("never fetches the rows of later commands together with a range delete or a store's creation (rule 22)", () => {
+  it('starts a new group after a range delete or the creation of a store (rule 22)', () => {
     const range: Command = { type: 'deleteRange', token: 't', store: 'default', prefix: Buffer.of() }
     const create: Command = { type: 'createStore', token: 't', definition: { name: 'new' } }
     const commands = [set('a', ''), range, set('b', ''), create, set('c', ''), range, range]

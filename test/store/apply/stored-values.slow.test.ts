@@ -123,7 +123,7 @@ describe('an entry that changes many large values', () => {
       [transaction([{ type: 'deletePrefix', store, prefix: bytes('film/') }])],
     ],
   ])(
-    'watchers can still read large values that an entry changes, while the flushed batches stay small (rule 22): %s',
+    'keeps each LevelDB batch small, and still gives watchers the previous values (rule 22): %s',
     async (_, commands) => {
       await using testStates = new TestStates()
       const level = await (await backends[0].make(testStates)).open()
@@ -141,7 +141,7 @@ describe('an entry that changes many large values', () => {
     },
   )
 
-  it('reads only a few large values at a time when a transaction deletes keys that a range delete has already hidden', async () => {
+  it('reads only a few large values at a time when a transaction deletes keys again right after a range delete', async () => {
     await using testStates = new TestStates()
     const level = await memory()
     const machine = await testStates.open(level, options)
@@ -164,7 +164,7 @@ describe('an entry that changes many large values', () => {
     expect(peak.read).toBeLessThan(5 * 1024 * KiB)
   })
 
-  it('keeps the values that a transaction reads only if a caller on this node waits for them (rule 22)', async () => {
+  it('returns the values that a transaction reads only on the node where its client waits, to save memory (rule 22)', async () => {
     await using testStates = new TestStates()
     const machine = await testStates.open(await memory(), options)
     await fill(machine)
@@ -188,7 +188,7 @@ describe('an entry that changes many large values', () => {
     expect(testStates.failures).toMatchObject([{ type: 'corrupt' }])
   })
 
-  it('reads the watch log in small parts when large values have replaced small values', async () => {
+  it('reads past events for a watcher about 1 MiB at a time, even if large values have replaced small values', async () => {
     await using testStates = new TestStates()
     const level = await memory()
     const machine = await testStates.open(level, options)
@@ -200,7 +200,7 @@ describe('an entry that changes many large values', () => {
   })
 })
 
-it('loses no row of a batch if its value file is garbage-collected while the batch is written', async () => {
+it('loses no large value if garbage collection runs on its value file while the batch is still being written', async () => {
   await using testStates = new TestStates()
   const directory = await testStates.directory()
   const level = await openLevel(directory)
@@ -225,7 +225,7 @@ it('loses no row of a batch if its value file is garbage-collected while the bat
   await level.close()
 })
 
-describe.each(backends)('a member with little memory, on $name', ({ make }) => {
+describe.each(backends)('a member with little memory: $name', ({ make }) => {
   it.each([1, 2, 3])(
     'gives the same results whether the buffer for unflushed rows is tiny or large: seed %i',
     async (seed) => {

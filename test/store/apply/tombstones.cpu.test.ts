@@ -93,7 +93,7 @@ async function contentOf(state: StateMachine, revision: number) {
 }
 
 it.each([1, 2, 3])(
-  'gives the same reads and the same final rows with tombstones as without them, seed %i',
+  'random commands give the same reads and final rows with range tombstones as without them: seed %i',
   async (seed) => {
     await using testStates = new TestStates()
     const random = new Random(seed)

@@ -97,7 +97,7 @@ async function isDone(work: Promise<unknown>): Promise<boolean> {
   return done
 }
 
-describe('a tombstone', () => {
+describe('a range tombstone, which hides a deleted range until cleanup removes its rows', () => {
   it('hides the rows of a large range delete at once, and removes them later in bounded steps', async () => {
     await using testStates = new TestStates()
     const { level, machine, state } = await setUp(testStates)
@@ -144,7 +144,7 @@ describe('a tombstone', () => {
     expect(await collectAll(machine)).toBe(3)
   })
 
-  it('a cleanup command scans a limited number of rows, counting keys that were written after the range delete', async () => {
+  it('cleanup scans a limited number of rows per command, and keeps the keys that were written after the range delete', async () => {
     await using testStates = new TestStates()
     const { machine, state } = await setUp(testStates)
     await machine.run(...fill(100))
@@ -196,7 +196,7 @@ describe('a tombstone', () => {
     expect([await rowsIn('records', level), await rowsIn('historyChanges', level)]).toEqual([0, 0])
   })
 
-  it('adds no rows of a deleted range to the history if the history was since trimmed past that delete (rule 32)', async () => {
+  it("cleanup adds no deleted rows to the history if trimming has already dropped the delete's revision (rule 32)", async () => {
     await using testStates = new TestStates()
     const { level, machine, state } = await setUp(testStates)
     await machine.run(collect, { type: 'trimHistory', store: 2, maxBytes: 1 })
@@ -204,7 +204,7 @@ describe('a tombstone', () => {
     expect([await rowsIn('historyChanges', level), state.catalog.store(store)?.reach?.bytes]).toEqual([0, 0])
   })
 
-  it('removes an expired row under a tombstone without creating a revision', async () => {
+  it('creates no new revision when a key expires that a range delete has already deleted', async () => {
     await using testStates = new TestStates()
     const { machine, state } = await setUp(testStates, { ttl: 100 })
     const time = state.time + 100
@@ -231,7 +231,7 @@ describe('a tombstone', () => {
     ['not at all', 1, 0],
     ['once, if the visible keys are not tracked,', 0, 49],
   ])(
-    'a transaction that repeats a prefix delete does not reread earlier deleted rows each time: it reads them %s',
+    'a transaction that repeats a prefix delete reads the rows of an earlier range delete at most once: %s',
     async (_, tombstoneSurvivors, hidden) => {
       await using testStates = new TestStates()
       const level = await memory()
@@ -248,13 +248,13 @@ describe('a tombstone', () => {
     },
   )
 
-  it('keeps the encoding of the collectRange command (rule 21)', () => {
+  it('encodes the command that cleans up a deleted range in its released byte format (rule 21)', () => {
     expect(Buffer.from(encodeCommand(collect)).toString('hex')).toBe('92091c')
   })
 })
 
 it.each([1, 2, 3, 4])(
-  "expired rows in a deleted range still count toward a later range delete's key limit: the tombstone tracks %i rows",
+  "expired keys that a range delete left behind count toward a later delete's key limit: tracking up to %i keys",
   async (tombstoneSurvivors) => {
     await using testStates = new TestStates()
     const limits = { ...options.limits, rangeKeys: 14 }
@@ -270,7 +270,7 @@ it.each([1, 2, 3, 4])(
   },
 )
 
-it("a transaction's prefix delete finds all new keys that sort directly after the rows of an earlier range delete", async () => {
+it('a prefix delete in a transaction deletes all keys that were written into the range after an earlier range delete', async () => {
   await using testStates = new TestStates()
   const thresholds = { ...defaultThresholds, tombstoneSurvivors: 0 }
   const machine = await testStates.open(await memory(), { ...options, thresholds })
@@ -281,7 +281,7 @@ it("a transaction's prefix delete finds all new keys that sort directly after th
   expect(await machine.run({ ...deleted, token })).toMatchObject([{ results: [{ deleted: 12 }] }])
 })
 
-it("a transaction may attach a key to a full lease if it also deletes one of the lease's keys", async () => {
+it("a transaction may add a key to a lease at its key limit if it first deletes the lease's key by prefix", async () => {
   await using testStates = new TestStates()
   const limits = { ...options.limits, leases: { ...formatLimits.leases, 'keys of a lease': 1 } }
   const machine = await testStates.open(await memory(), { ...options, limits })
@@ -299,7 +299,7 @@ it("a transaction may attach a key to a full lease if it also deletes one of the
   expect(await machine.run({ ...replaced, token })).toMatchObject([{ results: [{ deleted: 51 }, {}] }])
 })
 
-describe('reading a range ahead of its delete', () => {
+describe('prefetching the keys of a range before its delete is applied', () => {
   async function setUpAhead(testStates: TestStates, { count = 50, changedAhead = 3, ...more } = {}) {
     const level = await memory()
     const thresholds = { ...defaultThresholds, changedAhead }
@@ -313,7 +313,7 @@ describe('reading a range ahead of its delete', () => {
     return { machine, readAhead, rowsRead: countRows(level) }
   }
 
-  it('uses prefetched metadata for a range delete, and still sees the keys that changed after the prefetch', async () => {
+  it('a range delete reads no rows after a prefetch, and still deletes the keys that were written since', async () => {
     await using testStates = new TestStates()
     const { machine, rowsRead } = await setUpAhead(testStates)
     await machine.run(del('r/0', { store }), set('r/1', 'longer', { store }), set('r/new', 'v', { store }))
@@ -323,7 +323,7 @@ describe('reading a range ahead of its delete', () => {
     expect(machine.state.catalog.store(store)).toMatchObject({ keys: 0, bytes: 0 })
   })
 
-  it('yields to the event loop while a range delete rereads large values that changed after its prefetch (rule 22)', async () => {
+  it('a range delete yields to the event loop while it reads large values that were written after the prefetch (rule 22)', async () => {
     await using testStates = new TestStates()
     let now = 0
     let pauses = 0
@@ -345,7 +345,7 @@ describe('reading a range ahead of its delete', () => {
     expect(pauses).toBeGreaterThanOrEqual(40)
   })
 
-  it('includes unflushed keys when it prefetches the ranges of a transaction', async () => {
+  it("a transaction's prefix deletes also delete keys that were not yet flushed when their ranges were prefetched", async () => {
     await using testStates = new TestStates()
     const { machine, readAhead } = await setUpAhead(testStates, { flushEveryMs: 60_000 } as object)
     const prefixes = ['s/', 'r/'].map((one) => ({ type: 'deletePrefix', store, prefix: bytes(one) }) as const)
@@ -363,7 +363,7 @@ describe('reading a range ahead of its delete', () => {
     expect(rowsRead()).toBe(0)
   })
 
-  it('discards a prefetched range when too many of its keys change', async () => {
+  it('a range delete reads its rows from disk again if too many of its keys changed after the prefetch', async () => {
     await using testStates = new TestStates()
     const { machine, rowsRead } = await setUpAhead(testStates)
     await machine.run(...fill(4, 'other'))
@@ -371,7 +371,7 @@ describe('reading a range ahead of its delete', () => {
     expect(rowsRead()).toBe(50)
   })
 
-  it('discards a prefetched range that turns out to be small', async () => {
+  it('does not keep the prefetched keys of a small range, so its delete reads them from disk', async () => {
     await using testStates = new TestStates()
     const { machine, rowsRead } = await setUpAhead(testStates, { count: 10 })
     expect(await machine.run(range)).toMatchObject([{ deleted: 10 }])
@@ -424,7 +424,7 @@ describe('reading a range ahead of its delete', () => {
   })
 })
 
-it('finishes a listing that must skip very many deleted rows, even on a full disk (rule 28)', async () => {
+it('a listing skips thousands of deleted rows even if the disk is too full for a LevelDB checkpoint (rule 28)', async () => {
   await using testStates = new TestStates()
   const level = await memory()
   const machine = await testStates.open(level, {
@@ -489,7 +489,7 @@ describe('the LevelDB batch of a large command', () => {
   )
 
   it.each(['written', 'refused by the disk'])(
-    "allows more unflushed bytes than usual only until a large command's batch has ended: it is %s",
+    "raises the limit on unflushed bytes only until a large command's batch is written or fails: %s",
     async (end) => {
       await using testStates = new TestStates()
       const { machine, resume, fail } = await hangBatchOf(testStates, prefix)

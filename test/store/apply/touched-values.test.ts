@@ -28,7 +28,7 @@ it.each([
   [300, undefined],
   [1024 * 1024, 60_000],
 ])(
-  'a TTL change gives the same results whether it copies the value or leaves it on disk: %i bytes, history %s ms',
+  'a TTL change gives the same results whether its value is loaded into memory or not: %i bytes, history %s ms',
   async (size, history) => {
     await using testStates = new TestStates()
     const value = Buffer.alloc(size, 'abcdefg')

@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { decodeCommand, encodeCommand } from '../../../src/store/commands/commands.ts'
 import { decodeValidated } from '../../../src/store/commands/validation.ts'
 
-it("accepts the audit report of a member's promotion only from command version 8 on (rule 21)", () => {
+it("refuses an audit entry for a member's promotion if it is encoded in an older release's command version (rule 21)", () => {
   const command = {
     type: 'audit',
     token: 't',

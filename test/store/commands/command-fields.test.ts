@@ -41,7 +41,7 @@ const simpleField = fc.letrec((tie) => ({
   ),
 })).field
 
-it('reads the field types that real commands use without falling back to msgpackr', () => {
+it('the fast decoder reads typical set commands itself, without falling back to the msgpackr library', () => {
   const commands = [
     set('key', Buffer.alloc(70_000)),
     set('key', Buffer.alloc(300), { conditions: [{ type: 'revision', revisions: [1, 70_000] }] }),
@@ -55,7 +55,7 @@ it('reads the field types that real commands use without falling back to msgpack
   }
 })
 
-it('decodes generated fields exactly as msgpackr does, or leaves them to msgpackr', async () => {
+it('the fast decoder either decodes random fields exactly as the msgpackr library does, or declines them', async () => {
   await fc.assert(
     fc.property(fc.array(simpleField, { maxLength: 20 }), (fields) => {
       const data = Buffer.from(packr.pack(fields))
@@ -65,7 +65,7 @@ it('decodes generated fields exactly as msgpackr does, or leaves them to msgpack
   )
 })
 
-it('never disagrees with msgpackr on corrupt or random bytes', async () => {
+it('the fast decoder never disagrees with the msgpackr library on corrupt or random bytes', async () => {
   const corrupted = fc
     .tuple(fc.array(simpleField, { minLength: 1, maxLength: 8 }), fc.nat(), fc.integer({ min: 1, max: 255 }))
     .map(([fields, at, flip]) => {
@@ -83,7 +83,7 @@ it('never disagrees with msgpackr on corrupt or random bytes', async () => {
   )
 })
 
-it('leaves non-ASCII text, unusual numbers, maps and malformed input to msgpackr', () => {
+it('the fast decoder leaves non-ASCII text, unusual numbers, maps and malformed input to the msgpackr library', () => {
   for (const fields of [['é'], [-1], [1.5], [2 ** 40], [{ a: 1 }], 'text', ['x'.repeat(300)]]) {
     expect(readFields(Buffer.from(packr.pack(fields)))).toBeUndefined()
   }
@@ -92,7 +92,7 @@ it('leaves non-ASCII text, unusual numbers, maps and malformed input to msgpackr
   expect(readFields(bytes(''))).toBeUndefined()
 })
 
-it('distinguishes different strings that share a slot in the text cache', () => {
+it('the fast decoder does not confuse strings that collide in its cache of decoded strings', () => {
   const read = (text: string) => readFields(Buffer.from(packr.pack([text])))
   for (const text of ['aXcXd', 'aYcYd', 'aXcXd', 'aXcZd']) expect(read(text)).toEqual([text])
 })

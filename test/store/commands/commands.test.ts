@@ -150,7 +150,7 @@ const batches: fc.Arbitrary<readonly CommandBatch[]> = fc.array(
   { maxLength: 4 },
 )
 
-it('retains no more memory for an encoded command than its size, even after a large command', () => {
+it('a small encoded command does not keep the large buffer of an earlier command in memory', () => {
   const set = (size: number): Command => {
     const key = Buffer.from('key')
     const value = Buffer.alloc(size, 7)
@@ -242,8 +242,8 @@ describe('an encoded command', () => {
   })
 })
 
-describe("an entry's data", () => {
-  it('decodes generated entry data to the batches that were encoded', async () => {
+describe('the payload of a Raft log entry', () => {
+  it('decodes an encoded payload to the same timestamp and batches of commands', async () => {
     await fc.assert(
       fc.property(revision, batches, (time, before) => {
         const data = encodeEntryData({ time, batches: before })

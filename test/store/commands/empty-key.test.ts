@@ -30,14 +30,14 @@ const commands: readonly Command[] = [
   del(''),
 ]
 
-it('needs command version 5 for an operation on the empty key, but only version 3 for a condition', () => {
+it('encodes an operation on the empty key in a newer command version than a mere condition on that key', () => {
   expect(commands.map((command) => commandVersionOf(encodeCommand(command)))).toEqual(commands.map(() => 5))
   for (const command of commands) expect(decodeCommand(encodeCommand(command))).toEqual(command)
   const absent = { type: 'exists', ...place, exists: false } as const
   expect(commandVersionOf(encodeCommand({ token, ...transaction([absent], []) }))).toBe(3)
 })
 
-it('refuses the empty key before command version 5, alone or in a transaction', async () => {
+it('refuses the empty key under the rules of an older release, alone or in a transaction', async () => {
   await using testStates = new TestStates()
   const machine = await testStates.open(await memory(), { flushEveryMs: 0 })
   // Version 3 has the same layout for these commands, so only the version byte changes.

@@ -77,7 +77,7 @@ describe('exact expiry', () => {
       },
     ],
   ])(
-    'commands treat a record as missing from the millisecond of its expiry: it %s',
+    'commands treat a record as missing from the millisecond of its expiry: the record %s',
     async (_, command, outcome) => {
       await using testStates = new TestStates()
       const machine = await openWithExactExpiry(testStates)
@@ -144,8 +144,8 @@ function releasedLog(): readonly Entry[] {
   })
 }
 
-describe('a log from before command version 4', () => {
-  it('replays an old log that overwrites expired records with the same outcomes and digest as old versions (rule 23)', async () => {
+describe('a log that an older release has written', () => {
+  it('replays writes to expired records with the same outcomes and digest as the older release (rule 23)', async () => {
     await using testStates = new TestStates()
     const machine = await testStates.open(await memory(), { flushEveryMs: 0 })
     const applied = await machine.apply(...releasedLog())

@@ -16,7 +16,7 @@ it.each([
   { version: 9, log: logOfVersion9, file: 'golden-9.txt' },
   { version: 10, log: logOfVersion10, file: 'golden-10.txt' },
 ])(
-  'keeps the command bytes, outcome bytes and digests of version $version (rule 21)',
+  'a fixed log still gives the command bytes, outcomes and digests in its golden file (rule 21): version $version',
   async ({ log, file }) => {
     const applied = await applyGoldenLog(log)
     const golden = readFileSync(new URL(file, import.meta.url), 'utf8')

@@ -30,7 +30,7 @@ function variants(part: unknown): readonly unknown[] {
     .flatMap(([name, field]) => variants(field).map((one) => ({ ...Object(part), [name]: one })))
 }
 
-it('gives the same result and error whether a command is validated by its fields or by its encoded bytes', async () => {
+it('validating a command before it is encoded gives the same result or error as validating its encoded bytes', async () => {
   const steps = [...logOfVersion5, ...logOfVersion6, ...logOfVersion7, ...logOfVersion8]
   const refused = new Set<boolean>()
   const property = fc.property(fc.constantFrom(...steps), fc.nat(), ({ command, understood }, pick) => {

@@ -24,7 +24,7 @@ const keeping = { ...write, ttl: 'keep' } as const
 describe.each<[string, Command]>([
   ['alone', { ...keeping, token, conditions: [] }],
   ['in a transaction', { ...transaction([], [keeping]), token }],
-])('a set that keeps the TTL, %s,', (_, keep) => {
+])("a set that keeps the key's TTL: %s", (_, keep) => {
   it("keeps an existing key's expiry on a set with ttl: 'keep', and gives a new key the store's default TTL", async () => {
     await using testStates = new TestStates()
     const machine = await testStates.open(await memory())
@@ -39,7 +39,7 @@ describe.each<[string, Command]>([
     expect(await expiresAfter(60_000, { ...write, token, conditions: [], ttl: 'none' })).toBeUndefined()
   })
 
-  it("accepts a set with ttl: 'keep' only from command version 6 on (rule 21)", () => {
+  it("refuses a set with ttl: 'keep' if it is encoded in an older release's command version (rule 21)", () => {
     const encoded = Buffer.from(encodeCommand(keep, 5))
     expect([commandVersionOf(encoded), decodeCommand(encoded)]).toEqual([6, keep])
     expect(decodeValidated(encoded.fill(5, 1, 2))).toMatchObject({ code: 'invalid-request' })
@@ -47,7 +47,7 @@ describe.each<[string, Command]>([
 })
 
 it.each(['007', '-0'])(
-  'a strict increment refuses a number in non-canonical form, from command version 6 on (rule 21): %s',
+  'a strict increment refuses a leading zero or a negative zero once all members are upgraded (rule 21): %s',
   async (text) => {
     await using testStates = new TestStates()
     const machine = await testStates.open(await memory())

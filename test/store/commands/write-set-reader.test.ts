@@ -74,7 +74,7 @@ function decodeOrError(fields: readonly unknown[] | undefined): unknown {
   }
 }
 
-it('reads every generated write set that the encoder writes', async () => {
+it("the fast decoder for a script's writes decodes every randomly generated command that the encoder produces", async () => {
   await fc.assert(
     fc.property(writeSet, (command) => {
       expect(decodeOrError(fieldsOf(encodeCommand(command)))).toMatchObject(command)
@@ -83,7 +83,7 @@ it('reads every generated write set that the encoder writes', async () => {
   )
 })
 
-it('never disagrees with the general decoder about a corrupt write set', async () => {
+it("the fast decoder for a script's writes never disagrees with the general decoder about corrupt bytes", async () => {
   await fc.assert(
     fc.property(writeSet, fc.nat(), fc.integer({ min: 1, max: 255 }), (command, place, flip) => {
       const encoded = Buffer.from(encodeCommand(command))
@@ -107,7 +107,7 @@ const set = {
 const withLast = (last: ScriptWrite) =>
   encodeCommand(writeSetOf([], [[...Array<ScriptWrite>(1000).fill(set), last]]))
 
-it('keeps the lists of a large write set encoded instead of creating objects', () => {
+it('decoding a script with many writes keeps the writes as bytes instead of creating an object for each', () => {
   expect(decodeCommand(withLast(set))).toMatchObject({ steps: [expect.any(PackedParts)] })
 })
 
@@ -126,7 +126,7 @@ it.for([
   },
 )
 
-it('leaves a write set with a non-ASCII content type to the general decoder', () => {
+it("falls back to the general decoder if one of a script's writes has a non-ASCII content type", () => {
   const last = { ...set, contentType: 'é' }
   expect(decodeCommand(withLast(last))).toMatchObject({ steps: [expect.arrayContaining([last])] })
 })

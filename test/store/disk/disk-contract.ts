@@ -72,7 +72,7 @@ export function diskContract(name: string, make: () => Promise<{ disk: Disk; dir
       expect(Buffer.concat(found).equals(Buffer.alloc(size, 'some words'))).toBe(true)
     })
 
-    it('keeps bytes that are written with an explicit sync or through a durable handle', async () => {
+    it('reads back bytes that were written with an explicit sync, or to a file that syncs every write', async () => {
       const { disk, directory } = await make()
       const file = await disk.open(join(directory, 'a'), { access: 'create' })
       await file.write(0, bytes('one '))

@@ -37,7 +37,7 @@ describe('the in-memory disk', () => {
     return file
   }
 
-  it('keeps unsynced bytes and names through a process crash, and loses them on power loss', async () => {
+  it('keeps unsynced bytes and new files through a process crash, and loses them on power loss', async () => {
     const disk = new MemoryDisk({ seed: 1 })
     const file = await fileOn(disk)
     await file.write(0, Buffer.alloc(sector, 1))
@@ -52,7 +52,7 @@ describe('the in-memory disk', () => {
     expect(await disk.list('/')).toEqual(['a'])
   })
 
-  it('keeps a write through a durable handle across a power loss, without an explicit sync', async () => {
+  it('keeps a write across a power loss if the file was opened to sync every write', async () => {
     const disk = new MemoryDisk({ seed: 1 })
     const file = await fileOn(disk, { durable: true })
     await file.write(0, Buffer.alloc(100, 1))
@@ -121,7 +121,7 @@ describe('the in-memory disk', () => {
     expect(disk.contents('/a')).toEqual(new Uint8Array(sector))
   })
 
-  it('fails a durable write when a sync error is injected', async () => {
+  it('fails a write to a file that syncs every write when a sync error is injected', async () => {
     const disk = new MemoryDisk({ seed: 1 })
     const file = await fileOn(disk, { durable: true })
     disk.fail({ call: 'sync', code: 'EIO' })

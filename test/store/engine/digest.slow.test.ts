@@ -153,7 +153,7 @@ describe('the digest', () => {
     expect(seen.size).toBe(13)
   })
 
-  it('records a periodic digest every 1,024 entries, regardless of batch boundaries', async () => {
+  it('records a digest every 1,024 log entries, however the entries are batched', async () => {
     const entries = log(2500)
     const { state: one } = await testStates.open(await memory(), { flushEveryMs: 60_000 })
     const { state: two } = await testStates.open(await memory(), { flushEveryMs: 0 })
@@ -222,7 +222,7 @@ describe('a corrupt row in LevelDB', () => {
     expect(tried).toBeGreaterThan(20)
   })
 
-  it('verifyRows detects that a row had reverted to an older version, even after a later write has replaced the row', async () => {
+  it('a full check detects that a row had reverted to an older version, even after a later write has replaced the row', async () => {
     const level = await levelAfterKill(9)
     const key = recordKey(1, bytes('shared'))
     const stale = level.valuesWrittenTo(key)[3]
@@ -348,7 +348,7 @@ describe('verifying all rows', () => {
   })
 })
 
-describe('the verified flag of a state', () => {
+describe("whether a state's rows count as verified against its digest", () => {
   it('counts a state as verified after the bootstrap, and after a clean close', async () => {
     const level = await memory()
     const { state } = await testStates.open(level)
@@ -374,7 +374,7 @@ describe('the verified flag of a state', () => {
     expect(found.verified).toBe(true)
   })
 
-  it('keeps an unverified state unverified after a clean close', async () => {
+  it('a state that is unverified after a crash stays unverified after a later clean shutdown', async () => {
     const { state } = await testStates.open(await levelAfterKill(2))
     expect(state.verified).toBe(false)
     await state.close()

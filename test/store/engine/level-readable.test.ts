@@ -37,7 +37,7 @@ describe('the files of a LevelDB', () => {
     await checkFilesReadable(await files(sizes), '/state-0')
   })
 
-  it('ignores read errors in files that LevelDB never reads, and errors that LevelDB reports itself', async () => {
+  it("does not report corruption for a read error in LevelDB's LOG or LOCK file, or for a permission error on a table", async () => {
     const disk = await files({ LOG: 10, 'LOG.old': 10, LOCK: 0, '000005.ldb': 10 })
     for (const path of ['LOG', 'LOCK']) disk.fail({ call: 'read', path, code: 'EIO' })
     disk.fail({ call: 'open', path: '000005.ldb', code: 'EACCES' })

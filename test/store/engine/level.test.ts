@@ -30,7 +30,7 @@ function value(number: number): Buffer {
 }
 
 describe('a full LevelDB compaction', () => {
-  it('merges the versions of a key that an open snapshot had split across tables (rule 28)', async () => {
+  it("merges a key's versions into one table file after open LevelDB snapshots had spread them over several (rule 28)", async () => {
     // Write batches while snapshots are open, as older versions of Trivet did.
     const snapshots = []
     for (let number = 1; number <= 12; number++) {

@@ -22,7 +22,7 @@ const write = (overlay: Overlay) => {
   return rows
 }
 
-describe('the overlay', () => {
+describe('the overlay, a write buffer and row cache in front of LevelDB', () => {
   it('a flush writes each changed row with the value that it had when the flush began', () => {
     const overlay = new Overlay()
     put(overlay, 'a', '1')
@@ -53,7 +53,7 @@ describe('the overlay', () => {
     expect([value.deref()?.length, overlay.bytes]).toEqual([undefined, 0])
   })
 
-  it('keeps a row that is rewritten during a flush, even if the row is not cacheable', () => {
+  it('keeps a row that is rewritten during a flush until the next flush has written it', () => {
     const overlay = new Overlay()
     put(overlay, 'a', '1', false)
     overlay.takeDirtyRows()
@@ -147,7 +147,7 @@ describe('the overlay', () => {
     for (let n = 0; n < 30; n++) expect(overlay.get(`key ${n}`)).toBeUndefined()
   })
 
-  it('returns cached values that stay valid after the ring buffer overwrites them', () => {
+  it('a value that the cache has returned stays unchanged after the cache reuses its memory', () => {
     const overlay = new Overlay()
     put(overlay, 'a', 'first')
     write(overlay)
@@ -159,7 +159,7 @@ describe('the overlay', () => {
     expect(text(found)).toBe('first')
   })
 
-  it('evicts cached rows by count too, however small or often written the rows are', () => {
+  it('evicts the oldest cached row after 65,536 later writes, even if the cache has bytes to spare', () => {
     const overlay = new Overlay()
     put(overlay, 'first', '1')
     write(overlay)
@@ -171,7 +171,7 @@ describe('the overlay', () => {
     expect(get(overlay, 'first')).toBeUndefined()
   })
 
-  describe('for rows that are read from LevelDB', () => {
+  describe("the overlay's cache of rows that are read from LevelDB", () => {
     const locationOf = (key: string) => ({ key: bytes(key), name: rowName(bytes(key)) })
     /** Offers a row to the cache up to four times, until it is cached. */
     const read = (overlay: Overlay, key: string, value: string): void => {
@@ -179,7 +179,7 @@ describe('the overlay', () => {
         overlay.offerToCache(locationOf(key), bytes(value))
     }
 
-    it('caches only one in four rows read from LevelDB, which soon includes any row that is read often', () => {
+    it('caches only every fourth row that is read from LevelDB, so a frequently read row is soon cached', () => {
       const overlay = new Overlay()
       for (let n = 0; n < 400; n++) overlay.offerToCache(locationOf(`key ${n}`), bytes(`${n}`))
       const known = Array.from({ length: 400 }, (_, n) => get(overlay, `key ${n}`))
@@ -225,7 +225,7 @@ describe('the overlay', () => {
   })
 })
 
-it('frees the rows of a written batch in a minor garbage collection', () => {
+it('the JavaScript engine can free flushed rows in a minor garbage collection, without a major collection', () => {
   const collect = exposeGarbageCollector()
   setFlagsFromString('--no-expose-gc')
   const overlay = new Overlay()

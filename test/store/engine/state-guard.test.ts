@@ -90,7 +90,7 @@ describe('while the state closes', () => {
 })
 
 describe('after a failure', () => {
-  it('stops a snapshot and a backup after a disk error, although their checkpoint is still readable', async () => {
+  it('a running snapshot and a running backup both fail once a LevelDB write has failed', async () => {
     await using testStates = new TestStates()
     const level = await memory()
     const machine = await testStates.open(level)

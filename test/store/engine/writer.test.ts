@@ -6,7 +6,7 @@ import { Overlay } from '../../../src/store/engine/overlay.ts'
 import { StateWriter } from '../../../src/store/engine/writer.ts'
 import { bytes, memory } from '../../support/state-fixtures.ts'
 
-it('spaces batches out under steady writes, but not after an idle period or for an explicit flush', async () => {
+it('waits longer between LevelDB flushes under steady writes than after an idle period', async () => {
   let now = 0
   const delays: number[] = []
   const after = (ms: number) => {

@@ -206,9 +206,9 @@ const cases: readonly Case[] = [
   ['a recovery', refused, (one) => one.reopen('f'.repeat(32)).then(() => one.run(set('first', 'x')))],
 ]
 
-describe.each(['other', 'young'])('history reads at a time before the creation of the store %s', (store) => {
+describe.each(['other', 'young'])('reading a store as it was before its creation: the store %s', (store) => {
   it.each(cases)(
-    "a read from before a store's creation finds it empty only if its history is complete: after %s, gets %j",
+    'finds the store empty if its history is complete, and otherwise refuses the read: after %s, gets %j',
     async (_, expected, run) => {
       await using fixture = new StoreFixture(store)
       await fixture.begin()

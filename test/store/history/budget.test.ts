@@ -107,7 +107,7 @@ describe.each(removals.map(([name, commands, ttl]) => ({ name, commands, ttl }))
   },
 )
 
-it("each delete uses up part of the history's byte budget, even across a restart, until the budget is removed (rule 27)", async () => {
+it("deletes use up the history's byte budget even across a restart, and the history starts over when it is exceeded (rule 27)", async () => {
   await using testStates = new TestStates()
   const { level, machine: first, before } = await setUp(testStates, 3000)
   await first.run(del('k0'), del('k1'))

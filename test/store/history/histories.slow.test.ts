@@ -61,7 +61,7 @@ describe('a random log with history', () => {
     },
   )
 
-  it('writes the same history rows regardless of snapshots, batch boundaries and overlay size (rule 32)', async () => {
+  it('a member that continues from a snapshot with a tiny write buffer writes the same history rows as the sender (rule 32)', async () => {
     const property = fc.property(historyLog, fc.nat(8), async ({ entries }, cut) => {
       await using testStates = new TestStates()
       const first = await memory()
@@ -83,7 +83,7 @@ describe('a random log with history', () => {
 })
 
 describe('the history of a store', () => {
-  it('counts the age of a value in the history from its replacement, not from its creation', async () => {
+  it('keeps an old value in the history for the retention time after its deletion, however long ago it was written', async () => {
     await using testStates = new TestStates()
     const machine = await testStates.open(await memory())
     await machine.run(set('a', 'old'), update({ history: hour }))
@@ -157,7 +157,7 @@ describe('the history of a store', () => {
     expect(await textAt(machine, 'cart/hot', 9100)).toBe('8499')
   })
 
-  it('moves large values into the history without copying them, even if they were just renewed (rule 29)', async () => {
+  it('moves deleted large values into the history without copying their bytes, even right after a TTL change (rule 29)', async () => {
     await using testStates = new TestStates()
     const directory = await testStates.directory()
     const machine = await testStates.open(await openLevel(directory), { bootstrapRecord, overlayBytes: 1 })
@@ -194,7 +194,7 @@ describe('the history of a store', () => {
   })
 
   it.each(['salvage', 'salvage with a loss', 'recovery'])(
-    "keeps a store's history only if its state is salvaged without loss, and otherwise starts it anew (rule 32): %s",
+    'a salvaged store keeps its history only if no data was lost and the cluster id is unchanged (rule 32): %s',
     async (event) => {
       await using testStates = new TestStates()
       const source = { disk: realDisk, directory: await testStates.directory(), clock: realClock }

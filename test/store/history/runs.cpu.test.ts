@@ -115,7 +115,7 @@ describe('a store with few keys and many changes', () => {
     },
   )
 
-  it('writes the same rows for purges and trims whether or not the history was flushed before (rule 32)', async () => {
+  it('a random log with history purges and trims gives the same rows however often the state is flushed (rule 32)', async () => {
     const property = fc.property(hotLog, fc.integer({ min: 1, max: 7 }), async ({ entries }, every) => {
       await using testStates = new TestStates()
       const dumps = []
@@ -131,7 +131,7 @@ describe('a store with few keys and many changes', () => {
     await fc.assert(property, { numRuns: 10, endOnFailure: true })
   })
 
-  it("writes a history index row for only about one in eight changes, even if a key's writes are evenly spaced", async () => {
+  it("the history's index has a row for only about one in eight changes of a frequently written key", async () => {
     await using testStates = new TestStates()
     const level = await memory()
     const machine = await testStates.open(level, {
@@ -178,7 +178,7 @@ describe('a store with few keys and many changes', () => {
     await state.verifyRows()
   })
 
-  it('a search for changed keys returns an empty page with a cursor after many unchanged keys, and then finds them', async () => {
+  it('a search for changed keys among 70,000 keys returns an empty page with a cursor first, and the changes next', async () => {
     await using testStates = new TestStates()
     const machine = await testStates.open(await openLevel(await testStates.directory()), { bootstrapRecord })
     for (let n = 0; n < 70; n++) await machine.run(...times(1000, (at) => set(`k${100 + n}/${at}`, '')))
@@ -231,7 +231,7 @@ describe('a watcher that resumes on a store with history', () => {
     expect(opened()).toBeLessThan(40)
   })
 
-  it('gives a resuming watcher values that were replaced much later, or removed by a range delete', async () => {
+  it("gives a resuming watcher each event's value, even if the key was overwritten much later or its range was deleted", async () => {
     await using testStates = new TestStates()
     const fixture = await WatchFixture.make(testStates, { bootstrapRecord })
     const filler = times(3000, (n) => set(`x${n % 9}`, 'x'.repeat(300)))
@@ -241,7 +241,7 @@ describe('a watcher that resumes on a store with history', () => {
     expect(eventLines(reader)).toEqual(['set a 1', 'set ab 2', 'set a 3', 'delete ab', 'progress'])
   })
 
-  it('copies replaced values into the watch log only while the store has a watcher on this node', async () => {
+  it('keeps an extra copy of overwritten values for watchers only while the store has a watcher on this node', async () => {
     await using testStates = new TestStates()
     const fixture = await WatchFixture.make(testStates, { bootstrapRecord })
     const other = await fixture.watch({ keys: [bytes('quiet')] }).upTo(0)
@@ -259,7 +259,7 @@ describe('a watcher that resumes on a store with history', () => {
     ['trimmed', [update({ history: hour })], 20_000],
     ['turned off', [update({ history: null })], noLimit],
   ])(
-    'a resuming watcher gets the error compacted if the history no longer has its values (rule 24): it was %s',
+    'a resuming watcher gets a "compacted" error if the history no longer has its values (rule 24): history %s',
     async (_, commands, maxBytes) => {
       await using testStates = new TestStates()
       const fixture = await WatchFixture.make(testStates, { bootstrapRecord })

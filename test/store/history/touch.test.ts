@@ -24,7 +24,7 @@ async function pastOf({ state }: Machine, revision: number) {
 describe.each([
   ['alone', alone],
   ['in a transaction', together],
-])('a touch %s', (_, command) => {
+])("a change of a key's TTL (a touch): %s", (_, command) => {
   it('creates a revision for a TTL change only if it shortens the TTL or attaches a lease', async () => {
     await using testStates = new TestStates()
     const machine = await testStates.open(await memory(), { bootstrapRecord })

@@ -39,7 +39,7 @@ describe.each([
     trials: 25,
     max: { kind: '.values', finding: 'refused at open' },
   },
-] as const)('a state $place', ({ limits, trials, max }) => {
+] as const)('corruption of a state that is stored $place', ({ limits, trials, max }) => {
   const openLevel = (directory: string) => openWith(directory, limits)
 
   /** The directory of an intact, closed LevelDB. Some of its data is in tables, and some only in its log. */
@@ -198,7 +198,7 @@ describe.each([
       },
     )
 
-    it('detects a file that contains a block of another file, unless all rows are still correct', async () => {
+    it("detects a file in which a block was overwritten with another file's bytes, unless all rows are still correct", async () => {
       const [from, to] = (await files()).filter(({ name }) => name.endsWith(max.kind))
       if (from === undefined || to === undefined) throw new Error('There are two files of this kind')
       const seen = new Set<Finding>()

@@ -124,13 +124,13 @@ async function load(Level: typeof LevelOnDisk, seed: number): Promise<Found> {
   }
 }
 
-describe('LevelDB under a state', () => {
-  it('never splits the versions of a key across tables of one level, even during long reads (rule 28)', async () => {
+describe('LevelDB under concurrent writes and long reads', () => {
+  it("with the read-write lock, a key's versions never end up in several tables of one level (rule 28)", async () => {
     const seed = Number(process.env['SEED'] ?? 1)
     expect(await load(LevelOnDisk, seed)).toEqual({ splitKeys: 0, wrong: [] })
   })
 
-  it("reproduces LevelDB's bug of splitting a key across tables if writes overlap LevelDB snapshots", async () => {
+  it("without the read-write lock, LevelDB's compaction bug splits a key's versions across tables", async () => {
     expect((await load(UnlockedLevel, 1)).splitKeys).toBeGreaterThan(0)
   })
 })

@@ -243,7 +243,7 @@ describe('the files of LevelDB', () => {
     })
   })
 
-  it('reports the files as unverified if a file is unknown or a required file is missing', async () => {
+  it('reports a LevelDB directory as unverified if it has an unknown file, or a required file is missing or truncated', async () => {
     const tampers: readonly (readonly [string, (directory: string) => Promise<unknown>, string])[] = [
       ['a file nobody knows', (at) => writeFile(join(at, 'readme.txt'), ''), 'readme.txt'],
       ['a table of an older LevelDB', (at) => writeFile(join(at, '000099.sst'), ''), '000099.sst'],

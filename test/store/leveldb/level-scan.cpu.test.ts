@@ -94,7 +94,7 @@ async function listed(directory: string, from: Buffer = Buffer.alloc(0)): Promis
   return rows.map(([key, value]) => [key.toString('hex'), value.toString('hex')])
 }
 
-describe('scanTables', () => {
+describe("scanning LevelDB's table files directly", () => {
   it.each([1, 2, 3, 4, 5, 6, 7, 8])(
     'scans the same rows from the table files as LevelDB returns (seed %i)',
     async (seed) => {
@@ -110,7 +110,7 @@ describe('scanTables', () => {
     },
   )
 
-  it('sorts tables by first key, and the newer version of a key first', () => {
+  it('sorts table files by their first key, and puts the table with the newer version first if the keys are equal', () => {
     const table = (key: string, change: number): LiveTable => {
       const smallest = Buffer.concat([Buffer.from(key), Buffer.of(1, change, 0, 0, 0, 0, 0, 0)])
       return { level: 1, number: change, bytes: 0, smallest, largest: smallest }

@@ -89,7 +89,7 @@ function drawRows(keys: readonly Buffer[], count: number): Row[] {
 const fromLevelDb = (key: Buffer) =>
   hex(Level.prototype.getSync.call(level, key, {}) as Uint8Array | undefined)
 
-describe(`point reads (seed ${seed})`, () => {
+describe(`reads of single keys directly from LevelDB's table files (seed ${seed})`, () => {
   /**
    * Writes batches to `level`, and compares point reads with LevelDB during and after each batch. Returns how
    * many reads were answered from the tables.
@@ -291,7 +291,7 @@ describe(`point reads (seed ${seed})`, () => {
   })
 
   it.each([0, never])(
-    'a read reports a disk failure, not corruption, if a table file cannot be opened: threshold for direct reads %d',
+    'reports a disk failure, not corruption, if a table file is missing, with or without direct reads: threshold %d',
     async (from) => {
       expect(await failuresAfter((path) => rm(path), from)).toEqual(['disk', 'disk'])
     },

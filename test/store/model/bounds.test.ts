@@ -48,7 +48,7 @@ describe('the largest value that can be configured', () => {
     expect(new Budget().bodies.level.bound).toBeGreaterThanOrEqual(2 * maxBodyBytes)
   })
 
-  it('the largest value fits into a command, and into a message between nodes that already has a full batch of commands', () => {
+  it('the largest value fits into one Raft append message together with a full batch of small commands', () => {
     const bytes = encodeCommand(largest)
     expect(bytes.length + extraValueBytes).toBeLessThanOrEqual(maxCommandBytes)
     const smallBytes = encodeCommand(smallCommand)

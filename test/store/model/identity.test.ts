@@ -116,7 +116,7 @@ describe('token ownership', () => {
     },
   )
 
-  it('gives a restored token a new identity if an existing token has its name but another secret (rule 39)', () => {
+  it('treats a restored token and an existing token with the same name but different secrets as different owners (rule 39)', () => {
     const token = (name: string, key: string, more = {}): Token => ({
       name,
       hash: secret(key),
@@ -148,7 +148,7 @@ describe('token ownership', () => {
     ])
   })
 
-  it("keeps an unrelated token with the same name as an app's token when the app is removed (rule 21)", () => {
+  it("removing an app revokes the app's token, but keeps an unrelated token with the same name (rule 21)", () => {
     const app = { type: 'app', app: 'a', holder: { type: 'user', id: 'ann' } } as const
     const table = new TokenTable([
       { name: 'x', hash: 'of the app', principal: app },
@@ -159,7 +159,7 @@ describe('token ownership', () => {
     expect([table.hasName('x'), table.list().map(({ hash }) => hash)]).toEqual([true, ['of the admin']])
   })
 
-  it("refuses to reuse a removed token's name while tokens that it has minted still exist (rule 39)", async () => {
+  it("refuses to reuse a removed token's name while tokens that the removed token created still exist (rule 39)", async () => {
     await using testStates = new TestStates()
     const orphan = { name: 'orphan', hash: secret('orphan'), principal: writer(), mintedBy: 'gone' }
     const { run } = await setUp(testStates, {}, 8, {
@@ -169,7 +169,7 @@ describe('token ownership', () => {
   })
 })
 
-describe('a team of tokens', () => {
+describe('a team: a token and all tokens that it has created, directly or indirectly', () => {
   const teams = [
     mint('root'),
     mint('child', secret('root')),
@@ -178,7 +178,7 @@ describe('a team of tokens', () => {
     mint('third'),
   ]
 
-  it("counts the leases of a token and all tokens that it has minted, or of an app's users, against one limit (rule 39)", async () => {
+  it('all tokens of a team share one limit on leases, and so do all users of an app (rule 39)', async () => {
     await using testStates = new TestStates()
     const { run, restart } = await setUp(testStates, {
       leases: { ...formatLimits.leases, 'leases of a token': 2 },
@@ -199,7 +199,7 @@ describe('a team of tokens', () => {
     ['idempotency keys', (key: string, n: number) => write(key, underKey(`${n}`))],
     ['bytes of sessions', (key: string, n: number) => openSession(n, secret(key))],
   ])(
-    'a token and the tokens that it has minted share one limit, which expiry frees again (rule 39): %s',
+    'all tokens of a team share one limit on sessions and one on idempotency keys (rule 39): %s',
     async (what, useShare) => {
       await using testStates = new TestStates()
       const { run, restart, wait } = await setUp(testStates, {
@@ -221,7 +221,7 @@ describe('a team of tokens', () => {
     },
   )
 
-  it("frees a team's session memory when clients acknowledge their writes", async () => {
+  it("acknowledging earlier writes frees space under the team's limit on session memory", async () => {
     await using testStates = new TestStates()
     const { run } = await setUp(testStates, { teamSessionBytes: 512 + 100 })
     await run(mint('root'), openSession(1, secret('root')))
@@ -239,7 +239,7 @@ describe('a team of tokens', () => {
       'bytes of grants of a cluster',
     ],
   ])(
-    "a token and the tokens that it has minted cannot use up the cluster's limit on tokens (rule 39): %o",
+    'a team that has reached its own limit on tokens does not stop another team from creating a token (rule 39): %o',
     async (limits, ofTeam, ofCluster) => {
       await using testStates = new TestStates()
       const { run } = await setUp(testStates, 'tokens' in limits ? { ...limits, clusterTokens: 5 } : limits)
@@ -250,7 +250,7 @@ describe('a team of tokens', () => {
   )
 })
 
-it('still rotates tokens and adds an admin token when the token table is full (rule 39)', async () => {
+it("at the cluster's limit on tokens, still allows a rotation without overlap and one more admin token (rule 39)", async () => {
   await using testStates = new TestStates()
   const { run } = await setUp(testStates, { clusterTokens: 20 })
   const root = secret('root')
@@ -269,7 +269,7 @@ it('still rotates tokens and adds an admin token when the token table is full (r
 })
 
 it.each(['wide', 'deep', 'app'])(
-  'revokes many tokens atomically for readers, although it yields to the event loop: %s (rule 22)',
+  'readers never see a partly applied revocation of 200 tokens, although it yields to the event loop: %s (rule 22)',
   async (shape) => {
     await using testStates = new TestStates()
     const count = 200
@@ -324,7 +324,7 @@ describe('a store at its quota', () => {
     ['maxBytes', 6],
     ['maxBytes', 1],
   ])(
-    'a full store refuses new keys, but still accepts a few keys for locks (rule 33): %s is %i',
+    'a full store refuses ordinary new keys, but still lets clients acquire a few locks (rule 33): %s is %i',
     async (field, limit) => {
       await using testStates = new TestStates()
       const { run, restart } = await setUp(testStates, { lockKeys: 2, lockBytes: 30 })

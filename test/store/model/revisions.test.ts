@@ -5,7 +5,7 @@ import { maxRevision, revisionAfterLoss } from '../../../src/store/model/revisio
 
 const time = Date.UTC(2027, 0, 1)
 
-it('starts a restored cluster above every revision of the lost cluster, even at 199,000 writes a second', () => {
+it('a restored cluster starts above every revision that the lost cluster could reach at 199,000 writes a second', () => {
   const first = revisionAfterLoss({ known: 7, time })
   expect(first).toBe(12_614_400_000_000)
   for (const seconds of [1, 3600, 10 * 365 * 86_400]) {
@@ -16,7 +16,7 @@ it('starts a restored cluster above every revision of the lost cluster, even at 
   }
 })
 
-it("skips a billion revisions if the revision derived from the clock is not above the backup's revision", () => {
+it('a restored cluster starts a billion revisions above its backup if the clock is too far behind to derive a revision', () => {
   expect(revisionAfterLoss({ known: 7, time: 0 })).toBe(1_000_000_007)
 })
 

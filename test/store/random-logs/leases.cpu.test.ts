@@ -129,7 +129,7 @@ describe('a lease', () => {
     ['keys of a lease', 10_000, 8],
     ['leased key bytes of a token', 2048, 4096],
   ] as const)(
-    'refuses another leased key at a limit, but still allows replacing a leased key: %s',
+    'refuses one more leased key beyond a limit, but still allows replacing a leased key: %s',
     async (field, count, length) => {
       await using testStates = new TestStates()
       const { machine } = await setUp(testStates)
@@ -172,7 +172,7 @@ describe('a lease', () => {
     ['leasedKeys', ['leases']],
     ['records', ['leases']],
   ])(
-    'salvaging a corrupt state leaves no leased key without its lease: the state has lost %s',
+    'salvaging a corrupt state leaves no leased key without its lease: lost table %s',
     async (lost, left) => {
       await using testStates = new TestStates()
       const { level, machine, state } = await setUp(testStates)
@@ -189,7 +189,7 @@ describe('a lease', () => {
   )
 })
 
-it("backs up a store's settings without its leased keys, and restores the store even above its quota", async () => {
+it('a backup omits leased keys, and its restore succeeds even if the store exceeds its quota', async () => {
   await using testStates = new TestStates()
   const { machine, state } = await setUp(testStates)
   const changes = { history: 1000, historyBytes: 4096, maxBytes: 3, maxKeys: 1 }
@@ -218,7 +218,7 @@ it("backs up a store's settings without its leased keys, and restores the store 
   expect(restored.state.catalog.store('default')).toMatchObject(expected)
 })
 
-it('frees the quota of a deleted range in time for the very next command (rule 33)', async () => {
+it('the command right after a range delete can already use the quota that the delete has freed (rule 33)', async () => {
   await using testStates = new TestStates()
   const { machine, state } = await setUp(testStates)
   await machine.run(...leasedMany(1500, 'old/'), {

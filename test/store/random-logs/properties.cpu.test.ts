@@ -22,7 +22,7 @@ describe('a random log', () => {
   )
 
   it.each(backends)(
-    "expires keys as the reference model does when a script raises the cluster's command version: $name",
+    "expires keys as the reference model does when a script's entry activates a newer release's rules: $name",
     async ({ make }) => {
       const property = fc.property(log, fc.boolean(), async (written, rowsWait) => {
         await using testStates = new TestStates()

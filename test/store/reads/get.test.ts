@@ -26,8 +26,8 @@ const changes: Record<string, readonly [Command, number | undefined]> = {
 }
 
 // Each reading of the clock advances it by `stepMs`. With the larger step the disk counts as slow.
-describe.each([0, 1])('a read of one key, while each reading of the clock advances it by %d ms', (stepMs) => {
-  it('returns the complete old or new value from a value file while a command changes the key', async () => {
+describe.each([0, 1])('a read of one key from a fast or a slow disk: delay %d ms', (stepMs) => {
+  it('returns either the whole old large value or the new result while a command overwrites or deletes the key', async () => {
     await using testStates = new TestStates()
     const directory = await testStates.directory()
     // Every deleted range leaves a tombstone.

@@ -21,7 +21,7 @@ it("returns a watcher's events from the history in pages of at most 256 events",
   expect(await Array.fromAsync(pages, ({ events }) => events.length)).toEqual([256, 256, 88])
 })
 
-it('reports a revision as complete only in the page that has its last event', async () => {
+it('tells a watcher that a revision is complete only with its last event, if its events span several pages', async () => {
   await using testStates = new TestStates()
   const machine = await testStates.open(await memory())
   const { state } = machine

@@ -6,7 +6,7 @@ import { encodeRecord } from '../../../src/store/rows/record.ts'
 import { recordKey } from '../../../src/store/rows/rows.ts'
 import { bytes } from '../../support/state-fixtures.ts'
 
-it("strips the namespace's prefix from an item's key", () => {
+it("returns a key to the caller without the internal prefix of the caller's namespace", () => {
   const rowKey = recordKey(1, bytes('cart/a'))
   const record = { revision: 2, createdRevision: 1, expires: 5, contentType: 'text/plain', value: bytes('v') }
   const item = itemOf({ prefix: bytes('cart/') }, rowKey, encodeRecord(rowKey, record))

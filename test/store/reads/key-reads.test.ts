@@ -24,7 +24,7 @@ const writers: Record<string, (round: number) => Command> = {
 // Each reading of the clock advances it by `stepMs`, so reads and commands yield often. With the larger step
 // the disk counts as slow.
 describe.each([0.2, 3])(
-  'a read of many keys that yields to the event loop, when each clock reading adds %d ms (rule 31)',
+  'a read of many keys from a fast or a slow disk (rule 31): delay %d ms',
   (stepMs) => {
     it.each(Object.entries(writers))(
       'a read of many keys finishes and sees one consistent state while the keys keep changing: %s',

@@ -75,7 +75,7 @@ it('groups keys by their prefix up to a delimiter, across pages and in both dire
   await fc.assert(property, { seed: 1, numRuns: 200 })
 })
 
-it('lists a common prefix only while a live key has that prefix, even before a flush', async () => {
+it('a listing with a delimiter omits a common prefix once all its keys are deleted or expired, even before a flush', async () => {
   await using testStates = new TestStates()
   const machine = await testStates.open(new MemoryState(), {
     bootstrapRecord: { ...bootstrapRecord, commandVersion: 4 },
@@ -121,7 +121,7 @@ it('reads the same number of rows for a delimited listing however many keys each
   }
 })
 
-it('a listing with a delimiter returns all of 80 common prefixes, and leaves no checkpoint open', async () => {
+it('a listing with a delimiter returns every common prefix across pages, and leaves no LevelDB checkpoint open', async () => {
   await using testStates = new TestStates()
   const machine = await testStates.open(new MemoryState())
   await machine.run(...fill(80, 0, 9))

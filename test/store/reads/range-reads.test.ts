@@ -79,7 +79,7 @@ async function filled(testStates: TestStates, { isCold = false, isOld = false })
   return { state, reads }
 }
 
-it('deletes a large value without reading it, even after a touch', async () => {
+it('a range delete removes a large value without reading it from disk, even after its TTL was changed', async () => {
   await using testStates = new TestStates()
   const disk = new MemoryDisk({ seed: 1 })
   await disk.makeDirectory('/state')
@@ -116,9 +116,9 @@ function describeItems(items: readonly (LimitedItem | undefined)[]): string {
 }
 
 describe.each([{}, { isCold: true }, { isOld: true }, { isCold: true, isOld: true }])(
-  "reads of large values, with the fixture's options: %j",
+  'reads of large values, with a fast or slow disk and new or old pointers: %j',
   (how) => {
-    it("reads no value from a value file beyond the caller's byte limit", async () => {
+    it("returns only metadata for a value that exceeds the caller's byte limit, without loading the value", async () => {
       await using testStates = new TestStates()
       const { state, reads } = await filled(testStates, how)
       expect(describeItems(await readWithoutReserving(state.reads, 'default', keys, 50_000))).toBe(

@@ -164,7 +164,7 @@ it("a listing that starts during a large transaction sees the transaction's last
   await running
 })
 
-it('includes unwritten rows in a page that is read from a checkpoint', async () => {
+it('a long listing with a delimiter includes keys that are not yet flushed to LevelDB', async () => {
   await using testStates = new TestStates()
   const machine = await testStates.open(await memory(), noBatches)
   const folders = (count: number) => Array.from({ length: count }, (_, n) => `${100 + n}/`)

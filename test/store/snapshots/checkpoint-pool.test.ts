@@ -70,7 +70,7 @@ it('removes the checkpoints that are still in use when the pool is closed', asyn
   expect(onDisk()).toEqual([])
 })
 
-it('waits for a checkpoint that its reader is closing when the pool is closed', async () => {
+it('closing the pool waits until a checkpoint that a reader is still closing has been removed from disk', async () => {
   await using testStates = new TestStates()
   const { copies, onDisk } = await openCopies(testStates)
   const closing = (await copies.pin()).close()
@@ -115,7 +115,7 @@ it('keeps a shared checkpoint open for one reader when another reader closes it 
   expect(copies.size).toBe(0)
 })
 
-it('creates the next shared checkpoint only when the previous one is open', async () => {
+it('does not create a second checkpoint while the first checkpoint is still being opened', async () => {
   await using testStates = new TestStates()
   const level = await openLevel(await testStates.directory())
   await testStates.open(level)

@@ -23,7 +23,7 @@ function expectSame(text: string): void {
   expect(sliced, text.replaceAll(long, '"long"')).toEqual(resultOf(() => JSON.parse(text)))
 }
 
-it('agrees with JSON.parse when a long list is split into slices', () => {
+it('parsing a long JSON array in slices gives the same result as JSON.parse, also for malformed arrays', () => {
   for (const items of ['L,1,L,[L,2]', 'L,', 'L, ', 'L,,1', ',L', 'L,1}', 'L,{"a":[L,1]},L'])
     expectSame(`{"a":[${items.replaceAll('L', long)}],"b":[]}`)
 })

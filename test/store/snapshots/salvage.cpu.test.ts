@@ -99,7 +99,7 @@ async function files(ending: string): Promise<readonly string[]> {
 }
 
 it.each(['.ldb', '.log', '.values'])(
-  'salvages all but a few keys after a flipped bit in a %s file, and reports the losses',
+  'salvages all but a few keys after a bit flips in one file, and reports the losses: %s',
   async (ending) => {
     const random = seeded(2)
     const names = await files(ending)
@@ -126,7 +126,7 @@ it('salvages the keys in the other files if a table or a value file is missing',
   }
 })
 
-it("salvages all keys without the MANIFEST, a table's index or the end of the log", async () => {
+it("salvages all keys if LevelDB's MANIFEST is missing, or if the last bytes of a table or of its log are cut off", async () => {
   for (const name of [...(await files('MANIFEST')), 'CURRENT'])
     expect((await salvaged(name, rm)).isComplete).toBe(true)
   const cut = async (path: string) => truncate(path, (await readFile(path)).length - 10)

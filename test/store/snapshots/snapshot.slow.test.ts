@@ -145,7 +145,7 @@ describe.each(backends)('a snapshot on $name', ({ make }) => {
   })
 })
 
-describe('a chunk', () => {
+describe('a chunk of a snapshot', () => {
   it('returns the same chunk for the same cursor, whatever was requested in between', async () => {
     const { snapshot, chunks } = await sender()
     expect(chunks.length).toBeGreaterThan(5)
@@ -236,7 +236,7 @@ async function turns(count: number): Promise<'not yet'> {
   return 'not yet'
 }
 
-describe('a receiver', () => {
+describe('the receiver of a snapshot', () => {
   it('resumes loading a snapshot after a power loss at any chunk', async () => {
     const { snapshot, chunks, level: origin } = await sender()
     const expected = await dump(origin)
@@ -254,7 +254,7 @@ describe('a receiver', () => {
     }
   })
 
-  it('accepts the first fragment of the largest possible row, but not of a larger row', async () => {
+  it('refuses a snapshot chunk that announces a row above the maximum row size, and accepts exactly that size', async () => {
     const { snapshot } = await sender()
     const { index } = snapshot
     const key = recordKey(1, bytes('a'))
@@ -515,7 +515,7 @@ describe('snapshot verification', () => {
     return state.copies.snapshot()
   }
 
-  it('verifies a snapshot without rereading it if all its chunks were sent in order', async () => {
+  it("the sender verifies a snapshot's digest without rereading its rows if it has sent all chunks in order", async () => {
     const { level, state, chunks } = await sender()
     const opened = iterators(level)
     const snapshot = await state.copies.snapshot()
@@ -527,7 +527,7 @@ describe('snapshot verification', () => {
     expect(opened()).toBe(before)
   })
 
-  it('counts the same rows and bytes while sending a snapshot as in a full read, including split rows', async () => {
+  it('verifying a snapshot while sending it gives the same result as rereading it, even if rows span chunks', async () => {
     const machine = await testStates.open(await memory())
     await machine.run(set('a', '1'), set('b', 'x'.repeat(1000)), set('c', 'y'.repeat(1000)), set('d', '2'))
     const one = await machine.state.copies.snapshot()

@@ -146,7 +146,7 @@ describe('the audit log (rule 35)', () => {
     expect(state.catalog.audit({}).entries).toHaveLength(1)
   })
 
-  it("returns a command's audit record for logging, but does not store it, while the cluster has members of an older release", async () => {
+  it('stores no audit entry while a member runs an older release, but still returns the entry for logging', async () => {
     await using testStates = new TestStates()
     const { state } = await testStates.open(new MemoryState())
     const [applied] = await state.apply([entry(1, [batch([[1, deleteRange('a')]])])])
@@ -181,7 +181,7 @@ describe('the audit log (rule 35)', () => {
       })
   })
 
-  it("evicts only a token's own audit entries when it floods the audit log, even through minted tokens", async () => {
+  it('a token that floods the audit log through its child tokens evicts no entries of other tokens', async () => {
     await using testStates = new TestStates()
     const level = new MemoryState()
     let machine = await testStates.open(level, current)

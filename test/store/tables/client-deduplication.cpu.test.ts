@@ -93,7 +93,7 @@ describe.each(backends)('deduplication of client retries, on $name', ({ name, ma
       expect(await machine.text('a')).toBeUndefined()
     })
 
-    it('remembers every refusal in a session, so that a delayed first attempt cannot succeed', async () => {
+    it('answers the retry of a write that was denied access with the stored refusal', async () => {
       const late = set('other', 'x', { token: tokens.cart.hash, ...inSession(1, 1) })
       await machine.run(openSession(1, tokens.cart.hash))
       const denied = { type: 'refused', code: 'access-denied' } as const
@@ -159,7 +159,7 @@ describe.each(backends)('deduplication of client retries, on $name', ({ name, ma
       ])
     })
 
-    it('expires a session after ten idle minutes of log time, and removes its row', async () => {
+    it('expires a session after ten idle minutes by the timestamps of log entries, and removes its row', async () => {
       await machine.runAt(start + 1, openSession(1), openSession(2))
       await machine.runAt(start + ttlMs, set('a', '1', inSession(1, 1)))
       // The second session was never used, so it expires with this entry.
@@ -184,7 +184,7 @@ describe.each(backends)('deduplication of client retries, on $name', ({ name, ma
       expect(await rows(level, 'sessions')).toBe(0)
     })
 
-    it('expires a session by log time alone, regardless of the local clock (rule 18)', async () => {
+    it('expires a session only by the timestamps of log entries, regardless of the local clock (rule 18)', async () => {
       await machine.runAt(start + 1, openSession(1))
       await machine.runAt(start + ttlMs, set('a', '1', inSession(1, 1)))
       // The log time never goes back, even under a leader with a slow clock. So the log time stands still,
@@ -208,7 +208,7 @@ describe.each(backends)('deduplication of client retries, on $name', ({ name, ma
       ).toEqual([expired, expired, replayed(written(1)), expired])
     })
 
-    it('opens a session only for an unused, valid id and a token that may access stores', async () => {
+    it('refuses to open a session with a malformed or used id, or for a token without access to any store', async () => {
       const code = (outcome: Outcome) => (outcome.type === 'refused' ? outcome.code : outcome.type)
       const opened = await machine.run(
         openSession(1, tokens.monitor.hash),
@@ -303,7 +303,7 @@ describe.each(backends)('deduplication of client retries, on $name', ({ name, ma
       expect(await machine.run(unknown)).toEqual([{ type: 'refused', code: 'unauthenticated' }])
     })
 
-    it('expires an idempotency key after ten minutes of log time, even before its row is removed', async () => {
+    it('expires an idempotency key after ten minutes by the timestamps of log entries, even before its row is removed', async () => {
       await machine.runAt(start + 1, set('a', '1', underKey('k')))
       expect(await machine.runAt(start + formatLimits.idempotencyMs, set('a', '1', underKey('k')))).toEqual([
         replayed(written(1)),
@@ -320,7 +320,7 @@ describe.each(backends)('deduplication of client retries, on $name', ({ name, ma
       expect(await rows(level, 'idempotencyKeys')).toBe(0)
     })
 
-    it('keeps an idempotency key that is reused before its expired row is removed (rule 23)', async () => {
+    it('an expired idempotency key that is used again survives the later cleanup of expired keys (rule 23)', async () => {
       const old = [...range(1500)].map((n) => del('a', underKey(`k${n}`)))
       await machine.runAt(start + 1, ...old)
       // This entry removes the first thousand expired rows, which do not include this key's row.
@@ -336,7 +336,7 @@ describe.each(backends)('deduplication of client retries, on $name', ({ name, ma
       expect(await rows(level, 'idempotencyKeys')).toBe(1)
     })
 
-    it('removes a thousand expired sessions and idempotency keys per entry, oldest first (rule 23)', async () => {
+    it('each log entry removes at most a thousand expired sessions and idempotency keys, oldest first (rule 23)', async () => {
       await machine.runAt(start + 1, ...[...range(600)].map((n) => openSession(n)))
       await machine.runAt(start + 2, ...[...range(600)].map((n) => del('a', underKey(`k${n}`))))
       await machine.runAt(start + formatLimits.idempotencyMs + 2)

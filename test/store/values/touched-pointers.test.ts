@@ -19,7 +19,7 @@ it.each([
   { seed: 2, commandVersion: featureVersions.hashedPointers, history: { history: 60_000 } },
   { seed: 3, commandVersion: featureVersions.hashedPointers - 1, history: { history: 60_000 } },
 ])(
-  "keeps the hash in a value's pointer correct after TTL changes (command version $commandVersion, seed $seed)",
+  'the pointer to a large value keeps the correct row hash after TTL changes: version $commandVersion, seed $seed',
   async (row) => {
     await using testStates = new TestStates()
     const { seed, commandVersion, history } = row

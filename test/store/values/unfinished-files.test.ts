@@ -8,7 +8,7 @@ import { LevelOnDisk } from '../../../src/store/engine/level.ts'
 import { removeUnfinishedFiles } from '../../../src/store/values/unfinished-files.ts'
 import { encodeValueFile } from '../../../src/store/values/value-pointer.ts'
 
-it('removes value files that LevelDB has no row for, but removes none if a LevelDB table is missing (rule 29)', async () => {
+it("removes value files that LevelDB does not reference, unless one of LevelDB's table files is missing (rule 29)", async () => {
   const directory = await mkdtemp(join(tmpdir(), 'trivet-unfinished-'))
   onTestFinished(() => rm(directory, { recursive: true }))
   const namesEnding = async (end: string) =>

@@ -13,7 +13,7 @@ it.each([
   { maxBytes: 3 * rowBytes, maxRows: 2, lengths: [2, 2, 2, 1] },
   { maxBytes: 100 * rowBytes, maxRows: undefined, lengths: [7] },
 ])(
-  'puts every row into exactly one group, with a limit of $maxBytes bytes or $maxRows rows per group',
+  "splits a value file's rows into groups for garbage collection, and loses none: $maxBytes bytes, $maxRows rows",
   ({ maxBytes, maxRows, lengths }) => {
     const found = [...groupRows(rows, maxBytes, maxRows)]
     expect(found.map(({ length }) => length)).toEqual(lengths)

@@ -202,7 +202,7 @@ function isSame(one: Rows, other: Rows): boolean {
   )
 }
 
-describe('a LevelDB with value files', () => {
+describe('a LevelDB that keeps large values in separate value files', () => {
   it.each([1, 2, 3, 4, 5, 6, 7, 8])(
     'keeps every acknowledged row through crashes, failed writes and garbage collection (seed %i) (rule 29)',
     async (seed) => {
@@ -259,7 +259,7 @@ describe('a LevelDB with value files', () => {
       await level.close()
     })
 
-    it('removes a value file that has only garbage, although an older release counted too little of it as garbage (rule 27)', async () => {
+    it('removes a value file whose values are all deleted, even if an older release undercounted its garbage (rule 27)', async () => {
       const { level, disk, raw } = await Host.make(1)
       await level.write(sets, realClock)
       const counts = Buffer.alloc(sealSize + 12)
@@ -295,7 +295,7 @@ describe('a LevelDB with value files', () => {
     }
   })
 
-  it('writes no more batches after the sweeper has found a corrupt live row (rule 29)', async () => {
+  it('refuses further writes after garbage collection has found a corrupt value that is still in use (rule 29)', async () => {
     const { host, path } = await withDeadRows()
     host.disk.flip(path, 8 * (host.disk.contents(path).length - 1))
     const level = await open(host.disk, await host.raw.restart())

@@ -4,7 +4,7 @@ import { expect, it } from 'vitest'
 import { StateCorruptError } from '../../../src/store/rows/record.ts'
 import { encodeValueFile, isPointer, pointedRowSize } from '../../../src/store/values/value-pointer.ts'
 
-it('reports corruption if a flipped bit makes a short row look like a pointer (rule 9)', () => {
+it('reports corruption if a flipped bit makes an ordinary row look like a pointer into a value file (rule 9)', () => {
   const row = Buffer.from(encodeValueFile(1, { size: 1, garbage: 0 }).value)
   row.writeUInt8(row.readUInt8(0) ^ 0x10, 0)
   expect(isPointer(row)).toBe(true)

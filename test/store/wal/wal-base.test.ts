@@ -118,7 +118,7 @@ describe('compaction', () => {
     expect(wal.bytesAfter(6)).toBe((last + 1) * one)
   })
 
-  it('removes the segments that a crash loop has left without entries', async () => {
+  it('compaction removes the empty segment files that repeated restarts have left behind', async () => {
     const disk = await emptyDisk()
     let wal = await logOf(disk, 1)
     for (let start = 0; start < 10; start++) {
@@ -253,7 +253,7 @@ describe('installing a snapshot', () => {
     await appending
   })
 
-  it('installs a snapshot correctly while the log is marking its last append as durable', async () => {
+  it('installs a snapshot correctly while the log is writing the marker that confirms its last append', async () => {
     const { wal } = await logOf(6)
     await wal.confirmTail()
     const confirming = wal.confirmTail()
@@ -267,7 +267,7 @@ describe('installing a snapshot', () => {
 })
 
 describe('a log created for an existing state', () => {
-  it("creates a log at a given position and term, with a higher incarnation than the node's previous log", async () => {
+  it('creates a log that starts at a given index and term, and recovers its later entries after a power loss', async () => {
     const disk = await emptyDisk()
     const base = {
       ...initialBase,
@@ -295,7 +295,7 @@ describe('a log created for an existing state', () => {
   })
 })
 
-it("the log's count of node starts stops at a limit, and continues once a configuration records a recent start (rule 7)", async () => {
+it('the log counts only a limited number of node restarts until a configuration entry records one of them (rule 7)', async () => {
   const disk = await emptyDisk()
   let wal = await createLog(disk)
   const restart = async () => {

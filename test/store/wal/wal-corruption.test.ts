@@ -17,7 +17,7 @@ import {
 } from '../../support/wal-fixtures.ts'
 
 describe('a torn tail', () => {
-  it('discards a torn append for good, including a later batch of that append that reached the disk intact (rule 2)', async () => {
+  it('discards all of a torn append, even its intact later part, and never recovers it on a later restart (rule 2)', async () => {
     const disk = await emptyDisk()
     const wal = await createLog(disk)
     await wal.append({ entries: [command(1, 1, 'a')] })
@@ -121,7 +121,7 @@ describe('corruption', () => {
     expect(error.message).toContain(`at position ${start + 512}`)
   })
 
-  it('discards a corrupt last batch after a crash, but reports corruption if it was applied or the log closed cleanly (rule 2)', async () => {
+  it('treats a corrupt last batch as a torn write only after a crash, and only if it was never applied (rule 2)', async () => {
     const last = async (how: 'crash' | 'close' | 'applied') => {
       const disk = await emptyDisk()
       const wal = await createLog(disk)
@@ -139,7 +139,7 @@ describe('corruption', () => {
     )
   })
 
-  it('detects a flipped bit in entries that the log rewrote when it was opened, even if nothing was appended since', async () => {
+  it('reports a flipped bit in the entries that a restart has rewritten as corruption, not as a torn write', async () => {
     const { disk } = await logOf(2)
     await openLog(disk)
     disk.crash()
@@ -209,8 +209,8 @@ describe('corruption', () => {
   })
 })
 
-describe('marking the last append as durable', () => {
-  it('marks the last append as durable after an idle interval, so that its corruption is detectable', async () => {
+describe('the marker that confirms that the last append is complete', () => {
+  it('an idle log writes a marker after its last append, so that corruption there is not taken for a torn write', async () => {
     const disk = await emptyDisk()
     const wal = await createLog(disk)
     await wal.append({ entries: [command(1, 1, 'a')] })
@@ -227,7 +227,7 @@ describe('marking the last append as durable', () => {
     expect((await refusal(openLog(disk))).code).toBe('corrupt')
   })
 
-  it('an append waits while the log marks the previous append as durable, and both entries are kept', async () => {
+  it('an append that arrives while the marker is being written succeeds, and both entries are readable', async () => {
     const wal = await createLog(await emptyDisk())
     await wal.append({ entries: [command(1, 1, 'a')] })
     await wal.confirmTail()

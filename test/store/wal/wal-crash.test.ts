@@ -443,7 +443,7 @@ describe('a log with a flipped bit', () => {
     return { disk, before, contents: model.contents }
   }
 
-  it('never silently loses an entry to a flipped bit, except in a last append not yet marked as durable', async () => {
+  it('never silently loses an entry to a flipped bit, except in a last append that could be a torn write', async () => {
     await fc.assert(
       fc.property(
         fc.nat(1_000_000),

@@ -83,7 +83,7 @@ describe('a log', () => {
     expect(await Wal.peek({ disk, directory })).toEqual({ base: wal.recovered.base, node, incarnation: 1 })
   })
 
-  it("keeps the log's id and start count when an older release has written a segment header without them", async () => {
+  it("keeps the log's id and its count of restarts after a downgrade has written a segment header without them", async () => {
     const disk = await emptyDisk()
     const wal = await createLog(disk)
     await wal.append({ hardState: { term: 1, votedFor: undefined }, entries: [command(1, 1, 'one')] })
@@ -199,7 +199,7 @@ describe('a log', () => {
     expect(await indexes(1, 20, 100_000)).toHaveLength(20)
   })
 
-  it('gives each start of a node a higher incarnation number, which is at least the Unix time in seconds', async () => {
+  it('gives each start of a node a higher number than the last start, even if the clock goes back', async () => {
     const disk = await emptyDisk()
     const wal = await createLog(disk, { clock: { ...realClock, wall: () => 5_000_900 } })
     expect(wal.recovered.incarnation).toBe(5000)
@@ -273,7 +273,7 @@ describe('a log', () => {
 })
 
 describe('readable but unsynced data', () => {
-  it('rewrites the unsynced entries of a killed process when it opens the log (rule 1)', async () => {
+  it('makes entries that are readable but were never synced durable by rewriting them when it opens the log (rule 1)', async () => {
     const disk = await emptyDisk()
     const wal = await createLog(disk)
     await wal.append({ entries: [command(1, 1, 'a')] })
@@ -440,8 +440,8 @@ describe('a full disk', () => {
   })
 })
 
-describe('a disk with a reserve', () => {
-  it('keeps appending after space is freed on a full disk, in a new segment and in the current segment (rule 27)', async () => {
+describe('a full disk on which reserved space can be freed', () => {
+  it('asks for space to be freed when an append fills the disk, and continues without losing an entry (rule 27)', async () => {
     for (const segmentBytes of [30_000, 1_000_000]) {
       const disk = await emptyDisk({ capacity: 100_000 })
       let freed = 0

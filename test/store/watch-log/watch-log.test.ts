@@ -36,7 +36,7 @@ const text = ({ events }: WatchLogPage) =>
     `${type} ${Buffer.from(key)} ${Buffer.from(record?.value ?? [])}`.trim(),
   )
 
-describe.each(backends)('the watch log on $name', ({ make }) => {
+describe.each(backends)('the watch log, which keeps recent events for watchers that resume: $name', ({ make }) => {
   it('returns the value of each event, even if the key was overwritten since', async () => {
     await using testStates = new TestStates()
     const machine = await testStates.open(await (await make(testStates)).open())

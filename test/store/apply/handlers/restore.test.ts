@@ -115,7 +115,7 @@ describe.each(backends)('a restore on $name', ({ make }) => {
     }
   }
 
-  it("removes a restored token's permission to download backups if an older member is in the cluster", async () => {
+  it('a restored token loses its permission to download backups if a member runs an older release', async () => {
     const principal = { type: 'component', grants: [], backup: true } as const
     const minted = { name: 'backup', hash: 'c'.repeat(43), principal }
     await source.run({ type: 'mintToken', token, minted })
@@ -158,7 +158,7 @@ describe.each(backends)('a restore on $name', ({ make }) => {
     expect(target.state.catalog.token('m'.repeat(43))).toMatchObject({ name: 'minted', mintedBy: 'admin-2' })
   })
 
-  it('sends watchers no events for a restore, and restarts the watch log', async () => {
+  it('sends watchers no events for restored keys, and discards the events from before the restore', async () => {
     const by = { token: ownAdmin.hash }
     await target.run(set('k', 'v', by), del('k', by))
     const received: unknown[] = []
@@ -186,7 +186,7 @@ describe.each(backends)('a restore on $name', ({ make }) => {
     expect(await target.run(set('new', 'n'))).toMatchObject([{ type: 'set', revision, created: true }])
   })
 
-  it('applies each step of a restore once, and refuses steps that are out of order', async () => {
+  it('ignores a repeated step of a restore, and refuses a step that is out of order', async () => {
     await target.run(step({ type: 'begin', header: parts.header }))
     const [rows = new Uint8Array()] = parts.rows
     const lastSize = [...decodeRows(rows)].at(-1)?.bytes.length ?? 0
@@ -224,7 +224,7 @@ describe.each(backends)('a restore on $name', ({ make }) => {
     expect(tables(await dump(level))).toEqual(tables(before))
   })
 
-  it('refuses a restore if the cluster has keys, both at its first and at its last step', async () => {
+  it('refuses to begin or to finish a restore while the cluster contains keys', async () => {
     await applyStepsBeforeLink()
     const by = { token: ownAdmin.hash }
     await target.run(set('k', 'v', by))

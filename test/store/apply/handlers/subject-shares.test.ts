@@ -148,7 +148,7 @@ it("refuses sessions and idempotency keys beyond a logged-in user's own limits",
   expect(await run(...sessions('ann2', 6), ...keys('ann2'))).toEqual(untilFull)
 })
 
-it("counts a user's existing leases, sessions and idempotency keys when a later login introduces per-user limits", async () => {
+it('a per-user limit also counts the leases, sessions and idempotency keys that the user had before the limit was set', async () => {
   await using testStates = new TestStates()
   const { run, wait, restart, state } = await setUp(testStates)
   const useShare = (by: string, n: number) => [
@@ -171,7 +171,7 @@ it("counts a user's existing leases, sessions and idempotency keys when a later 
   expect(await run(...useShare('ann5', 3))).toEqual(['ok', 'ok', 'ok'])
 })
 
-it("refuses to enlarge a leased value beyond the per-user limit of the lease's owner, whichever token writes it", async () => {
+it('refuses to grow a leased value beyond the byte limit of the user who owns the lease, even for another writer', async () => {
   await using testStates = new TestStates()
   const { run } = await setUp(testStates)
   await run(mint('shop'), mint('ann', secret('shop')), grantLease('ann', 7), grantLease('ann', 8))
@@ -185,20 +185,20 @@ it("refuses to enlarge a leased value beyond the per-user limit of the lease's o
   ])
 })
 
-it("a user's limit on leased bytes does not apply when the user writes a key on a service token's lease", async () => {
+it("a user's limit on leased bytes does not apply to a key whose lease belongs to a service instead of the user", async () => {
   await using testStates = new TestStates()
   const { run } = await setUp(testStates)
   await run(mint('worker', secret('users')), grantLease('worker', 1), write('worker', 'a', leasedTo(1)))
   expect(await run(logIn('ann1'), write('ann1', 'a', { ttl: 'keep', bytes: 101 }))).toEqual(['ok', 'ok'])
 })
 
-it('accepts the expireLogins command while the disks are full, because it frees space', () => {
+it('classifies the command that expires logins as safe on a full disk, because it cannot grow the state', () => {
   expect(canGrowState({ type: 'expireLogins', token: secret('users'), names: ['ann'], forget: 1000 })).toBe(
     false,
   )
 })
 
-it('the expireLogins command shortens the TTL only of tokens from logins, and only if its sender has minted them', async () => {
+it('a token can shorten the TTL of the login tokens that it has issued, but not the TTL of any other token', async () => {
   await using testStates = new TestStates()
   const { run, state } = await setUp(testStates)
   await run(mint('pods'), mint('worker', secret('users')), logIn('pod1', { token: secret('pods') }))

@@ -79,7 +79,7 @@ async function setUp(testStates: TestStates, limits: Partial<Limits> = {}, comma
 }
 
 describe('a token rotation', () => {
-  it('refuses to rotate a token that has the maximum number of valid secrets, unless the old secrets end at once', async () => {
+  it('refuses to rotate a token that has too many valid secrets, unless the rotation revokes the old secrets at once', async () => {
     await using testStates = new TestStates()
     const { run, valid } = await setUp(testStates, { tokenSecrets: 3 })
     expect(await run(...['2', '3', '4'].map((key) => rotate('web', key, 1000)))).toEqual([
@@ -92,7 +92,7 @@ describe('a token rotation', () => {
     expect(valid('web', '2', '3', '5')).toEqual(['5'])
   })
 
-  it('when a token has too many secrets from an older release, its next update drops those that expire first', async () => {
+  it('updating a token that an older release left with too many secrets drops the secrets that expire first', async () => {
     await using testStates = new TestStates()
     const { run, valid } = await setUp(testStates, { tokenSecrets: 3 }, 8)
     await run(
@@ -108,7 +108,7 @@ describe('a token rotation', () => {
 })
 
 describe('a token update', () => {
-  it("refuses to change a token's grants if the tokens that it has minted would then exceed the size limit on grants", async () => {
+  it("refuses to change a token's grants if the grants of its child tokens would then exceed their size limit", async () => {
     await using testStates = new TestStates()
     const { run, state } = await setUp(testStates, { teamGrantBytes: 1000 })
     await run(...['a', 'b', 'c', 'd', 'e', 'f', 'g', 'h'].map((name) => mint(name, secret('web'))))
@@ -144,7 +144,7 @@ describe('a token update', () => {
       ),
     ).outcome
 
-  it("a change of a token's grants has the same outcome whatever the order of the tokens that it has minted (rule 21)", () => {
+  it('refuses a change of grants that exceeds the size limit, in whichever order the child tokens are visited (rule 21)', () => {
     const growing = [...'abcde'].map((name) => row(name, minter('')))
     const rows = [row('web', minter('')), ...growing, row('shrinking', minter(...Array(99).fill('x')))]
     for (const order of [rows, rows.toReversed()])
@@ -159,7 +159,7 @@ describe('a token update', () => {
     expect(summaryOf(decide(rows, web, 'leaf', minter('b/')))).toBe('grants')
   })
 
-  it('updates each token only once, even if restored tokens claim to have minted each other', () => {
+  it('an update of grants finishes even if two restored tokens each name the other as their creator', () => {
     const table = new TokenTable([
       row('web', minter('b/'), 'child'),
       row('child', minter('a/1', 'b/')),
@@ -177,7 +177,7 @@ describe('a token update', () => {
   })
 
   it.each([0, 200])(
-    'when a token loses grants, the tokens that it has minted lose them too: with %i unrelated tokens',
+    'when a token loses grants, the tokens that it has created lose them too: with %i unrelated tokens',
     (others) => {
       const prefixes = ['', '', 'b/', 'b/', 'a/1', '', 'a/1']
       const table = new TokenTable([
@@ -251,7 +251,7 @@ describe('a token update', () => {
 })
 
 describe('the cost of token commands', () => {
-  it('counts a change of a token as expensive if it must walk a long chain of tokens that minted each other (rule 22)', async () => {
+  it('estimates a token command as expensive if it must walk a long chain of parent and child tokens (rule 22)', async () => {
     await using testStates = new TestStates()
     const { state, run } = await setUp(testStates)
     // The loop mints a chain of tokens: web mints 0, 0 mints 1, and so on up to 65.
@@ -289,7 +289,7 @@ describe('the cost of token commands', () => {
     expect(visits()).toEqual([true, false])
   })
 
-  it('estimates the cost of updating a token that has minted others from the size of all tokens (rule 22)', async () => {
+  it('estimates the cost of updating a token that has child tokens from the total size of all tokens (rule 22)', async () => {
     await using testStates = new TestStates()
     const { state, run } = await setUp(testStates)
     await run(mint('child', secret('web')))
@@ -354,7 +354,7 @@ describe('a login', () => {
     expect(state.catalog.audit({}).entries.map(({ action }) => action)).toEqual(['token-create'])
   })
 
-  it("refuses a new user's login at the limit on login tokens, and still accepts known users", async () => {
+  it("refuses a new user's login once too many users are logged in, but lets a logged-in user log in again", async () => {
     await using testStates = new TestStates()
     const { run } = await setUp(testStates, { ruleLogins: 2, clusterLogins: 3 })
     await run(mint('pods'))
@@ -429,7 +429,7 @@ it("a backup and restore keeps a rotated token's old secret, but drops the token
   })
 })
 
-it('revokes a token if, after a restore, it has more permissions than the token that minted it (rule 39)', () => {
+it("a restore that narrows a token's permissions revokes the child tokens that now exceed them (rule 39)", () => {
   const row = (name: string, prefix: string, more: Partial<TokenRow> = {}): TokenRow => ({
     name,
     hash: name,
