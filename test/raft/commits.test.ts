@@ -30,62 +30,65 @@ function unnotifiedFollowers(cluster: RaftCluster, leader: MemberId): MemberId[]
     .map(([peer]) => peer)
 }
 
-describe.each([1, 2, 3, 4])('how followers learn the commit index, under random message timing: seed %i', (seed) => {
-  const tuning = { heartbeatTicks: 9, saveStallTicks: 1000 }
+describe.each([1, 2, 3, 4])(
+  'how followers learn the commit index, under random message timing: seed %i',
+  (seed) => {
+    const tuning = { heartbeatTicks: 9, saveStallTicks: 1000 }
 
-  it('the leader sends every follower the new commit index by the next tick, despite disconnects and restarts', () => {
-    const random = new Random(seed)
-    const cluster = clusterWithLeader({ learners: ['e'], tuning }, members)
-    for (let step = 0; step < 3000; step++) {
-      const leader = cluster.leader()
-      const other = members[random.below(members.length)] ?? 'a'
-      const draw = random.below(400)
-      if (leader === undefined) cluster.run(1)
-      else if (draw < 8) cluster.propose(leader, bytes('one'), [])
-      else if (draw < 16) {
-        if (cluster.raft(leader).quietTicks > 0) expect(unnotifiedFollowers(cluster, leader)).toEqual([])
-        cluster.tick(leader, 1 + random.below(3))
-        expect(unnotifiedFollowers(cluster, leader)).toEqual([])
-      } else if (draw > 18 || other === leader) move(cluster, random)
-      else if (draw === 16) cluster.disconnect(leader, other)
-      else if (draw === 17) cluster.transfer(leader, other)
-      else {
-        cluster.crash(other)
-        cluster.restart(other)
+    it('the leader sends every follower the new commit index by the next tick, despite disconnects and restarts', () => {
+      const random = new Random(seed)
+      const cluster = clusterWithLeader({ learners: ['e'], tuning }, members)
+      for (let step = 0; step < 3000; step++) {
+        const leader = cluster.leader()
+        const other = members[random.below(members.length)] ?? 'a'
+        const draw = random.below(400)
+        if (leader === undefined) cluster.run(1)
+        else if (draw < 8) cluster.propose(leader, bytes('one'), [])
+        else if (draw < 16) {
+          if (cluster.raft(leader).quietTicks > 0) expect(unnotifiedFollowers(cluster, leader)).toEqual([])
+          cluster.tick(leader, 1 + random.below(3))
+          expect(unnotifiedFollowers(cluster, leader)).toEqual([])
+        } else if (draw > 18 || other === leader) move(cluster, random)
+        else if (draw === 16) cluster.disconnect(leader, other)
+        else if (draw === 17) cluster.transfer(leader, other)
+        else {
+          cluster.crash(other)
+          cluster.restart(other)
+        }
       }
-    }
-    expect(Math.max(...members.map((id) => cluster.raft(id).log.commitIndex))).toBeGreaterThan(10)
-  })
+      expect(Math.max(...members.map((id) => cluster.raft(id).log.commitIndex))).toBeGreaterThan(10)
+    })
 
-  it('the leader sends a new commit index at once to a follower whose client waits, and to others once per tick', () => {
-    const random = new Random(seed)
-    const allowed = new Set<MemberId>()
-    const watched = { isOn: false, commits: 0 }
-    const cluster = clusterWithLeader(
-      {
-        learners: ['e'],
-        tuning,
-        watch: (event) => {
-          if (!watched.isOn || event.type !== 'sent') return
-          const { type, to } = event.message
-          if (type !== 'commit' || to === 'b') return
-          expect(allowed.delete(to), to).toBe(true)
-          watched.commits++
+    it('the leader sends a new commit index at once to a follower whose client waits, and to others once per tick', () => {
+      const random = new Random(seed)
+      const allowed = new Set<MemberId>()
+      const watched = { isOn: false, commits: 0 }
+      const cluster = clusterWithLeader(
+        {
+          learners: ['e'],
+          tuning,
+          watch: (event) => {
+            if (!watched.isOn || event.type !== 'sent') return
+            const { type, to } = event.message
+            if (type !== 'commit' || to === 'b') return
+            expect(allowed.delete(to), to).toBe(true)
+            watched.commits++
+          },
         },
-      },
-      members,
-    )
-    watched.isOn = true
-    for (let step = 0; step < 3000; step++) {
-      const draw = random.below(100)
-      if (step % 150 === 0) {
-        for (const id of members) allowed.add(id)
-        cluster.tick('a')
-      } else if (draw < 3) cluster.propose('a', bytes('one'), ['b'])
-      else move(cluster, random)
-      expect(unnotifiedFollowers(cluster, 'a')).not.toContain('b')
-    }
-    expect(cluster.leader()).toBe('a')
-    expect(watched.commits).toBeGreaterThan(0)
-  })
-})
+        members,
+      )
+      watched.isOn = true
+      for (let step = 0; step < 3000; step++) {
+        const draw = random.below(100)
+        if (step % 150 === 0) {
+          for (const id of members) allowed.add(id)
+          cluster.tick('a')
+        } else if (draw < 3) cluster.propose('a', bytes('one'), ['b'])
+        else move(cluster, random)
+        expect(unnotifiedFollowers(cluster, 'a')).not.toContain('b')
+      }
+      expect(cluster.leader()).toBe('a')
+      expect(watched.commits).toBeGreaterThan(0)
+    })
+  },
+)

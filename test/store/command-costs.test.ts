@@ -59,78 +59,85 @@ async function workOf({ state }: Machine, command: Command): Promise<number> {
   return (await state.costs.measure(command)).work
 }
 
-describe.each(['in LevelDB', 'waiting for a batch'])('the estimated cost of applying a command, with rows that are: %s', (place) => {
-  async function write(machine: Machine, commands: readonly Command[]): Promise<void> {
-    await machine.run(...commands)
-    if (place === 'in LevelDB') await machine.state.flush()
-  }
-
-  it("estimates a range delete's cost from its rows, and flags a large range for prefetching", async () => {
-    await using testStates = new TestStates()
-    const machine = await setUp(testStates)
-    await write(machine, [...fill('few/', 3), ...fill('most/', 999), ...fill('many/', 1000)])
-    const { costs } = machine.state
-    expect(costs.isCheap(range('few/'))).toBe(false)
-    expect(await costs.measure(range('few/'))).toEqual({ work: 23, largeRanges: [] })
-    expect((await costs.measure(range('most/'))).largeRanges).toEqual([])
-    const prefixes = ['few/', 'many/'].map(
-      (one) => ({ type: 'deletePrefix', store, prefix: bytes(one) }) as const,
-    )
-    const large = await costs.measure(transactionOf(prefixes))
-    expect(large.work).toBeGreaterThanOrEqual(admissionWorkLimit)
-    expect(large.largeRanges).toHaveLength(2)
-    // Counting stops within the first range, so the second range has an unknown size, and counts as large
-    // too.
-    const nearlyFull = ['most/', 'other/'].map((one) => ({ ...prefixes[0], prefix: bytes(one) }) as Operation)
-    expect((await costs.measure(transactionOf(nearlyFull))).largeRanges).toHaveLength(2)
-    const around = ['few/', 'none/'].map(
-      (one) => ({ type: 'deletePrefix', store, prefix: bytes(one) }) as const,
-    )
-    expect(await workOf(machine, transactionOf(around))).toBe(43)
-  })
-
-  it("a transaction's estimated cost grows with the size of the values that it reads or whose TTL it changes", async () => {
-    await using testStates = new TestStates()
-    const machine = await setUp(testStates)
-    await write(machine, [...fill('large/', 200, 'v'.repeat(1000)), ...fill('small/', 20)])
-    const { costs } = machine.state
-    const touches = each('get', 'large/', 16).map(
-      (one) => ({ ...one, type: 'touch', ttl: 1000 }) as Operation,
-    )
-    for (const cheap of [
-      each('get', 'small/', 16),
-      each('head', 'large/', 200),
-      each('delete', 'large/', 200),
-    ])
-      expect(costs.isCheap(transactionOf(cheap))).toBe(true)
-    for (const expensive of [each('get', 'large/', 16), touches]) {
-      expect(costs.isCheap(transactionOf(expensive))).toBe(false)
-      expect(await workOf(machine, transactionOf(expensive))).toBeCloseTo(130, -1)
+describe.each(['in LevelDB', 'waiting for a batch'])(
+  'the estimated cost of applying a command, with rows that are: %s',
+  (place) => {
+    async function write(machine: Machine, commands: readonly Command[]): Promise<void> {
+      await machine.run(...commands)
+      if (place === 'in LevelDB') await machine.state.flush()
     }
-    const otherwise = { ...transaction([], [], touches), token }
-    expect(await workOf(machine, otherwise)).toBeCloseTo(130, -1)
-    expect(await workOf(machine, transactionOf(each('get', 'small/', 20)))).toBeLessThan(10)
-    expect(await workOf(machine, transactionOf(each('get', 'large/', 200)))).toBeGreaterThan(
-      admissionWorkLimit,
-    )
-  })
 
-  it("the estimated cost of purging a key's history grows with the number of the key's changes", async () => {
-    await using testStates = new TestStates()
-    const machine = await setUp(testStates)
-    await write(machine, [set('once', 'v'), ...Array.from({ length: 200 }, () => set('often', 'v'))])
-    const purge = (key: string, after = 0): Command => ({
-      type: 'purgeHistory',
-      token,
-      store,
-      purgedKey: bytes(key),
-      after,
+    it("estimates a range delete's cost from its rows, and flags a large range for prefetching", async () => {
+      await using testStates = new TestStates()
+      const machine = await setUp(testStates)
+      await write(machine, [...fill('few/', 3), ...fill('most/', 999), ...fill('many/', 1000)])
+      const { costs } = machine.state
+      expect(costs.isCheap(range('few/'))).toBe(false)
+      expect(await costs.measure(range('few/'))).toEqual({ work: 23, largeRanges: [] })
+      expect((await costs.measure(range('most/'))).largeRanges).toEqual([])
+      const prefixes = ['few/', 'many/'].map(
+        (one) => ({ type: 'deletePrefix', store, prefix: bytes(one) }) as const,
+      )
+      const large = await costs.measure(transactionOf(prefixes))
+      expect(large.work).toBeGreaterThanOrEqual(admissionWorkLimit)
+      expect(large.largeRanges).toHaveLength(2)
+      // Counting stops within the first range, so the second range has an unknown size, and counts as large
+      // too.
+      const nearlyFull = ['most/', 'other/'].map(
+        (one) => ({ ...prefixes[0], prefix: bytes(one) }) as Operation,
+      )
+      expect((await costs.measure(transactionOf(nearlyFull))).largeRanges).toHaveLength(2)
+      const around = ['few/', 'none/'].map(
+        (one) => ({ type: 'deletePrefix', store, prefix: bytes(one) }) as const,
+      )
+      expect(await workOf(machine, transactionOf(around))).toBe(43)
     })
-    expect(await workOf(machine, purge('once'))).toBeLessThan(admissionWorkLimit / 5)
-    expect(await workOf(machine, purge('often'))).toBeGreaterThanOrEqual(admissionWorkLimit)
-    expect(await workOf(machine, purge('often', machine.state.revision))).toBeLessThan(admissionWorkLimit / 5)
-  })
-})
+
+    it("a transaction's estimated cost grows with the size of the values that it reads or whose TTL it changes", async () => {
+      await using testStates = new TestStates()
+      const machine = await setUp(testStates)
+      await write(machine, [...fill('large/', 200, 'v'.repeat(1000)), ...fill('small/', 20)])
+      const { costs } = machine.state
+      const touches = each('get', 'large/', 16).map(
+        (one) => ({ ...one, type: 'touch', ttl: 1000 }) as Operation,
+      )
+      for (const cheap of [
+        each('get', 'small/', 16),
+        each('head', 'large/', 200),
+        each('delete', 'large/', 200),
+      ])
+        expect(costs.isCheap(transactionOf(cheap))).toBe(true)
+      for (const expensive of [each('get', 'large/', 16), touches]) {
+        expect(costs.isCheap(transactionOf(expensive))).toBe(false)
+        expect(await workOf(machine, transactionOf(expensive))).toBeCloseTo(130, -1)
+      }
+      const otherwise = { ...transaction([], [], touches), token }
+      expect(await workOf(machine, otherwise)).toBeCloseTo(130, -1)
+      expect(await workOf(machine, transactionOf(each('get', 'small/', 20)))).toBeLessThan(10)
+      expect(await workOf(machine, transactionOf(each('get', 'large/', 200)))).toBeGreaterThan(
+        admissionWorkLimit,
+      )
+    })
+
+    it("the estimated cost of purging a key's history grows with the number of the key's changes", async () => {
+      await using testStates = new TestStates()
+      const machine = await setUp(testStates)
+      await write(machine, [set('once', 'v'), ...Array.from({ length: 200 }, () => set('often', 'v'))])
+      const purge = (key: string, after = 0): Command => ({
+        type: 'purgeHistory',
+        token,
+        store,
+        purgedKey: bytes(key),
+        after,
+      })
+      expect(await workOf(machine, purge('once'))).toBeLessThan(admissionWorkLimit / 5)
+      expect(await workOf(machine, purge('often'))).toBeGreaterThanOrEqual(admissionWorkLimit)
+      expect(await workOf(machine, purge('often', machine.state.revision))).toBeLessThan(
+        admissionWorkLimit / 5,
+      )
+    })
+  },
+)
 
 it('estimates the cost of deleting a range of large values from their bytes instead of their number', async () => {
   await using testStates = new TestStates()

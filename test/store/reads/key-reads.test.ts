@@ -23,36 +23,33 @@ const writers: Record<string, (round: number) => Command> = {
 
 // Each reading of the clock advances it by `stepMs`, so reads and commands yield often. With the larger step
 // the disk counts as slow.
-describe.each([0.2, 3])(
-  'a read of many keys from a fast or a slow disk (rule 31): delay %d ms',
-  (stepMs) => {
-    it.each(Object.entries(writers))(
-      'a read of many keys finishes and sees one consistent state while the keys keep changing: %s',
-      async (_, write) => {
-        await using testStates = new TestStates()
-        const level = await memory()
-        const first = await testStates.open(level)
-        await first.run(setAll('old'))
-        await first.state.close()
-        let now = 0
-        const clock = { ...realClock, monotonic: () => (now += stepMs) }
-        const machine = first.on((await testStates.open(await level.restart(), { clock })).state)
-        const seen: string[][] = []
-        let round = 0
-        const writing = (async () => {
-          for (; seen.length < 3 || round < 4; round++) {
-            await machine.run(write(round))
-            await realClock.turn()
-          }
-        })()
-        while (seen.length < 3 || round < 4) {
-          const items = await machine.state.reads.getAll('default', keys, { maxBytes: 4 * keys.length })
-          seen.push([items[0], items.at(-1)].map((item) => `${item?.revision} ${item?.value}`))
+describe.each([0.2, 3])('a read of many keys from a fast or a slow disk (rule 31): delay %d ms', (stepMs) => {
+  it.each(Object.entries(writers))(
+    'a read of many keys finishes and sees one consistent state while the keys keep changing: %s',
+    async (_, write) => {
+      await using testStates = new TestStates()
+      const level = await memory()
+      const first = await testStates.open(level)
+      await first.run(setAll('old'))
+      await first.state.close()
+      let now = 0
+      const clock = { ...realClock, monotonic: () => (now += stepMs) }
+      const machine = first.on((await testStates.open(await level.restart(), { clock })).state)
+      const seen: string[][] = []
+      let round = 0
+      const writing = (async () => {
+        for (; seen.length < 3 || round < 4; round++) {
+          await machine.run(write(round))
           await realClock.turn()
         }
-        await writing
-        expect(seen.filter(([one, other]) => one !== other)).toEqual([])
-      },
-    )
-  },
-)
+      })()
+      while (seen.length < 3 || round < 4) {
+        const items = await machine.state.reads.getAll('default', keys, { maxBytes: 4 * keys.length })
+        seen.push([items[0], items.at(-1)].map((item) => `${item?.revision} ${item?.value}`))
+        await realClock.turn()
+      }
+      await writing
+      expect(seen.filter(([one, other]) => one !== other)).toEqual([])
+    },
+  )
+})

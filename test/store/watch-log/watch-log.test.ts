@@ -36,65 +36,74 @@ const text = ({ events }: WatchLogPage) =>
     `${type} ${Buffer.from(key)} ${Buffer.from(record?.value ?? [])}`.trim(),
   )
 
-describe.each(backends)('the watch log, which keeps recent events for watchers that resume: $name', ({ make }) => {
-  it('returns the value of each event, even if the key was overwritten since', async () => {
-    await using testStates = new TestStates()
-    const machine = await testStates.open(await (await make(testStates)).open())
-    await machine.run(set('a', '1'), set('b', '1'))
-    await machine.run(set('a', '2'), del('b'), set('b', '3'))
-    expect((await read(machine)).flatMap(text)).toEqual([
-      'set a 1',
-      'set b 1',
-      'set a 2',
-      'delete b',
-      'set b 3',
-    ])
-    expect((await read(machine, { after: 3 })).flatMap(text)).toEqual(['delete b', 'set b 3'])
-    expect((await read(machine, { after: 3, values: false })).flatMap(text)).toEqual(['delete b', 'set b'])
-  })
+describe.each(backends)(
+  'the watch log, which keeps recent events for watchers that resume: $name',
+  ({ make }) => {
+    it('returns the value of each event, even if the key was overwritten since', async () => {
+      await using testStates = new TestStates()
+      const machine = await testStates.open(await (await make(testStates)).open())
+      await machine.run(set('a', '1'), set('b', '1'))
+      await machine.run(set('a', '2'), del('b'), set('b', '3'))
+      expect((await read(machine)).flatMap(text)).toEqual([
+        'set a 1',
+        'set b 1',
+        'set a 2',
+        'delete b',
+        'set b 3',
+      ])
+      expect((await read(machine, { after: 3 })).flatMap(text)).toEqual(['delete b', 'set b 3'])
+      expect((await read(machine, { after: 3, values: false })).flatMap(text)).toEqual(['delete b', 'set b'])
+    })
 
-  it('returns large values even after they are overwritten, and packs many events into few rows', async () => {
-    await using testStates = new TestStates()
-    const level = await (await make(testStates)).open()
-    const machine = await testStates.open(level, { bootstrapRecord: withLargeValues })
-    const large = (digit: string) => digit.repeat(maxInlineValueBytes + 1)
-    const names = Array.from({ length: 100 }, (_, n) => `key ${n}`)
-    await machine.run(set('a', large('1')), set('b', large('2')), ...names.map((name) => set(name, 'small')))
-    await machine.run(set('a', large('3')), del('b'), ...names.map((name) => set(name, large('4'))))
-    expect((await read(machine)).flatMap(text)).toEqual([
-      `set a ${large('1')}`,
-      `set b ${large('2')}`,
-      ...names.map((name) => `set ${name} small`),
-      `set a ${large('3')}`,
-      'delete b',
-      ...names.map((name) => `set ${name} ${large('4')}`),
-    ])
-    const rows = await level.iterator(rangeOf(watchLogTables.events, 0, machine.state.revision)).all()
-    expect(rows.length).toBeLessThan(5)
-    expect(rows.reduce((sum, [, row]) => sum + row.length, 0)).toBeLessThan(20 * maxInlineValueBytes)
-  })
+    it('returns large values even after they are overwritten, and packs many events into few rows', async () => {
+      await using testStates = new TestStates()
+      const level = await (await make(testStates)).open()
+      const machine = await testStates.open(level, { bootstrapRecord: withLargeValues })
+      const large = (digit: string) => digit.repeat(maxInlineValueBytes + 1)
+      const names = Array.from({ length: 100 }, (_, n) => `key ${n}`)
+      await machine.run(
+        set('a', large('1')),
+        set('b', large('2')),
+        ...names.map((name) => set(name, 'small')),
+      )
+      await machine.run(set('a', large('3')), del('b'), ...names.map((name) => set(name, large('4'))))
+      expect((await read(machine)).flatMap(text)).toEqual([
+        `set a ${large('1')}`,
+        `set b ${large('2')}`,
+        ...names.map((name) => `set ${name} small`),
+        `set a ${large('3')}`,
+        'delete b',
+        ...names.map((name) => `set ${name} ${large('4')}`),
+      ])
+      const rows = await level.iterator(rangeOf(watchLogTables.events, 0, machine.state.revision)).all()
+      expect(rows.length).toBeLessThan(5)
+      expect(rows.reduce((sum, [, row]) => sum + row.length, 0)).toBeLessThan(20 * maxInlineValueBytes)
+    })
 
-  it('removes old events, and throws WatchLogGoneError for a reader that still needs them', async () => {
-    await using testStates = new TestStates()
-    const level = await (await make(testStates)).open()
-    const watchLog = { ageMs: 1000, bytes: 1024 * 1024 }
-    const machine = await testStates.open(level, { watchLog, flushEveryMs: 0 })
-    const at = bootstrapRecord.bootstrappedAt
-    await machine.runAt(at, set('a', '1'))
-    await machine.runAt(at, set('a', '2'))
-    const reader = await machine.state.reads.openWatchLog()
-    await machine.runAt(at + 5000, set('a', '3'))
-    await machine.runAt(at + 10_000, set('a', '4'))
-    await machine.state.flush()
-    const rows = () => level.keys({ gte: Buffer.of(0, 0x83), lt: Buffer.of(0, 0x85) }).all()
-    await eventually(async () => expect((await rows()).length).toBe(1))
-    const later = await machine.state.reads.openWatchLog()
-    expect([later.since, later.through]).toEqual([3, 4])
-    const query = { after: { revision: 0 }, store: 1, matches: () => true, values: true }
-    await expect(all(reader.pages(query))).rejects.toThrow(WatchLogGoneError)
-    expect((await all(later.pages({ ...query, after: { revision: 3 } }))).flatMap(text)).toEqual(['set a 4'])
-  })
-})
+    it('removes old events, and throws WatchLogGoneError for a reader that still needs them', async () => {
+      await using testStates = new TestStates()
+      const level = await (await make(testStates)).open()
+      const watchLog = { ageMs: 1000, bytes: 1024 * 1024 }
+      const machine = await testStates.open(level, { watchLog, flushEveryMs: 0 })
+      const at = bootstrapRecord.bootstrappedAt
+      await machine.runAt(at, set('a', '1'))
+      await machine.runAt(at, set('a', '2'))
+      const reader = await machine.state.reads.openWatchLog()
+      await machine.runAt(at + 5000, set('a', '3'))
+      await machine.runAt(at + 10_000, set('a', '4'))
+      await machine.state.flush()
+      const rows = () => level.keys({ gte: Buffer.of(0, 0x83), lt: Buffer.of(0, 0x85) }).all()
+      await eventually(async () => expect((await rows()).length).toBe(1))
+      const later = await machine.state.reads.openWatchLog()
+      expect([later.since, later.through]).toEqual([3, 4])
+      const query = { after: { revision: 0 }, store: 1, matches: () => true, values: true }
+      await expect(all(reader.pages(query))).rejects.toThrow(WatchLogGoneError)
+      expect((await all(later.pages({ ...query, after: { revision: 3 } }))).flatMap(text)).toEqual([
+        'set a 4',
+      ])
+    })
+  },
+)
 
 it('reads at most 1 MiB of values per page, and reports the last revision of each page', async () => {
   await using testStates = new TestStates()
