@@ -44,8 +44,9 @@ function defaultLimits() {
       overdraft: maxResponseBytes,
     },
     /**
-     * The memory that scripts read and write, until their writes are applied. Scripts need a pool of their
-     * own, because a client keeps its reservation in `answers` while it waits for this memory.
+     * The memory for the values that scripts read and write, until their writes are applied. This pool is
+     * separate from `answers`, because a client keeps its reservation in `answers` while it waits for this
+     * memory. With a single pool, such clients could deadlock.
      */
     scripts: {
       ...bytePoolDefaults,
@@ -67,7 +68,8 @@ function defaultLimits() {
     },
     /**
      * The memory for tracking the keys that Redis clients cache. This pool is separate from `sessions`,
-     * because a client's cache grows until it has used all the memory that its token may reserve.
+     * because a client's cache grows until it has used all the memory that its token may reserve. In a shared
+     * pool, nothing would be left for subscriptions and watched keys.
      */
     tracking: {
       ...bytePoolDefaults,

@@ -73,7 +73,8 @@ export class ConnectionLimiter {
     server.on('connection', (socket) => {
       const client = this.#accept(socket)
       if (client !== undefined) return accepted(socket, client)
-      // Close the socket at once, because waiting for the client would keep the descriptor in use.
+      // The connection limit is reached. Send the error and close the socket at once, because waiting for the
+      // client to close it would keep a file descriptor in use.
       socket.on('error', () => socket.destroy()).write(refusal(this.#pools.all.overloaded()))
       socket.destroy()
     })

@@ -11,9 +11,9 @@ import { pressure, processMemoryMeter } from './pressure.ts'
 const MiB = 1024 * 1024
 
 /**
- * The policy for each level of memory pressure. A thread collects when it has grown by `growthBytes`, or by
- * the fraction `heapPart` of its heap if that is more. It then waits `cooldownFactor` times as long as the
- * collection took.
+ * When a thread runs a full garbage collection, for each level of memory pressure. The thread must have grown
+ * by `growthBytes`, or by the fraction `heapPart` of its heap if that is more. After a collection, the thread
+ * waits `cooldownFactor` times as long as the collection took.
  */
 const collectionPolicies = {
   high: { growthBytes: 40 * MiB, heapPart: 1 / 3, cooldownFactor: 2 },
@@ -27,9 +27,9 @@ const collectionPolicies = {
 const youngCollectionThresholdBytes = 16 * MiB
 
 /**
- * When to repeat a collection that has freed too little. If the thread stays `bytes` above its usual size, a
- * request is probably still using that memory. The thread then collects again, with exponential backoff from
- * `firstMs`.
+ * When to repeat a full garbage collection that has freed too little. If the thread stays `bytes` above its
+ * usual size, a running request probably still uses that memory. The thread then collects again after
+ * `firstMs`, and doubles the delay each time.
  */
 const fullCollectionRetry = { bytes: 16 * MiB, firstMs: 200, cooldownFactor: 4 }
 
@@ -41,15 +41,15 @@ const fullCollectionRetry = { bytes: 16 * MiB, firstMs: 200, cooldownFactor: 4 }
 const baselinePeriodMs = 20_000
 
 /**
- * The threshold for two measures under critical memory pressure. A thread collects garbage if its heap has at
- * least this size. A thread returns free pages to the system if its heap has shrunk by this much. Each
- * measure runs at most once per `baselinePeriodMs`.
+ * Under critical memory pressure, a thread takes two extra steps, each at most once per `baselinePeriodMs`.
+ * It collects garbage if its heap has at least this many bytes. It returns free pages to the system if its
+ * heap has shrunk by this many bytes.
  */
 const largeHeapBytes = 64 * MiB
 
 /**
- * How often a thread checks its size, in milliseconds: `busy` while the size of its buffers changes, `large`
- * for a minute after a collection, and otherwise `idle`.
+ * How often a thread checks its memory use, in milliseconds. `busy` applies while the size of its buffers
+ * changes, `large` for a minute after a garbage collection, and `idle` at all other times.
  */
 const checkIntervalMs = { busy: 20, large: 100, idle: 250 }
 
@@ -94,8 +94,8 @@ export class CollectionSchedule {
       return 'shrink'
     }
     const { begun, ended } = this.#lastFullCollection
-    // The measured duration of the last collection is capped. An incremental collection is interleaved with
-    // other work, so the measurement can be far longer than the collection itself.
+    // The last collection's duration decides how long to wait before the next collection. Cap that duration,
+    // because an incremental collection is interleaved with other work, and so seems far longer than it is.
     const lastCollectionMs = Math.min(ended - begun, fullCollectionRetry.firstMs)
     const isAboveBaseline =
       this.#liveBytes - Math.min(this.#baselineSize.now, this.#baselineSize.before) >=
@@ -141,9 +141,9 @@ export class CollectionSchedule {
 }
 
 /**
- * Starts monitoring the calling thread's memory. `gc` is V8's function for a garbage collection. A thread
- * that must not block also passes `collectIncrementally`. Such a thread never returns its free pages to the
- * system.
+ * Starts monitoring the calling thread's memory, and collects garbage when needed. `gc` is V8's function for
+ * a blocking garbage collection. A thread that must not block also passes `collectIncrementally`. Such a
+ * thread never returns its free pages to the system, because only a blocking collection does that.
  */
 export function collectUnderPressure(
   gc: NodeJS.GCFunction,

@@ -24,8 +24,9 @@ export type PoolLimits = {
   /** The most bytes or slots that one token may reserve. */
   readonly share: number
   /**
-   * Extra capacity that one reservation at a time may use, so that growing reservations cannot deadlock. No
-   * reservation counts as larger than this. 0 if the pool has no overdraft.
+   * Extra capacity that one reservation at a time may use. It prevents a deadlock in which all reservations
+   * wait to grow. A larger reservation is counted as if it had this size, so that it always fits. 0 if the
+   * pool has no overdraft.
    */
   readonly overdraft: number
   /** A reservation up to this size is not counted and never waits. */
@@ -76,8 +77,9 @@ export class Pool {
    */
   readonly #queues = new Map<number, Set<Waiter>>()
   /**
-   * The waiting reservations that only need free space in the pool, with their tickets in `poolQueue`. Each
-   * is the oldest waiting reservation of its token, and fits into that token's share.
+   * The waiting reservations that are within their token's limit, and only need free space in the pool. Each
+   * token has at most one reservation here. The value is a sequence number (ticket) that orders the
+   * reservations of all threads.
    */
   readonly #waitersForPoolSpace = new Map<Waiter, number>()
   #overdraftHolder: Reservation | undefined
@@ -136,8 +138,8 @@ export class Pool {
       this.settle(reservation, size)
       return true
     }
-    // Only an empty reservation has to queue behind the waiters. A reservation that already has memory may
-    // grow first, because its request must finish before that memory is released.
+    // A new, empty reservation must not overtake those that are already waiting. A reservation that already
+    // has memory may overtake them to grow, because its request must finish before that memory is released.
     const mustQueue =
       previousSize === 0 &&
       (this.#counters.hasWaiter(reservation.account) || this.#counters.hasWaiter(poolQueue))
@@ -175,8 +177,8 @@ export class Pool {
   // ── granting ─────────────────────────────────────────────────────────────────────────────────────────────────
 
   /**
-   * Adds the amount, checks the limits again, and rolls back if they are exceeded. So two threads cannot both
-   * take the last free bytes.
+   * Reserves the amount if it fits. Another thread may reserve at the same moment, so this checks the limits
+   * again after adding, and rolls back if they are exceeded.
    */
   #tryAdd(account: number, amount: number): boolean {
     if (!this.#fitsWithinLimits(account, amount)) return false
@@ -261,8 +263,9 @@ export class Pool {
   }
 
   /**
-   * Moves the oldest waiter of an account (a hash bucket of tokens) into the queue for the pool's free space,
-   * if the account would stay within its share. Otherwise removes the waiter from that queue.
+   * Decides whether a token's oldest waiting reservation may compete for the pool's free space. It may if
+   * granting it would keep the token within its share. `account` is the hash bucket that the token belongs
+   * to.
    */
   #updateQueueForPoolSpace(account: number): void {
     const [firstWaiter] = this.#queues.get(account) ?? []
@@ -294,8 +297,9 @@ export class Pool {
       else if (now - lastProgress.at >= stallMs && this.#blocksWaiters(reservation))
         reservation.connection?.disconnect()
     }
-    // The timer also re-examines the waiters. When a reservation grows, its token's waiter may no longer fit
-    // into the token's share, and no thread is notified of that change.
+    // Also try to grant the waiting reservations at each check. If a token's existing reservation grows, the
+    // token's waiting reservation may no longer fit its share, and must stop blocking other tokens. No
+    // notification announces such growth.
     this.#grantWaiters()
     if (this.#clientProgress.size > 0 || this.#queues.size > 0) return
     clearInterval(this.#stallTimer)

@@ -81,7 +81,7 @@ export class Reservation {
 
   /**
    * Awaits `work`, and keeps the memory reserved until `work` has settled, even if `close` is called earlier.
-   * A read keeps allocating memory after its client has disconnected.
+   * That is needed because a read keeps allocating memory after its client has disconnected.
    */
   async during<T>(work: Promise<T>): Promise<T> {
     this.#pendingOperationCount += 1

@@ -48,7 +48,8 @@ const maxFirstAttemptBytes = 2 * 1024 * 1024
 
 /**
  * Reads up to `maxBytes` of values, without reserving memory. On a client thread the result may exceed
- * `maxBytes`: a value that the node's thread has already sent is in memory anyway, and is returned whole.
+ * `maxBytes`. The node's thread may have sent a value ahead, and that value is returned whole because it is
+ * in memory anyway.
  */
 export function readWithoutReserving(
   state: KeyReader,

@@ -1,6 +1,6 @@
 // The counters of one pool, in memory that all threads share. Each thread writes only its own row of
-// counters, so there is no lock that a dying thread could keep. The thread that replaces a dead thread clears
-// its row.
+// counters. So no lock is needed, and a thread that dies cannot block the others. The thread that replaces a
+// dead thread clears the dead thread's row.
 
 /** Tokens are hashed into this many buckets, called accounts. Tokens in the same account share one limit. */
 const accountCount = 4096
@@ -94,8 +94,8 @@ export class SharedCounters {
   }
 
   /**
-   * Returns the next ticket, a sequence number that orders waiters across threads. Tickets are odd, so that
-   * the counter never yields 0 when it wraps around. 0 means that there is no waiter.
+   * Returns the next ticket, a sequence number that orders waiters across threads. The value 0 is reserved
+   * for "no waiter". So tickets are odd numbers, which stay different from 0 when the counter wraps around.
    */
   nextTicket(): number {
     return Atomics.add(this.#cells, ticketCounterIndex, 2) | 1

@@ -44,8 +44,9 @@ const maintenanceIntervalMs = 1000
 const watchTickIntervalMs = 1000
 const leaderTaskIntervalMs = 1000
 /**
- * How often the node checks whether its Raft log is idle, in milliseconds. An idle log writes an empty batch
- * after its last append. That batch tells a later start that the append was written completely.
+ * How often the node checks whether its Raft log is idle, in milliseconds. If so, the node appends an empty
+ * record to the log file. After a restart, that record proves that the entries before it were written
+ * completely.
  */
 const confirmTailIntervalMs = 200
 /**
@@ -63,8 +64,8 @@ export class ActiveNode {
   /** The last index of the Raft log when this process started. */
   readonly #recoveredIndex: number
   /**
-   * One entry for each broadcast request that still awaits responses. Calling the entry cancels the request's
-   * timeout.
+   * A cleanup function for each request to all members that still awaits responses. The function cancels the
+   * request's timeout.
    */
   readonly #pendingBroadcasts = new Set<() => void>()
   readonly #expiryProposer: ExpiryProposer
@@ -84,8 +85,8 @@ export class ActiveNode {
       onState: (machine) => {
         state.setMachine(machine)
         hub.setState(machine)
-        // Send the new status at once, because an operator may act as soon as this node is ready, and the
-        // other members must then know that it is healthy.
+        // Tell the other members at once that this node has a state again. An operator may change the
+        // membership as soon as this node is ready, and the leader must then know that the node is healthy.
         router.sendStatus()
       },
     })
@@ -252,8 +253,8 @@ export class ActiveNode {
     const isNewMember =
       rebuilding?.why === emptyDirectoryReason && ownMember?.voter === false && ownMember.log === undefined
     if (rebuilding?.hasEntries === true || rebuilding?.why === emptyDirectoryReason) {
-      // Only a leader can accept a member's new log. If this node is the only voter, no leader can be
-      // elected, so its new log is never accepted.
+      // Do not tell the operator that a leader will bring this node up to date if the node is the only voter.
+      // Only a leader can accept a member's new log, and without this node's vote no leader can be elected.
       const isSoleVoter = this.#openLog.wal.recovered.configurations
         .at(-1)
         ?.configuration.members.every(({ peer, voter }) => !voter || peer === self)

@@ -12,8 +12,8 @@ export type NodeDependencies = Omit<StorageOptions, 'directory' | 'self' | 'onNo
   readonly transport: Transport
   readonly environment: ReplicaEnvironment
   /**
-   * For how many milliseconds after a restart of all nodes the cluster time may jump forward with the clocks.
-   * See `ClusterTimeOptions`.
+   * After a restart of all nodes, the cluster time follows forward jumps of the machines' clocks for this
+   * many milliseconds. See `ClusterTimeOptions`.
    */
   readonly settling?: number | undefined
   /** Returns the free bytes of the disk that holds the data directory. */

@@ -117,9 +117,10 @@ export class MessageRouter {
     if (activeNode === undefined) return undefined
     const { replica, supervisor, diskMonitor } = activeNode
     const { role, term, commitIndex, identity, isStateLost, aheadOf } = replica.status
-    // After a lost log, keep reporting the log as not yet accepted until the marker file `rebuilding` is
-    // deleted, even if Raft has accepted it already. Otherwise the leader could promote this node too early.
-    // After a crash, the file would then keep that voter from voting.
+    // A node that has lost its log reports `rebuilding` until its marker file `rebuilding` is deleted, even
+    // if Raft has accepted the new log already. The report keeps the leader from promoting the node to a
+    // voter too early. If a voter crashed while the file still existed, it would be unable to vote after its
+    // restart.
     const rebuilding = storage.rebuilding && (storage.rebuilding.incarnation ?? identifiedByLogId)
     const machine = storage.opened?.machine
     const digest = machine?.periodicDigest
@@ -163,8 +164,8 @@ export class MessageRouter {
       ...(dataDirectory.length <= maxDataPath && { data: dataDirectory }),
       load: load.loads,
       disk: diskMonitor.report,
-      // Send the leader only if its name is known, because the status accepts no peer id here. The name may
-      // be unknown while a leader removes itself.
+      // Send the leader only if its name is known, because the schema of this field accepts a name but no
+      // peer id. The name may be unknown while a leader removes itself from the cluster.
       ...(leader !== undefined && isName(leader) ? { leader } : {}),
       ...(rebuilding === undefined ? {} : { rebuilding }),
       ...(aheadOf === undefined ? {} : { aheadOfTerm: aheadOf.term }),
@@ -181,8 +182,8 @@ export class MessageRouter {
     const { self, members, status, storage } = this.#deps
     const bootstrapRecord =
       storage.bootstrapState.type === 'bootstrapped' ? storage.bootstrapState.bootstrapRecord : undefined
-    // A bootstrap record without stores comes from `trivet recover`. Such a record does not tell with which
-    // command version the cluster was first bootstrapped.
+    // Recognize a cluster that `trivet recover` has rebuilt: its bootstrap record has no stores. The command
+    // version in such a record is not the version with which the cluster was first bootstrapped.
     const isRecovered = bootstrapRecord?.stores.length === 0
     return describeUpgrade({
       members: members.newest,

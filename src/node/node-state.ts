@@ -52,8 +52,9 @@ export class NodeState implements LocalState {
    */
   #minAppliedIndex = 0
   /**
-   * An offset for the change counters of the state machine. It keeps the counters rising when a repair
-   * replaces the state machine.
+   * Added to the state machine's counters of store and token changes. A repair replaces the state machine,
+   * whose counters then start again. The offset keeps the sums rising, so that caches still notice every
+   * change.
    */
   #changeCountOffset = 0
   #leaderClock: LeaderClock = { leaderTime: 0, advanceLogTimeTo: () => Promise.resolve() }
@@ -175,8 +176,9 @@ export class NodeState implements LocalState {
   }
 
   /**
-   * Runs a read without returning expired items. If an item is overdue by the leader's time, this commits an
-   * entry that expires it, and reads again (rule 23).
+   * Runs a read without returning expired items. Keys expire only when a log entry with a later timestamp is
+   * applied. So if an item has expired by the leader's clock, this method waits for such an entry and reads
+   * again (rule 23).
    */
   async #readUnexpired<Found>(
     read: (reads: StateMachine['reads']) => Promise<Found>,
@@ -251,8 +253,9 @@ export class NodeState implements LocalState {
   }
 
   /**
-   * Whether any lease is overdue by the leader's time. Every read must then wait until that lease has ended,
-   * because a key's record does not say which lease it belongs to (rule 34).
+   * Whether any lease has expired by the leader's clock, but not yet in the log. Every read must then wait
+   * until the log has ended that lease. A key's record does not name its lease, so a read cannot tell whether
+   * its key is affected (rule 34).
    */
   get #hasDueLease(): boolean {
     return this.#requireMachine().garbage.hasDueLease(this.#leaderClock.leaderTime)

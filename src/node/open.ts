@@ -57,8 +57,9 @@ export async function openNode(options: OpenOptions): Promise<Node> {
 }
 
 /**
- * Makes the settings use the peer id of the private key in the data directory. Unless the configuration file
- * gives a peer id, that key overrides the key derived from the cluster's secret.
+ * Returns the settings with this node's peer id taken from the private key in its data directory. If the
+ * configuration file gives no peer id, the settings have one that is derived from the cluster's secret. That
+ * id is out of date if the node has got a new key since.
  */
 function settingsForKey(peer: string, { settings, data }: OpenOptions): NodeSettings {
   const { id, nodes, firstSeed } = settings

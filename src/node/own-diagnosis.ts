@@ -32,14 +32,16 @@ type OwnDiagnosisOptions = NodeParts & {
 const electionGracePeriod = { elections: 3, minMs: 3000 } as const
 
 /**
- * How long this node remembers that a non-member has contacted it, in milliseconds. Each time is longer than
- * the interval between such contacts: a minute for a refused node, and a second for an empty node.
+ * How long this node remembers that a non-member has contacted it, in milliseconds. The diagnosis uses these
+ * contacts to tell which non-members are running. Each duration exceeds the time until the next contact: a
+ * minute for a node that was refused, and a second for a node without data.
  */
 const rememberContactMs = { refused: 90_000, empty: 5000 } as const
 
 /**
- * How long a refusal by a peer is remembered, in milliseconds. A node dials a refusing peer at least every 30
- * s, so an older refusal means that the peer is gone.
+ * How long this node remembers that a peer has refused it, in milliseconds. This node dials a refusing peer
+ * again at least every 30 s, which renews the refusal. So if no new refusal has come in this time, the peer
+ * is no longer running.
  */
 const rememberRefusalMs = 45_000
 

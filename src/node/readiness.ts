@@ -112,8 +112,8 @@ export class Readiness {
   }
 
   /**
-   * Whether this node is a learner that will become a voter. Such a node must not report itself as ready,
-   * because a rolling restart would then stop the next node too early.
+   * Whether this node is a learner that will become a voter. Such a node must not report itself as ready yet.
+   * A rolling restart would stop the next node, and the cluster would be short of two voters at once.
    */
   #awaitsPromotion({ replica }: ActiveNode): boolean {
     const { members } = replica.raft.log.committedConfiguration.configuration

@@ -52,9 +52,9 @@ export type Membership = {
   readonly index: number
   readonly configuration: Configuration
   /**
-   * The highest start number (incarnation) known for the joining node; 0 if there is none. A node with an
-   * emptied disk must continue above this number, so that its new requests are not mistaken for old ones
-   * (rules 16 and 19).
+   * The highest start number (incarnation) that the cluster knows for the joining node; 0 if there is none. A
+   * node whose disk was emptied must continue above this number. Otherwise the cluster would mistake its new
+   * requests for retries of old ones (rules 16 and 19).
    */
   readonly incarnation: number
 }
@@ -89,8 +89,8 @@ export type Hello = {
    */
   readonly log?: LogIdentity | undefined
   /**
-   * A proof, in hex, that the sender knows the cluster's secret. It is meant for a receiver whose key is
-   * derived from that secret (`libp2p/key-proof.ts`).
+   * A proof, in hex, that the sender knows the cluster's secret. The receiver can check the proof if its own
+   * key is derived from that secret (`libp2p/key-proof.ts`).
    */
   readonly proof?: string | undefined
 }
@@ -129,8 +129,8 @@ export type TransportHandlers = {
   /** Called when a peer says that this node is not a member of its cluster, or belongs to another cluster. */
   readonly refusedByPeer: (peer: MemberId, refusal: RefusalByPeer) => void
   /**
-   * Returns whether this node is ready for clients. A refused peer is told this, so that it does not advise
-   * `trivet recover` while the cluster works.
+   * Returns whether this node is ready for clients. The transport includes the answer when it refuses a peer.
+   * That peer then knows that the cluster works, and does not advise its operator to run `trivet recover`.
    */
   readonly serves?: () => boolean
   /** Called when a node of another cluster proves that its cluster lists this node as a member. */

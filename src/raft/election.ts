@@ -45,15 +45,16 @@ type Candidacy = {
 
 /**
  * The schedule of a fast failover, in which a replica starts pre-votes without waiting for the election
- * timeout. It begins when the connections to the leader close, or when a new cluster starts.
+ * timeout. A fast failover begins when the connections to the leader close, or when a new cluster starts.
  */
 type Failover = { attempt: number; dueAt: number }
 
 const maxFailoverAttempts = 3
 
 /**
- * A vote on slow disks may take longer than the election timeout. So after `afterTerms` terms without a
- * leader, each further term lengthens the timeout by `electionTicks`, up to `max` times `electionTicks`.
+ * Lengthens the election timeout if elections keep failing, because on slow disks saving a vote may take
+ * longer than the timeout. After `afterTerms` terms without a leader, each further term adds `electionTicks`
+ * to the timeout. The timeout grows to at most `max` times `electionTicks`.
  */
 const timeoutBackoff = { afterTerms: 4, max: 4 } as const
 
@@ -61,8 +62,8 @@ export class Election {
   readonly #options: ElectionOptions
   readonly #log: Log
   /**
-   * The pre-vote or election in progress. It ends with its term, with a message from a leader, or when the
-   * next one starts.
+   * The pre-vote or election in progress. The candidacy ends when the term changes, when a leader sends a
+   * message, or when this replica starts its next pre-vote or election.
    */
   #candidacy: Candidacy | undefined
   /**
@@ -141,8 +142,8 @@ export class Election {
   }
 
   /**
-   * Counts a new term for the backoff of the timeout. Call this before `follow` or `campaign` if the term is
-   * new.
+   * Counts one more term without a leader. Several such terms in a row lengthen the election timeout (see
+   * `timeoutBackoff`). Call this before `becomeFollower` or `campaign` if the term is new.
    */
   countNewTerm(): void {
     this.#leaderlessTerms = Math.min(
@@ -197,13 +198,15 @@ export class Election {
   }
 
   /**
-   * Begins a fast failover, because the connections to the leader have closed (rule 12). Returns `pre-vote`
-   * if this replica has the lowest id of the remaining voters, and should start a pre-vote at once. That
-   * pre-vote is extra to the scheduled attempts, because the other voters may not have noticed the loss yet.
+   * Starts an early election (a fast failover), because the connections to the leader have closed (rule 12).
+   * Returns `pre-vote` if this replica should start a pre-vote at once, which only the remaining voter with
+   * the lowest id does. The other voters may not have noticed the loss yet, and may refuse. So this pre-vote
+   * does not use up one of the scheduled attempts.
    */
   lostLeader(leader: MemberId, now: number): 'pre-vote' | 'wait' {
-    // End any wait for another replica's campaign. Otherwise all followers would end that wait at the same
-    // tick, and their campaigns would collide.
+    // Cancel any delay that an earlier campaign of another replica has imposed. That delay ends at the same
+    // tick on all followers. They would all campaign at that tick instead of one after the other, and split
+    // the vote.
     this.#deferredUntil = now
     this.#beginFailover(leader, now)
     return this.#failoverOrder[0] === this.#options.self ? 'pre-vote' : 'wait'
@@ -243,8 +246,9 @@ export class Election {
   }
 
   /**
-   * Keeps holding back this replica's campaign while a save is running. Call this at each tick during a save.
-   * The other candidate may be waiting for the vote in that save, and its own disk is probably just as slow.
+   * Extends the time for which this replica leaves the election to another candidate. Call this at each tick
+   * while a save is running. That save may contain the vote that the candidate waits for, and the candidate's
+   * disk is probably just as slow.
    */
   extendDeferral(now: number): void {
     if (now < this.#deferredUntil) this.deferCampaign(now)

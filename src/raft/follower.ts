@@ -22,8 +22,8 @@ type FollowerParts = {
   readonly feed: StateFeed
   readonly vote: Pick<TermAndVote, 'term' | 'rebuilding'>
   /**
-   * `send` queues a message that may leave at once. `promise` queues a message that leaves after the next
-   * save (see `Outbox`).
+   * `send` queues a message that may be sent at once. `promise` queues an acknowledgement, which is sent only
+   * after the acknowledged entries are on disk (see `Outbox`).
    */
   readonly send: (to: MemberId, body: MessageBody) => void
   readonly promise: (to: MemberId, body: MessageBody) => void
@@ -34,9 +34,10 @@ export class Follower {
   readonly #maxUnappliedBytes: number
   readonly #parts: FollowerParts
   /**
-   * The term of the current leader, and the index up to which this process has compared its log with that
-   * leader's log. The follower commits no further than this index. It cannot rely on the leader's record of
-   * its progress, because that record may describe a log that this node has since lost or replaced by a copy.
+   * The term of the current leader, and the index up to which this process has verified that its log equals
+   * the leader's log. The follower commits no further than this index, whatever the leader says. The leader's
+   * record of this follower may be wrong, because the follower may have lost its log or been restored from a
+   * copy.
    */
   #matchWithLeader: { readonly term: number; index: number } | undefined
 
@@ -85,8 +86,8 @@ export class Follower {
   #onAppend(message: Extract<Message, { type: 'append' }>): number {
     const { log, feed, send, promise } = this.#parts
     const { entries, prevIndex, prevTerm } = message
-    // Ignore the entries, because a pending snapshot decides where the log continues. The leader retries
-    // after its next heartbeat.
+    // Ignore the entries while a snapshot is about to be installed, because the snapshot may replace the
+    // whole log. The leader sends the entries again after its next heartbeat.
     if (feed.isSnapshotPending) return 0
     // Backpressure: a follower that lags in applying neither appends nor responds. The leader retries after a
     // heartbeat, and by then more of the log is applied.

@@ -68,8 +68,8 @@ export class Leadership {
   #transfer: Transfer | undefined
   #ticksSinceHeartbeat = 0
   /**
-   * The followers whose responses completed the quorum of the last heartbeat round. A round that confirms
-   * reads goes only to these followers at first.
+   * The followers that answered the last heartbeat round first, and so formed its quorum. To save messages, a
+   * heartbeat round that confirms reads goes only to these followers at first.
    */
   #fastestVoters: readonly MemberId[] = []
   /**
@@ -109,8 +109,9 @@ export class Leadership {
    * be committed.
    */
   get mayChangeConfiguration(): boolean {
-    // Without a committed entry of this term, two leaders could use configurations whose majorities share no
-    // member (Ongaro, raft-dev 2015).
+    // A new leader must first commit an entry of its own term. Otherwise an uncommitted change of the
+    // previous leader could survive beside this leader's change, and the two configurations could have
+    // majorities that share no member (Ongaro, raft-dev 2015).
     return this.#hasCommittedInTerm && this.#log.configuration.index <= this.#log.commitIndex
   }
 
@@ -197,8 +198,9 @@ export class Leadership {
   }
 
   /**
-   * Lets the leader send each follower one separate `commit` message until the next tick. A follower that has
-   * nothing to learn now gets that message as soon as the next entry commits. So the followers of an idle
+   * Limits how often the leader sends a `commit` message, which only tells a follower the new commit index.
+   * Each call allows one such message per follower, and the leader calls this once per tick. A follower that
+   * is already up to date gets its message as soon as the next entry commits. So the followers of an idle
    * cluster learn of a commit at once, and a busy leader sends few such messages.
    */
   #allowCommitMessages(): void {
@@ -299,8 +301,9 @@ export class Leadership {
       }
       this.#sendEntries(peer, progress, entries)
     }
-    // Send a separate `commit` message only if the follower waits for that commit, because such a message
-    // costs the follower as much as an append. Otherwise the next append carries the commit index.
+    // Tell the follower the new commit index in a message of its own only if the follower is waiting for that
+    // commit. Such a message costs the follower as much CPU time as an append. In all other cases the next
+    // append carries the commit index.
     const commitIndex = Math.min(progress.matchIndex, log.commitIndex)
     if (Math.min(progress.awaitedIndex, commitIndex) > progress.sentCommit) {
       progress.sentCommit = commitIndex
@@ -397,8 +400,9 @@ export class Leadership {
     progress.paused = false
     if (progress.state === 'snapshot') this.#sendSnapshotNeeded(peer)
     else if (progress.stalledAtHeartbeat() && progress.nextIndex > this.#log.base.index) {
-      // Messages keep their order, so the response to this empty append shows whether the earlier entries
-      // arrived.
+      // The follower has acknowledged nothing since the last heartbeat, so an append may have been lost. Send
+      // an empty append to find out. Messages keep their order, so the follower rejects this append if
+      // earlier entries are missing.
       this.#sendEntries(peer, progress, [])
     }
     this.#advanceRounds()
@@ -425,8 +429,9 @@ export class Leadership {
   }
 
   /**
-   * Whether a majority of the voters has confirmed this leader's term since the read began. The leader itself
-   * counts, and so do the requester and the voters that answered heartbeat `round` (rule 19).
+   * Whether a majority of the voters has confirmed since the read began that this replica still leads (rule
+   * 19). Three kinds of voter count: the leader itself, the voters that answered heartbeat `round`, and the
+   * member that requested the read in the leader's term.
    */
   readonly #hasReadQuorum = ({ from, isInTerm }: PendingRead, round: number): boolean => {
     let count = 0
@@ -475,8 +480,9 @@ export class Leadership {
   }
 
   /**
-   * Begins a heartbeat round for waiting reads. The heartbeat timer is not reset, because the periodic rounds
-   * reach all members and show which voters are currently fastest.
+   * Begins an extra heartbeat round to confirm the waiting reads. The round goes first to the voters that
+   * answered fastest last time. The periodic heartbeats keep their schedule, because they reach all members
+   * and so show which voters are fastest now.
    */
   #beginReadRound(): void {
     this.#readRounds.begin()
@@ -505,8 +511,8 @@ export class Leadership {
 
   /**
    * Begins a leadership transfer. The leader refuses proposals until the transfer ends, or times out after
-   * one election timeout. With `isForced` the successor need not have the uncommitted entries, because they
-   * cannot be delivered to it.
+   * one election timeout. Normally the leader waits until the successor has its whole log. With `isForced` it
+   * does not wait, because the leader's entries fail to reach the followers.
    */
   transferTo(to: MemberId, now: number, { isForced = false } = {}): void {
     if (this.#transfer?.to === to) return
@@ -546,9 +552,10 @@ export class Leadership {
   }
 
   /**
-   * Returns the voter that should take over because this leader's entries do not reach the followers. The
-   * followers still receive heartbeats, so they would never start an election themselves. Returns undefined
-   * while any voter's log grows, or if the other voters could not form a quorum without this replica.
+   * Detects a leader whose small heartbeats reach the followers while its entries do not, and returns the
+   * voter that should take over. The followers would never start an election themselves, because they still
+   * get heartbeats. Returns undefined while any voter's log grows, or if the other voters could not form a
+   * quorum without this replica.
    */
   forcedSuccessor(now: number): MemberId | undefined {
     const { electionTicks, appendBytes, now: since, isHandedOver } = this.#options
@@ -564,8 +571,8 @@ export class Leadership {
     if (now - this.#progressedAt < timeoutTicks * messageCount) return undefined
     const reachableVoters = this.#reachableVoters(now).filter(([, { state }]) => state !== 'snapshot')
     if (reachableVoters.length < majority(this.#voters.length)) return undefined
-    // Skip voters with slow disks. If slow follower disks are the reason that no log grows, this replica is
-    // the best leader.
+    // Choose no successor with a slow disk. The followers' slow disks may be the reason why their logs do not
+    // grow, and a transfer to one of them would only make things worse.
     return this.successor(now, (peer) => !this.#isSlow(peer))
   }
 

@@ -20,13 +20,14 @@ export const maxRememberedStarts = 32
 export const identifiedByLogId = Number.MAX_SAFE_INTEGER
 
 /**
- * Returns the log's identity after one more process start. `ownMember` is this node's entry in the log's
- * newest configuration.
+ * Returns the log's identity after one more process start. The identity gains that start's random number
+ * (nonce). `ownMember` is this node's entry in the log's newest configuration.
  *
- * The list of nonces is bounded. The nonces from the start that `ownMember` records onwards must stay,
- * because they can reveal an older copy of the log. So a full list drops its oldest nonce only if that nonce
- * is from an earlier start. Otherwise the new nonce replaces the newest one. If a leader has already recorded
- * the replaced nonce, the node treats its log as an older copy and catches up as a learner.
+ * The list of nonces is bounded. The nonce of the start that the configuration records must stay in the list,
+ * because a comparison with it reveals an older copy of the log. So a full list drops its oldest nonce only
+ * if that nonce is from an even earlier start. Otherwise the new nonce replaces the newest nonce. If a leader
+ * has already recorded the replaced nonce, the node treats its log as an older copy and catches up as a
+ * learner.
  */
 export function identityAfterStart(
   { id, starts, nonces }: LogIdentity,
@@ -80,14 +81,15 @@ export function countsAsMember(member: Member, identity: LogIdentity | undefined
 }
 
 /**
- * Whether the receiver accepts this message even if the number of the sender's process start (its
- * incarnation) looks outdated. Once a cluster identifies members by their logs, these numbers no longer
- * follow the clock. The receiver's configuration may predate that switch.
+ * Whether the receiver accepts this message even if it seems to come from an earlier process of the sender.
+ * That check compares the numbers of process starts (incarnations), and is valid only until the cluster
+ * switches to identifying members by their logs. A receiver that has not learned of the switch could wrongly
+ * drop two kinds of message:
  *
- * - A leader that identifies members by their logs is accepted, because only its entries can update the
- *   receiver's configuration.
- * - A candidate is accepted, because the voter compares their logs. A process from before a demotion lacks
- *   the entry of that demotion, so a voter that has the entry refuses the vote.
+ * - Messages of a leader that identifies members by their logs. Only that leader's entries can tell the
+ *   receiver of the switch.
+ * - Requests for votes. They are safe to accept, because a voter refuses a candidate whose log is older than
+ *   its own.
  */
 export function skipsIncarnationCheck(message: Message): boolean {
   if (message.type === 'preVote' || message.type === 'requestVote') return true

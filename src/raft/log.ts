@@ -216,8 +216,8 @@ export class Log {
   /** Whether a log with an entry at this position conflicts with an entry that this replica has committed. */
   isContradictedBy({ index, term }: Position): boolean {
     if (index > this.#commitIndex) return false
-    // The term of a compacted entry is unknown, but terms never fall within a log. So only a term above that
-    // of the log's base is a certain conflict.
+    // The entry at this index may be compacted, so that its term is unknown. Terms never decrease along a
+    // log, so that term is at most the term of the log's base. Only a higher term is then a certain conflict.
     return index < this.#base.index ? term > this.#base.term : term !== this.term(index)
   }
 
@@ -377,9 +377,10 @@ export class Log {
   }
 
   /**
-   * Whether more than `maxBytes` of entries are unapplied, and some of them can be applied now. Returns false
-   * while all committed entries are applied. The log must then be allowed to grow, because uncommitted
-   * entries may need later entries in order to commit, especially if an earlier leader wrote them.
+   * Whether the state machine is the bottleneck: more than `maxBytes` of entries are unapplied, and some of
+   * them are committed. A follower then accepts no more entries. A backlog of only uncommitted entries does
+   * not count. Such entries may be unable to commit until later entries arrive, so refusing those would block
+   * the log for ever.
    */
   lagsInApplying(maxBytes: number): boolean {
     return this.#unappliedBytes > maxBytes && this.#appliedIndex < this.#commitIndex
@@ -420,8 +421,8 @@ export class Log {
     for (const entry of this.#entries.splice(0, count)) {
       const size = entryBytes(entry)
       this.#cachedBytes -= size
-      // An evicted entry still counts as unapplied. Otherwise the log of a slow cluster could grow without
-      // bound.
+      // Keep counting an evicted entry as unapplied. The unapplied bytes limit how many new entries are
+      // accepted, so the log of a slow cluster could otherwise grow without bound.
       if (entry.index > this.#appliedIndex) this.#evictedSizes.push(size)
     }
     this.#firstCachedIndex += count

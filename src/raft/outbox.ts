@@ -1,8 +1,9 @@
-// Queues outgoing messages, and enforces one rule: the replica promises nothing before it is durable.
+// Queues outgoing Raft messages, and delays those that make a claim about this replica's disk until that
+// claim is true.
 //
-// An ordinary message may leave at once. A promise (a vote, an acknowledgement or a vote request) depends on
-// the term, the vote and the log entries at the moment when it is made. So a promise leaves only after the
-// save that contains them, and every earlier save, has finished.
+// An ordinary message may be sent at once. A vote, an acknowledgement or a vote request is called a promise.
+// A promise depends on the term, the vote and the log entries at the moment when it is made. So it is sent
+// only after the save that contains them, and every earlier save, has finished.
 
 import { assert } from './assert.ts'
 import type { Log } from './log.ts'
@@ -63,7 +64,7 @@ export class Outbox {
 
   /**
    * Queues a vote, a vote request or an acknowledgement until the next save is durable. A candidate's vote
-   * for itself is not sent: `saved` returns it.
+   * for itself is queued too. It is not sent over the network, but returned by `onSaved`.
    */
   promise(message: Message): void {
     if (message.type !== 'appended' || !this.#mergeAcknowledgement(message)) this.#promises.push(message)

@@ -46,9 +46,9 @@ export class Progress {
   /** The commit index that was last sent to the follower. */
   sentCommit = 0
   /**
-   * When an entry up to this index commits, the leader tells this follower at once, instead of waiting for
-   * the next append. The leader raises the index at each tick, and when a client of this follower waits for
-   * an entry.
+   * The highest log index whose commit this follower is waiting to hear of. When an entry up to this index
+   * commits, the leader tells the follower at once, instead of with the next append. The leader raises the
+   * index at each tick, and when a client of this follower waits for an entry.
    */
   awaitedIndex = 0
   /**

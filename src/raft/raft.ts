@@ -57,9 +57,10 @@ export type RaftOptions = ElectionOptions &
   }
 
 /**
- * A replica that has lost its state machine campaigns only after this many election timeouts without a
- * leader. By then no other voter seems able to win, perhaps because this replica has the longest log. It
- * leads only until another voter has copied that log, and then transfers leadership.
+ * A replica that has lost its state machine cannot serve as leader, so it normally does not campaign. It does
+ * campaign after this many election timeouts without a leader, because it may have the longest log, in which
+ * case no other voter can win. It then leads only until another voter has copied that log, and transfers
+ * leadership.
  */
 const timeoutsBeforeCampaignWithoutState = 3
 
@@ -260,9 +261,9 @@ export class Raft {
     const member = this.#log.member(from)
     if (member === undefined || countsAsMember(member, sender)) return true
     if (requiresRecordedLog[type]) return false
-    // Reject a sender whose log does not know of a restart that a committed configuration records for that
-    // sender. The restart has really happened, however old the configuration is. So the sender runs on a copy
-    // of its log from before that restart, and must not lead.
+    // Detect a sender that was restored from an old copy of its data, because such a sender must not lead. A
+    // committed configuration records a restart of each member, and that restart has certainly happened. If
+    // the sender's log does not know of the restart, the log is a copy from before it.
     const committedMember = this.#log.committedConfiguration.configuration.members.find(
       ({ peer }) => peer === from,
     )
@@ -343,8 +344,8 @@ export class Raft {
    */
   install(snapshot: Snapshot): boolean {
     if (!this.#stateFeed.offer(snapshot)) return false
-    // The snapshot may come from a member that has seen a later term. Adopt that term, because a log must
-    // never be ahead of its replica's term.
+    // Adopt the term of the snapshot's last entry if that term is later. The entry becomes part of this log,
+    // and Raft requires that no entry has a higher term than its replica.
     if (snapshot.term > this.term) this.#becomeFollower(snapshot.term, undefined)
     if (this.role === 'preCandidate' || this.role === 'candidate') this.#becomeFollower(this.term, undefined)
     return true
@@ -479,8 +480,9 @@ export class Raft {
     const inTime = leadership.tick(this.#now, count)
     if (!leadership.hasQuorum(this.#now)) {
       this.#becomeFollower(this.term, undefined)
-      // Let this replica grant votes at once. The other voters may still refuse theirs for a while, because
-      // they have received its last heartbeats.
+      // This replica has stepped down and knows no other leader, so it may vote for another candidate at
+      // once. The other voters may still refuse their votes for a while, because they have received its last
+      // heartbeats.
       this.#election.lostQuorum()
     } else if (this.#handover.tick(leadership, { now: this.#now, inTime }) === 'step-down') {
       this.#becomeFollower(this.term, undefined)
@@ -538,8 +540,9 @@ export class Raft {
    * cannot disrupt a leader (thesis 9.6).
    */
   #startPreVote(): void {
-    // Forget the leader even if this replica cannot campaign. Otherwise a read replica that is cut off would
-    // keep reporting a leader, and would stay ready.
+    // The leader has been silent for too long, so forget it even if this replica cannot campaign. A read
+    // replica never campaigns. If it is cut off, it would otherwise keep reporting a leader, and would stay
+    // ready for clients.
     this.#leader = undefined
     if (!this.#mayCampaign()) return
     const term = this.term + 1
@@ -552,9 +555,9 @@ export class Raft {
   }
 
   /**
-   * Campaigns in the next term. The vote requests are sent only after the next save, because they state this
-   * replica's last log position. Otherwise a crash could remove those entries while a vote is still in
-   * flight.
+   * Starts an election in the next term. The vote requests state this replica's last log position, so they
+   * are sent only after that log is saved. Otherwise a crash could remove entries on the strength of which
+   * other replicas have voted for this one.
    */
   #campaign(transfer: boolean): void {
     this.#isCampaignFromTransfer = transfer
@@ -631,8 +634,8 @@ export class Raft {
   #onLeaderMessage(message: LogMessage | Extract<Message, { type: 'timeoutNow' }>): void {
     if (message.term < this.term) {
       // The sender led in an earlier term, and may not know that its term has ended. Any response with the
-      // current term tells it so. The response uses round 0, which confirms no read and says nothing about
-      // this log, in case the sender leads again by now.
+      // current term tells it so. The response is a heartbeat answer for round 0, which no leader uses. So if
+      // the sender has been elected again meanwhile, it cannot mistake the response for a confirmation.
       if (message.type === 'heartbeat' || message.type === 'append') {
         this.#send(message.from, { type: 'heartbeatAnswer', round: 0 })
       }
@@ -645,9 +648,9 @@ export class Raft {
     assert(this.#leader === message.from, 'a term has one leader')
     this.#election.heardLeader(this.#now)
     if (message.type === 'append' && this.#contradictsCommitted(message)) {
-      // The sender's log contradicts committed entries, so it runs on an older copy of its log or was
-      // deposed. Ignore it for this term. This follower keeps its entries, because they may exist nowhere
-      // else (rule 7).
+      // The sender's log conflicts with entries that this replica has committed. The sender must have been
+      // restored from an older copy of its data, or deposed. Ignore the sender for this term, and keep the
+      // committed entries, because they may exist nowhere else (rule 7).
       this.#ignoredLeader = { leader: message.from, term: message.term }
       this.#leader = undefined
     } else if (message.type !== 'timeoutNow') this.#follower.step(message)

@@ -44,8 +44,9 @@ export class ReadRounds {
   }
 
   /**
-   * Whether a new heartbeat round should begin. That is so if reads are waiting, and none of them waits for a
-   * round in flight. A periodic heartbeat in flight therefore delays no read.
+   * Whether the leader should send a new heartbeat round now. That is so if reads are waiting, and even the
+   * oldest of them arrived after the last round was sent. These reads do not wait for the responses to that
+   * round, which cannot confirm them.
    */
   get due(): boolean {
     return (this.#waitingReads[0]?.round ?? 0) > this.#lastSentRound

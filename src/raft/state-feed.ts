@@ -15,7 +15,7 @@ export type FetchAction = Extract<Action, { type: 'fetch' }>
 export type StateFeedOptions = {
   /** The approximate maximum size of the entries in one apply action, in bytes. */
   readonly applyBytes: number
-  /** True if the replica starts without a usable state machine, as after `lose()`. */
+  /** True if the replica starts without a usable state machine, for example because LevelDB is corrupt. */
   readonly isStateLost?: boolean
 }
 
@@ -25,7 +25,9 @@ export class StateFeed {
   /** While true, nothing is applied, because the state machine is lost or does not exist yet. */
   #isStateLost: boolean
   #runningApply: ApplyAction | undefined
-  /** `#runningFetch` reads the next entries to apply from disk. `#fetchedEntries` holds its result. */
+  /**
+   * The running request that reads the next entries to apply from disk. Its result goes to `#fetchedEntries`.
+   */
   #runningFetch: FetchAction | undefined
   #fetchedEntries: readonly Entry[] = []
   /**

@@ -1,5 +1,6 @@
 // Keeps the current term, the vote, and the identity of the log that they belong to. Terms only grow, and a
-// replica votes once per term. A new log does not vote until the cluster has admitted it.
+// replica votes once per term. A replica that has lost its log does not vote until the cluster has accepted
+// its new log.
 
 import { assert } from './assert.ts'
 import { isDemotedSince } from './legacy/incarnations.ts'
@@ -13,10 +14,11 @@ export type TermAndVoteOptions = {
   readonly hardState: HardState
   readonly identity: LogIdentity
   /**
-   * Defined if this log replaces a lost log, whose votes and acknowledgements are unknown. The replica does
-   * not vote until a committed configuration records the new log (`safety.md`, rule 7). The value is the
-   * constant `identifiedByLogId`. Before command version 9 it is the number of the process start at which the
-   * log was lost (`legacy/incarnations.ts`).
+   * Defined if this node has lost its log, and so has forgotten its votes and acknowledgements. The replica
+   * does not vote until a committed configuration records the new log (`safety.md`, rule 7).
+   *
+   * The value is the constant `identifiedByLogId`. Before command version 9 it is the number of the process
+   * start at which the log was lost (`legacy/incarnations.ts`).
    */
   readonly rebuilding?: number | undefined
 }

@@ -14,7 +14,8 @@ export type LogIdentity = {
   /** How many times the log was opened under this id. */
   readonly starts: number
   /**
-   * A random number for each of the latest starts, newest first. Two copies of a log get different nonces.
+   * A random number for each of the latest process starts, newest first. If a log is copied and both copies
+   * are started, they get different numbers, which tells them apart.
    */
   readonly nonces: readonly number[]
 }
@@ -32,9 +33,9 @@ export type RecordedLogIdentity = {
   readonly start: number
   readonly nonce: number
   /**
-   * The number by which the member's process identifies itself in the ids of its commands (its incarnation),
-   * once this configuration is committed. It grows with the log index, so no two processes of a member share
-   * it (`safety.md`, rule 16).
+   * The number by which the member's process identifies itself in the ids of its commands (its incarnation).
+   * The process uses the number once this configuration is committed. The number derives from the
+   * configuration's log index, so no two processes of a member get the same number (`safety.md`, rule 16).
    */
   readonly boot: number
 }
@@ -61,8 +62,9 @@ export type Member = {
   /** Marks a read replica: a learner that only an operator promotes (`safety.md`, rule 37). */
   readonly readOnly?: true
   /**
-   * The member's messages count only from the process start with this number on. Used only if `log` is
-   * missing (`legacy/incarnations.ts`). It starts at 0 and never decreases.
+   * The lowest number of a process start (incarnation) from which this member's messages count. The leader
+   * raises it when the member has lost its log. It starts at 0, and is used only if `log` is missing
+   * (`legacy/incarnations.ts`).
    */
   readonly since: number
   /** The highest command version that the member's executable understands (`safety.md`, rule 21). */
@@ -167,8 +169,8 @@ export type MessageBody =
     }
   /**
    * Tells a follower that the log is committed up to `commitIndex`. The leader sends only an index that the
-   * follower has acknowledged. The follower still checks its own log, which it may have lost since. It sends
-   * no response.
+   * follower has acknowledged. The follower still checks that it has those entries, because it may have lost
+   * its log since. The follower sends no response.
    */
   | { readonly type: 'commit'; readonly commitIndex: number }
   /**
@@ -237,9 +239,9 @@ export type Action =
   /** Get a snapshot that reaches at least `index`, and offer it to `install()`. */
   | { readonly type: 'snapshot'; readonly index: number }
   /**
-   * Durably make the snapshot the base of the log and the content of the state machine. No save and no apply
-   * runs meanwhile. If `keeps` is true, the log keeps its entries after `base`. Otherwise the log becomes
-   * empty.
+   * Replace the state machine's content with the snapshot, and make the log begin after the snapshot. Both
+   * changes must be durable. No save and no apply runs meanwhile. If `keeps` is true, the log keeps its
+   * entries after `base`. Otherwise the log becomes empty.
    */
   | { readonly type: 'install'; readonly base: Snapshot; readonly keeps: boolean }
   /**
@@ -301,8 +303,8 @@ export type RaftStatus = {
    */
   readonly isStateLost: boolean
   /**
-   * True while an accepted snapshot is not installed yet. If this becomes false without an `install` action,
-   * the state has moved past the snapshot.
+   * True while a snapshot has been accepted but not yet installed. It can become false without an install, if
+   * applying the log has overtaken the snapshot meanwhile.
    */
   readonly installing: boolean
   readonly identity: LogIdentity

@@ -4,7 +4,8 @@
 import assert from 'node:assert/strict'
 
 /**
- * Reads bytes from front to back. Malformed input throws the error that `refuse` builds from a description.
+ * Reads bytes from front to back. On malformed input it passes a description to `createError`, and throws the
+ * result.
  */
 export class ByteReader {
   protected readonly source: Buffer

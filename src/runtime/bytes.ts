@@ -6,7 +6,8 @@ export function asBuffer(bytes: Uint8Array): Buffer {
 }
 
 /**
- * Whether two byte arrays are equal. `left` is undefined for a value that was not read, which equals nothing.
+ * Whether two byte arrays are equal. An undefined `left`, which stands for a value that was not read, never
+ * equals `right`.
  */
 export function sameBytes(left: Uint8Array | undefined, right: Uint8Array): boolean {
   return left?.length === right.length && Buffer.compare(left, right) === 0

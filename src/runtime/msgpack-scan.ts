@@ -13,12 +13,13 @@ export type ScanRules = {
    */
   readonly maxValues?: number
   /**
-   * Selects fields whose byte ranges the scan reports: those with this name, in maps at this nesting depth.
+   * Makes the scan report where certain fields are in the input, so that the caller can decode them
+   * separately. The selected fields have this name, and are in maps at this nesting depth.
    */
   readonly texts?: { readonly name: Buffer; readonly depth: number }
   /**
-   * Whether strings must be valid UTF-8, and no field may be called `__proto__`. Decoders silently alter
-   * both.
+   * If true, the scan refuses strings that are not valid UTF-8, and fields called `__proto__`. A decoder
+   * would silently change such strings and field names.
    */
   readonly strictText?: boolean
   /** Creates the error to throw, from a short description of the fault and the exceeded limit. */

@@ -7,8 +7,9 @@ import { uptime as machineUptime } from 'node:os'
 const uptimeCheckIntervalMs = 100
 
 /**
- * The shortest gap that counts as a suspension, in milliseconds, because some systems report the uptime in
- * whole seconds.
+ * The machine counts as having been suspended if its uptime has advanced this many milliseconds more than the
+ * monotonic clock. A smaller difference may be rounding, because some systems report the uptime in whole
+ * seconds.
  */
 const minSuspensionMs = 2_000
 

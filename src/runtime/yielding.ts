@@ -50,8 +50,8 @@ export function* visitInSteps<Item>(
 const sliceMs = 5
 
 /**
- * `isOverAfter` reads the clock only after this many bytes of work, because reading the clock costs as much
- * as a small step.
+ * `isOverAfter` reads the clock only after this many bytes have been processed, because reading the clock
+ * costs as much as processing a small item.
  */
 const bytesPerClockCheck = 16 * 1024
 
@@ -138,8 +138,8 @@ export async function forEachGroupYielding<Item>(
     visit(items.slice(from, from + itemsPerStep), from)
     if (slice.isOver) await slice.yield()
   }
-  // Always yield at the end. Otherwise the last slices of several lists could add up to a long turn of the
-  // event loop.
+  // Yield after the last group too. The caller may go on to another long list, which starts a new time slice.
+  // Without this yield, the two slices would block the event loop as one.
   await slice.yield()
 }
 

@@ -14,8 +14,9 @@ import { AdmissionQueue, type ExpensiveCommand } from './admission-queue.ts'
 import { SessionOrder } from './session-order.ts'
 
 /**
- * An expensive command that has timed out may still be in the log. So it keeps counting against the admission
- * limit until this node has caught up with the log, but for at most this many milliseconds.
+ * How long an expensive command still counts against the admission limit after it has timed out, in
+ * milliseconds. The command may still be in the log, where it causes work. So it counts until this node has
+ * caught up with the log, or until this time has passed.
  */
 const maxWaitAfterUnknownOutcomeMs = 10_000
 
@@ -73,8 +74,8 @@ export class AdmissionControl {
    * Proposes the commands of one call as soon as they may enter the log. Settles like `NodeApi.executeMany`.
    */
   execute(commands: EncodedCommands, options: WaitOptions): Promise<CommandResults> {
-    // Only a command that comes alone can be expensive. A batch consists of plain writes, whose size bounds
-    // their cost.
+    // Only a call with a single command can be expensive. Calls with several commands contain only plain
+    // writes, whose work is proportional to their size.
     const onlyCommand = commands.length === 1 ? commands[0] : undefined
     const expensiveCommand = onlyCommand instanceof Uint8Array ? this.#queue.classify(onlyCommand) : undefined
     if (expensiveCommand === undefined && !this.#sessionOrder.hasEarlier(commands))

@@ -29,8 +29,8 @@ type CommandResults = readonly SettledResult<CommandResult>[]
 
 type AdmissionQueueOptions = {
   /**
-   * At most this many commands wait, with at most `maxBytes` in total. Even beyond these limits, each team
-   * may have one waiting command of each type.
+   * The queue holds at most `maxWaiting` commands, with at most `maxBytes` in total. Even a full queue
+   * accepts one command of each type from each team (tenant), so that no team can lock out the others.
    */
   readonly maxWaiting: number
   readonly maxBytes: number
@@ -94,14 +94,16 @@ type QueuedCommand = {
 }
 
 /**
- * Each lane (a team's queue for one type of command) may always have this much work in the log. So its small
- * commands need not wait for the large commands of other lanes.
+ * Each lane (a tenant's queue for one type of command) may always have this much estimated work in the log,
+ * even if the shared limit is reached. So a tenant's small commands need not wait for the large commands of
+ * other tenants.
  */
 const guaranteedWorkPerLane = admissionWorkLimit / 10
 
 /**
- * The fraction of its timeout that a command may wait in the queue. The command needs the remaining time to
- * commit, or its outcome would be unknown.
+ * The smallest and the largest fraction of its timeout for which a command may wait in the queue. The command
+ * needs the remaining time to commit. If it timed out in the log instead, its client would not learn the
+ * outcome.
  */
 const waitFractionOfTimeout = { min: 0.1, max: 0.5 } as const
 
@@ -112,10 +114,10 @@ const waitFractionOfTimeout = { min: 0.1, max: 0.5 } as const
 const tombstoneWaitLanePrefix = 'parked '
 
 /**
- * The name prefix of a team's overflow lane. Each logged-in user may have one command in the team's main
- * lane, and the user's further commands wait in the overflow lane. So a user's first command waits behind at
- * most one command of each other user. One lane per user would be unfair, because a team with more users
- * would be served more often.
+ * The name prefix of a team's second queue (its overflow lane), which keeps one busy user from delaying the
+ * team's other users. Each logged-in user may have one command in the team's main lane, and the user's
+ * further commands wait in the overflow lane. One lane per user would be unfair between teams, because a team
+ * with more users would be served more often.
  */
 const overflowLanePrefix = 'further '
 
@@ -125,9 +127,10 @@ const overflowLanePrefix = 'further '
 const durationEstimateTtlMs = 10_000
 
 /**
- * Admits commands to the log while the total work of the admitted commands is below `admissionWorkLimit`. The
- * lanes, one per team and type of command, are served round-robin. A command gets its sequence number only
- * after admission, so waiting does not affect deduplication.
+ * Lets expensive commands enter the log only while the estimated work of those already in it is below
+ * `admissionWorkLimit`. Each team (tenant) has one queue (lane) per type of command, and the lanes are served
+ * round-robin. A command gets its sequence number only after admission, so waiting does not affect
+ * deduplication.
  */
 export class AdmissionQueue {
   readonly #options: AdmissionQueueOptions
@@ -312,16 +315,17 @@ export class AdmissionQueue {
   }
 
   /**
-   * Moves a large range delete to a separate lane, where it waits until old tombstones are removed. The
-   * team's smaller range deletes can then pass it.
+   * Moves a large range delete out of its team's queue into a separate queue (lane). Too many earlier range
+   * deletes still await garbage collection, so this delete must wait. The team's smaller range deletes can
+   * pass it meanwhile.
    */
   #moveToTombstoneWaitLane(request: QueuedCommand): void {
     const { lane } = request
     const { maxWaiting, maxBytes } = this.#options
     const name = `${tombstoneWaitLanePrefix}${lane.name}`
-    // Check the queue's size limits here too. `add` accepts one command into an empty lane even if the queue
-    // is full. Moving that command out empties the lane again, so a team could otherwise queue commands
-    // without bound.
+    // Enforce the queue's size limits when a command changes lanes. `add` lets one command into an empty lane
+    // even if the whole queue is full. Moving that command away empties its lane again, so a team could
+    // otherwise repeat this and queue commands without bound.
     const isQueueOverLimit = this.#unproposedRequests.size > maxWaiting || this.#unproposedBytes > maxBytes
     if (isQueueOverLimit && this.#laneNamed(name).waiting.size > 0) {
       this.#refuse(request, overloadedError())
@@ -360,8 +364,8 @@ export class AdmissionQueue {
     const { clock, prefetch } = this.#options
     const { lane, waiter } = request
     const admittedAt = clock.monotonic()
-    // Count a work of at least 1, because a lane with a work of 0 would be removed while its command is still
-    // in the log.
+    // Count at least one unit of work. A lane without waiting commands and with a work of 0 counts as idle,
+    // and would be removed while this command is still in the log.
     const work = Math.max(1, cost.work)
     // Small commands within `guaranteedWorkPerLane` do not count against the limit that all teams share.
     // Otherwise many teams with small commands could starve a larger command.

@@ -55,7 +55,8 @@ export type QueuePosition = {
 }
 
 /**
- * If a session has more key ranges queued than this, a new call waits for all earlier calls, because
+ * A new call normally waits only for the earlier calls of its session that write the same keys. If the
+ * session has more key ranges queued than this, the call waits for all earlier calls instead, because
  * comparing the ranges would block the event loop.
  */
 const maxComparedRanges = 16_384

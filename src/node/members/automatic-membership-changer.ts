@@ -53,8 +53,8 @@ const checkIntervalMs = 50
 const logAgainAfterMs = 60_000
 
 /**
- * The last step of an upgrade waits this many milliseconds for a silent member, because that member may be
- * restarting with `--hold-upgrade`.
+ * Before the leader finishes an upgrade, it waits this many milliseconds for a member that sends no status.
+ * That member may be restarting with `--hold-upgrade`, and a finished upgrade cannot be undone.
  */
 const silentMemberWaitMs = 30_000
 
@@ -116,8 +116,9 @@ export class AutomaticMembershipChanger {
     const members = this.#configuration.members.map((member) => {
       const { log, rebuilding } = status(member.peer) ?? {}
       if (log === undefined || isRegistered(member, log)) return member
-      // Skip a member that runs with a new log, which is demoted instead. If the configuration has no log id
-      // for the member yet, trust the member's own report.
+      // Record a restart only if the member still has the log that the configuration knows. A member with a
+      // new log is demoted instead. If the configuration knows no log of the member yet, rely on the member
+      // to report whether it has lost its log.
       if (member.log === undefined ? rebuilding !== undefined : !isRecordedLog(member, log)) return member
       restartedIds.push(member.id)
       return { ...member, log: logRecordAt(replica.raft.log.lastIndex + 1, log) }
@@ -241,18 +242,18 @@ export class AutomaticMembershipChanger {
       const index = this.#deps.replica.raft.log.lastIndex + 1
       return log.id === member.log?.id ? undefined : { type: 'demote', peer, log: logRecordAt(index, log) }
     }
-    // Demote the member by the rules of older versions, unless it reports `identifiedByLogId`. That value
-    // means that the cluster has switched to log ids. This leader has not seen that switch, so it is out of
-    // date and must not demote anybody.
+    // The configuration records no log ids, so demote the member by the number of its process start, as older
+    // versions do. The exception is a member that reports `identifiedByLogId`. Its cluster has switched to
+    // log ids, so this leader is out of date and must not demote it.
     const needsDemotion =
       rebuilding !== identifiedByLogId && member.log === undefined && !isDemotedSince(member, rebuilding)
     return needsDemotion ? { type: 'demote', peer, since: rebuilding } : undefined
   }
 
   /**
-   * Returns the command version that the configuration should record for each member. A recorded version may
-   * be too high, if the member was downgraded or restarted with `--hold-upgrade`. No version is raised until
-   * all such versions are lowered (rule 21).
+   * Returns the command version that the configuration should record for each member (rule 21). A recorded
+   * version is too high if the member was downgraded or restarted with `--hold-upgrade`. Such versions are
+   * lowered before any version is raised, or the cluster could upgrade beyond that member.
    */
   #nextVersions(): ReadonlyMap<MemberId, number> {
     const { status, clock, replica } = this.#deps

@@ -141,9 +141,9 @@ type ProbeResult =
     }
 
 /**
- * The conclusion from several probes of a peer. `unsure` means that there were too few probes. `silent` means
- * that the peer accepts connections but never responds. A node that is starting on a busy machine is silent,
- * and so is a member of the old version `7472c3c` towards non-members.
+ * What several probes have shown about a peer. `unsure` means that there were too few probes. `silent` means
+ * that the peer accepts connections but never responds. A node is silent while it starts on a busy machine. A
+ * member of the old version `7472c3c` is also silent towards non-members.
  */
 type ProbeConclusion = Exclude<ProbeResult, { type: 'unanswered' }> | { readonly type: 'unsure' | 'silent' }
 
@@ -157,9 +157,9 @@ const equalProbeResultsNeeded = 3
 const failedProbesUntilSilentPeerIsAbsent = 60
 
 /**
- * Draws a conclusion from several probes of a peer. Members may refuse a non-member without a response, so a
- * peer counts as absent only if it cannot be reached at all. Otherwise a second cluster could be bootstrapped
- * next to an existing one.
+ * Decides from several probes whether a peer is running. A peer counts as absent only if it cannot be reached
+ * at all, because a running member may ignore requests from a non-member. If such a member counted as absent,
+ * this node could bootstrap a second cluster next to the existing one.
  */
 class PeerProbe {
   /** True if the peer was reachable at an earlier probe, but did not respond. */
@@ -382,7 +382,8 @@ async function joinAsMember(
   const { peer } = options.own
   const { configuration } = membership
   const ownMember = configuration.members.find((member) => member.peer === peer)
-  // A bootstrap record may have arrived since the peers were polled.
+  // Do not join if this node is no longer empty. Another node may have sent it a bootstrap record while it
+  // was polling its peers.
   if (options.bootstrapState().type !== 'empty') return undefined
   if (!recordsLogIds(configuration) && !mayJoinWithEmptyDisk(ownMember)) {
     return options.hasFirstKey ? requireNewPeerKey(options) : { type: 'empty-voter' }
@@ -394,8 +395,9 @@ async function joinAsMember(
 }
 
 /**
- * Makes the node replace its derived key, because it may have voted with that key before it lost its disk.
- * Does nothing if the node has received a bootstrap record in the meantime.
+ * Throws the error that makes this node generate a new private key. Its current key is derived from the
+ * cluster's secret, and the node may have voted with that key before it lost its disk. Does nothing if the
+ * node has received a bootstrap record in the meantime.
  */
 function requireNewPeerKey(options: BootstrapOptions): undefined {
   if (options.bootstrapState().type !== 'empty') return undefined
@@ -478,8 +480,8 @@ async function takeStepAsEmptyNode(
       "including each token's secret: correct the errors above, and start the node again."
     throw new Error([...options.errors, reason].join('\n'))
   }
-  // A bootstrap has started before, because a peer has a bootstrap record. If any node is absent, that node
-  // may already have started Raft and accepted writes.
+  // A peer already has a bootstrap record, so an earlier bootstrap was interrupted. Do not start another
+  // bootstrap. A node that is absent now may have finished the earlier one, and may have accepted writes.
   if (idsWithBootstrapRecord.length > 0)
     return absentIds.length > 0 ? { type: 'absent', nodes: absentIds } : { type: 'interrupted' }
   if (missingIds.length > 0) return { type: 'absent', nodes: missingIds }
@@ -516,9 +518,9 @@ async function bootstrapWith(
 }
 
 /**
- * Returns the cluster's starting time: the median of the initial members' clocks. It does not trust one
- * clock, because the log's timestamps never go back, so a clock that is ahead would delay all expiries
- * (`safety.md`, rule 23).
+ * Returns the cluster's starting time: the median of the initial members' clocks (`safety.md`, rule 23). A
+ * single clock is not trusted, because it may be ahead. The log's timestamps never go back, so they would
+ * stand still until the real time caught up, and keys would expire late.
  */
 function timeOfBootstrap(options: BootstrapOptions, responses: ReadonlyMap<Peer, ProbeConclusion>): number {
   const clockOffsets = [...responses].flatMap(([{ id }, peerResult]) =>

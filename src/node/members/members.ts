@@ -45,15 +45,16 @@ type MembersDependencies = NodeContext & {
 export type MemberRequest = Extract<PeerRequest, { type: 'changeMembers' | 'drain' }>
 
 /**
- * Timeouts for draining a node before its removal, in milliseconds. The node refuses new requests for
- * `closed`, and serves again if it was not removed by then. Its pending requests get `finishing` to complete.
+ * Timeouts for draining a node before its removal, in milliseconds. `closed` is how long the node
+ * refuses new requests. It serves again if it was not removed by then. `finishing` is how long it waits
+ * for its pending requests.
  */
 const drainMs = { closed: 5000, finishing: 2000 } as const
 
 /**
- * A node that has lost its disk may bootstrap a second cluster by mistake. If a member of the first cluster
- * then contacts it, the node stops serving for this many milliseconds. That member dials at least every 30 s,
- * so a longer silence means that it is gone.
+ * How long a node stops serving after a member of another cluster has claimed it, in milliseconds. Such a
+ * claim means that the node has lost its disk and bootstrapped a second cluster by mistake. The claiming
+ * member dials at least every 30 s, so a longer silence means that the member is gone.
  */
 const claimByOtherClusterTtlMs = 120_000
 
@@ -223,8 +224,9 @@ export class Members {
 
   /**
    * Whether this node searches for its cluster among the nodes of its configuration file. It does so if its
-   * log is lost or restored and it knows no leader, because all members that it knows may have been replaced.
-   * Otherwise it ignores the file, which may name a removed node.
+   * log was lost or restored from a copy, and it knows no leader. All members that its own data lists may
+   * have been replaced by then. In all other cases the node ignores the file, which may still name a removed
+   * node.
    */
   get #seeksCluster(): boolean {
     if (this.#replica === undefined) return this.#deps.bootstrapState().type === 'rebuilding'

@@ -142,8 +142,9 @@ export class MembershipController {
     const { raft } = this.#deps.replica
     for (;;) {
       const { log } = raft
-      // Check that this leader's entry was committed and not overwritten. If the entry is already compacted,
-      // its term is unknown, so compare the current term instead.
+      // Check that the committed entry at this index is this leader's change, and not another leader's entry.
+      // The entry's term shows that. If the entry is already compacted, check instead that the term has not
+      // changed since the proposal.
       if (log.commitIndex >= index && (log.term(index) ?? raft.term) === term)
         return { type: 'changed', index }
       if (!this.#isLeader || raft.term !== term) {
@@ -186,7 +187,8 @@ export class MembershipController {
   ): Promise<ChangeResponse> {
     const { log, term } = this.#deps.replica.raft
     const { index } = log.configuration
-    // Wait for the commit, because the configuration that already has the change may still be rolled back.
+    // The newest configuration already contains the requested change. Report success only when that
+    // configuration is committed, because it could still be rolled back.
     if (plannedChange.type === 'unchanged' || (again && isInEffect(this.#configuration, requested)))
       return this.#awaitCommit({ index, term: log.term(index) ?? term }, deadline)
     const { code, detail, field } = plannedChange

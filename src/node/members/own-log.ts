@@ -68,9 +68,9 @@ export class OutdatedLogDetector {
   }
 
   /**
-   * Checks whether a configuration that a member has sent shows this node's log to be outdated. The
-   * configuration's index is ignored, because an outdated node that has elected itself may have the longer
-   * log.
+   * Checks whether a configuration that a member has sent shows this node's log to be an older copy. The
+   * check applies even if this node has a configuration with a higher index. A node on an older copy may have
+   * elected itself and appended entries, so its log can be longer and still outdated.
    */
   onAnnouncement(memberAhead: string, members: readonly Member[]): void {
     const ownMember = this.#ownMember(members)
@@ -105,8 +105,8 @@ export class OutdatedLogDetector {
       onFatal(new FindingError(duplicateProcessFinding(name(self))))
       return
     }
-    // If this node is the only voter, no leader can accept its new log. The node then stops serving, and the
-    // diagnosis tells the operator what to do.
+    // If this node is the only voter, leave out the notice that a leader will bring it up to date, because no
+    // leader can be elected. The node then stops serving, and the diagnosis tells the operator what to do.
     logger.warn({ event }, this.#isSoleVoter ? why : `${why} ${learnerNotice}`)
     this.#isRenewing = true
     renew({ why, memberAhead }).then(() => {

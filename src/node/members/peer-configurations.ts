@@ -78,8 +78,9 @@ export class PeerConfigurations {
   }
 
   /**
-   * Whether this node was removed from the cluster. That is the case if the newest committed configuration
-   * that any peer knows does not list this node.
+   * Whether this node was removed from the cluster. That is so if the newest committed configuration does not
+   * list this node. The result is false until this node has seen the newest configuration that any peer has
+   * reported.
    */
   isRemoved(own: KnownMembers): boolean {
     const { index, members } = this.newest(own)

@@ -89,13 +89,14 @@ export function describeUpgrade(facts: UpgradeFacts): UpgradeDescription {
   const isOwnConfigurationBehind = members.some(
     ({ status }) => (status?.configurationIndex ?? 0) > facts.configurationIndex,
   )
-  // If a majority of the voters runs with `--hold-upgrade`, the upgrade cannot have finished. Otherwise one
-  // of them would have the entry that finishes it, and would report the new version.
+  // If a majority of the voters runs with `--hold-upgrade`, the upgrade has certainly not finished. A
+  // majority must store the entry that finishes an upgrade. So one of these voters would have that entry, and
+  // would report the new version.
   const isUpgradeHeldByQuorum =
     membersHoldingUpgrade.filter(({ voter }) => voter).length >=
     majority(members.filter(({ voter }) => voter).length)
-  // Check that the cluster's configuration records the old version for some member. Only then does the leader
-  // know that a member holds the upgrade back, so that it will not finish the upgrade.
+  // Check that the cluster's configuration records the old version for some member. The leader decides by the
+  // configuration, so it could still finish the upgrade if a member has only announced the old version.
   const isOldVersionRecorded = members.some(
     (member) => Math.max(member.recorded, member.commandVersion) <= inUse,
   )

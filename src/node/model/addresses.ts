@@ -75,8 +75,9 @@ function isWildcardOrMulticast(host: string): boolean {
 }
 
 /**
- * Whether nodes at the `others` addresses can reach `address`, which is an HTTP URL or a multiaddr. `0.0.0.0`
- * connects each node to its own machine, which works only if all nodes run on the same machine.
+ * Whether nodes at the `otherAddresses` can reach `address`, which is an HTTP URL or a multiaddr. A wildcard
+ * address such as `0.0.0.0` connects each node to its own machine. So it is reachable only if all nodes run
+ * on the same machine.
  */
 export function isReachableFrom(others: readonly string[], address: string): boolean {
   const hostOf = (text: string) => parseAddress(text)?.host ?? multiaddrHost(text) ?? ''
@@ -87,9 +88,9 @@ export function isReachableFrom(others: readonly string[], address: string): boo
 }
 
 /**
- * The address at which clients reach another listener of a node, such as its Redis port. The host comes from
- * the node's HTTP address, because a node often listens on `0.0.0.0`. A loopback listener keeps its host,
- * because only its own machine can reach it.
+ * The address at which clients reach another listener of a node, such as its Redis port. The listener's own
+ * host is often `0.0.0.0`, which is useless to clients, so the host of the node's HTTP address replaces it. A
+ * loopback host is kept, because the listener is not reachable at any other address.
  */
 export function clientAddressOf(http: string, { host, port }: HostAndPort): HostAndPort {
   return { host: isLoopback(host) ? host : (parseAddress(http)?.host ?? host), port }

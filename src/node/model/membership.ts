@@ -74,8 +74,8 @@ export function decodeChange(change: EncodedChange): RequestedChange {
 }
 
 /**
- * `again` is true if this is a retry of a change whose outcome is unknown. `deadline` is a time of
- * `performance.now()`.
+ * One attempt to make a membership change. `again` is true if an earlier attempt has ended with an unknown
+ * outcome. `deadline` is a time of `performance.now()`.
  */
 export type ChangeAttempt = { readonly again: boolean; readonly deadline: number }
 
@@ -191,8 +191,9 @@ export function withSoleVoter(
 ): Configuration {
   const log = recordsLogIds(oldConfiguration) && { log: initialLog(clusterId) }
   const keptMembers = oldConfiguration.members.filter((member) => member.peer === peer)
-  // Keep the cluster's command version. The surviving member may understand a higher version. Using that
-  // would finish the upgrade before the operator could restart with `--hold-upgrade`.
+  // Record the command version that the old cluster used, even if the surviving member understands a higher
+  // version. Otherwise the recovery would also finish a pending upgrade, and the operator could no longer
+  // prevent that with `--hold-upgrade`.
   const commandVersion = commonCommandVersion(oldConfiguration)
   return {
     members: keptMembers.map(({ readOnly: _, ...member }) => ({
@@ -205,8 +206,8 @@ export function withSoleVoter(
 }
 
 /**
- * The identity of the log with which a member starts at the bootstrap. All initial members use the cluster's
- * random id as their log id, because a log id only has to be unique per member.
+ * The identity of the log with which a member starts at the bootstrap. The log's id is the cluster's random
+ * id. All initial members may share it, because a log id is only compared with other logs of the same member.
  */
 export function initialLog(clusterId: string): RecordedLogIdentity {
   return { id: clusterId, start: 0, nonce: 0, boot: 0 }
@@ -264,8 +265,8 @@ function addMember(
     const detail = `A cluster must have at most ${maxReadReplicas} read replicas: remove one first`
     return refused('invalid-request', detail)
   }
-  // The new node's own command version is unknown until it reports its status. A node that is too old for the
-  // state does not join (`bootstrap-protocol.ts`).
+  // Assume the cluster's command version for the new node until it reports its own. That is safe, because a
+  // node that understands only an older version refuses to join (`bootstrap-protocol.ts`).
   const commandVersion = commonCommandVersion(configuration)
   const learner: Member = {
     peer,

@@ -11,7 +11,8 @@ import { fileNamePattern, maxFiles } from '../../store/snapshots/files.ts'
 import { maxMembers } from './membership.ts'
 
 /**
- * An object with these fields and no others. Unknown fields are removed before the check (`wire/wire.ts`).
+ * The schema of an object with exactly these fields. `wire/wire.ts` removes unknown fields from a received
+ * message, so that the additions of later versions do not fail this check.
  */
 function object<P extends Type.Properties>(properties: P): Type.ObjectSchema<P> {
   return Type.Object(properties, { additionalProperties: false })
@@ -55,10 +56,12 @@ export const refusalShape = object({
 })
 
 /**
- * Tells a node that the leader has refused commands which that node forwarded. The refusing node has not
- * logged them, and never will. The message also answers an inquiry, in which a node asks whether the leader
- * has its commands. It then means that the commands are not in the unapplied log, but may have been applied
- * up to the index `after`. Nodes of earlier versions neither send inquiries nor respond to them.
+ * Tells a node that the leader has refused commands which that node forwarded. The leader has not logged
+ * these commands, and never will.
+ *
+ * The message has a second use. A node that gets no outcome may ask whether the leader has its commands (an
+ * inquiry). This message then answers that the commands are not in the log after the index `after`, but may
+ * have been applied before it. Nodes of earlier versions send no inquiries, and never set `after`.
  */
 export const forwardRefusedShape = object({
   attempt: uint53,
@@ -175,8 +178,9 @@ export const statusShape = object({
    */
   writtenDigest: Type.Optional(digestAtIndex),
   /**
-   * True if the sender's state came from a snapshot that no other member has confirmed. The members then
-   * leave out the sender when they compare their checksums to find the majority (rule 9).
+   * True if the sender's state was copied from another member, and no other member has confirmed its checksum
+   * yet. A copy would repeat the corruption of its source. So the members leave out the sender when they look
+   * for the majority's checksum (rule 9).
    */
   isCopy: Type.Optional(Type.Literal(true)),
   /** The id of the leader that the sender knows. Missing if it knows none, or runs an earlier version. */
@@ -314,8 +318,9 @@ export const requestShape = Type.Union([
   /** Asks for the receiver's load per token. Sent only to members with the feature `tokenUsage`. */
   taggedObject('usage', {}),
   /**
-   * Asks the receiver to prefetch rows, because their range delete is about to be proposed. It responds when
-   * it has read them (`store/apply/read-ahead.ts`). Sent only from command version 9 on.
+   * Asks the receiver to read these ranges of rows into its cache, because a command that deletes them is
+   * about to be proposed. Applying that command then need not wait for the disk. The receiver responds when
+   * it has read the rows (`store/apply/read-ahead.ts`). Sent only from command version 9 on.
    */
   taggedObject('readAhead', {
     ranges: Type.Array(object({ from: rowKey, to: rowKey }), { maxItems: maxRangesAhead }),

@@ -10,8 +10,8 @@ import type { Clock } from '../../runtime/clock.ts'
 type IndexRequest = { readonly id: number; readonly at: number; readonly wallAt: number; index: number }
 
 /**
- * At most this many requests are tracked. Dropping an older request is safe, because that only makes the
- * state seem staler.
+ * At most this many unfinished ReadIndex requests are tracked. Dropping the oldest request is safe, because
+ * the state then only seems staler than it is.
  */
 const maxPendingRequests = 64
 

@@ -21,8 +21,8 @@ export class LeaderTime {
   }
 
   /**
-   * Records that the leader of `term` confirmed a read at `time`. The leader of a later term may have an
-   * earlier time.
+   * Records that the leader of `term` confirmed a read at `time`. Within a term the recorded time only grows.
+   * A new term replaces it, because the new leader's clock may be behind the previous leader's.
    */
   record(term: number, time: number): void {
     if (term < this.#term) return

@@ -25,8 +25,9 @@ export type ReadBarrierOptions = {
 }
 
 /**
- * Each process starts its request ids at a random offset below 2^52. If ids repeated, a late response to a
- * request of the previous process would let a read see a stale state.
+ * Each process multiplies a random number by this constant to get its first request id, which is below 2^52.
+ * If a process reused the ids of its predecessor, a late response to an old request could let a read see a
+ * stale state.
  */
 const requestIdsPerProcess = 2 ** 20
 
@@ -81,8 +82,8 @@ export class ReadBarrier {
   #waitingCount = 0
   #lastRequestId: number
   /**
-   * True if the last response was "retry". No new request is sent before the next tick, leader change or
-   * reconnect.
+   * True if the leader could not confirm the last ReadIndex request. To avoid a busy loop, no new request is
+   * sent before the next tick, leader change or reconnect.
    */
   #isRetryDeferred = false
   readonly #deadlines = new EarliestDeadline()
@@ -153,8 +154,9 @@ export class ReadBarrier {
   }
 
   /**
-   * Returns the id for the next ReadIndex request. It is either a round for all gathered reads, or a
-   * background refresh, which runs in parallel with rounds.
+   * Returns the id for the next ReadIndex request, which the caller must send. The request normally serves
+   * all reads that have gathered (a round). If no round is due, the request only refreshes the staleness
+   * bound for `maxStale` reads.
    */
   startRound(): number {
     this.#lastRequestId++
@@ -189,9 +191,9 @@ export class ReadBarrier {
     const round =
       currentRound?.id === id ? currentRound : this.#abandonedRounds.find((abandoned) => abandoned.id === id)
     if (round === undefined || index === undefined) return
-    // A retried ReadIndex request (a round) takes over the reads of the earlier requests. So drop the rounds
-    // before the answered one. Later rounds have newer reads too, so remove only the answered reads from
-    // them.
+    // The reads of this request are now confirmed, so no other request needs to serve them. A retry includes
+    // the reads of all earlier requests, so those requests are dropped. Later requests also have newer reads,
+    // so only the confirmed reads are removed from them.
     this.#abandonedRounds = this.#abandonedRounds.filter((abandoned) => abandoned.id > id)
     const servedWaiters = new Set(round.waiters)
     const withoutServedWaiters = (waiters: readonly WaitingReads[]) =>

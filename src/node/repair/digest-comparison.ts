@@ -9,9 +9,9 @@ export type ComparisonResult =
   /** No other voter has reported a digest at the same index as this node. */
   | { readonly type: 'nothing' }
   /**
-   * This node's digest equals all known digests, or the digest of a majority. `isConfirmed` is true if all
-   * voters agree. It is also true if a majority agrees without counting this node, or members whose data came
-   * from an unconfirmed snapshot.
+   * This node's digest equals all other known digests, or the digest of a majority. `isConfirmed` says that
+   * the agreement is strong enough to trust a state that was copied from another member. That takes either
+   * all voters, or a majority of other voters whose own states are not unconfirmed copies.
    */
   | { readonly type: 'agreed'; readonly index: number; readonly isConfirmed: boolean }
   /** A majority of the voters agrees on a digest that differs from this node's digest. */

@@ -28,9 +28,10 @@ type DivergenceMonitorOptions = Pick<NodeContext, 'self' | 'name' | 'clock' | 'l
 export class DivergenceMonitor {
   readonly #options: DivergenceMonitorOptions
   /**
-   * Two kinds of digest are compared separately. `periodic` digests are taken at fixed log indexes, so even
-   * busy members can compare them. `batches` are taken at each member's last write to LevelDB, and line up
-   * when the members are idle.
+   * The members' digests (hashes of the whole state), of two kinds that are compared separately. Digests are
+   * comparable only at the same log index. `periodic` digests are taken at fixed indexes, so even busy
+   * members can compare them. `lastWrite` digests are taken at each member's last write to LevelDB, which is
+   * at the same index when the cluster is idle.
    */
   readonly #digests: { readonly periodic: DigestComparison; readonly batches: DigestComparison }
   /**
@@ -40,7 +41,7 @@ export class DivergenceMonitor {
   #dispute: { readonly alarm: string; readonly peers: Set<MemberId>; lastStatusAt: number } | undefined
   /**
    * The members that have received their data as a snapshot, and whose digest no other member has confirmed
-   * yet. They may only repeat the sender's corruption.
+   * yet. They do not count towards a majority, because a snapshot repeats any corruption of its sender.
    */
   readonly #membersWithUnconfirmedSnapshot = new Set<MemberId>()
   /**

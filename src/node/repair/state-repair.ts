@@ -19,8 +19,8 @@ type StateRepairOptions = NodeContext & {
   readonly storage: Storage
   readonly replica: Replica
   /**
-   * Resolves when no snapshot is being sent, received or installed. No snapshot is received while `isRunning`
-   * is true.
+   * Pauses all snapshot transfers before a repair step. Resolves when no snapshot is being sent, received or
+   * installed. No new snapshot is received until the repair has ended.
    */
   readonly pauseSnapshots: () => Promise<void>
   readonly resumeSnapshots: () => void
@@ -49,8 +49,8 @@ const reopenPauseMs = { min: 100, max: 5000 } as const
 const recheckPauseMs = { min: 2000, max: 300_000 } as const
 
 /**
- * If the same read error recurs within this many milliseconds, the repair no longer treats it as a false
- * alarm.
+ * A read error that a full check does not confirm counts as a false alarm. If the same error recurs within
+ * this many milliseconds, the repair treats it as real corruption.
  */
 const repeatedErrorWindowMs = 3_600_000
 
@@ -144,9 +144,9 @@ export class StateRepair {
 
   async #recheckOrQuarantine({ type, why }: Fault): Promise<void> {
     const { storage, replica, offer, onOpen, clock, logger } = this.#options
-    // If the same read error has come back after a check that found nothing, copy the rows to a new
-    // directory. The corruption may be in data that the digest does not cover, such as the log of changes for
-    // watches, and the copy leaves that data out.
+    // If the same read error has come back although the last check found nothing, rebuild LevelDB by copying
+    // its rows to a new directory. The check covers only replicated rows, so the corruption may be in local
+    // data, such as the changes kept for watches. The copy leaves out that data.
     const isRepeatedError =
       this.#lastUnconfirmedCorruption?.why === why &&
       clock.monotonic() - this.#lastUnconfirmedCorruption.at < repeatedErrorWindowMs
@@ -159,12 +159,13 @@ export class StateRepair {
       logger.warn({ why }, 'suspected corruption was not confirmed')
     }
     logger.info({ event: logEvents.stateReopened, lastApplied }, 'the state was opened again')
-    // Compact LevelDB to free space, but only after every second disk error. A compaction that itself runs
-    // out of space makes the next write fail too.
+    // After a disk error, compact LevelDB in case the disk is full. Skip the compaction if the previous
+    // repair has just tried it. A compaction needs space itself, so it may have caused this error.
     this.#hasCompactedAfterLastFault = type === 'disk' && !this.#hasCompactedAfterLastFault
     if (this.#hasCompactedAfterLastFault) await machine.reclaimSpace(this.#abort.signal)
-    // Install the reopened data like a snapshot if it has moved to another directory, or has applied more
-    // entries than the Raft core knows. The failed apply call may have written some of its entries.
+    // The Raft core can simply resume only if the reopened data is as the core remembers it. Otherwise
+    // install the data like a snapshot. That is needed if the data has moved to another directory, or if the
+    // failed apply call had already written some of its entries.
     if (name !== storage.opened?.wal.base.directory || lastApplied > replica.status.appliedIndex) {
       await offer(state)
       return

@@ -49,8 +49,9 @@ type StateSupervisorOptions = NodeContext & {
 const snapshotRequestTimeoutMs = 10_000
 
 /**
- * `every` is how often the node checks whether files with large values were deleted from its directory.
- * `afterFailure` is the pause after it has failed to rewrite such a file. Both are in milliseconds.
+ * The time between two checks whether files with large values were deleted from the data directory, in
+ * milliseconds. `every` is the usual interval. `afterFailure` applies after the node has failed to rewrite a
+ * deleted file.
  */
 const valueFileCheckMs = { every: 1500, afterFailure: 15_000 } as const
 
@@ -162,9 +163,9 @@ export class StateSupervisor {
       this.#stopServing(`its state is being repaired: ${storage.logOnly?.why ?? 'it is not there'}`)
       this.#receiver.start()
     } else {
-      // Verify the data before serving it, even after a clean stop, because a disk can corrupt data at rest
-      // and LevelDB may not notice. After a clean stop, a check of the files can be enough. After a crash,
-      // all rows must be read (`safety.md`, rule 9).
+      // Verify the data before serving it, because a disk can corrupt data at rest and LevelDB may not notice
+      // (`safety.md`, rule 9). After a clean stop, the check of the files that ran when the storage was
+      // opened can be enough. After a crash, all rows must be read.
       const { verification } = storage
       if (verification.type === 'verified' && machine.verified) {
         this.#options.logger.info('verified the files of the state')
@@ -173,8 +174,8 @@ export class StateSupervisor {
         return
       }
       const why = verification.type === 'verified' ? 'it was not closed at the last stop' : verification.why
-      // Log nothing for a new, empty state. It has no files to verify, and the message would suggest
-      // corruption.
+      // Do not log the verification of a new, empty state. Such a state has no data to verify, and the
+      // message would make an operator suspect corruption.
       if (machine.lastApplied > 0)
         this.#options.logger.info({ why }, 'verifying the checksums of the stored data before serving')
       this.#stopServing(
@@ -292,13 +293,13 @@ export class StateSupervisor {
     assert(logAndState !== undefined, 'the log is compacted only while the state is open')
     const { wal, machine } = logAndState
     const lowestSnapshotIndex = this.#sender.lowestIndex
-    // When space is low, keep no log for read replicas, because a slow read replica must not fill the voters'
-    // disks.
+    // Normally the node keeps log entries until every member has them. When disk space is low, it ignores the
+    // read replicas, because a slow read replica must not fill the voters' disks.
     const ignoredMembers = space.isLow ? members.present.filter(({ readOnly }) => readOnly) : []
     const index = compactUpTo({
       baseIndex: wal.base.index,
-      // Take the lower of the two indexes, because an entry can be durable in LevelDB shortly before the Raft
-      // core knows that it is applied.
+      // Compact only entries that are durable in LevelDB, and that the Raft core knows to be applied. An
+      // entry can become durable shortly before the core learns of it.
       durableIndex: Math.min(machine.durableIndex, this.#options.replica.raft.log.appliedIndex),
       needed: [
         ...view.lastApplied(ignoredMembers),
@@ -401,8 +402,9 @@ export class StateSupervisor {
   async #offerToRaft(loadedState: IntactState): Promise<boolean> {
     const { replica, storage, clock } = this.#options
     const { lastApplied: index, lastAppliedTerm: term } = loadedState.machine
-    // If nothing is applied yet, take the configuration from the start of the Raft log. On a node that joined
-    // later, that is newer than the cluster's initial configuration.
+    // Choose the membership that is installed with this state. An empty state knows only the cluster's
+    // initial members, so it gets the configuration at the start of the Raft log. On a node that joined
+    // later, that configuration is newer.
     const logBase = storage.log?.wal.base
     const { configuration } = index === 0 && logBase !== undefined ? logBase : loadedState.machine
     this.#offeredState = loadedState

@@ -1,8 +1,9 @@
 // Measures how long this node waits for its disk, for saves of the log and for writes of the state.
 //
-// Each write is timed in two ways, so that a busy event loop never triggers a leadership transfer. The node
-// reports real time to its peers, which is an upper bound. It judges its own disk by a lower bound: the time
-// in ticks, which stop while the event loop is busy (rule 13).
+// A write also seems slow if the event loop is too busy to notice its end. That must not trigger a leadership
+// transfer, so each write is timed in two ways. The real time is an upper bound, which the node reports to
+// its peers. The time in Raft ticks is a lower bound, because ticks stop while the event loop is busy. The
+// node judges its own disk by the lower bound (rule 13).
 
 import type { Clock } from '../../runtime/clock.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
@@ -14,8 +15,9 @@ export type DiskMeterOptions = {
   /** Returns the duration of the ticks that the replica has counted, in milliseconds. */
   readonly tickTime: () => number
   /**
-   * For timing, a large write counts as several writes of this many bytes. That makes leaders and followers
-   * comparable: a leader saves in one write what its followers receive in several messages of this size.
+   * The write size in bytes to which durations are scaled, so that leaders and followers can be compared. A
+   * leader saves in one large write what its followers receive in several messages of this size. So a larger
+   * write counts as several writes.
    */
   readonly unitBytes: number
 }
@@ -32,20 +34,21 @@ type Sample = DiskWait & { readonly realMs: number; readonly at: number }
 const noWait: DiskWait = { ms: 0, unitMs: 0 }
 
 /**
- * A slow write duration counts as sustained if the newest sample is that slow, and so are `needed` of the
- * last `kept` samples.
+ * When a disk counts as consistently slow. The timer keeps the last `kept` samples of the write duration. The
+ * newest sample must be slow, and so must `needed` of the kept samples.
  */
 const samplesForSustainedSlowness = { kept: 8, needed: 6 } as const
 
 /**
- * The age in milliseconds up to which a sample counts: for the duration that is `reported` to peers, and for
- * detecting `sustained` slowness.
+ * How old a sample of the write duration may be, in milliseconds. `reported` applies to the duration that
+ * this node reports to its peers. `sustained` applies to the check whether the disk is consistently slow.
  */
 const maxAgeMs = { reported: 5000, sustained: 10_000 } as const
 
 /**
- * The node reports no finished write to its peers as longer than this many milliseconds. Otherwise one past
- * hang of its disk would keep it from taking over from a leader whose disk hangs now.
+ * The longest duration that this node reports to its peers for a finished write, in milliseconds. A leader
+ * whose disk hangs hands over only to a member that reports a faster disk. Without this cap, a single past
+ * hang could rule this node out.
  */
 const maxReportedMs = 2500
 
@@ -141,7 +144,8 @@ export class DiskMeter {
   #levelDbTimer: WriteTimer
   /**
    * Times each step of writing a batch of changes to the state, which includes writing value files. The meter
-   * checks the steps only at ticks, so this timer shows only long waits.
+   * looks at the batch's progress only once per tick, so this timer misses waits that are shorter than a
+   * tick.
    */
   #batchTimer: WriteTimer
   #machine: StateForDiskMeter | undefined
@@ -180,8 +184,8 @@ export class DiskMeter {
   /** How long the running write has taken so far. */
   pending(part: DiskPart): DiskWait {
     if (part === 'log') return this.#logTimer.pending
-    // Do not scale the wait by the size of the write, because leaders and followers write batches of the same
-    // size to their state.
+    // Unlike a write to the log, a write to the state is not scaled by its size. Leaders and followers write
+    // equally large batches to their state, so their durations are already comparable.
     const ms = Math.max(this.#levelDbTimer.pending.ms, this.#batchTimer.pending.ms)
     return { ms, unitMs: ms }
   }

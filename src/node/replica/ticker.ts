@@ -16,9 +16,10 @@ type TickerOptions = {
 }
 
 /**
- * Counts ticks so that a pause of the process does not look like elapsed time (`safety.md`, rule 13). A
- * single tick counts once, however late it fires. A sleep of several ticks counts as planned, minus the time
- * by which it ends late. A paused process cannot know which messages it has missed.
+ * Counts the replica's ticks, and leaves out the time for which the process was paused (`safety.md`, rule
+ * 13). A paused process receives no heartbeats, and must not conclude that its peers are dead. So a timer for
+ * a single tick counts as one tick, however late it fires. A sleep of several ticks counts as planned, minus
+ * the time by which it ends late.
  */
 export class Ticker {
   readonly #options: TickerOptions
@@ -43,8 +44,9 @@ export class Ticker {
   }
 
   /**
-   * Returns how many ticks of the current sleep have elapsed since the last call. The core counts these ticks
-   * before it handles a new input. Only the timer reports the last tick of a sleep.
+   * Returns how many ticks of the current sleep have elapsed since the last call. The replica passes these
+   * ticks to the Raft core before a new message, so that the core's time is current. The sleep's last tick is
+   * never included, because the timer reports it.
    */
   takeElapsed(): number {
     if (this.#plannedTicks <= 1) return 0

@@ -31,14 +31,15 @@ import type { RestoreResult } from '../node-api.ts'
 const tokenBytesPerRestoreStep = 256 * 1024
 
 /**
- * Limits on the number of JSON values in a backup's header. The largest valid header has about 7,000,000
- * values. They are counted before parsing, because a parsed value needs far more memory than its text.
+ * Limits on the number of JSON values in a backup's header: in `all`, outside the lists of stores and tokens
+ * (`outline`), and in one store or token (`item`). The largest valid header has about 7,000,000 values. They
+ * are counted before parsing, because a parsed value needs far more memory than its text.
  */
 const maxJsonParts: Readonly<JsonParts> = { all: 10_000_000, outline: 1000, item: 200_000 }
 
 /**
- * The most bytes of grants in a backup's header. The limit applies only to headers that are too large for one
- * command, so that backups of earlier versions stay valid.
+ * The limit for the total size of the tokens' grants in a backup's header, in bytes. A header that fits into
+ * one command is exempt, because earlier versions accepted every such header.
  */
 const maxGrantBytes = 2 * formatLimits.clusterGrantBytes
 
@@ -114,8 +115,8 @@ export function* prepareHeader(
 }
 
 /**
- * Lists the tokens that will be valid after the restore, because the operator may have revoked some of them
- * since the backup.
+ * Lists the tokens that will be valid after the restore. The operator needs this list, because the restore
+ * brings back any token that was revoked after the backup was taken.
  */
 function* listTokens({ tokens }: BackupHeader, time: number): Generator<void, TokenListing> {
   const directTokenNames: string[] = []

@@ -9,8 +9,8 @@ import type { WriteSetCommand } from '../../store/model/scripts.ts'
 import type { WrittenNames } from '../node-api.ts'
 
 /**
- * If a script writes more keys than this, the queue tracks hashes of the keys instead of the keys. One branch
- * of a transaction never has more writes than this.
+ * If a script writes more keys than this, the queue tracks hashes of the keys instead of their names.
+ * Transactions need no such fallback, because one branch of a transaction never has more writes than this.
  */
 const maxWritesTrackedByName = 1000
 
@@ -27,9 +27,12 @@ export function keyName(store: string, key: Uint8Array): string {
 }
 
 /**
- * Lists the keys and stores that a command writes, by the names under which scripts lock them. For a range
- * delete, the list names the store but not the deleted keys. A range delete can therefore change the keys of
- * a running script, which then runs again.
+ * Lists the keys and stores that a command writes, by the names under which scripts lock them. The queue
+ * delays the command while a script has locked one of these names.
+ *
+ * The keys of a range delete are not known in advance, so only its store is listed. A range delete therefore
+ * does not wait for a script that has locked single keys. If it deletes one of them, the script's writes are
+ * refused and the script runs again.
  */
 export function lockNamesWrittenBy(command: Command): WrittenNames {
   if (command.type === 'writeSet') return lockNamesOfWriteSet(command)

@@ -58,8 +58,9 @@ export function encodeWriteSet(writeSet: WriteSetCommand | undefined): EncodedWr
 }
 
 /**
- * A process that sends commands (a node, and the number of its start), with the sequence numbers of its
- * commands in this queue.
+ * The process of a node that has sent commands to this queue. `incarnation` is the number of the process's
+ * start. `queuedNumbers` are the sequence numbers of its queued commands, and `acked` is the number up to
+ * which it awaits no more results.
  */
 type CommandOrigin = {
   readonly peer: string
@@ -68,7 +69,9 @@ type CommandOrigin = {
   readonly numbers: Set<number>
 }
 
-/** A command in the queue. `cost` is its size in bytes when it arrived. */
+/**
+ * A command in the queue. `arrivalBytes` is its size on arrival, before a script's writes replace its bytes.
+ */
 type QueuedCommand = NumberedCommand & { readonly origin: CommandOrigin; readonly cost: number }
 
 /** Commands that enter the log in order, with the names of the keys and stores that they write. */
@@ -108,8 +111,9 @@ type ScriptGroup = {
 }
 
 /**
- * The queue tracks the keys of all commands for this many milliseconds after the last script. After that,
- * commands bypass the queue.
+ * After a script has arrived, all commands pass through this queue for this many milliseconds, so that the
+ * queue knows their keys when the next script comes. At other times commands bypass the queue, which is
+ * cheaper.
  */
 const keyTrackingAfterScriptMs = 1000
 
@@ -267,8 +271,8 @@ export class ScriptQueue {
       } else if (!evaluators.has(group.evaluator)) void this.finish(id, [])
       else if (!group.isOverdue && now >= group.overdueAt) this.#unlockOverdueGroup(group)
     }
-    // Let writes proceed that have waited too long for a script which has not even started. Otherwise that
-    // script would block them for as long as all earlier scripts run.
+    // Release the writes that have waited too long for a script which is itself still waiting for other
+    // scripts. Otherwise these writes would be blocked for as long as all earlier scripts run.
     for (const [script, since] of this.#blockingWritesSince) {
       if (script.isBlocked && script.group === undefined && now >= since + script.command.holdMs)
         this.#releaseDeferredWrites(script)
@@ -299,8 +303,8 @@ export class ScriptQueue {
       hashed.push(...writeSet.hashed)
       return { ...script.queued, bytes: writeSet.bytes }
     })
-    // The scripts may have written keys that their group has not locked. If another script has locked such a
-    // key, these writes wait for that script.
+    // A script may write keys that it has not declared, and that its group has therefore not locked. If
+    // another script has locked such a key, this group's writes must wait for that script.
     const groupLockNames = new Set(
       group.isOverdue ? [] : group.scripts.flatMap(({ store, names }) => [store, ...names]),
     )
@@ -435,8 +439,9 @@ export class ScriptQueue {
   }
 
   /**
-   * Defers writes behind the script that has locked one of `names`, or else marks them ready for the log.
-   * Writes wait for at most one script.
+   * Queues writes for the log. If a script has locked one of `names`, the writes wait until that script
+   * releases its locks. They then go ahead even if another script has locked their keys, so that they cannot
+   * starve.
    */
   #queueWrites(writes: QueuedWrites, names: readonly string[]): void {
     for (const name of names) {
@@ -467,8 +472,9 @@ export class ScriptQueue {
   }
 
   /**
-   * Releases the key locks of a group of scripts that runs too long. If the group has scripts of other
-   * tokens, those are evaluated again in a new group. So one token's slow script delays them only briefly.
+   * Releases the key locks of a group of scripts that runs too long. The scripts from the first one with a
+   * different token onwards leave the group, and are evaluated again in a new group. So one token's slow
+   * script delays other tokens only briefly.
    */
   #unlockOverdueGroup(group: ScriptGroup): void {
     const { scripts } = group
@@ -503,8 +509,9 @@ export class ScriptQueue {
         (command.isExclusive ? busyStores : blockedNames).has(store) ||
         names.some((name) => blockedNames.has(name))
       const mustWait = group !== undefined || script.isBlocked
-      // Another node's request to lock keys need not wait until earlier writes of those keys are applied. The
-      // lock is granted by a log entry, and that entry comes after those writes.
+      // Grant another node's request to lock keys even while earlier writes of those keys are unapplied. The
+      // node learns of the lock from a log entry that follows those writes, so it will have applied them by
+      // then.
       if (command.type === 'hold' && !mustWait && !grouping.sharesKeys(script))
         startableKeyLocks.push([script])
       const hasJoinedGroup =

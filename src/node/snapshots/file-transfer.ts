@@ -32,9 +32,9 @@ export const chunkBytes = 960 * 1024
 const concurrency = { min: 1, initial: 4, max: 14 } as const
 
 /**
- * Thresholds for adapting the number of concurrent requests. Each compares a chunk's duration with that of
- * the fastest chunk, in milliseconds. A growing delay means that requests are queueing on a slow link, and
- * would time out.
+ * The thresholds at which the transfer raises or lowers its number of concurrent requests. They apply to a
+ * chunk's delay, which is its duration minus that of the fastest chunk, in milliseconds. A growing delay
+ * means that requests are queueing on a slow link, and would time out.
  */
 const delayThresholdsMs = { growBelow: 500, shrinkAbove: 1_000 } as const
 
@@ -92,8 +92,8 @@ class FileTransfer {
   }
 
   /**
-   * Copies one chunk of a file. The sender chooses the size of its responses, so a chunk may take several
-   * responses, or only part of one.
+   * Downloads one chunk of a file, and writes it. The sender chooses the size of its responses. So a chunk
+   * may need several responses, and bytes beyond the chunk's end are dropped.
    */
   async #copyChunk(target: OpenFile, from: number): Promise<void> {
     const { withRetries, onBytesReceived } = this.#deps

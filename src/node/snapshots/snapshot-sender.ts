@@ -69,7 +69,10 @@ export class SnapshotSender {
    * have written or read since.
    */
   #clientActivityCount = 0
-  /** Serializes the pauses before chunks, so that they add up. */
+  /**
+   * Makes concurrent chunk requests take their throttling pauses one after the other. Parallel pauses would
+   * hardly slow the snapshot down.
+   */
   readonly #mutex = new Mutex()
   /** The size of all chunks sent since the start. */
   sentBytes = 0

@@ -19,8 +19,8 @@ export const frameHeaderBytes = 8
 const maxReceivedPayloadBytes = 65_528
 
 /**
- * The largest frame that this node sends, including its header. With the 12 bytes that yamux adds, it is the
- * most that noise encrypts at once.
+ * The largest frame that this node sends, in bytes, including the frame's header. libp2p's multiplexer
+ * (yamux) adds 12 bytes. The sum is the most that libp2p's encryption (Noise) handles in one piece.
  */
 export const maxFrameBytes = 65_519 - 12
 

@@ -4,8 +4,8 @@
 import { frameAt, maxFrameBytes, nextFrameBytes, writeFrame } from './framing.ts'
 
 /**
- * A frame of this many bytes or more is written without being copied into a shared buffer. The cipher accepts
- * a list of chunks, and for such a frame an extra chunk is cheaper than a copy.
+ * A frame of this many bytes or more is passed to the stream as it is, as a header and a payload. Shorter
+ * frames are copied into one shared buffer. For a long frame, that copy would cost more than the extra chunk.
  */
 const longFrameBytes = 16 * 1024
 
@@ -105,8 +105,9 @@ export class SendQueue {
       const frameBytes = nextFrameBytes(message, position)
       if (size + frameBytes > maxFrameBytes) break
       size += frameBytes
-      // Every later message is counted from its start. If this message has further frames, its current frame
-      // has already filled the write, so the loop ends.
+      // Only the first message can be partly written, so the following messages are measured from their
+      // start. A message with further frames needs no special case, because its current frame already fills
+      // the write.
       position = 0
     }
     return size

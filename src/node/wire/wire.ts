@@ -44,8 +44,8 @@ export type { Link } from './wire-raft.ts'
 const formatNumber = 1
 
 /**
- * The limit on nesting. The deepest message is the bootstrap request: request, bootstrap record, token,
- * principal, grants, grant.
+ * Limits how deeply a received message may be nested. The deepest valid message is the bootstrap request:
+ * request, bootstrap record, token, principal, grants, grant.
  */
 const scanRules: ScanRules = { maxDepth: 10, refuse: (fault) => new WireError(fault) }
 
@@ -317,8 +317,9 @@ function unpackMessage<S extends TSchema>(bytes: Buffer, shape: S): Static<S> {
  */
 function knownFields<S extends TSchema>(shape: S, value: unknown): Static<S> | undefined {
   if (matchesSchema(shape, value)) return value
-  // A later version may have added fields, so remove the unknown ones and check again. This is the second
-  // step, because it copies the value and takes a hundred times as long as the check above.
+  // The check has failed, perhaps only because a later version has added fields. So remove the unknown fields
+  // and check again. The removal is not done for every message, because it takes a hundred times as long as
+  // the check.
   const valueWithKnownFields = withoutUnknownFields(shape, value)
   return matchesSchema(shape, valueWithKnownFields) ? valueWithKnownFields : undefined
 }

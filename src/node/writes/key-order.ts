@@ -23,11 +23,12 @@ type ReorderableCommands = {
   readonly commutes: boolean
   readonly isInSession: boolean
   /**
-   * The properties that decide whether a leader accepts a command: its type, its version, and whether it
-   * enlarges the state. Undefined if this command differs in them from an earlier command on its key.
+   * A summary of the properties that decide whether a leader accepts these commands: their type, their
+   * version, and whether they enlarge the state. Undefined if they differ in these properties from an earlier
+   * command on the key, because the leader might then refuse only one of the two.
    */
   kind: string | undefined
-  /** The numbers of the run's commands that have no result yet. */
+  /** The numbers of this group's commands that have no result yet. */
   readonly unansweredNumbers: Set<number>
   previous: ReorderableCommands | undefined
   next: ReorderableCommands | undefined
@@ -91,8 +92,9 @@ export class KeyOrder {
 }
 
 /**
- * Remembers the keys on which a session's write was refused, so that the later writes to those keys in the
- * same call are refused too.
+ * Remembers the keys on which a client's write was refused, so that the later writes to those keys in the
+ * same batch are refused too. A client with a session retries the refused write, which would otherwise
+ * overwrite the later writes.
  */
 export class RefusedKeys {
   readonly #errorByKey = new Map<string, TrivetError>()

@@ -1,5 +1,5 @@
-// An index of the commands in the unapplied part of the leader's log. The leader uses it to avoid logging a
-// retried command twice, because duplicates would make a slow cluster even slower.
+// A lookup table of the commands in the unapplied part of the leader's log. The leader uses the table to
+// avoid logging a retried command twice, because duplicates would make a slow cluster even slower.
 
 import type { Log } from '../../raft/log.ts'
 import type { MemberId } from '../../raft/types.ts'
@@ -17,9 +17,9 @@ type CommandNumberRange = { readonly index: number; readonly first: number; last
 type LoggedCommandsOfProcess = { runs: CommandNumberRange[]; highest: number }
 
 /**
- * The leader builds this index again in each term, because its log may have lost entries while it was a
- * follower. It reads the commands of earlier leaders from the entries in memory. If some unapplied entries
- * are only on disk, the index is incomplete until they are applied (`isComplete`).
+ * The leader builds this table again in each term, because its log may have lost entries while it was a
+ * follower. The table starts with the commands of the unapplied entries that are cached in memory. If some
+ * unapplied entries are only on disk, the table is incomplete until they are applied (`isComplete`).
  */
 export class LoggedCommands {
   readonly #log: Log
@@ -40,7 +40,8 @@ export class LoggedCommands {
   }
 
   /**
-   * Whether the index covers all unapplied commands. Until it does, the leader cannot recognize duplicates.
+   * Whether this table lists all unapplied commands of the log. Until it does, the leader cannot recognize
+   * duplicates.
    */
   get isComplete(): boolean {
     return this.#log.appliedIndex >= this.#lastUncachedIndex

@@ -76,8 +76,8 @@ type PendingCommand = NumberedCommand & {
    */
   after: number | undefined
   /**
-   * The numbers of the attempts that sent the command and were not refused. Unless this list is empty, some
-   * log may contain the command.
+   * The numbers of the messages (attempts) that carried this command to a leader and were not refused. If
+   * this list has any element, some leader's log may contain the command.
    */
   attempts: readonly number[]
 }
@@ -89,9 +89,10 @@ type PendingCommand = NumberedCommand & {
 export type Attempt = { readonly attempt: number; readonly batch: CommandBatch }
 
 /**
- * A node's refusal of forwarded commands: that node has not logged them, and never will. A refusal also
- * answers the question whether the leader has a command. It then means that the unapplied log lacks the
- * command, which may have been applied up to the index `after`.
+ * A node's refusal of forwarded commands: that node has not logged them, and never will.
+ *
+ * The same message answers an inquiry, which asks whether the leader has a command. It then means that the
+ * command is not in the log after the index `after`, but may have been applied before it.
  */
 export type AttemptRefusal = {
   readonly from: MemberId
@@ -242,8 +243,8 @@ export class PendingProposals {
 
   #overloadError(bytes: Uint8Array): TrivetError | undefined {
     const { maxWaitingBytes, maxUnansweredBytes, freeBytes } = this.#options
-    // Commands that remove deleted data have a higher limit. Otherwise clients that keep the queue full would
-    // block them for ever.
+    // Accept garbage collection commands, which remove deleted data, up to a higher limit than clients'
+    // commands. Otherwise clients that keep the queue full would block garbage collection for ever.
     if (isGarbageCollection(bytes) && this.#unansweredBytes < maxUnansweredBytes + maxWaitingBytes / 2)
       return undefined
     return (
@@ -310,8 +311,8 @@ export class PendingProposals {
       pending.attempts = pending.attempts.length === 0 ? onlyThisAttempt : [...pending.attempts, attempt]
       commands.push({ number: pending.number, bytes: pending.bytes })
     }
-    // Replace the empty set with a new one. A long-lived set that is often filled and emptied is costly for
-    // the garbage collector (see `TransientMap`).
+    // Replace the empty set with a new set. A long-lived set that is often filled and emptied keeps removed
+    // commands in memory until V8's next full garbage collection (see `TransientMap`).
     if (this.#queue.size === 0) this.#queue = new Set()
     return commands.length === 0 ? undefined : this.#newAttempt(commands)
   }
@@ -376,9 +377,9 @@ export class PendingProposals {
   }
 
   /**
-   * Handles a node's refusal of forwarded commands. A node processes each forwarded message (attempt) at most
-   * once, however many duplicates arrive. So the refusal is final for that message, but an earlier message
-   * may still have put the commands into a log.
+   * Handles a node's refusal of forwarded commands. The refusal is final for the one message (attempt) that
+   * it names, because a node processes each message at most once. But if this node has sent the same commands
+   * in an earlier message, they may still be in a log.
    */
   refused({ from, attempt, numbers, code, after }: AttemptRefusal): void {
     const isRefusalTrusted = attempt > (this.#lastAttemptAtDisconnect.get(from) ?? 0)
@@ -398,9 +399,12 @@ export class PendingProposals {
   }
 
   /**
-   * Handles the leader's answer that it does not have a command. The leader may have applied the command
-   * already. So this node resends it only after applying the log up to `after` without seeing an outcome. A
-   * leader of an earlier version refuses the question as an invalid command, which counts as the same answer.
+   * Handles the leader's answer that a command is not in its unapplied log. The leader may have applied the
+   * command already, at an index up to `after`. So this node first applies the log up to `after`, and resends
+   * the command only if its outcome has not appeared.
+   *
+   * A leader of an earlier version does not understand the question, and refuses it as an invalid command.
+   * The node then resends the command at once.
    */
   #onCommandMissingAtLeader(pending: PendingCommand, code: ErrorCode, after = 0): void {
     pending.lastInquiry = 0
@@ -508,8 +512,9 @@ export class PendingProposals {
   }
 
   /**
-   * Handles a command above the cluster's command version. It is refused, unless a log may already have it.
-   * In that case the caller waits for its outcome or its deadline.
+   * Handles a command that is too new for some member of the cluster. If no log can have the command yet, it
+   * is refused. Otherwise a refusal could be false, so the caller keeps waiting for the outcome or the
+   * deadline.
    */
   #refuseOrDefer(pending: PendingCommand): void {
     if (pending.attempts.length === 0) this.#refuse(pending, 'not-ready')
@@ -565,8 +570,9 @@ export class PendingProposals {
 }
 
 /**
- * If the client will retry the write that got this result, returns the error for the later writes to the same
- * key. Otherwise returns undefined.
+ * Decides whether a failed write must also fail the later writes to its key in the same batch. That is so if
+ * the client will retry the failed write, because the retry would overwrite the later writes. Returns the
+ * error for the later writes, or undefined if they may proceed.
  */
 function errorForLaterWrites(result: SettledResult<CommandResult>): TrivetError | undefined {
   if ('value' in result) {

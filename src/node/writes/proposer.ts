@@ -145,9 +145,9 @@ export class Proposer {
   }
 
   /**
-   * How many more bytes of commands this leader accepts. It is 0 while too much of the log is unapplied, so
-   * that clients get a refusal instead of waiting for a cluster that cannot keep up. It is unlimited while no
-   * command waits, so that a command of any size fits.
+   * How many more bytes of commands this leader accepts into its queue. The result is 0 while too much of the
+   * log is unapplied, so that clients get a refusal instead of waiting for a cluster that cannot keep up. The
+   * result is unlimited while the queue is empty, so that a command of any size fits.
    */
   get #freeBytes(): number {
     const { unappliedBytes, waitingBytes } = this.#options.bounds
@@ -156,7 +156,9 @@ export class Proposer {
     return queuedBytes === 0 ? Number.POSITIVE_INFINITY : waitingBytes - queuedBytes
   }
 
-  /** The index of the unapplied commands in this leader's log. It is rebuilt in each term. */
+  /**
+   * The lookup table of the commands in the unapplied part of this leader's log. It is rebuilt in each term.
+   */
   #loggedCommands(): LoggedCommands {
     const { term, log } = this.#raft
     if (this.#loggedCommandsOfTerm?.term !== term)
@@ -165,15 +167,17 @@ export class Proposer {
   }
 
   /**
-   * Proposes the waiting commands at once if the log is idle. During a save or a commit, commands are
-   * batched, so that they share entries, one sync and one message per follower. They wait at most
-   * `maxBatchDelayMs` for a commit, because a slow network can make it take long.
+   * Appends the waiting commands to this leader's log. If the log is idle, that happens at once. While
+   * earlier entries are being saved or committed, new commands are gathered, so that they share one entry,
+   * one sync and one message per follower. They wait at most `maxBatchDelayMs` for a commit, because a slow
+   * network can make a commit take long.
    */
   #propose(isSaving: boolean): void {
     const { self, bounds, clock, commandVersion } = this.#options
     const loggedCommands = this.#loggedCommands()
-    // The leader cannot recognize duplicates yet, because some unapplied entries are no longer in memory.
-    // Wait until those entries are applied, which happens soon.
+    // Propose nothing until the leader knows all commands in its unapplied log, because it could otherwise
+    // log a retried command twice. Some of those entries are only on disk, and the wait ends as soon as they
+    // are applied.
     if (!loggedCommands.isComplete) return
     for (
       let inquiry = this.proposals.nextInquiry();
@@ -189,7 +193,8 @@ export class Proposer {
     const { lastIndex, commitIndex } = this.#raft.status
     const shouldGatherMoreCommands =
       isSaving || (lastIndex > commitIndex && clock.monotonic() - this.#lastProposedAt < maxBatchDelayMs)
-    // Advance the scripts before new commands are queued, so that waiting scripts lock their keys first.
+    // Let waiting scripts lock their keys before new commands are queued. Otherwise a steady stream of writes
+    // to those keys could starve the scripts.
     if (scripts.hasReady) scripts.advance()
     while (
       !shouldGatherMoreCommands &&
@@ -253,9 +258,9 @@ export class Proposer {
 }
 
 /**
- * Splits batches into log entries. An entry ends after each command that deletes a range or removes deleted
- * rows, because the state keeps all changes of an entry in memory, and each such command may change 100,000
- * keys (`safety.md`, rule 22).
+ * Splits batches of commands into log entries, so that applying one entry needs only bounded memory
+ * (`safety.md`, rule 22). The state keeps all changes of an entry in memory. A command that deletes a range
+ * or removes deleted rows may change 100,000 keys, so each such command ends its entry.
  */
 function* splitIntoLogEntries(batches: readonly CommandBatch[]): Generator<readonly CommandBatch[], void> {
   let entry: CommandBatch[] = []

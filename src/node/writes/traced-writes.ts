@@ -15,8 +15,8 @@ import { addWritePhaseSpans } from './write-spans.ts'
 export type TracedWrite = { readonly incarnation: number; readonly number: number; readonly trace: string }
 
 /**
- * At most this many announcements are kept. The oldest are dropped, because some announced commands never
- * arrive.
+ * A node announces a traced command to the leader just before it forwards the command. The leader keeps at
+ * most this many announcements and drops the oldest, because some announced commands never arrive.
  */
 const maxTraceAnnouncements = 1000
 

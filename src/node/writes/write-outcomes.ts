@@ -31,7 +31,8 @@ export class WriteOutcomes {
   /** Whether a client of this node waits for the outcome of this command. */
   isAwaited(id: CommandId): boolean {
     const { self, proposals } = this.#options
-    // A command of an earlier incarnation has no caller any more, although its number may be in use again.
+    // Check that this process has sent the command, and not an earlier process of this node. Each process
+    // numbers its commands from the start, so the number alone could match another client's command.
     return (
       id.peer === self &&
       id.incarnation === proposals.incarnation &&

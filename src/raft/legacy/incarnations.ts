@@ -6,15 +6,16 @@
 import type { Member } from '../types.ts'
 
 /**
- * After losing its log, a node with a wrong clock raises its incarnation (the number of its process start) by
- * this much. The numbers of its latest starts may have been recorded only in the lost log.
+ * The fallback for a node that has lost its log and has a wrong clock: it adds this much to the highest
+ * process start number (incarnation) that it still knows. The gap skips the numbers of recent starts, which
+ * may have been recorded only in the lost log.
  */
 const incarnationsSkippedAfterLogLoss = 86_400
 
 /**
- * After losing its log, a node numbers its process start by the 50 ms steps since 2020. No node restarts that
- * fast, so the number is new. Until 2033 it stays below 2^33, the highest number that 0.3.0 supports after a
- * downgrade.
+ * A node that has lost its log derives the number of its process start from the clock: it counts the 50 ms
+ * steps since 2020. No node restarts within 50 ms, so the number has never been used. Until 2033 the number
+ * stays below 2^33, the highest that 0.3.0 supports after a downgrade.
  */
 const incarnationClockAfterLogLoss = { since: 1_577_836_800_000, stepMs: 50 } as const
 
