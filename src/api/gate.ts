@@ -150,7 +150,7 @@ export class Gate {
    * limit. The login route calls this after a successful login.
    */
   attributeConnectionTo(request: FastifyRequest, tokenName: string): void {
-    this.#connections.clientOf(request.raw)?.authenticated(tokenName)
+    this.#connections.clientOf(request.raw)?.markAuthenticated(tokenName)
   }
 
   /**
@@ -179,7 +179,7 @@ export class Gate {
       target: typeof requiredAccess === 'object' ? targetOf(request, requiredAccess, key) : undefined,
       key,
     })
-    this.#connections.clientOf(request.message)?.authenticated(tokenHash)
+    this.#connections.clientOf(request.message)?.markAuthenticated(tokenHash)
     if (keyOrError instanceof TrivetError) throw keyOrError
     if (timeoutMsOrError instanceof TrivetError) throw timeoutMsOrError
     checkQueryAndHeaders(request, rule)

@@ -139,7 +139,7 @@ export class Budget {
   readonly connectionLimiter: ConnectionLimiter
   readonly #pools: Pool[] = []
   readonly #lastClientId: BigInt64Array
-  #consumerOf = (tokenHash: string): string => tokenHash
+  #shareGroupOf = (tokenHash: string): string => tokenHash
 
   static memory(threads: number): BudgetMemory {
     const pools = Object.keys(defaultLimits()).map((name) => [name, SharedCounters.memory(threads)])
@@ -151,7 +151,7 @@ export class Budget {
     const createPool = (name: PoolName): Pool => {
       const counters = new SharedCounters(memory.pools[name], thread)
       const pool = new Pool({ ...defaults[name], ...limits[name] }, counters, (owner) =>
-        this.#consumerOf(owner),
+        this.#shareGroupOf(owner),
       )
       this.#pools.push(pool)
       return pool
@@ -171,15 +171,15 @@ export class Budget {
   }
 
   /**
-   * Lets several tokens count against one share of each pool. `consumerOf` maps a token's hash to a group
+   * Lets several tokens count against one share of each pool. `shareGroupOf` maps a token's hash to a group
    * name, and all tokens with the same group name use the same share.
    */
-  countBy(consumerOf: (tokenHash: string) => string): void {
-    this.#consumerOf = consumerOf
+  groupTokensBy(shareGroupOf: (tokenHash: string) => string): void {
+    this.#shareGroupOf = shareGroupOf
   }
 
   get levels(): readonly QueueLevel[] {
-    return this.#pools.map(({ level }) => level)
+    return this.#pools.map(({ queueLevel: level }) => level)
   }
 
   /** Returns a client id that is unique across all threads of this node. */

@@ -109,9 +109,9 @@ export class ConnectionLimiter {
   #accept(socket: Socket): AcceptedClient | undefined {
     const slot = this.#pools.all.reservation('')
     while (!slot.tryResize(1)) {
-      const [oldest] = this.#evictableClients
-      if (oldest === undefined) return undefined
-      oldest.disconnect()
+      const [oldestClient] = this.#evictableClients
+      if (oldestClient === undefined) return undefined
+      oldestClient.disconnect()
     }
     return new AcceptedClient(socket, slot, this.#pools, this.#evictableClients)
   }
@@ -120,7 +120,7 @@ export class ConnectionLimiter {
 /** One accepted connection, with its slots in the connection pools. */
 export class AcceptedClient {
   /** The time at which the connection was accepted, on the clock of `performance.now()`. */
-  readonly since = performance.now()
+  readonly acceptedAt = performance.now()
   readonly #socket: Socket
   readonly #connectionSlot: Reservation
   readonly #pools: ConnectionPools
@@ -149,7 +149,7 @@ export class AcceptedClient {
    * Records that the client has presented a valid token. The connection counts against that token's limit of
    * connections, even if the client uses another token later.
    */
-  authenticated(tokenHash: string): void {
+  markAuthenticated(tokenHash: string): void {
     if (this.#authenticatedSlot !== undefined || this.#socket.destroyed) return
     this.#inputReservation.close()
     this.#authenticatedSlot = this.#pools.authenticated.reservation(tokenHash)
@@ -160,15 +160,15 @@ export class AcceptedClient {
    * Reserves memory for the input that is buffered before authentication. If the pool is full, disconnects
    * the oldest unauthenticated clients, which may include this client.
    */
-  buffered(bytes: number): void {
+  reserveInputMemory(bytes: number): void {
     if (this.#authenticatedSlot !== undefined || this.#socket.destroyed) return
-    const size = Math.min(bytes, maxBufferedBytesPerConnection)
-    if (this.#inputReservation.tryResize(size)) return
+    const sizeToReserve = Math.min(bytes, maxBufferedBytesPerConnection)
+    if (this.#inputReservation.tryResize(sizeToReserve)) return
     for (const olderClient of this.#evictableClients) {
       if (olderClient === this) break
       if (olderClient.#inputReservation.size === 0) continue
       olderClient.disconnect()
-      if (this.#inputReservation.tryResize(size)) return
+      if (this.#inputReservation.tryResize(sizeToReserve)) return
     }
     this.disconnect()
   }

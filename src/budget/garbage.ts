@@ -64,9 +64,9 @@ export class CollectionSchedule {
   /** The smallest size of the buffers since the last collection of any kind. */
   #liveBufferBytes = Number.POSITIVE_INFINITY
   /** The thread's smallest size in the current period, and in the previous period. */
-  #baselineSize = { since: 0, now: Number.POSITIVE_INFINITY, before: Number.POSITIVE_INFINITY }
+  #baselineSize = { since: 0, now: Number.POSITIVE_INFINITY, previousPeriod: Number.POSITIVE_INFINITY }
   /** The start and end times of the last full collection. `ended` is infinite while it runs. */
-  #lastFullCollection = { begun: 0, ended: 0 }
+  #lastFullCollection = { startedAt: 0, endedAt: 0 }
   #retryMs = fullCollectionRetry.firstMs
   /** The largest size of the heap since the thread last returned free pages to the system. */
   #peakHeap = { heap: 0, since: -baselinePeriodMs }
@@ -80,30 +80,30 @@ export class CollectionSchedule {
   }
 
   /**
-   * Returns the kind of collection that is due, if any. Call it at short intervals, and call `collected`
+   * Returns the kind of collection that is due, if any. Call it at short intervals, and call `onFullCollectionDone`
    * after a full collection.
    */
-  next(now: number, { heap, buffers }: ThreadSize): 'young' | 'full' | 'shrink' | undefined {
+  dueCollection(now: number, { heap, buffers }: ThreadSize): 'young' | 'full' | 'shrink' | undefined {
     this.#recordSize(now, heap + buffers)
     this.#liveBufferBytes = Math.min(this.#liveBufferBytes, buffers)
     this.#peakHeap.heap = Math.max(this.#peakHeap.heap, heap)
-    const isCriticalCollectionDue = (since: number) =>
+    const isDueUnderCriticalPressure = (since: number) =>
       now - since >= baselinePeriodMs && this.#measureProcessBytes() >= pressure.critical
-    if (this.#peakHeap.heap - heap >= largeHeapBytes && isCriticalCollectionDue(this.#peakHeap.since)) {
+    if (this.#peakHeap.heap - heap >= largeHeapBytes && isDueUnderCriticalPressure(this.#peakHeap.since)) {
       this.#peakHeap = { heap: 0, since: now }
       return 'shrink'
     }
-    const { begun, ended } = this.#lastFullCollection
+    const { startedAt, endedAt } = this.#lastFullCollection
     // The last collection's duration decides how long to wait before the next collection. Cap that duration,
     // because an incremental collection is interleaved with other work, and so seems far longer than it is.
-    const lastCollectionMs = Math.min(ended - begun, fullCollectionRetry.firstMs)
+    const lastCollectionMs = Math.min(endedAt - startedAt, fullCollectionRetry.firstMs)
     const isAboveBaseline =
-      this.#liveBytes - Math.min(this.#baselineSize.now, this.#baselineSize.before) >=
+      this.#liveBytes - Math.min(this.#baselineSize.now, this.#baselineSize.previousPeriod) >=
       fullCollectionRetry.bytes
     const isRetryDelayOver =
-      now - ended >= Math.max(this.#retryMs, fullCollectionRetry.cooldownFactor * lastCollectionMs)
+      now - endedAt >= Math.max(this.#retryMs, fullCollectionRetry.cooldownFactor * lastCollectionMs)
     const isRepeatCollectionDue =
-      (isAboveBaseline && isRetryDelayOver) || (heap >= largeHeapBytes && isCriticalCollectionDue(ended))
+      (isAboveBaseline && isRetryDelayOver) || (heap >= largeHeapBytes && isDueUnderCriticalPressure(endedAt))
     const growthSinceCollection = heap + buffers - this.#liveBytes
     const isYoungCollectionDue = buffers - this.#liveBufferBytes >= youngCollectionThresholdBytes
     if (
@@ -112,30 +112,30 @@ export class CollectionSchedule {
       growthSinceCollection < collectionPolicies.critical.growthBytes
     )
       return undefined
-    const bytes = this.#measureProcessBytes()
-    if (bytes < pressure.high) return undefined
+    const processBytes = this.#measureProcessBytes()
+    if (processBytes < pressure.high) return undefined
     const { growthBytes, heapPart, cooldownFactor } =
-      bytes < pressure.critical ? collectionPolicies.high : collectionPolicies.critical
+      processBytes < pressure.critical ? collectionPolicies.high : collectionPolicies.critical
     const hasGrownEnoughToCollect =
       growthSinceCollection >= Math.max(growthBytes, heap * heapPart) &&
-      now - ended >= cooldownFactor * lastCollectionMs
+      now - endedAt >= cooldownFactor * lastCollectionMs
     if (!hasGrownEnoughToCollect && !isRepeatCollectionDue && !isYoungCollectionDue) return undefined
     this.#liveBufferBytes = Number.POSITIVE_INFINITY
     if (!hasGrownEnoughToCollect && !isRepeatCollectionDue) return 'young'
-    this.#lastFullCollection = { begun: now, ended: Number.POSITIVE_INFINITY }
+    this.#lastFullCollection = { startedAt: now, endedAt: Number.POSITIVE_INFINITY }
     this.#retryMs = hasGrownEnoughToCollect ? fullCollectionRetry.firstMs : 2 * this.#retryMs
     return 'full'
   }
 
-  collected(now: number): void {
+  onFullCollectionDone(now: number): void {
     this.#liveBytes = Number.POSITIVE_INFINITY
-    this.#lastFullCollection.ended = now
+    this.#lastFullCollection.endedAt = now
   }
 
   #recordSize(now: number, size: number): void {
     this.#liveBytes = Math.min(this.#liveBytes, size)
     if (now - this.#baselineSize.since > baselinePeriodMs)
-      this.#baselineSize = { since: now, now: size, before: this.#baselineSize.now }
+      this.#baselineSize = { since: now, now: size, previousPeriod: this.#baselineSize.now }
     this.#baselineSize.now = Math.min(this.#baselineSize.now, size)
   }
 }
@@ -157,9 +157,10 @@ export function collectUnderPressure(
   const checkMemory = (): void => {
     const now = performance.now()
     const { used_heap_size: heap, external_memory: buffers } = getHeapStatistics()
-    const dueCollection = schedule.next(now, { heap, buffers })
+    const dueCollection = schedule.dueCollection(now, { heap, buffers })
     if (dueCollection === 'young') gc({ type: 'minor' })
-    else if (dueCollection === 'full') void collectFully().then(() => schedule.collected(performance.now()))
+    else if (dueCollection === 'full')
+      void collectFully().then(() => schedule.onFullCollectionDone(performance.now()))
     else if (dueCollection === 'shrink' && collectIncrementally === undefined)
       gc({ type: 'major', flavor: 'last-resort' })
     if (Math.abs(buffers - lastBufferBytes) > MiB) checkOftenUntil = now + 500

@@ -43,11 +43,11 @@ export type PoolLimits = {
   readonly maxWaiting?: number
 }
 
-type Waiter = {
+type WaitingReservation = {
   readonly reservation: Reservation
   readonly size: number
   readonly ticket: number
-  readonly granted: () => void
+  readonly onGranted: () => void
 }
 
 const defaultStallMs = 10_000
@@ -61,7 +61,7 @@ const stallCheckIntervalMs = 250
 export class Pool {
   readonly limits: PoolLimits
   readonly #counters: SharedCounters
-  readonly #consumerOf: (owner: string) => string
+  readonly #shareGroupOf: (owner: string) => string
   readonly #reservedSizes = new Map<Reservation, number>()
   /**
    * The reservations that belong to a connection, each with the byte count and time of its client's last
@@ -75,36 +75,41 @@ export class Pool {
    * The reservations that wait on this thread, by queue number. Each account (a hash bucket of tokens) has a
    * queue, and `overdraftQueue` is the queue for the overdraft. An empty queue is removed.
    */
-  readonly #queues = new Map<number, Set<Waiter>>()
+  readonly #queues = new Map<number, Set<WaitingReservation>>()
   /**
    * The waiting reservations that are within their token's limit, and only need free space in the pool. Each
    * token has at most one reservation here. The value is a sequence number (ticket) that orders the
    * reservations of all threads.
    */
-  readonly #waitersForPoolSpace = new Map<Waiter, number>()
+  readonly #waitersForPoolSpace = new Map<WaitingReservation, number>()
   #overdraftHolder: Reservation | undefined
   #stallTimer: NodeJS.Timeout | undefined
   #isWatchingCounters = false
 
   /**
-   * `consumerOf` maps a token's hash to a group name. Tokens with the same group name count against one
+   * `shareGroupOf` maps a token's hash to a group name. Tokens with the same group name count against one
    * share.
    */
-  constructor(limits: PoolLimits, counters = new SharedCounters(), consumerOf = (owner: string) => owner) {
+  constructor(limits: PoolLimits, counters = new SharedCounters(), shareGroupOf = (owner: string) => owner) {
     this.limits = limits
     this.#counters = counters
-    this.#consumerOf = consumerOf
+    this.#shareGroupOf = shareGroupOf
   }
 
   /** The pool's usage by all threads and its limit, for metrics. */
-  get level(): QueueLevel {
+  get queueLevel(): QueueLevel {
     const { name: queue, unit, capacity, overdraft } = this.limits
-    return { queue, unit, size: this.#counters.total + this.#counters.overdrawn, bound: capacity + overdraft }
+    return {
+      queue,
+      unit,
+      size: this.#counters.totalReserved + this.#counters.overdraftInUse,
+      bound: capacity + overdraft,
+    }
   }
 
   /** Creates an empty reservation. `owner` is the hash of a token. */
   reservation(owner: string, connection?: ClientConnection): Reservation {
-    return new Reservation(this, accountOf(this.#consumerOf(owner)), connection)
+    return new Reservation(this, accountOf(this.#shareGroupOf(owner)), connection)
   }
 
   /** Returns the `overloaded` error for a request that finds the pool full. */
@@ -120,14 +125,14 @@ export class Pool {
     return this.#reservedSizes.get(reservation) ?? 0
   }
 
-  settle(reservation: Reservation, size: number): void {
+  forceResize(reservation: Reservation, size: number): void {
     const previousSize = this.sizeOf(reservation)
     if (size === previousSize) return
     if (reservation !== this.#overdraftHolder) this.#counters.add(reservation.account, size - previousSize)
     else if (size === 0 || (size < previousSize && this.#tryAdd(reservation.account, size))) {
       this.#overdraftHolder = undefined
       this.#counters.returnOverdraft()
-    } else this.#counters.setOverdrawn(size)
+    } else this.#counters.setOverdraftInUse(size)
     this.#recordSize(reservation, size)
     if (size < previousSize) this.#counters.notify()
   }
@@ -135,7 +140,7 @@ export class Pool {
   tryResize(reservation: Reservation, size: number): boolean {
     const previousSize = this.sizeOf(reservation)
     if (size <= previousSize || reservation === this.#overdraftHolder) {
-      this.settle(reservation, size)
+      this.forceResize(reservation, size)
       return true
     }
     // A new, empty reservation must not overtake those that are already waiting. A reservation that already
@@ -148,15 +153,15 @@ export class Pool {
 
   wait(reservation: Reservation, size: number, { deadline, signal }: WaitOptions): Promise<void> {
     const { capacity, share, maxWaiting = Number.POSITIVE_INFINITY } = this.limits
-    const queue =
+    const queueNumber =
       this.sizeOf(reservation) > 0 || size > capacity - share ? overdraftQueue : reservation.account
-    const waiters = this.#queues.get(queue) ?? new Set()
-    if (waiters.size >= maxWaiting / this.#counters.threads) return Promise.reject(this.overloaded())
+    const waiters = this.#queues.get(queueNumber) ?? new Set()
+    if (waiters.size >= maxWaiting / this.#counters.threadCount) return Promise.reject(this.overloaded())
     const { promise, resolve, reject } = Promise.withResolvers<void>()
     const leaveQueue = (error?: unknown): void => {
       clearTimeout(timer)
       signal?.removeEventListener('abort', onAbort)
-      this.#dequeue(queue, waiter)
+      this.#dequeue(queueNumber, waiter)
       if (error === undefined) resolve()
       else reject(error)
     }
@@ -165,10 +170,10 @@ export class Pool {
       ? setTimeout(() => leaveQueue(this.overloaded()), Math.max(1, deadline - performance.now()))
       : undefined
     signal?.addEventListener('abort', onAbort)
-    const waiter = { reservation, size, ticket: this.#counters.nextTicket(), granted: leaveQueue }
-    this.#queues.set(queue, waiters.add(waiter))
-    if (waiters.size === 1) this.#counters.publish(queue, waiter.ticket)
-    if (queue !== overdraftQueue) this.#updateQueueForPoolSpace(queue)
+    const waiter = { reservation, size, ticket: this.#counters.nextTicket(), onGranted: leaveQueue }
+    this.#queues.set(queueNumber, waiters.add(waiter))
+    if (waiters.size === 1) this.#counters.publishFirstTicket(queueNumber, waiter.ticket)
+    if (queueNumber !== overdraftQueue) this.#updateQueueForPoolSpace(queueNumber)
     this.#startStallTimer()
     void this.#grantWheneverCountersChange()
     return promise
@@ -191,7 +196,10 @@ export class Pool {
 
   #fitsWithinLimits(account: number, amount: number): boolean {
     const { capacity, share } = this.limits
-    return this.#counters.total + amount <= capacity && this.#counters.reservedBy(account) + amount <= share
+    return (
+      this.#counters.totalReserved + amount <= capacity &&
+      this.#counters.reservedBy(account) + amount <= share
+    )
   }
 
   #tryGrow(reservation: Reservation, size: number): boolean {
@@ -200,12 +208,12 @@ export class Pool {
     return true
   }
 
-  #tryUseOverdraft({ reservation, size, ticket }: Waiter): boolean {
+  #tryUseOverdraft({ reservation, size, ticket }: WaitingReservation): boolean {
     if (this.limits.overdraft === 0) return false
     if (this.#counters.hasWaiter(overdraftQueue, ticket) || !this.#counters.takeOverdraft()) return false
-    this.settle(reservation, 0)
+    this.forceResize(reservation, 0)
     this.#overdraftHolder = reservation
-    this.settle(reservation, size)
+    this.forceResize(reservation, size)
     return true
   }
 
@@ -221,18 +229,18 @@ export class Pool {
     this.#startStallTimer()
   }
 
-  #dequeue(queue: number, waiter: Waiter): void {
-    const waiters = this.#queues.get(queue)
+  #dequeue(queueNumber: number, waiter: WaitingReservation): void {
+    const waiters = this.#queues.get(queueNumber)
     waiters?.delete(waiter)
     const [firstWaiter] = waiters ?? []
-    if (firstWaiter === undefined) this.#queues.delete(queue)
-    this.#counters.publish(queue, firstWaiter?.ticket)
+    if (firstWaiter === undefined) this.#queues.delete(queueNumber)
+    this.#counters.publishFirstTicket(queueNumber, firstWaiter?.ticket)
     if (this.#waitersForPoolSpace.delete(waiter)) this.#publishFirstPoolWaiter()
   }
 
   #publishFirstPoolWaiter(): void {
     const [ticket] = this.#waitersForPoolSpace.values()
-    this.#counters.publish(poolQueue, ticket)
+    this.#counters.publishFirstTicket(poolQueue, ticket)
   }
 
   async #grantWheneverCountersChange(): Promise<void> {
@@ -241,7 +249,7 @@ export class Pool {
     while (this.#queues.size > 0) {
       // Subscribe to changes before granting, so that this loop also notices memory that another thread
       // releases meanwhile.
-      const countersChanged = this.#counters.changed()
+      const countersChanged = this.#counters.waitForChange()
       this.#grantWaiters()
       await countersChanged
     }
@@ -250,14 +258,14 @@ export class Pool {
 
   #grantWaiters(): void {
     for (const waiter of this.#queues.get(overdraftQueue) ?? []) {
-      if (this.tryResize(waiter.reservation, waiter.size) || this.#tryUseOverdraft(waiter)) waiter.granted()
+      if (this.tryResize(waiter.reservation, waiter.size) || this.#tryUseOverdraft(waiter)) waiter.onGranted()
     }
-    for (const queue of this.#queues.keys())
-      if (queue !== overdraftQueue) this.#updateQueueForPoolSpace(queue)
+    for (const queueNumber of this.#queues.keys())
+      if (queueNumber !== overdraftQueue) this.#updateQueueForPoolSpace(queueNumber)
     for (const [waiter, ticket] of this.#waitersForPoolSpace) {
       if (this.#counters.hasWaiter(poolQueue, ticket) || !this.#tryGrow(waiter.reservation, waiter.size))
         break
-      waiter.granted()
+      waiter.onGranted()
       this.#updateQueueForPoolSpace(waiter.reservation.account)
     }
   }
@@ -307,6 +315,6 @@ export class Pool {
   }
 
   #blocksWaiters({ account }: Reservation): boolean {
-    return [account, poolQueue, overdraftQueue].some((queue) => this.#counters.hasWaiter(queue))
+    return [account, poolQueue, overdraftQueue].some((queueNumber) => this.#counters.hasWaiter(queueNumber))
   }
 }

@@ -18,7 +18,7 @@ type ReservationPool = {
   readonly limits: { readonly free: number; readonly overdraft: number }
   overloaded(): Error
   sizeOf(reservation: Reservation): number
-  settle(reservation: Reservation, size: number): void
+  forceResize(reservation: Reservation, size: number): void
   tryResize(reservation: Reservation, size: number): boolean
   wait(reservation: Reservation, size: number, options: WaitOptions): Promise<void>
 }
@@ -68,22 +68,22 @@ export class Reservation {
     if (this.#isClosed) throw this.#pool.overloaded()
     this.#isWaiting = true
     try {
-      await this.during(this.#pool.wait(this, this.#sizeToChargeToPool(size), options))
+      await this.keepReservedDuring(this.#pool.wait(this, this.#sizeToChargeToPool(size), options))
     } finally {
       this.#isWaiting = false
     }
   }
 
   /** Sets the size to the memory that is actually in use, even if that exceeds the pool's limits. */
-  settle(size: number): void {
-    if (!this.#isClosed) this.#pool.settle(this, this.#sizeToChargeToPool(size))
+  forceResize(size: number): void {
+    if (!this.#isClosed) this.#pool.forceResize(this, this.#sizeToChargeToPool(size))
   }
 
   /**
    * Awaits `work`, and keeps the memory reserved until `work` has settled, even if `close` is called earlier.
    * That is needed because a read keeps allocating memory after its client has disconnected.
    */
-  async during<T>(work: Promise<T>): Promise<T> {
+  async keepReservedDuring<T>(work: Promise<T>): Promise<T> {
     this.#pendingOperationCount += 1
     try {
       return await work
@@ -96,7 +96,7 @@ export class Reservation {
   /** Releases the reservation permanently. Further calls have no effect. */
   close(): void {
     this.#isClosed = true
-    if (this.#pendingOperationCount === 0) this.#pool.settle(this, 0)
+    if (this.#pendingOperationCount === 0) this.#pool.forceResize(this, 0)
   }
 
   #sizeToChargeToPool(size: number): number {

@@ -52,11 +52,11 @@ export async function listWithReservedMemory(read: ReservedPageRead): Promise<Li
       : Math.max(bytes, 2 * pageBytes)
   }
   for (;;) {
-    const result = await reservation.during(tryReadPage())
+    const result = await reservation.keepReservedDuring(tryReadPage())
     if (typeof result !== 'number') return result
     pageBytes = result
     limit = query.limit
-    reservation.settle(read.costOf(0))
+    reservation.forceResize(read.costOf(0))
     if (reservation.tryResize(costOf(pageBytes))) continue
     await reservation.resize(costOf(pageBytes), read.wait)
     await read.authorize()

@@ -26,7 +26,7 @@ export type ReservedRead = {
   /** Returns the size to reserve for this many bytes of values. Default: the same size. */
   readonly costOf?: (bytes: number) => number
   /** The total size of the values, if the caller already knows it. */
-  readonly expected?: number
+  readonly expectedBytes?: number
   /**
    * The limit for the total size of the values. An item whose value would exceed it is returned with only its
    * metadata.
@@ -35,10 +35,10 @@ export type ReservedRead = {
   /**
    * Whether the caller needs no values at all once they exceed `maxBytes`, so that the read can return early.
    */
-  readonly isAllOrNone?: boolean
+  readonly needsAllValuesOrNone?: boolean
 }
 
-type Items = (LimitedItem | undefined)[]
+type ReadItems = (LimitedItem | undefined)[]
 
 /**
  * The first attempt reserves up to this many bytes if they are free at once, so that most reads need only one
@@ -56,7 +56,7 @@ export function readWithoutReserving(
   namespace: Namespace,
   keys: readonly Uint8Array[],
   maxBytes: number,
-): Promise<Items> {
+): Promise<ReadItems> {
   return state.getAll(namespace, keys, { maxBytes })
 }
 
@@ -64,50 +64,53 @@ export function readWithoutReserving(
  * Returns the items in the order of the keys, at one revision. Afterwards the reservation covers their
  * values. Rejects like `Reservation.resize`.
  */
-export async function readWithReservedMemory(read: ReservedRead): Promise<Items> {
+export async function readWithReservedMemory(read: ReservedRead): Promise<ReadItems> {
   const {
     state,
     namespace,
     keys,
     valueCount = keys.length,
     reservation,
-    expected,
+    expectedBytes,
     costOf = unchangedSize,
     maxBytes = maxResponseBytes,
   } = read
-  let limit = expected ?? Math.min(valueCount * maxUnreservedBytes, maxFirstAttemptBytes, maxBytes)
-  if (expected === undefined && !reservation.tryResize(costOf(limit)))
-    limit = Math.min(maxUnreservedBytes, maxBytes)
-  for (let attempt = expected === undefined ? 0 : 1; ; attempt++) {
+  let readLimitBytes =
+    expectedBytes ?? Math.min(valueCount * maxUnreservedBytes, maxFirstAttemptBytes, maxBytes)
+  if (expectedBytes === undefined && !reservation.tryResize(costOf(readLimitBytes)))
+    readLimitBytes = Math.min(maxUnreservedBytes, maxBytes)
+  for (let attempt = expectedBytes === undefined ? 0 : 1; ; attempt++) {
     if (attempt > 0) {
-      reservation.settle(costOf(0))
-      if (!reservation.tryResize(costOf(limit))) {
-        await reservation.resize(costOf(limit), read.wait)
+      reservation.forceResize(costOf(0))
+      if (!reservation.tryResize(costOf(readLimitBytes))) {
+        await reservation.resize(costOf(readLimitBytes), read.wait)
         await read.authorize()
       }
     }
-    const items = await reservation.during(state.getAll(namespace, keys, { maxBytes: limit, valueCount }))
-    const { bytes, isComplete, isOver } = measureValues(items.slice(0, valueCount), maxBytes)
-    if (isOver && read.isAllOrNone === true) return items
+    const items = await reservation.keepReservedDuring(
+      state.getAll(namespace, keys, { maxBytes: readLimitBytes, valueCount }),
+    )
+    const { bytes, isComplete, exceedsMaxBytes } = measureValues(items.slice(0, valueCount), maxBytes)
+    if (exceedsMaxBytes && read.needsAllValuesOrNone === true) return items
     if (isComplete && reservation.tryResize(costOf(bytes))) return items
     items.length = 0
     // The next attempt reserves the size that this read has found, times a factor that doubles with each
     // attempt. So an attempt eventually fits, even if the values keep growing.
-    limit = Math.min(maxBytes, bytes * 2 ** attempt)
+    readLimitBytes = Math.min(maxBytes, bytes * 2 ** attempt)
   }
 }
 
-type ValueSizes = { readonly bytes: number; readonly isComplete: boolean; readonly isOver: boolean }
+type ValueSizes = { readonly bytes: number; readonly isComplete: boolean; readonly exceedsMaxBytes: boolean }
 
 /**
  * Returns the size of the values that fit into `maxBytes`, whether all these values were read (`isComplete`),
- * and whether other values do not fit (`isOver`).
+ * and whether other values do not fit (`exceedsMaxBytes`).
  */
-function measureValues(items: Items, maxBytes: number): ValueSizes {
-  const sizes = { bytes: 0, isComplete: true, isOver: false }
+function measureValues(items: ReadItems, maxBytes: number): ValueSizes {
+  const sizes = { bytes: 0, isComplete: true, exceedsMaxBytes: false }
   for (const item of items) {
     if (item === undefined) continue
-    if (sizes.bytes + valueSize(item) > maxBytes) sizes.isOver = true
+    if (sizes.bytes + valueSize(item) > maxBytes) sizes.exceedsMaxBytes = true
     else {
       sizes.bytes += valueSize(item)
       sizes.isComplete &&= item.value !== undefined

@@ -32,7 +32,7 @@ export function accountOf(owner: string): number {
 }
 
 export class SharedCounters {
-  readonly #cells: Int32Array<SharedArrayBuffer>
+  readonly #counters: Int32Array<SharedArrayBuffer>
   readonly #thisThreadRowOffset: number
 
   /** Allocates the shared memory of one pool for this many threads. */
@@ -47,9 +47,9 @@ export class SharedCounters {
    * reserved.
    */
   constructor(memory = SharedCounters.memory(1), thread = 0) {
-    this.#cells = new Int32Array(memory)
+    this.#counters = new Int32Array(memory)
     this.#thisThreadRowOffset = firstThreadRowOffset + thread * countersPerThread
-    this.#cells.fill(0, this.#thisThreadRowOffset, this.#thisThreadRowOffset + countersPerThread)
+    this.#counters.fill(0, this.#thisThreadRowOffset, this.#thisThreadRowOffset + countersPerThread)
     this.returnOverdraft()
     this.notify()
   }
@@ -58,15 +58,15 @@ export class SharedCounters {
    * The amount that all threads have reserved, not counting the one reservation that uses the pool's
    * overdraft.
    */
-  get total(): number {
+  get totalReserved(): number {
     return this.#sumOverThreads(threadTotalOffset)
   }
 
-  get threads(): number {
-    return (this.#cells.length - firstThreadRowOffset) / countersPerThread
+  get threadCount(): number {
+    return (this.#counters.length - firstThreadRowOffset) / countersPerThread
   }
 
-  get overdrawn(): number {
+  get overdraftInUse(): number {
     return this.#sumOverThreads(overdraftOffset)
   }
 
@@ -75,22 +75,22 @@ export class SharedCounters {
   }
 
   add(account: number, amount: number): void {
-    Atomics.add(this.#cells, this.#thisThreadRowOffset + account, amount)
-    Atomics.add(this.#cells, this.#thisThreadRowOffset + threadTotalOffset, amount)
+    Atomics.add(this.#counters, this.#thisThreadRowOffset + account, amount)
+    Atomics.add(this.#counters, this.#thisThreadRowOffset + threadTotalOffset, amount)
   }
 
   /** Claims the overdraft for this thread. Returns false if a reservation on any thread already has it. */
   takeOverdraft(): boolean {
-    return Atomics.compareExchange(this.#cells, overdraftLockIndex, 0, this.#thisThreadRowOffset) === 0
+    return Atomics.compareExchange(this.#counters, overdraftLockIndex, 0, this.#thisThreadRowOffset) === 0
   }
 
-  setOverdrawn(amount: number): void {
-    Atomics.store(this.#cells, this.#thisThreadRowOffset + overdraftOffset, amount)
+  setOverdraftInUse(amount: number): void {
+    Atomics.store(this.#counters, this.#thisThreadRowOffset + overdraftOffset, amount)
   }
 
   returnOverdraft(): void {
-    this.setOverdrawn(0)
-    Atomics.compareExchange(this.#cells, overdraftLockIndex, this.#thisThreadRowOffset, 0)
+    this.setOverdraftInUse(0)
+    Atomics.compareExchange(this.#counters, overdraftLockIndex, this.#thisThreadRowOffset, 0)
   }
 
   /**
@@ -98,16 +98,19 @@ export class SharedCounters {
    * for "no waiter". So tickets are odd numbers, which stay different from 0 when the counter wraps around.
    */
   nextTicket(): number {
-    return Atomics.add(this.#cells, ticketCounterIndex, 2) | 1
+    return Atomics.add(this.#counters, ticketCounterIndex, 2) | 1
   }
 
   /**
    * Publishes the ticket of this thread's first waiter in a queue to the other threads. 0 means no waiter.
    */
-  publish(queue: number, ticket = 0): void {
+  publishFirstTicket(queueNumber: number, ticket = 0): void {
     if (
-      Atomics.exchange(this.#cells, this.#thisThreadRowOffset + firstWaiterTicketsOffset + queue, ticket) !==
-      ticket
+      Atomics.exchange(
+        this.#counters,
+        this.#thisThreadRowOffset + firstWaiterTicketsOffset + queueNumber,
+        ticket,
+      ) !== ticket
     )
       this.notify()
   }
@@ -115,33 +118,36 @@ export class SharedCounters {
   /**
    * Whether any thread has a waiter in this queue. With `before`, only waiters with an earlier ticket count.
    */
-  hasWaiter(queue: number, before?: number): boolean {
+  hasWaiter(queueNumber: number, before?: number): boolean {
     for (
-      let at = firstThreadRowOffset + firstWaiterTicketsOffset + queue;
-      at < this.#cells.length;
+      let at = firstThreadRowOffset + firstWaiterTicketsOffset + queueNumber;
+      at < this.#counters.length;
       at += countersPerThread
     ) {
-      const ticket = Atomics.load(this.#cells, at)
+      const ticket = Atomics.load(this.#counters, at)
       if (ticket !== 0 && (before === undefined || ((ticket - before) | 0) < 0)) return true
     }
     return false
   }
 
   notify(): void {
-    Atomics.add(this.#cells, changeCounterIndex, 1)
-    Atomics.notify(this.#cells, changeCounterIndex)
+    Atomics.add(this.#counters, changeCounterIndex, 1)
+    Atomics.notify(this.#counters, changeCounterIndex)
   }
 
   /** Resolves after the next `notify` of any thread. */
-  async changed(): Promise<void> {
-    await Atomics.waitAsync(this.#cells, changeCounterIndex, Atomics.load(this.#cells, changeCounterIndex))
-      .value
+  async waitForChange(): Promise<void> {
+    await Atomics.waitAsync(
+      this.#counters,
+      changeCounterIndex,
+      Atomics.load(this.#counters, changeCounterIndex),
+    ).value
   }
 
   #sumOverThreads(offset: number): number {
     let sum = 0
-    for (let at = firstThreadRowOffset + offset; at < this.#cells.length; at += countersPerThread)
-      sum += Atomics.load(this.#cells, at)
+    for (let at = firstThreadRowOffset + offset; at < this.#counters.length; at += countersPerThread)
+      sum += Atomics.load(this.#counters, at)
     return sum
   }
 }

@@ -17,7 +17,7 @@ import { upgradeRefusal } from './members/upgrade.ts'
 import type { MessageRouter } from './message-router.ts'
 import { logEvents } from './model/log-events.ts'
 import type { AuditLog } from './monitoring/audit-log.ts'
-import type { Evaluator } from './node-api.ts'
+import type { ScriptEvaluator } from './node-api.ts'
 import type { NodeState } from './node-state.ts'
 import type { NodeParts } from './parts.ts'
 import { StateSupervisor } from './repair/state-supervisor.ts'
@@ -31,9 +31,9 @@ type ActiveNodeOptions = NodeParts & {
   readonly router: MessageRouter
   readonly state: NodeState
   readonly audit: AuditLog
-  readonly evaluators: ReadonlySet<Evaluator>
+  readonly evaluators: ReadonlySet<ScriptEvaluator>
   /** True if the cluster was bootstrapped just now, so that it cannot have had a leader yet. */
-  readonly fresh: boolean
+  readonly isNewCluster: boolean
   readonly onStatus: (status: RaftStatus) => void
   readonly onConfiguration: () => void
 }
@@ -59,10 +59,10 @@ export class ActiveNode {
   readonly replica: Replica
   readonly supervisor: StateSupervisor
   readonly diskMonitor: DiskMonitor
-  readonly readExpiry: ExpiryBeforeReads
+  readonly expiryBeforeReads: ExpiryBeforeReads
   readonly #options: ActiveNodeOptions
   /** The last index of the Raft log when this process started. */
-  readonly #recoveredIndex: number
+  readonly #lastIndexAtStart: number
   /**
    * A cleanup function for each request to all members that still awaits responses. The function cancels the
    * request's timeout.
@@ -76,7 +76,7 @@ export class ActiveNode {
   constructor(options: ActiveNodeOptions) {
     this.#options = options
     this.replica = this.#createReplica()
-    this.#recoveredIndex = this.replica.status.lastIndex
+    this.#lastIndexAtStart = this.replica.status.lastIndex
     const { router, state, hub, space } = options
     const parts = { ...options, replica: this.replica }
     this.supervisor = new StateSupervisor({
@@ -91,7 +91,7 @@ export class ActiveNode {
       },
     })
     this.diskMonitor = new DiskMonitor(parts)
-    this.readExpiry = new ExpiryBeforeReads(parts)
+    this.expiryBeforeReads = new ExpiryBeforeReads(parts)
     this.#expiryProposer = new ExpiryProposer(parts)
     this.#leaderTasks = [
       this.#expiryProposer,
@@ -106,7 +106,11 @@ export class ActiveNode {
     const { members, load, router, state, hub, space, logger } = this.#options
     members.attachReplica(
       replica,
-      new OutdatedLogDetector({ ...this.#options, replica, renew: (cause) => this.#renewLogIdentity(cause) }),
+      new OutdatedLogDetector({
+        ...this.#options,
+        replica,
+        renewLogIdentity: (cause) => this.#renewLogIdentity(cause),
+      }),
     )
     supervisor.start()
     replica.start()
@@ -117,7 +121,7 @@ export class ActiveNode {
     })
     this.#addPeriodicTask(maintenanceIntervalMs, () => supervisor.tick())
     this.#addPeriodicTask(maintenanceIntervalMs, () => replica.machine?.maintain(space))
-    state.setLeaderClock(this.readExpiry)
+    state.setLeaderClock(this.expiryBeforeReads)
     for (const task of this.#leaderTasks) this.#addPeriodicTask(leaderTaskIntervalMs, () => void task.tick())
     this.#addPeriodicTask(watchTickIntervalMs, () =>
       hub.tick({
@@ -148,7 +152,7 @@ export class ActiveNode {
    * After it has lost its Raft log, it also refuses them until the cluster has accepted the new log.
    */
   get isClosed(): boolean {
-    return this.replica.status.rebuilding !== undefined || this.supervisor.closedBecause !== undefined
+    return this.replica.status.rebuilding !== undefined || this.supervisor.notServingReason !== undefined
   }
 
   async stop(): Promise<void> {
@@ -162,7 +166,7 @@ export class ActiveNode {
     const { settings, members, storage, logger } = this.#options
     const machine = storage.opened?.machine
     if (machine === undefined) return
-    const differingSections = configDifferences(settings, members.present, machine.catalog)
+    const differingSections = configDifferences(settings, members.currentMembers, machine.catalog)
     if (differingSections.length === 0) return
     logger.warn(
       `${differingSections.join(', ')} in the configuration file differ from the cluster's own state, which takes precedence: the file seeds a cluster ` +
@@ -187,7 +191,7 @@ export class ActiveNode {
     this.#logRepairs()
     return new Replica({
       ...this.#options,
-      onApplied: (commands) => this.#options.audit.logAppliedCommands(commands, this.#recoveredIndex),
+      onApplied: (commands) => this.#options.audit.logAppliedCommands(commands, this.#lastIndexAtStart),
       wal,
       machine: storage.opened?.machine,
       hardState,
@@ -196,7 +200,7 @@ export class ActiveNode {
         members.tick()
         this.#periodicTasks.tick(clock.monotonic())
       },
-      isAwaited: () => members.isAwaited,
+      needsEveryTick: () => members.needsEveryTick,
       upgradeRefusal: () => upgradeRefusal(this.#options.router.upgrade(this.replica)),
       disks: {
         isSlow: (peer) => this.diskMonitor.isSlow(peer),
@@ -204,14 +208,14 @@ export class ActiveNode {
       },
       heartbeatMs: settings.heartbeatMs,
       send: (to, message) => transport.send(to, message),
-      announce: (request) => this.#broadcastRequest(request),
-      clusterTime: (min) => view.nextEntryTime(members.present, min),
+      broadcastRequest: (request) => this.#broadcastRequest(request),
+      clusterTime: (min) => view.nextEntryTime(members.currentMembers, min),
       onStatus: (status) => {
         this.#options.onStatus(status)
         void this.#expiryProposer.tick()
       },
       onConfiguration: () => {
-        view.forgetNonMembers(members.present)
+        view.forgetNonMembers(members.currentMembers)
         members.configurationChanged()
         this.#options.onConfiguration()
         void this.#expiryProposer.tick()
@@ -220,14 +224,14 @@ export class ActiveNode {
       isFull: () => space.storageFullError(true) !== undefined,
       onSnapshotNeeded: (index) => this.supervisor.fetchSnapshot(index),
       install: (base) => this.supervisor.install(base),
-      onRebuilt: () => void this.#onLogAdmitted(),
+      onNewLogAdmitted: () => void this.#onLogAdmitted(),
     })
   }
 
   #broadcastRequest(request: PeerRequest): void {
     const { transport, members, clock } = this.#options
     const timeout = new AbortController()
-    const responses = members.newest
+    const responses = members.newestKnownMembers
       .filter(({ peer }) => peer !== transport.self && transport.isConnected(peer))
       .map(({ peer }) => transport.request(peer, request, { signal: timeout.signal }))
     const cancel = clock.after(broadcastTimeoutMs, () => timeout.abort())
@@ -261,10 +265,10 @@ export class ActiveNode {
       // The file `rebuilding` stays until the cluster has accepted this node's log. So the reason in that
       // file may come from an earlier start of the node.
       const isFromEarlierStart = rebuilding.hasEntries === true && !restored
-      const why = isFromEarlierStart
+      const rebuildReason = isFromEarlierStart
         ? `This still holds from an earlier start: ${rebuilding.why}`
         : rebuilding.why
-      if (!isNewMember) logger.warn(isSoleVoter ? why : `${why} ${learnerNotice}`)
+      if (!isNewMember) logger.warn(isSoleVoter ? rebuildReason : `${rebuildReason} ${learnerNotice}`)
     } else if (rebuilding !== undefined) {
       logger.warn(
         { event: logEvents.logLost, ...encodeRebuilding(rebuilding) },
@@ -284,7 +288,7 @@ export class ActiveNode {
   async #renewLogIdentity(cause: LogReplacement): Promise<void> {
     const { storage, router } = this.#options
     await storage.renewLogIdentity(cause)
-    this.replica.renewed()
+    this.replica.onLogIdentityRenewed()
     router.updateHello()
     router.sendStatus()
   }

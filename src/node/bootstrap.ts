@@ -40,24 +40,24 @@ export class Bootstrap {
     const { own, settings, storage, members, transport, clock } = deps
     this.#options = {
       own,
-      hasFirstKey: settings.firstSeed !== undefined,
+      hasDerivedKey: settings.firstSeed !== undefined,
       nodes: settings.nodes,
-      without: settings.bootstrapWithout,
+      excludedNodeIds: settings.bootstrapWithout,
       version: announcedVersion(settings),
       bootstrapState: () => storage.bootstrapState,
       membership: (joining) => members.membership(joining),
       errors: settings.bootstrapErrors ?? [],
-      compose: (ids, now, version) =>
-        composeBootstrapRecord(settings, ids, { now, version, clusterId: deps.drawClusterId?.() }),
+      composeRecord: (ids, now, version) =>
+        composeBootstrapRecord(settings, ids, { now, version, clusterId: deps.generateClusterId?.() }),
       clock,
       storeRecord: (bootstrapRecord) => this.#storeRecord(bootstrapRecord),
       join: (membership) => this.#join(membership),
       begin: () => this.#stopOnFailure(storage.finishBootstrap()),
       request: (peer, request) =>
         transport.request(peer, request, { signal: clock.timeout(requestTimeoutMs) }),
-      withNewKey: (peer) =>
+      findingForNewKey: (peer) =>
         initialKeyReplacedFinding(hostOf(settings), { ...own, peer, data: resolve(deps.data) }),
-      waiting: (wait) => {
+      onWaiting: (wait) => {
         this.#waitingFor = wait
       },
     }
@@ -70,9 +70,9 @@ export class Bootstrap {
 
   /**
    * Resolves when this node may start Raft, or with undefined if `stopped` returned true first. In the
-   * result, `fresh` is true if the cluster is so new that it cannot have had a leader.
+   * result, `isNewCluster` is true if the cluster is so new that it cannot have had a leader.
    */
-  async bootstrapOrJoin(stopped: () => boolean): Promise<{ readonly fresh: boolean } | undefined> {
+  async bootstrapOrJoin(isStopped: () => boolean): Promise<{ readonly isNewCluster: boolean } | undefined> {
     const { storage, settings, logger } = this.#deps
     const { bootstrapState } = storage
     for (const error of settings.bootstrapErrors ?? []) {
@@ -82,10 +82,10 @@ export class Bootstrap {
     }
     const isBootstrapping =
       bootstrapState.type === 'empty' || (bootstrapState.type === 'bootstrapped' && !bootstrapState.begun)
-    await runBootstrap(this.#options, stopped)
-    if (stopped()) return undefined
+    await runBootstrap(this.#options, isStopped)
+    if (isStopped()) return undefined
     this.#waitingFor = undefined
-    return { fresh: isBootstrapping && !this.#hasJoined }
+    return { isNewCluster: isBootstrapping && !this.#hasJoined }
   }
 
   /** Handles a peer's request of the bootstrap protocol. */

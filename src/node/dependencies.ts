@@ -21,7 +21,7 @@ export type NodeDependencies = Omit<StorageOptions, 'directory' | 'self' | 'onNo
   /** How often `freeBytes` is read, in milliseconds. By default that depends on the free space. */
   readonly spaceCheckMs?: number
   /** Generates the id of a cluster that this node bootstraps. By default the id is random. */
-  readonly drawClusterId?: () => string
+  readonly generateClusterId?: () => string
   /**
    * How many bytes of the Raft log are kept for members that lag. The default is in `repair/compaction.ts`.
    */

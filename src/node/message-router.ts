@@ -34,7 +34,7 @@ type MessageRouterDependencies = NodeParts & {
   /** Returns the name of the current leader, as far as this node knows. */
   readonly leader: () => string | undefined
   /** Returns undefined until this node has bootstrapped or joined a cluster. */
-  readonly participant: () => ActiveNodeParts | undefined
+  readonly getActiveNode: () => ActiveNodeParts | undefined
   /** Handles a peer's request of the bootstrap protocol. */
   readonly handleBootstrapRequest: (from: MemberId, request: BootstrapRequest) => Promise<PeerResponse>
   /** The reasons for which this node should be restarted. */
@@ -54,14 +54,14 @@ export class MessageRouter {
 
   constructor(deps: MessageRouterDependencies) {
     this.#deps = deps
-    const { view, members, participant, clock, logger } = deps
-    const offsets = () => {
-      const { clock, time } = view.clockOffsets(members.present)
+    const { view, members, getActiveNode, clock, logger } = deps
+    const readClockOffsets = () => {
+      const { clock, time } = view.clockOffsets(members.currentMembers)
       // Only the leader reports an offset of the cluster time, because only the leader writes that time into
       // log entries.
-      return { clock, time: participant()?.replica.raft.role === 'leader' ? time : undefined }
+      return { clock, time: getActiveNode()?.replica.raft.role === 'leader' ? time : undefined }
     }
-    this.#clockMonitor = new ClockMonitor({ offsets, clock, logger })
+    this.#clockMonitor = new ClockMonitor({ offsets: readClockOffsets, clock, logger })
   }
 
   /**
@@ -69,14 +69,14 @@ export class MessageRouter {
    * node cannot listen on its address.
    */
   async start(): Promise<void> {
-    const { transport, members, participant, logger } = this.#deps
+    const { transport, members, getActiveNode, logger } = this.#deps
     this.updateHello()
     // Set the peers before the node listens, because a peer that connects early would otherwise be refused as
     // a non-member.
     transport.setPeers(members.peers())
     await transport.start({
       message: (from, message, hello) => this.#handleMessage(from, message, hello),
-      progress: (from) => participant()?.replica.heard(from),
+      progress: (from) => getActiveNode()?.replica.recordContact(from),
       connected: (peer) => this.#onConnected(peer),
       disconnected: (peer, why) => {
         const closedBy = why.byUs ? 'this node' : 'the peer or the network'
@@ -84,7 +84,7 @@ export class MessageRouter {
           { peer: members.name(peer), ...why },
           `peer disconnected: ${closedBy} closed the connection`,
         )
-        participant()?.replica.disconnected(peer, why)
+        getActiveNode()?.replica.disconnected(peer, why)
       },
       request: (from, request) => this.#handleRequest(from, request),
       refused: (peer, reason) => {
@@ -112,8 +112,8 @@ export class MessageRouter {
 
   /** The status message of this node; undefined until it has bootstrapped or joined a cluster. */
   get status(): StatusMessage | undefined {
-    const { own, storage, members, view, space, participant, livenessFailures, clock, load } = this.#deps
-    const activeNode = participant()
+    const { own, storage, members, view, space, getActiveNode, livenessFailures, clock, load } = this.#deps
+    const activeNode = getActiveNode()
     if (activeNode === undefined) return undefined
     const { replica, supervisor, diskMonitor } = activeNode
     const { role, term, commitIndex, identity, isStateLost, aheadOf } = replica.status
@@ -155,9 +155,9 @@ export class MessageRouter {
       http: own.http,
       p2p: own.p2p,
       ...upgradeStatus(this.#deps.settings, replica.commandVersion),
-      configurationIndex: members.index,
+      configurationIndex: members.committedConfigurationIndex,
       log: identity,
-      repairing: isStateLost || supervisor.closedBecause !== undefined,
+      repairing: isStateLost || supervisor.notServingReason !== undefined,
       last: lastEntry,
       ...(memberAhead !== undefined && isName(memberAhead) && { witness: memberAhead }),
       ...(machine === undefined && { stateless: true }),
@@ -186,10 +186,10 @@ export class MessageRouter {
     // version in such a record is not the version with which the cluster was first bootstrapped.
     const isRecovered = bootstrapRecord?.stores.length === 0
     return describeUpgrade({
-      members: members.newest,
-      inUse: replica.commandVersion,
+      members: members.newestKnownMembers,
+      versionInUse: replica.commandVersion,
       bootstrapVersion: isRecovered ? undefined : bootstrapRecord?.commandVersion,
-      configurationIndex: members.index,
+      configurationIndex: members.committedConfigurationIndex,
       hasLeader: replica.raft.leader !== undefined,
       status: (peer) => (peer === self ? this.status : status(peer)),
     })
@@ -201,7 +201,7 @@ export class MessageRouter {
    */
   sendStatusIfDue(): void {
     this.#clockMonitor.tick()
-    this.#deps.view.compareClocks(this.#deps.members.present)
+    this.#deps.view.compareClocks(this.#deps.members.currentMembers)
     const { status } = this
     if (status === undefined) return
     const { clock, time, freeBytes, ...stableFields } = status
@@ -238,19 +238,19 @@ export class MessageRouter {
   }
 
   #onConnected(peer: MemberId): void {
-    const { transport, members, participant, logger } = this.#deps
+    const { transport, members, getActiveNode, logger } = this.#deps
     logger.info({ peer: members.name(peer) }, 'peer connected')
     this.#deps.diagnosis.connected(peer)
     members.connected(peer)
     const { status } = this
     if (status === undefined) return
-    participant()?.replica.connected(peer)
+    getActiveNode()?.replica.connected(peer)
     transport.send(peer, status)
   }
 
   #handleMessage(from: MemberId, message: PeerMessage, hello: Hello): void {
-    const { members, view, participant, logger } = this.#deps
-    const activeNode = participant()
+    const { members, view, getActiveNode, logger } = this.#deps
+    const activeNode = getActiveNode()
     if (activeNode === undefined) return
     const { replica, supervisor, diskMonitor } = activeNode
     members.onMessage(from, message, hello)
@@ -259,14 +259,18 @@ export class MessageRouter {
         replica.step(message.message, hello)
         return
       case 'forward':
-        if (message.batch.peer === from) replica.forwarded(from, message, hello)
+        if (message.batch.peer === from) replica.onForwardedCommands(from, message, hello)
         else logger.warn({ peer: members.name(from) }, 'dropped commands sent in the name of another node')
         return
       case 'traced':
-        replica.traced(from, { incarnation: message.boot, number: message.number, trace: message.trace })
+        replica.onTraceAnnouncement(from, {
+          incarnation: message.boot,
+          number: message.number,
+          trace: message.trace,
+        })
         return
       case 'forwardRefused':
-        replica.forwardRefused({ from, ...message })
+        replica.onForwardRefused({ from, ...message })
         return
       case 'status':
         view.onStatus(from, message, replica.status)
@@ -278,7 +282,7 @@ export class MessageRouter {
         members.onAnnouncement(from, message)
         return
       case 'transferLeadership': {
-        const target = members.present.find((member) => member.id === message.to)
+        const target = members.currentMembers.find((member) => member.id === message.to)
         if (target !== undefined) replica.transferLeadership(target.peer)
         return
       }
@@ -288,7 +292,7 @@ export class MessageRouter {
   }
 
   #isMember(from: MemberId): boolean {
-    return this.#deps.members.newest.some(({ peer }) => peer === from)
+    return this.#deps.members.newestKnownMembers.some(({ peer }) => peer === from)
   }
 
   async #handleRequest(from: MemberId, request: PeerRequest): Promise<PeerResponse> {
@@ -301,7 +305,7 @@ export class MessageRouter {
         return { type: 'usage', ...this.#deps.usage() }
       case 'readAhead':
         if (!this.#isMember(from)) return { type: 'refused', reason: 'Only members may announce a delete' }
-        await this.#deps.participant()?.replica.machine?.costs.readAhead(request.ranges)
+        await this.#deps.getActiveNode()?.replica.machine?.costs.readAhead(request.ranges)
         return { type: 'done' }
       case 'holdSnapshot':
       case 'sendChunk':
@@ -318,8 +322,8 @@ export class MessageRouter {
    * still connect for a while.
    */
   async #handleSnapshotRequest(from: MemberId, request: SnapshotRequest): Promise<PeerResponse> {
-    const { own, participant } = this.#deps
-    const supervisor = participant()?.supervisor
+    const { own, getActiveNode } = this.#deps
+    const supervisor = getActiveNode()?.supervisor
     if (supervisor === undefined || !this.#isMember(from)) {
       return { type: 'refused', reason: `${own.id} sends snapshots only to members that it knows` }
     }

@@ -46,18 +46,20 @@ export class ElectionCounter {
  */
 export function gatherMetrics(
   parts: NodeParts,
-  active: ActiveNode | undefined,
-  roles: ElectionCounter,
+  activeNode: ActiveNode | undefined,
+  electionCounter: ElectionCounter,
   time: number,
 ): NodeMetrics {
   const { transport, storage, view, space, hub, name } = parts
-  const members = parts.members.present
-  const { replica, supervisor, diskMonitor } = active ?? {}
+  const members = parts.members.currentMembers
+  const { replica, supervisor, diskMonitor } = activeNode ?? {}
   const { outboxes, ...counters } = transport.counters()
   const repairs = storage.recentRepairs
   return {
     raft:
-      replica === undefined ? undefined : { ...raftStats(replica, members, transport.self), ...roles.counts },
+      replica === undefined
+        ? undefined
+        : { ...raftStats(replica, members, transport.self), ...electionCounter.counts },
     log: logStats(storage),
     network: {
       ...counters,

@@ -204,7 +204,7 @@ export class NodeState implements LocalState {
     size: Size,
   ): Promise<ConsistentRead<ItemTypeForQuery<Size>>> {
     try {
-      await this.settle()
+      await this.expireOverdueKeys()
       const read = await this.#requireMachine().reads.openRead(ranges, size)
       return {
         revision: read.revision,
@@ -238,7 +238,7 @@ export class NodeState implements LocalState {
   /**
    * Expires all keys that are overdue by the leader's time, so that a scan of all keys returns none of them.
    */
-  async settle(): Promise<void> {
+  async expireOverdueKeys(): Promise<void> {
     const { leaderTime } = this.#leaderClock
     if (this.#hasDueLease) await this.#leaderClock.advanceLogTimeTo(leaderTime)
     const machine = this.#requireMachine()

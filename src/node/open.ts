@@ -41,7 +41,7 @@ export async function openNode(options: OpenOptions): Promise<Node> {
     transport: new Libp2pTransport({ key, listen, hello, initialPeerKeys: settings.initialPeerKeys }),
     environment: {
       random: Math.random,
-      worked: () => performance.eventLoopUtilization().active,
+      eventLoopBusyMs: () => performance.eventLoopUtilization().active,
     },
     clock: systemClock(),
     freeBytes: async () => {

@@ -16,7 +16,7 @@ type OwnDiagnosisOptions = NodeParts & {
   /**
    * Returns what the bootstrap is waiting for; undefined once the node has bootstrapped or joined a cluster.
    */
-  readonly bootstrap: () => BootstrapWait | undefined
+  readonly bootstrapWait: () => BootstrapWait | undefined
   /** Returns this node's status message; undefined until the node has bootstrapped or joined a cluster. */
   readonly ownStatus: () => StatusMessage | undefined
   readonly progress: () => Pick<
@@ -54,9 +54,9 @@ export class OwnDiagnosis {
    */
   readonly #contacts = new Map<
     MemberId,
-    { readonly how: keyof typeof rememberContactMs; readonly until: number }
+    { readonly contactKind: keyof typeof rememberContactMs; readonly expiresAt: number }
   >()
-  readonly #refusals = new Map<MemberId, { readonly refusal: RefusalByPeer; readonly until: number }>()
+  readonly #refusals = new Map<MemberId, { readonly refusal: RefusalByPeer; readonly expiresAt: number }>()
   readonly #findingLog: FindingLog
   /**
    * When this node last lost its leader or gained a connection to a member. The grace period for an election
@@ -94,7 +94,7 @@ export class OwnDiagnosis {
         data: resolve(data),
       }
     }
-    const ownMember = members.newest.find(({ peer }) => peer === self)
+    const ownMember = members.newestKnownMembers.find(({ peer }) => peer === self)
     return { ...reportOf(ownMember, status), clusterId: bootstrapState.bootstrapRecord.clusterId }
   }
 
@@ -116,7 +116,7 @@ export class OwnDiagnosis {
   }
 
   refusedByPeer(peer: MemberId, refusal: RefusalByPeer): void {
-    this.#refusals.set(peer, { refusal, until: this.#options.clock.monotonic() + rememberRefusalMs })
+    this.#refusals.set(peer, { refusal, expiresAt: this.#options.clock.monotonic() + rememberRefusalMs })
   }
 
   /** Records that a peer has contacted this node, and was either refused or had no data. */
@@ -124,8 +124,8 @@ export class OwnDiagnosis {
     const { settings, clock } = this.#options
     if (settings.nodes.some((node) => node.peer === peer)) {
       this.#contacts.set(peer, {
-        how: contactKind,
-        until: clock.monotonic() + rememberContactMs[contactKind],
+        contactKind: contactKind,
+        expiresAt: clock.monotonic() + rememberContactMs[contactKind],
       })
     }
   }
@@ -133,15 +133,15 @@ export class OwnDiagnosis {
   /** Call this about every second. */
   tick(): void {
     const now = this.#options.clock.monotonic()
-    for (const [peer, { until }] of this.#refusals) if (until <= now) this.#refusals.delete(peer)
+    for (const [peer, { expiresAt }] of this.#refusals) if (expiresAt <= now) this.#refusals.delete(peer)
     const isNewPod = this.#host.type === 'kubernetes' && !this.#hasHadLeader
     this.#findingLog.update(this.findings, now, { isNewPod })
   }
 
   #gatherFacts(): Facts {
     const { own, data, settings, members, clock, electionMs, progress } = this.#options
-    const bootstrap = this.#options.bootstrap()
-    const knownMembers = members.newest
+    const bootstrapWait = this.#options.bootstrapWait()
+    const knownMembers = members.newestKnownMembers
     const listedMembers = settings.nodes.map((node) => ({
       ...node,
       voter: true,
@@ -154,7 +154,7 @@ export class OwnDiagnosis {
       host: this.#host,
       members: diagnosedMembers.map((member) => this.#memberFacts(member)),
       nonMemberNodes: this.#unknownNodes(diagnosedMembers),
-      bootstrap,
+      bootstrap: bootstrapWait,
       exclusion: members.exclusion,
       hadTimeForElection:
         clock.monotonic() - this.#electionGraceStartedAt >=
@@ -167,7 +167,8 @@ export class OwnDiagnosis {
     const { settings, clock } = this.#options
     return settings.nodes.flatMap((node) => {
       const contact = this.#contacts.get(node.peer)
-      const contactKind = contact !== undefined && clock.monotonic() < contact.until ? contact.how : undefined
+      const contactKind =
+        contact !== undefined && clock.monotonic() < contact.expiresAt ? contact.contactKind : undefined
       if (contactKind === 'empty' || members.some(({ id }) => id === node.id)) return []
       return [{ ...node, data: this.#host.directories?.[node.id], wasRefused: contactKind === 'refused' }]
     })

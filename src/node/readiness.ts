@@ -12,7 +12,7 @@ type ReadinessOptions = NodeParts & {
   /** Returns the findings of the diagnosis. While the node cannot serve, the first finding says why. */
   readonly findings: () => readonly Finding[]
   /** Returns undefined until the node has bootstrapped or joined a cluster. */
-  readonly active: () => ActiveNode | undefined
+  readonly getActiveNode: () => ActiveNode | undefined
 }
 
 export class Readiness {
@@ -30,9 +30,9 @@ export class Readiness {
 
   /** See `NodeApi.hasCaughtUp`. */
   get hasCaughtUp(): boolean {
-    const { members, storage, active } = this.#options
+    const { members, storage, getActiveNode } = this.#options
     if (members.isClosed) return false
-    return this.#hasCaughtUpSinceStart || (active() !== undefined && !storage.catchingUpMarker.isSet)
+    return this.#hasCaughtUpSinceStart || (getActiveNode() !== undefined && !storage.catchingUpMarker.isSet)
   }
 
   /**
@@ -40,7 +40,7 @@ export class Readiness {
    * replica.
    */
   get hasJoined(): boolean {
-    const activeNode = this.#options.active()
+    const activeNode = this.#options.getActiveNode()
     return activeNode !== undefined && this.#hasCaughtUpSinceStart && !this.#awaitsPromotion(activeNode)
   }
 
@@ -49,7 +49,7 @@ export class Readiness {
    * separately.
    */
   get isReady(): boolean {
-    const activeNode = this.#options.active()
+    const activeNode = this.#options.getActiveNode()
     const acceptsRequests =
       activeNode !== undefined && !activeNode.isClosed && !this.#options.members.isClosed
     return acceptsRequests && activeNode.replica.raft.leader !== undefined && this.hasJoined
@@ -61,7 +61,7 @@ export class Readiness {
   }
 
   /** Resolves when `catchUp` no longer writes to the data directory. Never rejects. */
-  get idle(): Promise<void> | undefined {
+  get pendingDiskWrite(): Promise<void> | undefined {
     return this.#catchUpMarkerRemoval
   }
 
@@ -137,7 +137,7 @@ export class Readiness {
   }
 
   #requireActive(): ActiveNode {
-    const activeNode = this.#options.active()
+    const activeNode = this.#options.getActiveNode()
     if (activeNode === undefined) throw this.#notReadyError()
     return activeNode
   }

@@ -25,16 +25,16 @@ export type PeerMessage =
    * message.
    */
   | { readonly type: 'forward'; readonly attempt: number; readonly batch: CommandBatch }
-  | Replaced<Tagged<'forwardRefused', typeof forwardRefusedShape>, { after: number | undefined }>
-  | Tagged<'traced', typeof tracedShape>
+  | Replaced<TaggedMessage<'forwardRefused', typeof forwardRefusedShape>, { after: number | undefined }>
+  | TaggedMessage<'traced', typeof tracedShape>
   | StatusMessage
-  | Tagged<'members', typeof membersShape>
-  | Tagged<'transferLeadership', typeof transferShape>
+  | TaggedMessage<'members', typeof membersShape>
+  | TaggedMessage<'transferLeadership', typeof transferShape>
 
 /** A message whose fields come from a schema. On the wire, one byte before the fields encodes the `type`. */
-type Tagged<Tag, Shape extends Schema> = { readonly type: Tag } & Static<Shape>
+type TaggedMessage<Tag, Shape extends Schema> = { readonly type: Tag } & Static<Shape>
 
-export type StatusMessage = Tagged<'status', typeof statusShape>
+export type StatusMessage = TaggedMessage<'status', typeof statusShape>
 
 export type DiskReport = NonNullable<StatusMessage['disk']>
 

@@ -27,7 +27,7 @@ export type ElectionOptions = {
    * True if the cluster was just bootstrapped. It has never had a leader, so the first election need not wait
    * for a timeout.
    */
-  readonly fresh?: boolean
+  readonly isNewCluster?: boolean
 }
 
 /**
@@ -40,7 +40,7 @@ export type VoteResult = 'open' | 'campaign' | 'won' | 'lost'
 type Candidacy = {
   readonly role: 'preCandidate' | 'candidate'
   readonly term: number
-  readonly answers: Map<MemberId, boolean>
+  readonly votesByMember: Map<MemberId, boolean>
 }
 
 /**
@@ -69,7 +69,7 @@ export class Election {
   /**
    * The tick at which this replica starts a pre-vote, unless it first hears from a leader or grants a vote.
    */
-  #timeoutAt = 0
+  #electionTimeoutAt = 0
   /**
    * The tick at which this replica last heard from a leader. A starting process assumes that it has just
    * heard from one, because it may have done so before its restart (rule 11). Undefined once this replica
@@ -77,7 +77,7 @@ export class Election {
    */
   #leaderHeardAt: number | undefined = 0
   /** This replica starts no pre-vote before this tick, because another replica campaigns. */
-  #deferredUntil = 0
+  #campaignDeferredUntil = 0
   #failover: Failover | undefined
   /**
    * The leader whose connections have closed. Until the next election timeout, this replica expects no vote
@@ -94,8 +94,8 @@ export class Election {
     const { voters } = log
     if (!voters.includes(options.self)) return
     // A sole voter has no other leader to wait for.
-    if (voters.length === 1) this.#timeoutAt = 1
-    if (options.fresh === true) this.#beginFailover(undefined, 0)
+    if (voters.length === 1) this.#electionTimeoutAt = 1
+    if (options.isNewCluster === true) this.#beginFailover(undefined, 0)
   }
 
   /** The role of this replica while it does not lead. */
@@ -110,9 +110,9 @@ export class Election {
    * `startPreVote()` now. If the caller does not, the next chance comes after another timeout.
    */
   tick(now: number): 'pre-vote' | 'wait' {
-    if (now < this.#deferredUntil) return 'wait'
+    if (now < this.#campaignDeferredUntil) return 'wait'
     const failover = this.#failover
-    if (now >= this.#timeoutAt) {
+    if (now >= this.#electionTimeoutAt) {
       this.#failover = undefined
       this.#disconnectedLeader = undefined
     } else if (failover !== undefined && now >= failover.dueAt && this.role !== 'candidate') {
@@ -129,16 +129,18 @@ export class Election {
   }
 
   /** The tick at which this replica starts its next pre-vote, if no other event comes first. */
-  get dueAt(): number {
+  get nextPreVoteAt(): number {
     const failoverAt =
-      this.#failover === undefined || this.role === 'candidate' ? this.#timeoutAt : this.#failover.dueAt
-    return Math.max(this.#deferredUntil, Math.min(this.#timeoutAt, failoverAt))
+      this.#failover === undefined || this.role === 'candidate'
+        ? this.#electionTimeoutAt
+        : this.#failover.dueAt
+    return Math.max(this.#campaignDeferredUntil, Math.min(this.#electionTimeoutAt, failoverAt))
   }
 
   #restartTimeout(now: number): void {
     const { electionTicks, random } = this.#options
     const timeoutTicks = electionTicks * (1 + Math.max(0, this.#leaderlessTerms - timeoutBackoff.afterTerms))
-    this.#timeoutAt = now + timeoutTicks + Math.floor((random() * timeoutTicks) / 2)
+    this.#electionTimeoutAt = now + timeoutTicks + Math.floor((random() * timeoutTicks) / 2)
   }
 
   /**
@@ -152,9 +154,9 @@ export class Election {
     )
   }
 
-  #beginFailover(lostLeader: MemberId | undefined, now: number): void {
+  #beginFailover(disconnectedLeader: MemberId | undefined, now: number): void {
     this.#leaderHeardAt = undefined
-    this.#disconnectedLeader = lostLeader
+    this.#disconnectedLeader = disconnectedLeader
     this.#failover = { attempt: 0, dueAt: now + this.#failoverDelay(0) }
   }
 
@@ -188,8 +190,8 @@ export class Election {
    * Records a message from the leader of this term. That restarts the election timer, cancels a fast
    * failover, and ends the wait for another replica's campaign.
    */
-  heardLeader(now: number): void {
-    this.#deferredUntil = now
+  recordLeaderContact(now: number): void {
+    this.#campaignDeferredUntil = now
     this.#leaderHeardAt = now
     this.#leaderlessTerms = 0
     this.#failover = undefined
@@ -203,11 +205,11 @@ export class Election {
    * the lowest id does. The other voters may not have noticed the loss yet, and may refuse. So this pre-vote
    * does not use up one of the scheduled attempts.
    */
-  lostLeader(leader: MemberId, now: number): 'pre-vote' | 'wait' {
+  onLeaderDisconnected(leader: MemberId, now: number): 'pre-vote' | 'wait' {
     // Cancel any delay that an earlier campaign of another replica has imposed. That delay ends at the same
     // tick on all followers. They would all campaign at that tick instead of one after the other, and split
     // the vote.
-    this.#deferredUntil = now
+    this.#campaignDeferredUntil = now
     this.#beginFailover(leader, now)
     return this.#failoverOrder[0] === this.#options.self ? 'pre-vote' : 'wait'
   }
@@ -216,7 +218,7 @@ export class Election {
    * Records that this replica has lost its quorum as leader. It knows of no other leader, so it grants votes
    * at once.
    */
-  lostQuorum(): void {
+  onQuorumLost(): void {
     this.#leaderHeardAt = undefined
   }
 
@@ -227,12 +229,12 @@ export class Election {
    * each would grant the other's and then campaign against it. So the replica with the larger id abandons its
    * own pre-vote.
    */
-  grantedPreVote(to: MemberId, now: number): void {
-    if (this.role === 'preCandidate' && to < this.#options.self) this.#candidacy = undefined
+  onPreVoteGranted(candidate: MemberId, now: number): void {
+    if (this.role === 'preCandidate' && candidate < this.#options.self) this.#candidacy = undefined
     this.deferCampaign(now)
   }
 
-  grantedVote(now: number): void {
+  onVoteGranted(now: number): void {
     this.deferCampaign(now)
     this.#restartTimeout(now)
   }
@@ -242,7 +244,7 @@ export class Election {
    * replica just after it has won.
    */
   deferCampaign(now: number): void {
-    this.#deferredUntil = now + this.#options.deferTicks
+    this.#campaignDeferredUntil = now + this.#options.deferTicks
   }
 
   /**
@@ -251,7 +253,7 @@ export class Election {
    * disk is probably just as slow.
    */
   extendDeferral(now: number): void {
-    if (now < this.#deferredUntil) this.deferCampaign(now)
+    if (now < this.#campaignDeferredUntil) this.deferCampaign(now)
   }
 
   // ── this replica's attempt ───────────────────────────────────────────────────────────────────────────────────
@@ -264,7 +266,7 @@ export class Election {
     this.#candidacy = {
       role: 'preCandidate',
       term,
-      answers: this.#initialVotes().set(this.#options.self, true),
+      votesByMember: this.#initialVotes().set(this.#options.self, true),
     }
     return this.#tallyVotes(this.#candidacy)
   }
@@ -275,7 +277,7 @@ export class Election {
    */
   campaign(term: number, now: number): void {
     this.#restartTimeout(now)
-    this.#candidacy = { role: 'candidate', term, answers: this.#initialVotes() }
+    this.#candidacy = { role: 'candidate', term, votesByMember: this.#initialVotes() }
   }
 
   /**
@@ -291,23 +293,23 @@ export class Election {
     const candidacy = this.#candidacy
     if (candidacy?.role !== (preVote ? 'preCandidate' : 'candidate') || candidacy.term !== askedTerm)
       return 'open'
-    candidacy.answers.set(from, granted)
+    candidacy.votesByMember.set(from, granted)
     return this.#tallyVotes(candidacy)
   }
 
-  #tallyVotes({ role, answers }: Candidacy): VoteResult {
-    const result = tally(this.#log.voters, answers)
+  #tallyVotes({ role, votesByMember }: Candidacy): VoteResult {
+    const result = tally(this.#log.voters, votesByMember)
     return result === 'won' && role === 'preCandidate' ? 'campaign' : result
   }
 
   /** Ends this replica's candidacy, because it now follows a leader or waits for one. */
-  follow(now: number): void {
+  becomeFollower(now: number): void {
     this.#candidacy = undefined
     this.#restartTimeout(now)
   }
 
   /** Ends this replica's candidacy and any failover, because it has become leader. */
-  lead(): void {
+  becomeLeader(): void {
     this.#leaderlessTerms = 0
     this.#candidacy = undefined
     this.#failover = undefined

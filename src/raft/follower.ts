@@ -19,14 +19,14 @@ export type LogMessage = Extract<Message, { type: 'append' | 'heartbeat' | 'comm
 
 type FollowerParts = {
   readonly log: Log
-  readonly feed: StateFeed
-  readonly vote: Pick<TermAndVote, 'term' | 'rebuilding'>
+  readonly stateFeed: StateFeed
+  readonly termAndVote: Pick<TermAndVote, 'term' | 'rebuilding'>
   /**
-   * `send` queues a message that may be sent at once. `promise` queues an acknowledgement, which is sent only
+   * `send` queues a message that may be sent at once. `sendAfterSave` queues an acknowledgement, which is sent only
    * after the acknowledged entries are on disk (see `Outbox`).
    */
   readonly send: (to: MemberId, body: MessageBody) => void
-  readonly promise: (to: MemberId, body: MessageBody) => void
+  readonly sendAfterSave: (to: MemberId, body: MessageBody) => void
 }
 
 /** Handles the leader's messages. The follower acknowledges entries only after they are durable. */
@@ -48,9 +48,9 @@ export class Follower {
 
   /** Handles a message from the leader of the current term. */
   step(message: LogMessage): void {
-    const { log, vote, send } = this.#parts
+    const { log, termAndVote, send } = this.#parts
     if (message.type !== 'commit') {
-      if (!mayAnswerAfterLogLoss(vote.rebuilding, message.since)) return
+      if (!mayAnswerAfterLogLoss(termAndVote.rebuilding, message.since)) return
       if (this.#matchWithLeader?.term !== message.term)
         this.#matchWithLeader = { term: message.term, index: 0 }
     }
@@ -75,37 +75,43 @@ export class Follower {
   }
 
   /** Tells the leader of the current term that a snapshot up to `index` is installed. */
-  installed(leader: MemberId, index: number): void {
-    const { vote, promise } = this.#parts
-    if (this.#matchWithLeader?.term === vote.term) promise(leader, { type: 'appended', matchIndex: index })
+  onSnapshotInstalled(leader: MemberId, index: number): void {
+    const { termAndVote, sendAfterSave } = this.#parts
+    if (this.#matchWithLeader?.term === termAndVote.term)
+      sendAfterSave(leader, { type: 'appended', matchIndex: index })
   }
 
   /**
    * Appends the entries. Returns the index up to which the message proves that the two logs are equal, or 0.
    */
   #onAppend(message: Extract<Message, { type: 'append' }>): number {
-    const { log, feed, send, promise } = this.#parts
+    const { log, stateFeed, send, sendAfterSave } = this.#parts
     const { entries, prevIndex, prevTerm } = message
     // Ignore the entries while a snapshot is about to be installed, because the snapshot may replace the
     // whole log. The leader sends the entries again after its next heartbeat.
-    if (feed.isSnapshotPending) return 0
+    if (stateFeed.isSnapshotPending) return 0
     // Backpressure: a follower that lags in applying neither appends nor responds. The leader retries after a
     // heartbeat, and by then more of the log is applied.
-    const lagsInApplying = !feed.isStateLost && log.lagsInApplying(this.#maxUnappliedBytes)
+    const lagsInApplying = !stateFeed.isStateLost && log.lagsInApplying(this.#maxUnappliedBytes)
     if (entries.length > 0 && lagsInApplying) return 0
-    const hint = log.appendFromLeader(prevIndex, prevTerm, entries)
-    if (hint !== undefined) {
-      send(message.from, { type: 'appendRejected', prevIndex, hintIndex: hint.index, hintTerm: hint.term })
+    const matchHint = log.appendFromLeader(prevIndex, prevTerm, entries)
+    if (matchHint !== undefined) {
+      send(message.from, {
+        type: 'appendRejected',
+        prevIndex,
+        hintIndex: matchHint.index,
+        hintTerm: matchHint.term,
+      })
       return 0
     }
     const matchIndex = Math.min(entries.at(-1)?.index ?? prevIndex, log.lastIndex)
-    promise(message.from, { type: 'appended', matchIndex })
+    sendAfterSave(message.from, { type: 'appended', matchIndex })
     return matchIndex
   }
 
   #onSnapshotNeeded(leader: MemberId, index: number): void {
-    const { log, feed, promise } = this.#parts
-    if (log.commitIndex >= index) promise(leader, { type: 'appended', matchIndex: index })
-    else feed.requestSnapshot(index)
+    const { log, stateFeed, sendAfterSave } = this.#parts
+    if (log.commitIndex >= index) sendAfterSave(leader, { type: 'appended', matchIndex: index })
+    else stateFeed.requestSnapshot(index)
   }
 }

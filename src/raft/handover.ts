@@ -11,8 +11,8 @@ type HandoverOptions = { readonly self: MemberId; readonly disks?: PeerDisks | u
 
 type HandoverParts = {
   readonly log: Log
-  readonly feed: Pick<StateFeed, 'isStateLost'>
-  readonly outbox: Pick<Outbox, 'stalled'>
+  readonly stateFeed: Pick<StateFeed, 'isStateLost'>
+  readonly outbox: Pick<Outbox, 'isSaveStalled'>
 }
 
 export class Handover {
@@ -29,7 +29,7 @@ export class Handover {
    * configuration has removed it (thesis 4.2.2).
    */
   get isDue(): boolean {
-    return this.#parts.outbox.stalled || this.#cannotServe()
+    return this.#parts.outbox.isSaveStalled || this.#cannotServe()
   }
 
   /**
@@ -39,23 +39,24 @@ export class Handover {
    */
   tick(
     leadership: Leadership,
-    { now, inTime }: { readonly now: number; readonly inTime: boolean },
+    { now, hasNotTimedOut }: { readonly now: number; readonly hasNotTimedOut: boolean },
   ): 'lead' | 'step-down' {
     const forcedSuccessor = leadership.forcedSuccessor(now)
     if (this.#waitsForDisk(leadership, now) || (!this.isDue && forcedSuccessor === undefined)) return 'lead'
-    if (!inTime) return 'step-down'
-    if (leadership.transferring) return 'lead'
-    const successor = forcedSuccessor ?? this.#fasterSuccessor(leadership, now) ?? leadership.successor(now)
+    if (!hasNotTimedOut) return 'step-down'
+    if (leadership.isTransferring) return 'lead'
+    const successor =
+      forcedSuccessor ?? this.#fasterSuccessor(leadership, now) ?? leadership.bestSuccessor(now)
     if (successor === undefined) return 'step-down'
     leadership.transferTo(successor, now, { isForced: forcedSuccessor !== undefined })
     return 'lead'
   }
 
   #cannotServe(): boolean {
-    const { log, feed } = this.#parts
+    const { log, stateFeed } = this.#parts
     const isVoter = log.member(this.#options.self)?.voter === true
     const isRemoved = !isVoter && log.configuration.index <= log.commitIndex
-    return isRemoved || feed.isStateLost
+    return isRemoved || stateFeed.isStateLost
   }
 
   /**
@@ -64,13 +65,13 @@ export class Handover {
    */
   #waitsForDisk(leadership: Leadership, now: number): boolean {
     const { log, outbox } = this.#parts
-    if (!outbox.stalled || this.#cannotServe()) return false
+    if (!outbox.isSaveStalled || this.#cannotServe()) return false
     if (log.voters.every((voter) => voter === this.#options.self)) return true
-    return leadership.successor(now) !== undefined && this.#fasterSuccessor(leadership, now) === undefined
+    return leadership.bestSuccessor(now) !== undefined && this.#fasterSuccessor(leadership, now) === undefined
   }
 
   #fasterSuccessor(leadership: Leadership, now: number): MemberId | undefined {
-    if (!this.#parts.outbox.stalled) return undefined
-    return leadership.successor(now, (peer) => this.#options.disks?.isFaster(peer) ?? true)
+    if (!this.#parts.outbox.isSaveStalled) return undefined
+    return leadership.bestSuccessor(now, (peer) => this.#options.disks?.isFaster(peer) ?? true)
   }
 }

@@ -16,7 +16,7 @@ export type LeadershipOptions = {
   /** The tick at which leadership began. */
   readonly now: number
   /** True if this replica became leader through a leadership transfer. */
-  readonly isHandedOver: boolean
+  readonly isElectedByTransfer: boolean
   /**
    * A follower that is silent for this many ticks no longer counts towards the leader's quorum
    * (check-quorum).
@@ -35,12 +35,12 @@ export type LeadershipOptions = {
   readonly answerRead: (read: PendingRead, index: number | undefined) => void
 }
 
-type Transfer = {
+type TransferInProgress = {
   readonly to: MemberId
-  readonly since: number
+  readonly startedAt: number
   /** If true, the leader sends `timeoutNow` at once, even if the successor lacks uncommitted entries. */
   readonly isForced: boolean
-  isNotified: boolean
+  hasSentTimeoutNow: boolean
 }
 
 /**
@@ -65,7 +65,7 @@ export class Leadership {
   readonly #readRounds = new ReadRounds()
   #voters: readonly MemberId[] = []
   #members: ReadonlyMap<MemberId, Member> = new Map()
-  #transfer: Transfer | undefined
+  #transfer: TransferInProgress | undefined
   #ticksSinceHeartbeat = 0
   /**
    * The followers that answered the last heartbeat round first, and so formed its quorum. To save messages, a
@@ -76,7 +76,7 @@ export class Leadership {
    * The voters that have not been sent the current heartbeat round. They get it at the next tick, unless the
    * round is confirmed by then.
    */
-  #votersNotYetAsked: readonly MemberId[] = []
+  #votersNotSentCurrentRound: readonly MemberId[] = []
   #fetchRequests: FetchRequest[] = []
   /** True once an entry of this term is committed. Only then is the commit index up to date (thesis 6.4). */
   #hasCommittedInTerm = false
@@ -86,16 +86,16 @@ export class Leadership {
    */
   #matchIndexSum = 0
   /** The last tick at which all entries were committed, or at which the log of a voter had grown. */
-  #progressedAt: number
+  #lastProgressTick: number
 
   constructor(options: LeadershipOptions) {
     this.#options = options
     this.#log = options.log
-    this.#progressedAt = options.now
+    this.#lastProgressTick = options.now
     this.configurationChanged(options.now)
   }
 
-  get transferring(): boolean {
+  get isTransferring(): boolean {
     return this.#transfer !== undefined
   }
 
@@ -143,10 +143,10 @@ export class Leadership {
 
   /** Forgets each removed member that has been told of its removal, or that no longer responds. */
   #dropRemovedMembers(now: number): void {
-    for (const [peer, { removedAtIndex, sentCommit, heardAt, isDisconnected }] of this.#progress) {
+    for (const [peer, { removedAtIndex, sentCommitIndex, heardAt, isDisconnected }] of this.#progress) {
       if (removedAtIndex === undefined) continue
       const isSilent = isDisconnected || now - heardAt >= this.#options.electionTicks
-      if (sentCommit >= removedAtIndex || isSilent) this.#progress.delete(peer)
+      if (sentCommitIndex >= removedAtIndex || isSilent) this.#progress.delete(peer)
     }
   }
 
@@ -163,12 +163,16 @@ export class Leadership {
   }
 
   /** The next tick at which the leader has work to do, if no other event comes first. */
-  dueAt(now: number): number {
+  nextWorkAt(now: number): number {
     const { commitIndex, lastIndex } = this.#log
-    if (this.#transfer !== undefined || commitIndex !== lastIndex || this.#votersNotYetAsked.length > 0)
+    if (
+      this.#transfer !== undefined ||
+      commitIndex !== lastIndex ||
+      this.#votersNotSentCurrentRound.length > 0
+    )
       return now + 1
-    for (const { removedAtIndex, matchIndex, sentCommit } of this.#progress.values()) {
-      if (removedAtIndex !== undefined || sentCommit < Math.min(matchIndex, commitIndex)) return now + 1
+    for (const { removedAtIndex, matchIndex, sentCommitIndex } of this.#progress.values()) {
+      if (removedAtIndex !== undefined || sentCommitIndex < Math.min(matchIndex, commitIndex)) return now + 1
     }
     const heartbeatAt = now + this.#options.heartbeatTicks - this.#ticksSinceHeartbeat
     return Math.min(heartbeatAt, this.#quorumExpiresAt())
@@ -184,15 +188,16 @@ export class Leadership {
    * Advances time by `count` ticks. Sends heartbeats when they are due, and abandons a leadership transfer
    * that takes too long. Returns false if it has just abandoned a transfer.
    */
-  tick(now: number, count: number): boolean {
-    this.#ticksSinceHeartbeat += count
+  tick(now: number, tickCount: number): boolean {
+    this.#ticksSinceHeartbeat += tickCount
     this.#allowCommitMessages()
     if (this.#ticksSinceHeartbeat >= this.#options.heartbeatTicks) this.#beginRound()
-    this.#sendRound(this.#votersNotYetAsked)
-    this.#votersNotYetAsked = []
+    this.#sendRound(this.#votersNotSentCurrentRound)
+    this.#votersNotSentCurrentRound = []
     this.#dropRemovedMembers(now)
     this.#trackProgress(now)
-    if (this.#transfer === undefined || now - this.#transfer.since < this.#options.electionTicks) return true
+    if (this.#transfer === undefined || now - this.#transfer.startedAt < this.#options.electionTicks)
+      return true
     this.#transfer = undefined
     return false
   }
@@ -205,8 +210,8 @@ export class Leadership {
    */
   #allowCommitMessages(): void {
     const { commitIndex, lastIndex } = this.#log
-    for (const [peer, { sentCommit, matchIndex }] of this.#progress)
-      this.notifyOnCommit(sentCommit === lastIndex ? lastIndex + 1 : Math.min(matchIndex, commitIndex), [
+    for (const [peer, { sentCommitIndex, matchIndex }] of this.#progress)
+      this.notifyOnCommit(sentCommitIndex === lastIndex ? lastIndex + 1 : Math.min(matchIndex, commitIndex), [
         peer,
       ])
   }
@@ -215,7 +220,7 @@ export class Leadership {
     const { commitIndex, lastIndex } = this.#log
     let matchIndexSum = commitIndex
     for (const voter of this.#voters) matchIndexSum += this.#matchIndexOf(voter)
-    if (commitIndex === lastIndex || matchIndexSum !== this.#matchIndexSum) this.#progressedAt = now
+    if (commitIndex === lastIndex || matchIndexSum !== this.#matchIndexSum) this.#lastProgressTick = now
     this.#matchIndexSum = matchIndexSum
   }
 
@@ -227,15 +232,15 @@ export class Leadership {
     return this.#progress.get(voter)?.matchIndex ?? this.#log.savedIndex
   }
 
-  heard(peer: MemberId, now: number): void {
-    this.#progress.get(peer)?.heard(now)
+  recordContact(peer: MemberId, now: number): void {
+    this.#progress.get(peer)?.recordContact(now)
   }
 
   /** Records that the connection to a follower has closed, so the messages in flight are lost. */
-  disconnected(peer: MemberId): void {
+  onDisconnected(peer: MemberId): void {
     const progress = this.#progress.get(peer)
     if (progress === undefined) return
-    progress.probe()
+    progress.startProbing()
     progress.isDisconnected = true
     this.#fastestVoters = []
   }
@@ -244,7 +249,7 @@ export class Leadership {
    * Forgets the acknowledgements of a follower that has restarted, because its log may have been rolled back
    * unnoticed.
    */
-  restarted(peer: MemberId, now: number): void {
+  onRestarted(peer: MemberId, now: number): void {
     const oldProgress = this.#progress.get(peer)
     if (oldProgress === undefined) return
     const progress = new Progress({ nextIndex: this.#log.lastIndex + 1, now })
@@ -259,7 +264,7 @@ export class Leadership {
   notifyOnCommit(index: number, members: Iterable<MemberId> = this.#progress.keys()): void {
     for (const member of members) {
       const progress = this.#progress.get(member)
-      if (progress !== undefined) progress.awaitedIndex = Math.max(progress.awaitedIndex, index)
+      if (progress !== undefined) progress.awaitedCommitIndex = Math.max(progress.awaitedCommitIndex, index)
     }
   }
 
@@ -269,15 +274,15 @@ export class Leadership {
    */
   flush(): void {
     for (const [peer, progress] of this.#progress) this.#replicate(peer, progress)
-    if (this.#transfer !== undefined && !this.#transfer.isNotified) {
+    if (this.#transfer !== undefined && !this.#transfer.hasSentTimeoutNow) {
       const progress = this.#progress.get(this.#transfer.to)
       const isSuccessorReady = this.#transfer.isForced || progress?.matchIndex === this.#log.lastIndex
       if (progress !== undefined && isSuccessorReady) {
-        this.#transfer.isNotified = true
+        this.#transfer.hasSentTimeoutNow = true
         this.#options.send(this.#transfer.to, { type: 'timeoutNow' })
       }
     }
-    if (this.#readRounds.due) this.#beginReadRound()
+    if (this.#readRounds.isRoundDue) this.#beginReadRound()
     // A sole voter confirms its rounds without any response.
     if (this.#voters.length === 1) this.#advanceRounds()
   }
@@ -285,7 +290,7 @@ export class Leadership {
   #replicate(peer: MemberId, progress: Progress): void {
     const log = this.#log
     if (progress.state !== 'snapshot' && progress.nextIndex <= log.base.index) {
-      progress.needSnapshot()
+      progress.markSnapshotNeeded()
       this.#sendSnapshotNeeded(peer)
     }
     const isProbing = progress.state === 'probe'
@@ -305,8 +310,8 @@ export class Leadership {
     // commit. Such a message costs the follower as much CPU time as an append. In all other cases the next
     // append carries the commit index.
     const commitIndex = Math.min(progress.matchIndex, log.commitIndex)
-    if (Math.min(progress.awaitedIndex, commitIndex) > progress.sentCommit) {
-      progress.sentCommit = commitIndex
+    if (Math.min(progress.awaitedCommitIndex, commitIndex) > progress.sentCommitIndex) {
+      progress.sentCommitIndex = commitIndex
       this.#options.send(peer, { type: 'commit', commitIndex })
     }
   }
@@ -338,18 +343,18 @@ export class Leadership {
       commitIndex,
       entries,
     })
-    progress.sentCommit = Math.max(
-      progress.sentCommit,
+    progress.sentCommitIndex = Math.max(
+      progress.sentCommitIndex,
       Math.min(log.commitIndex, entries.at(-1)?.index ?? prevIndex),
     )
-    progress.sent(entries)
+    progress.recordSent(entries)
   }
 
   /**
    * Returns the next request to read entries from disk, for a follower that needs entries which are no longer
    * in memory.
    */
-  takeFetch(): FetchRequest | undefined {
+  takeFetchRequest(): FetchRequest | undefined {
     let request = this.#fetchRequests.shift()
     while (request !== undefined && !this.#isFetchNeeded(request)) request = this.#fetchRequests.shift()
     return request
@@ -361,7 +366,7 @@ export class Leadership {
     return progress?.fetchingFrom === request.from && progress.nextIndex === request.from
   }
 
-  fetched(request: FetchRequest, entries: readonly Entry[]): void {
+  onFetched(request: FetchRequest, entries: readonly Entry[]): void {
     const progress = this.#progress.get(request.member)
     if (progress === undefined || !this.#isFetchNeeded(request)) return
     progress.fetchingFrom = undefined
@@ -373,13 +378,13 @@ export class Leadership {
   step(message: Message, now: number): boolean {
     const progress = this.#progress.get(message.from)
     if (progress === undefined) return false
-    progress.heard(now)
+    progress.recordContact(now)
     switch (message.type) {
       case 'appended':
         if (message.matchIndex > this.#log.lastIndex) return false
-        return progress.acknowledged(message.matchIndex) && this.advanceCommit()
+        return progress.recordAcknowledgement(message.matchIndex) && this.advanceCommit()
       case 'appendRejected':
-        progress.rejected(
+        progress.recordRejection(
           message.prevIndex,
           this.#log.lastPossibleMatch({ index: message.hintIndex, term: message.hintTerm }),
         )
@@ -395,11 +400,11 @@ export class Leadership {
   #onHeartbeatAnswer(peer: MemberId, progress: Progress, round: number): void {
     // Ignore a response to a round that this leader never sent. A follower uses round 0 to answer a message
     // of an earlier term.
-    if (round === 0 || round > this.#readRounds.sent) return
+    if (round === 0 || round > this.#readRounds.lastSentRound) return
     progress.answeredRound = Math.max(progress.answeredRound, round)
-    progress.paused = false
+    progress.isProbeInFlight = false
     if (progress.state === 'snapshot') this.#sendSnapshotNeeded(peer)
-    else if (progress.stalledAtHeartbeat() && progress.nextIndex > this.#log.base.index) {
+    else if (progress.checkStalledSinceLastHeartbeat() && progress.nextIndex > this.#log.base.index) {
       // The follower has acknowledged nothing since the last heartbeat, so an append may have been lost. Send
       // an empty append to find out. Messages keep their order, so the follower rejects this append if
       // earlier entries are missing.
@@ -414,17 +419,17 @@ export class Leadership {
    */
   #advanceRounds(): void {
     const answeredRounds = this.#voters.map(
-      (voter) => this.#progress.get(voter)?.answeredRound ?? this.#readRounds.sent,
+      (voter) => this.#progress.get(voter)?.answeredRound ?? this.#readRounds.lastSentRound,
     )
     const round = reachedByMajority(answeredRounds)
-    if (round > this.#readRounds.confirmed) {
+    if (round > this.#readRounds.lastConfirmedRound) {
       this.#fastestVoters = this.#voters.filter(
         (voter) => (this.#progress.get(voter)?.answeredRound ?? 0) >= round,
       )
-      if (round === this.#readRounds.sent) this.#votersNotYetAsked = []
+      if (round === this.#readRounds.lastSentRound) this.#votersNotSentCurrentRound = []
     }
     for (const read of this.#readRounds.confirm(round)) this.#options.answerRead(read, read.index)
-    for (const read of this.#readRounds.confirmEach(this.#hasReadQuorum))
+    for (const read of this.#readRounds.takeEarlyConfirmedReads(this.#hasReadQuorum))
       this.#options.answerRead(read, read.index)
   }
 
@@ -433,13 +438,14 @@ export class Leadership {
    * 19). Three kinds of voter count: the leader itself, the voters that answered heartbeat `round`, and the
    * member that requested the read in the leader's term.
    */
-  readonly #hasReadQuorum = ({ from, isInTerm }: PendingRead, round: number): boolean => {
-    let count = 0
+  readonly #hasReadQuorum = ({ from, isRequesterInLeaderTerm }: PendingRead, round: number): boolean => {
+    let confirmationCount = 0
     for (const voter of this.#voters) {
       const hasAnswered = (this.#progress.get(voter)?.answeredRound ?? 0) >= round
-      if (hasAnswered || voter === this.#options.self || (voter === from && isInTerm === true)) count++
+      if (hasAnswered || voter === this.#options.self || (voter === from && isRequesterInLeaderTerm === true))
+        confirmationCount++
     }
-    return count >= majority(this.#voters.length)
+    return confirmationCount >= majority(this.#voters.length)
   }
 
   /**
@@ -453,7 +459,7 @@ export class Leadership {
     const hasAdvanced = this.#log.commit(index)
     if (!this.#hasCommittedInTerm) {
       this.#hasCommittedInTerm = true
-      this.#readRounds.release(this.#log.commitIndex)
+      this.#readRounds.releaseDeferredReads(this.#log.commitIndex)
     }
     return hasAdvanced
   }
@@ -462,20 +468,21 @@ export class Leadership {
    * Handles a ReadIndex request from this replica or a follower. If too many reads wait, the requester is
    * told to retry.
    */
-  read(read: PendingRead): void {
+  handleReadIndex(read: PendingRead): void {
     // The requester must learn the commit index at once, because its read waits until that index is applied.
     this.notifyOnCommit(this.#log.commitIndex, [read.from])
-    const isConfirmed = this.#hasCommittedInTerm && this.#hasReadQuorum(read, this.#readRounds.sent + 1)
+    const isConfirmed =
+      this.#hasCommittedInTerm && this.#hasReadQuorum(read, this.#readRounds.lastSentRound + 1)
     if (isConfirmed) this.#options.answerRead(read, this.#log.commitIndex)
     else if (this.#readRounds.size >= this.#options.maxReads) this.#options.answerRead(read, undefined)
-    else if (this.#hasCommittedInTerm) this.#readRounds.join(read, this.#log.commitIndex)
+    else if (this.#hasCommittedInTerm) this.#readRounds.addToNextRound(read, this.#log.commitIndex)
     else this.#readRounds.defer(read)
   }
 
   #beginRound(): void {
     this.#ticksSinceHeartbeat = 0
-    this.#readRounds.begin()
-    this.#votersNotYetAsked = []
+    this.#readRounds.beginRound()
+    this.#votersNotSentCurrentRound = []
     this.#sendRound(this.#progress.keys())
   }
 
@@ -485,21 +492,21 @@ export class Leadership {
    * and so show which voters are fastest now.
    */
   #beginReadRound(): void {
-    this.#readRounds.begin()
+    this.#readRounds.beginRound()
     const firstRecipients = this.#fastestVoters.length > 0 ? this.#fastestVoters : this.#voters
-    this.#votersNotYetAsked = this.#voters.filter(
+    this.#votersNotSentCurrentRound = this.#voters.filter(
       (voter) => voter !== this.#options.self && !firstRecipients.includes(voter),
     )
     this.#sendRound(firstRecipients)
   }
 
   #sendRound(peers: Iterable<MemberId>): void {
-    const round = this.#readRounds.sent
+    const round = this.#readRounds.lastSentRound
     for (const peer of peers) {
       const progress = this.#progress.get(peer)
       if (progress === undefined) continue
       const commitIndex = Math.min(progress.matchIndex, this.#log.commitIndex)
-      progress.sentCommit = Math.max(progress.sentCommit, commitIndex)
+      progress.sentCommitIndex = Math.max(progress.sentCommitIndex, commitIndex)
       this.#options.send(peer, {
         type: 'heartbeat',
         since: this.#firstCountedIncarnationOf(peer),
@@ -516,14 +523,14 @@ export class Leadership {
    */
   transferTo(to: MemberId, now: number, { isForced = false } = {}): void {
     if (this.#transfer?.to === to) return
-    this.#transfer = { to, since: now, isForced, isNotified: false }
+    this.#transfer = { to, startedAt: now, isForced, hasSentTimeoutNow: false }
   }
 
   /**
    * The voter that could take over soonest: the one with the longest log among the reachable voters. A voter
    * that has a slow disk or needs a snapshot is the last choice.
    */
-  successor(now: number, isEligible: (peer: MemberId) => boolean = () => true): MemberId | undefined {
+  bestSuccessor(now: number, isEligible: (peer: MemberId) => boolean = () => true): MemberId | undefined {
     const eligibleVoters = this.#reachableVoters(now).filter(([peer]) => isEligible(peer))
     const healthyVoters = eligibleVoters.filter(
       ([peer, { state }]) => state !== 'snapshot' && !this.#isSlow(peer),
@@ -558,22 +565,22 @@ export class Leadership {
    * quorum without this replica.
    */
   forcedSuccessor(now: number): MemberId | undefined {
-    const { electionTicks, appendBytes, now: since, isHandedOver } = this.#options
+    const { electionTicks, appendBytes, now: leadingSince, isElectedByTransfer } = this.#options
     const timeoutTicks = timeoutsWithoutProgressBeforeTransfer * electionTicks
     if (
-      now - this.#progressedAt < timeoutTicks ||
-      (isHandedOver && now - since < timeoutFactorAfterTransfer * timeoutTicks)
+      now - this.#lastProgressTick < timeoutTicks ||
+      (isElectedByTransfer && now - leadingSince < timeoutFactorAfterTransfer * timeoutTicks)
     )
       return undefined
     // Allow more time for an entry that is larger than a normal message.
     const nextEntry = this.#log.slice(this.#log.commitIndex + 1, 1)?.[0]
     const messageCount = nextEntry === undefined ? 1 : Math.max(1, entryBytes(nextEntry) / appendBytes)
-    if (now - this.#progressedAt < timeoutTicks * messageCount) return undefined
+    if (now - this.#lastProgressTick < timeoutTicks * messageCount) return undefined
     const reachableVoters = this.#reachableVoters(now).filter(([, { state }]) => state !== 'snapshot')
     if (reachableVoters.length < majority(this.#voters.length)) return undefined
     // Choose no successor with a slow disk. The followers' slow disks may be the reason why their logs do not
     // grow, and a transfer to one of them would only make things worse.
-    return this.successor(now, (peer) => !this.#isSlow(peer))
+    return this.bestSuccessor(now, (peer) => !this.#isSlow(peer))
   }
 
   /** Ends this leadership, and tells every waiting read to retry. */

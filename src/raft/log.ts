@@ -11,7 +11,7 @@ export type TermRun = Position
  * A configuration, and the index of its log entry. If that entry was compacted away, the index is the one at
  * which the log begins (its base).
  */
-export type ConfigurationAt = { readonly index: number; readonly configuration: Configuration }
+export type IndexedConfiguration = { readonly index: number; readonly configuration: Configuration }
 
 /** The durable state from which a `Log` is rebuilt when the node starts. */
 export type RecoveredLog = {
@@ -24,7 +24,7 @@ export type RecoveredLog = {
    */
   readonly terms: readonly TermRun[]
   /** The configurations in ascending order. The first is the one in force at the base. */
-  readonly configurations: readonly ConfigurationAt[]
+  readonly configurations: readonly IndexedConfiguration[]
   /**
    * The index of the last entry that the state machine has applied. Without a state machine, the index of the
    * base.
@@ -33,7 +33,7 @@ export type RecoveredLog = {
 }
 
 /** The last position that a follower's log and the leader's may have in common (see `appendRejected`). */
-export type Hint = Position
+export type MatchHint = Position
 
 /** The approximate size of an entry in memory and on the wire, in bytes. */
 export function entryBytes(entry: Entry): number {
@@ -60,7 +60,7 @@ export class Log {
   readonly #maxCacheBytes: number
   #lastIndex: number
   #termRuns: TermRun[]
-  #configurations: ConfigurationAt[]
+  #configurations: IndexedConfiguration[]
   /** The cached entries, from `#firstCachedIndex` to `#lastIndex`. */
   #entries: Entry[]
   #firstCachedIndex: number
@@ -134,7 +134,7 @@ export class Log {
   }
 
   /** The unapplied entries that are still in the cache. */
-  get unapplied(): readonly Entry[] {
+  get cachedUnappliedEntries(): readonly Entry[] {
     return this.#entries.slice(Math.max(0, this.#appliedIndex + 1 - this.#firstCachedIndex))
   }
 
@@ -143,7 +143,7 @@ export class Log {
   }
 
   /** The configuration in force, which is the newest one in the log, committed or not. */
-  get configuration(): ConfigurationAt {
+  get configuration(): IndexedConfiguration {
     const newestConfiguration = this.#configurations.at(-1)
     assert(newestConfiguration !== undefined, 'a log has a configuration')
     return newestConfiguration
@@ -153,7 +153,7 @@ export class Log {
    * The newest configuration that is known to be committed. The log's oldest configuration is always
    * committed.
    */
-  get committedConfiguration(): ConfigurationAt {
+  get committedConfiguration(): IndexedConfiguration {
     const newestCommitted = this.#configurations.findLast(
       ({ index }, at) => at === 0 || index <= this.#commitIndex,
     )
@@ -172,7 +172,7 @@ export class Log {
    * committed. In the second case its log may be the only one that can commit that change (thesis 4.2.2).
    */
   mayLead(peer: MemberId): boolean {
-    const isVoter = ({ configuration }: ConfigurationAt) =>
+    const isVoter = ({ configuration }: IndexedConfiguration) =>
       configuration.members.some((member) => member.peer === peer && member.voter)
     const previousConfiguration =
       this.configuration.index > this.#commitIndex ? this.#configurations.at(-2) : undefined
@@ -187,7 +187,7 @@ export class Log {
   }
 
   /** Every configuration that the log still holds, oldest first. */
-  get configurations(): readonly ConfigurationAt[] {
+  get configurations(): readonly IndexedConfiguration[] {
     return this.#configurations
   }
 
@@ -246,7 +246,7 @@ export class Log {
    * already has are skipped, so that a late or duplicated message never shortens the log (figure 2,
    * AppendEntries 3 and 4).
    */
-  appendFromLeader(prevIndex: number, prevTerm: number, entries: readonly Entry[]): Hint | undefined {
+  appendFromLeader(prevIndex: number, prevTerm: number, entries: readonly Entry[]): MatchHint | undefined {
     if (prevIndex < this.#base.index) {
       // All entries up to the base are committed, so they match. Entries above the base are compared as
       // usual.
@@ -270,7 +270,7 @@ export class Log {
    * Finds the last entry that may match another log which has `term` at `index`. That is the last position at
    * or below `index` whose term is at or below `term`.
    */
-  #findMatchHint(index: number, term: number): Hint {
+  #findMatchHint(index: number, term: number): MatchHint {
     for (let at = this.#termRuns.length - 1; at >= 0; at--) {
       const run = this.#termRunAt(at)
       if (run.index > index) continue
@@ -287,7 +287,7 @@ export class Log {
    * Returns the highest index at which a follower's log can still match this leader's log. `hint` is the
    * position that the follower sent when it rejected an append.
    */
-  lastPossibleMatch(hint: Hint): number {
+  lastPossibleMatch(hint: MatchHint): number {
     return this.#findMatchHint(Math.min(hint.index, this.#lastIndex), hint.term).index
   }
 
@@ -324,20 +324,20 @@ export class Log {
   }
 
   #cachedEntries(from: number, to: number, maxBytes: number): readonly Entry[] {
-    let bytes = 0
+    let totalBytes = 0
     let end = from
     while (end <= to) {
       const entry = this.#entries[end - this.#firstCachedIndex]
       assert(entry !== undefined, 'the requested entry is in the cache')
-      bytes += entryBytes(entry)
-      if (bytes > maxBytes && end > from) break
+      totalBytes += entryBytes(entry)
+      if (totalBytes > maxBytes && end > from) break
       end++
     }
     return this.#entries.slice(from - this.#firstCachedIndex, end - this.#firstCachedIndex)
   }
 
   /** Returns the entries that no save action contains yet, and marks them as submitted for saving. */
-  takeUnsaved(): readonly Entry[] {
+  takeUnsavedEntries(): readonly Entry[] {
     const entries = this.#entries.slice(this.#submittedIndex + 1 - this.#firstCachedIndex)
     this.#submittedIndex = this.#lastIndex
     return entries
@@ -347,7 +347,7 @@ export class Log {
    * Records that a save up to this position is durable. If those entries were replaced during the save, the
    * term at that index differs and the call has no effect. A later save contains the new entries.
    */
-  saved(position: Position): void {
+  markSaved(position: Position): void {
     if (this.term(position.index) === position.term && position.index > this.#savedIndex) {
       this.#savedIndex = position.index
       this.#evict()
@@ -368,7 +368,7 @@ export class Log {
   }
 
   /** Returns about `maxBytes` of the next entries to apply. Undefined if they are no longer cached. */
-  applicable(maxBytes: number): readonly Entry[] | undefined {
+  entriesToApply(maxBytes: number): readonly Entry[] | undefined {
     const from = this.#appliedIndex + 1
     if (from > this.applicableIndex) return []
     return from < this.#firstCachedIndex
@@ -386,7 +386,7 @@ export class Log {
     return this.#unappliedBytes > maxBytes && this.#appliedIndex < this.#commitIndex
   }
 
-  applied(index: number): void {
+  markApplied(index: number): void {
     assert(index > this.#appliedIndex, 'entries are applied once')
     assert(
       index <= this.#commitIndex && index <= this.#savedIndex,
@@ -410,22 +410,22 @@ export class Log {
     if (this.#cachedBytes <= this.#maxCacheBytes) return
     // Evict an eighth of the cache at a time, to amortize the cost of shifting the remaining entries.
     const targetBytes = this.#maxCacheBytes - this.#maxCacheBytes / 8
-    let bytes = this.#cachedBytes
-    let count = 0
-    while (bytes > targetBytes && this.#firstCachedIndex + count <= this.#savedIndex) {
-      const entry = this.#entries[count]
+    let totalBytes = this.#cachedBytes
+    let entryCount = 0
+    while (totalBytes > targetBytes && this.#firstCachedIndex + entryCount <= this.#savedIndex) {
+      const entry = this.#entries[entryCount]
       assert(entry !== undefined, 'the cache has every entry that its size counts')
-      bytes -= entryBytes(entry)
-      count++
+      totalBytes -= entryBytes(entry)
+      entryCount++
     }
-    for (const entry of this.#entries.splice(0, count)) {
-      const size = entryBytes(entry)
-      this.#cachedBytes -= size
+    for (const entry of this.#entries.splice(0, entryCount)) {
+      const entrySize = entryBytes(entry)
+      this.#cachedBytes -= entrySize
       // Keep counting an evicted entry as unapplied. The unapplied bytes limit how many new entries are
       // accepted, so the log of a slow cluster could otherwise grow without bound.
-      if (entry.index > this.#appliedIndex) this.#evictedSizes.push(size)
+      if (entry.index > this.#appliedIndex) this.#evictedSizes.push(entrySize)
     }
-    this.#firstCachedIndex += count
+    this.#firstCachedIndex += entryCount
   }
 
   /** How many entries of `#evictedSizes` are at or below `index`. */
@@ -495,8 +495,8 @@ export class Log {
   }
 
   #moveBaseTo({ index, term, configuration }: Snapshot): void {
-    const count = Math.max(0, Math.min(index + 1 - this.#firstCachedIndex, this.#entries.length))
-    for (const entry of this.#entries.splice(0, count)) this.#subtractSize(entry)
+    const entryCount = Math.max(0, Math.min(index + 1 - this.#firstCachedIndex, this.#entries.length))
+    for (const entry of this.#entries.splice(0, entryCount)) this.#subtractSize(entry)
     this.#firstCachedIndex = Math.max(this.#firstCachedIndex, index + 1)
     const laterTermRuns = this.#termRuns.filter((run) => run.index > index + 1)
     const nextTerm = this.#lastIndex > index ? this.#termWithin(index + 1) : undefined
@@ -527,5 +527,5 @@ export class Log {
 }
 
 function sum(sizes: readonly number[]): number {
-  return sizes.reduce((total, size) => total + size, 0)
+  return sizes.reduce((total, entrySize) => total + entrySize, 0)
 }

@@ -44,7 +44,7 @@ export class Outbox {
   }
 
   /** True if a save has taken too long, and no save has finished since. */
-  get stalled(): boolean {
+  get isSaveStalled(): boolean {
     return this.#isStalled
   }
 
@@ -66,7 +66,7 @@ export class Outbox {
    * Queues a vote, a vote request or an acknowledgement until the next save is durable. A candidate's vote
    * for itself is queued too. It is not sent over the network, but returned by `onSaved`.
    */
-  promise(message: Message): void {
+  sendAfterSave(message: Message): void {
     if (message.type !== 'appended' || !this.#mergeAcknowledgement(message)) this.#promises.push(message)
   }
 
@@ -93,7 +93,7 @@ export class Outbox {
   /** Returns the next save action. Undefined while a save is in progress, or if there is nothing to save. */
   nextSave(hardState: HardState): SaveAction | undefined {
     if (this.#runningSave !== undefined) return undefined
-    const entries = this.#log.takeUnsaved()
+    const entries = this.#log.takeUnsavedEntries()
     const promises = this.#promises
     this.#promises = []
     const submittedHardState = this.#submittedHardState
@@ -120,13 +120,13 @@ export class Outbox {
    * Records that the save is durable, and releases the votes and acknowledgements that waited for it. Returns
    * the messages that this replica addressed to itself, namely a candidate's own vote (rule 5).
    */
-  saved(action: SaveAction): readonly Message[] {
+  onSaved(action: SaveAction): readonly Message[] {
     const runningSave = this.#runningSave
     assert(runningSave?.action === action, 'the finished save is the running save')
     this.#runningSave = undefined
     this.#isStalled = false
     const lastEntry = action.entries.at(-1)
-    if (lastEntry !== undefined) this.#log.saved(lastEntry)
+    if (lastEntry !== undefined) this.#log.markSaved(lastEntry)
     return this.#releasePromises(runningSave.promises)
   }
 

@@ -31,7 +31,7 @@ export class Progress {
    * In the state `probe`: a message is in flight. The leader sends no more until the follower responds to
    * that message or to the next heartbeat.
    */
-  paused = false
+  isProbeInFlight = false
   /**
    * The entries from this index on are being read from disk for the follower. They are discarded if
    * `nextIndex` changes meanwhile.
@@ -44,13 +44,13 @@ export class Progress {
   /** The latest heartbeat round that the follower has answered. */
   answeredRound = 0
   /** The commit index that was last sent to the follower. */
-  sentCommit = 0
+  sentCommitIndex = 0
   /**
    * The highest log index whose commit this follower is waiting to hear of. When an entry up to this index
    * commits, the leader tells the follower at once, instead of with the next append. The leader raises the
    * index at each tick, and when a client of this follower waits for an entry.
    */
-  awaitedIndex = 0
+  awaitedCommitIndex = 0
   /**
    * The index of the configuration that removed the follower. The leader keeps sending until the follower is
    * told that this entry is committed, or has been silent for too long.
@@ -76,12 +76,12 @@ export class Progress {
   /** Whether a message with entries may be sent. */
   maySend(windowBytes: number): boolean {
     if (this.fetchingFrom === this.nextIndex || this.state === 'snapshot') return false
-    return this.state === 'probe' ? !this.paused : this.#inFlightBytes < windowBytes
+    return this.state === 'probe' ? !this.isProbeInFlight : this.#inFlightBytes < windowBytes
   }
 
-  sent(entries: readonly Entry[]): void {
+  recordSent(entries: readonly Entry[]): void {
     if (this.state === 'probe') {
-      this.paused = true
+      this.isProbeInFlight = true
       return
     }
     const lastEntry = entries.at(-1)
@@ -95,7 +95,7 @@ export class Progress {
   }
 
   /** Records that a message from the follower has arrived. */
-  heard(now: number): void {
+  recordContact(now: number): void {
     this.heardAt = now
     this.isDisconnected = false
   }
@@ -104,7 +104,7 @@ export class Progress {
    * Records that the follower has acknowledged the log up to `index`. Returns false for a late or duplicate
    * acknowledgement, which changes nothing.
    */
-  acknowledged(index: number): boolean {
+  recordAcknowledgement(index: number): boolean {
     const isProbing = this.state !== 'replicate'
     if (index < this.matchIndex || (index === this.matchIndex && !isProbing)) return false
     this.matchIndex = index
@@ -118,7 +118,7 @@ export class Progress {
     this.#inFlightAppends.splice(0, acknowledgedCount)
     if (isProbing) {
       this.state = 'replicate'
-      this.paused = false
+      this.isProbeInFlight = false
       this.nextIndex = index + 1
     }
     return true
@@ -128,18 +128,18 @@ export class Progress {
    * Records that the follower lacks the leader's entry at `prevIndex`. `lastCommonIndex` is the highest index
    * at which the two logs may match. A rejection is ignored if a later response has superseded it.
    */
-  rejected(prevIndex: number, lastCommonIndex: number): void {
+  recordRejection(prevIndex: number, lastCommonIndex: number): void {
     if (this.state === 'snapshot') return
     const isStale = this.state === 'probe' ? prevIndex !== this.nextIndex - 1 : prevIndex <= this.matchIndex
     if (isStale) return
-    this.probe()
+    this.startProbing()
     this.nextIndex = Math.max(Math.min(prevIndex, lastCommonIndex + 1), this.matchIndex + 1)
   }
 
   /** Starts probing again after `matchIndex`, because the messages in flight may be lost. */
-  probe(): void {
+  startProbing(): void {
     this.state = 'probe'
-    this.paused = false
+    this.isProbeInFlight = false
     this.fetchingFrom = undefined
     this.nextIndex = this.matchIndex + 1
     this.#inFlightAppends = []
@@ -150,8 +150,8 @@ export class Progress {
    * Records that the follower needs a snapshot, because the leader's log no longer has the follower's next
    * entry.
    */
-  needSnapshot(): void {
-    this.probe()
+  markSnapshotNeeded(): void {
+    this.startProbing()
     this.state = 'snapshot'
   }
 
@@ -159,7 +159,7 @@ export class Progress {
    * Call this for each heartbeat response. Returns true if entries are in flight and the follower has
    * acknowledged none since the previous heartbeat response.
    */
-  stalledAtHeartbeat(): boolean {
+  checkStalledSinceLastHeartbeat(): boolean {
     const isStalled =
       this.state === 'replicate' &&
       this.#inFlightAppends.length > 0 &&

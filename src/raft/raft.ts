@@ -69,7 +69,7 @@ const timeoutsBeforeCampaignWithoutState = 3
  * for it (rule 7). Messages of leaders and candidates are accepted from other logs too, because this
  * replica's configuration may be out of date.
  */
-const requiresRecordedLog: { readonly [Type in Message['type']]?: true } = {
+const messageTypesRequiringRecordedLog: { readonly [Type in Message['type']]?: true } = {
   vote: true,
   appended: true,
   appendRejected: true,
@@ -84,7 +84,7 @@ export class Raft {
   readonly #election: Election
   readonly #outbox: Outbox
   readonly #stateFeed: StateFeed
-  readonly #vote: TermAndVote
+  readonly #termAndVote: TermAndVote
   readonly #follower: Follower
   readonly #handover: Handover
 
@@ -116,16 +116,16 @@ export class Raft {
     this.#options = options
     this.#self = options.self
     this.#log = new Log(options.log, { cacheBytes: options.cacheBytes })
-    this.#vote = new TermAndVote(options, this.#log)
+    this.#termAndVote = new TermAndVote(options, this.#log)
     this.#election = new Election(options, this.#log)
     this.#outbox = new Outbox(options, this.#log)
     this.#stateFeed = new StateFeed(options, this.#log)
-    const logAndStateFeed = { log: this.#log, feed: this.#stateFeed }
+    const logAndStateFeed = { log: this.#log, stateFeed: this.#stateFeed }
     this.#follower = new Follower(options, {
       ...logAndStateFeed,
-      vote: this.#vote,
+      termAndVote: this.#termAndVote,
       send: (to, body) => this.#send(to, body),
-      promise: (to, body) => this.#promise(to, body),
+      sendAfterSave: (to, body) => this.#sendAfterSave(to, body),
     })
     this.#handover = new Handover(options, { ...logAndStateFeed, outbox: this.#outbox })
   }
@@ -140,12 +140,12 @@ export class Raft {
       commitIndex: this.#log.commitIndex,
       appliedIndex: this.#log.appliedIndex,
       unappliedBytes: this.#log.unappliedBytes,
-      transferring: this.#leadership?.transferring ?? false,
+      transferring: this.#leadership?.isTransferring ?? false,
       baseIndex: this.#log.base.index,
       isStateLost: this.#stateFeed.isStateLost,
       installing: this.#stateFeed.isSnapshotPending,
-      identity: this.#vote.identity,
-      rebuilding: this.#vote.rebuilding,
+      identity: this.#termAndVote.identity,
+      rebuilding: this.#termAndVote.rebuilding,
       aheadOf: this.#ignoredLeader?.term === this.term ? this.#ignoredLeader : undefined,
     }
   }
@@ -155,7 +155,7 @@ export class Raft {
   }
 
   get term(): number {
-    return this.#vote.term
+    return this.#termAndVote.term
   }
 
   get leader(): MemberId | undefined {
@@ -172,8 +172,8 @@ export class Raft {
   }
 
   /** True if a save has taken too long, and no save has finished since. */
-  get diskStalled(): boolean {
-    return this.#outbox.stalled
+  get isDiskStalled(): boolean {
+    return this.#outbox.isSaveStalled
   }
 
   /** The replication progress of each follower. Undefined if this replica does not lead. */
@@ -187,24 +187,24 @@ export class Raft {
    * How many of the next ticks would change nothing, unless another input arrives. The caller may sleep
    * through them, and pass them to `tick()` together with the tick that follows.
    */
-  get quietTicks(): number {
+  get skippableTicks(): number {
     if (this.#outbox.isSaving) return 0
     const leadership = this.#leadership
-    const dueTick = leadership === undefined ? this.#election.dueAt : leadership.dueAt(this.#now)
+    const dueTick = leadership === undefined ? this.#election.nextPreVoteAt : leadership.nextWorkAt(this.#now)
     return leadership !== undefined && this.#handover.isDue ? 0 : Math.max(0, dueTick - this.#now - 1)
   }
 
   /**
    * Advances time by `count` ticks. `count` may exceed 1 only if all ticks but the last were quiet (see
-   * `quietTicks`).
+   * `skippableTicks`).
    */
-  tick(count = 1): void {
-    assert(count === 1 || count <= this.quietTicks + 1, 'only quiet ticks are passed together')
-    this.#now += count
+  tick(tickCount = 1): void {
+    assert(tickCount === 1 || tickCount <= this.skippableTicks + 1, 'only quiet ticks are passed together')
+    this.#now += tickCount
     if (this.#leader !== undefined) this.#leaderKnownAt = this.#now
     this.#outbox.tick()
-    if (this.#outbox.isSaving && !this.#outbox.stalled) this.#election.extendDeferral(this.#now)
-    if (this.#leadership !== undefined) this.#tickLeader(this.#leadership, count)
+    if (this.#outbox.isSaving && !this.#outbox.isSaveStalled) this.#election.extendDeferral(this.#now)
+    if (this.#leadership !== undefined) this.#tickLeader(this.#leadership, tickCount)
     else if (this.#election.tick(this.#now) === 'pre-vote') this.#startPreVote()
   }
 
@@ -260,7 +260,7 @@ export class Raft {
       return false
     const member = this.#log.member(from)
     if (member === undefined || countsAsMember(member, sender)) return true
-    if (requiresRecordedLog[type]) return false
+    if (messageTypesRequiringRecordedLog[type]) return false
     // Detect a sender that was restored from an old copy of its data, because such a sender must not lead. A
     // committed configuration records a restart of each member, and that restart has certainly happened. If
     // the sender's log does not know of the restart, the log is a copy from before it.
@@ -276,12 +276,12 @@ export class Raft {
    * members learn of the commit with the next message or at the next tick, or at once if the cluster was
    * idle.
    */
-  propose(data: Uint8Array, awaiting?: readonly MemberId[]): ProposalResult {
+  propose(data: Uint8Array, awaitingMembers?: readonly MemberId[]): ProposalResult {
     if (this.#leadership === undefined) return { type: 'refused', reason: 'not-leader' }
-    if (this.#leadership.transferring) return { type: 'refused', reason: 'transferring' }
+    if (this.#leadership.isTransferring) return { type: 'refused', reason: 'transferring' }
     const index = this.#log.lastIndex + 1
     this.#log.append([{ type: 'commands', index, term: this.term, data }])
-    this.#leadership.notifyOnCommit(index, awaiting)
+    this.#leadership.notifyOnCommit(index, awaitingMembers)
     return { type: 'appended', index, term: this.term }
   }
 
@@ -293,7 +293,7 @@ export class Raft {
   changeConfiguration(configuration: Configuration): ChangeResult {
     const leadership = this.#leadership
     if (leadership === undefined) return { type: 'refused', reason: 'not-leader' }
-    if (leadership.transferring) return { type: 'refused', reason: 'transferring' }
+    if (leadership.isTransferring) return { type: 'refused', reason: 'transferring' }
     if (!leadership.mayChangeConfiguration) return { type: 'refused', reason: 'change-in-progress' }
     const oldVoters = new Set(this.#log.voters)
     const index = this.#log.lastIndex + 1
@@ -314,8 +314,8 @@ export class Raft {
    * configuration records for this member. The identity must already be durable. The replica does not vote
    * until a committed configuration records the new identity.
    */
-  renew(identity: LogIdentity): void {
-    this.#vote.renew(identity)
+  renewLogIdentity(identity: LogIdentity): void {
+    this.#termAndVote.renewLogIdentity(identity)
     if (this.role !== 'follower') this.#becomeFollower(this.term, undefined)
   }
 
@@ -326,7 +326,7 @@ export class Raft {
    * again (rule 8).
    */
   loseState(): void {
-    this.#stateFeed.lose()
+    this.#stateFeed.markStateLost()
   }
 
   /**
@@ -334,7 +334,7 @@ export class Raft {
    * continues from there.
    */
   regainState(appliedIndex: number): void {
-    this.#stateFeed.regain(appliedIndex)
+    this.#stateFeed.markStateRegained(appliedIndex)
   }
 
   /**
@@ -343,7 +343,7 @@ export class Raft {
    * action follows.
    */
   install(snapshot: Snapshot): boolean {
-    if (!this.#stateFeed.offer(snapshot)) return false
+    if (!this.#stateFeed.offerSnapshot(snapshot)) return false
     // Adopt the term of the snapshot's last entry if that term is later. The entry becomes part of this log,
     // and Raft requires that no entry has a higher term than its replica.
     if (snapshot.term > this.term) this.#becomeFollower(snapshot.term, undefined)
@@ -362,26 +362,26 @@ export class Raft {
    * even after a restart, because the response to the earlier request may still arrive.
    */
   readIndex(id: number): void {
-    if (this.#leadership !== undefined) this.#leadership.read({ from: this.#self, id })
+    if (this.#leadership !== undefined) this.#leadership.handleReadIndex({ from: this.#self, id })
     // A replica that has lost its log sends no ReadIndex request. The leader would count the request as a
     // confirmation of its term, but this replica may have forgotten a vote in a later term (rule 19).
-    else if (this.#leader !== undefined && !this.#vote.isRebuilding)
+    else if (this.#leader !== undefined && !this.#termAndVote.isRebuilding)
       this.#send(this.#leader, { type: 'readIndex', id })
     else this.#readResults.push({ id, index: undefined })
   }
 
   /** Reports that part of a message from this member has arrived, which shows that the member is alive. */
-  heard(peer: MemberId): void {
-    if (this.#leadership !== undefined) this.#leadership.heard(peer, this.#now)
-    else if (peer === this.#leader) this.#election.heardLeader(this.#now)
+  recordContact(peer: MemberId): void {
+    if (this.#leadership !== undefined) this.#leadership.recordContact(peer, this.#now)
+    else if (peer === this.#leader) this.#election.recordLeaderContact(this.#now)
   }
 
   /**
    * Reports that a member has restarted. Its log may have been rolled back unnoticed, so the leader probes it
    * again.
    */
-  restarted(peer: MemberId): void {
-    this.#leadership?.restarted(peer, this.#now)
+  onPeerRestarted(peer: MemberId): void {
+    this.#leadership?.onRestarted(peer, this.#now)
   }
 
   /**
@@ -389,12 +389,12 @@ export class Raft {
    * not close the connection itself, the followers start an election within `failoverTicks`. Each follower's
    * delay depends on its position among the voters, so that their campaigns seldom collide (rule 12).
    */
-  disconnected(peer: MemberId, why: { readonly byUs: boolean }): void {
-    this.#leadership?.disconnected(peer)
+  onPeerDisconnected(peer: MemberId, why: { readonly byUs: boolean }): void {
+    this.#leadership?.onDisconnected(peer)
     if (why.byUs || this.role !== 'follower' || peer !== this.#leader || !this.#log.mayLead(this.#self))
       return
     this.#leader = undefined
-    if (this.#election.lostLeader(peer, this.#now) === 'pre-vote') this.#startPreVote()
+    if (this.#election.onLeaderDisconnected(peer, this.#now) === 'pre-vote') this.#startPreVote()
   }
 
   /**
@@ -408,8 +408,8 @@ export class Raft {
   }
 
   /** The voter that could take over soonest; undefined if this replica does not lead, or no voter could. */
-  successor(): MemberId | undefined {
-    return this.#leadership?.successor(this.#now)
+  bestSuccessor(): MemberId | undefined {
+    return this.#leadership?.bestSuccessor(this.#now)
   }
 
   // ── outputs ──────────────────────────────────────────────────────────────────────────────────────────────────
@@ -421,14 +421,18 @@ export class Raft {
   ready(): Action[] {
     const actions: Action[] = []
     this.#leadership?.flush()
-    this.#vote.endRebuilding()
-    const save = this.#stateFeed.isInstalling ? undefined : this.#outbox.nextSave(this.#vote.hardState)
+    this.#termAndVote.endRebuildingIfAdmitted()
+    const saveAction = this.#stateFeed.isInstalling
+      ? undefined
+      : this.#outbox.nextSave(this.#termAndVote.hardState)
     const messages = this.#outbox.takeMessages()
     if (messages.length > 0) actions.push({ type: 'send', messages })
-    if (save !== undefined) actions.push(save)
-    actions.push(...this.#stateFeed.next({ mayInstall: this.role === 'follower' && !this.#outbox.isSaving }))
-    const fetch = this.#nextFetch()
-    if (fetch !== undefined) actions.push(fetch)
+    if (saveAction !== undefined) actions.push(saveAction)
+    actions.push(
+      ...this.#stateFeed.nextActions({ mayInstall: this.role === 'follower' && !this.#outbox.isSaving }),
+    )
+    const fetchAction = this.#nextFetch()
+    if (fetchAction !== undefined) actions.push(fetchAction)
     if (this.#readResults.length > 0) {
       actions.push({ type: 'reads', reads: this.#readResults })
       this.#readResults = []
@@ -439,15 +443,15 @@ export class Raft {
   /** Reports that the caller has finished a `save`, `apply` or `install` action from `ready()`. */
   advance(action: SaveAction | ApplyAction | InstallAction): void {
     if (action.type === 'apply') {
-      this.#stateFeed.applied(action)
+      this.#stateFeed.onApplied(action)
       return
     }
     if (action.type === 'install') {
-      this.#stateFeed.installed(action)
-      if (this.#leader !== undefined) this.#follower.installed(this.#leader, action.base.index)
+      this.#stateFeed.onInstalled(action)
+      if (this.#leader !== undefined) this.#follower.onSnapshotInstalled(this.#leader, action.base.index)
       return
     }
-    for (const promise of this.#outbox.saved(action)) {
+    for (const promise of this.#outbox.onSaved(action)) {
       if (promise.type === 'vote') this.#actOnVoteResult(this.#election.countVote(promise))
     }
     this.#leadership?.advanceCommit()
@@ -455,16 +459,16 @@ export class Raft {
 
   /** Delivers the entries that the caller has read from disk for a `fetch` action. */
   fetched(action: FetchAction, entries: readonly Entry[]): void {
-    if (this.#stateFeed.fetched(action, entries)) return
+    if (this.#stateFeed.onFetched(action, entries)) return
     const runningFetch = this.#runningFetch
     assert(runningFetch?.action === action, 'the finished fetch is the running fetch')
     this.#runningFetch = undefined
-    if (runningFetch.term === this.term) this.#leadership?.fetched(runningFetch.request, entries)
+    if (runningFetch.term === this.term) this.#leadership?.onFetched(runningFetch.request, entries)
   }
 
   #nextFetch(): Action | undefined {
     if (this.#runningFetch !== undefined) return undefined
-    const request = this.#leadership?.takeFetch()
+    const request = this.#leadership?.takeFetchRequest()
     if (request === undefined) return undefined
     const action: FetchAction = {
       type: 'fetch',
@@ -476,15 +480,15 @@ export class Raft {
     return action
   }
 
-  #tickLeader(leadership: Leadership, count: number): void {
-    const inTime = leadership.tick(this.#now, count)
+  #tickLeader(leadership: Leadership, tickCount: number): void {
+    const hasNotTimedOut = leadership.tick(this.#now, tickCount)
     if (!leadership.hasQuorum(this.#now)) {
       this.#becomeFollower(this.term, undefined)
       // This replica has stepped down and knows no other leader, so it may vote for another candidate at
       // once. The other voters may still refuse their votes for a while, because they have received its last
       // heartbeats.
-      this.#election.lostQuorum()
-    } else if (this.#handover.tick(leadership, { now: this.#now, inTime }) === 'step-down') {
+      this.#election.onQuorumLost()
+    } else if (this.#handover.tick(leadership, { now: this.#now, hasNotTimedOut }) === 'step-down') {
       this.#becomeFollower(this.term, undefined)
     }
   }
@@ -506,11 +510,11 @@ export class Raft {
    * not serve as leader.
    */
   #mayCampaign(): boolean {
-    const { isMember } = this.#vote
+    const { doesOwnVoteCount } = this.#termAndVote
     if (
       !this.#log.mayLead(this.#self) ||
-      !isMember ||
-      this.#outbox.stalled ||
+      !doesOwnVoteCount ||
+      this.#outbox.isSaveStalled ||
       this.#stateFeed.isSnapshotPending
     )
       return false
@@ -527,11 +531,11 @@ export class Raft {
   #becomeFollower(term: number, leader: MemberId | undefined): void {
     if (term > this.term) this.#election.countNewTerm()
     if (term > this.term && leader === undefined) this.#election.deferCampaign(this.#now)
-    this.#vote.follow(term, leader)
+    this.#termAndVote.becomeFollower(term, leader)
     const leadership = this.#leadership
     this.#leadership = undefined
     this.#leader = leader
-    this.#election.follow(this.#now)
+    this.#election.becomeFollower(this.#now)
     leadership?.end()
   }
 
@@ -559,17 +563,17 @@ export class Raft {
    * are sent only after that log is saved. Otherwise a crash could remove entries on the strength of which
    * other replicas have voted for this one.
    */
-  #campaign(transfer: boolean): void {
-    this.#isCampaignFromTransfer = transfer
-    this.#vote.campaign()
+  #campaign(isTransfer: boolean): void {
+    this.#isCampaignFromTransfer = isTransfer
+    this.#termAndVote.campaign()
     this.#leader = undefined
     this.#election.countNewTerm()
     this.#election.campaign(this.term, this.#now)
     const { lastIndex, lastTerm } = this.#log
     for (const peer of this.#otherVoters()) {
-      this.#promise(peer, { type: 'requestVote', lastIndex, lastTerm, transfer })
+      this.#sendAfterSave(peer, { type: 'requestVote', lastIndex, lastTerm, transfer: isTransfer })
     }
-    this.#promise(this.#self, { type: 'vote', preVote: false, askedTerm: this.term, granted: true })
+    this.#sendAfterSave(this.#self, { type: 'vote', preVote: false, askedTerm: this.term, granted: true })
   }
 
   #actOnVoteResult(result: VoteResult): void {
@@ -581,10 +585,10 @@ export class Raft {
   #onPreVote(message: Extract<Message, { type: 'preVote' }>): void {
     const granted =
       !this.#hasLiveLeader() &&
-      !this.#vote.isRebuilding &&
+      !this.#termAndVote.isRebuilding &&
       message.term > this.term &&
       this.#log.isUpToDate({ index: message.lastIndex, term: message.lastTerm })
-    if (granted) this.#election.grantedPreVote(message.from, this.#now)
+    if (granted) this.#election.onPreVoteGranted(message.from, this.#now)
     // Even a refusal carries this replica's term, so that a candidate with an older term catches up
     // (etcd#8243).
     this.#send(message.from, { type: 'vote', preVote: true, askedTerm: message.term, granted })
@@ -596,13 +600,13 @@ export class Raft {
     const granted =
       message.term === this.term &&
       this.#leader === undefined &&
-      this.#vote.mayGrant(message.from) &&
+      this.#termAndVote.mayVoteFor(message.from) &&
       this.#log.isUpToDate({ index: message.lastIndex, term: message.lastTerm })
     if (granted) {
-      this.#vote.grant(message.from)
-      this.#election.grantedVote(this.#now)
+      this.#termAndVote.voteFor(message.from)
+      this.#election.onVoteGranted(this.#now)
     }
-    this.#promise(message.from, { type: 'vote', preVote: false, askedTerm: message.term, granted })
+    this.#sendAfterSave(message.from, { type: 'vote', preVote: false, askedTerm: message.term, granted })
   }
 
   /**
@@ -611,17 +615,17 @@ export class Raft {
    */
   #becomeLeader(): void {
     assert(
-      this.role === 'candidate' && this.#vote.hardState.votedFor === this.#self,
+      this.role === 'candidate' && this.#termAndVote.hardState.votedFor === this.#self,
       'only a candidate that voted for itself leads',
     )
     this.#leader = this.#self
-    this.#election.lead()
+    this.#election.becomeLeader()
     this.#leadership = new Leadership({
       ...this.#options,
       term: this.term,
       log: this.#log,
       now: this.#now,
-      isHandedOver: this.#isCampaignFromTransfer,
+      isElectedByTransfer: this.#isCampaignFromTransfer,
       send: (to, body) => this.#send(to, body),
       answerRead: (read, index) => this.#answerRead(read, index),
     })
@@ -646,7 +650,7 @@ export class Raft {
       this.#becomeFollower(message.term, message.from)
     }
     assert(this.#leader === message.from, 'a term has one leader')
-    this.#election.heardLeader(this.#now)
+    this.#election.recordLeaderContact(this.#now)
     if (message.type === 'append' && this.#contradictsCommitted(message)) {
       // The sender's log conflicts with entries that this replica has committed. The sender must have been
       // restored from an older copy of its data, or deposed. Ignore the sender for this term, and keep the
@@ -667,8 +671,12 @@ export class Raft {
 
   #onReadIndex(message: Extract<Message, { type: 'readIndex' }>): void {
     if (this.#leadership !== undefined) {
-      this.#leadership.heard(message.from, this.#now)
-      this.#leadership.read({ from: message.from, id: message.id, isInTerm: message.term === this.term })
+      this.#leadership.recordContact(message.from, this.#now)
+      this.#leadership.handleReadIndex({
+        from: message.from,
+        id: message.id,
+        isRequesterInLeaderTerm: message.term === this.term,
+      })
     } else {
       this.#send(message.from, { type: 'readIndexAnswer', id: message.id, index: undefined })
     }
@@ -685,7 +693,7 @@ export class Raft {
     this.#outbox.send({ ...body, from: this.#self, to, term: this.term })
   }
 
-  #promise(to: MemberId, body: MessageBody): void {
-    this.#outbox.promise({ ...body, from: this.#self, to, term: this.term })
+  #sendAfterSave(to: MemberId, body: MessageBody): void {
+    this.#outbox.sendAfterSave({ ...body, from: this.#self, to, term: this.term })
   }
 }

@@ -9,7 +9,7 @@ export type PendingRead = {
    * True if `from` sent the request in the leader's term. For this read only, the request then counts as that
    * member's heartbeat response.
    */
-  readonly isInTerm?: boolean
+  readonly isRequesterInLeaderTerm?: boolean
 }
 
 export type ConfirmedRead = PendingRead & { readonly index: number }
@@ -30,12 +30,12 @@ export class ReadRounds {
   readonly #deferredReads: PendingRead[] = []
 
   /** The number of the last heartbeat round that was sent. */
-  get sent(): number {
+  get lastSentRound(): number {
     return this.#lastSentRound
   }
 
   /** The number of the last heartbeat round that a quorum has answered. */
-  get confirmed(): number {
+  get lastConfirmedRound(): number {
     return this.#lastConfirmedRound
   }
 
@@ -48,7 +48,7 @@ export class ReadRounds {
    * oldest of them arrived after the last round was sent. These reads do not wait for the responses to that
    * round, which cannot confirm them.
    */
-  get due(): boolean {
+  get isRoundDue(): boolean {
     return (this.#waitingReads[0]?.round ?? 0) > this.#lastSentRound
   }
 
@@ -61,16 +61,16 @@ export class ReadRounds {
    * Adds the deferred reads to the next round. Call this when the leader has committed an entry of its own
    * term.
    */
-  release(commitIndex: number): void {
-    for (const read of this.#deferredReads.splice(0)) this.join(read, commitIndex)
+  releaseDeferredReads(commitIndex: number): void {
+    for (const read of this.#deferredReads.splice(0)) this.addToNextRound(read, commitIndex)
   }
 
-  join(read: PendingRead, commitIndex: number): void {
+  addToNextRound(read: PendingRead, commitIndex: number): void {
     this.#waitingReads.push({ ...read, index: commitIndex, round: this.#lastSentRound + 1 })
   }
 
   /** Begins a round and returns its number. */
-  begin(): number {
+  beginRound(): number {
     return ++this.#lastSentRound
   }
 
@@ -92,7 +92,9 @@ export class ReadRounds {
    * Removes and returns the reads that are confirmed ahead of their heartbeat round. A read can reach its
    * quorum earlier, because the member that requested it counts as one confirmation.
    */
-  confirmEach(hasQuorum: (read: PendingRead, round: number) => boolean): readonly ConfirmedRead[] {
+  takeEarlyConfirmedReads(
+    hasQuorum: (read: PendingRead, round: number) => boolean,
+  ): readonly ConfirmedRead[] {
     const confirmed: ConfirmedRead[] = []
     const unconfirmed: WaitingRead[] = []
     for (const read of this.#waitingReads) (hasQuorum(read, read.round) ? confirmed : unconfirmed).push(read)

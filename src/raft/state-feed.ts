@@ -59,14 +59,14 @@ export class StateFeed {
   }
 
   /** Records that the state machine is corrupt. The apply in progress will never be reported as finished. */
-  lose(): void {
+  markStateLost(): void {
     this.#isStateLost = true
     this.#runningApply = undefined
     this.#fetchedEntries = []
   }
 
   /** Records that the state machine is usable again, and has applied the log up to `index`. */
-  regain(index: number): void {
+  markStateRegained(index: number): void {
     assert(this.#isStateLost && !this.isSnapshotPending, 'only a state that was lost is regained')
     this.#isStateLost = false
     this.#log.reapplyAfter(index)
@@ -81,7 +81,7 @@ export class StateFeed {
    * Accepts a snapshot for installation. Returns false if the state has already reached its index, or another
    * snapshot is pending.
    */
-  offer(snapshot: Snapshot): boolean {
+  offerSnapshot(snapshot: Snapshot): boolean {
     if (this.isSnapshotPending || !this.#isSnapshotUseful(snapshot)) return false
     this.#offeredSnapshot = snapshot
     return true
@@ -96,7 +96,7 @@ export class StateFeed {
    * Returns the next actions for the state machine. `mayInstall` is true if this replica is a follower and no
    * save is in progress.
    */
-  next({ mayInstall }: { readonly mayInstall: boolean }): Action[] {
+  nextActions({ mayInstall }: { readonly mayInstall: boolean }): Action[] {
     const actions: Action[] = []
     const installAction = mayInstall ? this.#nextInstall() : undefined
     if (installAction !== undefined) actions.push(installAction)
@@ -109,15 +109,15 @@ export class StateFeed {
     return actions
   }
 
-  applied(action: ApplyAction): void {
+  onApplied(action: ApplyAction): void {
     assert(this.#runningApply === action, 'the finished apply is the running apply')
     this.#runningApply = undefined
     const lastEntry = action.entries.at(-1)
     assert(lastEntry !== undefined, 'an apply has entries')
-    this.#log.applied(lastEntry.index)
+    this.#log.markApplied(lastEntry.index)
   }
 
-  installed(action: InstallAction): void {
+  onInstalled(action: InstallAction): void {
     assert(this.#runningInstall === action, 'the finished install is the running install')
     this.#runningInstall = undefined
     this.#log.install(action.base)
@@ -125,7 +125,7 @@ export class StateFeed {
   }
 
   /** Accepts entries that were read from disk. Returns false if the fetch was not for the state machine. */
-  fetched(action: FetchAction, entries: readonly Entry[]): boolean {
+  onFetched(action: FetchAction, entries: readonly Entry[]): boolean {
     if (this.#runningFetch !== action) return false
     this.#runningFetch = undefined
     this.#fetchedEntries = entries
@@ -137,13 +137,17 @@ export class StateFeed {
     if (snapshot === undefined || this.#runningApply !== undefined) return undefined
     this.#offeredSnapshot = undefined
     if (!this.#isSnapshotUseful(snapshot)) return undefined
-    this.#runningInstall = { type: 'install', base: snapshot, keeps: this.#log.containsPosition(snapshot) }
+    this.#runningInstall = {
+      type: 'install',
+      base: snapshot,
+      keepsLaterEntries: this.#log.containsPosition(snapshot),
+    }
     return this.#runningInstall
   }
 
   #nextApply(): Action | undefined {
     if (this.#isStateLost || this.#runningApply !== undefined || this.isSnapshotPending) return undefined
-    const entries = this.#log.applicable(this.#maxApplyBytes) ?? this.#takeFetchedEntries()
+    const entries = this.#log.entriesToApply(this.#maxApplyBytes) ?? this.#takeFetchedEntries()
     if (entries === undefined) return this.#startFetch()
     if (entries.length === 0) return undefined
     this.#runningApply = { type: 'apply', entries }

@@ -69,7 +69,7 @@ export class TermAndVote {
    * Whether this replica's own vote counts. It does not count while the replica replaces a lost log, or if
    * the newest configuration records another log for it.
    */
-  get isMember(): boolean {
+  get doesOwnVoteCount(): boolean {
     const member = this.#log.member(this.#self)
     return !this.isRebuilding && (member === undefined || countsAsMember(member, this.#identity))
   }
@@ -90,7 +90,7 @@ export class TermAndVote {
    * Becomes a follower in `term`, which may be the current term. The vote is forgotten only if the term is
    * new.
    */
-  follow(term: number, leader: MemberId | undefined): void {
+  becomeFollower(term: number, leader: MemberId | undefined): void {
     assert(term >= this.#term, 'terms never go back')
     if (term > this.#term) {
       this.#term = term
@@ -109,11 +109,11 @@ export class TermAndVote {
    * Whether this replica may vote for the candidate. It may not if it is still replacing a lost log, or has
    * voted for another candidate in this term.
    */
-  mayGrant(candidate: MemberId): boolean {
+  mayVoteFor(candidate: MemberId): boolean {
     return !this.isRebuilding && (this.#votedFor === undefined || this.#votedFor === candidate)
   }
 
-  grant(candidate: MemberId): void {
+  voteFor(candidate: MemberId): void {
     this.#votedFor = candidate
   }
 
@@ -121,7 +121,7 @@ export class TermAndVote {
    * Keeps the log's entries, but gives the log a new identity. The replica votes again only after a committed
    * configuration has recorded that identity.
    */
-  renew(identity: LogIdentity): void {
+  renewLogIdentity(identity: LogIdentity): void {
     this.#identity = identity
     this.#rebuilding = identifiedByLogId
   }
@@ -134,7 +134,7 @@ export class TermAndVote {
    * committed before that configuration. A candidate that still counts a forgotten vote lacks the
    * configuration, so the majority that has it will not elect that candidate.
    */
-  endRebuilding(): void {
+  endRebuildingIfAdmitted(): void {
     const lostAtIncarnation = this.#rebuilding
     if (lostAtIncarnation === undefined) return
     const { applicableIndex, configurations } = this.#log

@@ -240,10 +240,10 @@ export type Action =
   | { readonly type: 'snapshot'; readonly index: number }
   /**
    * Replace the state machine's content with the snapshot, and make the log begin after the snapshot. Both
-   * changes must be durable. No save and no apply runs meanwhile. If `keeps` is true, the log keeps its
+   * changes must be durable. No save and no apply runs meanwhile. If `keepsLaterEntries` is true, the log keeps its
    * entries after `base`. Otherwise the log becomes empty.
    */
-  | { readonly type: 'install'; readonly base: Snapshot; readonly keeps: boolean }
+  | { readonly type: 'install'; readonly base: Snapshot; readonly keepsLaterEntries: boolean }
   /**
    * Read the entries from `from` to `to` (both inclusive) from disk, at least one entry and about `maxBytes`
    * at most. Pass them to `fetched()`.

@@ -50,7 +50,7 @@ export class ClientMemory {
 
   authenticated(tokenHash: string): void {
     if (this.#client.isAuthenticated || this.#isClosed) return
-    this.#client.authenticated(tokenHash)
+    this.#client.markAuthenticated(tokenHash)
     this.reservations = this.#createReservations(tokenHash)
   }
 

@@ -12,20 +12,20 @@ export class ByteReader {
   readonly #createError: (fault: string) => Error
   #offset: number
 
-  constructor(source: Buffer, refuse: (fault: string) => Error, at = 0) {
+  constructor(source: Buffer, createError: (fault: string) => Error, at = 0) {
     this.source = source
-    this.#createError = refuse
+    this.#createError = createError
     this.#offset = at
   }
 
   /** The number of bytes that were not read yet. */
-  get left(): number {
+  get remainingBytes(): number {
     return this.source.length - this.#offset
   }
 
   byte(): number {
     const byte = this.source[this.#offset]
-    if (byte === undefined) throw this.fault('it ends too early')
+    if (byte === undefined) throw this.malformedError('it ends too early')
     this.#offset += 1
     return byte
   }
@@ -40,7 +40,7 @@ export class ByteReader {
         return value
       }
     }
-    throw this.fault('a number is too large')
+    throw this.malformedError('a number is too large')
   }
 
   /** Reads a big-endian unsigned integer of `width` bytes. */
@@ -61,18 +61,18 @@ export class ByteReader {
 
   /** Throws if unread bytes remain. */
   finish(): void {
-    if (this.left !== 0) throw this.fault(`${this.left} bytes too many`)
+    if (this.remainingBytes !== 0) throw this.malformedError(`${this.remainingBytes} bytes too many`)
   }
 
   /** Returns the reader's error for malformed input, for callers that find an invalid value. */
-  fault(description: string): Error {
+  malformedError(description: string): Error {
     return this.#createError(description)
   }
 
   /** Advances by `length` bytes, and returns the offset at which they begin. */
   protected skip(length: number): number {
     const start = this.#offset
-    if (length > this.source.length - start) throw this.fault('it ends too early')
+    if (length > this.source.length - start) throw this.malformedError('it ends too early')
     this.#offset = start + length
     return start
   }

@@ -16,12 +16,12 @@ export type ScanRules = {
    * Makes the scan report where certain fields are in the input, so that the caller can decode them
    * separately. The selected fields have this name, and are in maps at this nesting depth.
    */
-  readonly texts?: { readonly name: Buffer; readonly depth: number }
+  readonly selectedFields?: { readonly name: Buffer; readonly depth: number }
   /**
    * If true, the scan refuses strings that are not valid UTF-8, and fields called `__proto__`. A decoder
    * would silently change such strings and field names.
    */
-  readonly strictText?: boolean
+  readonly validatesStrings?: boolean
   /** Creates the error to throw, from a short description of the fault and the exceeded limit. */
   readonly refuse: (fault: string, limit?: number) => Error
 }
@@ -29,14 +29,14 @@ export type ScanRules = {
 /** The result of a successful scan. */
 export type ScanResult = {
   /**
-   * The number of values in the input, not counting those inside the fields that `ScanRules.texts` selects.
+   * The number of values in the input, not counting those inside the fields that `ScanRules.selectedFields` selects.
    */
   readonly values: number
   /**
-   * The byte ranges of the fields that `ScanRules.texts` selects, from `start`, inclusive, to `end`,
+   * The byte ranges of the fields that `ScanRules.selectedFields` selects, from `start`, inclusive, to `end`,
    * exclusive.
    */
-  readonly texts: readonly { readonly start: number; readonly end: number }[]
+  readonly selectedFields: readonly { readonly start: number; readonly end: number }[]
 }
 
 /** The state of a scan in progress. */
@@ -45,9 +45,9 @@ type Scan = {
   readonly rules: ScanRules
   readonly maxValues: number
   values: number
-  /** How many of the counted values are inside the fields that `ScanRules.texts` selects. */
-  valuesInTexts: number
-  readonly texts: { readonly start: number; readonly end: number }[]
+  /** How many of the counted values are inside the fields that `ScanRules.selectedFields` selects. */
+  valuesInSelectedFields: number
+  readonly selectedFields: { readonly start: number; readonly end: number }[]
 }
 
 /**
@@ -58,10 +58,10 @@ type Scan = {
  */
 export function scanPlainData(source: Buffer, start: number, rules: ScanRules): ScanResult {
   const { maxValues = Number.POSITIVE_INFINITY } = rules
-  const scan: Scan = { source, rules, maxValues, values: 0, valuesInTexts: 0, texts: [] }
+  const scan: Scan = { source, rules, maxValues, values: 0, valuesInSelectedFields: 0, selectedFields: [] }
   const end = scanValue(scan, start, 0)
   if (end !== source.length) throw rules.refuse('bytes after the value')
-  return { values: scan.values - scan.valuesInTexts, texts: scan.texts }
+  return { values: scan.values - scan.valuesInSelectedFields, selectedFields: scan.selectedFields }
 }
 
 function scanValue(scan: Scan, offset: number, depth: number): number {
@@ -134,12 +134,15 @@ function scanItems(
       const isString = (typeByte >= 0xa0 && typeByte <= 0xbf) || (typeByte >= 0xd9 && typeByte <= 0xdb)
       if (!isString) throw rules.refuse('a key that is not a string')
       const end = scanValue(scan, offset, items.depth + 1)
-      const name = { offset, end }
-      if (rules.strictText === true && stringEquals(source, typeByte, name, protoFieldName)) {
+      const nameRange = { offset, end }
+      if (rules.validatesStrings === true && stringEquals(source, typeByte, nameRange, protoFieldName)) {
         throw rules.refuse('a field called __proto__')
       }
       offset = end
-      if (rules.texts?.depth === items.depth && stringEquals(source, typeByte, name, rules.texts.name)) {
+      if (
+        rules.selectedFields?.depth === items.depth &&
+        stringEquals(source, typeByte, nameRange, rules.selectedFields.name)
+      ) {
         offset = scanSelectedField(scan, offset, items.depth + 1)
         continue
       }
@@ -170,12 +173,12 @@ function stringHeaderSize(typeByte: number): number {
   return typeByte === 0xda ? 3 : 5
 }
 
-/** Scans the value of a field that `ScanRules.texts` selects, and records its byte range. */
+/** Scans the value of a field that `ScanRules.selectedFields` selects, and records its byte range. */
 function scanSelectedField(scan: Scan, start: number, depth: number): number {
   const valuesBefore = scan.values
   const end = scanValue(scan, start, depth)
-  scan.valuesInTexts += scan.values - valuesBefore
-  scan.texts.push({ start, end })
+  scan.valuesInSelectedFields += scan.values - valuesBefore
+  scan.selectedFields.push({ start, end })
   return end
 }
 
@@ -184,7 +187,7 @@ const maxAsciiLoopBytes = 64
 
 function scanText(scan: Scan, start: number, length: number): number {
   const end = skip(scan, start, length)
-  if (scan.rules.strictText !== true || isShortAscii(scan.source, start, end)) return end
+  if (scan.rules.validatesStrings !== true || isShortAscii(scan.source, start, end)) return end
   if (!isUtf8(scan.source.subarray(start, end))) throw scan.rules.refuse('a string that is not UTF-8')
   return end
 }

@@ -95,12 +95,12 @@ export class Tracing {
 
   /** Starts a span as a child of the remote caller's span, or else of the active span. */
   begin(name: string, { caller, at = performance.now(), ...options }: SpanStart): TracedSpan | undefined {
-    return this.guarded(() => {
-      const offset = wallClockOffsetMs()
+    return this.runCatchingErrors(() => {
+      const wallOffsetMs = wallClockOffsetMs()
       const context = this.#parentContext(caller === undefined ? undefined : readTraceparent(caller))
-      const startTime = offset + at
+      const startTime = wallOffsetMs + at
       const span = this.#provider.getTracer(this.#scope).startSpan(name, { ...options, startTime }, context)
-      return new TracedSpan(this, span, offset)
+      return new TracedSpan(this, span, wallOffsetMs)
     })
   }
 
@@ -133,7 +133,7 @@ export class Tracing {
    * Returns the result of `run`. If `run` throws, logs the error and returns undefined, so that tracing
    * cannot fail a request.
    */
-  guarded<Result>(run: () => Result): Result | undefined {
+  runCatchingErrors<Result>(run: () => Result): Result | undefined {
     try {
       return run()
     } catch (error) {
@@ -164,42 +164,42 @@ export class TracedSpan {
   /** The W3C trace context, by which an HTTP request names its parent span. */
   readonly traceparent: string
 
-  constructor(tracing: Tracing, span: Span, offset: number) {
+  constructor(tracing: Tracing, span: Span, wallOffsetMs: number) {
     this.#tracing = tracing
     this.#span = span
-    this.#wallOffsetMs = offset
+    this.#wallOffsetMs = wallOffsetMs
     const { traceId, spanId, traceFlags } = span.spanContext()
     this.traceparent = `00-${traceId}-${spanId}-${traceFlags.toString(16).padStart(2, '0')}`
   }
 
   /** Whether the span is sampled for recording. */
   get isRecorded(): boolean {
-    return this.#tracing.guarded(() => this.#span.isRecording()) === true
+    return this.#tracing.runCatchingErrors(() => this.#span.isRecording()) === true
   }
 
   set(attributes: Attributes): void {
-    this.#tracing.guarded(() => this.#span.setAttributes(attributes))
+    this.#tracing.runCatchingErrors(() => this.#span.setAttributes(attributes))
   }
 
   linkTo(other: TracedSpan): void {
     // `addLink` is missing before version 1.9 of the OpenTelemetry API.
-    this.#tracing.guarded(() => this.#span.addLink?.({ context: other.#span.spanContext() }))
+    this.#tracing.runCatchingErrors(() => this.#span.addLink?.({ context: other.#span.spanContext() }))
   }
 
   /** Records a finished child span. `from` and `to` are times of `performance.now()`. */
   addChild(name: string, from: number, to: number): void {
     const start = this.#wallOffsetMs + from
     const end = this.#wallOffsetMs + to
-    this.#tracing.guarded(() => this.#tracing.add(name, this.#span, { from: start, to: end }))
+    this.#tracing.runCatchingErrors(() => this.#tracing.add(name, this.#span, { from: start, to: end }))
   }
 
   end(): void {
-    this.#tracing.guarded(() => this.#span.end(this.#wallOffsetMs + performance.now()))
+    this.#tracing.runCatchingErrors(() => this.#span.end(this.#wallOffsetMs + performance.now()))
   }
 
   /** Ends the span with an error. `type`: a low-cardinality label to group by. */
   fail(type: string, message: string): void {
-    this.#tracing.guarded(() => {
+    this.#tracing.runCatchingErrors(() => {
       this.#span.setAttribute('error.type', type)
       this.#span.setStatus({ code: errorStatusCode, message })
     })
@@ -212,7 +212,7 @@ export class TracedSpan {
  * started.
  */
 function wallClockOffsetMs(): number {
-  const offset = Date.now() - performance.now()
+  const wallOffsetMs = Date.now() - performance.now()
   const { timeOrigin } = performance
-  return Math.abs(offset - timeOrigin) < wallClockToleranceMs ? timeOrigin : offset
+  return Math.abs(wallOffsetMs - timeOrigin) < wallClockToleranceMs ? timeOrigin : wallOffsetMs
 }

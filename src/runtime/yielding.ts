@@ -17,7 +17,7 @@ import { type Clock, realClock } from './clock.ts'
 // ── work in steps ────────────────────────────────────────────────────────────────────────────────────────────────
 
 /**
- * Runs all steps of a generator without yielding to the event loop. `TimeSlice.through` runs them with
+ * Runs all steps of a generator without yielding to the event loop. `TimeSlice.runSteps` runs them with
  * yields.
  */
 export function runToCompletion<Result>(work: Generator<void, Result>): Result {
@@ -95,7 +95,7 @@ export class TimeSlice {
   }
 
   /** Runs all steps of a generator, and yields between two steps whenever the slice is over. */
-  async through<Result>(work: Generator<void, Result>): Promise<Result> {
+  async runSteps<Result>(work: Generator<void, Result>): Promise<Result> {
     for (let step = work.next(); ; step = work.next()) {
       if (step.done === true) return step.value
       if (this.isOver) await this.yield()
@@ -166,7 +166,7 @@ export class YieldQueue {
   readonly #callersPerTurn: number
   #callCount = 0
   /** Resolves when the callers that were queued last may resume. */
-  #lastTurn: Promise<void> = Promise.resolve()
+  #lastGroupResumed: Promise<void> = Promise.resolve()
 
   constructor(clock: Pick<Clock, 'turn'>, { callersPerTurn }: { readonly callersPerTurn: number }) {
     this.#clock = clock
@@ -180,8 +180,8 @@ export class YieldQueue {
   wait(): Promise<void> {
     this.#callCount += 1
     if (this.#callCount % this.#callersPerTurn === 0)
-      this.#lastTurn = this.#lastTurn.then(() => this.#clock.turn())
-    return this.#lastTurn
+      this.#lastGroupResumed = this.#lastGroupResumed.then(() => this.#clock.turn())
+    return this.#lastGroupResumed
   }
 }
 

@@ -3,7 +3,7 @@
 import { hash, randomBytes } from 'node:crypto'
 import { jsonCost } from '../budget/costs.ts'
 import type { Reservation } from '../budget/reservation.ts'
-import type { LoggedIn, NodeApi, NodeReports, RestoreResult, WaitOptions } from '../node/node-api.ts'
+import type { LoginResult, NodeApi, NodeReports, RestoreResult, WaitOptions } from '../node/node-api.ts'
 import type { NewMember } from '../protocol/rest.ts'
 import type { SettingsDescription, SettingsPatch } from '../protocol/settings.ts'
 import type { StoreDescription } from '../protocol/stores.ts'
@@ -209,7 +209,7 @@ export class Admin extends ServicePart {
    * Gives a logged-in subject a new secret (see `NodeApi.logIn`). This method takes no permit, because the
    * caller has verified a JWT instead of a token.
    */
-  logIn(login: Login & { readonly minter: string }, wait: WaitOptions): Promise<LoggedIn> {
+  logIn(login: Login & { readonly minter: string }, wait: WaitOptions): Promise<LoginResult> {
     const { minter, name, grants, ttl, forget, share } = login
     const secret = newSecret()
     return this.node.logIn(
@@ -361,7 +361,7 @@ export class Admin extends ServicePart {
     if (reservation === undefined) return { all: await this.node.report(name), token: permit.token }
     await reservation.resize(jsonCost((await this.node.report('listBytes'))[name]), permit)
     const { token } = await this.auth.refresh(permit)
-    return { all: await reservation.during(this.node.report(name)), token }
+    return { all: await reservation.keepReservedDuring(this.node.report(name)), token }
   }
 
   /**

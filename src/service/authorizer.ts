@@ -67,7 +67,7 @@ export class Authorizer {
     } else {
       if (this.#node.prefetch !== undefined) {
         const { tokenHash, target, mode } = call
-        await this.#node.prefetch({ tokenHash, store: target?.store, mayBeOld: mode === 'write' })
+        await this.#node.prefetch({ tokenHash, store: target?.store, mayUseCachedCatalog: mode === 'write' })
       }
       if (call.mode === 'stale' && !this.#node.hasCaughtUp)
         throw new TrivetError(

@@ -117,6 +117,6 @@ export class History extends ServicePart {
       requireReadAccessToRanges(await this.auth.refresh(permit), keysAndPrefixes)
     }
     const page = readHistory(this.node.state, query, { clock: this.clock, signal: permit.signal })
-    return reservation?.during(page) ?? page
+    return reservation?.keepReservedDuring(page) ?? page
   }
 }

@@ -59,9 +59,14 @@ export async function tryReadTransaction(
     const reservation = type === 'get' ? openReservation?.() : undefined
     const items = await (reservation === undefined
       ? reads.getUnreserved(permit, keys, maxBytes)
-      : reads.getMany(permit, keys, { reservation, maxBytes, costOf: responseCost, isAllOrNone: true }))
+      : reads.getMany(permit, keys, {
+          reservation,
+          maxBytes,
+          costOf: responseCost,
+          needsAllValuesOrNone: true,
+        }))
     if (type === 'get' && items.some((item) => item !== undefined && item.value === undefined)) {
-      reservation?.settle(0)
+      reservation?.forceResize(0)
       return undefined
     }
     return {

@@ -29,7 +29,10 @@ type GetOptions = {
   readonly needsValue?: (item: LimitedItem) => boolean
 }
 
-type GetManyOptions = Pick<ReservedRead, 'reservation' | 'costOf' | 'expected' | 'maxBytes' | 'isAllOrNone'>
+type GetManyOptions = Pick<
+  ReservedRead,
+  'reservation' | 'costOf' | 'expectedBytes' | 'maxBytes' | 'needsAllValuesOrNone'
+>
 
 type ScanOptions = {
   readonly values: boolean
@@ -80,7 +83,7 @@ export class Reads extends ServicePart {
     // The value is dropped before the wait for memory, because the memory budget does not account for it yet.
     // It is read again afterwards.
     item = undefined
-    return (await this.#getWithReservation(permit, keys, { reservation, expected: expectedBytes })).pop()
+    return (await this.#getWithReservation(permit, keys, { reservation, expectedBytes })).pop()
   }
 
   /**

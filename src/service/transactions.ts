@@ -182,16 +182,16 @@ export class Transactions extends ServicePart {
       const reservedBytes = responseCost(Math.max(...branchBytes))
       if (reservation.tryResize(reservedBytes)) break
       // After the wait, the loop measures the values again, because they may have grown.
-      reservation.settle(0)
+      reservation.forceResize(0)
       await reservation.resize(reservedBytes, memoryWaitOptionsForWrite(permit))
     }
     // The abort signal is left out, because the state machine reads the values even if the client has
     // disconnected.
-    const commandResult = await reservation.during(this.node.execute(command, waitWithoutSignal))
+    const commandResult = await reservation.keepReservedDuring(this.node.execute(command, waitWithoutSignal))
     const results = commandResult.outcome.type === 'transaction' ? commandResult.outcome.results : []
     let bytes = 0
     for (const result of results) if (result.type === 'get') bytes += result.item?.value.length ?? 0
-    reservation.settle(responseCost(bytes))
+    reservation.forceResize(responseCost(bytes))
     return commandResult
   }
 

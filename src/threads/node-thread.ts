@@ -2,7 +2,7 @@
 
 import type { MessagePort } from 'node:worker_threads'
 import { Waiter } from '../node/model/waiters.ts'
-import type { Evaluator, RestoreOptions, RestoreResult } from '../node/node-api.ts'
+import type { RestoreOptions, RestoreResult, ScriptEvaluator } from '../node/node-api.ts'
 import { TransientMap } from '../runtime/transient-map.ts'
 import type { LimitedItem } from '../store/model/items.ts'
 import type { StoreStatus } from '../store/model/stores.ts'
@@ -52,7 +52,7 @@ export class NodeThread {
   /** Whether more changed stores will follow the last message, so that some stores here are out of date. */
   hasMoreStores = false
   /** The script evaluators that are registered on this thread. Only the first evaluator gets work. */
-  readonly evaluators = new Set<Evaluator>()
+  readonly evaluators = new Set<ScriptEvaluator>()
   readonly tokens = new Map<string, Token>()
   readonly stores = new Map<string, StoreStatus>()
   /**

@@ -8,12 +8,12 @@ import type { MessagePort } from 'node:worker_threads'
 import type {
   BarrierOptions,
   CommandResult,
-  Evaluator,
   NodeApi,
   NodeReports,
   ReadTarget,
   RestoreOptions,
   RestoreResult,
+  ScriptEvaluator,
   SettledResult,
   WaitOptions,
   WatchEvent,
@@ -249,7 +249,7 @@ export class RemoteNode implements NodeApi {
     })
   }
 
-  addEvaluator(evaluator: Evaluator): () => void {
+  addEvaluator(evaluator: ScriptEvaluator): () => void {
     const { evaluators } = this.#thread
     evaluators.add(evaluator)
     void this.#thread.call('evaluates', true)
@@ -296,10 +296,10 @@ export class RemoteNode implements NodeApi {
     await this.#thread.call('clearExpired', { until: epochTimeOf(deadline), tokenHash, store }, signal)
   }
 
-  async prefetch({ tokenHash, store, mayBeOld }: ReadTarget): Promise<void> {
+  async prefetch({ tokenHash, store, mayUseCachedCatalog }: ReadTarget): Promise<void> {
     const { tokens, receivedAt, hasMoreStores } = this.#thread
     const isCatalogFresh =
-      mayBeOld === true && !hasMoreStores && performance.now() - receivedAt < maxCatalogAgeMs
+      mayUseCachedCatalog === true && !hasMoreStores && performance.now() - receivedAt < maxCatalogAgeMs
     if (isCatalogFresh && tokens.has(tokenHash ?? '')) return
     await this.#thread.call('grants', { tokenHash, store })
   }

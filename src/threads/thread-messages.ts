@@ -2,7 +2,7 @@
 // handlers in `node-host.ts`.
 
 import assert from 'node:assert/strict'
-import type { CommandResult, Evaluation, SettledResult, WatchEvent, WriteTiming } from '../node/node-api.ts'
+import type { CommandResult, ScriptBatch, SettledResult, WatchEvent, WriteTiming } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import type { ClockJump } from '../protocol/time-ago.ts'
 import type { LimitedItem } from '../store/model/items.ts'
@@ -46,7 +46,7 @@ export type RpcResponse =
   | { readonly id: number; readonly items: readonly unknown[] }
   /** Asks the client thread for the next chunk of a restore. */
   | { readonly wanted: StreamId }
-  | { readonly evaluation: Evaluation }
+  | { readonly evaluation: ScriptBatch }
 
 /**
  * One message with responses from one revision. The other fields describe the node's status for all these

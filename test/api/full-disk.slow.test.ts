@@ -35,7 +35,7 @@ test('while the disk is full a set gets 507 and a delete succeeds, and sets work
     }),
     environment: {
       random: Math.random,
-      worked: () => performance.eventLoopUtilization().active,
+      eventLoopBusyMs: () => performance.eventLoopUtilization().active,
     },
     clock: {
       ...realClock,

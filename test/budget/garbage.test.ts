@@ -23,12 +23,12 @@ function thread(processBytes: number, live = { heap: 30, buffers: 10 }) {
     for (const end = now + ms; now < end; now += 20) {
       const heap = (live.heap + garbage.heap) * MiB
       const buffers = (live.buffers + garbage.buffers) * MiB
-      const due = schedule.next(now, { heap, buffers })
+      const due = schedule.dueCollection(now, { heap, buffers })
       if (due !== undefined) done.push(due)
       if (due !== undefined) garbage.buffers = 0
       if (due !== 'full') continue
       garbage.heap = 0
-      schedule.collected(now)
+      schedule.onFullCollectionDone(now)
     }
     return done
   }

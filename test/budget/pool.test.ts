@@ -38,7 +38,7 @@ test('a token that has used up its share of the pool waits on every thread, whil
   expect(second.size).toBe(0)
   first.close()
   await granted
-  expect(one.level.size).toBe(35)
+  expect(one.queueLevel.size).toBe(35)
 })
 
 test("serves waiting tokens round-robin, and each token's reservations in arrival order across threads", async () => {
@@ -79,17 +79,17 @@ test('frees all reservations of a dead thread when its replacement starts', asyn
   const granted = two.reservation('a').resize(90, forever)
   start(0)
   await granted
-  expect(two.level.size).toBe(90)
+  expect(two.queueLevel.size).toBe(90)
 })
 
 test('a memory reservation that is closed during a read frees its memory only when the read ends', async () => {
   const { one } = threads()
   const reservation = reserved(one, 'a', 10)
-  const read = reservation.during(turn())
+  const read = reservation.keepReservedDuring(turn())
   reservation.close()
-  expect(one.level.size).toBe(10)
+  expect(one.queueLevel.size).toBe(10)
   await read
-  expect(one.level.size).toBe(0)
+  expect(one.queueLevel.size).toBe(0)
 })
 
 test('disconnects a stalled client only if other requests are waiting for the memory that it has reserved', async () => {
@@ -102,7 +102,7 @@ test('disconnects a stalled client only if other requests are waiting for the me
       reservation.close()
     }
     const reservation = one.reservation(owner, { progress, disconnect })
-    reservation.settle(25)
+    reservation.forceResize(25)
     return reservation
   }
   const reservations = [
@@ -125,12 +125,12 @@ test.each([1, 2, 3, 4, 5])(
       const reservation = (random() < 0.5 ? one : two).reservation(String(Math.floor(random() * 3)))
       do {
         await reservation.resize(reservation.size + 1 + random() * 30, forever)
-        expect(one.level.size).toBeLessThanOrEqual(one.level.bound)
+        expect(one.queueLevel.size).toBeLessThanOrEqual(one.queueLevel.bound)
         await turn()
       } while (random() < 0.7)
       reservation.close()
     }
     await Promise.all(Array.from({ length: 100 }, work))
-    expect(two.level.size).toBe(0)
+    expect(two.queueLevel.size).toBe(0)
   },
 )

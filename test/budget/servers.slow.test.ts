@@ -93,7 +93,7 @@ async function serve({ limits = {}, usesClientThread = true, ...more }: Options 
       const overdraft = reservation()
       const probe = reservation()
       const min = pool.limits.free + 1
-      max.settle(pool.limits.share - min)
+      max.forceResize(pool.limits.share - min)
       await overdraft.resize(pool.limits.overdraft, { deadline: Number.POSITIVE_INFINITY })
       const isFirst = () => probe.tryResize(min) && probe.tryResize(0)
       return {
@@ -336,7 +336,7 @@ test.each([
     const reservation = budget.answers.reservation(hashOf(secrets.cart))
     const connectionsAfterWait = async () => {
       await reservation.resize(4 * MiB, { deadline: Number.POSITIVE_INFINITY })
-      reservation.settle(0)
+      reservation.forceResize(0)
       return level('connections')
     }
     await eventually(async () => expect(await connectionsAfterWait()).toBe(0))

@@ -76,7 +76,7 @@ async function open<T extends Reads = RecordedAnswers>(
       }),
       environment: {
         random: Math.random,
-        worked: () => performance.eventLoopUtilization().active,
+        eventLoopBusyMs: () => performance.eventLoopUtilization().active,
       },
       // This clock runs periodic work more often, so that the test need not wait a second for it.
       clock: {
@@ -144,7 +144,7 @@ async function expectWhole(opened: Opened<RecordedAnswers>): Promise<void> {
   )
   const { json } = await ask(url, 'GET', '/v1/stores/due/keys', { token: told.admin })
   expect(json).toMatchObject({ keys: [{ key: 'touched' }] })
-  await eventually(() => expect(node.inside?.machine?.garbage.dropped()).toEqual([]), fastPolling)
+  await eventually(() => expect(node.internals?.machine?.garbage.dropped()).toEqual([]), fastPolling)
   expectNoTrouble(opened)
 }
 
@@ -228,7 +228,7 @@ it.each([
     // Skips the store's status, because the size of its history grows while the rows are collected.
     const ofKeys = opened.told.reads.filter(({ question }) => question.path !== '/v1/stores/wide')
     await expectAnswers(opened.url, ofKeys)
-    await eventually(() => expect(opened.node.inside?.machine?.garbage.tombstones).toBe(0), fastPolling)
+    await eventually(() => expect(opened.node.internals?.machine?.garbage.tombstones).toBe(0), fastPolling)
     await expectAnswers(opened.url, opened.told.reads)
     expectNoTrouble(opened)
   },

@@ -38,37 +38,37 @@ it('lengthens the election timeout after four terms without a leader, until a le
   const election = electionOf(['a', 'b', 'c'])
   const waitInNextTerm = () => {
     election.countNewTerm()
-    election.follow(0)
-    return election.dueAt
+    election.becomeFollower(0)
+    return election.nextPreVoteAt
   }
   expect(Array.from({ length: 9 }, waitInNextTerm)).toEqual([10, 10, 10, 10, 20, 30, 40, 40, 40])
-  election.heardLeader(0)
-  expect(election.dueAt).toBe(10)
+  election.recordLeaderContact(0)
+  expect(election.nextPreVoteAt).toBe(10)
   Array.from({ length: 9 }, waitInNextTerm)
-  election.lead()
+  election.becomeLeader()
   expect(waitInNextTerm()).toBe(10)
 })
 
 it("campaigns once per timeout, and resets the timer on a leader's message or a granted vote", () => {
   const election = electionOf(['a', 'b', 'c'])
   expect(preVoteTicks(election, 0, 25)).toEqual([10, 20])
-  election.heardLeader(25)
+  election.recordLeaderContact(25)
   expect(preVoteTicks(election, 25, 36)).toEqual([35])
-  election.grantedVote(44)
+  election.onVoteGranted(44)
   expect(preVoteTicks(election, 44, 54)).toEqual([54])
 })
 
 it("delays its own pre-vote briefly after granting another replica's pre-vote", () => {
   const election = electionOf(['a', 'b', 'c'])
-  election.grantedPreVote('b', 9)
+  election.onPreVoteGranted('b', 9)
   expect(preVoteTicks(election, 9, 20)).toEqual([14])
 })
 
 it('a follower retries its pre-vote quickly three times after the leader disconnects, then once per timeout (rule 12)', () => {
   const election = electionOf(['a', 'b', 'c'])
-  election.heardLeader(1)
-  election.grantedPreVote('b', 2)
-  election.lostLeader('b', 2)
+  election.recordLeaderContact(1)
+  election.onPreVoteGranted('b', 2)
+  election.onLeaderDisconnected('b', 2)
   expect(election.heardLeaderRecently(2)).toBe(false)
   // The delays are 1, 2 and 4 ticks. The election timeout counts from the last attempt.
   expect(preVoteTicks(election, 2, 25)).toEqual([3, 5, 9, 19])
@@ -77,18 +77,20 @@ it('a follower retries its pre-vote quickly three times after the leader disconn
 it('only the remaining voter with the lowest id starts a pre-vote at once when the leader disconnects (rule 12)', () => {
   const voters = ['a', 'b', 'c', 'd', 'e']
   const asking = (lost: MemberId) =>
-    voters.filter((self) => self !== lost && electionOf(voters, { self }).lostLeader(lost, 2) === 'pre-vote')
+    voters.filter(
+      (self) => self !== lost && electionOf(voters, { self }).onLeaderDisconnected(lost, 2) === 'pre-vote',
+    )
   expect(voters.map(asking)).toEqual([['b'], ['a'], ['a'], ['a'], ['a']])
 })
 
 it('a voter that is being demoted starts no immediate pre-vote when the leader disconnects', () => {
-  expect(electionOf(['b', 'c', 'd'], { self: 'a' }).lostLeader('b', 2)).toBe('wait')
+  expect(electionOf(['b', 'c', 'd'], { self: 'a' }).onLeaderDisconnected('b', 2)).toBe('wait')
 })
 
 it('delays its own campaign after granting a vote, even if the leader has disconnected (rule 12)', () => {
   const election = electionOf(['a', 'b', 'c'])
-  election.lostLeader('b', 2)
-  election.grantedVote(2)
+  election.onLeaderDisconnected('b', 2)
+  election.onVoteGranted(2)
   expect(preVoteTicks(election, 2, 7)).toEqual([7])
 })
 
@@ -104,22 +106,22 @@ it('a replica that is postponing its campaign postpones it further while it writ
 
 it('a follower that has heard from a new leader campaigns at its normal timeout, even while it writes to disk (rule 12)', () => {
   const election = electionOf(['a', 'b', 'c'])
-  election.grantedVote(1)
-  election.heardLeader(2)
+  election.onVoteGranted(1)
+  election.recordLeaderContact(2)
   for (let now = 3; now <= 11; now++) election.extendDeferral(now)
   expect(preVoteTicks(election, 11, 20)).toEqual([12])
 })
 
 it("a follower cancels the early pre-votes that a leader's disconnect has scheduled once it hears from a leader", () => {
   const election = electionOf(['a', 'b', 'c'])
-  election.lostLeader('b', 2)
-  election.heardLeader(2)
+  election.onLeaderDisconnected('b', 2)
+  election.recordLeaderContact(2)
   expect(preVoteTicks(election, 2, 11)).toEqual([])
 })
 
 it('a candidate waits a full election timeout before its next pre-vote, even if the leader has disconnected', () => {
   const election = electionOf(['a', 'b', 'c'])
-  election.lostLeader('b', 2)
+  election.onLeaderDisconnected('b', 2)
   election.campaign(2, 2)
   expect(preVoteTicks(election, 2, 12)).toEqual([12])
 })
@@ -144,7 +146,7 @@ it('loses a pre-vote when a majority refuses, and ignores votes once it is a fol
   election.startPreVote(2)
   expect(election.countVote(vote('b', 2, { preVote: true, granted: false }))).toBe('open')
   expect(election.countVote(vote('c', 2, { preVote: true, granted: false }))).toBe('lost')
-  election.follow(3)
+  election.becomeFollower(3)
   expect(election.role).toBe('follower')
   expect(election.countVote(vote('b', 2, { preVote: true }))).toBe('open')
 })
@@ -157,7 +159,7 @@ it('campaigns at the first tick in a single-node cluster, without pre-votes', ()
 
 it("a candidate loses at once when the other voters refuse, without waiting for the disconnected leader's vote", () => {
   const election = electionOf(['a', 'b', 'c'])
-  election.lostLeader('c', 1)
+  election.onLeaderDisconnected('c', 1)
   election.campaign(3, 2)
   expect(election.countVote(vote('a', 3, { preVote: false }))).toBe('open')
   expect(election.countVote(vote('b', 3, { preVote: false, granted: false }))).toBe('lost')
@@ -165,9 +167,9 @@ it("a candidate loses at once when the other voters refuse, without waiting for 
 
 it('a candidate stops counting the disconnected leader as a refusal once an election timeout has passed', () => {
   const election = electionOf(['a', 'b'])
-  election.lostLeader('b', 1)
+  election.onLeaderDisconnected('b', 1)
   expect(election.startPreVote(3)).toBe('lost')
-  election.follow(9)
+  election.becomeFollower(9)
   expect(preVoteTicks(election, 9, 30)).not.toEqual([])
   expect(election.startPreVote(3)).toBe('open')
   expect(election.countVote(vote('b', 3, { preVote: true }))).toBe('campaign')

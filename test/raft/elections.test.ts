@@ -311,7 +311,7 @@ describe('check-quorum, and refusing votes while a leader is alive (6.2)', () =>
   })
 
   it('a new cluster elects its first leader without waiting for an election timeout', () => {
-    const cluster = clusterOf(abc, { tuning: { fresh: true } })
+    const cluster = clusterOf(abc, { tuning: { isNewCluster: true } })
     cluster.run(cluster.tuning.failoverTicks)
     expect(cluster.leader()).toBe('a')
   })

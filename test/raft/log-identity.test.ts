@@ -259,7 +259,7 @@ describe('a member that has lost its log and starts a new log (rule 7)', () => {
 
   it('a leader steps down when its log is given a new id because the log turned out to be an older copy', () => {
     const raft = clusterWithLeader().raft('a')
-    raft.renew({ id: 'new', starts: 1, nonces: [1] })
+    raft.renewLogIdentity({ id: 'new', starts: 1, nonces: [1] })
     expect(raft.status).toMatchObject({ role: 'follower', rebuilding: expect.any(Number) })
   })
 })

@@ -132,19 +132,19 @@ describe('the log', () => {
             .slice(leading)
             .reduce((min, other) => Math.min(min, shared(history, other)), history.length)
           log.commit(step.commit % (safe + 1))
-          if (step.save && saving.length === 0) saving = log.takeUnsaved()
+          if (step.save && saving.length === 0) saving = log.takeUnsavedEntries()
           const last = saving.at(-1)
           if (step.saved && last !== undefined) {
             disk.write({ type: 'save', hardState: undefined, entries: saving })
-            log.saved(last)
+            log.markSaved(last)
             saving = []
           }
           if (step.apply) {
             const onDisk = disk.entries.slice(log.appliedIndex, log.applicableIndex).slice(0, 1)
-            const applicable = log.applicable(60) ?? onDisk
+            const applicable = log.entriesToApply(60) ?? onDisk
             expect(applicable).toEqual(history.slice(log.appliedIndex, log.appliedIndex + applicable.length))
             const end = applicable.at(-1)
-            if (end !== undefined) log.applied(end.index)
+            if (end !== undefined) log.markApplied(end.index)
           }
           mustEqual(log, history)
           // Evicted entries count too. Otherwise nothing would bound the unapplied log of a slow cluster.
@@ -160,14 +160,14 @@ describe('the log', () => {
     const log = emptyLog()
     const first = [makeEntry(1, 1, 3), makeEntry(2, 1, 3)]
     log.appendFromLeader(0, 0, first)
-    expect(log.takeUnsaved()).toEqual(first)
-    expect(log.takeUnsaved()).toEqual([])
+    expect(log.takeUnsavedEntries()).toEqual(first)
+    expect(log.takeUnsavedEntries()).toEqual([])
     const replacement = [makeEntry(2, 2, 3)]
     log.appendFromLeader(1, 1, replacement)
-    expect(log.takeUnsaved()).toEqual(replacement)
-    log.saved({ index: 2, term: 1 })
+    expect(log.takeUnsavedEntries()).toEqual(replacement)
+    log.markSaved({ index: 2, term: 1 })
     expect(log.savedIndex).toBe(0)
-    log.saved({ index: 2, term: 2 })
+    log.markSaved({ index: 2, term: 2 })
     expect(log.savedIndex).toBe(2)
   })
 
@@ -211,11 +211,11 @@ describe('the log', () => {
             (size, at): Entry => ({ type: 'commands', index: at + 1, term: 1, data: new Uint8Array(size) }),
           )
           log.append(entries)
-          log.takeUnsaved()
-          log.saved({ index: entries.length, term: 1 })
+          log.takeUnsavedEntries()
+          log.markSaved({ index: entries.length, term: 1 })
           log.commit(entries.length)
           while (log.appliedIndex < log.applicableIndex) {
-            log.applied(log.applicable(bound)?.at(-1)?.index ?? log.appliedIndex + 1)
+            log.markApplied(log.entriesToApply(bound)?.at(-1)?.index ?? log.appliedIndex + 1)
           }
           expect(log.cachedBytes).toBeLessThanOrEqual(cacheBytes)
           for (const [at, entry] of entries.entries()) {
@@ -244,10 +244,10 @@ describe('the log', () => {
   it('detects that a given index and term conflict with a committed entry, even if that entry was compacted', () => {
     const log = emptyLog()
     log.append([1, 2, 2, 3, 3].map((term, at) => makeEntry(at + 1, term, 0)))
-    log.takeUnsaved()
-    log.saved({ index: 5, term: 3 })
+    log.takeUnsavedEntries()
+    log.markSaved({ index: 5, term: 3 })
     log.commit(4)
-    log.applied(3)
+    log.markApplied(3)
     log.compact(3)
     const contradicting = (term: number) =>
       [1, 2, 3, 4, 5].filter((index) => log.isContradictedBy({ index, term }))
@@ -261,7 +261,7 @@ describe('the log', () => {
         const disk = new RaftDisk(bootstrapRecord, history, { term: 9, votedFor: undefined })
         const log = new Log(disk.recover(), { cacheBytes: 100 })
         mustEqual(log, history)
-        expect([log.savedIndex, log.commitIndex, log.takeUnsaved()]).toEqual([history.length, 0, []])
+        expect([log.savedIndex, log.commitIndex, log.takeUnsavedEntries()]).toEqual([history.length, 0, []])
       }),
     )
   })

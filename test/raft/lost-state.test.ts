@@ -115,7 +115,7 @@ describe('a restarted member', () => {
     cluster.network.slow('c', 'a')
     const raft = cluster.raft('a')
     proposeSome(cluster, 1)
-    raft.restarted('c')
+    raft.onPeerRestarted('c')
     expect(raft.progress?.get('c')).toMatchObject({ state: 'probe', matchIndex: 0 })
     cluster.network.heal('c', 'a')
     cluster.run(4)
@@ -129,7 +129,7 @@ describe('a restarted member', () => {
     const { members } = cluster.bootstrapRecord
     cluster.change('a', { members: members.filter(({ peer }) => peer !== 'c') })
     const raft = cluster.raft('a')
-    raft.restarted('c')
+    raft.onPeerRestarted('c')
     expect(raft.progress?.get('c')?.removedAtIndex).toBe(2)
     cluster.run(20)
     expect(raft.progress?.has('c')).toBe(false)

@@ -342,7 +342,7 @@ export class Observer {
   }
 
   /** Checks a snapshot before it replaces a log or a prefix of the log. */
-  installs(node: RaftNode, { base, keeps }: InstallAction): void {
+  installs(node: RaftNode, { base, keepsLaterEntries: keeps }: InstallAction): void {
     const { disk } = node
     must(
       base.index === 0 || this.#committed[base.index - 1]?.term === base.term,

@@ -19,7 +19,7 @@ const entriesFrom = (from: number, count: number): Entry[] =>
 
 function replicating(matchIndex: number): Progress {
   const progress = new Progress({ nextIndex: matchIndex + 1, now: 0 })
-  progress.acknowledged(matchIndex)
+  progress.recordAcknowledgement(matchIndex)
   return progress
 }
 
@@ -42,13 +42,13 @@ describe("the leader's record of a follower's replication progress", () => {
           const replicated = progress.state === 'replicate'
           if (taken.type === 'send') {
             const entries = entriesFrom(progress.nextIndex, taken.count)
-            progress.sent(entries)
+            progress.recordSent(entries)
             if (replicated) unacknowledged.push(...entries)
-          } else if (taken.type === 'acknowledge') progress.acknowledged(taken.index)
+          } else if (taken.type === 'acknowledge') progress.recordAcknowledgement(taken.index)
           else if (taken.type === 'reject')
-            progress.rejected(taken.index, Math.min(taken.index, taken.shared))
-          else if (taken.type === 'lose') progress.probe()
-          else progress.stalledAtHeartbeat()
+            progress.recordRejection(taken.index, Math.min(taken.index, taken.shared))
+          else if (taken.type === 'lose') progress.startProbing()
+          else progress.checkStalledSinceLastHeartbeat()
           expect(progress.matchIndex).toBeGreaterThanOrEqual(before)
           expect(progress.nextIndex).toBeGreaterThan(progress.matchIndex)
           if (progress.state === 'probe') unacknowledged = []
@@ -65,53 +65,53 @@ describe("the leader's record of a follower's replication progress", () => {
   it('the leader sends one append at a time while it probes for the last entry that a follower shares with it', () => {
     const progress = new Progress({ nextIndex: 5, now: 0 })
     expect(progress.maySend(100)).toBe(true)
-    progress.sent([])
+    progress.recordSent([])
     expect(progress.maySend(100)).toBe(false)
-    progress.rejected(4, 2)
+    progress.recordRejection(4, 2)
     expect(progress.nextIndex).toBe(3)
     expect(progress.maySend(100)).toBe(true)
   })
 
   it('ignores a rejection that a later response has superseded', () => {
     const progress = new Progress({ nextIndex: 5, now: 0 })
-    progress.rejected(4, 2)
-    progress.rejected(4, 0)
+    progress.recordRejection(4, 2)
+    progress.recordRejection(4, 0)
     expect(progress.nextIndex).toBe(3)
-    progress.acknowledged(2)
-    progress.rejected(2, 0)
+    progress.recordAcknowledgement(2)
+    progress.recordRejection(2, 0)
     expect([progress.state, progress.nextIndex]).toEqual(['replicate', 3])
   })
 
   it('pipelines entries until the send window is full (10.2.1)', () => {
     const progress = replicating(0)
     const window = entryBytes(entry(1)) + entryBytes(entry(2))
-    progress.sent([entry(1)])
+    progress.recordSent([entry(1)])
     expect(progress.maySend(window)).toBe(true)
-    progress.sent([entry(2)])
+    progress.recordSent([entry(2)])
     expect(progress.maySend(window)).toBe(false)
-    progress.acknowledged(1)
+    progress.recordAcknowledgement(1)
     expect(progress.maySend(window)).toBe(true)
   })
 
   it('reports a follower as stalled if it acknowledges no outstanding entry between two heartbeats', () => {
     const progress = replicating(0)
-    expect(progress.stalledAtHeartbeat()).toBe(false)
-    progress.sent(entriesFrom(1, 2))
-    expect(progress.stalledAtHeartbeat()).toBe(true)
-    progress.acknowledged(1)
-    expect(progress.stalledAtHeartbeat()).toBe(false)
-    expect(progress.stalledAtHeartbeat()).toBe(true)
-    progress.acknowledged(2)
-    expect(progress.stalledAtHeartbeat()).toBe(false)
-    progress.sent([entry(3)])
-    expect(progress.stalledAtHeartbeat()).toBe(true)
+    expect(progress.checkStalledSinceLastHeartbeat()).toBe(false)
+    progress.recordSent(entriesFrom(1, 2))
+    expect(progress.checkStalledSinceLastHeartbeat()).toBe(true)
+    progress.recordAcknowledgement(1)
+    expect(progress.checkStalledSinceLastHeartbeat()).toBe(false)
+    expect(progress.checkStalledSinceLastHeartbeat()).toBe(true)
+    progress.recordAcknowledgement(2)
+    expect(progress.checkStalledSinceLastHeartbeat()).toBe(false)
+    progress.recordSent([entry(3)])
+    expect(progress.checkStalledSinceLastHeartbeat()).toBe(true)
   })
 
   it('the leader stops waiting for its disk read of old entries once the follower acknowledges those entries', () => {
     const progress = replicating(3)
     progress.fetchingFrom = 4
     expect(progress.maySend(100)).toBe(false)
-    progress.acknowledged(5)
+    progress.recordAcknowledgement(5)
     expect(progress.maySend(100)).toBe(true)
   })
 })

@@ -198,11 +198,11 @@ export class RaftCluster {
    */
   tick(id: MemberId, max = 1): void {
     this.#input(id, (raft) => {
-      const { quietTicks, status } = raft
-      const ticks = Math.min(max, quietTicks + 1)
+      const { skippableTicks, status } = raft
+      const ticks = Math.min(max, skippableTicks + 1)
       raft.tick(ticks)
-      if (quietTicks < ticks) return
-      assert(raft.quietTicks >= quietTicks - ticks, `${id} is quiet for as long as it has said`)
+      if (skippableTicks < ticks) return
+      assert(raft.skippableTicks >= skippableTicks - ticks, `${id} is quiet for as long as it has said`)
       assert(raft.ready().length === 0, `${id} has nothing to do in a quiet tick`)
       assert(isDeepStrictEqual(raft.status, status), `${id} stays as it is in a quiet tick`)
     })
@@ -273,7 +273,7 @@ export class RaftCluster {
   }
 
   heard(id: MemberId, peer: MemberId): void {
-    this.#input(id, (raft) => raft.heard(peer))
+    this.#input(id, (raft) => raft.recordContact(peer))
   }
 
   /**
@@ -283,7 +283,7 @@ export class RaftCluster {
   disconnect(id: MemberId, peer: MemberId, why: { readonly byUs: boolean } = { byUs: false }): void {
     this.lose(id, peer)
     this.lose(peer, id)
-    if (this.isUp(id)) this.#input(id, (raft) => raft.disconnected(peer, why))
+    if (this.isUp(id)) this.#input(id, (raft) => raft.onPeerDisconnected(peer, why))
   }
 
   /** Delivers a message that the test has made up. */
@@ -340,7 +340,7 @@ export class RaftCluster {
     if (!mustRenew(id, { status, configurations: log.configurations }, committedConfiguration)) return false
     const { disk } = this.node(id)
     disk.renew()
-    this.#input(id, (raft) => raft.renew(disk.identity))
+    this.#input(id, (raft) => raft.renewLogIdentity(disk.identity))
     return true
   }
 

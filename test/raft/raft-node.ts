@@ -155,7 +155,7 @@ export class RaftDisk {
     this.#begin(this.stateAt(index), this.entries.slice(index - this.base.index))
   }
 
-  install({ keeps }: InstallAction, state: StateAt): void {
+  install({ keepsLaterEntries: keeps }: InstallAction, state: StateAt): void {
     const { index, term } = state.base
     assert(index >= this.base.index, 'a base never goes back')
     assert(keeps === (this.term(index) === term), 'memory and disk agree on what the log keeps')

@@ -25,23 +25,23 @@ describe('the heartbeat rounds that confirm linearizable reads', () => {
         const deferred = new Set<number>()
         let id = 0
         let commitIndex = 0
-        const join = (read: number) => joined.set(read, { sent: rounds.sent, index: commitIndex })
+        const join = (read: number) => joined.set(read, { sent: rounds.lastSentRound, index: commitIndex })
         for (const taken of steps) {
           id++
           commitIndex++
           if (taken.type === 'join') {
-            rounds.join({ from: 'a', id }, commitIndex)
+            rounds.addToNextRound({ from: 'a', id }, commitIndex)
             join(id)
           } else if (taken.type === 'defer') {
             rounds.defer({ from: 'a', id })
             deferred.add(id)
           } else if (taken.type === 'release') {
-            rounds.release(commitIndex)
+            rounds.releaseDeferredReads(commitIndex)
             for (const read of deferred) join(read)
             deferred.clear()
-          } else if (taken.type === 'begin') expect(rounds.begin()).toBe(rounds.sent)
+          } else if (taken.type === 'begin') expect(rounds.beginRound()).toBe(rounds.lastSentRound)
           else {
-            const round = Math.max(0, rounds.sent - taken.back)
+            const round = Math.max(0, rounds.lastSentRound - taken.back)
             const confirmed = rounds.confirm(round)
             for (const read of confirmed) {
               const waiting = joined.get(read.id)
@@ -62,20 +62,20 @@ describe('the heartbeat rounds that confirm linearizable reads', () => {
 
   it('starts a new heartbeat round for a read instead of waiting for a periodic heartbeat that is in flight', () => {
     const rounds = new ReadRounds()
-    rounds.begin()
-    rounds.join({ from: 'a', id: 1 }, 0)
-    expect(rounds.due).toBe(true)
+    rounds.beginRound()
+    rounds.addToNextRound({ from: 'a', id: 1 }, 0)
+    expect(rounds.isRoundDue).toBe(true)
   })
 
   it("a read that arrives during another read's heartbeat round gets its own round only after that round ends", () => {
     const rounds = new ReadRounds()
-    expect(rounds.due).toBe(false)
-    rounds.join({ from: 'a', id: 1 }, 0)
-    expect(rounds.due).toBe(true)
-    rounds.begin()
-    expect(rounds.due).toBe(false)
-    rounds.join({ from: 'a', id: 2 }, 0)
+    expect(rounds.isRoundDue).toBe(false)
+    rounds.addToNextRound({ from: 'a', id: 1 }, 0)
+    expect(rounds.isRoundDue).toBe(true)
+    rounds.beginRound()
+    expect(rounds.isRoundDue).toBe(false)
+    rounds.addToNextRound({ from: 'a', id: 2 }, 0)
     expect(rounds.confirm(1).map((read) => read.id)).toEqual([1])
-    expect(rounds.due).toBe(true)
+    expect(rounds.isRoundDue).toBe(true)
   })
 })

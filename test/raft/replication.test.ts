@@ -437,9 +437,9 @@ describe('leadership transfer (3.10)', () => {
     cluster.network.cut('a', 'b')
     cluster.propose('a', bytes('one'))
     cluster.settle()
-    expect(cluster.raft('a').successor()).toBe('c')
+    expect(cluster.raft('a').bestSuccessor()).toBe('c')
     cluster.disconnect('a', 'c')
-    expect(cluster.raft('a').successor()).toBe('b')
+    expect(cluster.raft('a').bestSuccessor()).toBe('b')
   })
 })
 
@@ -474,7 +474,7 @@ describe('a disk that hangs (rule 14)', () => {
     cluster.node('b').savesPaused = true
     cluster.propose('a', bytes('one'))
     cluster.run(11)
-    expect(cluster.raft('b').diskStalled).toBe(true)
+    expect(cluster.raft('b').isDiskStalled).toBe(true)
     cluster.inject({ type: 'timeoutNow', from: 'a', to: 'b', term: 2 })
     expect(cluster.raft('b').role).toBe('follower')
     cluster.network.isolate('b')

@@ -4,10 +4,10 @@
 
 import { pino } from 'pino'
 import { OutdatedLogDetector } from '../../src/node/members/own-log.ts'
-import { knownMembersOf } from '../../src/node/members/peer-configurations.ts'
+import { membersAtIndexOf } from '../../src/node/members/peer-configurations.ts'
 import { logRecordAt } from '../../src/node/model/membership.ts'
 import { isDemotedSince, isEarlierIncarnation } from '../../src/raft/legacy/incarnations.ts'
-import type { ConfigurationAt } from '../../src/raft/log.ts'
+import type { IndexedConfiguration } from '../../src/raft/log.ts'
 import {
   countsAsMember,
   identifiedByLogId,
@@ -49,7 +49,7 @@ export function acceptsMessage(
     return skipsIncarnationCheck(message)
   last.set(from, sender)
   if (sender.incarnation !== incarnation || sender.identity.nonces[0] !== identity.nonces[0])
-    raft.restarted(from)
+    raft.onPeerRestarted(from)
   return true
 }
 
@@ -99,8 +99,8 @@ const logger = pino({ enabled: false })
  */
 export function mustRenew(
   self: MemberId,
-  own: { readonly status: Report; readonly configurations: readonly ConfigurationAt[] },
-  committed: ConfigurationAt,
+  own: { readonly status: Report; readonly configurations: readonly IndexedConfiguration[] },
+  committed: IndexedConfiguration,
 ): boolean {
   let isRenewed = false
   const renew = async () => {
@@ -110,9 +110,14 @@ export function mustRenew(
   const status = { ...own.status, role: 'follower', term: 0 } as const
   const replica = { status, raft: { log: { configurations: own.configurations, voters: [] } } }
   // A first renewal is never fatal.
-  new OutdatedLogDetector({ self, name: (peer) => peer, replica, renew, onFatal: () => {}, logger }).check(
-    knownMembersOf(committed),
-  )
+  new OutdatedLogDetector({
+    self,
+    name: (peer) => peer,
+    replica,
+    renewLogIdentity: renew,
+    onFatal: () => {},
+    logger,
+  }).check(membersAtIndexOf(committed))
   return isRenewed
 }
 

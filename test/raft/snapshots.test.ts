@@ -166,7 +166,7 @@ describe('a snapshot install', () => {
     cluster.loseState('c')
     cluster.node('c').savesPaused = true
     expect(cluster.offerSnapshot('c', 'a')).toBe(true)
-    expect(cluster.node('c').installing).toMatchObject({ base: { index: 4 }, keeps: true })
+    expect(cluster.node('c').installing).toMatchObject({ base: { index: 4 }, keepsLaterEntries: true })
     cluster.finishInstall('c')
     expect(cluster.raft('c').status).toMatchObject({ baseIndex: 4, appliedIndex: 4, lastIndex: 6 })
     expect(cluster.node('c').disk.entries.map(({ index }) => index)).toEqual([5, 6])
@@ -189,7 +189,7 @@ describe('a snapshot install', () => {
     cluster.node('a').savesPaused = true
     expect(cluster.raft('a').log.lastIndex).toBe(7)
     expect(cluster.offerSnapshot('a', leader)).toBe(true)
-    expect(cluster.node('a').installing).toMatchObject({ base: { index: 4 }, keeps: false })
+    expect(cluster.node('a').installing).toMatchObject({ base: { index: 4 }, keepsLaterEntries: false })
     cluster.finishInstall('a')
     expect(cluster.raft('a').status).toMatchObject({ baseIndex: 4, lastIndex: 4, commitIndex: 4 })
     expect(cluster.raft('a').log.base.term).toBe(cluster.raft(leader).log.term(4))

@@ -80,7 +80,7 @@ export function describeEvent(event: ClusterEvent): string {
     }
     case 'installing':
     case 'installed': {
-      const { base, keeps } = event.action
+      const { base, keepsLaterEntries: keeps } = event.action
       const verb = event.type === 'installing' ? 'installs' : 'has installed'
       return `${event.member} ${verb} a snapshot at ${base.index}/${base.term} and ${keeps ? 'keeps its log' : 'begins its log anew'}`
     }

@@ -1,19 +1,19 @@
-// Tests `orAborted`: the wait ends with the work or with the signal, and leaves no listener behind.
+// Tests `raceWithAbort`: the wait ends with the work or with the signal, and leaves no listener behind.
 
 import { getEventListeners } from 'node:events'
 import { expect, it } from 'vitest'
-import { orAborted } from '../../src/runtime/abort.ts'
+import { raceWithAbort } from '../../src/runtime/abort.ts'
 
 const reason = new Error('the caller has gone')
 
 it('orAborted rejects if the signal is already aborted, even if the awaited promise has resolved', async () => {
-  await expect(orAborted(Promise.resolve(1), AbortSignal.abort(reason))).rejects.toBe(reason)
+  await expect(raceWithAbort(Promise.resolve(1), AbortSignal.abort(reason))).rejects.toBe(reason)
 })
 
 it('orAborted rejects when the signal is aborted, and causes no unhandled rejection if the awaited promise rejects later', async () => {
   const caller = new AbortController()
   const work = Promise.withResolvers<void>()
-  const waiting = orAborted(work.promise, caller.signal)
+  const waiting = raceWithAbort(work.promise, caller.signal)
   caller.abort(reason)
   await expect(waiting).rejects.toBe(reason)
   work.reject(new Error('too late'))
@@ -21,6 +21,6 @@ it('orAborted rejects when the signal is aborted, and causes no unhandled reject
 
 it('orAborted removes its listener from the signal once the awaited promise has settled', async () => {
   const { signal } = new AbortController()
-  expect(await orAborted(Promise.resolve(1), signal)).toBe(1)
+  expect(await raceWithAbort(Promise.resolve(1), signal)).toBe(1)
   expect(getEventListeners(signal, 'abort')).toEqual([])
 })

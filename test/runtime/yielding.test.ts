@@ -35,7 +35,7 @@ describe('a time slice', () => {
       turnOfStep.push(time.turns)
       time.now += 2.5
     })
-    await new TimeSlice(time.clock).through(work)
+    await new TimeSlice(time.clock).runSteps(work)
     expect(turnOfStep).toEqual([0, 0, 0, 1, 1, 1, 2])
   })
 

@@ -26,7 +26,7 @@ import { NodeState } from '../../src/node/node-state.ts'
 import { restoreBackup } from '../../src/node/restore/restore-backup.ts'
 import { WatchHub } from '../../src/node/watch/watch-hub.ts'
 import { type ErrorCode, TrivetError } from '../../src/protocol/errors.ts'
-import { orAborted } from '../../src/runtime/abort.ts'
+import { raceWithAbort } from '../../src/runtime/abort.ts'
 import { realClock } from '../../src/runtime/clock.ts'
 import { decodeCommand, encodeCommand } from '../../src/store/commands/commands.ts'
 import { encodeEntryData } from '../../src/store/commands/entry-data.ts'
@@ -149,7 +149,7 @@ export class FakeNode implements LocalNode {
   readonly #waiters = new Set<() => void>()
   readonly hub = new WatchHub({
     clock: realClock,
-    removeExpiredRows: () => this.state.settle(),
+    removeExpiredRows: () => this.state.expireOverdueKeys(),
   })
 
   readonly #logins: Logins = new Logins(this, { clock: realClock, logger: { warn: () => undefined } })
@@ -293,7 +293,7 @@ export class FakeNode implements LocalNode {
     const { refuse, noLeader, barrier } = this.faults
     if (refuse !== undefined) throw refuse
     if (noLeader === true) await untilDeadline(options, 'no-leader')
-    if (barrier !== undefined) await orAborted(barrier, options.signal)
+    if (barrier !== undefined) await raceWithAbort(barrier, options.signal)
     const { behind } = this
     this.behind = undefined
     await behind?.()

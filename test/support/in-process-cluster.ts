@@ -86,7 +86,7 @@ export class InProcessCluster implements AsyncDisposable {
       checkFiles: (directory, how) => checkLevelFiles(realDisk, directory, how),
       reserveBytes: MiB,
       clock: realClock,
-      drawClusterId: () => 'f'.repeat(32),
+      generateClusterId: () => 'f'.repeat(32),
     }
   }
 
@@ -131,7 +131,7 @@ export class InProcessCluster implements AsyncDisposable {
         }),
         environment: {
           random: Math.random,
-          worked: () => performance.eventLoopUtilization().active,
+          eventLoopBusyMs: () => performance.eventLoopUtilization().active,
         },
         clock: {
           ...realClock,

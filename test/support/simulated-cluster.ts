@@ -284,7 +284,7 @@ export class SimulatedCluster implements AsyncDisposable {
       openLevel,
       reserveBytes: 4096,
       clock,
-      drawClusterId: () => Array.from({ length: 32 }, () => random.below(16).toString(16)).join(''),
+      generateClusterId: () => Array.from({ length: 32 }, () => random.below(16).toString(16)).join(''),
     }
   }
 

@@ -128,7 +128,7 @@ it('a client-serving thread does not accept a revoked token from its cache while
   expect(known()).toBeLessThan(names.length)
   expect(remote.time).toBeLessThan(Number.POSITIVE_INFINITY)
   expect(remote.state.token(hashOf('former'))).toBeUndefined()
-  await remote.prefetch?.({ tokenHash: token, mayBeOld: true })
+  await remote.prefetch?.({ tokenHash: token, mayUseCachedCatalog: true })
   expect([known(), await answered]).toEqual([names.length, names.length])
 })
 

@@ -48,10 +48,10 @@ const jsonRules: JsonRules = {
 const msgpackRules: ScanRules = {
   maxDepth,
   maxValues: maxMsgpackValues,
-  strictText: true,
+  validatesStrings: true,
   // The depth is one less than for JSON, because the MessagePack scan counts depth from 0, and the JSON scan
   // from 1.
-  texts: { name: Buffer.from(operationJsonField.name), depth: operationJsonField.depth - 1 },
+  selectedFields: { name: Buffer.from(operationJsonField.name), depth: operationJsonField.depth - 1 },
   refuse: (problemText, limit) => malformedBodyError('msgpack', problemText, { limit }),
 }
 
@@ -101,7 +101,7 @@ async function decodeJson(bytes: Buffer): Promise<unknown> {
 }
 
 async function decodeMsgpack(bytes: Buffer): Promise<unknown> {
-  const { values: valueCount, texts: ranges } = scanPlainData(bytes, 0, msgpackRules)
+  const { values: valueCount, selectedFields: ranges } = scanPlainData(bytes, 0, msgpackRules)
   // The limit on fields and list items is doubled, because the MessagePack scan counts each field twice: its
   // name and its value.
   if (valueCount > 2 * maxFieldsAndItems) {

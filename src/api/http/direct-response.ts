@@ -189,13 +189,13 @@ export class DirectResponse {
     const { response } = this
     const { socket } = this.message
     if (socket.destroyed) throw new ClientGone()
-    reservation?.settle(0)
+    reservation?.forceResize(0)
     const sendKeepAlive = (bytes: Uint8Array): void => {
       if (response.headersSent && !socket.destroyed && socket.writableLength === 0)
         response.write(bytes, () => {})
     }
-    const chunk = await (reservation?.during(next(sendKeepAlive)) ?? next(sendKeepAlive))
-    reservation?.settle(chunk?.length ?? 0)
+    const chunk = await (reservation?.keepReservedDuring(next(sendKeepAlive)) ?? next(sendKeepAlive))
+    reservation?.forceResize(chunk?.length ?? 0)
     if (socket.destroyed) throw new ClientGone()
     if (!response.headersSent) {
       this.#writeHead(status, headerList)

@@ -145,7 +145,7 @@ export class FastConnection {
 
   #pauseAndUnshift(chunk: Buffer): void {
     this.#socket.pause().unshift(chunk)
-    this.#client.buffered(this.#socket.bytesRead)
+    this.#client.reserveInputMemory(this.#socket.bytesRead)
   }
 
   #tryHandle(request: FastRequest): boolean {
@@ -200,7 +200,7 @@ export class FastConnection {
       this.#feedNodeHttpParser(chunk)
       return
     }
-    this.#client.buffered(socket.bytesRead)
+    this.#client.reserveInputMemory(socket.bytesRead)
     // The loop stops when the socket is no longer writable, as after a refused request or a `CONNECT`. Node
     // may then have freed the socket's parser.
     for (let offset = 0; offset < chunk.length && socket.writable; ) {
@@ -267,7 +267,7 @@ export function isAuthenticationOverdue(
   client: AcceptedClient,
   times: FastConnectionDependencies['times'],
 ): boolean {
-  return !client.isAuthenticated && performance.now() - client.since > times.token
+  return !client.isAuthenticated && performance.now() - client.acceptedAt > times.token
 }
 
 /**

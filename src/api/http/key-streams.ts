@@ -80,8 +80,8 @@ export class KeyStreams {
     await reservation.resize(pageAndValueBytes, permit)
     const reservePage = () =>
       reservation.resize(pageAndValueBytes, { deadline: Number.POSITIVE_INFINITY, signal: permit.signal })
-    const chunkSource = await streamSlot.during(
-      reservation.during(this.#openScan(permit, reply, listing, reservePage)),
+    const chunkSource = await streamSlot.keepReservedDuring(
+      reservation.keepReservedDuring(this.#openScan(permit, reply, listing, reservePage)),
     )
     await sendChunks(reply.type(ndjsonType), { ...chunkSource, reservation })
   }
@@ -98,9 +98,10 @@ export class KeyStreams {
     const reservation = reservationFor(budget.answers, reply.request.direct, permit)
     const maxPrefixCount = query.delimiters === undefined ? 0 : (query.limit ?? countLimits.defaultPrefixes)
     await reservation.resize(pageMemoryBytes + jsonCost(maxPrefixCount * limits.keyBytes), permit)
-    const counter = await streamSlot.during(KeyCounter.open(reads, permit, query))
+    const counter = await streamSlot.keepReservedDuring(KeyCounter.open(reads, permit, query))
     reply.request.direct.revision = counter.revision
-    if (!acceptsNdjson(reply.request)) return streamSlot.during(reservation.during(counter.finish()))
+    if (!acceptsNdjson(reply.request))
+      return streamSlot.keepReservedDuring(reservation.keepReservedDuring(counter.finish()))
     let finalLine: KeyCount | StreamEnd | undefined
     const nextLine = async (): Promise<Buffer> => {
       try {
@@ -113,7 +114,8 @@ export class KeyStreams {
       }
       return encodeLine(finalLine ?? { counted: counter.counted })
     }
-    const next = async () => (finalLine === undefined ? reservation.during(nextLine()) : undefined)
+    const next = async () =>
+      finalLine === undefined ? reservation.keepReservedDuring(nextLine()) : undefined
     await sendChunks(reply.type(ndjsonType), { next, close: () => counter.close() })
     return undefined
   }

@@ -156,7 +156,7 @@ export function createListener(options: {
         connections.addSocket(socket, client, () => false)
         // Without the fast path, the server cannot see how many bytes `node:http` has buffered. So the memory
         // budget counts the largest possible request head for this connection.
-        client.buffered(maxHeaderBytes)
+        client.reserveInputMemory(maxHeaderBytes)
         return
       }
       const connection = new FastConnection(socket, client, deps)

@@ -86,7 +86,7 @@ export function hijackResponse(reply: FastifyReply): DirectResponse {
  */
 export function encodeJsonResult(reply: FastifyReply, result: object, reservation: Reservation): Buffer {
   const body = Buffer.from(JSON.stringify(result))
-  reservation.settle(body.length)
+  reservation.forceResize(body.length)
   reply.type(contentTypeByFormat.json)
   return body
 }

@@ -63,7 +63,8 @@ export class WatchStreams {
             continue
           }
           if (firstEvent?.type !== 'reserve') return encodeEvents(eventGroup.value)
-          const reservedBytes = jsonCost(firstEvent.bytes) + (firstEvent.plusValue ? maxValueBytes : 0)
+          const reservedBytes =
+            jsonCost(firstEvent.bytes) + (firstEvent.needsSpaceForValue ? maxValueBytes : 0)
           if (reservation.tryResize(reservedBytes)) continue
           // The stream must wait for memory, and sends keep-alive comments meanwhile. A client that hears
           // nothing assumes a dead node and restarts its watch. Under load, a watch that begins with all

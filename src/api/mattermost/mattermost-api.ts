@@ -151,7 +151,7 @@ export class MattermostApi {
       role: 'app',
       target: { store: selfStoreName, access: mode === 'read' ? 'read' : 'read-write' },
     })
-    connections.clientOf(message)?.authenticated(response.permit.tokenHash)
+    connections.clientOf(message)?.markAuthenticated(response.permit.tokenHash)
     return response.permit
   }
 

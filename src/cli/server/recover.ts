@@ -103,7 +103,7 @@ async function recoveryDirectoryOf(data: string): Promise<RecoveryOptions> {
     openLevel,
     checkFiles: (directory, how) => checkLevelFiles(realDisk, directory, how),
     clock: realClock,
-    drawClusterId: () => randomBytes(16).toString('hex'),
+    generateClusterId: () => randomBytes(16).toString('hex'),
   }
 }
 

@@ -36,7 +36,7 @@ type AdmissionControlOptions = {
   /** Waits for a linearizable read barrier (see `NodeApi.barrier`). */
   readonly barrier: (options: WaitOptions) => Promise<void>
   /** Sends a request to all other members. */
-  readonly announce: (request: PeerRequest) => void
+  readonly broadcastRequest: (request: PeerRequest) => void
   /**
    * Called before a command enters the queue, to wake an idle replica. The queue checks its commands'
    * deadlines at the replica's ticks, which are rare while the replica is idle.
@@ -66,8 +66,8 @@ export class AdmissionControl {
   }
 
   /** The number of expensive commands that are not proposed yet. */
-  get waiting(): number {
-    return this.#queue.waiting
+  get waitingCount(): number {
+    return this.#queue.waitingCount
   }
 
   /**
@@ -78,7 +78,7 @@ export class AdmissionControl {
     // writes, whose work is proportional to their size.
     const onlyCommand = commands.length === 1 ? commands[0] : undefined
     const expensiveCommand = onlyCommand instanceof Uint8Array ? this.#queue.classify(onlyCommand) : undefined
-    if (expensiveCommand === undefined && !this.#sessionOrder.hasEarlier(commands))
+    if (expensiveCommand === undefined && !this.#sessionOrder.hasEarlierCallInSession(commands))
       return this.#options.propose(commands, options)
     return this.#executeInOrder(commands, expensiveCommand, options)
   }
@@ -129,7 +129,7 @@ export class AdmissionControl {
     const machine = this.#options.machine()
     if (machine === undefined || !supports(machine.commandVersion, 'tombstones')) return
     const ranges = allRanges.slice(0, maxRangesAhead)
-    this.#options.announce({ type: 'readAhead', ranges })
+    this.#options.broadcastRequest({ type: 'readAhead', ranges })
     await machine.costs.readAhead(ranges)
   }
 

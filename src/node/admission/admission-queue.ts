@@ -73,7 +73,7 @@ type Lane = {
    */
   readonly waiting: Set<QueuedCommand>
   /** The total estimated work of this lane's commands that are admitted but not applied yet. */
-  work: number
+  admittedWork: number
   isMeasuring: boolean
 }
 
@@ -137,7 +137,7 @@ export class AdmissionQueue {
   /** The lanes (one queue per team and type of command) by name, in the order in which they are served. */
   readonly #lanes = new Map<string, Lane>()
   /** The commands that are not proposed yet: those that wait, and those whose ranges are being prefetched. */
-  readonly #unproposedRequests = new Set<QueuedCommand>()
+  readonly #unproposedCommands = new Set<QueuedCommand>()
   /**
    * The logged-in users that already have a command in their team's main lane. Their further commands go to
    * the overflow lane.
@@ -154,14 +154,14 @@ export class AdmissionQueue {
    * How long the last large command took from its admission to its outcome, in milliseconds, and when it
    * ended.
    */
-  #lastLargeCommand = { tookMs: 0, endedAt: 0 }
+  #lastLargeCommand = { durationMs: 0, endedAt: 0 }
 
   constructor(options: AdmissionQueueOptions) {
     this.#options = options
   }
 
-  get waiting(): number {
-    return this.#unproposedRequests.size
+  get waitingCount(): number {
+    return this.#unproposedCommands.size
   }
 
   /**
@@ -192,22 +192,22 @@ export class AdmissionQueue {
     const userHasQueuedCommand =
       command.subject !== undefined && this.#usersQueuedInMainLane.has(command.subject)
     const subject = userHasQueuedCommand ? undefined : command.subject
-    const name = userHasQueuedCommand ? `${overflowLanePrefix}${command.lane}` : command.lane
+    const laneName = userHasQueuedCommand ? `${overflowLanePrefix}${command.lane}` : command.lane
     const arrivedAt = this.#options.clock.monotonic()
     const maxWaitMs = this.#maxWaitMs(arrivedAt, wait.deadline)
-    const lane = this.#laneNamed(name)
-    const [oldestRequest] = lane.waiting
+    const lane = this.#laneNamed(laneName)
+    const [oldestCommand] = lane.waiting
     // Refuse at once if the queue is full, or if the commands ahead have already waited so long that this
     // command would probably time out.
     if (
-      oldestRequest !== undefined &&
-      (arrivedAt - oldestRequest.arrivedAt > maxWaitMs / 2 || this.#isFull(bytes, userHasQueuedCommand))
+      oldestCommand !== undefined &&
+      (arrivedAt - oldestCommand.arrivedAt > maxWaitMs / 2 || this.#isFull(bytes, userHasQueuedCommand))
     )
       return Promise.resolve([{ error: overloadedError() }])
-    const waiter = new Waiter<CommandResults>(wait, () => this.#remove(request))
-    if (waiter.settled) return waiter.promise
+    const waiter = new Waiter<CommandResults>(wait, () => this.#remove(queuedCommand))
+    if (waiter.isSettled) return waiter.promise
     const refuseAt = arrivedAt + maxWaitMs
-    const request: QueuedCommand = {
+    const queuedCommand: QueuedCommand = {
       lane,
       bytes,
       subject,
@@ -217,9 +217,9 @@ export class AdmissionQueue {
       refuseAt,
       cost: undefined,
     }
-    this.#lanes.set(name, lane)
-    lane.waiting.add(request)
-    this.#unproposedRequests.add(request)
+    this.#lanes.set(laneName, lane)
+    lane.waiting.add(queuedCommand)
+    this.#unproposedCommands.add(queuedCommand)
     if (subject !== undefined) this.#usersQueuedInMainLane.add(subject)
     this.#unproposedBytes += bytes.length
     this.#deadlines.add(refuseAt)
@@ -229,28 +229,30 @@ export class AdmissionQueue {
 
   /** Call this at every tick of the replica. */
   tick(now: number): void {
-    if (this.#deadlines.due(now)) {
-      for (const request of this.#unproposedRequests) {
-        if (request.refuseAt > now) this.#deadlines.add(request.refuseAt)
-        else this.#refuse(request, overloadedError())
+    if (this.#deadlines.mayHavePassed(now)) {
+      for (const queuedCommand of this.#unproposedCommands) {
+        if (queuedCommand.refuseAt > now) this.#deadlines.add(queuedCommand.refuseAt)
+        else this.#refuse(queuedCommand, overloadedError())
       }
     }
-    if (this.#unproposedRequests.size > 0) this.#advanceAllLanes()
+    if (this.#unproposedCommands.size > 0) this.#advanceAllLanes()
   }
 
   /** Refuses all commands that are not proposed yet. */
   close(error: TrivetError): void {
-    for (const request of this.#unproposedRequests) this.#refuse(request, error)
+    for (const queuedCommand of this.#unproposedCommands) this.#refuse(queuedCommand, error)
   }
 
-  #laneNamed(name: string): Lane {
-    return this.#lanes.get(name) ?? { name, waiting: new Set(), work: 0, isMeasuring: false }
+  #laneNamed(laneName: string): Lane {
+    return (
+      this.#lanes.get(laneName) ?? { name: laneName, waiting: new Set(), admittedWork: 0, isMeasuring: false }
+    )
   }
 
   #maxWaitMs(now: number, deadline: number): number {
-    const { tookMs, endedAt } = this.#lastLargeCommand
+    const { durationMs, endedAt } = this.#lastLargeCommand
     const timeoutMs = deadline - now
-    const timeLeftForWaitingMs = timeoutMs - (now - endedAt < durationEstimateTtlMs ? 1.5 * tookMs : 0)
+    const timeLeftForWaitingMs = timeoutMs - (now - endedAt < durationEstimateTtlMs ? 1.5 * durationMs : 0)
     return Math.max(
       waitFractionOfTimeout.min * timeoutMs,
       Math.min(waitFractionOfTimeout.max * timeoutMs, timeLeftForWaitingMs),
@@ -265,26 +267,26 @@ export class AdmissionQueue {
     const { maxWaiting, maxBytes } = this.#options
     const usableFraction = userHasQueuedCommand ? 0.5 : 1
     return (
-      this.#unproposedRequests.size >= usableFraction * maxWaiting ||
+      this.#unproposedCommands.size >= usableFraction * maxWaiting ||
       this.#unproposedBytes + bytes.length > usableFraction * maxBytes
     )
   }
 
-  #refuse(request: QueuedCommand, error: TrivetError): void {
-    this.#remove(request)
-    request.waiter.resolve([{ error }])
+  #refuse(queuedCommand: QueuedCommand, error: TrivetError): void {
+    this.#remove(queuedCommand)
+    queuedCommand.waiter.resolve([{ error }])
   }
 
-  #remove(request: QueuedCommand): void {
-    if (!this.#unproposedRequests.delete(request)) return
-    if (request.subject !== undefined) this.#usersQueuedInMainLane.delete(request.subject)
-    this.#unproposedBytes -= request.bytes.length
-    request.lane.waiting.delete(request)
-    this.#forgetIfIdle(request.lane)
+  #remove(queuedCommand: QueuedCommand): void {
+    if (!this.#unproposedCommands.delete(queuedCommand)) return
+    if (queuedCommand.subject !== undefined) this.#usersQueuedInMainLane.delete(queuedCommand.subject)
+    this.#unproposedBytes -= queuedCommand.bytes.length
+    queuedCommand.lane.waiting.delete(queuedCommand)
+    this.#forgetIfIdle(queuedCommand.lane)
   }
 
-  #forgetIfIdle({ name, waiting, work, isMeasuring }: Lane): void {
-    if (waiting.size === 0 && work === 0 && !isMeasuring) this.#lanes.delete(name)
+  #forgetIfIdle({ name: laneName, waiting, admittedWork, isMeasuring }: Lane): void {
+    if (waiting.size === 0 && admittedWork === 0 && !isMeasuring) this.#lanes.delete(laneName)
   }
 
   #advanceAllLanes(): void {
@@ -296,20 +298,20 @@ export class AdmissionQueue {
    * of the next command.
    */
   #advanceLane(lane: Lane): void {
-    for (const request of lane.waiting) {
-      const { cost } = request
+    for (const queuedCommand of lane.waiting) {
+      const { cost } = queuedCommand
       if (cost === undefined) {
-        if (!lane.isMeasuring) void this.#measureCost(request)
+        if (!lane.isMeasuring) void this.#measureCost(queuedCommand)
         return
       }
       if (cost.largeRanges.length > 0 && this.#options.machine()?.costs.isShortOfTombstones === true) {
         if (lane.name.startsWith(tombstoneWaitLanePrefix)) return
-        this.#moveToTombstoneWaitLane(request)
+        this.#moveToTombstoneWaitLane(queuedCommand)
       } else if (
         this.#workCountedAgainstLimit < admissionWorkLimit ||
-        lane.work + cost.work <= guaranteedWorkPerLane
+        lane.admittedWork + cost.work <= guaranteedWorkPerLane
       )
-        void this.#admit(request, cost)
+        void this.#admit(queuedCommand, cost)
       else return
     }
   }
@@ -319,37 +321,37 @@ export class AdmissionQueue {
    * deletes still await garbage collection, so this delete must wait. The team's smaller range deletes can
    * pass it meanwhile.
    */
-  #moveToTombstoneWaitLane(request: QueuedCommand): void {
-    const { lane } = request
+  #moveToTombstoneWaitLane(queuedCommand: QueuedCommand): void {
+    const { lane } = queuedCommand
     const { maxWaiting, maxBytes } = this.#options
-    const name = `${tombstoneWaitLanePrefix}${lane.name}`
+    const laneName = `${tombstoneWaitLanePrefix}${lane.name}`
     // Enforce the queue's size limits when a command changes lanes. `add` lets one command into an empty lane
     // even if the whole queue is full. Moving that command away empties its lane again, so a team could
     // otherwise repeat this and queue commands without bound.
-    const isQueueOverLimit = this.#unproposedRequests.size > maxWaiting || this.#unproposedBytes > maxBytes
-    if (isQueueOverLimit && this.#laneNamed(name).waiting.size > 0) {
-      this.#refuse(request, overloadedError())
+    const isQueueOverLimit = this.#unproposedCommands.size > maxWaiting || this.#unproposedBytes > maxBytes
+    if (isQueueOverLimit && this.#laneNamed(laneName).waiting.size > 0) {
+      this.#refuse(queuedCommand, overloadedError())
       return
     }
-    request.lane = this.#laneNamed(name)
-    request.lane.waiting.add(request)
-    this.#lanes.set(request.lane.name, request.lane)
-    lane.waiting.delete(request)
+    queuedCommand.lane = this.#laneNamed(laneName)
+    queuedCommand.lane.waiting.add(queuedCommand)
+    this.#lanes.set(queuedCommand.lane.name, queuedCommand.lane)
+    lane.waiting.delete(queuedCommand)
     this.#forgetIfIdle(lane)
   }
 
   /**
    * Measures the cost of a waiting command, and then tries to admit the commands of its lane. Never rejects.
    */
-  async #measureCost(request: QueuedCommand): Promise<void> {
-    const { lane } = request
+  async #measureCost(queuedCommand: QueuedCommand): Promise<void> {
+    const { lane } = queuedCommand
     lane.isMeasuring = true
     try {
-      request.cost =
-        (await this.#options.machine()?.costs.measure(decodeCommand(request.bytes))) ?? unknownCost
+      queuedCommand.cost =
+        (await this.#options.machine()?.costs.measure(decodeCommand(queuedCommand.bytes))) ?? unknownCost
     } catch (error) {
-      this.#remove(request)
-      request.waiter.reject(error)
+      this.#remove(queuedCommand)
+      queuedCommand.waiter.reject(error)
     }
     lane.isMeasuring = false
     this.#advanceLane(lane)
@@ -360,27 +362,27 @@ export class AdmissionQueue {
    * Prefetches and proposes an admitted command. Its work counts until it is applied, even if its client has
    * disconnected by then. Never rejects.
    */
-  async #admit(request: QueuedCommand, cost: Cost): Promise<void> {
+  async #admit(queuedCommand: QueuedCommand, cost: Cost): Promise<void> {
     const { clock, prefetch } = this.#options
-    const { lane, waiter } = request
+    const { lane, waiter } = queuedCommand
     const admittedAt = clock.monotonic()
-    // Count at least one unit of work. A lane without waiting commands and with a work of 0 counts as idle,
+    // Count at least one unit of work. A lane without waiting commands and without admitted work counts as idle,
     // and would be removed while this command is still in the log.
     const work = Math.max(1, cost.work)
     // Small commands within `guaranteedWorkPerLane` do not count against the limit that all teams share.
     // Otherwise many teams with small commands could starve a larger command.
-    const countedWork = lane.work + work <= guaranteedWorkPerLane ? 0 : work
-    lane.waiting.delete(request)
-    lane.work += work
+    const countedWork = lane.admittedWork + work <= guaranteedWorkPerLane ? 0 : work
+    lane.waiting.delete(queuedCommand)
+    lane.admittedWork += work
     this.#workCountedAgainstLimit += countedWork
     if (cost.largeRanges.length > 0) {
-      request.refuseAt = waiter.deadline
+      queuedCommand.refuseAt = waiter.deadline
       await prefetch(cost.largeRanges)
     }
-    if (!waiter.settled) await this.#propose(request)
+    if (!waiter.isSettled) await this.#propose(queuedCommand)
     const endedAt = clock.monotonic()
-    if (work >= admissionWorkLimit) this.#lastLargeCommand = { tookMs: endedAt - admittedAt, endedAt }
-    lane.work -= work
+    if (work >= admissionWorkLimit) this.#lastLargeCommand = { durationMs: endedAt - admittedAt, endedAt }
+    lane.admittedWork -= work
     this.#workCountedAgainstLimit -= countedWork
     // Round-robin: move this lane behind all other lanes, including those that were created while its command
     // ran.
@@ -390,14 +392,14 @@ export class AdmissionQueue {
     this.#advanceAllLanes()
   }
 
-  async #propose(request: QueuedCommand): Promise<void> {
-    this.#remove(request)
+  async #propose(queuedCommand: QueuedCommand): Promise<void> {
+    this.#remove(queuedCommand)
     try {
-      const results = await request.propose()
-      request.waiter.resolve(results)
+      const results = await queuedCommand.propose()
+      queuedCommand.waiter.resolve(results)
       if (!results.some(isOutcomeUnknown)) return
     } catch (error) {
-      request.waiter.reject(error)
+      queuedCommand.waiter.reject(error)
     }
     // The command may still be in the log, so keep counting its work. Otherwise clients that disconnect or
     // have short timeouts could fill the log.

@@ -27,13 +27,13 @@ type UnproposedCall = {
    * The key ranges that the call may write, prefixed by their store's name. The ranges are sorted and
    * disjoint.
    */
-  readonly writes: readonly RowNameRange[]
+  readonly writtenRanges: readonly RowNameRange[]
   /**
    * True if the call only deletes ranges. Two such calls may be reordered, because either order deletes the
    * same keys.
    */
   readonly onlyDeletesRanges: boolean
-  readonly done: Promise<void>
+  readonly leftQueue: Promise<void>
 }
 
 type DeletedRange = Pick<CommandOf<'deleteRange'>, 'store' | 'prefix' | 'start' | 'end'>
@@ -73,7 +73,7 @@ export class SessionOrder {
    * Whether an earlier call of the same session is still unproposed. If not, a cheap call can be proposed
    * without entering the queue.
    */
-  hasEarlier(commands: EncodedCommands): boolean {
+  hasEarlierCallInSession(commands: EncodedCommands): boolean {
     const sessionKey = this.#sessions.size === 0 ? undefined : sessionOf(commands)
     return sessionKey !== undefined && this.#sessions.has(sessionKey)
   }
@@ -87,21 +87,21 @@ export class SessionOrder {
     // refuse it anyway.
     if (session.calls.size >= formatLimits.sessionWrites)
       return { ready: Promise.reject(overloadedError()), leave: () => {} }
-    const done = Promise.withResolvers<void>()
-    const call = { ...writtenRangesOf(commands), done: done.promise }
+    const leftQueue = Promise.withResolvers<void>()
+    const call = { ...writtenRangesOf(commands), leftQueue: leftQueue.promise }
     const hasTooManyRanges = session.ranges > maxComparedRanges
     const earlierCalls = [...session.calls].filter((other) => hasTooManyRanges || mustKeepOrder(other, call))
     this.#sessions.set(sessionKey, session)
     session.calls.add(call)
-    session.ranges += call.writes.length
+    session.ranges += call.writtenRanges.length
     const leave = (): void => {
       if (!session.calls.delete(call)) return
-      session.ranges -= call.writes.length
+      session.ranges -= call.writtenRanges.length
       if (session.calls.size === 0) this.#sessions.delete(sessionKey)
-      done.resolve()
+      leftQueue.resolve()
     }
     if (earlierCalls.length === 0) return { ready: undefined, leave }
-    const earlierCallsDone = Promise.all(earlierCalls.map((other) => other.done)).then(() => undefined)
+    const earlierCallsDone = Promise.all(earlierCalls.map((other) => other.leftQueue)).then(() => undefined)
     // Wait for at most half of the timeout. The call needs the other half to commit, or its outcome would be
     // unknown.
     const deadline = (this.#clock.monotonic() + wait.deadline) / 2
@@ -120,14 +120,14 @@ function sessionOf(commands: EncodedCommands): string | undefined {
   return `${command.token} ${command.requestId.session}`
 }
 
-function writtenRangesOf(commands: EncodedCommands): Omit<UnproposedCall, 'done'> {
-  const writes: RowNameRange[] = []
+function writtenRangesOf(commands: EncodedCommands): Omit<UnproposedCall, 'leftQueue'> {
+  const writtenRanges: RowNameRange[] = []
   let onlyDeletesRanges = true
   for (const bytes of commands) {
     for (const operation of bytes instanceof Uint8Array ? operationsOf(decodeCommand(bytes)) : []) {
       if ('prefix' in operation) {
         const range = rangeOf(operation)
-        if (range.from < range.to) writes.push(range)
+        if (range.from < range.to) writtenRanges.push(range)
       } else if (
         'key' in operation &&
         operation.type !== 'get' &&
@@ -135,12 +135,12 @@ function writtenRangesOf(commands: EncodedCommands): Omit<UnproposedCall, 'done'
         operation.type !== 'exists'
       ) {
         const from = storeKeyOf(operation.store, operation.key)
-        writes.push({ from, to: `${from}\0` })
+        writtenRanges.push({ from, to: `${from}\0` })
         onlyDeletesRanges = false
       }
     }
   }
-  return { writes: unionOfRanges(writes), onlyDeletesRanges }
+  return { writtenRanges: unionOfRanges(writtenRanges), onlyDeletesRanges }
 }
 
 function operationsOf(command: Command): readonly (Command | Operation)[] {
@@ -162,8 +162,8 @@ function storeKeyOf(store: string, key: Uint8Array): string {
 
 function mustKeepOrder(earlier: UnproposedCall, later: UnproposedCall): boolean {
   if (earlier.onlyDeletesRanges && later.onlyDeletesRanges) return false
-  return earlier.writes.some(({ from, to }) => {
-    const candidateRange = later.writes[countWhile(later.writes, (range) => range.to <= from)]
+  return earlier.writtenRanges.some(({ from, to }) => {
+    const candidateRange = later.writtenRanges[countWhile(later.writtenRanges, (range) => range.to <= from)]
     return candidateRange !== undefined && candidateRange.from < to
   })
 }

@@ -85,9 +85,9 @@ export class DiskMonitor implements PeerDisks {
    * speed of the other members' disks.
    */
   get livenessFailures(): readonly string[] {
-    const { raft, disk } = this.#options.replica
-    if (raft.diskStalled) return [logStallAlarm]
-    if (disk.pending('state').ms < hungWriteMs) return []
+    const { raft, diskMeter: disk } = this.#options.replica
+    if (raft.isDiskStalled) return [logStallAlarm]
+    if (disk.runningWait('state').ms < hungWriteMs) return []
     return [`the disk has not answered a write of the state for ${hungWriteMs / 1000} s`]
   }
 
@@ -99,7 +99,7 @@ export class DiskMonitor implements PeerDisks {
   }
 
   get report(): DiskReport {
-    const { disk } = this.#options.replica
+    const { diskMeter: disk } = this.#options.replica
     const log = disk.reportedMs('log')
     const state = disk.reportedMs('state')
     return {
@@ -127,7 +127,7 @@ export class DiskMonitor implements PeerDisks {
   /** Call this twice a second, before the status is sent. */
   tick(): void {
     const { replica, clock } = this.#options
-    replica.disk.sample()
+    replica.diskMeter.sample()
     this.#recentAppliedIndexes = [...this.#recentAppliedIndexes, replica.raft.log.appliedIndex].slice(
       -maxLagTicks,
     )
@@ -150,10 +150,10 @@ export class DiskMonitor implements PeerDisks {
    * because the Raft core handles that itself.
    */
   #slowDiskSymptoms(): readonly SlowDiskSymptom[] {
-    const { disk } = this.#options.replica
+    const { diskMeter: disk } = this.#options.replica
     const pendingStateWrite = this.#pendingWriteSymptom('state')
     const slowWriteSymptoms = (['log', 'state'] as const)
-      .map((part) => ({ ...disk.sustained(part), part, isStalled: false }))
+      .map((part) => ({ ...disk.sustainedWait(part), part, isStalled: false }))
       .filter(({ part, ms }) => ms >= slowWriteMs[part])
     return pendingStateWrite.ms >= stateStallMs
       ? [pendingStateWrite, ...slowWriteSymptoms]
@@ -161,7 +161,7 @@ export class DiskMonitor implements PeerDisks {
   }
 
   #pendingWriteSymptom(part: DiskPart): SlowDiskSymptom {
-    const { ms, unitMs } = this.#options.replica.disk.pending(part)
+    const { ms, unitMs } = this.#options.replica.diskMeter.runningWait(part)
     return { part, isStalled: true, ms, unitMs: ms >= hungWriteMs ? ms : unitMs }
   }
 
@@ -194,7 +194,7 @@ export class DiskMonitor implements PeerDisks {
     const maxOtherWriteKindMs = Math.max(
       slowWriteMs[otherWriteKind],
       ms / minSpeedRatio,
-      minSpeedRatio * (replica.disk.reportedMs(otherWriteKind) ?? 0),
+      minSpeedRatio * (replica.diskMeter.reportedMs(otherWriteKind) ?? 0),
     )
     return peerWriteMs * minSpeedRatio <= unitMs && (writeMs[otherWriteKind] ?? 0) <= maxOtherWriteKindMs
   }
@@ -214,7 +214,7 @@ export class DiskMonitor implements PeerDisks {
     // message is up to half a second old.
     const maxMs = isStalled ? Math.min(timeoutMs, ms / minSpeedRatio) : timeoutMs
     const fastVoters = voters.filter((peer) => {
-      if (peer === self) return (replica.disk.reportedMs('log') ?? 0) < maxMs
+      if (peer === self) return (replica.diskMeter.reportedMs('log') ?? 0) < maxMs
       const peerStatus = status(peer)
       // This node has no recent status from this voter. While this node's disk is stalled, assume that the
       // voter can vote, because it may still reach the next leader.

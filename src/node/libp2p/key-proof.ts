@@ -12,7 +12,7 @@
 // an earlier cluster, even though it knows none of that cluster's members.
 
 import { createHmac, timingSafeEqual } from 'node:crypto'
-import { orAborted } from '../../runtime/abort.ts'
+import { raceWithAbort } from '../../runtime/abort.ts'
 import type { Hello, PeerResponse } from '../transport.ts'
 import { FrameReader, FramingError } from '../wire/framing.ts'
 import { decodeGreeting, WireError } from '../wire/wire.ts'
@@ -91,7 +91,7 @@ export async function requestAfterProof(
     { bytes: onProofBytes, drained: () => undefined, closed: resolve },
     signal,
   )
-  await orAborted(promise, signal)
+  await raceWithAbort(promise, signal)
   if (proof.length !== expectedProof.length || !timingSafeEqual(proof, expectedProof))
     throw new Error('The peer did not prove that it has the secret of the cluster.')
   return sendRequest(connection, { type: 'whoAreYou' }, { signal, onBytesReceived: () => undefined })

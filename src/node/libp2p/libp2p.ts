@@ -452,8 +452,8 @@ export class Libp2pTransport implements Transport {
       {
         hello: () => this.#hello,
         serves: () => this.#handlers?.serves?.() === true,
-        heard: () => link.noteBytesReceived(),
-        greeted: (hello) => link.onHello(adaptedConnection, hello),
+        onBytes: () => link.noteBytesReceived(),
+        onHello: (hello) => link.onHello(adaptedConnection, hello),
         message: (message, hello) => {
           if (this.#links.get(from) === link) this.#handlers?.message(from, message, hello)
         },
@@ -463,7 +463,7 @@ export class Libp2pTransport implements Transport {
           this.#refusedStreamCount += 1
           this.#refusals.report(from, refusal.cause, `refused a peer: ${refusal.reason}`)
         },
-        broken: (error) => this.#reportBrokenStream(from, error),
+        onInvalidStream: (error) => this.#reportBrokenStream(from, error),
       },
     )
     incomingLane.start(adaptStream(stream, incomingLane, this.#traffic))

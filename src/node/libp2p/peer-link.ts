@@ -10,7 +10,7 @@
 // surplus connection closes it.
 
 import assert from 'node:assert/strict'
-import { orAborted } from '../../runtime/abort.ts'
+import { raceWithAbort } from '../../runtime/abort.ts'
 import type { Hello, Peer } from '../transport.ts'
 import { FrameReader, frameMessage } from '../wire/framing.ts'
 import { type ByteStream, type ByteStreamEvents, type Lane, lanes, OutgoingLane } from '../wire/lanes.ts'
@@ -118,7 +118,7 @@ export class PeerLink {
 
   /** Whether no message waits to be sent to the peer, on either of the two streams. */
   get hasNoQueuedMessages(): boolean {
-    return lanes.every((lane) => this.#lanes[lane].empty)
+    return lanes.every((lane) => this.#lanes[lane].isEmpty)
   }
 
   /**
@@ -275,7 +275,7 @@ export class PeerLink {
   }
 
   get #areLanesOpen(): boolean {
-    return lanes.every((lane) => this.#lanes[lane].attached)
+    return lanes.every((lane) => this.#lanes[lane].isAttached)
   }
 
   /** The open connection that the link should use, or undefined if none is open. */
@@ -409,7 +409,7 @@ export class PeerLink {
           stream?.reset(error instanceof Error ? error : new Error(String(error)))
         }
       },
-      drained: () => this.#lanes[lane].pump(),
+      drained: () => this.#lanes[lane].writeQueued(),
       closed: () => {
         const error = new Error('the peer closed the stream')
         greetingAccepted.reject(error)
@@ -422,7 +422,7 @@ export class PeerLink {
     stream = await attempt.connection.openStream(lane, events, attempt.signal)
     try {
       stream.write(frameMessage(encodeGreeting({ type: 'hello', hello: attempt.hello })))
-      await orAborted(greetingAccepted.promise, attempt.signal)
+      await raceWithAbort(greetingAccepted.promise, attempt.signal)
     } catch (error) {
       stream.reset(error instanceof Error ? error : new Error(String(error)))
       throw error

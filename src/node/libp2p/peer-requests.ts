@@ -1,7 +1,7 @@
 // Requests between nodes, outside the Raft log. Each request has its own stream: the requester writes one
 // message, the peer responds with one message, and both close the stream.
 
-import { orAborted } from '../../runtime/abort.ts'
+import { raceWithAbort } from '../../runtime/abort.ts'
 import type { PeerRequest, PeerResponse } from '../transport.ts'
 import { FrameReader, frameMessage } from '../wire/framing.ts'
 import type { ByteStream, ByteStreamEvents } from '../wire/lanes.ts'
@@ -38,7 +38,7 @@ export async function sendRequest(
   const stream = await connection.openStream('ask', events, options.signal)
   try {
     stream.write(frameMessage(encodeRequest(request)))
-    const response = await orAborted(promise, options.signal)
+    const response = await raceWithAbort(promise, options.signal)
     stream.end()
     return response
   } catch (error) {

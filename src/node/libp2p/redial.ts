@@ -1,7 +1,7 @@
 // Redials one peer with exponential backoff. It never gives up, and never dials while a connection exists or
 // a dial is running.
 
-import { orAborted } from '../../runtime/abort.ts'
+import { raceWithAbort } from '../../runtime/abort.ts'
 
 /** The bounds of the delay between two dials, in milliseconds. */
 const backoffMs = { min: 50, max: 1_000 }
@@ -58,7 +58,7 @@ export class Redial {
     const waiter = Promise.withResolvers<void>()
     this.#waiters.add(waiter)
     void this.#dial()
-    await orAborted(waiter.promise, signal).finally(() => this.#waiters.delete(waiter))
+    await raceWithAbort(waiter.promise, signal).finally(() => this.#waiters.delete(waiter))
   }
 
   /** Cancels the scheduled dial. Call this when a connection is open, whichever side has dialled it. */

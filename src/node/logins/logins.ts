@@ -14,10 +14,10 @@ import { formatLimits } from '../../store/model/limits.ts'
 import type { Outcome } from '../../store/model/outcomes.ts'
 import type { Principal } from '../../store/model/tokens.ts'
 import { withDeadline } from '../model/waiters.ts'
-import type { LocalNode, LoggedIn, LoginCheck, LoginRequest, WaitOptions } from '../node-api.ts'
+import type { LocalNode, LoginCheck, LoginRequest, LoginResult, WaitOptions } from '../node-api.ts'
 import { LoginRuleReviewer, shareNeedsUpgradeWarning } from './rule-review.ts'
 
-type IssuedSecret = Omit<LoggedIn, 'isNew'> & { readonly hash: string; readonly renewAt: number }
+type IssuedSecret = Omit<LoginResult, 'isNew'> & { readonly hash: string; readonly renewAt: number }
 
 type LoginNode = Pick<LocalNode, 'state' | 'time' | 'commandVersion' | 'cluster' | 'barrier' | 'execute'>
 
@@ -49,7 +49,7 @@ export class Logins {
   }
 
   /** See `NodeApi.logIn`. */
-  async logIn(request: LoginRequest, wait: WaitOptions): Promise<LoggedIn> {
+  async logIn(request: LoginRequest, wait: WaitOptions): Promise<LoginResult> {
     // Catch up with the leader first. Otherwise this node may not know yet that the login rule's service
     // token exists, or that the user's last secret was revoked.
     await this.#node.barrier(wait)

@@ -43,14 +43,14 @@ export type MembershipChangeDependencies = Pick<NodeContext, 'self' | 'clock' | 
   readonly replica: ReplicaForMembershipChanges
   /** The latest status of a member, or of this node; undefined if the member is silent or not connected. */
   readonly status: (peer: MemberId) => StatusMessage | undefined
-  readonly logInfo: (sentence: string, about: object) => void
+  readonly logInfo: (logMessage: string, logFields: object) => void
 }
 
 /** How often the leader checks the members, in milliseconds. */
 const checkIntervalMs = 50
 
 /** A refused automatic membership change is logged at most once in this many milliseconds. */
-const logAgainAfterMs = 60_000
+const repeatedLogIntervalMs = 60_000
 
 /**
  * Before the leader finishes an upgrade, it waits this many milliseconds for a member that sends no status.
@@ -60,7 +60,7 @@ const silentMemberWaitMs = 30_000
 
 export class AutomaticMembershipChanger {
   readonly #deps: MembershipChangeDependencies
-  readonly #learners = new Map<MemberId, CatchUp>()
+  readonly #catchUpByLearner = new Map<MemberId, CatchUpTracker>()
   readonly #loggedAtByMessage = new Map<string, number>()
   #nextCheckAt = 0
   /**
@@ -79,28 +79,28 @@ export class AutomaticMembershipChanger {
   }
 
   /** Whether `tick` has urgent work: a member's restart to record, or a learner's progress to measure. */
-  get isAwaited(): boolean {
-    return this.#learners.size > 0 || this.#hasUnrecordedRestart
+  get needsEveryTick(): boolean {
+    return this.#catchUpByLearner.size > 0 || this.#hasUnrecordedRestart
   }
 
   /**
-   * Call this at every tick while this node is the leader. If `mayCorrect` is false, the call promotes,
+   * Call this at every tick while this node is the leader. If `mayChangeMembers` is false, the call promotes,
    * demotes and updates no member. It then only measures the learners' progress and records members'
    * restarts.
    */
-  tick({ mayCorrect }: { readonly mayCorrect: boolean }): void {
+  tick({ mayChangeMembers }: { readonly mayChangeMembers: boolean }): void {
     const now = this.#deps.clock.monotonic()
     this.#trackLearners(now)
     const isDue = now >= this.#nextCheckAt
-    if (isDue || this.#hasUnrecordedRestart) this.registerStarts()
+    if (isDue || this.#hasUnrecordedRestart) this.recordMemberRestarts()
     if (!isDue) return
     this.#nextCheckAt = now + checkIntervalMs
-    if (mayCorrect) this.#proposeAutomaticChange(now)
+    if (mayChangeMembers) this.#proposeAutomaticChange(now)
   }
 
   /** Call this at every tick while this node is not the leader. */
   reset(): void {
-    this.#learners.clear()
+    this.#catchUpByLearner.clear()
     this.#awaitingSilentMembersSince = undefined
     this.#hasUnrecordedRestart = false
   }
@@ -109,7 +109,7 @@ export class AutomaticMembershipChanger {
    * Records the latest start of each restarted member in one configuration entry, so that an older copy of
    * its log can be recognized later. The entry changes neither the members nor who votes.
    */
-  registerStarts(): void {
+  recordMemberRestarts(): void {
     if (!this.#usesLogIdentities) return
     const { replica, status, logInfo } = this.#deps
     const restartedIds: string[] = []
@@ -150,39 +150,43 @@ export class AutomaticMembershipChanger {
 
   #trackLearners(now: number): void {
     const { progress, log } = this.#deps.replica.raft
-    const learners = new Set<MemberId>()
-    for (const { peer, voter, log: named, since, readOnly } of this.#configuration.members) {
+    const learnerIds = new Set<MemberId>()
+    for (const { peer, voter, log: recordedLog, since, readOnly } of this.#configuration.members) {
       const replicationProgress = progress?.get(peer)
       if (voter || readOnly || replicationProgress === undefined) continue
-      learners.add(peer)
-      const earlierMeasurement = this.#learners.get(peer)
+      learnerIds.add(peer)
+      const earlierMeasurement = this.#catchUpByLearner.get(peer)
       // Identify the learner's log, because the measurement of its progress restarts if it has a new log.
-      const logId = named?.id ?? since
-      const catchUp =
-        earlierMeasurement?.logId === logId ? earlierMeasurement : new CatchUp(logId, this.#deps.electionMs)
-      this.#learners.set(peer, catchUp)
-      catchUp.check({ now, matchIndex: replicationProgress.matchIndex, lastIndex: log.lastIndex })
+      const logId = recordedLog?.id ?? since
+      const catchUpTracker =
+        earlierMeasurement?.logId === logId
+          ? earlierMeasurement
+          : new CatchUpTracker(logId, this.#deps.electionMs)
+      this.#catchUpByLearner.set(peer, catchUpTracker)
+      catchUpTracker.check({ now, matchIndex: replicationProgress.matchIndex, lastIndex: log.lastIndex })
     }
-    for (const peer of this.#learners.keys()) if (!learners.has(peer)) this.#learners.delete(peer)
+    for (const peer of this.#catchUpByLearner.keys())
+      if (!learnerIds.has(peer)) this.#catchUpByLearner.delete(peer)
   }
 
   #proposeAutomaticChange(now: number): void {
     const { raft } = this.#deps.replica
     // The last configuration change is not committed yet, so Raft would refuse another.
     if (raft.log.configuration.index > raft.log.commitIndex) return
-    for (const correction of this.#neededAutomaticChanges()) {
-      const plannedChange = planChange(this.#deps, correction)
+    for (const automaticChange of this.#neededAutomaticChanges()) {
+      const plannedChange = planChange(this.#deps, automaticChange)
       if (plannedChange.type === 'unchanged') continue
       const { id = '', voter } =
-        this.#configuration.members.find(({ peer }) => peer === correction.peer) ?? {}
-      const verb = correction.type === 'demote' && !voter ? 'admit the log of' : correction.type
+        this.#configuration.members.find(({ peer }) => peer === automaticChange.peer) ?? {}
+      const changeDescription =
+        automaticChange.type === 'demote' && !voter ? 'admit the log of' : automaticChange.type
       if (plannedChange.type === 'refused') {
-        this.#logOnce(now, `cannot ${verb} ${id}: ${plannedChange.detail}`)
+        this.#logOnce(now, `cannot ${changeDescription} ${id}: ${plannedChange.detail}`)
         continue
       }
       const changeResult = this.#deps.replica.changeConfiguration(plannedChange.configuration)
       if (changeResult.type === 'refused') return
-      this.#deps.logInfo(`changing the members: ${verb} ${id}`, {
+      this.#deps.logInfo(`changing the members: ${changeDescription} ${id}`, {
         event: logEvents.membersChanging,
         index: changeResult.index,
       })
@@ -195,11 +199,11 @@ export class AutomaticMembershipChanger {
     const updates: AutomaticChange[] = []
     const promotions: AutomaticChange[] = []
     const { members } = this.#configuration
-    const versions = this.#nextVersions()
+    const nextVersionByPeer = this.#nextVersions()
     for (const member of members) {
       const { peer } = member
       const status = this.#deps.status(peer)
-      const commandVersion = versions.get(peer) ?? member.commandVersion
+      const commandVersion = nextVersionByPeer.get(peer) ?? member.commandVersion
       if (status === undefined) {
         if (commandVersion !== member.commandVersion)
           updates.push({ type: 'update', peer, http: member.http, p2p: member.p2p, commandVersion })
@@ -221,10 +225,10 @@ export class AutomaticMembershipChanger {
       if (http !== member.http || p2p !== member.p2p || commandVersion !== member.commandVersion) {
         updates.push({ type: 'update', peer, http, p2p, commandVersion })
       }
-      const isReady = this.#learners.get(peer)?.isCaughtUp(status.lastApplied) === true
+      const isCaughtUp = this.#catchUpByLearner.get(peer)?.isCaughtUp(status.lastApplied) === true
       const isAdmitted =
         !this.#usesLogIdentities || (isRecordedLog(member, status.log) && status.rebuilding === undefined)
-      if (!member.voter && isReady && isAdmitted && !status.repairing)
+      if (!member.voter && isCaughtUp && isAdmitted && !status.repairing)
         promotions.push({ type: 'promote', peer })
     }
     return [...demotions, ...updates, ...promotions]
@@ -259,7 +263,7 @@ export class AutomaticMembershipChanger {
     const { status, clock, replica } = this.#deps
     const members = this.#configuration.members.map((member) => {
       const reportedStatus = status(member.peer)
-      return { ...member, reportedStatus, next: this.#versionOf(member, reportedStatus) }
+      return { ...member, reportedStatus, nextVersion: this.#versionOf(member, reportedStatus) }
     })
     const versionInUse = Math.max(
       commonCommandVersion(this.#configuration),
@@ -269,7 +273,7 @@ export class AutomaticMembershipChanger {
       ({ reportedStatus, commandVersion }) =>
         Math.max(reportedStatus?.commandVersion ?? commandVersion, versionInUse) < commandVersion,
     )
-    const finishesUpgrade = members.every(({ next }) => next > versionInUse)
+    const finishesUpgrade = members.every(({ nextVersion }) => nextVersion > versionInUse)
     const upgradeAwaitsSilentMember =
       finishesUpgrade && members.some(({ reportedStatus }) => reportedStatus === undefined)
     const now = clock.monotonic()
@@ -281,9 +285,9 @@ export class AutomaticMembershipChanger {
       (this.#awaitingSilentMembersSince !== undefined &&
         now - this.#awaitingSilentMembersSince < silentMemberWaitMs)
     return new Map(
-      members.map(({ peer, next, commandVersion }) => [
+      members.map(({ peer, nextVersion, commandVersion }) => [
         peer,
-        mustDelayUpgrade ? Math.min(next, Math.max(commandVersion, versionInUse)) : next,
+        mustDelayUpgrade ? Math.min(nextVersion, Math.max(commandVersion, versionInUse)) : nextVersion,
       ]),
     )
   }
@@ -310,12 +314,12 @@ export class AutomaticMembershipChanger {
     return Math.max(reportedVersion, machine.commandVersion)
   }
 
-  #logOnce(now: number, sentence: string): void {
+  #logOnce(now: number, logMessage: string): void {
     for (const [message, at] of this.#loggedAtByMessage)
-      if (now - at > logAgainAfterMs) this.#loggedAtByMessage.delete(message)
-    if (this.#loggedAtByMessage.has(sentence)) return
-    this.#loggedAtByMessage.set(sentence, now)
-    this.#deps.logInfo(sentence, {})
+      if (now - at > repeatedLogIntervalMs) this.#loggedAtByMessage.delete(message)
+    if (this.#loggedAtByMessage.has(logMessage)) return
+    this.#loggedAtByMessage.set(logMessage, now)
+    this.#deps.logInfo(logMessage, {})
   }
 }
 
@@ -353,7 +357,7 @@ type LearnerProgress = {
  * rounds, and each round ends at the index that was last when the round began. Once a round takes less than
  * an election timeout, promoting the learner would not delay the cluster.
  */
-export class CatchUp {
+export class CatchUpTracker {
   /**
    * Identifies the learner's Raft log, so that the measurement restarts if the log is replaced. In a cluster
    * of an older version, the number of the learner's process start (`Member.since`) serves as the id.

@@ -64,11 +64,11 @@ export type BootstrapOptions = {
    * True if the node's private key is the one derived from the cluster's secret. The node may already have
    * voted with that key before it lost its disk.
    */
-  readonly hasFirstKey: boolean
+  readonly hasDerivedKey: boolean
   /** All nodes of the configuration file, in order. */
   readonly nodes: readonly NodeAddress[]
   /** The ids of the nodes that the operator leaves out of the bootstrap. */
-  readonly without: readonly string[]
+  readonly excludedNodeIds: readonly string[]
   /** The highest command version with which this node bootstraps a cluster. */
   readonly version: number
   readonly bootstrapState: () => BootstrapState
@@ -76,14 +76,14 @@ export type BootstrapOptions = {
    * Returns the data that the node `joining` needs to join this node's cluster; undefined while this node has
    * not started Raft.
    */
-  readonly membership: (joining: MemberId) => Membership | undefined
+  readonly membership: (joiningPeer: MemberId) => Membership | undefined
   /** Error messages that prevent this node from bootstrapping a cluster. */
   readonly errors: readonly string[]
   /**
    * Creates a bootstrap record with a random cluster id, for the nodes `ids` at the time `now`. All these
    * nodes understand the command `version`.
    */
-  readonly compose: (ids: readonly string[], now: number, version: number) => BootstrapRecord
+  readonly composeRecord: (ids: readonly string[], now: number, version: number) => BootstrapRecord
   readonly clock: Clock
   /**
    * `storeRecord` writes the bootstrap record to the disk. `begin` writes to the disk that this node may take
@@ -95,9 +95,9 @@ export type BootstrapOptions = {
   readonly join: (membership: Membership) => Promise<void>
   readonly request: (peer: MemberId, request: PeerRequest) => Promise<PeerResponse>
   /** Builds the operator's advice for a `FirstKeyUsedError`, given the peer id of the node's new key. */
-  readonly withNewKey: (peer: MemberId) => Finding
+  readonly findingForNewKey: (peer: MemberId) => Finding
   /** Called after each round of polling with the reason why this node is still waiting. */
-  readonly waiting: (reason: BootstrapWait) => void
+  readonly onWaiting: (reason: BootstrapWait) => void
 }
 
 /**
@@ -209,7 +209,7 @@ class PeerProbe {
  * Polls the peers until this node has bootstrapped or joined a cluster, or until `stopped` returns true.
  * Rejects if the disk fails, or if this node is the initiator and its configuration file has errors.
  */
-export async function runBootstrap(options: BootstrapOptions, stopped: () => boolean): Promise<void> {
+export async function runBootstrap(options: BootstrapOptions, isStopped: () => boolean): Promise<void> {
   const initialState = options.bootstrapState()
   // Also poll the members that this node's LevelDB lists, because the configuration file may lack members
   // that were added later.
@@ -218,20 +218,20 @@ export async function runBootstrap(options: BootstrapOptions, stopped: () => boo
   const peerProbes = [...options.nodes, ...membersNotInFile]
     .filter((node) => node.id !== options.own.id)
     .map((peer) => ({ peer, probe: new PeerProbe() }))
-  for (let pauseMs = 100; !stopped(); pauseMs = Math.min(pauseMs * 1.5, 1000)) {
+  for (let pauseMs = 100; !isStopped(); pauseMs = Math.min(pauseMs * 1.5, 1000)) {
     const bootstrapState = options.bootstrapState()
     if (bootstrapState.type === 'bootstrapped' && bootstrapState.begun) return
-    const responses = new Map(
+    const probeConclusions = new Map(
       await Promise.all(
         peerProbes.map(async ({ peer, probe }) => {
           return [peer, probe.conclude(await probePeer(options, peer))] as const
         }),
       ),
     )
-    if (stopped()) return
-    const waitReason = await takeNextStep(options, bootstrapState, responses)
+    if (isStopped()) return
+    const waitReason = await takeNextStep(options, bootstrapState, probeConclusions)
     if (waitReason === undefined) continue
-    options.waiting(waitReason)
+    options.onWaiting(waitReason)
     await options.clock.sleep(pauseMs)
   }
 }
@@ -239,15 +239,15 @@ export async function runBootstrap(options: BootstrapOptions, stopped: () => boo
 function takeNextStep(
   options: BootstrapOptions,
   bootstrapState: BootstrapState,
-  responses: ReadonlyMap<Peer, ProbeConclusion>,
+  probeConclusions: ReadonlyMap<Peer, ProbeConclusion>,
 ): Promise<BootstrapWait | undefined> {
   switch (bootstrapState.type) {
     case 'empty':
-      return takeStepAsEmptyNode(options, responses)
+      return takeStepAsEmptyNode(options, probeConclusions)
     case 'bootstrapped':
-      return finishBootstrap(options, bootstrapState.bootstrapRecord, responses)
+      return finishBootstrap(options, bootstrapState.bootstrapRecord, probeConclusions)
     case 'rebuilding':
-      return rejoinAfterLostLog(options, bootstrapState.why, responses)
+      return rejoinAfterLostLog(options, bootstrapState.why, probeConclusions)
     default:
       return bootstrapState satisfies never
   }
@@ -350,20 +350,20 @@ async function probePeer(options: BootstrapOptions, peer: Peer): Promise<ProbeRe
 }
 
 function idsWhere(
-  responses: ReadonlyMap<Peer, ProbeConclusion>,
+  probeConclusions: ReadonlyMap<Peer, ProbeConclusion>,
   predicate: (peerResult: ProbeConclusion) => boolean,
 ): string[] {
-  return [...responses].filter(([, peerResult]) => predicate(peerResult)).map(([peer]) => peer.id)
+  return [...probeConclusions].filter(([, peerResult]) => predicate(peerResult)).map(([peer]) => peer.id)
 }
 
 /**
  * Combines the peers' responses. Returns the newest configuration, with the highest start number
  * (incarnation) that any peer knows for this node.
  */
-function newestMembership(responses: ReadonlyMap<Peer, ProbeConclusion>): Membership | undefined {
+function newestMembership(probeConclusions: ReadonlyMap<Peer, ProbeConclusion>): Membership | undefined {
   let latestMembership: Membership | undefined
   let incarnation = 0
-  for (const peerResult of responses.values()) {
+  for (const peerResult of probeConclusions.values()) {
     if (peerResult.type !== 'knows' || peerResult.membership === undefined) continue
     incarnation = Math.max(incarnation, peerResult.membership.incarnation)
     if (latestMembership === undefined || peerResult.membership.index > latestMembership.index)
@@ -386,7 +386,7 @@ async function joinAsMember(
   // was polling its peers.
   if (options.bootstrapState().type !== 'empty') return undefined
   if (!recordsLogIds(configuration) && !mayJoinWithEmptyDisk(ownMember)) {
-    return options.hasFirstKey ? requireNewPeerKey(options) : { type: 'empty-voter' }
+    return options.hasDerivedKey ? requireNewPeerKey(options) : { type: 'empty-voter' }
   }
   const neededVersion = commonCommandVersion(configuration)
   if (commandVersion < neededVersion) return { type: 'too-old', requiredVersion: neededVersion }
@@ -401,7 +401,7 @@ async function joinAsMember(
  */
 function requireNewPeerKey(options: BootstrapOptions): undefined {
   if (options.bootstrapState().type !== 'empty') return undefined
-  throw new FirstKeyUsedError(options.withNewKey)
+  throw new FirstKeyUsedError(options.findingForNewKey)
 }
 
 /**
@@ -411,13 +411,15 @@ function requireNewPeerKey(options: BootstrapOptions): undefined {
 async function rejoinAfterLostLog(
   options: BootstrapOptions,
   why: string,
-  responses: ReadonlyMap<Peer, ProbeConclusion>,
+  probeConclusions: ReadonlyMap<Peer, ProbeConclusion>,
 ): Promise<BootstrapWait | undefined> {
-  const membership = newestMembership(responses)
+  const membership = newestMembership(probeConclusions)
   if (membership?.configuration.members.some(({ peer }) => peer === options.own.peer) !== true) {
-    const isProbingUnfinished = [...responses.values()].some((peerResult) => peerResult.type === 'unsure')
+    const isProbingUnfinished = [...probeConclusions.values()].some(
+      (peerResult) => peerResult.type === 'unsure',
+    )
     const idsWithoutLog = idsWhere(
-      responses,
+      probeConclusions,
       (peerResult) =>
         peerResult.type === 'empty' || (peerResult.type === 'refuses' && peerResult.hasLostLog === true),
     )
@@ -433,35 +435,36 @@ async function rejoinAfterLostLog(
  */
 async function takeStepAsEmptyNode(
   options: BootstrapOptions,
-  responses: ReadonlyMap<Peer, ProbeConclusion>,
+  probeConclusions: ReadonlyMap<Peer, ProbeConclusion>,
 ): Promise<BootstrapWait | undefined> {
   const { id } = options.own
-  const membership = newestMembership(responses)
+  const membership = newestMembership(probeConclusions)
   if (membership !== undefined) return joinAsMember(options, membership)
   const runningIds = idsWhere(
-    responses,
+    probeConclusions,
     (peerResult) => peerResult.type === 'refuses' || (peerResult.type === 'knows' && peerResult.begun),
   )
   if (runningIds.length > 0) {
-    const isRefusedByExistingCluster = [...responses.values()].some(
+    const isRefusedByExistingCluster = [...probeConclusions.values()].some(
       (peerResult) =>
         (peerResult.type === 'knows' && peerResult.begun) ||
         (peerResult.type === 'refuses' && peerResult.hasCluster),
     )
-    if (!options.hasFirstKey)
+    if (!options.hasDerivedKey)
       return { type: 'not-member', nodes: runningIds, isCertain: isRefusedByExistingCluster }
     return isRefusedByExistingCluster
       ? requireNewPeerKey(options)
       : { type: 'files-differ', nodes: runningIds }
   }
-  const silentIds = idsWhere(responses, (peerResult) => peerResult.type === 'silent')
-  if (silentIds.length > 0) return { type: options.hasFirstKey ? 'files-differ' : 'silent', nodes: silentIds }
-  const undecidedIds = idsWhere(responses, (peerResult) => peerResult.type === 'unsure')
+  const silentIds = idsWhere(probeConclusions, (peerResult) => peerResult.type === 'silent')
+  if (silentIds.length > 0)
+    return { type: options.hasDerivedKey ? 'files-differ' : 'silent', nodes: silentIds }
+  const undecidedIds = idsWhere(probeConclusions, (peerResult) => peerResult.type === 'unsure')
   if (undecidedIds.length > 0) return { type: 'unanswered', nodes: undecidedIds }
-  const absentIds = idsWhere(responses, (peerResult) => peerResult.type === 'absent')
-  const missingIds = absentIds.filter((name) => !options.without.includes(name))
-  const idsWithBootstrapRecord = idsWhere(responses, (peerResult) => peerResult.type === 'knows')
-  const participants = options.nodes.filter((node) => !options.without.includes(node.id))
+  const absentIds = idsWhere(probeConclusions, (peerResult) => peerResult.type === 'absent')
+  const missingIds = absentIds.filter((name) => !options.excludedNodeIds.includes(name))
+  const idsWithBootstrapRecord = idsWhere(probeConclusions, (peerResult) => peerResult.type === 'knows')
+  const participants = options.nodes.filter((node) => !options.excludedNodeIds.includes(node.id))
   const initiator = participants[0]
   if (initiator?.id !== id) {
     if (missingIds.length > 0) return { type: 'absent', nodes: missingIds }
@@ -488,16 +491,16 @@ async function takeStepAsEmptyNode(
   return bootstrapWith(
     options,
     participants.map((node) => node.id),
-    responses,
+    probeConclusions,
   )
 }
 
 async function bootstrapWith(
   options: BootstrapOptions,
   ids: readonly string[],
-  responses: ReadonlyMap<Peer, ProbeConclusion>,
+  probeConclusions: ReadonlyMap<Peer, ProbeConclusion>,
 ): Promise<BootstrapWait | undefined> {
-  const initialMembers = new Map([...responses].filter(([{ id }]) => ids.includes(id)))
+  const initialMembers = new Map([...probeConclusions].filter(([{ id }]) => ids.includes(id)))
   const olderNodeIds = idsWhere(
     initialMembers,
     (peerResult) => peerResult.type !== 'empty' || !supports(peerResult.version, 'versionedRules'),
@@ -507,7 +510,7 @@ async function bootstrapWith(
   )
   const version =
     olderNodeIds.length === 0 ? Math.min(options.version, ...reportedVersions) : defaultBootstrapVersion
-  const bootstrapRecord = options.compose(ids, timeOfBootstrap(options, responses), version)
+  const bootstrapRecord = options.composeRecord(ids, timeOfBootstrap(options, probeConclusions), version)
   // Do not bootstrap with store settings that an older node does not know. That node would drop them, so its
   // data would differ from the other nodes' data.
   if (olderNodeIds.length > 0 && bootstrapRecord.stores.some(hasExtendedSettings)) {
@@ -522,9 +525,14 @@ async function bootstrapWith(
  * single clock is not trusted, because it may be ahead. The log's timestamps never go back, so they would
  * stand still until the real time caught up, and keys would expire late.
  */
-function timeOfBootstrap(options: BootstrapOptions, responses: ReadonlyMap<Peer, ProbeConclusion>): number {
-  const clockOffsets = [...responses].flatMap(([{ id }, peerResult]) =>
-    peerResult.type === 'empty' && peerResult.clockOffset !== undefined && !options.without.includes(id)
+function timeOfBootstrap(
+  options: BootstrapOptions,
+  probeConclusions: ReadonlyMap<Peer, ProbeConclusion>,
+): number {
+  const clockOffsets = [...probeConclusions].flatMap(([{ id }, peerResult]) =>
+    peerResult.type === 'empty' &&
+    peerResult.clockOffset !== undefined &&
+    !options.excludedNodeIds.includes(id)
       ? [peerResult.clockOffset]
       : [],
   )
@@ -534,11 +542,11 @@ function timeOfBootstrap(options: BootstrapOptions, responses: ReadonlyMap<Peer,
 async function finishBootstrap(
   options: BootstrapOptions,
   bootstrapRecord: BootstrapRecord,
-  responses: ReadonlyMap<Peer, ProbeConclusion>,
+  probeConclusions: ReadonlyMap<Peer, ProbeConclusion>,
 ): Promise<BootstrapWait | undefined> {
   const { clusterId } = bootstrapRecord
   const members = new Set(bootstrapRecord.configuration.members.map((member) => member.id))
-  const initialMembers = [...responses].filter(([peer]) => members.has(peer.id))
+  const initialMembers = [...probeConclusions].filter(([peer]) => members.has(peer.id))
   if (
     initialMembers.some(
       ([, peerResult]) =>
@@ -550,29 +558,34 @@ async function finishBootstrap(
   }
   const initiator = bootstrapRecord.configuration.members[0]
   if (initiator !== undefined && initiator.id !== options.own.id) {
-    const isInitiatorAbsent = idsWhere(responses, (peerResult) => peerResult.type === 'absent').includes(
-      initiator.id,
-    )
+    const isInitiatorAbsent = idsWhere(
+      probeConclusions,
+      (peerResult) => peerResult.type === 'absent',
+    ).includes(initiator.id)
     return { type: isInitiatorAbsent ? 'absent' : 'other-initiator', nodes: [initiator.id] }
   }
   for (const [peer, peerResult] of initialMembers) {
-    const nodes = [peer.id]
+    const nodeIds = [peer.id]
     if (peerResult.type !== 'empty' && peerResult.type !== 'knows') {
-      return { type: peerResult.type === 'absent' ? 'absent' : 'unanswered', nodes }
+      return { type: peerResult.type === 'absent' ? 'absent' : 'unanswered', nodes: nodeIds }
     }
     if (peerResult.type === 'knows' && peerResult.clusterId !== clusterId) {
       return {
         type: 'refused',
-        nodes,
+        nodes: nodeIds,
         reason: `it belongs to cluster ${peerResult.clusterId}, not to ${clusterId}`,
       }
     }
     if (peerResult.type !== 'empty') continue
     const request: PeerRequest = { type: 'found', founding: encodeBootstrapRecord(bootstrapRecord) }
     const response = await options.request(peer.peer, request).catch(String)
-    if (typeof response === 'string') return { type: 'unanswered', nodes }
+    if (typeof response === 'string') return { type: 'unanswered', nodes: nodeIds }
     if (response.type !== 'done') {
-      return { type: 'refused', nodes, reason: response.type === 'refused' ? response.reason : response.type }
+      return {
+        type: 'refused',
+        nodes: nodeIds,
+        reason: response.type === 'refused' ? response.reason : response.type,
+      }
     }
   }
   await options.begin()

@@ -55,7 +55,7 @@ export class LeadershipTransfer {
     const { clock, electionMs } = this.#context
     const deadline = clock.monotonic() + electionMs * 2
     while (replica.raft.role === 'leader' && clock.monotonic() < deadline) {
-      const successor = replica.successor()
+      const successor = replica.bestSuccessor()
       if (successor === undefined) return
       replica.transferLeadership(successor)
       // The successor may be stopping too. Then the next iteration picks another successor, if there is one.

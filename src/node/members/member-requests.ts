@@ -21,10 +21,10 @@ type MemberRequestDependencies = Pick<NodeContext, 'self' | 'clock'> & {
   readonly leader: () => MemberId | undefined
   readonly configuration: Configuration
   /** Executes the change on this node, if it is the leader. */
-  readonly change: (requested: RequestedChange, options: ChangeAttempt) => Promise<ChangeResponse>
+  readonly change: (requestedChange: RequestedChange, options: ChangeAttempt) => Promise<ChangeResponse>
   readonly request: (peer: MemberId, request: PeerRequest, signal: AbortSignal) => Promise<PeerResponse>
   /** Resolves at the next change of role, term or leader, or after `ms`. */
-  readonly statusChange: (ms: number) => Promise<void>
+  readonly waitForStatusChange: (ms: number) => Promise<void>
 }
 
 const retryAfterMs = 50
@@ -35,36 +35,37 @@ const retryAfterMs = 50
  * `outcome-unknown`.
  */
 export async function requestChange(
-  requested: RequestedChange,
+  requestedChange: RequestedChange,
   options: WaitOptions,
   deps: MemberRequestDependencies,
 ): Promise<number> {
   const { deadline, signal } = options
   // Validate before forwarding too, because an older leader would ignore `readOnly` and add a voter.
-  const error = refuseIfMalformed(requested) ?? refuseIfUnsupported(deps.configuration, requested)
-  if (error !== undefined) throw refusalError(error)
+  const refusal =
+    refuseIfMalformed(requestedChange) ?? refuseIfUnsupported(deps.configuration, requestedChange)
+  if (refusal !== undefined) throw refusalError(refusal)
   let isRetry = false
   while (deps.clock.monotonic() < deadline) {
     signal?.throwIfAborted()
     const remainingMs = deadline - deps.clock.monotonic()
     const leader = deps.leader()
     if (leader === undefined) {
-      await deps.statusChange(Math.min(100, remainingMs))
+      await deps.waitForStatusChange(Math.min(100, remainingMs))
       continue
     }
     const response =
       leader === deps.self
-        ? await deps.change(requested, { again: isRetry, deadline })
+        ? await deps.change(requestedChange, { again: isRetry, deadline })
         : await forwardToLeader(
             leader,
-            { wish: encodeChange(requested), again: isRetry, timeoutMs: Math.floor(remainingMs) },
+            { wish: encodeChange(requestedChange), again: isRetry, timeoutMs: Math.floor(remainingMs) },
             deps,
             signal,
           )
     if (response.type === 'changed') return response.index
     if (response.code === 'outcome-unknown') isRetry = true
     else if (response.code !== 'no-leader') throw refusalError(response)
-    await deps.statusChange(Math.min(retryAfterMs, remainingMs))
+    await deps.waitForStatusChange(Math.min(retryAfterMs, remainingMs))
   }
   if (isRetry)
     throw new TrivetError(

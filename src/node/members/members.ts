@@ -30,7 +30,7 @@ import type { BootstrapState } from './bootstrap-protocol.ts'
 import { requestChange } from './member-requests.ts'
 import { MembershipController } from './membership-controller.ts'
 import type { OutdatedLogDetector } from './own-log.ts'
-import { type KnownMembers, knownMembersOf, PeerConfigurations } from './peer-configurations.ts'
+import { type MembersAtIndex, membersAtIndexOf, PeerConfigurations } from './peer-configurations.ts'
 
 type MembersDependencies = NodeContext & {
   /** The nodes of the configuration file. */
@@ -39,7 +39,7 @@ type MembersDependencies = NodeContext & {
   /** Returns this node's status message; undefined until the node has bootstrapped or joined a cluster. */
   readonly ownStatus: () => StatusMessage | undefined
   /** Resolves at the next change of role, term or leader, or after `ms`. */
-  readonly statusChange: (ms: number) => Promise<void>
+  readonly waitForStatusChange: (ms: number) => Promise<void>
 }
 
 export type MemberRequest = Extract<PeerRequest, { type: 'changeMembers' | 'drain' }>
@@ -63,14 +63,14 @@ export class Members {
   readonly #peerConfigurations: PeerConfigurations
   #replica: Replica | undefined
   #controller: MembershipController | undefined
-  #ownLog: OutdatedLogDetector | undefined
+  #outdatedLogDetector: OutdatedLogDetector | undefined
   #duplicateDetector: DuplicateProcessDetector | undefined
   #rollbackDetector: RollbackDetector | undefined
   /**
    * Set if this node has lost its disk and bootstrapped a second cluster, while the first cluster still lists
    * it as a member. The node must not serve until the time `until`.
    */
-  #claimByEarlierCluster: { readonly claim: Exclusion; readonly until: number } | undefined
+  #claimByEarlierCluster: { readonly claim: Exclusion; readonly expiresAt: number } | undefined
   /** The node refuses requests until this time, because it is about to be removed. */
   #drainingUntil = 0
   #wasRemoved = false
@@ -79,10 +79,10 @@ export class Members {
   /** The index of the last committed configuration, as of the last tick. */
   #configurationIndexAtLastTick = 0
   /**
-   * Whether this node was searching for its cluster (`#seeksCluster`) when it last updated the transport's
+   * Whether this node was searching for its cluster (`#isSearchingForCluster`) when it last updated the transport's
    * list of peers.
    */
-  #wasSeekingCluster = false
+  #wasSearchingForCluster = false
 
   constructor(deps: MembersDependencies) {
     this.#deps = deps
@@ -90,10 +90,10 @@ export class Members {
   }
 
   /** Connects the Raft replica once it exists. From now on its log decides who the members are. */
-  attachReplica(replica: Replica, ownLog: OutdatedLogDetector): void {
+  attachReplica(replica: Replica, outdatedLogDetector: OutdatedLogDetector): void {
     const { self, status, ownStatus, logger } = this.#deps
     this.#replica = replica
-    this.#ownLog = ownLog
+    this.#outdatedLogDetector = outdatedLogDetector
     this.#duplicateDetector = new DuplicateProcessDetector({ ...this.#deps, raft: replica.raft })
     this.#rollbackDetector = new RollbackDetector({ ...this.#deps, raft: replica.raft })
     this.#controller = new MembershipController({
@@ -109,17 +109,20 @@ export class Members {
   /**
    * Whether `tick` has urgent work, such as a pending membership change or a learner's progress to measure.
    */
-  get isAwaited(): boolean {
-    return this.#controller?.isAwaited === true
+  get needsEveryTick(): boolean {
+    return this.#controller?.needsEveryTick === true
   }
 
-  /** Call this at every tick of the replica while `isAwaited` is true, and otherwise a few times a second. */
+  /** Call this at every tick of the replica while `needsEveryTick` is true, and otherwise a few times a second. */
   tick(): void {
     this.#controller?.tick()
     this.#duplicateDetector?.tick()
-    if (this.index === this.#configurationIndexAtLastTick && this.#seeksCluster === this.#wasSeekingCluster)
+    if (
+      this.committedConfigurationIndex === this.#configurationIndexAtLastTick &&
+      this.#isSearchingForCluster === this.#wasSearchingForCluster
+    )
       return
-    this.#configurationIndexAtLastTick = this.index
+    this.#configurationIndexAtLastTick = this.committedConfigurationIndex
     this.configurationChanged()
   }
 
@@ -130,12 +133,12 @@ export class Members {
   // ── membership ───────────────────────────────────────────────────────────────────────────────────────────
 
   /** The members of the latest configuration in this node's log, committed or not. */
-  get present(): readonly Member[] {
+  get currentMembers(): readonly Member[] {
     return this.#replica?.raft.log.configuration.configuration.members ?? this.#committedMembers.members
   }
 
   /** The index of the last configuration that this node knows to be committed. */
-  get index(): number {
+  get committedConfigurationIndex(): number {
     return this.#committedMembers.index
   }
 
@@ -143,20 +146,20 @@ export class Members {
    * The members of the newest configuration that this node knows, from its own log or from a peer's
    * announcement.
    */
-  get newest(): readonly Member[] {
+  get newestKnownMembers(): readonly Member[] {
     const announcedConfiguration = this.#peerConfigurations.newest(this.#committedMembers)
     const ownIndex = this.#replica?.raft.log.configuration.index ?? 0
-    return announcedConfiguration.index > ownIndex ? announcedConfiguration.members : this.present
+    return announcedConfiguration.index > ownIndex ? announcedConfiguration.members : this.currentMembers
   }
 
   /**
    * Returns the data that the node `joining` needs to join; undefined while this node has not started Raft.
    */
-  membership(joining: MemberId): Membership | undefined {
+  membership(joiningPeer: MemberId): Membership | undefined {
     const bootstrapState = this.#deps.bootstrapState()
     if (this.#replica === undefined || bootstrapState.type !== 'bootstrapped') return undefined
-    const reportedIncarnation = this.#incarnations.get(joining) ?? 0
-    const incarnation = Math.max(reportedIncarnation, this.#replica.machine?.incarnationOf(joining) ?? 0)
+    const reportedIncarnation = this.#incarnations.get(joiningPeer) ?? 0
+    const incarnation = Math.max(reportedIncarnation, this.#replica.machine?.incarnationOf(joiningPeer) ?? 0)
     return {
       bootstrapRecord: bootstrapState.bootstrapRecord,
       ...this.#replica.raft.log.configuration,
@@ -165,8 +168,8 @@ export class Members {
   }
 
   /** The last configuration that this node knows to be committed. */
-  get #committedMembers(): KnownMembers {
-    if (this.#replica !== undefined) return knownMembersOf(this.#replica.raft.log.committedConfiguration)
+  get #committedMembers(): MembersAtIndex {
+    if (this.#replica !== undefined) return membersAtIndexOf(this.#replica.raft.log.committedConfiguration)
     const bootstrapState = this.#deps.bootstrapState()
     switch (bootstrapState.type) {
       case 'empty':
@@ -186,7 +189,7 @@ export class Members {
    *   announced.
    * - The current members are dialled, unless this node was removed.
    * - The nodes of the configuration file may connect and are dialled while no member is known, and while
-   *   `#seeksCluster` is true.
+   *   `#isSearchingForCluster` is true.
    */
   peers(): Peer[] {
     const { nodes, bootstrapState } = this.#deps
@@ -198,12 +201,12 @@ export class Members {
       knownPeer.id = id
       for (const address of addresses) knownPeer.addresses.add(address)
     }
-    const knowsMembers = bootstrapState().type === 'bootstrapped' || this.present.length > 0
-    if (!knowsMembers || this.#seeksCluster) for (const node of nodes) allowPeer(node, node.p2p)
+    const knowsMembers = bootstrapState().type === 'bootstrapped' || this.currentMembers.length > 0
+    if (!knowsMembers || this.#isSearchingForCluster) for (const node of nodes) allowPeer(node, node.p2p)
     if (knowsMembers) {
       for (const member of this.#allowedMembers) allowPeer(member)
       const fileAddressByPeer = new Map(nodes.map((node) => [node.peer, node.p2p]))
-      for (const member of this.#isRemoved ? [] : [...this.present, ...this.newest]) {
+      for (const member of this.#isRemoved ? [] : [...this.currentMembers, ...this.newestKnownMembers]) {
         // The address in the configuration file comes first, because the node may have moved since the
         // cluster recorded its address.
         const fileAddress = fileAddressByPeer.get(member.peer)
@@ -218,7 +221,9 @@ export class Members {
    * status replies with the current members.
    */
   get statusRecipients(): ReadonlySet<MemberId> {
-    const nodes = this.#seeksCluster ? [...this.newest, ...this.#deps.nodes] : this.newest
+    const nodes = this.#isSearchingForCluster
+      ? [...this.newestKnownMembers, ...this.#deps.nodes]
+      : this.newestKnownMembers
     return new Set(nodes.map(({ peer }) => peer))
   }
 
@@ -228,14 +233,14 @@ export class Members {
    * have been replaced by then. In all other cases the node ignores the file, which may still name a removed
    * node.
    */
-  get #seeksCluster(): boolean {
+  get #isSearchingForCluster(): boolean {
     if (this.#replica === undefined) return this.#deps.bootstrapState().type === 'rebuilding'
     const { rebuilding, leader } = this.#replica.status
     return rebuilding !== undefined && !this.#allowedMembers.some(({ peer }) => peer === leader)
   }
 
   name(peer: MemberId): string {
-    const knownNode = [...this.newest, ...this.present, ...this.#deps.nodes].find(
+    const knownNode = [...this.newestKnownMembers, ...this.currentMembers, ...this.#deps.nodes].find(
       (node) => node.peer === peer,
     )
     return knownNode?.id ?? peer
@@ -246,7 +251,7 @@ export class Members {
    * committed.
    */
   configurationChanged(): void {
-    this.#rollbackDetector?.forgetNonMembers(this.present)
+    this.#rollbackDetector?.forgetNonMembers(this.currentMembers)
     this.#peerConfigurations.retain(
       this.#committedMembers,
       new Set(this.#allowedMembers.map(({ peer }) => peer)),
@@ -269,12 +274,12 @@ export class Members {
   #updatePeers(): void {
     this.#checkRemoval()
     this.#checkOwnLog()
-    this.#wasSeekingCluster = this.#seeksCluster
+    this.#wasSearchingForCluster = this.#isSearchingForCluster
     this.#deps.transport.setPeers(this.peers())
   }
 
   #checkOwnLog(): void {
-    this.#ownLog?.check(this.#peerConfigurations.newest(this.#committedMembers))
+    this.#outdatedLogDetector?.check(this.#peerConfigurations.newest(this.#committedMembers))
   }
 
   // ── messages from peers ──────────────────────────────────────────────────────────────────────────────────
@@ -304,19 +309,23 @@ export class Members {
         members: committedConfiguration.members,
       })
     }
-    if (member !== undefined) this.#ownLog?.onStatus(member, status)
-    const isSoleVoter = this.present.every(({ peer, voter }) => !voter || peer === this.#deps.self)
+    if (member !== undefined) this.#outdatedLogDetector?.onStatus(member, status)
+    const isSoleVoter = this.currentMembers.every(({ peer, voter }) => !voter || peer === this.#deps.self)
     if (member !== undefined && (member.voter || isSoleVoter)) this.#duplicateDetector?.onStatus(status)
     else if (member !== undefined) this.#duplicateDetector?.onNonVoterStatus(from, status)
     this.#checkRemoval()
     this.#checkOwnLog()
-    this.#controller?.registerStarts()
+    this.#controller?.recordMemberRestarts()
   }
 
   onAnnouncement(from: MemberId, { index, members }: Extract<PeerMessage, { type: 'members' }>): void {
-    this.#ownLog?.onAnnouncement(this.name(from), members)
-    const previousMembers = this.newest
-    if (index <= this.index || !this.#peerConfigurations.recordAnnouncement(from, { index, members })) return
+    this.#outdatedLogDetector?.onAnnouncement(this.name(from), members)
+    const previousMembers = this.newestKnownMembers
+    if (
+      index <= this.committedConfigurationIndex ||
+      !this.#peerConfigurations.recordAnnouncement(from, { index, members })
+    )
+      return
     // Log only if the members have really changed. Ignore a higher index alone, and the field `log`, which
     // changes whenever a member restarts.
     const withoutLogField = ({ log: _, ...member }: Member) => member
@@ -345,7 +354,10 @@ export class Members {
     const { stores, configuration } = bootstrapState.bootstrapRecord
     if (stores.length === 0 || !configuration.members.some(({ peer }) => peer === this.#deps.self)) return
     const claim = { type: 'claimed', by: id, clusterId: clusterId ?? '' } as const
-    this.#claimByEarlierCluster = { claim, until: this.#deps.clock.monotonic() + claimByOtherClusterTtlMs }
+    this.#claimByEarlierCluster = {
+      claim,
+      expiresAt: this.#deps.clock.monotonic() + claimByOtherClusterTtlMs,
+    }
   }
 
   connected(peer: MemberId): void {
@@ -359,7 +371,7 @@ export class Members {
   get exclusion(): Exclusion | undefined {
     if (this.#replica === undefined) return undefined
     const claimByEarlierCluster = this.#claimByEarlierCluster
-    if (claimByEarlierCluster !== undefined && this.#deps.clock.monotonic() < claimByEarlierCluster.until)
+    if (claimByEarlierCluster !== undefined && this.#deps.clock.monotonic() < claimByEarlierCluster.expiresAt)
       return claimByEarlierCluster.claim
     if (this.#isRemoved) return { type: 'removed' }
     return this.#deps.clock.monotonic() < this.#drainingUntil ? { type: 'draining' } : undefined
@@ -392,19 +404,20 @@ export class Members {
    * Asks the leader for a membership change. Resolves when the change is committed, and usually when this
    * node has learned that too. See `requestChange`.
    */
-  async change(requested: RequestedChange, options: WaitOptions): Promise<void> {
-    const { clock, statusChange, transport } = this.#deps
-    const index = await requestChange(requested, options, {
+  async change(requestedChange: RequestedChange, options: WaitOptions): Promise<void> {
+    const { clock, waitForStatusChange, transport } = this.#deps
+    const index = await requestChange(requestedChange, options, {
       ...this.#deps,
       leader: () => this.#replica?.raft.leader,
-      configuration: { members: this.newest },
+      configuration: { members: this.newestKnownMembers },
       change: (wanted, how) => this.#changeAsLeader(wanted, how),
       request: (peer, request, signal) => transport.request(peer, request, { signal }),
     })
     // Wait briefly, so that the next request to this node sees the change. The wait is bounded because a
     // removed node may never learn of the commit.
     const waitUntil = Math.min(options.deadline, clock.monotonic() + 500)
-    while (this.index < index && clock.monotonic() < waitUntil) await statusChange(10)
+    while (this.committedConfigurationIndex < index && clock.monotonic() < waitUntil)
+      await waitForStatusChange(10)
   }
 
   async respond(request: MemberRequest): Promise<PeerResponse> {
@@ -419,9 +432,9 @@ export class Members {
     })
   }
 
-  async #changeAsLeader(requested: RequestedChange, options: ChangeAttempt): Promise<ChangeResponse> {
+  async #changeAsLeader(requestedChange: RequestedChange, options: ChangeAttempt): Promise<ChangeResponse> {
     return (
-      this.#controller?.change(requested, options) ?? {
+      this.#controller?.change(requestedChange, options) ?? {
         type: 'notChanged',
         code: 'no-leader',
         detail: 'This node has not joined the cluster yet',
@@ -445,13 +458,13 @@ export class Members {
    * Refuses new requests for a while. Resolves when the pending requests have finished, or after a timeout.
    */
   async #drain(): Promise<void> {
-    const { clock, statusChange } = this.#deps
+    const { clock, waitForStatusChange } = this.#deps
     this.#drainingUntil = clock.monotonic() + drainMs.closed
     const waitUntil = clock.monotonic() + drainMs.finishing
     const isBusy = () => {
-      const waiting = this.#replica?.waiting
+      const waiting = this.#replica?.waitingRequests
       return waiting !== undefined && waiting.commands + waiting.reads > 0
     }
-    while (isBusy() && clock.monotonic() < waitUntil) await statusChange(5)
+    while (isBusy() && clock.monotonic() < waitUntil) await waitForStatusChange(5)
   }
 }

@@ -46,21 +46,21 @@ export class MembershipController {
    * Executes a request, if this node is the leader. `again` marks a retry, which succeeds if the change was
    * already made. Never rejects.
    */
-  async change(requested: RequestedChange, options: ChangeAttempt): Promise<ChangeResponse> {
+  async change(requestedChange: RequestedChange, options: ChangeAttempt): Promise<ChangeResponse> {
     if (this.#currentRequest !== undefined)
       return changeInProgressResponse(`the request to ${describeChange(this.#currentRequest)} is in progress`)
-    this.#currentRequest = requested
+    this.#currentRequest = requestedChange
     try {
-      const plannedChange = await this.#planOnceStatusesArrive(requested, options.deadline)
+      const plannedChange = await this.#planOnceStatusesArrive(requestedChange, options.deadline)
       if (plannedChange.type !== 'changed')
-        return await this.#respondWithoutChange(requested, plannedChange, options)
-      const leavingMember = this.#leavingMember(requested)
+        return await this.#respondWithoutChange(requestedChange, plannedChange, options)
+      const leavingMember = this.#leavingMember(requestedChange)
       if (leavingMember !== undefined && this.#isLeader) {
         await this.#deps.drain(leavingMember)
         // Wait for the statuses again, because another member may have begun to reconnect during the drain.
-        await this.#planOnceStatusesArrive(requested, options.deadline)
+        await this.#planOnceStatusesArrive(requestedChange, options.deadline)
       }
-      return await this.#propose(requested, options)
+      return await this.#propose(requestedChange, options)
     } finally {
       this.#currentRequest = undefined
     }
@@ -70,14 +70,14 @@ export class MembershipController {
    * Whether `tick` has urgent work: an operator's request, a member's restart to record, or a learner's
    * progress to measure.
    */
-  get isAwaited(): boolean {
-    return this.#waiters.length > 0 || this.#automaticChanger.isAwaited
+  get needsEveryTick(): boolean {
+    return this.#waiters.length > 0 || this.#automaticChanger.needsEveryTick
   }
 
   /** See `Members.tick`. */
   tick(): void {
     this.#wakeAll()
-    if (this.#isLeader) this.#automaticChanger.tick({ mayCorrect: this.#currentRequest === undefined })
+    if (this.#isLeader) this.#automaticChanger.tick({ mayChangeMembers: this.#currentRequest === undefined })
     else this.#automaticChanger.reset()
   }
 
@@ -85,8 +85,8 @@ export class MembershipController {
    * Records in the configuration that members have restarted, if this node is the leader. Call it after each
    * status message.
    */
-  registerStarts(): void {
-    if (this.#isLeader) this.#automaticChanger.registerStarts()
+  recordMemberRestarts(): void {
+    if (this.#isLeader) this.#automaticChanger.recordMemberRestarts()
   }
 
   /** Stops the controller. All pending requests get their response. */
@@ -112,15 +112,15 @@ export class MembershipController {
     return this.#isClosed ? Promise.resolve() : new Promise((resolve) => this.#waiters.push(resolve))
   }
 
-  async #propose(requested: RequestedChange, options: ChangeAttempt): Promise<ChangeResponse> {
+  async #propose(requestedChange: RequestedChange, options: ChangeAttempt): Promise<ChangeResponse> {
     for (;;) {
       if (!this.#isLeader) return notLeaderResponse
-      const plannedChange = planChange(this.#deps, requested)
+      const plannedChange = planChange(this.#deps, requestedChange)
       if (plannedChange.type !== 'changed')
-        return this.#respondWithoutChange(requested, plannedChange, options)
+        return this.#respondWithoutChange(requestedChange, plannedChange, options)
       const changeResult = this.#deps.replica.changeConfiguration(plannedChange.configuration)
       if (changeResult.type === 'appended') {
-        this.#deps.logInfo(`changing the members: ${describeChange(requested)}`, {
+        this.#deps.logInfo(`changing the members: ${describeChange(requestedChange)}`, {
           event: logEvents.membersChanging,
           index: changeResult.index,
         })
@@ -161,27 +161,27 @@ export class MembershipController {
    * for the status, because the member may have only just become ready.
    */
   async #planOnceStatusesArrive(
-    requested: RequestedChange,
+    requestedChange: RequestedChange,
     deadline: number,
   ): Promise<ConfigurationChangePlan> {
     const waitUntil = Math.min(deadline, this.#deps.clock.monotonic() + statusWaitMs)
     for (;;) {
-      const plannedChange = planChange(this.#deps, requested)
-      const awaitsStatus = plannedChange.type === 'refused' && plannedChange.awaits !== undefined
+      const plannedChange = planChange(this.#deps, requestedChange)
+      const awaitsStatus = plannedChange.type === 'refused' && plannedChange.unhealthyVoters !== undefined
       if (!awaitsStatus || !this.#isLeader || this.#deps.clock.monotonic() >= waitUntil) return plannedChange
       await this.#nextTick()
     }
   }
 
   /** Returns the member that a request removes, if any. */
-  #leavingMember(requested: RequestedChange): Member | undefined {
-    if (requested.type === 'add' || requested.type === 'promoteReplica') return undefined
-    const id = requested.type === 'remove' ? requested.id : requested.replaces
+  #leavingMember(requestedChange: RequestedChange): Member | undefined {
+    if (requestedChange.type === 'add' || requestedChange.type === 'promoteReplica') return undefined
+    const id = requestedChange.type === 'remove' ? requestedChange.id : requestedChange.replaces
     return this.#configuration.members.find((member) => member.id === id)
   }
 
   async #respondWithoutChange(
-    requested: RequestedChange,
+    requestedChange: RequestedChange,
     plannedChange: Exclude<ConfigurationChangePlan, { type: 'changed' }>,
     { again, deadline }: ChangeAttempt,
   ): Promise<ChangeResponse> {
@@ -189,7 +189,7 @@ export class MembershipController {
     const { index } = log.configuration
     // The newest configuration already contains the requested change. Report success only when that
     // configuration is committed, because it could still be rolled back.
-    if (plannedChange.type === 'unchanged' || (again && isInEffect(this.#configuration, requested)))
+    if (plannedChange.type === 'unchanged' || (again && isInEffect(this.#configuration, requestedChange)))
       return this.#awaitCommit({ index, term: log.term(index) ?? term }, deadline)
     const { code, detail, field } = plannedChange
     return { type: 'notChanged', code, detail, ...(field && { field }) }
@@ -197,34 +197,34 @@ export class MembershipController {
 }
 
 /** Whether the configuration already has the change that the request asks for. */
-function isInEffect({ members }: Configuration, requested: RequestedChange): boolean {
-  switch (requested.type) {
+function isInEffect({ members }: Configuration, requestedChange: RequestedChange): boolean {
+  switch (requestedChange.type) {
     case 'add':
     case 'replace':
       return members.some(
-        ({ peer, id }) => peer === requested.newMember.peer && id === requested.newMember.id,
+        ({ peer, id }) => peer === requestedChange.newMember.peer && id === requestedChange.newMember.id,
       )
     case 'promoteReplica':
-      return members.some((member) => member.id === requested.id && !member.readOnly)
+      return members.some((member) => member.id === requestedChange.id && !member.readOnly)
     case 'remove':
-      return !members.some((member) => member.id === requested.id)
+      return !members.some((member) => member.id === requestedChange.id)
     default:
-      return requested satisfies never
+      return requestedChange satisfies never
   }
 }
 
-function describeChange(requested: RequestedChange): string {
-  switch (requested.type) {
+function describeChange(requestedChange: RequestedChange): string {
+  switch (requestedChange.type) {
     case 'add':
-      return `add ${requested.newMember.id}${requested.newMember.readOnly ? ' as a read replica' : ''}`
+      return `add ${requestedChange.newMember.id}${requestedChange.newMember.readOnly ? ' as a read replica' : ''}`
     case 'promoteReplica':
-      return `promote the read replica ${requested.id}`
+      return `promote the read replica ${requestedChange.id}`
     case 'remove':
-      return `remove ${requested.id}`
+      return `remove ${requestedChange.id}`
     case 'replace':
-      return `replace ${requested.replaces} by ${requested.newMember.id}`
+      return `replace ${requestedChange.replaces} by ${requestedChange.newMember.id}`
     default:
-      return requested satisfies never
+      return requestedChange satisfies never
   }
 }
 

@@ -10,7 +10,7 @@ import type { NodeContext } from '../context.ts'
 import { duplicateProcessFinding } from '../diagnosis/fatal.ts'
 import { type LogEvent, logEvents } from '../model/log-events.ts'
 import type { StatusMessage } from '../transport.ts'
-import type { KnownMembers } from './peer-configurations.ts'
+import type { MembersAtIndex } from './peer-configurations.ts'
 
 /**
  * Why this node's Raft log needs a new id. `memberAhead` is the name of the member whose newer data has shown
@@ -24,7 +24,7 @@ export type OutdatedLogDetectorOptions = Pick<NodeContext, 'self' | 'name' | 'lo
     readonly raft: { readonly log: Pick<Log, 'configurations' | 'voters'> }
   }
   /** Gives the Raft log a new id: on the disk, in the Raft core, and in the handshake with peers. */
-  readonly renew: (cause: LogIdRenewalCause) => Promise<void>
+  readonly renewLogIdentity: (cause: LogIdRenewalCause) => Promise<void>
 }
 
 /**
@@ -62,7 +62,7 @@ export class OutdatedLogDetector {
    * Checks the log against the newest committed configuration that this node knows, from its own log or from
    * a peer.
    */
-  check(committed: KnownMembers): void {
+  check(committed: MembersAtIndex): void {
     const evidence = this.#findEvidence(committed)
     if (evidence !== undefined) this.#renewIdentity(evidence)
   }
@@ -100,7 +100,7 @@ export class OutdatedLogDetector {
 
   #renewIdentity({ event, why, memberAhead }: OutdatedLogEvidence): void {
     if (this.#isRenewing) return
-    const { self, name, renew, onFatal, logger } = this.#options
+    const { self, name, renewLogIdentity, onFatal, logger } = this.#options
     if (++this.#logIdRenewalCount > maxLogIdRenewals) {
       onFatal(new FindingError(duplicateProcessFinding(name(self))))
       return
@@ -109,12 +109,12 @@ export class OutdatedLogDetector {
     // leader can be elected. The node then stops serving, and the diagnosis tells the operator what to do.
     logger.warn({ event }, this.#isSoleVoter ? why : `${why} ${learnerNotice}`)
     this.#isRenewing = true
-    renew({ why, memberAhead }).then(() => {
+    renewLogIdentity({ why, memberAhead }).then(() => {
       this.#isRenewing = false
     }, onFatal)
   }
 
-  #findEvidence({ index, members }: KnownMembers): OutdatedLogEvidence | undefined {
+  #findEvidence({ index, members }: MembersAtIndex): OutdatedLogEvidence | undefined {
     const { identity, rebuilding } = this.#options.replica.status
     const ownMember = this.#ownMember(members)
     if (ownMember?.log === undefined) return undefined

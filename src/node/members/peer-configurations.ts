@@ -8,12 +8,12 @@
 import type { Configuration, Member, MemberId } from '../../raft/types.ts'
 
 /** The members of a configuration, and the log index of that configuration. */
-export type KnownMembers = { readonly index: number; readonly members: readonly Member[] }
+export type MembersAtIndex = { readonly index: number; readonly members: readonly Member[] }
 
 export class PeerConfigurations {
   readonly #self: MemberId
   /** The newest configuration that each peer has announced. */
-  readonly #announcements = new Map<MemberId, KnownMembers>()
+  readonly #announcements = new Map<MemberId, MembersAtIndex>()
   /** The members that say that this node does not belong to the cluster. */
   readonly #refusingPeers = new Set<MemberId>()
   /** The highest configuration index that any peer has reported; negative until a peer has reported one. */
@@ -27,16 +27,16 @@ export class PeerConfigurations {
    * Records the configuration index in a peer's status. Returns true if it is below this node's index `own`,
    * so that this node should send the peer its members.
    */
-  recordIndex(index: number, own: number): boolean {
+  recordIndex(index: number, ownIndex: number): boolean {
     this.#highestIndex = Math.max(this.#highestIndex, index)
-    return index < own
+    return index < ownIndex
   }
 
   /**
    * Records the members that a peer has announced. Returns whether they are newer than the peer's last
    * announcement.
    */
-  recordAnnouncement(from: MemberId, announcement: KnownMembers): boolean {
+  recordAnnouncement(from: MemberId, announcement: MembersAtIndex): boolean {
     this.#highestIndex = Math.max(this.#highestIndex, announcement.index)
     const previousAnnouncement = this.#announcements.get(from)
     if (previousAnnouncement !== undefined && previousAnnouncement.index >= announcement.index) return false
@@ -57,16 +57,16 @@ export class PeerConfigurations {
    * Forgets announced configurations that are no newer than `own`, this node's configuration. Also forgets
    * all data from peers that are not in `allowed`.
    */
-  retain(own: KnownMembers, allowed: ReadonlySet<MemberId>): void {
+  retain(ownConfiguration: MembersAtIndex, allowedPeers: ReadonlySet<MemberId>): void {
     for (const [peer, { index }] of this.#announcements) {
-      if (index <= own.index || !allowed.has(peer)) this.#announcements.delete(peer)
+      if (index <= ownConfiguration.index || !allowedPeers.has(peer)) this.#announcements.delete(peer)
     }
-    for (const peer of this.#refusingPeers) if (!allowed.has(peer)) this.#refusingPeers.delete(peer)
+    for (const peer of this.#refusingPeers) if (!allowedPeers.has(peer)) this.#refusingPeers.delete(peer)
   }
 
   /** Returns the newest known members: `own` from this node's log, or those that a peer has announced. */
-  newest(own: KnownMembers): KnownMembers {
-    let newestConfiguration = own
+  newest(ownConfiguration: MembersAtIndex): MembersAtIndex {
+    let newestConfiguration = ownConfiguration
     for (const announcement of this.#announcements.values())
       if (announcement.index > newestConfiguration.index) newestConfiguration = announcement
     return newestConfiguration
@@ -82,8 +82,8 @@ export class PeerConfigurations {
    * list this node. The result is false until this node has seen the newest configuration that any peer has
    * reported.
    */
-  isRemoved(own: KnownMembers): boolean {
-    const { index, members } = this.newest(own)
+  isRemoved(ownConfiguration: MembersAtIndex): boolean {
+    const { index, members } = this.newest(ownConfiguration)
     return (
       this.#highestIndex >= 0 &&
       index >= this.#highestIndex &&
@@ -97,10 +97,10 @@ export class PeerConfigurations {
   }
 }
 
-/** Converts a configuration entry of the log into `KnownMembers`. */
-export function knownMembersOf(at: {
+/** Converts a configuration entry of the log into `MembersAtIndex`. */
+export function membersAtIndexOf(at: {
   readonly index: number
   readonly configuration: Configuration
-}): KnownMembers {
+}): MembersAtIndex {
   return { index: at.index, members: at.configuration.members }
 }

@@ -19,7 +19,7 @@ import type { StatusMessage } from '../transport.ts'
 export type UpgradeFacts = {
   readonly members: readonly Member[]
   /** The command version that the cluster uses, according to this node's log and state. */
-  readonly inUse: number
+  readonly versionInUse: number
   /** The command version at the bootstrap; undefined if it is not known, as after a recovery. */
   readonly bootstrapVersion?: number | undefined
   /** The index of the last configuration that this node knows to be committed. */
@@ -31,19 +31,21 @@ export type UpgradeFacts = {
 
 type UpgradeSettings = Pick<NodeSettings, 'holdUpgrade' | 'newKeys'>
 
-/** The command version that a node announces. `inUse` is undefined while the node belongs to no cluster. */
-export function announcedVersion({ holdUpgrade }: UpgradeSettings, inUse?: number): number {
-  return holdUpgrade === true ? Math.min(inUse ?? previousCommandVersion, commandVersion) : commandVersion
+/** The command version that a node announces. `versionInUse` is undefined while the node belongs to no cluster. */
+export function announcedVersion({ holdUpgrade }: UpgradeSettings, versionInUse?: number): number {
+  return holdUpgrade === true
+    ? Math.min(versionInUse ?? previousCommandVersion, commandVersion)
+    : commandVersion
 }
 
 /** The fields of a node's status that concern the upgrade. */
 export function upgradeStatus(
   settings: UpgradeSettings,
-  inUse: number,
+  versionInUse: number,
 ): Pick<StatusMessage, 'commandVersion' | 'holdUpgrade' | 'newKeys'> {
-  const newKeys = inUse < commandVersion ? (settings.newKeys?.() ?? []) : []
+  const newKeys = versionInUse < commandVersion ? (settings.newKeys?.() ?? []) : []
   return {
-    commandVersion: announcedVersion(settings, inUse),
+    commandVersion: announcedVersion(settings, versionInUse),
     ...(settings.holdUpgrade === true && { holdUpgrade: true }),
     ...(newKeys.length > 0 && { newKeys: newKeys.slice(0, maxNewKeys) }),
   }
@@ -57,21 +59,24 @@ export function describeUpgrade(facts: UpgradeFacts): UpgradeDescription {
     return {
       ...member,
       status,
-      recorded: recordedVersion,
+      recordedVersion: recordedVersion,
       commandVersion: status?.commandVersion ?? recordedVersion,
     }
   })
   const membersHoldingUpgrade = members.filter(({ status }) => status?.holdUpgrade === true)
   // Include the versions of the members with `--hold-upgrade`. They report the version in use according to
   // their own log, which may be ahead of this node's log.
-  const inUse = Math.max(
-    facts.inUse,
+  const versionInUse = Math.max(
+    facts.versionInUse,
     commonCommandVersion(facts),
     ...membersHoldingUpgrade.map((member) => member.commandVersion),
   )
-  const commonFields = { commandVersion: inUse, withSetting: membersHoldingUpgrade.map(({ id }) => id) }
-  if (inUse >= commandVersion) {
-    const neverUpgraded = facts.bootstrapVersion === inUse
+  const commonFields = {
+    commandVersion: versionInUse,
+    withSetting: membersHoldingUpgrade.map(({ id }) => id),
+  }
+  if (versionInUse >= commandVersion) {
+    const neverUpgraded = facts.bootstrapVersion === versionInUse
     return {
       ...commonFields,
       wayBack: 'closed',
@@ -85,7 +90,7 @@ export function describeUpgrade(facts: UpgradeFacts): UpgradeDescription {
     .filter((member) => member.commandVersion < commandVersion)
     .map(({ id, status }) => ({ id, reason: reasonOf(status) }))
   const newKeys = members.flatMap(({ id, status }) => (status?.newKeys ? [{ id, keys: status.newKeys }] : []))
-  const hasMemberAtOldVersion = members.some((member) => member.commandVersion <= inUse)
+  const hasMemberAtOldVersion = members.some((member) => member.commandVersion <= versionInUse)
   const isOwnConfigurationBehind = members.some(
     ({ status }) => (status?.configurationIndex ?? 0) > facts.configurationIndex,
   )
@@ -98,7 +103,7 @@ export function describeUpgrade(facts: UpgradeFacts): UpgradeDescription {
   // Check that the cluster's configuration records the old version for some member. The leader decides by the
   // configuration, so it could still finish the upgrade if a member has only announced the old version.
   const isOldVersionRecorded = members.some(
-    (member) => Math.max(member.recorded, member.commandVersion) <= inUse,
+    (member) => Math.max(member.recordedVersion, member.commandVersion) <= versionInUse,
   )
   const isCertain =
     isUpgradeHeldByQuorum || (facts.hasLeader && !isOwnConfigurationBehind && isOldVersionRecorded)

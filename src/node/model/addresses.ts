@@ -79,11 +79,11 @@ function isWildcardOrMulticast(host: string): boolean {
  * address such as `0.0.0.0` connects each node to its own machine. So it is reachable only if all nodes run
  * on the same machine.
  */
-export function isReachableFrom(others: readonly string[], address: string): boolean {
+export function isReachableFrom(otherAddresses: readonly string[], address: string): boolean {
   const hostOf = (text: string) => parseAddress(text)?.host ?? multiaddrHost(text) ?? ''
   return (
     !isWildcardOrMulticast(hostOf(address)) ||
-    others.map(hostOf).every((host) => isWildcardOrMulticast(host) || isLoopback(host))
+    otherAddresses.map(hostOf).every((host) => isWildcardOrMulticast(host) || isLoopback(host))
   )
 }
 

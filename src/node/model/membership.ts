@@ -110,7 +110,7 @@ type RefusedChange = ChangeRefusal & {
    * The voters that the leader has not heard from. The refusal may be temporary, because they may respond
    * soon.
    */
-  readonly awaits?: readonly MemberId[]
+  readonly unhealthyVoters?: readonly MemberId[]
 }
 
 /** The maximum number of members. Nodes reject a larger configuration in a peer message. */
@@ -170,7 +170,7 @@ export function refuseIfUnsupported(
   const outdatedMembers = members.filter(({ commandVersion }) => !supports(commandVersion, 'readReplicas'))
   if (!involvesReadReplica || outdatedMembers.length === 0) return undefined
   const detail = `A member runs an older version of Trivet, or with --hold-upgrade: ${outdatedMembers.map(({ id }) => id).join(', ')} must be upgraded before the cluster can have read replicas`
-  return refused('not-ready', detail)
+  return refusedChange('not-ready', detail)
 }
 
 function promoteReplica({ members }: Configuration, id: string): ConfigurationChangePlan {
@@ -189,7 +189,7 @@ export function withSoleVoter(
   oldConfiguration: Configuration,
   { peer, clusterId }: { readonly peer: MemberId; readonly clusterId: string },
 ): Configuration {
-  const log = recordsLogIds(oldConfiguration) && { log: initialLog(clusterId) }
+  const logField = recordsLogIds(oldConfiguration) && { log: initialLog(clusterId) }
   const keptMembers = oldConfiguration.members.filter((member) => member.peer === peer)
   // Record the command version that the old cluster used, even if the surviving member understands a higher
   // version. Otherwise the recovery would also finish a pending upgrade, and the operator could no longer
@@ -200,7 +200,7 @@ export function withSoleVoter(
       ...member,
       voter: true,
       commandVersion,
-      ...log,
+      ...logField,
     })),
   }
 }
@@ -237,33 +237,37 @@ function addMember(
   members: readonly Member[],
   { id, http, p2p, peer, readOnly }: NewMember,
 ): ConfigurationChangePlan {
-  const error = validateNewMember({ id, http, p2p, peer })
-  if (error !== undefined) return error
+  const refusal = validateNewMember({ id, http, p2p, peer })
+  if (refusal !== undefined) return refusal
   const memberWithId = members.find((member) => member.id === id)
   if (memberWithId !== undefined)
-    return refused('member-exists', `${id} is a member already, with peer id ${memberWithId.peer}`, 'id')
+    return refusedChange(
+      'member-exists',
+      `${id} is a member already, with peer id ${memberWithId.peer}`,
+      'id',
+    )
   // The peer id must differ even from that of the replaced member, because a node that lost its data must not
   // return under an identity that has voted.
   const memberWithPeerId = configuration.members.find((member) => member.peer === peer)
   if (memberWithPeerId !== undefined) {
     const detail = `${memberWithPeerId.id} is a member with this peer id already; a node with an empty data directory needs a new key`
-    return refused('member-exists', detail, 'peer')
+    return refusedChange('member-exists', detail, 'peer')
   }
   for (const [field, address] of [['http', http] as const, ['p2p', p2p] as const]) {
     const memberWithAddress = members.find((member) => member[field] === address)
     if (memberWithAddress !== undefined)
-      return refused('invalid-request', `${memberWithAddress.id} already has this address`, field)
+      return refusedChange('invalid-request', `${memberWithAddress.id} already has this address`, field)
     const otherAddresses = members.map((member) => member[field])
     if (!isReachableFrom(otherAddresses, address)) {
       const detail = `Expected an address where others reach ${id}, found ${address}, which they cannot reach`
-      return refused('invalid-request', detail, field)
+      return refusedChange('invalid-request', detail, field)
     }
   }
   if (members.length >= maxMembers)
-    return refused('invalid-request', `A cluster has at most ${maxMembers} members`)
+    return refusedChange('invalid-request', `A cluster has at most ${maxMembers} members`)
   if (readOnly && members.filter((member) => member.readOnly).length >= maxReadReplicas) {
     const detail = `A cluster must have at most ${maxReadReplicas} read replicas: remove one first`
-    return refused('invalid-request', detail)
+    return refusedChange('invalid-request', detail)
   }
   // Assume the cluster's command version for the new node until it reports its own. That is safe, because a
   // node that understands only an older version refuses to join (`bootstrap-protocol.ts`).
@@ -285,28 +289,32 @@ function addMember(
  * Refuses a request that is invalid under any configuration. Such a request could not be encoded for the
  * leader either.
  */
-export function refuseIfMalformed(requested: RequestedChange): RefusedChange | undefined {
+export function refuseIfMalformed(requestedChange: RequestedChange): RefusedChange | undefined {
   const targetId =
-    requested.type === 'add' ? undefined : requested.type === 'replace' ? requested.replaces : requested.id
+    requestedChange.type === 'add'
+      ? undefined
+      : requestedChange.type === 'replace'
+        ? requestedChange.replaces
+        : requestedChange.id
   if (targetId !== undefined && !isName(targetId)) return refuseUnknownMember(targetId)
-  return 'newMember' in requested ? validateNewMember(requested.newMember) : undefined
+  return 'newMember' in requestedChange ? validateNewMember(requestedChange.newMember) : undefined
 }
 
-function refused(code: ErrorCode, detail: string, field?: ChangeRefusal['field']): RefusedChange {
+function refusedChange(code: ErrorCode, detail: string, field?: ChangeRefusal['field']): RefusedChange {
   return { type: 'refused', code, detail, ...(field && { field }) }
 }
 
 function refuseUnknownMember(id: string): RefusedChange {
-  return refused('not-found', `${id} is not a member of this cluster`, 'id')
+  return refusedChange('not-found', `${id} is not a member of this cluster`, 'id')
 }
 
 function refuseLastVoter(id: string): RefusedChange {
-  return refused('quorum-at-risk', `${id} is the last voter of this cluster`)
+  return refusedChange('quorum-at-risk', `${id} is the last voter of this cluster`)
 }
 
 function validateNewMember(newMember: NewMember): RefusedChange | undefined {
   const refuseField = (field: Exclude<keyof NewMember, 'readOnly'>, expected: string) =>
-    refused(
+    refusedChange(
       'invalid-request',
       `Expected ${expected}, found ${JSON.stringify(newMember[field].slice(0, 300))}`,
       field,
@@ -330,15 +338,15 @@ function removeMember(
   if (leavingMember === undefined) return refuseUnknownMember(id)
   const remainingMembers = configuration.members.filter((member) => member !== leavingMember)
   if (!remainingMembers.some((member) => member.voter)) return refuseLastVoter(id)
-  const result: ConfigurationChangePlan =
+  const plan: ConfigurationChangePlan =
     change.type === 'remove'
       ? { type: 'changed', configuration: { members: remainingMembers } }
       : addMember(configuration, remainingMembers, {
           ...change.newMember,
           readOnly: change.newMember.readOnly ?? leavingMember.readOnly ?? false,
         })
-  if (result.type !== 'changed' || change.force || !leavingMember.voter) return result
-  return refuseIfQuorumAtRisk(result.configuration, isHealthy) ?? result
+  if (plan.type !== 'changed' || change.force || !leavingMember.voter) return plan
+  return refuseIfQuorumAtRisk(plan.configuration, isHealthy) ?? plan
 }
 
 function applyAutomaticChange(
@@ -348,7 +356,7 @@ function applyAutomaticChange(
 ): ConfigurationChangePlan {
   const currentMember = configuration.members.find((member) => member.peer === change.peer)
   if (currentMember === undefined)
-    return refused('not-found', `${change.peer} is not a member of this cluster`)
+    return refusedChange('not-found', `${change.peer} is not a member of this cluster`)
   const correctedMember: Member = {
     ...currentMember,
     http: change.http ?? currentMember.http,
@@ -388,6 +396,6 @@ function refuseIfQuorumAtRisk(
     detail:
       `A quorum would need ${quorumSize} of the ${voters.length} remaining voters, but ` +
       `${unhealthyVoters.map((member) => member.id).join(', ')} cannot be relied on now`,
-    awaits: unhealthyVoters.map((member) => member.peer),
+    unhealthyVoters: unhealthyVoters.map((member) => member.peer),
   }
 }

@@ -14,38 +14,38 @@ import { maxMembers } from './membership.ts'
  * The schema of an object with exactly these fields. `wire/wire.ts` removes unknown fields from a received
  * message, so that the additions of later versions do not fail this check.
  */
-function object<P extends Type.Properties>(properties: P): Type.ObjectSchema<P> {
+function closedObject<P extends Type.Properties>(properties: P): Type.ObjectSchema<P> {
   return Type.Object(properties, { additionalProperties: false })
 }
 
 function taggedObject<const Tag extends string, P extends Type.Properties>(type: Tag, properties: P) {
-  return object({ type: Type.Literal(type), ...properties })
+  return closedObject({ type: Type.Literal(type), ...properties })
 }
 
 const uint53 = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER })
 const hex128 = Type.String({ pattern: '^[0-9a-f]{32}$' })
 const clusterId = hex128
 const peerId = Type.String({ minLength: 1, maxLength: 128 })
-const name = Type.String({ pattern: namePattern, maxLength: maxNameLength })
+const nameSchema = Type.String({ pattern: namePattern, maxLength: maxNameLength })
 const displayName = Type.String({ pattern: displayNamePattern })
 const shortText = Type.String({ maxLength: 2_048 })
 const errorCode = Type.Enum(errorCodes)
 
-const logIdentity = object({
+const logIdentity = closedObject({
   id: hex128,
   starts: uint53,
   nonces: Type.Array(uint53, { maxItems: maxRememberedStarts }),
 })
 
-export const helloShape = object({
+export const helloShape = closedObject({
   clusterId: Type.Optional(clusterId),
-  id: name,
+  id: nameSchema,
   boot: uint53,
   log: Type.Optional(logIdentity),
   proof: Type.Optional(Type.String({ pattern: '^[0-9a-f]{64}$' })),
 })
 
-export const refusalShape = object({
+export const refusalShape = closedObject({
   cause: Type.Enum(['other-cluster', 'empty', 'stranger']),
   reason: shortText,
   /**
@@ -63,7 +63,7 @@ export const refusalShape = object({
  * inquiry). This message then answers that the commands are not in the log after the index `after`, but may
  * have been applied before it. Nodes of earlier versions send no inquiries, and never set `after`.
  */
-export const forwardRefusedShape = object({
+export const forwardRefusedShape = closedObject({
   attempt: uint53,
   numbers: Type.Array(uint53, { maxItems: 100_000 }),
   code: errorCode,
@@ -74,25 +74,29 @@ export const forwardRefusedShape = object({
  * Tells the leader that the next forwarded command belongs to an OpenTelemetry trace. `boot` (the sender's
  * process start) and `number` identify the command. Sent only to members that understand command version 5.
  */
-export const tracedShape = object({ boot: uint53, number: uint53, trace: Type.String({ maxLength: 55 }) })
+export const tracedShape = closedObject({
+  boot: uint53,
+  number: uint53,
+  trace: Type.String({ maxLength: 55 }),
+})
 
-const digestAtIndex = object({ index: uint53, digest: hex128 })
+const digestAtIndex = closedObject({ index: uint53, digest: hex128 })
 const nonNegativeNumber = Type.Number({ minimum: 0 })
-const loadStats = object({
+const loadStats = closedObject({
   perSecond: nonNegativeNumber,
   p50: Type.Optional(nonNegativeNumber),
   p99: Type.Optional(nonNegativeNumber),
 })
 
 /** A node's report on the speed of its disk (rule 14). */
-const diskReport = object({
+const diskReport = closedObject({
   /** True if the disk hangs, or is much slower than another voter's disk. */
   isSick: Type.Boolean(),
   /**
    * The current duration of a synced write to the log and to the state, in milliseconds. Each field is
    * missing until the first such write.
    */
-  writeMs: object({ log: Type.Optional(uint53), state: Type.Optional(uint53) }),
+  writeMs: closedObject({ log: Type.Optional(uint53), state: Type.Optional(uint53) }),
 })
 
 /** The most names of `cluster.yml` settings that a status message lists in `newKeys`. */
@@ -102,7 +106,7 @@ export const maxNewKeys = 16
 export const maxDataPath = 512
 
 /** The status that a node sends to all connected nodes, about twice a second. */
-export const statusShape = object({
+export const statusShape = closedObject({
   version: Type.String({ maxLength: 128 }),
   role: Type.Enum(['follower', 'preCandidate', 'candidate', 'leader']),
   term: uint53,
@@ -152,7 +156,7 @@ export const statusShape = object({
    * Present if the sender is the only voter and runs on an older copy of its data. The value is the id of the
    * member whose newer data has revealed this.
    */
-  witness: Type.Optional(name),
+  witness: Type.Optional(nameSchema),
   /**
    * True while the sender repairs its state machine. Its log is intact, so it votes and acknowledges entries,
    * but it serves no clients (rule 8).
@@ -162,7 +166,7 @@ export const statusShape = object({
    * The position of the last entry in the sender's data. Like the next two fields, it is missing from nodes
    * up to 0.4.0.
    */
-  last: Type.Optional(object({ index: uint53, term: uint53 })),
+  last: Type.Optional(closedObject({ index: uint53, term: uint53 })),
   /** True if the sender's state is corrupt or missing. */
   stateless: Type.Optional(Type.Literal(true)),
   /** The path of the sender's data directory, for the shell commands that the diagnosis prints. */
@@ -184,40 +188,42 @@ export const statusShape = object({
    */
   isCopy: Type.Optional(Type.Literal(true)),
   /** The id of the leader that the sender knows. Missing if it knows none, or runs an earlier version. */
-  leader: Type.Optional(name),
+  leader: Type.Optional(nameSchema),
   /**
    * The sender's recent rate and latency of client reads and writes. Missing from nodes of earlier versions.
    */
-  load: Type.Optional(object({ reads: loadStats, writes: loadStats })),
+  load: Type.Optional(closedObject({ reads: loadStats, writes: loadStats })),
   /** The speed of the sender's disk. Nodes of earlier versions neither send nor read this field. */
   disk: Type.Optional(diskReport),
 })
 
 /** Asks the leader to transfer leadership to the member with the id `to`. */
-export const transferShape = object({ to: name })
+export const transferShape = closedObject({ to: nameSchema })
 
-const member = object({
+const memberSchema = closedObject({
   peer: peerId,
-  id: name,
+  id: nameSchema,
   http: shortText,
   p2p: shortText,
   voter: Type.Boolean(),
   readOnly: Type.Optional(Type.Literal(true)),
-  log: Type.Optional(object({ id: hex128, start: uint53, nonce: uint53, boot: uint53 })),
+  log: Type.Optional(closedObject({ id: hex128, start: uint53, nonce: uint53, boot: uint53 })),
   since: uint53,
   commandVersion: uint53,
 })
 
-const configuration = object({ members: Type.Array(member, { minItems: 1, maxItems: maxMembers }) })
+const configurationSchema = closedObject({
+  members: Type.Array(memberSchema, { minItems: 1, maxItems: maxMembers }),
+})
 
 /**
  * The members of the committed configuration at `index`. Sent to a node that knows only an older
  * configuration (rule 15).
  */
-export const membersShape = object({ index: uint53, members: configuration.properties.members })
+export const membersShape = closedObject({ index: uint53, members: configurationSchema.properties.members })
 
-const newMember = object({
-  id: name,
+const newMember = closedObject({
+  id: nameSchema,
   http: shortText,
   p2p: shortText,
   peer: peerId,
@@ -226,37 +232,37 @@ const newMember = object({
 
 const requestedChange = Type.Union([
   taggedObject('add', { newcomer: newMember }),
-  taggedObject('promoteReplica', { id: name }),
-  taggedObject('remove', { id: name, force: Type.Boolean() }),
-  taggedObject('replace', { replaces: name, newcomer: newMember, force: Type.Boolean() }),
+  taggedObject('promoteReplica', { id: nameSchema }),
+  taggedObject('remove', { id: nameSchema, force: Type.Boolean() }),
+  taggedObject('replace', { replaces: nameSchema, newcomer: newMember, force: Type.Boolean() }),
 ])
 
-const grant = object({
-  store: name,
+const grantSchema = closedObject({
+  store: nameSchema,
   access: Type.Enum(['read', 'read-write']),
   prefix: Type.Optional(Type.String({ maxLength: 4_096 })),
 })
 
 const holderId = Type.String({ pattern: holderIdPattern })
 
-const principal = Type.Union([
+const principalSchema = Type.Union([
   taggedObject('admin', {}),
   taggedObject('monitor', {}),
   taggedObject('component', {
-    grants: Type.Array(grant, { maxItems: 10_000 }),
+    grants: Type.Array(grantSchema, { maxItems: 10_000 }),
     mint: Type.Optional(Type.Literal(true)),
   }),
   taggedObject('app', {
     app: holderId,
-    holder: object({
+    holder: closedObject({
       type: Type.Enum(['user', 'bot']),
       id: holderId,
     }),
   }),
 ])
 
-const store = object({
-  name,
+const storeSchema = closedObject({
+  name: nameSchema,
   ttl: Type.Optional(uint53),
   history: Type.Optional(uint53),
   historyBytes: Type.Optional(uint53),
@@ -265,14 +271,18 @@ const store = object({
   maxValueBytes: Type.Optional(Type.Integer({ minimum: 1, maximum: maxValueBytes })),
 })
 
-const token = object({ name: displayName, hash: Type.String({ pattern: '^[A-Za-z0-9_-]{43}$' }), principal })
+const tokenSchema = closedObject({
+  name: displayName,
+  hash: Type.String({ pattern: '^[A-Za-z0-9_-]{43}$' }),
+  principal: principalSchema,
+})
 
-const bootstrapRecord = object({
+const bootstrapRecord = closedObject({
   clusterId,
   name: displayName,
-  configuration,
-  stores: Type.Array(store, { maxItems: 10_000 }),
-  tokens: Type.Array(token, { maxItems: 10_000 }),
+  configuration: configurationSchema,
+  stores: Type.Array(storeSchema, { maxItems: 10_000 }),
+  tokens: Type.Array(tokenSchema, { maxItems: 10_000 }),
   valueBytes: Type.Integer({ minimum: 1, maximum: maxValueBytes }),
   foundedAt: uint53,
   commandVersion: uint53,
@@ -323,7 +333,7 @@ export const requestShape = Type.Union([
    * it has read the rows (`store/apply/read-ahead.ts`). Sent only from command version 9 on.
    */
   taggedObject('readAhead', {
-    ranges: Type.Array(object({ from: rowKey, to: rowKey }), { maxItems: maxRangesAhead }),
+    ranges: Type.Array(closedObject({ from: rowKey, to: rowKey }), { maxItems: maxRangesAhead }),
   }),
   /**
    * Asks the receiver to take a snapshot of its current state, and to keep it for the requests that follow.
@@ -343,7 +353,7 @@ export const requestShape = Type.Union([
   taggedObject('sendFile', { index: uint53, name: fileName, offset: uint53 }),
 ])
 
-const usageCounts = object({
+const usageCounts = closedObject({
   reads: nonNegativeNumber,
   writes: nonNegativeNumber,
   readBytes: nonNegativeNumber,
@@ -353,18 +363,23 @@ const usageFields = { perSecond: usageCounts, total: usageCounts }
 
 export const responseShape = Type.Union([
   taggedObject('usage', {
-    tokens: Type.Array(object({ token: shortText, ...usageFields }), { maxItems: usageLimits.tokens }),
-    other: object(usageFields),
+    tokens: Type.Array(closedObject({ token: shortText, ...usageFields }), { maxItems: usageLimits.tokens }),
+    other: closedObject(usageFields),
   }),
   taggedObject('identity', {
-    id: name,
+    id: nameSchema,
     /** Missing if the sender's data directory is empty. */
     clusterId: Type.Optional(clusterId),
     /** True if the sender has taken part in elections, or may have. */
     begun: Type.Boolean(),
     /** The data that a node needs in order to join. Sent only if the requester is a member of the cluster. */
     membership: Type.Optional(
-      object({ founding: bootstrapRecord, index: uint53, configuration, boot: uint53 }),
+      closedObject({
+        founding: bootstrapRecord,
+        index: uint53,
+        configuration: configurationSchema,
+        boot: uint53,
+      }),
     ),
     /** The sender's wall clock, in milliseconds since the epoch. Missing from nodes of earlier versions. */
     clock: Type.Optional(uint53),
@@ -378,10 +393,10 @@ export const responseShape = Type.Union([
   taggedObject('snapshot', {
     index: uint53,
     term: uint53,
-    configuration,
+    configuration: configurationSchema,
     digest: hex128,
     /** If the snapshot is sent as files: their names and sizes. */
-    files: Type.Optional(Type.Array(object({ name: fileName, bytes: uint53 }), { maxItems: maxFiles })),
+    files: Type.Optional(Type.Array(closedObject({ name: fileName, bytes: uint53 }), { maxItems: maxFiles })),
   }),
   taggedObject('notChanged', {
     code: errorCode,

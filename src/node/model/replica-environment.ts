@@ -6,7 +6,7 @@ export type ReplicaEnvironment = {
   /** Returns a number from 0 (inclusive) to 1 (exclusive). */
   readonly random: () => number
   /** Returns how long the event loop has been busy since it started, in milliseconds. */
-  readonly worked: () => number
+  readonly eventLoopBusyMs: () => number
   /**
    * Overrides of the default queue limits. The simulator uses smaller limits, so that its runs reach them.
    */

@@ -59,7 +59,7 @@ export class Waiter<T> {
     else addAbortCallback(signal, this.#onAbort)
   }
 
-  get settled(): boolean {
+  get isSettled(): boolean {
     return this.#isSettled
   }
 
@@ -96,7 +96,7 @@ export class EarliestDeadline {
    * Whether a deadline may have passed. If so, the caller must scan its waiters, and call `add` for each
    * deadline that remains.
    */
-  due(now: number): boolean {
+  mayHavePassed(now: number): boolean {
     if (now < this.#earliestAt) return false
     this.#earliestAt = Number.POSITIVE_INFINITY
     return true

@@ -7,7 +7,12 @@ import type { Clock } from '../../runtime/clock.ts'
  * A ReadIndex request: its id, the time of sending by the monotonic and the wall clock, and the index in its
  * response.
  */
-type IndexRequest = { readonly id: number; readonly at: number; readonly wallAt: number; index: number }
+type IndexRequest = {
+  readonly id: number
+  readonly sentAt: number
+  readonly sentAtWallTime: number
+  index: number
+}
 
 /**
  * At most this many unfinished ReadIndex requests are tracked. Dropping the oldest request is safe, because
@@ -46,29 +51,29 @@ export class Freshness {
     this.#clock = clock
   }
 
-  sent(id: number): void {
+  recordRequestSent(id: number): void {
     const clock = this.#clock
     this.#lastSentAt = clock.monotonic()
     this.#pendingRequests.push({
       id,
-      at: this.#lastSentAt,
-      wallAt: clock.wall(),
+      sentAt: this.#lastSentAt,
+      sentAtWallTime: clock.wall(),
       index: Number.POSITIVE_INFINITY,
     })
     if (this.#pendingRequests.length > maxPendingRequests) this.#pendingRequests.shift()
   }
 
-  confirmed(id: number, index: number): void {
+  recordResponse(id: number, index: number): void {
     const request = this.#pendingRequests.find((pending) => pending.id === id)
     if (request !== undefined) request.index = Math.min(request.index, index)
   }
 
-  applied(appliedIndex: number): void {
+  recordApplied(appliedIndex: number): void {
     const newestAppliedPosition = this.#pendingRequests.findLastIndex(({ index }) => index <= appliedIndex)
     const request = this.#pendingRequests.splice(0, newestAppliedPosition + 1).pop()
     if (request === undefined) return
     this.#lastCompletedRequest = request
-    this.#latencyMs = this.#clock.monotonic() - request.at
+    this.#latencyMs = this.#clock.monotonic() - request.sentAt
   }
 
   /** Whether a state at `appliedIndex` contains every write that was acknowledged more than `maxMs` ago. */
@@ -78,7 +83,7 @@ export class Freshness {
     // before.
     if (request === undefined || appliedIndex < request.index) return false
     const clock = this.#clock
-    return Math.max(clock.monotonic() - request.at, clock.wall() - request.wallAt) < maxMs
+    return Math.max(clock.monotonic() - request.sentAt, clock.wall() - request.sentAtWallTime) < maxMs
   }
 
   /**

@@ -21,7 +21,7 @@ export type ReadBarrierOptions = {
    * Called with the number of reads that have passed the barrier, and with the time that the oldest of them
    * has waited, in milliseconds.
    */
-  readonly onConfirmed?: ((reads: number, waited: number) => void) | undefined
+  readonly onConfirmed?: ((reads: number, waitedMs: number) => void) | undefined
 }
 
 /**
@@ -52,11 +52,11 @@ type ReadIndexRound = {
   readonly id: number
   readonly waiters: readonly WaitingReads[]
   /** The monotonic time at which the oldest of these reads arrived. */
-  readonly since: number
-  readonly askedAt: number
+  readonly oldestReadAt: number
+  readonly sentAt: number
 }
 
-type ConfirmedRound = Pick<ReadIndexRound, 'waiters' | 'since'> & { readonly index: number }
+type ConfirmedRound = Pick<ReadIndexRound, 'waiters' | 'oldestReadAt'> & { readonly index: number }
 
 /**
  * A read may use only a ReadIndex request that was sent after the read arrived (`safety.md`, rule 19). So
@@ -100,12 +100,12 @@ export class ReadBarrier {
     this.#lastRequestId = options.nonce * requestIdsPerProcess
   }
 
-  get waiting(): number {
+  get waitingCount(): number {
     return this.#waitingCount
   }
 
   /** Whether the owner should call `startRound` and send a ReadIndex request. */
-  get due(): boolean {
+  get isRequestDue(): boolean {
     return this.#isRefreshDue || this.#isRoundDue
   }
 
@@ -115,9 +115,9 @@ export class ReadBarrier {
 
   /**
    * Whether `state` is fresh enough to serve these `maxStale` reads without waiting. A background refresh may
-   * be `due` afterwards.
+   * be due afterwards (`isRequestDue`).
    */
-  tryBoundedStaleness(
+  tryServeWithinStaleness(
     { staleness, reads = 1, signal }: BarrierOptions,
     state: { readonly lastApplied: number; readonly revision: number } | undefined,
   ): boolean {
@@ -145,7 +145,7 @@ export class ReadBarrier {
     const waiter = new WaitingReads(options, (count) => {
       this.#waitingCount -= count
     })
-    if (waiter.settled) return waiter.promise
+    if (waiter.isSettled) return waiter.promise
     this.#waitingCount += waiter.count
     this.#deadlines.add(waiter.deadline)
     if (this.#readsForNextRound.length === 0) this.#oldestGatheredReadAt = this.#options.clock.monotonic()
@@ -160,16 +160,16 @@ export class ReadBarrier {
    */
   startRound(): number {
     this.#lastRequestId++
-    this.#freshness.sent(this.#lastRequestId)
+    this.#freshness.recordRequestSent(this.#lastRequestId)
     const isRefresh = this.#isRefreshDue && !this.#isRoundDue
     this.#isRefreshDue = false
     if (isRefresh) return this.#lastRequestId
-    const askedAt = this.#options.clock.monotonic()
+    const sentAt = this.#options.clock.monotonic()
     this.#currentRound = {
       id: this.#lastRequestId,
       waiters: this.#readsForNextRound,
-      since: this.#oldestGatheredReadAt,
-      askedAt,
+      oldestReadAt: this.#oldestGatheredReadAt,
+      sentAt,
     }
     this.#readsForNextRound = []
     return this.#lastRequestId
@@ -179,9 +179,9 @@ export class ReadBarrier {
    * Handles a ReadIndex response. `index` is the index to wait for, or undefined if the request must be
    * retried.
    */
-  answered(id: number, index: number | undefined, appliedIndex: number): void {
-    if (index !== undefined) this.#freshness.confirmed(id, index)
-    this.#freshness.applied(appliedIndex)
+  handleResponse(id: number, index: number | undefined, appliedIndex: number): void {
+    if (index !== undefined) this.#freshness.recordResponse(id, index)
+    this.#freshness.recordApplied(appliedIndex)
     const currentRound = this.#currentRound
     if (currentRound?.id === id && index === undefined) {
       this.#isRetryDeferred = true
@@ -203,13 +203,13 @@ export class ReadBarrier {
       round === currentRound || currentRound === undefined
         ? undefined
         : { ...currentRound, waiters: withoutServedWaiters(currentRound.waiters) }
-    this.#confirmedRounds.push({ index, waiters: round.waiters, since: round.since })
-    this.applied(appliedIndex)
+    this.#confirmedRounds.push({ index, waiters: round.waiters, oldestReadAt: round.oldestReadAt })
+    this.releaseAppliedReads(appliedIndex)
   }
 
   /** Releases the confirmed reads whose index the state machine has now applied. */
-  applied(index: number): void {
-    this.#freshness.applied(index)
+  releaseAppliedReads(index: number): void {
+    this.#freshness.recordApplied(index)
     if (this.#confirmedRounds.length === 0) return
     const unappliedRounds: ConfirmedRound[] = []
     for (const confirmed of this.#confirmedRounds) {
@@ -219,13 +219,13 @@ export class ReadBarrier {
       }
       let servedCount = 0
       for (const waiter of confirmed.waiters) {
-        if (waiter.settled) continue
+        if (waiter.isSettled) continue
         this.#waitingCount -= waiter.count
         servedCount += waiter.count
         waiter.resolve()
       }
       const { onConfirmed, clock } = this.#options
-      if (servedCount > 0) onConfirmed?.(servedCount, clock.monotonic() - confirmed.since)
+      if (servedCount > 0) onConfirmed?.(servedCount, clock.monotonic() - confirmed.oldestReadAt)
     }
     this.#confirmedRounds = unappliedRounds
   }
@@ -240,15 +240,15 @@ export class ReadBarrier {
   }
 
   /**
-   * Retries a round that takes too long, and rejects overdue reads. `leaderKnown` selects their error:
+   * Retries a round that takes too long, and rejects overdue reads. `isLeaderKnown` selects their error:
    * `deadline-exceeded` or `no-leader`.
    */
-  tick(leaderKnown: boolean): void {
+  tick(isLeaderKnown: boolean): void {
     const now = this.#options.clock.monotonic()
     this.#isRetryDeferred = false
-    if (this.#currentRound !== undefined && now - this.#currentRound.askedAt >= this.#options.retryAfterMs)
+    if (this.#currentRound !== undefined && now - this.#currentRound.sentAt >= this.#options.retryAfterMs)
       this.#abandonRound()
-    if (this.#deadlines.due(now)) this.#rejectOverdueReads(now, leaderKnown)
+    if (this.#deadlines.mayHavePassed(now)) this.#rejectOverdueReads(now, isLeaderKnown)
   }
 
   /** Rejects all waiting reads, because the node stops. */
@@ -266,29 +266,29 @@ export class ReadBarrier {
   #abandonRound(): void {
     if (this.#currentRound === undefined) return
     this.#abandonedRounds = [...this.#abandonedRounds, this.#currentRound].slice(-maxAbandonedRounds)
-    this.#oldestGatheredReadAt = this.#currentRound.since
+    this.#oldestGatheredReadAt = this.#currentRound.oldestReadAt
     this.#readsForNextRound = [
-      ...this.#currentRound.waiters.filter((waiter) => !waiter.settled),
+      ...this.#currentRound.waiters.filter((waiter) => !waiter.isSettled),
       ...this.#readsForNextRound,
     ]
     this.#currentRound = undefined
   }
 
-  #rejectOverdueReads(now: number, leaderKnown: boolean): void {
+  #rejectOverdueReads(now: number, isLeaderKnown: boolean): void {
     for (const waiter of this.#allWaiters()) {
-      if (waiter.settled) continue
+      if (waiter.isSettled) continue
       if (waiter.deadline > now) {
         this.#deadlines.add(waiter.deadline)
         continue
       }
       this.#waitingCount -= waiter.count
       waiter.reject(
-        leaderKnown
+        isLeaderKnown
           ? new TrivetError('deadline-exceeded', 'The read could not be confirmed before its deadline')
           : new TrivetError('no-leader', 'No leader was known before the deadline; nothing was read'),
       )
     }
-    this.#readsForNextRound = this.#readsForNextRound.filter((waiter) => !waiter.settled)
+    this.#readsForNextRound = this.#readsForNextRound.filter((waiter) => !waiter.isSettled)
   }
 
   *#allWaiters(): Iterable<WaitingReads> {

@@ -19,7 +19,7 @@ export class RevisionWaiters {
   }
 
   /** The number of reads that wait. */
-  get waiting(): number {
+  get waitingCount(): number {
     return this.#waiters.length
   }
 
@@ -37,14 +37,14 @@ export class RevisionWaiters {
       )
     }
     const waiter = new Waiter<void>(options, () => this.#dropSettled())
-    if (waiter.settled) return waiter.promise
+    if (waiter.isSettled) return waiter.promise
     this.#deadlines.add(waiter.deadline)
     this.#waiters.push({ revision, waiter })
     return waiter.promise
   }
 
   /** Releases the reads whose revision is now applied. Call this after every apply. */
-  applied(): void {
+  releaseAppliedReads(): void {
     if (this.#waiters.length === 0) return
     const appliedRevision = this.#appliedRevision()
     for (const { revision, waiter } of this.#waiters) if (revision <= appliedRevision) waiter.resolve()
@@ -52,7 +52,7 @@ export class RevisionWaiters {
   }
 
   tick(now: number): void {
-    if (!this.#deadlines.due(now)) return
+    if (!this.#deadlines.mayHavePassed(now)) return
     const appliedRevision = this.#appliedRevision()
     for (const { revision, waiter } of this.#waiters) {
       if (waiter.deadline > now) this.#deadlines.add(waiter.deadline)
@@ -70,6 +70,6 @@ export class RevisionWaiters {
   }
 
   #dropSettled(): void {
-    this.#waiters = this.#waiters.filter(({ waiter }) => !waiter.settled)
+    this.#waiters = this.#waiters.filter(({ waiter }) => !waiter.isSettled)
   }
 }

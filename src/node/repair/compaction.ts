@@ -18,7 +18,7 @@ export type CompactionLimits = {
    * The indexes after which other members still need the log: each active member's applied index, and the
    * index of each snapshot that is being sent.
    */
-  readonly needed: readonly number[]
+  readonly indexesNeededByMembers: readonly number[]
   /** Returns the size of the log after an index, in bytes. */
   readonly bytesAfter: (index: number) => number
   readonly keepBytes?: number | undefined
@@ -27,9 +27,9 @@ export type CompactionLimits = {
 
 /** Returns the last index that may be removed from the log. That is `baseIndex` if nothing may be removed. */
 export function compactUpTo(limits: CompactionLimits): number {
-  const { baseIndex, durableIndex, needed, bytesAfter } = limits
+  const { baseIndex, durableIndex, indexesNeededByMembers, bytesAfter } = limits
   const { keepBytes = compactionBytes.keep, maxBytes = compactionBytes.max } = limits
-  const slowestIndex = Math.max(baseIndex, Math.min(durableIndex, ...needed))
+  const slowestIndex = Math.max(baseIndex, Math.min(durableIndex, ...indexesNeededByMembers))
   const bytesToKeep = bytesAfter(slowestIndex) + keepBytes
   const indexWithMargin = lastIndexWhere(baseIndex, slowestIndex, (index) => bytesAfter(index) >= bytesToKeep)
   // A member that lags by more than `maxBytes` gets a snapshot instead, so that it cannot fill this node's

@@ -59,7 +59,10 @@ export class DigestComparison {
    * `copies` are the members whose data came as a snapshot. They count towards no majority, because they
    * would only repeat the sender's error.
    */
-  compare(voters: readonly MemberId[], copies: ReadonlySet<MemberId> = new Set()): ComparisonResult {
+  compare(
+    voters: readonly MemberId[],
+    membersWithCopiedState: ReadonlySet<MemberId> = new Set(),
+  ): ComparisonResult {
     for (const { index, digest } of (this.#digestsByMember.get(this.#self) ?? []).toReversed()) {
       const votes = voters.flatMap((peer): DigestVote[] => {
         const reportedDigest = this.#digestsByMember.get(peer)?.find((each) => each.index === index)
@@ -69,10 +72,13 @@ export class DigestComparison {
       if (otherVotes.length === 0) continue
       const majoritySize = majority(voters.length)
       const hasMajority = (candidate: string) =>
-        votes.filter((vote) => vote.digest === candidate && !copies.has(vote.peer)).length >= majoritySize
+        votes.filter((vote) => vote.digest === candidate && !membersWithCopiedState.has(vote.peer)).length >=
+        majoritySize
       const differingPeers = otherVotes.filter((vote) => vote.digest !== digest).map(({ peer }) => peer)
       if (differingPeers.length === 0 || hasMajority(digest)) {
-        const agreeingVotes = otherVotes.filter((vote) => vote.digest === digest && !copies.has(vote.peer))
+        const agreeingVotes = otherVotes.filter(
+          (vote) => vote.digest === digest && !membersWithCopiedState.has(vote.peer),
+        )
         const isConfirmed =
           agreeingVotes.length >= majoritySize ||
           (differingPeers.length === 0 && votes.length === voters.length)
@@ -90,7 +96,7 @@ export class DigestComparison {
  * Chooses between two comparison results. A result that this node has diverged wins. Otherwise the result at
  * the later log index wins.
  */
-export function resultToActOn(one: ComparisonResult, other: ComparisonResult): ComparisonResult {
+export function chooseResultToActOn(one: ComparisonResult, other: ComparisonResult): ComparisonResult {
   if (one.type === 'diverged' || other.type === 'nothing') return one
   if (other.type === 'diverged' || one.type === 'nothing') return other
   return one.index >= other.index ? one : other

@@ -8,7 +8,7 @@ import { logEvents } from '../model/log-events.ts'
 import type { Replica } from '../replica/replica.ts'
 import type { Storage } from '../storage/storage.ts'
 import type { StatusMessage } from '../transport.ts'
-import { DigestComparison, resultToActOn } from './digest-comparison.ts'
+import { chooseResultToActOn, DigestComparison } from './digest-comparison.ts'
 
 /**
  * A node sends no snapshots while its digest conflicts with another member's digest. It resumes if that
@@ -33,7 +33,7 @@ export class DivergenceMonitor {
    * members can compare them. `lastWrite` digests are taken at each member's last write to LevelDB, which is
    * at the same index when the cluster is idle.
    */
-  readonly #digests: { readonly periodic: DigestComparison; readonly batches: DigestComparison }
+  readonly #digests: { readonly periodic: DigestComparison; readonly lastWrite: DigestComparison }
   /**
    * Set while the states differ and no majority agrees: the alarm, the members that differ, and when one of
    * them last sent a status.
@@ -53,7 +53,7 @@ export class DivergenceMonitor {
   constructor(options: DivergenceMonitorOptions) {
     const { self } = options
     this.#options = options
-    this.#digests = { periodic: new DigestComparison(self), batches: new DigestComparison(self) }
+    this.#digests = { periodic: new DigestComparison(self), lastWrite: new DigestComparison(self) }
   }
 
   /** The alarm for an operator while the states differ and no majority agrees; otherwise undefined. */
@@ -84,21 +84,21 @@ export class DivergenceMonitor {
     this.#appliedIndexes.set(peer, lastApplied)
     if (this.#dispute?.peers.has(peer)) this.#dispute.lastStatusAt = this.#options.clock.monotonic()
     if (digest !== undefined) this.#digests.periodic.record(peer, digest)
-    if (writtenDigest !== undefined) this.#digests.batches.record(peer, writtenDigest)
+    if (writtenDigest !== undefined) this.#digests.lastWrite.record(peer, writtenDigest)
   }
 
   /** Compares the digests of this state with those that the members have reported. */
   compare(machine: StateMachine): void {
     const { self, storage, name, logger } = this.#options
     const { voters } = this.#options.replica.raft.log
-    const { periodic, batches } = this.#digests
+    const { periodic, lastWrite } = this.#digests
     if (machine.periodicDigest !== undefined) periodic.recordOwn(machine.periodicDigest)
-    batches.recordOwn(machine.digest)
+    lastWrite.recordOwn(machine.digest)
     if (storage.unconfirmedCopyMarker.isSet) this.#membersWithUnconfirmedSnapshot.add(self)
     else this.#membersWithUnconfirmedSnapshot.delete(self)
-    const result = resultToActOn(
+    const result = chooseResultToActOn(
       periodic.compare(voters, this.#membersWithUnconfirmedSnapshot),
-      batches.compare(voters, this.#membersWithUnconfirmedSnapshot),
+      lastWrite.compare(voters, this.#membersWithUnconfirmedSnapshot),
     )
     if (result.type === 'diverged') {
       if (!this.#matchesLeadersLog) return
@@ -123,7 +123,7 @@ export class DivergenceMonitor {
 
   #forget(peer: MemberId): void {
     this.#digests.periodic.forget(peer)
-    this.#digests.batches.forget(peer)
+    this.#digests.lastWrite.forget(peer)
     this.#dispute?.peers.delete(peer)
   }
 

@@ -25,7 +25,7 @@ type StateRepairOptions = NodeContext & {
   readonly pauseSnapshots: () => Promise<void>
   readonly resumeSnapshots: () => void
   /** Whether another member can send this node a usable snapshot. */
-  readonly hasSource: () => boolean
+  readonly hasSnapshotSource: () => boolean
   /** Offers a state to the Raft core. Resolves when the core has installed or declined it. */
   readonly offer: (state: IntactState) => Promise<unknown>
   /** Called with the reason why the node does not serve. */
@@ -37,7 +37,7 @@ type StateRepairOptions = NodeContext & {
  * Why a state cannot be used as it is: suspected corruption, a disk error, or a digest that differs from the
  * majority's.
  */
-export type Fault = { readonly type: 'corrupt' | 'disk' | 'diverged'; readonly why: string }
+export type StateFault = { readonly type: 'corrupt' | 'disk' | 'diverged'; readonly why: string }
 
 /** The range of the pause between attempts to reopen a state after a disk error, in milliseconds. */
 const reopenPauseMs = { min: 100, max: 5000 } as const
@@ -56,8 +56,8 @@ const repeatedErrorWindowMs = 3_600_000
 
 export class StateRepair {
   readonly #options: StateRepairOptions
-  readonly #abort = new AbortController()
-  readonly #stopped = Promise.withResolvers<void>()
+  readonly #abortController = new AbortController()
+  readonly #stopRequested = Promise.withResolvers<void>()
   /** Serializes the steps of repairs. */
   readonly #mutex = new Mutex()
   #pendingSteps = 0
@@ -80,7 +80,7 @@ export class StateRepair {
   }
 
   /** Stops serving and applying at once, and starts the repair. */
-  begin(fault: Fault): void {
+  begin(fault: StateFault): void {
     const { storage, replica, onClosed } = this.#options
     const { type, why } = fault
     replica.loseState()
@@ -100,9 +100,9 @@ export class StateRepair {
 
   /** Call this about every second. */
   tick(): void {
-    const { storage, hasSource, clock } = this.#options
+    const { storage, hasSnapshotSource, clock } = this.#options
     if (this.isRunning) return
-    if (storage.logOnly?.evidence !== 'confirmed' || hasSource()) {
+    if (storage.logOnly?.evidence !== 'confirmed' || hasSnapshotSource()) {
       this.#quarantineRecheck = undefined
       return
     }
@@ -120,14 +120,14 @@ export class StateRepair {
 
   /** Stops the repair, and resolves when it no longer reads or writes anything. */
   async stop(): Promise<void> {
-    this.#abort.abort()
-    this.#stopped.resolve()
+    this.#abortController.abort()
+    this.#stopRequested.resolve()
     await this.#mutex.idle
   }
 
   #enqueueStep(step: () => Promise<void>): void {
     const { replica, pauseSnapshots, resumeSnapshots, onFatal } = this.#options
-    const { signal } = this.#abort
+    const { signal } = this.#abortController
     this.#pendingSteps += 1
     void this.#mutex.run(async () => {
       try {
@@ -142,7 +142,7 @@ export class StateRepair {
     })
   }
 
-  async #recheckOrQuarantine({ type, why }: Fault): Promise<void> {
+  async #recheckOrQuarantine({ type, why }: StateFault): Promise<void> {
     const { storage, replica, offer, onOpen, clock, logger } = this.#options
     // If the same read error has come back although the last check found nothing, rebuild LevelDB by copying
     // its rows to a new directory. The check covers only replicated rows, so the corruption may be in local
@@ -162,7 +162,7 @@ export class StateRepair {
     // After a disk error, compact LevelDB in case the disk is full. Skip the compaction if the previous
     // repair has just tried it. A compaction needs space itself, so it may have caused this error.
     this.#hasCompactedAfterLastFault = type === 'disk' && !this.#hasCompactedAfterLastFault
-    if (this.#hasCompactedAfterLastFault) await machine.reclaimSpace(this.#abort.signal)
+    if (this.#hasCompactedAfterLastFault) await machine.reclaimSpace(this.#abortController.signal)
     // The Raft core can simply resume only if the reopened data is as the core remembers it. Otherwise
     // install the data like a snapshot. That is needed if the data has moved to another directory, or if the
     // failed apply call had already written some of its entries.
@@ -182,7 +182,7 @@ export class StateRepair {
    */
   async #recheck(knownCorruption: string | undefined): Promise<StateOpenResult> {
     const { storage, clock, logger } = this.#options
-    const { signal } = this.#abort
+    const { signal } = this.#abortController
     for (let waitMs: number = reopenPauseMs.min; ; waitMs = Math.min(2 * waitMs, reopenPauseMs.max)) {
       signal.throwIfAborted()
       try {
@@ -190,7 +190,7 @@ export class StateRepair {
       } catch (error) {
         signal.throwIfAborted()
         logger.warn({ err: error }, 'the state could not be opened again yet')
-        await Promise.race([clock.sleep(waitMs), this.#stopped.promise])
+        await Promise.race([clock.sleep(waitMs), this.#stopRequested.promise])
       }
     }
   }
@@ -213,7 +213,7 @@ export class StateRepair {
 
   async #recheckQuarantined(): Promise<void> {
     const { storage, offer, onClosed, logger } = this.#options
-    const { signal } = this.#abort
+    const { signal } = this.#abortController
     const state = await storage.recheckState({ signal, isLastResort: true }).catch((error: unknown) => {
       signal.throwIfAborted()
       logger.warn({ err: error }, 'the corrupt state could not be checked again yet')

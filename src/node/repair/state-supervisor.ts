@@ -36,7 +36,7 @@ type StateSupervisorOptions = NodeContext & {
   readonly space: SpaceMonitor
   /** Called with the state that may be served, or with undefined while the state is lost or being checked. */
   readonly onState: (machine: StateMachine | undefined) => void
-  readonly environment: Pick<ReplicaEnvironment, 'random' | 'worked'>
+  readonly environment: Pick<ReplicaEnvironment, 'random' | 'eventLoopBusyMs'>
   readonly keysRead: () => number
   /** How many bytes of the Raft log are kept for members that lag; see `compactUpTo`. */
   readonly keepBytes?: number | undefined
@@ -67,7 +67,7 @@ export class StateSupervisor {
   /** A downloaded or reopened state that is waiting for the Raft core to install it. */
   #offeredState: IntactState | undefined
   /** Why the state is not served; undefined while it is served. */
-  #closedReason: string | undefined
+  #notServingReason: string | undefined
   /** True during the routine check of the state after a start, which raises no alarm. */
   #isVerifyingAtStart = false
   #nextValueFileCheckAt = 0
@@ -87,9 +87,9 @@ export class StateSupervisor {
     })
     this.#scrubber = new Scrubber(options)
     this.#sender = new SnapshotSender({
-      machine: () => (this.#closedReason === undefined ? storage.opened?.machine : undefined),
+      machine: () => (this.#notServingReason === undefined ? storage.opened?.machine : undefined),
       clock,
-      worked: environment.worked,
+      eventLoopBusyMs: environment.eventLoopBusyMs,
       keysRead: options.keysRead,
     })
     this.#receiver = new SnapshotReceiver({
@@ -100,22 +100,22 @@ export class StateSupervisor {
       nextDirectory: () => storage.nextStateDirectory(),
       openLevel: (directory) => storage.states.openLevel(directory),
       createFile: (directory, name) => storage.states.createFile(directory, name),
-      discard: (directory, level) => storage.discardLoadedState(directory, level),
-      offer: async ({ directory, level }) => {
-        const loadedState = await storage.openSnapshot(directory, level)
+      discard: (directory, levelDb) => storage.discardLoadedState(directory, levelDb),
+      offer: async ({ directory, levelDb }) => {
+        const loadedState = await storage.openSnapshot(directory, levelDb)
         await storage.unconfirmedCopyMarker.set()
         return this.#offerToRaft(loadedState)
       },
-      needed: () => this.#minSnapshotIndex(),
+      minNeededIndex: () => this.#minSnapshotIndex(),
     })
     this.#repair = new StateRepair({
       ...options,
       pauseSnapshots: async () => {
         await this.#sender.close()
-        await this.#receiver.ended()
+        await this.#receiver.waitUntilEnded()
       },
       resumeSnapshots: () => this.#receiver.start(),
-      hasSource: () => this.#snapshotSources().length > 0,
+      hasSnapshotSource: () => this.#snapshotSources().length > 0,
       offer: (state) => this.#offerToRaft(state),
       onClosed: (why) => this.#stopServing(why),
       onOpen: (machine) => this.#startServing(machine),
@@ -123,15 +123,17 @@ export class StateSupervisor {
   }
 
   /** Why this node does not serve its state; undefined if it does. */
-  get closedBecause(): string | undefined {
-    return this.#closedReason
+  get notServingReason(): string | undefined {
+    return this.#notServingReason
   }
 
   /** A description of the snapshot that is being received; undefined if there is none. */
-  get receiving(): string | undefined {
-    const { bytes, isRunning, refusal } = this.#receiver
+  get snapshotProgress(): string | undefined {
+    const { currentSnapshotBytes, isRunning, lastRefusal } = this.#receiver
     if (!isRunning) return undefined
-    return refusal ?? `a snapshot of the state is being received, ${megabytes(bytes)} so far`
+    return (
+      lastRefusal ?? `a snapshot of the state is being received, ${megabytes(currentSnapshotBytes)} so far`
+    )
   }
 
   /** Counts of snapshots since the start. */
@@ -146,7 +148,7 @@ export class StateSupervisor {
   /** The alarms for an operator. */
   get alarms(): readonly string[] {
     return [
-      this.#isVerifyingAtStart ? undefined : this.#closedReason,
+      this.#isVerifyingAtStart ? undefined : this.#notServingReason,
       this.#divergence.alarm,
       this.#valueFileAlarm,
     ].filter((alarm) => alarm !== undefined)
@@ -255,7 +257,7 @@ export class StateSupervisor {
     const { machine } = logAndState
     // Do not compact the log while the state is being checked, because the state may have to be replayed from
     // the log.
-    if (this.#closedReason === undefined) this.#compactLog()
+    if (this.#notServingReason === undefined) this.#compactLog()
     if (this.#options.storage.quarantine.keepsCorruptState) this.#removeQuarantineAfterReplay(machine)
     if (this.#options.clock.monotonic() >= this.#nextValueFileCheckAt) void this.#restoreValueFiles()
     this.#divergence.compare(machine)
@@ -270,7 +272,7 @@ export class StateSupervisor {
     const { replica, storage } = this.#options
     const { commitIndex, term } = replica.status
     if (replica.raft.log.term(commitIndex) === term) this.#replayTargetIndex ??= commitIndex
-    if (this.#closedReason !== undefined || machine.durableIndex < (this.#replayTargetIndex ?? Infinity))
+    if (this.#notServingReason !== undefined || machine.durableIndex < (this.#replayTargetIndex ?? Infinity))
       return
     this.#replayTargetIndex = undefined
     void storage.quarantine.removeCorruptState()
@@ -295,13 +297,13 @@ export class StateSupervisor {
     const lowestSnapshotIndex = this.#sender.lowestIndex
     // Normally the node keeps log entries until every member has them. When disk space is low, it ignores the
     // read replicas, because a slow read replica must not fill the voters' disks.
-    const ignoredMembers = space.isLow ? members.present.filter(({ readOnly }) => readOnly) : []
-    const index = compactUpTo({
+    const ignoredMembers = space.isLow ? members.currentMembers.filter(({ readOnly }) => readOnly) : []
+    const compactionIndex = compactUpTo({
       baseIndex: wal.base.index,
       // Compact only entries that are durable in LevelDB, and that the Raft core knows to be applied. An
       // entry can become durable shortly before the core learns of it.
       durableIndex: Math.min(machine.durableIndex, this.#options.replica.raft.log.appliedIndex),
-      needed: [
+      indexesNeededByMembers: [
         ...view.lastApplied(ignoredMembers),
         ...(lowestSnapshotIndex === undefined ? [] : [lowestSnapshotIndex]),
       ],
@@ -309,8 +311,8 @@ export class StateSupervisor {
       // When space is low, keep no margin beyond the entries that the members still need.
       keepBytes: space.isLow ? 0 : keepBytes,
     })
-    const term = this.#options.replica.raft.log.term(index)
-    if (index > wal.base.index && term !== undefined) wal.compact({ index, term })
+    const term = this.#options.replica.raft.log.term(compactionIndex)
+    if (compactionIndex > wal.base.index && term !== undefined) wal.compact({ index: compactionIndex, term })
   }
 
   // ── repair ───────────────────────────────────────────────────────────────────────────────────────────────
@@ -351,13 +353,13 @@ export class StateSupervisor {
 
   #stopServing(why: string): void {
     this.#isVerifyingAtStart = false
-    this.#closedReason = why
+    this.#notServingReason = why
     this.#options.onState(undefined)
   }
 
   #startServing(machine: StateMachine): void {
     this.#isVerifyingAtStart = false
-    this.#closedReason = undefined
+    this.#notServingReason = undefined
     this.#options.onState(machine)
   }
 
@@ -384,7 +386,7 @@ export class StateSupervisor {
     // A non-voter comes last, because it may be a distant read replica.
     const rankOfSource = ({ peer, status }: { peer: MemberId; status: StatusMessage }) =>
       peer === leader ? -1 : replica.raft.log.voters.includes(peer) ? status.lastApplied : -2
-    return members.newest
+    return members.newestKnownMembers
       .flatMap(({ peer }) => {
         const status = statusOf(peer)
         return status !== undefined && !status.repairing && status.lastApplied >= minIndex

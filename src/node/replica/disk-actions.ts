@@ -82,24 +82,24 @@ export class DiskActions {
     assert(!this.#isSaving, 'one save at a time')
     this.#isSaving = true
     meter.beginSave(entries.reduce((sum, entry) => sum + entryBytes(entry), 0))
-    stopwatch.appended(entries)
+    stopwatch.recordAppended(entries)
     await wal.append(hardState === undefined ? { entries } : { hardState, entries })
     this.#isSaving = false
     meter.endSave()
     this.#reportToCore(() => {
-      stopwatch.saved(entries)
+      stopwatch.recordSaved(entries)
       raft.advance(action)
     })
   }
 
   async apply(action: ApplyAction): Promise<void> {
     const { raft, stopwatch, outcomes, onApplied, onStateAdvanced, onFatal } = this.#options
-    stopwatch.committed(action.entries)
+    stopwatch.recordCommitted(action.entries)
     const machine = this.#machine
     assert(machine !== undefined, 'entries are applied only while a state machine exists')
     let appliedCommands: AppliedCommands
     try {
-      appliedCommands = await machine.apply(action.entries, (id) => outcomes.isAwaited(id))
+      appliedCommands = await machine.apply(action.entries, (id) => outcomes.hasWaitingClient(id))
     } catch (error) {
       // If the state machine itself has failed, it has already notified the node, which repairs it. Any other
       // error is fatal.
@@ -109,7 +109,7 @@ export class DiskActions {
     onApplied?.(appliedCommands)
     if (this.#machine !== machine) return
     this.#reportToCore(() => {
-      stopwatch.applied()
+      stopwatch.recordApplied()
       outcomes.deliver(appliedCommands, machine.revision)
       raft.advance(action)
       onStateAdvanced(machine.lastApplied)

@@ -29,7 +29,7 @@ export type DiskMeterOptions = {
 export type DiskWait = { readonly ms: number; readonly unitMs: number }
 
 /** The mean duration of the writes that finished between two calls of `sample`. */
-type Sample = DiskWait & { readonly realMs: number; readonly at: number }
+type WriteDurationSample = DiskWait & { readonly realTimeMs: number; readonly at: number }
 
 const noWait: DiskWait = { ms: 0, unitMs: 0 }
 
@@ -55,9 +55,9 @@ const maxReportedMs = 2500
 /** Times a sequence of writes that never overlap. */
 class WriteTimer {
   readonly #options: DiskMeterOptions
-  #runningWrite: { readonly at: number; readonly tickTime: number; readonly units: number } | undefined
-  #sampleSums = { count: 0, ms: 0, unitMs: 0, realMs: 0 }
-  #samples: readonly Sample[] = []
+  #runningWrite: { readonly at: number; readonly tickTime: number; readonly sizeInUnits: number } | undefined
+  #sampleSums = { count: 0, ms: 0, unitMs: 0, realTimeMs: 0 }
+  #samples: readonly WriteDurationSample[] = []
   #lastRealMs: number | undefined
 
   constructor(options: DiskMeterOptions) {
@@ -69,44 +69,44 @@ class WriteTimer {
     this.#runningWrite = {
       at: clock.monotonic(),
       tickTime: tickTime(),
-      units: Math.max(1, bytes / unitBytes),
+      sizeInUnits: Math.max(1, bytes / unitBytes),
     }
   }
 
   end(): void {
     if (this.#runningWrite === undefined) return
-    const { ms, unitMs } = this.pending
+    const { ms, unitMs } = this.runningWait
     this.#lastRealMs = Math.min(maxReportedMs, this.#options.clock.monotonic() - this.#runningWrite.at)
     this.#runningWrite = undefined
     this.#sampleSums.count += 1
     this.#sampleSums.ms += ms
     this.#sampleSums.unitMs += unitMs
-    this.#sampleSums.realMs += this.#lastRealMs
+    this.#sampleSums.realTimeMs += this.#lastRealMs
   }
 
   sample(): void {
-    const { count, ms, unitMs, realMs } = this.#sampleSums
+    const { count, ms, unitMs, realTimeMs } = this.#sampleSums
     if (count === 0) return
     const meanSample = {
       ms: ms / count,
       unitMs: unitMs / count,
-      realMs: realMs / count,
+      realTimeMs: realTimeMs / count,
       at: this.#options.clock.monotonic(),
     }
     this.#samples = [...this.#samples, meanSample].slice(-samplesForSustainedSlowness.kept)
-    this.#sampleSums = { count: 0, ms: 0, unitMs: 0, realMs: 0 }
+    this.#sampleSums = { count: 0, ms: 0, unitMs: 0, realTimeMs: 0 }
   }
 
-  get pending(): DiskWait {
+  get runningWait(): DiskWait {
     if (this.#runningWrite === undefined) return noWait
-    const { at, tickTime, units } = this.#runningWrite
+    const { at, tickTime, sizeInUnits } = this.#runningWrite
     // Use the real time if it is shorter than the time in ticks. An idle replica counts many ticks at once,
     // and some of them may be from before the write.
     const ms = Math.min(this.#options.clock.monotonic() - at, this.#options.tickTime() - tickTime)
-    return { ms, unitMs: ms / units }
+    return { ms, unitMs: ms / sizeInUnits }
   }
 
-  get sustained(): DiskWait {
+  get sustainedWait(): DiskWait {
     const newestSample = this.#samples.at(-1)
     if (newestSample === undefined || this.#options.clock.monotonic() - newestSample.at > maxAgeMs.sustained)
       return noWait
@@ -126,7 +126,7 @@ class WriteTimer {
     const now = this.#options.clock.monotonic()
     const recentDurationsMs = this.#samples
       .filter(({ at }) => now - at <= maxAgeMs.reported)
-      .map(({ realMs }) => realMs)
+      .map(({ realTimeMs }) => realTimeMs)
     const medianMs = recentDurationsMs.sort((a, b) => a - b)[recentDurationsMs.length >> 1] ?? 0
     return Math.ceil(Math.max(now - (this.#runningWrite?.at ?? now), this.#lastRealMs ?? 0, medianMs))
   }
@@ -182,17 +182,17 @@ export class DiskMeter {
   }
 
   /** How long the running write has taken so far. */
-  pending(part: DiskPart): DiskWait {
-    if (part === 'log') return this.#logTimer.pending
+  runningWait(part: DiskPart): DiskWait {
+    if (part === 'log') return this.#logTimer.runningWait
     // Unlike a write to the log, a write to the state is not scaled by its size. Leaders and followers write
     // equally large batches to their state, so their durations are already comparable.
-    const ms = Math.max(this.#levelDbTimer.pending.ms, this.#batchTimer.pending.ms)
+    const ms = Math.max(this.#levelDbTimer.runningWait.ms, this.#batchTimer.runningWait.ms)
     return { ms, unitMs: ms }
   }
 
   /** The duration that writes have consistently taken for three seconds or more. */
-  sustained(part: DiskPart): DiskWait {
-    return (part === 'log' ? this.#logTimer : this.#levelDbTimer).sustained
+  sustainedWait(part: DiskPart): DiskWait {
+    return (part === 'log' ? this.#logTimer : this.#levelDbTimer).sustainedWait
   }
 
   /**

@@ -7,7 +7,7 @@ import type { StateMachine } from '../../store/state-machine.ts'
 import type { Wal } from '../../store/wal/wal.ts'
 import type { QueueBounds, ReplicaEnvironment } from '../model/replica-environment.ts'
 import type { LoadMeter } from '../monitoring/load-meter.ts'
-import type { Evaluator } from '../node-api.ts'
+import type { ScriptEvaluator } from '../node-api.ts'
 import type { PeerMessage, PeerRequest } from '../transport.ts'
 import type { AppliedCommands } from '../writes/write-outcomes.ts'
 
@@ -33,7 +33,7 @@ export type ReplicaOptions = {
    * Whether the node waits for the next `onTick` call. If so, the replica keeps ticking even while it is
    * idle.
    */
-  readonly isAwaited: () => boolean
+  readonly needsEveryTick: () => boolean
   /** Reports which members have slow disks (see `RaftOptions.disks`). */
   readonly disks?: PeerDisks | undefined
   /** Returns the error message for a command that is too new for some member of the cluster. */
@@ -43,10 +43,10 @@ export type ReplicaOptions = {
   /** Sends a message to a peer. Returns false if the message was dropped. */
   readonly send: (to: MemberId, message: PeerMessage) => boolean
   /** Sends a request to all connected members, and ignores their responses. */
-  readonly announce: (request: PeerRequest) => void
-  readonly evaluators: ReadonlySet<Evaluator>
+  readonly broadcastRequest: (request: PeerRequest) => void
+  readonly evaluators: ReadonlySet<ScriptEvaluator>
   /** True if the cluster was just bootstrapped. */
-  readonly fresh: boolean
+  readonly isNewCluster: boolean
   /**
    * Returns the cluster time in milliseconds since the epoch, never below `min` (`safety.md`, rule 23), or
    * undefined while it is unknown. Only a leader calls this.
@@ -82,7 +82,7 @@ export type ReplicaOptions = {
    * Called when the cluster has accepted the log that replaces this node's lost log. From then on the replica
    * is an ordinary learner.
    */
-  readonly onRebuilt: () => void
+  readonly onNewLogAdmitted: () => void
   /** Called once after an error that the process cannot survive. */
   readonly onFatal: (error: Error) => void
 }
@@ -96,7 +96,7 @@ export function ticksOf(ms: number, { tickMs }: ReplicaOptions): number {
 export function raftOptions(options: ReplicaOptions, bounds: QueueBounds): RaftOptions {
   const { self, machine, environment } = options
   const { recovered } = options.wal
-  const ticks = (ms: number): number => ticksOf(ms, options)
+  const toTicks = (ms: number): number => ticksOf(ms, options)
   return {
     self,
     hardState: options.hardState,
@@ -108,11 +108,11 @@ export function raftOptions(options: ReplicaOptions, bounds: QueueBounds): RaftO
       configurations: recovered.configurations,
       appliedIndex: machine?.lastApplied ?? recovered.base.index,
     },
-    electionTicks: ticks(options.electionMs),
-    heartbeatTicks: ticks(options.heartbeatMs),
-    failoverTicks: ticks(40),
-    deferTicks: ticks(50),
-    saveStallTicks: ticks(1000),
+    electionTicks: toTicks(options.electionMs),
+    heartbeatTicks: toTicks(options.heartbeatMs),
+    failoverTicks: toTicks(40),
+    deferTicks: toTicks(50),
+    saveStallTicks: toTicks(1000),
     random: environment.random,
     appendBytes: bounds.appendBytes,
     windowBytes: bounds.windowBytes,
@@ -120,7 +120,7 @@ export function raftOptions(options: ReplicaOptions, bounds: QueueBounds): RaftO
     cacheBytes: bounds.cacheBytes,
     maxUnappliedBytes: bounds.unappliedBytes,
     maxReads: bounds.waitingReads,
-    fresh: options.fresh,
+    isNewCluster: options.isNewCluster,
     isStateLost: machine === undefined,
     rebuilding: options.rebuilding,
     disks: options.disks,

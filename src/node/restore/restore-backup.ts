@@ -38,13 +38,13 @@ const retryPauseMs = 100
  */
 export async function restoreBackup(
   chunks: AsyncIterable<Uint8Array>,
-  { id: restore, token, signal }: RestoreOptions,
+  { id: restoreId, token, signal }: RestoreOptions,
   dependencies: RestoreDependencies,
 ): Promise<RestoreResult> {
-  const runStep = async <Type extends 'done' | 'restored'>(step: RestoreStep, success: Type) => {
+  const runStep = async <Type extends 'done' | 'restored'>(step: RestoreStep, expectedOutcome: Type) => {
     signal?.throwIfAborted()
-    const { outcome } = await executeStep({ type: 'restore', token, restore, step }, dependencies)
-    if (isOutcome(outcome, success)) return outcome
+    const { outcome } = await executeStep({ type: 'restore', token, restore: restoreId, step }, dependencies)
+    if (isOutcome(outcome, expectedOutcome)) return outcome
     if (outcome.type !== 'refused')
       throw new Error(`a restore step had the unexpected outcome ${outcome.type}`)
     throw outcome.code === 'condition-failed'
@@ -61,9 +61,9 @@ export async function restoreBackup(
           { isRepeatable: true },
           dependencies,
         )
-        const splitsTokens = supports(commandVersion, 'largeRestores')
-        header = await new TimeSlice(dependencies.clock).through(
-          prepareHeader(part.bytes, { time, splitsTokens }),
+        const sendsTokensSeparately = supports(commandVersion, 'largeRestores')
+        header = await new TimeSlice(dependencies.clock).runSteps(
+          prepareHeader(part.bytes, { time, sendsTokensSeparately }),
         )
         if (header.bytes.length > maxRowBytes) throw headerTooLarge(header.bytes.length)
         await runStep({ type: 'begin', header: header.bytes }, 'done')
@@ -78,22 +78,23 @@ export async function restoreBackup(
         await runStep({ type: 'rows', number: ++stepNumber, rows: part.bytes, ...emptyKeyField }, 'done')
         continue
       }
-      const digest = header.digestFor(part.digest)
+      const digest = header.digestAfterRewrite(part.digest)
       const backupTokensField = header.hasBackupTokens && { keepsBackupTokens: true as const }
       const { revision } = await runStep(
         { type: 'link', rows: part.rows, digest, ...backupTokensField },
         'restored',
       )
-      return { revision, digest: part.digest, ...header.listing }
+      return { revision, digest: part.digest, ...header.tokenListing }
     }
     throw new Error('the backup ended without its last frame')
   } catch (error) {
     // Drop the partial restore. If that fails too, the restore expires by itself after some time without a
     // step.
     if (header !== undefined)
-      await executeStep({ type: 'restore', token, restore, step: { type: 'drop' } }, dependencies).catch(
-        () => {},
-      )
+      await executeStep(
+        { type: 'restore', token, restore: restoreId, step: { type: 'drop' } },
+        dependencies,
+      ).catch(() => {})
     throw error
   }
 }
@@ -151,9 +152,9 @@ async function notEmptyError(state: RestoreDependencies['state']): Promise<Trive
   const keyExamples: string[] = []
   const stores = state.stores().filter(({ keys }) => keys > 0)
   for (const { name, keys } of stores.slice(0, maxStoresNamedInError)) {
-    const [first] = (await state.list({ store: name, limit: 1, maxBytes: 1 })).items
+    const [firstItem] = (await state.list({ store: name, limit: 1, maxBytes: 1 })).items
     const example =
-      first === undefined ? '' : `, such as ${JSON.stringify(Buffer.from(first.key).toString())}`
+      firstItem === undefined ? '' : `, such as ${JSON.stringify(Buffer.from(firstItem.key).toString())}`
     keyExamples.push(`${keys} in the store ${name}${example}`)
   }
   const app = state.apps().find(({ keys }) => keys > 0)

@@ -50,7 +50,7 @@ type TokenListing = Pick<RestoreResult, 'tokens' | 'tokenCount'>
 export type RewrittenBackupHeader = {
   readonly bytes: Uint8Array
   readonly hasBackupTokens: boolean
-  readonly listing: TokenListing
+  readonly tokenListing: TokenListing
   /**
    * Returns the backup's encoded tokens in batches, one batch for each restore command. A second call returns
    * none.
@@ -65,48 +65,52 @@ export type RewrittenBackupHeader = {
    * Returns the digest that the members will compute for the restore. It differs from the backup's digest,
    * because the header was rewritten.
    */
-  digestFor(backupDigest: string): string
+  digestAfterRewrite(backupDigest: string): string
 }
 
 /**
  * Validates and rewrites a backup's header. `time` is the cluster time in milliseconds since the epoch. With
- * `splitsTokens`, the tokens move from the header to `takeTokens`. Throws `invalid-request` if no cluster can
+ * `sendsTokensSeparately`, the tokens move from the header to `takeTokens`. Throws `invalid-request` if no cluster can
  * have written the header, and `request-too-large` for too many grants.
  */
 export function* prepareHeader(
-  original: Uint8Array,
-  { time, splitsTokens }: { readonly time: number; readonly splitsTokens: boolean },
+  originalHeader: Uint8Array,
+  { time, sendsTokensSeparately }: { readonly time: number; readonly sendsTokensSeparately: boolean },
 ): Generator<void, RewrittenBackupHeader> {
-  const originalHash = hashOfHeader(original)
+  const originalHash = hashOfHeader(originalHeader)
   yield
-  const jsonCounts = yield* countJsonParts(original)
+  const jsonCounts = yield* countJsonParts(originalHeader)
   if (
     jsonCounts.all > maxJsonParts.all ||
     jsonCounts.outline > maxJsonParts.outline ||
     jsonCounts.item > maxJsonParts.item
   )
     throw corruptBackupError('its header has more fields and items than any cluster writes')
-  const header = yield* decodeHeaderInSlices(original)
-  if (original.length > maxRowBytes) yield* checkGrantBytes(header)
+  const header = yield* decodeHeaderInSlices(originalHeader)
+  if (originalHeader.length > maxRowBytes) yield* checkGrantBytes(header)
   yield* checkLimits(header)
   const revision = revisionAfterLoss({ known: header.revision, time })
-  const bytes = yield* encodeHeaderInSlices({ ...header, revision, ...(splitsTokens && { tokens: [] }) })
+  const bytes = yield* encodeHeaderInSlices({
+    ...header,
+    revision,
+    ...(sendsTokensSeparately && { tokens: [] }),
+  })
   yield
   // The returned methods must not refer to `header`, because their closures would keep all of it in memory.
-  const tokens = splitsTokens ? [...header.tokens] : []
+  const tokens = sendsTokensSeparately ? [...header.tokens] : []
   const backupRevision = header.revision
   const headerHashes = { before: originalHash, after: hashOfHeader(bytes) }
   return {
     bytes,
     hasBackupTokens: header.tokens.some(({ principal }) => isBackupPrincipal(principal)),
-    listing: yield* listTokens(header, time),
+    tokenListing: yield* listTokens(header, time),
     takeTokens: () => encodeTokens(tokens.splice(0), tokenBytesPerRestoreStep),
     checkRows(chunk) {
       for (const { row } of decodeRows(chunk)) {
         if (row.revision > backupRevision) throw corruptBackupError('a row is newer than its header')
       }
     },
-    digestFor(backupDigest) {
+    digestAfterRewrite(backupDigest) {
       const digest = new BackupDigest(backupDigest)
       digest.replaceHeader(headerHashes)
       return digest.hex
@@ -136,25 +140,25 @@ function* listTokens({ tokens }: BackupHeader, time: number): Generator<void, To
 
 /** Limits the total size of the grants, because every member keeps all grants in memory. */
 function* checkGrantBytes({ tokens }: BackupHeader): Generator<void, void> {
-  let bytes = 0
+  let grantBytes = 0
   yield* visitInSteps(tokens, ({ principal }) => {
-    bytes += grantBytesOf(principal)
+    grantBytes += grantBytesOf(principal)
   })
-  if (bytes <= maxGrantBytes) return
+  if (grantBytes <= maxGrantBytes) return
   throw new TrivetError(
     'request-too-large',
     `The tokens of this backup have more than ${maxGrantBytes} bytes of grants: revoke some, and take another backup`,
-    { field: 'body', limit: maxGrantBytes, actual: bytes },
+    { field: 'body', limit: maxGrantBytes, actual: grantBytes },
   )
 }
 
 /** Checks the backup's stores and tokens against the limits of the commands that create stores and tokens. */
 function* checkLimits({ stores, tokens }: BackupHeader): Generator<void, void> {
-  yield* visitInSteps(stores.entries(), ([at, { ttl = 1, maxValueBytes = 1, ...extended }]) => {
+  yield* visitInSteps(stores.entries(), ([at, { ttl = 1, maxValueBytes = 1, ...extendedSettings }]) => {
     if (ttl < 1 || ttl > maxTtlMs || maxValueBytes < 1) {
       throw corruptBackupError(`store ${at} in its header has an invalid ttl or maxValueBytes`)
     }
-    const invalidSettingName = invalidSetting(extended)
+    const invalidSettingName = invalidSetting(extendedSettings)
     if (invalidSettingName !== undefined)
       throw corruptBackupError(`store ${at} in its header has an invalid ${invalidSettingName}`)
   })

@@ -4,7 +4,10 @@
 /** A group accepts no further script beyond this number of scripts or bytes. */
 const groupLimits = { scripts: 512, bytes: 1024 * 1024 } as const
 
-type GroupableScript = { readonly names: readonly string[]; readonly queued: { readonly cost: number } }
+type GroupableScript = {
+  readonly lockNames: readonly string[]
+  readonly queuedCommand: { readonly arrivalBytes: number }
+}
 
 type PendingGroup<Script> = { readonly scripts: Script[]; bytes: number }
 
@@ -16,8 +19,8 @@ export class ScriptGrouper<Script extends GroupableScript> {
     return Array.from(this.#groups, ({ scripts }) => scripts)
   }
 
-  sharesKeys({ names }: Script): boolean {
-    return names.some((name) => this.#groupByLockName.has(name))
+  sharesKeys({ lockNames }: Script): boolean {
+    return lockNames.some((name) => this.#groupByLockName.has(name))
   }
 
   /**
@@ -26,16 +29,19 @@ export class ScriptGrouper<Script extends GroupableScript> {
    */
   add(script: Script): boolean {
     const overlappingGroups = [
-      ...new Set(script.names.map((name) => this.#groupByLockName.get(name))),
+      ...new Set(script.lockNames.map((name) => this.#groupByLockName.get(name))),
     ].filter((candidate) => candidate !== undefined)
     const scriptCount = overlappingGroups.reduce((sum, { scripts }) => sum + scripts.length, 1)
-    const bytes = overlappingGroups.reduce((sum, candidate) => sum + candidate.bytes, script.queued.cost)
+    const bytes = overlappingGroups.reduce(
+      (sum, candidate) => sum + candidate.bytes,
+      script.queuedCommand.arrivalBytes,
+    )
     if (scriptCount > 1 && (scriptCount > groupLimits.scripts || bytes > groupLimits.bytes)) return false
     const [group = { scripts: [], bytes }, ...otherGroups] = overlappingGroups
     for (const otherGroup of otherGroups) this.#groups.delete(otherGroup)
     for (const addedScript of [...otherGroups.flatMap(({ scripts }) => scripts), script]) {
       group.scripts.push(addedScript)
-      for (const name of addedScript.names) this.#groupByLockName.set(name, group)
+      for (const name of addedScript.lockNames) this.#groupByLockName.set(name, group)
     }
     group.bytes = bytes
     this.#groups.add(group)

@@ -6,7 +6,7 @@ import type { Command } from '../../store/model/commands.ts'
 import { selfStoreName } from '../../store/model/namespaces.ts'
 import { accessOf } from '../../store/model/operations.ts'
 import type { WriteSetCommand } from '../../store/model/scripts.ts'
-import type { WrittenNames } from '../node-api.ts'
+import type { WrittenLockNames } from '../node-api.ts'
 
 /**
  * If a script writes more keys than this, the queue tracks hashes of the keys instead of their names.
@@ -34,9 +34,9 @@ export function keyName(store: string, key: Uint8Array): string {
  * does not wait for a script that has locked single keys. If it deletes one of them, the script's writes are
  * refused and the script runs again.
  */
-export function lockNamesWrittenBy(command: Command): WrittenNames {
+export function lockNamesWrittenBy(command: Command): WrittenLockNames {
   if (command.type === 'writeSet') return lockNamesOfWriteSet(command)
-  const names: string[] = []
+  const lockNames: string[] = []
   if ('key' in command || command.type === 'deleteRange' || command.type === 'transaction') {
     const writeOperations =
       command.type === 'transaction'
@@ -44,38 +44,38 @@ export function lockNamesWrittenBy(command: Command): WrittenNames {
         : [command]
     for (const operation of writeOperations) {
       const store = storeName(operation.store, command.token)
-      if ('key' in operation) names.push(keyName(store, operation.key))
-      names.push(store)
+      if ('key' in operation) lockNames.push(keyName(store, operation.key))
+      lockNames.push(store)
     }
   }
-  return { names, hashed: [] }
+  return { lockNames, keyHashes: [] }
 }
 
 /**
  * Whether a very large set of writes, whose keys are kept as hashes, includes the key with this lock name.
  * About one check in 100,000 is a false positive, which only makes a command wait or a script run again.
  */
-export function matchesWrittenKeyHash({ hashed }: WrittenNames, name: string): boolean {
-  if (hashed.length === 0) return false
+export function matchesWrittenKeyHash({ keyHashes }: WrittenLockNames, name: string): boolean {
+  if (keyHashes.length === 0) return false
   const hash = hashOfName(name)
-  return hashed.some((hashes) => includesHash(hashes, hash))
+  return keyHashes.some((hashes) => includesHash(hashes, hash))
 }
 
-function lockNamesOfWriteSet({ store: name, token, steps }: WriteSetCommand): WrittenNames {
+function lockNamesOfWriteSet({ store: name, token, steps }: WriteSetCommand): WrittenLockNames {
   const store = storeName(name, token)
   const writeCount = steps.reduce((sum, { length }) => sum + length, 0)
   if (writeCount <= maxWritesTrackedByName) {
-    const names: string[] = []
-    for (const step of steps) for (const { key } of step) names.push(keyName(store, key))
-    if (writeCount > 0) names.push(store)
-    return { names, hashed: [] }
+    const lockNames: string[] = []
+    for (const step of steps) for (const { key } of step) lockNames.push(keyName(store, key))
+    if (writeCount > 0) lockNames.push(store)
+    return { lockNames, keyHashes: [] }
   }
   const storePrefixHash = hashOfName(keyName(store, new Uint8Array()))
   const hashes = new Int32Array(writeCount)
   let at = 0
   for (const step of steps)
     for (const { key } of step) hashes[at++] = key.reduce(mixHashByte, storePrefixHash)
-  return { names: [store], hashed: [hashes.sort()] }
+  return { lockNames: [store], keyHashes: [hashes.sort()] }
 }
 
 /** The 32-bit FNV-1a hash of a name. */

@@ -31,14 +31,14 @@ import {
   mayBeKeyLock,
 } from '../../store/model/key-locks.ts'
 import type { EvaluateCommand, WriteSetCommand } from '../../store/model/scripts.ts'
-import type { EncodedWriteSet, Evaluator, WrittenNames } from '../node-api.ts'
+import type { EncodedWriteSet, ScriptEvaluator, WrittenLockNames } from '../node-api.ts'
 import { ScriptGrouper } from './script-groups.ts'
 import { keyName, lockNamesWrittenBy, matchesWrittenKeyHash, storeName } from './script-names.ts'
 
 export type ScriptQueueOptions = {
   readonly log: Pick<Log, 'lastIndex' | 'appliedIndex'>
   /** The functions that can run scripts for this leader. The queue uses the first one. */
-  readonly evaluators: ReadonlySet<Evaluator>
+  readonly evaluators: ReadonlySet<ScriptEvaluator>
   /** Whether the leader currently refuses commands that enlarge the state, because the disks are full. */
   readonly isFull: () => boolean
   /** Returns the timestamp that a log entry would get now. */
@@ -66,34 +66,34 @@ type CommandOrigin = {
   readonly peer: string
   readonly incarnation: number
   acked: number
-  readonly numbers: Set<number>
+  readonly queuedNumbers: Set<number>
 }
 
 /**
  * A command in the queue. `arrivalBytes` is its size on arrival, before a script's writes replace its bytes.
  */
-type QueuedCommand = NumberedCommand & { readonly origin: CommandOrigin; readonly cost: number }
+type QueuedCommand = NumberedCommand & { readonly origin: CommandOrigin; readonly arrivalBytes: number }
 
 /** Commands that enter the log in order, with the names of the keys and stores that they write. */
-type QueuedWrites = WrittenNames & {
+type QueuedWrites = WrittenLockNames & {
   readonly commands: QueuedCommand[]
   readonly onApplied?: () => void
 }
 
 type Script = {
-  readonly queued: QueuedCommand
+  readonly queuedCommand: QueuedCommand
   readonly command: EvaluateCommand | Extract<KeyLockRequest, { type: 'hold' }>
   readonly store: string
   /**
    * The strings that identify the script's keys in the lock table. A script that needs sole access to its
    * store has only the store's name.
    */
-  readonly names: readonly string[]
+  readonly lockNames: readonly string[]
   /** The writes that wait for the script's key locks. */
-  readonly deferred: QueuedWrites[]
+  readonly deferredWrites: QueuedWrites[]
   group: ScriptGroup | undefined
   /** Whether the script waits for other scripts. */
-  isBlocked: boolean
+  waitsForOtherScripts: boolean
 }
 
 /**
@@ -105,7 +105,7 @@ type ScriptGroup = {
   /**
    * Runs the group's scripts. Undefined if another node only locks the keys here, and runs the script itself.
    */
-  readonly evaluator: Evaluator | undefined
+  readonly evaluator: ScriptEvaluator | undefined
   readonly overdueAt: number
   isOverdue: boolean
 }
@@ -143,7 +143,7 @@ export class ScriptQueue {
    * The scripts for which other writes are waiting, each with the time at which the first of those writes
    * began to wait.
    */
-  readonly #blockingWritesSince = new Map<Script, number>()
+  readonly #scriptsBlockingWrites = new Map<Script, number>()
   readonly #readyWrites = new Set<QueuedWrites>()
   /** The writes that are in the log but not applied, each with the index of its last entry. */
   readonly #loggedWrites = new Map<QueuedWrites, number>()
@@ -158,7 +158,7 @@ export class ScriptQueue {
   #lastUntrackedIndex = 0
   #keyTrackingEndsAt = Number.NEGATIVE_INFINITY
   /** True if a waiting script may have become able to start. */
-  #mayStartScripts = false
+  #shouldCheckWaitingScripts = false
   #lastGroupId = 0
   #queuedBytes = 0
   #maxCommandVersion = 0
@@ -176,7 +176,7 @@ export class ScriptQueue {
   }
 
   /** An upper bound of the command versions in this queue. */
-  get version(): number {
+  get maxCommandVersion(): number {
     return this.#maxCommandVersion
   }
 
@@ -184,15 +184,15 @@ export class ScriptQueue {
     return this.#scripts.size === 0 && this.#readyWrites.size === 0
   }
 
-  get hasReady(): boolean {
+  get hasWritesReadyForLog(): boolean {
     return this.#readyWrites.size > 0
   }
 
   /** Returns the batch without the commands that are in this queue. */
-  without(batch: CommandBatch): CommandBatch {
-    const numbers = this.isEmpty ? undefined : this.#origins.get(originName(batch))?.numbers
-    if (numbers === undefined) return batch
-    return { ...batch, commands: batch.commands.filter(({ number }) => !numbers.has(number)) }
+  removeQueuedFrom(batch: CommandBatch): CommandBatch {
+    const queuedNumbers = this.isEmpty ? undefined : this.#origins.get(originName(batch))?.queuedNumbers
+    if (queuedNumbers === undefined) return batch
+    return { ...batch, commands: batch.commands.filter(({ number }) => !queuedNumbers.has(number)) }
   }
 
   /**
@@ -214,7 +214,8 @@ export class ScriptQueue {
     for (const batch of batches) {
       const origin = this.#originOf(batch)
       for (const { number, bytes } of batch.commands) {
-        if (!origin.numbers.has(number)) this.#add({ origin, number, bytes, cost: bytes.length })
+        if (!origin.queuedNumbers.has(number))
+          this.#add({ origin, number, bytes, arrivalBytes: bytes.length })
       }
     }
     return true
@@ -255,11 +256,11 @@ export class ScriptQueue {
     for (const [writes, index] of this.#loggedWrites) {
       if (index > log.appliedIndex) break
       this.#loggedWrites.delete(writes)
-      if (this.#unappliedWritesTrackedByHash.delete(writes)) this.#mayStartScripts = true
-      for (const name of writes.names) {
+      if (this.#unappliedWritesTrackedByHash.delete(writes)) this.#shouldCheckWaitingScripts = true
+      for (const name of writes.lockNames) {
         if (this.#unappliedWritesByName.get(name) !== writes) continue
         this.#unappliedWritesByName.delete(name)
-        this.#mayStartScripts ||= this.#lockHolders.has(name)
+        this.#shouldCheckWaitingScripts ||= this.#lockHolders.has(name)
       }
       writes.onApplied?.()
     }
@@ -273,12 +274,12 @@ export class ScriptQueue {
     }
     // Release the writes that have waited too long for a script which is itself still waiting for other
     // scripts. Otherwise these writes would be blocked for as long as all earlier scripts run.
-    for (const [script, since] of this.#blockingWritesSince) {
-      if (script.isBlocked && script.group === undefined && now >= since + script.command.holdMs)
+    for (const [script, since] of this.#scriptsBlockingWrites) {
+      if (script.waitsForOtherScripts && script.group === undefined && now >= since + script.command.holdMs)
         this.#releaseDeferredWrites(script)
     }
-    if (!this.#mayStartScripts || log.appliedIndex < this.#lastUntrackedIndex) return
-    this.#mayStartScripts = false
+    if (!this.#shouldCheckWaitingScripts || log.appliedIndex < this.#lastUntrackedIndex) return
+    this.#shouldCheckWaitingScripts = false
     for (const scripts of this.#startableGroups()) this.#startGroup(scripts)
   }
 
@@ -290,26 +291,26 @@ export class ScriptQueue {
     const group = this.#groups.get(id)
     if (group === undefined) return Promise.resolve()
     this.#groups.delete(id)
-    this.#mayStartScripts = true
+    this.#shouldCheckWaitingScripts = true
     const { promise, resolve } = Promise.withResolvers<void>()
-    const names: string[] = []
-    const hashed: Int32Array[] = []
+    const lockNames: string[] = []
+    const keyHashes: Int32Array[] = []
     const commands = group.scripts.slice(0, results.length).map((script, at) => {
       const writeSet = results[at]
       this.#scripts.delete(script)
       if (writeSet === undefined || (writeSet.isGrowing && this.#options.isFull()))
-        return { ...script.queued, bytes: declinedScriptCommand }
-      for (const name of writeSet.names) names.push(name)
-      hashed.push(...writeSet.hashed)
-      return { ...script.queued, bytes: writeSet.bytes }
+        return { ...script.queuedCommand, bytes: declinedScriptCommand }
+      for (const name of writeSet.lockNames) lockNames.push(name)
+      keyHashes.push(...writeSet.keyHashes)
+      return { ...script.queuedCommand, bytes: writeSet.bytes }
     })
     // A script may write keys that it has not declared, and that its group has therefore not locked. If
     // another script has locked such a key, this group's writes must wait for that script.
     const groupLockNames = new Set(
-      group.isOverdue ? [] : group.scripts.flatMap(({ store, names }) => [store, ...names]),
+      group.isOverdue ? [] : group.scripts.flatMap(({ store, lockNames }) => [store, ...lockNames]),
     )
     const isExclusive = !group.isOverdue && group.scripts[0]?.command.isExclusive === true
-    const writes = { commands, names, hashed, onApplied: resolve }
+    const writes = { commands, lockNames, keyHashes, onApplied: resolve }
     const unlockedNames = isExclusive
       ? []
       : this.#possiblyLockedNames(writes).filter((name) => !groupLockNames.has(name))
@@ -327,15 +328,15 @@ export class ScriptQueue {
    * about their commands.
    */
   clear(): void {
-    const deferred = [...this.#scripts].flatMap((script) => script.deferred)
-    for (const { onApplied } of [...deferred, ...this.#readyWrites, ...this.#loggedWrites.keys()])
+    const deferredWrites = [...this.#scripts].flatMap((script) => script.deferredWrites)
+    for (const { onApplied } of [...deferredWrites, ...this.#readyWrites, ...this.#loggedWrites.keys()])
       onApplied?.()
     const collections = [
       this.#origins,
       this.#scripts,
       this.#groups,
       this.#lockHolders,
-      this.#blockingWritesSince,
+      this.#scriptsBlockingWrites,
       this.#readyWrites,
       this.#loggedWrites,
       this.#unappliedWritesByName,
@@ -348,77 +349,98 @@ export class ScriptQueue {
 
   #originOf(batch: CommandBatch): CommandOrigin {
     const { peer, incarnation, acked } = batch
-    const origin = this.#origins.get(originName(batch)) ?? { peer, incarnation, acked, numbers: new Set() }
+    const origin = this.#origins.get(originName(batch)) ?? {
+      peer,
+      incarnation,
+      acked,
+      queuedNumbers: new Set(),
+    }
     this.#origins.set(originName(batch), origin)
     origin.acked = Math.max(origin.acked, acked)
     return origin
   }
 
-  #add(queued: QueuedCommand): void {
-    queued.origin.numbers.add(queued.number)
-    this.#queuedBytes += queued.cost
+  #add(queuedCommand: QueuedCommand): void {
+    queuedCommand.origin.queuedNumbers.add(queuedCommand.number)
+    this.#queuedBytes += queuedCommand.arrivalBytes
     this.#maxCommandVersion = Math.max(
       this.isEmpty ? 0 : this.#maxCommandVersion,
-      commandVersionOf(queued.bytes) ?? 0,
+      commandVersionOf(queuedCommand.bytes) ?? 0,
     )
-    const decodedCommand = decodeCommand(queued.bytes)
+    const decodedCommand = decodeCommand(queuedCommand.bytes)
     const command = keyLockRequestOf(decodedCommand) ?? decodedCommand
     if (command.type === 'release') {
-      this.#acceptRelease(queued, command)
+      this.#acceptRelease(queuedCommand, command)
       return
     }
     if (command.type !== 'evaluate' && command.type !== 'hold') {
-      const { names, hashed } = lockNamesWrittenBy(command)
-      const writes = { commands: [queued], names, hashed }
+      const { lockNames, keyHashes } = lockNamesWrittenBy(command)
+      const writes = { commands: [queuedCommand], lockNames, keyHashes }
       this.#queueWrites(writes, this.#possiblyLockedNames(writes))
       return
     }
     const store = storeName(command.store, command.token)
-    const names = command.isExclusive ? [store] : command.keys.map((key) => keyName(store, key))
-    const script: Script = { queued, command, store, names, deferred: [], group: undefined, isBlocked: false }
+    const lockNames = command.isExclusive ? [store] : command.keys.map((key) => keyName(store, key))
+    const script: Script = {
+      queuedCommand,
+      command,
+      store,
+      lockNames,
+      deferredWrites: [],
+      group: undefined,
+      waitsForOtherScripts: false,
+    }
     this.#scripts.add(script)
     this.#lockKeys(script)
-    this.#mayStartScripts = true
+    this.#shouldCheckWaitingScripts = true
   }
 
-  #acceptRelease(queued: QueuedCommand, { id, count }: Extract<KeyLockRequest, { type: 'release' }>): void {
+  #acceptRelease(
+    queuedCommand: QueuedCommand,
+    { id, count }: Extract<KeyLockRequest, { type: 'release' }>,
+  ): void {
     const commandNumberOf = ({ commands: [first] }: QueuedWrites) =>
-      first?.origin === queued.origin ? first.number : -1
-    const isFromLockOwner = (writes: QueuedWrites) => commandNumberOf(writes) >= queued.number - count
+      first?.origin === queuedCommand.origin ? first.number : -1
+    const isFromLockOwner = (writes: QueuedWrites) => commandNumberOf(writes) >= queuedCommand.number - count
     for (const [number, group] of this.#groups) {
-      const [lock] = group.scripts
-      if (lock?.command.type !== 'hold' || lock.command.id !== id) continue
-      const ownerWrites: QueuedWrites[] = []
+      const [lockRequest] = group.scripts
+      if (lockRequest?.command.type !== 'hold' || lockRequest.command.id !== id) continue
+      const lockOwnerWrites: QueuedWrites[] = []
       // Collect the writes of the node that holds this lock. They may wait behind the lock itself, or behind
       // a script that has not started yet.
-      for (const { deferred } of [...this.#blockingWritesSince.keys()].filter(
-        (script) => script === lock || script.group === undefined,
+      for (const { deferredWrites } of [...this.#scriptsBlockingWrites.keys()].filter(
+        (script) => script === lockRequest || script.group === undefined,
       ))
-        for (const writes of deferred.splice(0))
-          (isFromLockOwner(writes) ? ownerWrites : deferred).push(writes)
-      for (const writes of ownerWrites.sort((one, other) => commandNumberOf(one) - commandNumberOf(other)))
+        for (const writes of deferredWrites.splice(0))
+          (isFromLockOwner(writes) ? lockOwnerWrites : deferredWrites).push(writes)
+      for (const writes of lockOwnerWrites.sort(
+        (one, other) => commandNumberOf(one) - commandNumberOf(other),
+      ))
         this.#queueWrites(writes, [])
       this.#endKeyLock(number, group)
     }
-    this.#queueLockAcceptance(queued)
+    this.#queueLockAcceptance(queuedCommand)
   }
 
   #endKeyLock(id: number, { scripts }: ScriptGroup): void {
     this.#groups.delete(id)
-    this.#mayStartScripts = true
-    for (const lock of scripts) {
-      this.#scripts.delete(lock)
-      this.#releaseLocks(lock)
+    this.#shouldCheckWaitingScripts = true
+    for (const lockRequest of scripts) {
+      this.#scripts.delete(lockRequest)
+      this.#releaseLocks(lockRequest)
     }
   }
 
-  #queueLockAcceptance(queued: QueuedCommand): void {
-    this.#queueWrites({ commands: [{ ...queued, bytes: lockAcceptedCommand }], names: [], hashed: [] }, [])
+  #queueLockAcceptance(queuedCommand: QueuedCommand): void {
+    this.#queueWrites(
+      { commands: [{ ...queuedCommand, bytes: lockAcceptedCommand }], lockNames: [], keyHashes: [] },
+      [],
+    )
   }
 
-  #dequeue({ origin, number, cost }: QueuedCommand): void {
-    origin.numbers.delete(number)
-    this.#queuedBytes -= cost
+  #dequeue({ origin, number, arrivalBytes }: QueuedCommand): void {
+    origin.queuedNumbers.delete(number)
+    this.#queuedBytes -= arrivalBytes
   }
 
   /**
@@ -426,10 +448,10 @@ export class ScriptQueue {
    * only hashes of their keys, the list has the locked keys that match a hash.
    */
   #possiblyLockedNames(writes: QueuedWrites): readonly string[] {
-    if (writes.hashed.length === 0) return writes.names
+    if (writes.keyHashes.length === 0) return writes.lockNames
     return [...this.#lockHolders.keys()]
       .filter((name) => matchesWrittenKeyHash(writes, name))
-      .concat(writes.names)
+      .concat(writes.lockNames)
   }
 
   #hasUnappliedWrite(name: string): boolean {
@@ -443,32 +465,33 @@ export class ScriptQueue {
    * releases its locks. They then go ahead even if another script has locked their keys, so that they cannot
    * starve.
    */
-  #queueWrites(writes: QueuedWrites, names: readonly string[]): void {
-    for (const name of names) {
-      const holder = this.#lockHolders.get(name)
-      if (holder === undefined) continue
-      holder.deferred.push(writes)
-      if (holder.deferred.length === 1) this.#blockingWritesSince.set(holder, this.#options.clock.monotonic())
+  #queueWrites(writes: QueuedWrites, lockNames: readonly string[]): void {
+    for (const name of lockNames) {
+      const lockHolder = this.#lockHolders.get(name)
+      if (lockHolder === undefined) continue
+      lockHolder.deferredWrites.push(writes)
+      if (lockHolder.deferredWrites.length === 1)
+        this.#scriptsBlockingWrites.set(lockHolder, this.#options.clock.monotonic())
       return
     }
     this.#readyWrites.add(writes)
-    if (writes.hashed.length > 0) this.#unappliedWritesTrackedByHash.add(writes)
-    for (const name of writes.names) this.#unappliedWritesByName.set(name, writes)
+    if (writes.keyHashes.length > 0) this.#unappliedWritesTrackedByHash.add(writes)
+    for (const name of writes.lockNames) this.#unappliedWritesByName.set(name, writes)
   }
 
   #lockKeys(script: Script): void {
-    for (const name of script.names) if (!this.#lockHolders.has(name)) this.#lockHolders.set(name, script)
+    for (const name of script.lockNames) if (!this.#lockHolders.has(name)) this.#lockHolders.set(name, script)
   }
 
   #releaseLocks(script: Script): void {
-    for (const name of script.names)
+    for (const name of script.lockNames)
       if (this.#lockHolders.get(name) === script) this.#lockHolders.delete(name)
     this.#releaseDeferredWrites(script)
   }
 
   #releaseDeferredWrites(script: Script): void {
-    this.#blockingWritesSince.delete(script)
-    for (const writes of script.deferred.splice(0)) this.#queueWrites(writes, [])
+    this.#scriptsBlockingWrites.delete(script)
+    for (const writes of script.deferredWrites.splice(0)) this.#queueWrites(writes, [])
   }
 
   /**
@@ -479,7 +502,7 @@ export class ScriptQueue {
   #unlockOverdueGroup(group: ScriptGroup): void {
     const { scripts } = group
     group.isOverdue = true
-    this.#mayStartScripts = true
+    this.#shouldCheckWaitingScripts = true
     for (const script of scripts) this.#releaseLocks(script)
     const firstOtherTokenIndex = scripts.findIndex(
       ({ command }) => command.token !== scripts[0]?.command.token,
@@ -493,36 +516,36 @@ export class ScriptQueue {
     const blockedNames = new Set<string>()
     const busyStores = new Set<string>()
     const startableKeyLocks: Script[][] = []
-    const grouping = new ScriptGrouper<Script>()
+    const grouper = new ScriptGrouper<Script>()
     for (const script of this.#scripts) {
-      const { group, names, store, queued, command } = script
+      const { group, lockNames, store, queuedCommand, command } = script
       if (group?.isOverdue === true) continue
-      if (group === undefined && queued.number <= queued.origin.acked) {
+      if (group === undefined && queuedCommand.number <= queuedCommand.origin.acked) {
         // Drop the script. The node that sent it has given up on it, so apply would ignore its writes.
         this.#scripts.delete(script)
-        this.#dequeue(queued)
+        this.#dequeue(queuedCommand)
         this.#releaseLocks(script)
         continue
       }
       this.#lockKeys(script)
-      script.isBlocked =
+      script.waitsForOtherScripts =
         (command.isExclusive ? busyStores : blockedNames).has(store) ||
-        names.some((name) => blockedNames.has(name))
-      const mustWait = group !== undefined || script.isBlocked
+        lockNames.some((name) => blockedNames.has(name))
+      const mustWait = group !== undefined || script.waitsForOtherScripts
       // Grant another node's request to lock keys even while earlier writes of those keys are unapplied. The
       // node learns of the lock from a log entry that follows those writes, so it will have applied them by
       // then.
-      if (command.type === 'hold' && !mustWait && !grouping.sharesKeys(script))
+      if (command.type === 'hold' && !mustWait && !grouper.sharesKeys(script))
         startableKeyLocks.push([script])
       const hasJoinedGroup =
         command.type === 'evaluate' &&
         !mustWait &&
-        !names.some((name) => this.#hasUnappliedWrite(name)) &&
-        grouping.add(script)
-      if (!hasJoinedGroup || command.isExclusive) for (const name of names) blockedNames.add(name)
+        !lockNames.some((name) => this.#hasUnappliedWrite(name)) &&
+        grouper.add(script)
+      if (!hasJoinedGroup || command.isExclusive) for (const name of lockNames) blockedNames.add(name)
       busyStores.add(store)
     }
-    return [...grouping.groups, ...startableKeyLocks]
+    return [...grouper.groups, ...startableKeyLocks]
   }
 
   #startGroup(scripts: Script[]): void {
@@ -535,11 +558,12 @@ export class ScriptQueue {
     for (const script of scripts) script.group = group
     this.#lastGroupId += 1
     this.#groups.set(this.#lastGroupId, group)
-    if (evaluator === undefined) for (const { queued } of scripts) this.#queueLockAcceptance(queued)
+    if (evaluator === undefined)
+      for (const { queuedCommand } of scripts) this.#queueLockAcceptance(queuedCommand)
     else evaluator({ id: this.#lastGroupId, time: logTime(), commands })
   }
 
-  readonly #decliningEvaluator: Evaluator = ({ id, commands }) =>
+  readonly #decliningEvaluator: ScriptEvaluator = ({ id, commands }) =>
     void this.finish(
       id,
       commands.map(() => undefined),

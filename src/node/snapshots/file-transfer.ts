@@ -38,7 +38,7 @@ const concurrency = { min: 1, initial: 4, max: 14 } as const
  */
 const delayThresholdsMs = { growBelow: 500, shrinkAbove: 1_000 } as const
 
-type OpenFile = StateFile & { readonly file: DiskFile; missingBytes: number }
+type FileInDownload = StateFile & { readonly file: DiskFile; missingBytes: number }
 
 /**
  * Downloads all files, and resolves to false if the transfer was cancelled. On success the files' contents
@@ -51,11 +51,11 @@ export function transferFiles(deps: FileTransferDependencies): Promise<boolean> 
 class FileTransfer {
   readonly #deps: FileTransferDependencies
   readonly #openFiles = new Set<DiskFile>()
-  readonly #pendingCopies = new Set<Promise<void>>()
+  readonly #pendingChunkDownloads = new Set<Promise<void>>()
   readonly #errors: unknown[] = []
   #concurrency: number = concurrency.initial
-  #fastestMs = Number.POSITIVE_INFINITY
-  #isEnded = false
+  #fastestChunkMs = Number.POSITIVE_INFINITY
+  #isAborted = false
 
   constructor(deps: FileTransferDependencies) {
     this.#deps = deps
@@ -63,30 +63,31 @@ class FileTransfer {
 
   /** Runs the transfer. Nothing is written after the returned promise has settled. */
   async run(): Promise<boolean> {
-    await this.#startCopies().catch(this.#fail)
-    await Promise.all(this.#pendingCopies)
+    await this.#startChunkDownloads().catch(this.#fail)
+    await Promise.all(this.#pendingChunkDownloads)
     await Promise.all([...this.#openFiles].map((file) => file.close().catch(this.#fail)))
     if (this.#errors.length > 0) throw this.#errors[0]
-    return !this.#isEnded
+    return !this.#isAborted
   }
 
   readonly #fail = (error: unknown): void => {
     this.#errors.push(error)
-    this.#isEnded = true
+    this.#isAborted = true
   }
 
-  async #startCopies(): Promise<void> {
+  async #startChunkDownloads(): Promise<void> {
     for (const { name, bytes } of this.#deps.files) {
       const target = { name, bytes, file: await this.#deps.create(name), missingBytes: bytes }
       if (bytes === 0) await target.file.close()
       else this.#openFiles.add(target.file)
       for (let offset = 0; offset < bytes; offset += chunkBytes) {
-        while (this.#pendingCopies.size >= this.#concurrency) await Promise.race(this.#pendingCopies)
-        if (this.#isEnded) return
-        const pendingCopy = this.#copyChunk(target, offset)
+        while (this.#pendingChunkDownloads.size >= this.#concurrency)
+          await Promise.race(this.#pendingChunkDownloads)
+        if (this.#isAborted) return
+        const pendingCopy = this.#downloadChunk(target, offset)
           .catch(this.#fail)
-          .finally(() => this.#pendingCopies.delete(pendingCopy))
-        this.#pendingCopies.add(pendingCopy)
+          .finally(() => this.#pendingChunkDownloads.delete(pendingCopy))
+        this.#pendingChunkDownloads.add(pendingCopy)
       }
     }
   }
@@ -95,15 +96,15 @@ class FileTransfer {
    * Downloads one chunk of a file, and writes it. The sender chooses the size of its responses. So a chunk
    * may need several responses, and bytes beyond the chunk's end are dropped.
    */
-  async #copyChunk(target: OpenFile, from: number): Promise<void> {
+  async #downloadChunk(target: FileInDownload, from: number): Promise<void> {
     const { withRetries, onBytesReceived } = this.#deps
     const end = Math.min(from + chunkBytes, target.bytes)
     for (let offset = from; offset < end; ) {
       const bytes = (await withRetries(() => this.#request(target, offset))).subarray(0, end - offset)
       await target.file.write(offset, bytes)
       offset += bytes.length
-      if (!onBytesReceived(bytes.length)) this.#isEnded = true
-      if (this.#isEnded) return
+      if (!onBytesReceived(bytes.length)) this.#isAborted = true
+      if (this.#isAborted) return
     }
     target.missingBytes -= end - from
     if (target.missingBytes > 0) return
@@ -124,8 +125,8 @@ class FileTransfer {
     if (bytes.length === 0 || bytes.length > size - offset || crc32(bytes) !== crc)
       throw new Error(`A chunk of ${name} was corrupted in transit.`)
     const durationMs = clock.monotonic() - startedAt
-    this.#fastestMs = Math.min(this.#fastestMs, durationMs)
-    const extraDelayMs = durationMs - this.#fastestMs
+    this.#fastestChunkMs = Math.min(this.#fastestChunkMs, durationMs)
+    const extraDelayMs = durationMs - this.#fastestChunkMs
     if (extraDelayMs < delayThresholdsMs.growBelow)
       this.#concurrency = Math.min(this.#concurrency + 1, concurrency.max)
     if (extraDelayMs > delayThresholdsMs.shrinkAbove)

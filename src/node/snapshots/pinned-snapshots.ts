@@ -74,7 +74,7 @@ export class PinnedSnapshots<Snapshot extends PinnableSnapshot> {
     const machine = this.#machine()
     const isNeeded = (pinned: PinnedSnapshot<Snapshot>) =>
       pinned.machine === machine && now - pinned.usedAt < idleTimeoutMs
-    for (const pinned of this.#pinnedSnapshots) if (!isNeeded(pinned)) void release(pinned)
+    for (const pinned of this.#pinnedSnapshots) if (!isNeeded(pinned)) void closeSnapshot(pinned)
     this.#pinnedSnapshots = this.#pinnedSnapshots.filter(isNeeded)
   }
 
@@ -82,7 +82,7 @@ export class PinnedSnapshots<Snapshot extends PinnableSnapshot> {
   async close(): Promise<void> {
     const pinned = this.#pinnedSnapshots
     this.#pinnedSnapshots = []
-    await Promise.all(pinned.map(release))
+    await Promise.all(pinned.map(closeSnapshot))
   }
 
   async #pinNew(machine: StateMachine | undefined): Promise<Snapshot> {
@@ -98,7 +98,7 @@ export class PinnedSnapshots<Snapshot extends PinnableSnapshot> {
   }
 }
 
-async function release({ snapshot }: { readonly snapshot: PinnableSnapshot }): Promise<void> {
+async function closeSnapshot({ snapshot }: { readonly snapshot: PinnableSnapshot }): Promise<void> {
   // Ignore the error of a snapshot that was already closed together with its state.
   await snapshot.close().catch(() => 'closed')
 }

@@ -14,7 +14,7 @@ import type { PeerRequest, PeerResponse } from '../transport.ts'
 import { chunkOf, reasonOf, transferFiles } from './file-transfer.ts'
 
 /** A complete and durable state that is not in use yet. */
-export type LoadedSnapshot = Snapshot & { readonly directory: string; readonly level: StateLevel }
+export type LoadedSnapshot = Snapshot & { readonly directory: string; readonly levelDb: StateLevel }
 
 export type SnapshotReceiverOptions = {
   /** The members that may have the needed state, best first. */
@@ -25,14 +25,14 @@ export type SnapshotReceiverOptions = {
   /** Creates a file in a directory that `nextDirectory` has returned. It is called before `openLevel`. */
   readonly createFile: (directory: string, name: string) => Promise<DiskFile>
   /** Closes and removes a downloaded state that is not installed. */
-  readonly discard: (directory: string, level: StateLevel | undefined) => Promise<void>
+  readonly discard: (directory: string, levelDb: StateLevel | undefined) => Promise<void>
   /**
    * Offers a loaded state to the Raft core. Resolves to false if the core no longer needs it. Rejects if the
    * state cannot be opened.
    */
   readonly offer: (loaded: LoadedSnapshot) => Promise<boolean>
   /** Returns the lowest index that a useful snapshot must have; undefined if no snapshot is needed. */
-  readonly needed: () => number | undefined
+  readonly minNeededIndex: () => number | undefined
   readonly clock: Clock
   readonly name: (peer: MemberId) => string
   readonly logger: Logger
@@ -40,14 +40,14 @@ export type SnapshotReceiverOptions = {
 
 type SnapshotHeader = Extract<PeerResponse, { type: 'snapshot' }>
 
-type Transfer = {
+type SnapshotDownload = {
   readonly source: MemberId
   readonly header: SnapshotHeader
   /** Counts received bytes. Returns whether the snapshot is still wanted. */
   readonly onBytesReceived: (bytes: number) => boolean
 }
 
-type RowTransfer = Transfer & {
+type RowDownload = SnapshotDownload & {
   readonly loader: StateLoader
   /**
    * The request for the next chunk, which is sent early while the current chunk is processed. At most three
@@ -75,14 +75,14 @@ export class SnapshotReceiver {
   #runningFetch: Promise<void> | undefined
   #isStopped = false
   /** The bytes of the current snapshot that have arrived, for progress reports. */
-  bytes = 0
+  currentSnapshotBytes = 0
   /** The bytes of all snapshots received since the start. */
   receivedBytes = 0
   /**
    * The reason why the last member that was asked has refused to send a snapshot; undefined if it has not
    * refused.
    */
-  refusal: string | undefined
+  lastRefusal: string | undefined
 
   constructor(options: SnapshotReceiverOptions) {
     this.#options = options
@@ -104,7 +104,7 @@ export class SnapshotReceiver {
   }
 
   /** Resolves when the current fetch has ended, which happens once no snapshot is needed. */
-  async ended(): Promise<void> {
+  async waitUntilEnded(): Promise<void> {
     await this.#runningFetch
   }
 
@@ -130,7 +130,7 @@ export class SnapshotReceiver {
   }
 
   #isSnapshotWanted(): boolean {
-    return !this.#isStopped && this.#options.needed() !== undefined
+    return !this.#isStopped && this.#options.minNeededIndex() !== undefined
   }
 
   /**
@@ -153,35 +153,35 @@ export class SnapshotReceiver {
     }
   }
 
-  async #requestPin(source: MemberId, how: { readonly files?: number }): Promise<SnapshotHeader> {
-    const header = await this.#options.request(source, { type: 'holdSnapshot', ...how })
-    this.refusal = undefined
+  async #requestPin(source: MemberId, format: { readonly files?: number }): Promise<SnapshotHeader> {
+    const header = await this.#options.request(source, { type: 'holdSnapshot', ...format })
+    this.lastRefusal = undefined
     if (header.type === 'snapshot') return header
-    this.refusal = `${this.#options.name(source)} sends no snapshot: ${reasonOf(header)}`
+    this.lastRefusal = `${this.#options.name(source)} sends no snapshot: ${reasonOf(header)}`
     throw new Error(reasonOf(header))
   }
 
   async #download(source: MemberId, header: SnapshotHeader): Promise<boolean> {
-    const { needed, nextDirectory, openLevel, discard, offer, clock, name, logger } = this.#options
-    const minIndex = needed()
+    const { minNeededIndex, nextDirectory, openLevel, discard, offer, clock, name, logger } = this.#options
+    const minIndex = minNeededIndex()
     if (minIndex === undefined || header.index < minIndex) return false
     const { index, term, configuration, files } = header
-    const log = logger.child({ peer: name(source), index })
-    log.info({ files: files?.length }, 'receiving a snapshot')
+    const transferLogger = logger.child({ peer: name(source), index })
+    transferLogger.info({ files: files?.length }, 'receiving a snapshot')
     const directory = await nextDirectory()
-    const transfer = { source, header, onBytesReceived: this.#progressCounter(log) }
-    let level: StateLevel | undefined
+    const transfer = { source, header, onBytesReceived: this.#progressCounter(transferLogger) }
+    let levelDb: StateLevel | undefined
     let isInstalled = false
     try {
       if (files !== undefined && !(await this.#downloadFiles(transfer, directory))) return false
-      level = await openLevel(directory)
-      if (files !== undefined) await adoptReceivedFiles({ level, expected: header, clock })
-      else if (!(await this.#downloadRows(transfer, level))) return false
-      log.info(
-        { event: logEvents.snapshotReceived, bytes: this.bytes },
+      levelDb = await openLevel(directory)
+      if (files !== undefined) await adoptReceivedFiles({ level: levelDb, expected: header, clock })
+      else if (!(await this.#downloadRows(transfer, levelDb))) return false
+      transferLogger.info(
+        { event: logEvents.snapshotReceived, bytes: this.currentSnapshotBytes },
         'the snapshot is complete and synced',
       )
-      isInstalled = await offer({ index, term, configuration, directory, level })
+      isInstalled = await offer({ index, term, configuration, directory, levelDb })
       return isInstalled
     } catch (error) {
       // Do not retry the download row by row if this node's own disk has failed or is full, because that
@@ -191,28 +191,28 @@ export class SnapshotReceiver {
         ? error
         : new UnusableFilesError('The files of this member are unusable.', { cause: error })
     } finally {
-      if (!isInstalled) await discard(directory, level)
+      if (!isInstalled) await discard(directory, levelDb)
     }
   }
 
   /** Returns the callback that counts the received bytes of a new transfer, and logs the progress. */
-  #progressCounter(log: Logger): Transfer['onBytesReceived'] {
+  #progressCounter(transferLogger: Logger): SnapshotDownload['onBytesReceived'] {
     const { clock } = this.#options
     let nextLogAt = clock.monotonic() + progressLogIntervalMs
-    this.bytes = 0
+    this.currentSnapshotBytes = 0
     return (bytes) => {
-      this.bytes += bytes
+      this.currentSnapshotBytes += bytes
       this.receivedBytes += bytes
       if (clock.monotonic() >= nextLogAt) {
         nextLogAt = clock.monotonic() + progressLogIntervalMs
-        log.info({ bytes: this.bytes }, 'still receiving the snapshot')
+        transferLogger.info({ bytes: this.currentSnapshotBytes }, 'still receiving the snapshot')
       }
       return this.#isSnapshotWanted()
     }
   }
 
   #downloadFiles(
-    { source, header: { index, files = [] }, onBytesReceived }: Transfer,
+    { source, header: { index, files = [] }, onBytesReceived }: SnapshotDownload,
     directory: string,
   ): Promise<boolean> {
     const { request, createFile, clock } = this.#options
@@ -230,9 +230,13 @@ export class SnapshotReceiver {
    * Downloads a snapshot as rows. Returns false if the receiver was stopped, or the snapshot is no longer
    * needed.
    */
-  async #downloadRows(transfer: Transfer, level: StateLevel): Promise<boolean> {
-    const loader = await StateLoader.open({ level, expected: transfer.header, clock: this.#options.clock })
-    const rowTransfer: RowTransfer = { ...transfer, loader, prefetched: undefined }
+  async #downloadRows(transfer: SnapshotDownload, levelDb: StateLevel): Promise<boolean> {
+    const loader = await StateLoader.open({
+      level: levelDb,
+      expected: transfer.header,
+      clock: this.#options.clock,
+    })
+    const rowTransfer: RowDownload = { ...transfer, loader, prefetched: undefined }
     try {
       while (!loader.complete) {
         if (!this.#isSnapshotWanted()) return false
@@ -247,25 +251,27 @@ export class SnapshotReceiver {
   }
 
   async #withRetries<T>(attempt: () => Promise<T>): Promise<T> {
-    for (let tries = 1; ; tries++) {
+    for (let attemptCount = 1; ; attemptCount++) {
       try {
         return await attempt()
       } catch (error) {
         // A retry may succeed after a lost connection or a chunk that was corrupted in transit, but not after
         // an error of this node's disk.
-        if (isDiskError(error) || tries === maxChunkAttempts || !this.#isSnapshotWanted()) throw error
+        if (isDiskError(error) || attemptCount === maxChunkAttempts || !this.#isSnapshotWanted()) throw error
         await this.#options.clock.sleep(retryPauseMs)
       }
     }
   }
 
-  async #loadChunk(from: RowTransfer): Promise<void> {
-    const { loader, prefetched, onBytesReceived } = from
-    const after = cursorText(loader.after)
-    const isPrefetched = prefetched !== undefined && prefetched.after === after
-    if (isPrefetched) from.prefetched = undefined
-    const chunk = chunkOf(await (isPrefetched ? prefetched.response : this.#requestChunk(from, after)))
-    this.#prefetch(from, peekNext(chunk))
+  async #loadChunk(transfer: RowDownload): Promise<void> {
+    const { loader, prefetched, onBytesReceived } = transfer
+    const afterCursor = cursorText(loader.after)
+    const isPrefetched = prefetched !== undefined && prefetched.after === afterCursor
+    if (isPrefetched) transfer.prefetched = undefined
+    const chunk = chunkOf(
+      await (isPrefetched ? prefetched.response : this.#requestChunk(transfer, afterCursor)),
+    )
+    this.#prefetch(transfer, peekNext(chunk))
     await loader.add(chunk)
     onBytesReceived(chunk.bytes.length)
   }
@@ -273,16 +279,19 @@ export class SnapshotReceiver {
   /**
    * Requests the next chunk while the current chunk is checked and written, unless it was already requested.
    */
-  #prefetch(from: RowTransfer, next: Cursor | undefined): void {
-    const after = cursorText(next)
-    if (after === undefined || from.prefetched?.after === after) return
-    const response = this.#requestChunk(from, after)
+  #prefetch(transfer: RowDownload, next: Cursor | undefined): void {
+    const afterCursor = cursorText(next)
+    if (afterCursor === undefined || transfer.prefetched?.after === afterCursor) return
+    const response = this.#requestChunk(transfer, afterCursor)
     response.catch(() => 'the caller gets the error')
-    from.prefetched = { after, response }
+    transfer.prefetched = { after: afterCursor, response }
   }
 
-  #requestChunk({ source, header: { index } }: Transfer, after: string | undefined): Promise<PeerResponse> {
-    const cursor = after === undefined ? {} : { after }
+  #requestChunk(
+    { source, header: { index } }: SnapshotDownload,
+    afterCursor: string | undefined,
+  ): Promise<PeerResponse> {
+    const cursor = afterCursor === undefined ? {} : { after: afterCursor }
     return this.#options.request(source, { type: 'sendChunk', index, ...cursor })
   }
 }

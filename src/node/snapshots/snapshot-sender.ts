@@ -18,7 +18,7 @@ export type SnapshotSenderOptions = {
   readonly machine: () => StateMachine | undefined
   readonly clock: Clock
   /** Returns how long this node's event loop has been busy since the start, in milliseconds. */
-  readonly worked: () => number
+  readonly eventLoopBusyMs: () => number
   /** Returns how many keys clients have read from this node since the start. */
   readonly keysRead: () => number
 }
@@ -49,7 +49,7 @@ type RowSnapshot = {
    * Resolves when the snapshot's rows are verified against its digest. The verification starts when the last
    * chunk is requested, and that chunk is sent only afterwards.
    */
-  verified: Promise<unknown> | undefined
+  verification: Promise<unknown> | undefined
   /**
    * The chunk that the receiver will probably request next. It is read while the previous chunk is in
    * transit.
@@ -63,7 +63,7 @@ export class SnapshotSender {
   readonly #rowSnapshots: PinnedSnapshots<RowSnapshot>
   readonly #fileSnapshots: PinnedSnapshots<StateFiles>
   /** When the last chunk was sent, and how long the event loop had been busy by then. */
-  #lastChunkSent = { at: 0, worked: 0 }
+  #lastChunkSent = { at: 0, eventLoopBusyMs: 0 }
   /**
    * The revision plus the number of keys read, as of the last chunk. A change of this sum shows that clients
    * have written or read since.
@@ -83,7 +83,7 @@ export class SnapshotSender {
     this.#rowSnapshots = new PinnedSnapshots({
       machine,
       clock,
-      createSnapshot: async (state) => rowsOf(await state.copies.snapshot()),
+      createSnapshot: async (state) => toRowSnapshot(await state.copies.snapshot()),
     })
     this.#fileSnapshots = new PinnedSnapshots({
       machine,
@@ -147,8 +147,8 @@ export class SnapshotSender {
     if (next !== undefined) {
       readAhead(pinnedSnapshot, next)
     } else {
-      pinnedSnapshot.verified ??= pinnedSnapshot.snapshot.verify({ bytesPerSecond: verifyBytesPerSecond })
-      await pinnedSnapshot.verified
+      pinnedSnapshot.verification ??= pinnedSnapshot.snapshot.verify({ bytesPerSecond: verifyBytesPerSecond })
+      await pinnedSnapshot.verification
     }
     return this.#send({ bytes, crc })
   }
@@ -165,15 +165,15 @@ export class SnapshotSender {
    * loop has been idle for the fraction `minIdleToBusyRatio` of its busy time.
    */
   async #throttle(): Promise<void> {
-    const { clock, worked, machine, keysRead } = this.#options
+    const { clock, eventLoopBusyMs, machine, keysRead } = this.#options
     const activityBefore = this.#clientActivityCount
     this.#clientActivityCount = (machine()?.revision ?? 0) + keysRead()
     const elapsedMs = clock.monotonic() - this.#lastChunkSent.at
-    const busyMs = worked() - this.#lastChunkSent.worked
+    const busyMs = eventLoopBusyMs() - this.#lastChunkSent.eventLoopBusyMs
     const idleMs = elapsedMs - busyMs
     const missingIdleMs = Math.min(minIdleToBusyRatio * busyMs - idleMs, maxThrottleMs)
     if (this.#clientActivityCount !== activityBefore && missingIdleMs >= 1) await clock.sleep(missingIdleMs)
-    this.#lastChunkSent = { at: clock.monotonic(), worked: worked() }
+    this.#lastChunkSent = { at: clock.monotonic(), eventLoopBusyMs: eventLoopBusyMs() }
   }
 }
 
@@ -195,7 +195,7 @@ function readAhead(pinnedSnapshot: RowSnapshot, next: Cursor): void {
   chunk.catch(() => 'the caller gets the error')
 }
 
-function rowsOf(snapshot: StateSnapshot): RowSnapshot {
+function toRowSnapshot(snapshot: StateSnapshot): RowSnapshot {
   const close = () => snapshot.close()
-  return { index: snapshot.index, snapshot, verified: undefined, prefetched: undefined, close }
+  return { index: snapshot.index, snapshot, verification: undefined, prefetched: undefined, close }
 }

@@ -24,7 +24,7 @@ import { forgetVerification, verifyStateFiles } from './state-verification.ts'
 import { Storage, type StorageOptions } from './storage.ts'
 
 export type RecoveryOptions = Omit<StorageOptions, 'onNotice' | 'onFailure'> & {
-  readonly drawClusterId: () => string
+  readonly generateClusterId: () => string
 }
 
 /** The result of inspecting a stopped node's log. */
@@ -362,7 +362,7 @@ async function planFromSalvage(
     const salvagedHeader = await salvageLog({ disk, directory: join(directory, 'log'), node: self })
     const lastEntry =
       log.type === 'intact' ? log.last : { index: meta.lastApplied, term: meta.lastAppliedTerm }
-    const clusterId = options.drawClusterId()
+    const clusterId = options.generateClusterId()
     const { members } = withSoleVoter(configuration, { peer: self, clusterId })
     await writePlan(disk, directory, {
       bootstrapRecord: { ...bootstrapRecord, clusterId, configuration: { members } },
@@ -404,7 +404,7 @@ async function createPlan(
   await machine.verifyRows()
   const { lastIndex: index, terms, configurations, incarnation, base } = wal.recovered
   const term = terms.at(-1)?.term ?? base.term
-  const clusterId = options.drawClusterId()
+  const clusterId = options.generateClusterId()
   const lastConfiguration = configurations.at(-1)?.configuration ?? base.configuration
   const configuration = withSoleVoter(lastConfiguration, { peer: options.self, clusterId })
   if (configuration.members.length === 0 || index === 0) {

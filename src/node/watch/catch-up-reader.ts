@@ -245,7 +245,7 @@ export class CatchUpReader {
         // page. The stream may wait a long time for its next page.
         if (watchEvents.length > 0) yield watchEvents.splice(0)
         else if (watcher.query.isFlowControlled === true)
-          yield [{ type: 'reserve', bytes: 0, plusValue: false }]
+          yield [{ type: 'reserve', bytes: 0, needsSpaceForValue: false }]
         // Stop right after the last page. Another call of the iterator would only report the end, but the
         // stream would have to wait in the scheduler's queues for that call.
         if (through >= span.lastRevision) return
@@ -294,7 +294,7 @@ export class CatchUpReader {
  */
 function pageReservationEvents({ query }: Watcher): (readonly WatchEvent[])[] {
   return query.isFlowControlled === true
-    ? [[{ type: 'reserve', bytes: pageSize.maxBytes, plusValue: query.values }]]
+    ? [[{ type: 'reserve', bytes: pageSize.maxBytes, needsSpaceForValue: query.values }]]
     : []
 }
 

@@ -43,7 +43,8 @@ export function authorize(
 export function reauthorize(state: CatalogState, { query, store }: Watcher): WatchEnd | undefined {
   const token = state.catalog.token(query.token)
   if (token === undefined || !isPermitted(state, query)) return { type: 'revoked' }
-  if (query.isAllGranted === true && mayReadUnwatchedKeys(token.principal, query)) return { type: 'revoked' }
+  if (query.coversAllGrantedPrefixes === true && mayReadUnwatchedKeys(token.principal, query))
+    return { type: 'revoked' }
   const storeStatus = state.catalog.store(namespaceOf(token.principal, query.store))
   return storeStatus?.number === store ? undefined : { type: 'store-dropped' }
 }

@@ -406,7 +406,7 @@ export class WatchHub {
         // consumer may have to wait for memory, and events that stay queued cost nothing extra, because all
         // watchers share them.
         if (isFlowControlled && bytes > maxUnreservedBytes)
-          yield [{ type: 'reserve', bytes, plusValue: false }]
+          yield [{ type: 'reserve', bytes, needsSpaceForValue: false }]
         if (watcher.waitingBytes > 0) yield watcher.takeEvents(bytes)
       }
       if (watcher.endReason !== 'gone') yield [watcher.endReason]

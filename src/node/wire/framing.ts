@@ -104,9 +104,9 @@ export function frameMessage(...parts: readonly Uint8Array[]): readonly Uint8Arr
   return chunks
 }
 
-function writeHeader(target: Buffer, offset: number, payloadBytes: number, more: boolean): void {
+function writeHeader(target: Buffer, offset: number, payloadBytes: number, hasMoreFrames: boolean): void {
   target.writeUInt16LE(payloadBytes, offset)
-  target[offset + 2] = more ? moreFramesFlag : 0
+  target[offset + 2] = hasMoreFrames ? moreFramesFlag : 0
   target[offset + 3] = 0
   target.writeUInt32LE(raftGroupId, offset + 4)
 }
@@ -115,7 +115,7 @@ export type FrameSink = {
   /** Called with each complete message. The receiver may keep the buffer, because it is not reused. */
   readonly message: (bytes: Buffer) => void
   /** Called for each frame that does not complete its message. */
-  readonly part?: () => void
+  readonly onPartialMessage?: () => void
 }
 
 /**
@@ -151,43 +151,43 @@ export class FrameReader {
         this.#header.set(chunk.subarray(offset, offset + takenBytes), this.#headerBytesRead)
         this.#headerBytesRead += takenBytes
         offset += takenBytes
-        if (this.#headerBytesRead === frameHeaderBytes) this.#openFrame()
+        if (this.#headerBytesRead === frameHeaderBytes) this.#parseFrameHeader()
         continue
       }
       const takenBytes = Math.min(this.#missingBytes, chunk.length - offset)
       this.#parts.push(chunk.subarray(offset, offset + takenBytes))
       this.#missingBytes -= takenBytes
       offset += takenBytes
-      if (this.#missingBytes === 0) this.#closeFrame(sink)
+      if (this.#missingBytes === 0) this.#finishFrame(sink)
     }
   }
 
-  #openFrame(): void {
-    const length = this.#header.readUInt16LE(0)
+  #parseFrameHeader(): void {
+    const payloadBytes = this.#header.readUInt16LE(0)
     const flags = this.#header[2] ?? 0
-    if (length > maxReceivedPayloadBytes) throw this.#failWith(`a frame of ${length} bytes`)
+    if (payloadBytes > maxReceivedPayloadBytes) throw this.#failWith(`a frame of ${payloadBytes} bytes`)
     if (flags > moreFramesFlag || this.#header[3] !== 0)
       throw this.#failWith('unknown flags in a frame header')
     const frameGroupId = this.#header.readUInt32LE(4)
     if (frameGroupId !== raftGroupId) throw this.#failWith(`a frame for group ${frameGroupId}`)
     this.#hasMoreFrames = flags === moreFramesFlag
-    if (length === 0) {
+    if (payloadBytes === 0) {
       if (this.#hasMoreFrames || this.#messageBytes > 0)
         throw this.#failWith('an empty frame within a message')
       this.#headerBytesRead = 0
       return
     }
-    if (this.#messageBytes + length > this.#maxMessageBytes) {
+    if (this.#messageBytes + payloadBytes > this.#maxMessageBytes) {
       throw this.#failWith(`a message of more than ${this.#maxMessageBytes} bytes`)
     }
-    this.#missingBytes = length
-    this.#messageBytes += length
+    this.#missingBytes = payloadBytes
+    this.#messageBytes += payloadBytes
   }
 
-  #closeFrame(sink: FrameSink): void {
+  #finishFrame(sink: FrameSink): void {
     this.#headerBytesRead = 0
     if (this.#hasMoreFrames) {
-      sink.part?.()
+      sink.onPartialMessage?.()
       return
     }
     const message = Buffer.concat(this.#parts)
@@ -197,9 +197,9 @@ export class FrameReader {
     sink.message(message)
   }
 
-  #failWith(what: string): FramingError {
+  #failWith(description: string): FramingError {
     this.#hasFailed = true
     this.#parts = []
-    return new FramingError(`the peer sent ${what}`)
+    return new FramingError(`the peer sent ${description}`)
   }
 }

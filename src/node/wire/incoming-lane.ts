@@ -21,15 +21,15 @@ export type IncomingDependencies = {
   /** Whether this node is ready for clients (see `TransportHandlers.serves`). */
   readonly serves?: () => boolean
   /** Called when any bytes arrive. */
-  readonly heard: () => void
-  readonly greeted: (hello: Hello) => void
+  readonly onBytes: () => void
+  readonly onHello: (hello: Hello) => void
   readonly message: (message: PeerMessage, hello: Hello) => void
   /** Called when a part of a longer message arrives. */
   readonly progress: () => void
   /** Called after this node has refused the peer and sent it the reason. */
   readonly refused: (refusal: PeerRefusal) => void
   /** Called when the stream was reset because it carried invalid data, or no hello. */
-  readonly broken: (error: Error) => void
+  readonly onInvalidStream: (error: Error) => void
 }
 
 export class IncomingLane implements ByteStreamEvents {
@@ -55,9 +55,9 @@ export class IncomingLane implements ByteStreamEvents {
 
   readonly bytes = (chunk: Uint8Array): void => {
     if (this.#hasEnded) return
-    this.#deps.heard()
+    this.#deps.onBytes()
     try {
-      this.#reader.push(chunk, { message: this.#onMessage, part: this.#deps.progress })
+      this.#reader.push(chunk, { message: this.#onMessage, onPartialMessage: this.#deps.progress })
     } catch (error) {
       // Any other error is a bug in the code that handled the message, not a fault of the peer.
       if (!(error instanceof FramingError || error instanceof WireError)) throw error
@@ -95,13 +95,13 @@ export class IncomingLane implements ByteStreamEvents {
     }
     this.#peerHello = greeting.hello
     this.#stream?.write(frameMessage(encodeGreeting({ type: 'hello', hello: ownHello })))
-    this.#deps.greeted(greeting.hello)
+    this.#deps.onHello(greeting.hello)
   }
 
   #fail(error: Error): void {
     this.closed()
     this.#stream?.reset(error)
-    this.#deps.broken(error)
+    this.#deps.onInvalidStream(error)
   }
 }
 
@@ -109,16 +109,16 @@ export class IncomingLane implements ByteStreamEvents {
  * Returns a refusal unless both nodes belong to the same cluster, because only then may they exchange Raft
  * messages.
  */
-function checkHello(ownHello: Hello, other: Hello): PeerRefusal | undefined {
+function checkHello(ownHello: Hello, peerHello: Hello): PeerRefusal | undefined {
   if (ownHello.clusterId === undefined) {
     return { cause: 'empty', reason: `${ownHello.id} is empty: it belongs to no cluster yet.` }
   }
-  if (other.clusterId === undefined) {
-    return { cause: 'empty', reason: `${other.id} is empty: it belongs to no cluster yet.` }
+  if (peerHello.clusterId === undefined) {
+    return { cause: 'empty', reason: `${peerHello.id} is empty: it belongs to no cluster yet.` }
   }
-  if (other.clusterId === ownHello.clusterId) return undefined
+  if (peerHello.clusterId === ownHello.clusterId) return undefined
   return {
     cause: 'other-cluster',
-    reason: `${other.id} belongs to cluster ${other.clusterId}, ${ownHello.id} to ${ownHello.clusterId}.`,
+    reason: `${peerHello.id} belongs to cluster ${peerHello.clusterId}, ${ownHello.id} to ${ownHello.clusterId}.`,
   }
 }

@@ -80,13 +80,13 @@ export class OutgoingLane {
     this.#maxMessageBytes = laneBounds[lane].messageBytes
   }
 
-  get attached(): boolean {
+  get isAttached(): boolean {
     return this.#stream !== undefined
   }
 
   /** Whether every queued message has been written to the stream. */
-  get empty(): boolean {
-    return this.#queue.empty
+  get isEmpty(): boolean {
+    return this.#queue.isEmpty
   }
 
   /** The total size of the messages that are not completely written to the stream, in bytes. */
@@ -108,7 +108,7 @@ export class OutgoingLane {
       this.#isPumpQueued = true
       queueMicrotask(() => {
         this.#isPumpQueued = false
-        this.pump()
+        this.writeQueued()
       })
     }
     return true
@@ -117,7 +117,7 @@ export class OutgoingLane {
   attach(stream: ByteStream): void {
     this.detach()
     this.#stream = stream
-    this.pump()
+    this.writeQueued()
   }
 
   /**
@@ -134,7 +134,7 @@ export class OutgoingLane {
   }
 
   /** Writes queued messages while the stream is ready. The rest stays in the bounded queue. */
-  pump(): void {
+  writeQueued(): void {
     while (this.#stream?.ready === true) {
       const nextWrite = this.#queue.take()
       if (nextWrite === undefined) return

@@ -34,7 +34,7 @@ export class SendQueue {
     return this.#queuedBytes
   }
 
-  get empty(): boolean {
+  get isEmpty(): boolean {
     return this.#headIndex === this.#messages.length
   }
 
@@ -67,10 +67,10 @@ export class SendQueue {
       if (this.#headBytesWritten === firstMessage.length) this.#removeWritten(firstMessage)
       return chunks
     }
-    const size = this.#nextWriteBytes()
-    const writeBuffer = Buffer.allocUnsafe(size)
+    const writeBytes = this.#sizeOfNextWrite()
+    const writeBuffer = Buffer.allocUnsafe(writeBytes)
     let offset = 0
-    while (offset < size) {
+    while (offset < writeBytes) {
       const message = this.#messages[this.#headIndex]
       if (message === undefined) break
       const frameBytes = nextFrameBytes(message, this.#headBytesWritten)
@@ -96,21 +96,21 @@ export class SendQueue {
     this.#queuedBytes = 0
   }
 
-  #nextWriteBytes(): number {
-    let size = 0
+  #sizeOfNextWrite(): number {
+    let writeBytes = 0
     let position = this.#headBytesWritten
     for (let at = this.#headIndex; at < this.#messages.length; at++) {
       const message = this.#messages[at]
       if (message === undefined) break
       const frameBytes = nextFrameBytes(message, position)
-      if (size + frameBytes > maxFrameBytes) break
-      size += frameBytes
+      if (writeBytes + frameBytes > maxFrameBytes) break
+      writeBytes += frameBytes
       // Only the first message can be partly written, so the following messages are measured from their
       // start. A message with further frames needs no special case, because its current frame already fills
       // the write.
       position = 0
     }
-    return size
+    return writeBytes
   }
 
   #removeWritten(message: Buffer): void {

@@ -58,7 +58,7 @@ export class WireWriter {
    * Lets another encoder write directly into the buffer. `write` gets the buffer and the offset, and returns
    * the offset after its bytes.
    */
-  put(write: (target: Buffer, offset: number) => number): void {
+  writeWith(write: (target: Buffer, offset: number) => number): void {
     this.#offset = write(this.buffer, this.#offset)
   }
 

@@ -15,26 +15,26 @@ import { uint53Bytes, WireError, type WireReader, type WireWriter } from './wire
 export type Link = { readonly from: MemberId; readonly to: MemberId }
 
 /** The codec of one field. `size` is a function if the size depends on the value. */
-type Field<Value> = {
+type FieldCodec<Value> = {
   readonly size: number | ((value: Value) => number)
   readonly write: (writer: WireWriter, value: Value) => void
   readonly read: (reader: WireReader) => Value
 }
 
-const uint53: Field<number> = {
+const uint53: FieldCodec<number> = {
   size: uint53Bytes,
   write: (writer, value) => writer.uint53(value),
   read: (reader) => reader.uint53(),
 }
 
-const flagField: Field<boolean> = {
+const flagField: FieldCodec<boolean> = {
   size: 1,
   write: (writer, value) => writer.flag(value),
   read: (reader) => reader.flag(),
 }
 
 /** An optional integer: a flag, followed by the integer if it is present. */
-const optionalUint53: Field<number | undefined> = {
+const optionalUint53: FieldCodec<number | undefined> = {
   size: (value) => (value === undefined ? 1 : 1 + uint53Bytes),
   write: (writer, value) => {
     writer.flag(value !== undefined)
@@ -47,15 +47,15 @@ const optionalUint53: Field<number | undefined> = {
  * An optional integer at the very end of a message, without a flag. The sender includes it only if the
  * receiver understands it, because an earlier version resets the stream on unexpected bytes.
  */
-const trailingUint53: Field<number | undefined> = {
+const trailingUint53: FieldCodec<number | undefined> = {
   size: (value) => (value === undefined ? 0 : uint53Bytes),
   write: (writer, value) => {
     if (value !== undefined) writer.uint53(value)
   },
-  read: (reader) => (reader.left > 0 ? reader.uint53() : undefined),
+  read: (reader) => (reader.remainingBytes > 0 ? reader.uint53() : undefined),
 }
 
-const entriesField: Field<readonly Entry[]> = {
+const entriesField: FieldCodec<readonly Entry[]> = {
   size: (entries) => {
     let size = 4
     for (const entry of entries) size += encodedSize(entry)
@@ -63,13 +63,13 @@ const entriesField: Field<readonly Entry[]> = {
   },
   write: (writer, entries) => {
     writer.uint32(entries.length)
-    for (const entry of entries) writer.put((target, offset) => writeEntry(target, offset, entry))
+    for (const entry of entries) writer.writeWith((target, offset) => writeEntry(target, offset, entry))
   },
   read: (reader) => {
-    const count = reader.uint32()
-    if (count > reader.left) throw new WireError('more entries than bytes')
+    const itemCount = reader.uint32()
+    if (itemCount > reader.remainingBytes) throw new WireError('more entries than bytes')
     const entries: Entry[] = []
-    for (let entriesLeft = count; entriesLeft > 0; entriesLeft--) {
+    for (let entriesLeft = itemCount; entriesLeft > 0; entriesLeft--) {
       const entry = readEntry(reader)
       entries.push(entry.type === 'commands' ? { ...entry, data: copyForCache(entry.data) } : entry)
     }
@@ -77,14 +77,14 @@ const entriesField: Field<readonly Entry[]> = {
   },
 }
 
-type FieldsOf<Body> = { readonly [Name in Exclude<keyof Body, 'type'>]-?: Field<Body[Name]> }
+type FieldCodecsOf<Body> = { readonly [Name in Exclude<keyof Body, 'type'>]-?: FieldCodec<Body[Name]> }
 
 /**
  * For each Raft message, its type byte and its fields in wire order. The term precedes the fields. A type
  * byte is never reused.
  */
 const messageFormats: {
-  readonly [Body in MessageBody as Body['type']]: readonly [byte: number, fields: FieldsOf<Body>]
+  readonly [Body in MessageBody as Body['type']]: readonly [byte: number, fields: FieldCodecsOf<Body>]
 } = {
   preVote: [1, { lastIndex: uint53, lastTerm: uint53 }],
   requestVote: [2, { lastIndex: uint53, lastTerm: uint53, transfer: flagField }],
@@ -105,50 +105,51 @@ const messageFormats: {
 }
 
 /** The format of one type of message from `messageFormats`, precomputed for fast encoding and decoding. */
-type Layout = {
+type MessageLayout = {
   readonly type: Message['type']
   readonly byte: number
-  readonly fields: readonly NamedField[]
+  readonly fields: readonly NamedFieldCodec[]
   /** The size of the term and of all fixed-size fields, in bytes. */
   readonly fixedBytes: number
-  readonly varying: readonly NamedField[]
+  readonly variableSizeFields: readonly NamedFieldCodec[]
 }
 
-type NamedField = Field<unknown> & { readonly name: keyof Message }
+type NamedFieldCodec = FieldCodec<unknown> & { readonly name: keyof Message }
 
-const layouts = Object.entries(messageFormats).map(([type, [byte, fieldsByName]]): Layout => {
-  const fields = Object.entries(fieldsByName).map(([name, field]) => ({ name, ...field }) as NamedField)
+const layouts = Object.entries(messageFormats).map(([type, [byte, fieldsByName]]): MessageLayout => {
+  const fields = Object.entries(fieldsByName).map(([name, field]) => ({ name, ...field }) as NamedFieldCodec)
   const sizes = fields.map(({ size }) => (typeof size === 'number' ? size : 0))
   return {
     type: type as Message['type'],
     byte,
     fields,
     fixedBytes: sizes.reduce((sum, size) => sum + size, uint53Bytes),
-    varying: fields.filter(({ size }) => typeof size === 'function'),
+    variableSizeFields: fields.filter(({ size }) => typeof size === 'function'),
   }
 })
 const layoutByType = new Map(layouts.map((layout) => [layout.type, layout]))
 const layoutByTypeByte = new Map(layouts.map((layout) => [layout.byte, layout]))
 
-function layoutOf(type: Message['type']): Layout {
+function layoutOf(type: Message['type']): MessageLayout {
   const layout = layoutByType.get(type)
   assert(layout !== undefined, `no such message: ${type}`)
   return layout
 }
 
-export function raftByteOf(type: Message['type']): number {
+export function typeByteOfRaftMessage(type: Message['type']): number {
   return layoutOf(type).byte
 }
 
-export function raftTypeOf(byte: number): Message['type'] | undefined {
+export function raftMessageTypeOf(byte: number): Message['type'] | undefined {
   return layoutByTypeByte.get(byte)?.type
 }
 
 /** The size of a Raft message's body in bytes, including the term. */
 export function raftBodyBytes(message: Message): number {
-  const { fixedBytes, varying } = layoutOf(message.type)
+  const { fixedBytes, variableSizeFields } = layoutOf(message.type)
   let totalBytes = fixedBytes
-  for (const { name, size } of varying) if (typeof size === 'function') totalBytes += size(message[name])
+  for (const { name, size } of variableSizeFields)
+    if (typeof size === 'function') totalBytes += size(message[name])
   return totalBytes
 }
 
@@ -223,9 +224,9 @@ export function readForward(
   const attempt = reader.uint53()
   const incarnation = reader.uint53()
   const acked = reader.uint53()
-  const count = reader.uint32()
-  if (count * (uint53Bytes + 4) > reader.left) throw new WireError('more commands than bytes')
+  const itemCount = reader.uint32()
+  if (itemCount * (uint53Bytes + 4) > reader.remainingBytes) throw new WireError('more commands than bytes')
   const commands: NumberedCommand[] = []
-  for (let at = 0; at < count; at++) commands.push({ number: reader.uint53(), bytes: reader.bytes() })
+  for (let at = 0; at < itemCount; at++) commands.push({ number: reader.uint53(), bytes: reader.bytes() })
   return { attempt, batch: { peer: link.from, incarnation, acked, commands } }
 }

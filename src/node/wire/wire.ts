@@ -30,10 +30,10 @@ import {
   forwardBodyBytes,
   type Link,
   raftBodyBytes,
-  raftByteOf,
-  raftTypeOf,
+  raftMessageTypeOf,
   readForward,
   readRaftMessage,
+  typeByteOfRaftMessage,
   writeForwardBody,
   writeRaftBody,
 } from './wire-raft.ts'
@@ -102,10 +102,13 @@ const packr = new Packr({ useRecords: false, variableMapSize: true })
 export function encodePeerMessage(message: PeerMessage, link: Link): Buffer {
   switch (message.type) {
     case 'raft': {
-      const { message: inner } = message
-      assert(inner.from === link.from && inner.to === link.to, 'a message names its own sender and receiver')
-      const writer = beginMessage(raftByteOf(inner.type), raftBodyBytes(inner))
-      writeRaftBody(writer, inner)
+      const { message: raftMessage } = message
+      assert(
+        raftMessage.from === link.from && raftMessage.to === link.to,
+        'a message names its own sender and receiver',
+      )
+      const writer = beginMessage(typeByteOfRaftMessage(raftMessage.type), raftBodyBytes(raftMessage))
+      writeRaftBody(writer, raftMessage)
       return writer.finish()
     }
     case 'forward': {
@@ -115,8 +118,8 @@ export function encodePeerMessage(message: PeerMessage, link: Link): Buffer {
     }
     default: {
       const { type, ...fields } = message
-      const [byte, shape] = messagePackTypes[type]
-      return packMessage(byte, shape, withoutUndefined(fields))
+      const [typeByte, shape] = messagePackTypes[type]
+      return packMessage(typeByte, shape, withoutUndefined(fields))
     }
   }
 }
@@ -178,13 +181,13 @@ export function minBytes(message: PeerMessage): number {
  */
 export function decodePeerMessage(bytes: Buffer, link: Link): PeerMessage {
   const type = typeByteOf(bytes)
-  const raftType = raftTypeOf(type)
+  const raftType = raftMessageTypeOf(type)
   if (raftType !== undefined)
     return { type: 'raft', message: readBody(bytes, (reader) => readRaftMessage(reader, raftType, link)) }
   if (type === typeBytes.forward)
     return { type: 'forward', ...readBody(bytes, (reader) => readForward(reader, link)) }
-  for (const [name, [byte, shape]] of Object.entries(messagePackTypes)) {
-    if (byte === type) return { type: name, ...unpackMessage(bytes, shape) } as PeerMessage
+  for (const [name, [typeByte, shape]] of Object.entries(messagePackTypes)) {
+    if (typeByte === type) return { type: name, ...unpackMessage(bytes, shape) } as PeerMessage
   }
   throw new WireError(`message type ${type}, which members do not send`)
 }

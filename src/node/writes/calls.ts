@@ -15,7 +15,7 @@ export type Call = {
   /** The number of results that are still missing. */
   missingResults: number
   /** Keeps the call's commands in order on each key. Undefined if the call has only one command. */
-  readonly order: KeyOrder | undefined
+  readonly keyOrder: KeyOrder | undefined
 }
 
 /**
@@ -26,8 +26,8 @@ export function encodeEach(commands: readonly Command[], version: number): (Uint
 }
 
 /** Records the result of one command of a call. The last result resolves the call's waiter. */
-export function settleCommand(call: Call, at: number, result: SettledResult<CommandResult>): void {
-  call.results[at] = result
+export function settleCommand(call: Call, resultIndex: number, result: SettledResult<CommandResult>): void {
+  call.results[resultIndex] = result
   call.missingResults -= 1
   if (call.missingResults === 0) call.waiter.resolve(call.results)
 }

@@ -7,7 +7,7 @@ import { canGrowState, commandVersionOf } from '../../store/commands/commands.ts
 import { decodeValidated } from '../../store/commands/validation.ts'
 import type { CommandBatch } from '../../store/model/commands.ts'
 import type { LoggedCommands } from './logged-commands.ts'
-import type { Attempt, AttemptRefusal } from './pending-proposals.ts'
+import type { AttemptRefusal, ForwardAttempt } from './pending-proposals.ts'
 
 type ForwardedBatch = {
   readonly from: MemberId
@@ -25,8 +25,8 @@ type LeaderState = {
   readonly maxVersion: number
   readonly isFull: boolean
   /** The commands in the part of the leader's log that is not applied yet. */
-  readonly logged: Pick<LoggedCommands, 'isComplete' | 'without'>
-  readonly applied: number
+  readonly loggedCommands: Pick<LoggedCommands, 'isComplete' | 'removeLoggedFrom'>
+  readonly appliedIndex: number
 }
 
 export class ForwardedCommands {
@@ -39,8 +39,8 @@ export class ForwardedCommands {
   #waitingBatches: ForwardedBatch[] = []
   #waitingBytes = 0
 
-  constructor(refuse: SendRefusal) {
-    this.#sendRefusal = refuse
+  constructor(sendRefusal: SendRefusal) {
+    this.#sendRefusal = sendRefusal
   }
 
   get bytes(): number {
@@ -59,7 +59,7 @@ export class ForwardedCommands {
    */
   receive(
     from: MemberId,
-    { attempt, batch: sentBatch }: Attempt,
+    { attempt, batch: sentBatch }: ForwardAttempt,
     leaderState: LeaderState | undefined,
   ): void {
     if (!this.#isNewAttempt(from, sentBatch.incarnation, attempt)) return
@@ -67,7 +67,7 @@ export class ForwardedCommands {
       this.#refuseBatch({ from, attempt, batch: sentBatch }, 'no-leader')
       return
     }
-    const batch = leaderState.logged.without(sentBatch)
+    const batch = leaderState.loggedCommands.removeLoggedFrom(sentBatch)
     if (batch.commands.every(({ bytes }) => bytes.byteLength === 0)) {
       this.#answerInquiry({ from, attempt, batch }, leaderState)
       return
@@ -91,18 +91,19 @@ export class ForwardedCommands {
    */
   #answerInquiry(
     { from, attempt, batch }: Omit<ForwardedBatch, 'bytes'>,
-    { logged, applied }: LeaderState,
+    { loggedCommands, appliedIndex }: LeaderState,
   ): void {
-    if (!logged.isComplete) return
-    const isFromInquiringProcess = (forwarded: ForwardedBatch) =>
-      forwarded.from === from && forwarded.batch.incarnation === batch.incarnation
+    if (!loggedCommands.isComplete) return
+    const isFromInquiringProcess = (forwardedBatch: ForwardedBatch) =>
+      forwardedBatch.from === from && forwardedBatch.batch.incarnation === batch.incarnation
     const queuedNumbers = new Set(
       this.#waitingBatches
         .filter(isFromInquiringProcess)
-        .flatMap((forwarded) => forwarded.batch.commands.map(({ number }) => number)),
+        .flatMap((forwardedBatch) => forwardedBatch.batch.commands.map(({ number }) => number)),
     )
-    const numbers = batch.commands.flatMap(({ number }) => (queuedNumbers.has(number) ? [] : [number]))
-    if (numbers.length > 0) this.#sendRefusal(from, { attempt, numbers, code: 'not-found', after: applied })
+    const commandNumbers = batch.commands.flatMap(({ number }) => (queuedNumbers.has(number) ? [] : [number]))
+    if (commandNumbers.length > 0)
+      this.#sendRefusal(from, { attempt, numbers: commandNumbers, code: 'not-found', after: appliedIndex })
   }
 
   #isNewAttempt(from: MemberId, incarnation: number, attempt: number): boolean {
@@ -117,12 +118,12 @@ export class ForwardedCommands {
     return true
   }
 
-  #enqueue(forwarded: Omit<ForwardedBatch, 'bytes'>, freeBytes: number): void {
-    const { batch } = forwarded
+  #enqueue(forwardedBatch: Omit<ForwardedBatch, 'bytes'>, freeBytes: number): void {
+    const { batch } = forwardedBatch
     const bytes = batchBytes(batch)
-    if (bytes > freeBytes) this.#refuseBatch(forwarded, 'overloaded')
+    if (bytes > freeBytes) this.#refuseBatch(forwardedBatch, 'overloaded')
     else {
-      this.#waitingBatches.push({ ...forwarded, bytes })
+      this.#waitingBatches.push({ ...forwardedBatch, bytes })
       this.#waitingBytes += bytes
     }
   }
@@ -134,9 +135,9 @@ export class ForwardedCommands {
   take(maxBytes: number, { atLeastOne = maxBytes > 0 } = {}): readonly CommandBatch[] {
     let bytes = 0
     let takenCount = 0
-    for (const forwarded of this.#waitingBatches) {
-      if (bytes + forwarded.bytes > maxBytes && (takenCount > 0 || !atLeastOne)) break
-      bytes += forwarded.bytes
+    for (const forwardedBatch of this.#waitingBatches) {
+      if (bytes + forwardedBatch.bytes > maxBytes && (takenCount > 0 || !atLeastOne)) break
+      bytes += forwardedBatch.bytes
       takenCount++
     }
     this.#waitingBytes -= bytes
@@ -144,8 +145,8 @@ export class ForwardedCommands {
   }
 
   #refuseBatch({ from, attempt, batch }: Omit<ForwardedBatch, 'bytes'>, code: ErrorCode): void {
-    const numbers = batch.commands.map((command) => command.number)
-    this.#sendRefusal(from, { attempt, numbers, code })
+    const commandNumbers = batch.commands.map((command) => command.number)
+    this.#sendRefusal(from, { attempt, numbers: commandNumbers, code })
   }
 
   /** Refuses all waiting commands with `no-leader`. Call this when the node no longer leads. */
@@ -153,7 +154,7 @@ export class ForwardedCommands {
     const waitingBatches = this.#waitingBatches
     this.#waitingBatches = []
     this.#waitingBytes = 0
-    for (const forwarded of waitingBatches) this.#refuseBatch(forwarded, 'no-leader')
+    for (const forwardedBatch of waitingBatches) this.#refuseBatch(forwardedBatch, 'no-leader')
   }
 }
 

@@ -20,14 +20,14 @@ import type { KeyCommand, NumberedCommand } from '../../store/model/commands.ts'
  * without conditions.
  */
 type ReorderableCommands = {
-  readonly commutes: boolean
+  readonly isCommutative: boolean
   readonly isInSession: boolean
   /**
    * A summary of the properties that decide whether a leader accepts these commands: their type, their
    * version, and whether they enlarge the state. Undefined if they differ in these properties from an earlier
    * command on the key, because the leader might then refuse only one of the two.
    */
-  kind: string | undefined
+  acceptanceClass: string | undefined
   /** The numbers of this group's commands that have no result yet. */
   readonly unansweredNumbers: Set<number>
   previous: ReorderableCommands | undefined
@@ -41,11 +41,11 @@ export class KeyOrder {
    * For each command number, the group of commuting commands that it belongs to. The map is built on first
    * use, because most calls at a leader never need it.
    */
-  #runByNumber: Map<number, ReorderableCommands> | undefined
+  #groupByCommandNumber: Map<number, ReorderableCommands> | undefined
 
   /** `unanswered` returns the call's commands that have no result yet, in order. */
-  constructor(unanswered: () => Iterable<NumberedCommand>) {
-    this.#unansweredCommands = unanswered
+  constructor(unansweredCommands: () => Iterable<NumberedCommand>) {
+    this.#unansweredCommands = unansweredCommands
   }
 
   /**
@@ -57,37 +57,37 @@ export class KeyOrder {
     this.#firstAttempt ??= attempt
     const isFirstAttempt = attempt === this.#firstAttempt
     if (isLocal && isFirstAttempt) return true
-    const run = this.#followChangeChain(number)
-    return run?.previous === undefined || (isFirstAttempt && run.kind !== undefined)
+    const group = this.#groupOfCommand(number)
+    return group?.previous === undefined || (isFirstAttempt && group.acceptanceClass !== undefined)
   }
 
   /**
    * The numbers of the commands that follow this unanswered command on the same key. The list is empty unless
    * those commands belong to a client's session.
    */
-  *laterInSession(number: number): Generator<number> {
-    for (let run = this.#followChangeChain(number)?.next; run?.isInSession === true; run = run.next)
-      yield* run.unansweredNumbers
+  *laterSessionWritesOnKey(number: number): Generator<number> {
+    for (let group = this.#groupOfCommand(number)?.next; group?.isInSession === true; group = group.next)
+      yield* group.unansweredNumbers
   }
 
   /**
    * Records that a command has its result. Returns the numbers of the commands that waited for it and may now
    * be sent.
    */
-  answered(number: number): Iterable<number> | undefined {
-    const run = this.#runByNumber?.get(number)
-    run?.unansweredNumbers.delete(number)
-    if (run === undefined || run.unansweredNumbers.size > 0) return undefined
-    const { previous, next } = run
+  markAnswered(number: number): Iterable<number> | undefined {
+    const group = this.#groupByCommandNumber?.get(number)
+    group?.unansweredNumbers.delete(number)
+    if (group === undefined || group.unansweredNumbers.size > 0) return undefined
+    const { previous, next } = group
     if (next !== undefined) next.previous = previous
     if (previous === undefined) return next?.unansweredNumbers
     previous.next = next
     return undefined
   }
 
-  #followChangeChain(number: number): ReorderableCommands | undefined {
-    this.#runByNumber ??= groupReorderableCommands(this.#unansweredCommands())
-    return this.#runByNumber.get(number)
+  #groupOfCommand(number: number): ReorderableCommands | undefined {
+    this.#groupByCommandNumber ??= groupReorderableCommands(this.#unansweredCommands())
+    return this.#groupByCommandNumber.get(number)
   }
 }
 
@@ -115,27 +115,34 @@ export class RefusedKeys {
 }
 
 function groupReorderableCommands(commands: Iterable<NumberedCommand>): Map<number, ReorderableCommands> {
-  const runs = new Map<number, ReorderableCommands>()
-  const latestRunByKey = new Map<string, ReorderableCommands>()
+  const groupByCommandNumber = new Map<number, ReorderableCommands>()
+  const latestGroupByKey = new Map<string, ReorderableCommands>()
   for (const { number, bytes } of commands) {
     const command = keyCommandOf(bytes)
     if (command === undefined) continue
     const storeKey = storeKeyOf(command)
-    const commutes = command.type === 'increment' && command.conditions.length === 0
-    const kind = `${command.type} ${commandVersionOf(bytes)} ${canGrowState(command)}`
-    let run = latestRunByKey.get(storeKey)
-    const hasSameKind = run === undefined || run.kind === kind
-    if (run === undefined || !run.commutes || !commutes) {
+    const isCommutative = command.type === 'increment' && command.conditions.length === 0
+    const acceptanceClass = `${command.type} ${commandVersionOf(bytes)} ${canGrowState(command)}`
+    let group = latestGroupByKey.get(storeKey)
+    const hasSameKind = group === undefined || group.acceptanceClass === acceptanceClass
+    if (group === undefined || !group.isCommutative || !isCommutative) {
       const isInSession = command.requestId?.type === 'session'
-      run = { commutes, isInSession, kind, unansweredNumbers: new Set(), previous: run, next: undefined }
-      if (run.previous !== undefined) run.previous.next = run
-      latestRunByKey.set(storeKey, run)
+      group = {
+        isCommutative,
+        isInSession,
+        acceptanceClass,
+        unansweredNumbers: new Set(),
+        previous: group,
+        next: undefined,
+      }
+      if (group.previous !== undefined) group.previous.next = group
+      latestGroupByKey.set(storeKey, group)
     }
-    if (!hasSameKind) run.kind = undefined
-    run.unansweredNumbers.add(number)
-    runs.set(number, run)
+    if (!hasSameKind) group.acceptanceClass = undefined
+    group.unansweredNumbers.add(number)
+    groupByCommandNumber.set(number, group)
   }
-  return runs
+  return groupByCommandNumber
 }
 
 function keyCommandOf(bytes: Uint8Array): KeyCommand | undefined {

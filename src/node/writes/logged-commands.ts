@@ -14,7 +14,7 @@ type CommandNumberRange = { readonly index: number; readonly first: number; last
  * The logged commands that one process of a node has sent. `highest` is the highest command number among
  * them.
  */
-type LoggedCommandsOfProcess = { runs: CommandNumberRange[]; highest: number }
+type LoggedCommandsOfProcess = { numberRanges: CommandNumberRange[]; highestNumber: number }
 
 /**
  * The leader builds this table again in each term, because its log may have lost entries while it was a
@@ -23,7 +23,7 @@ type LoggedCommandsOfProcess = { runs: CommandNumberRange[]; highest: number }
  */
 export class LoggedCommands {
   readonly #log: Log
-  readonly #origins = new Map<string, LoggedCommandsOfProcess>()
+  readonly #commandsByProcess = new Map<string, LoggedCommandsOfProcess>()
   /**
    * This object knows only the entries after this index. Earlier entries were applied, or were only on disk,
    * when it was created.
@@ -32,7 +32,7 @@ export class LoggedCommands {
 
   constructor(log: Log) {
     this.#log = log
-    const entries = log.unapplied
+    const entries = log.cachedUnappliedEntries
     this.#lastUncachedIndex = log.lastIndex - entries.length
     for (const entry of entries) {
       if (entry.type === 'commands') this.add(entry.index, decodeEntryData(entry.data).batches)
@@ -50,27 +50,34 @@ export class LoggedCommands {
   /** Records that these batches were appended to the log in the entry at `index`. */
   add(index: number, batches: readonly CommandBatch[]): void {
     for (const { peer, incarnation, commands } of batches) {
-      const origin = this.#unappliedCommandsOfProcess(peer, incarnation) ?? { runs: [], highest: 0 }
-      this.#origins.set(processKeyOf(peer, incarnation), origin)
-      let run: CommandNumberRange | undefined
+      const commandsOfProcess = this.#unappliedCommandsOfProcess(peer, incarnation) ?? {
+        numberRanges: [],
+        highestNumber: 0,
+      }
+      this.#commandsByProcess.set(processKeyOf(peer, incarnation), commandsOfProcess)
+      let range: CommandNumberRange | undefined
       for (const { number } of commands) {
-        if (run !== undefined && number === run.last + 1) run.last = number
+        if (range !== undefined && number === range.last + 1) range.last = number
         else {
-          run = { index, first: number, last: number }
-          origin.runs.push(run)
+          range = { index, first: number, last: number }
+          commandsOfProcess.numberRanges.push(range)
         }
-        origin.highest = Math.max(origin.highest, number)
+        commandsOfProcess.highestNumber = Math.max(commandsOfProcess.highestNumber, number)
       }
     }
   }
 
   /** Returns the batch without the commands that are already in the log. */
-  without(batch: CommandBatch): CommandBatch {
-    const origin = this.#unappliedCommandsOfProcess(batch.peer, batch.incarnation)
+  removeLoggedFrom(batch: CommandBatch): CommandBatch {
+    const commandsOfProcess = this.#unappliedCommandsOfProcess(batch.peer, batch.incarnation)
     // The usual case: new commands have higher numbers than all logged ones.
-    if (origin === undefined || batch.commands.every(({ number }) => number > origin.highest)) return batch
-    const runs = mergeNumberRanges(origin.runs)
-    return { ...batch, commands: batch.commands.filter(({ number }) => !isWithin(runs, number)) }
+    if (
+      commandsOfProcess === undefined ||
+      batch.commands.every(({ number }) => number > commandsOfProcess.highestNumber)
+    )
+      return batch
+    const numberRanges = mergeNumberRanges(commandsOfProcess.numberRanges)
+    return { ...batch, commands: batch.commands.filter(({ number }) => !isWithin(numberRanges, number)) }
   }
 
   /**
@@ -78,14 +85,16 @@ export class LoggedCommands {
    * forgets that process's applied commands.
    */
   #unappliedCommandsOfProcess(peer: MemberId, incarnation: number): LoggedCommandsOfProcess | undefined {
-    const originKey = processKeyOf(peer, incarnation)
-    const origin = this.#origins.get(originKey)
-    if (origin === undefined) return undefined
+    const processKey = processKeyOf(peer, incarnation)
+    const commandsOfProcess = this.#commandsByProcess.get(processKey)
+    if (commandsOfProcess === undefined) return undefined
     const { appliedIndex } = this.#log
-    const firstUnappliedRun = origin.runs.findIndex(({ index }) => index > appliedIndex)
-    if (firstUnappliedRun > 0) origin.runs.splice(0, firstUnappliedRun)
-    if (firstUnappliedRun >= 0) return origin
-    this.#origins.delete(originKey)
+    const firstUnappliedRangePosition = commandsOfProcess.numberRanges.findIndex(
+      ({ index }) => index > appliedIndex,
+    )
+    if (firstUnappliedRangePosition > 0) commandsOfProcess.numberRanges.splice(0, firstUnappliedRangePosition)
+    if (firstUnappliedRangePosition >= 0) return commandsOfProcess
+    this.#commandsByProcess.delete(processKey)
     return undefined
   }
 }
@@ -99,19 +108,22 @@ function processKeyOf(peer: MemberId, incarnation: number): string {
  * logged duplicates.
  */
 function mergeNumberRanges(
-  runs: readonly CommandNumberRange[],
+  numberRanges: readonly CommandNumberRange[],
 ): readonly Pick<CommandNumberRange, 'first' | 'last'>[] {
-  const mergedRuns: { readonly first: number; last: number }[] = []
-  for (const { first, last } of runs.toSorted((one, other) => one.first - other.first)) {
-    const previousRun = mergedRuns.at(-1)
-    if (previousRun !== undefined && first <= previousRun.last + 1)
-      previousRun.last = Math.max(previousRun.last, last)
-    else mergedRuns.push({ first, last })
+  const mergedRanges: { readonly first: number; last: number }[] = []
+  for (const { first, last } of numberRanges.toSorted((one, other) => one.first - other.first)) {
+    const previousRange = mergedRanges.at(-1)
+    if (previousRange !== undefined && first <= previousRange.last + 1)
+      previousRange.last = Math.max(previousRange.last, last)
+    else mergedRanges.push({ first, last })
   }
-  return mergedRuns
+  return mergedRanges
 }
 
-function isWithin(runs: readonly Pick<CommandNumberRange, 'first' | 'last'>[], number: number): boolean {
-  const run = runs[countWhile(runs, ({ first }) => first <= number) - 1]
-  return run !== undefined && number <= run.last
+function isWithin(
+  numberRanges: readonly Pick<CommandNumberRange, 'first' | 'last'>[],
+  number: number,
+): boolean {
+  const range = numberRanges[countWhile(numberRanges, ({ first }) => first <= number) - 1]
+  return range !== undefined && number <= range.last
 }

@@ -34,7 +34,7 @@ export type PendingProposalsOptions = {
    */
   readonly freeBytes: () => number
   /** Returns the index up to which this node has applied the log. */
-  readonly applied: () => number
+  readonly appliedIndex: () => number
   /**
    * How long a sent command may go without an outcome before the node asks the leader about it, in
    * milliseconds.
@@ -51,30 +51,30 @@ export type SendTimes = { readonly queuedAt: number; readonly sentAt: number }
 type PendingCommand = NumberedCommand & {
   readonly call: Call
   /** The position of the command's result in `call.results`. */
-  readonly at: number
+  readonly resultIndex: number
   /**
    * When the command was queued and sent. The commands of a batch share this object and the array `attempts`,
    * so that each command allocates only one small object.
    */
-  times: SendTimes
+  sendTimes: SendTimes
   /**
    * - `queued`: the command waits to be sent.
    * - `in-doubt`: it was sent, and the node will ask the leader about it.
    * - `sent`: it was sent to a leader.
    * - `deferred`: it was refused, for example by a node that does not lead. It is retried at the next tick,
-   *   or once this node has applied the index `after`.
+   *   or once this node has applied the index `resendAfterIndex`.
    * - `blocked`: it waits for an earlier command on its key.
    */
   state: 'queued' | 'in-doubt' | 'sent' | 'deferred' | 'blocked' | 'answered'
-  wasBlocked: boolean
+  hasWaitedForKey: boolean
   /** The number of the last message in which this node asked whether the leader has this command. */
-  lastInquiry: number
+  lastInquiryAttempt: number
   /**
    * Set when the leader has reported that this command is not in its log after this index. The command may
    * still be in an earlier entry. So this node first applies the log up to this index, and resends the
    * command only if it was not there.
    */
-  after: number | undefined
+  resendAfterIndex: number | undefined
   /**
    * The numbers of the messages (attempts) that carried this command to a leader and were not refused. If
    * this list has any element, some leader's log may contain the command.
@@ -86,7 +86,7 @@ type PendingCommand = NumberedCommand & {
  * One message with commands for the leader. `attempt` numbers these messages, and a process never reuses a
  * number. A command without bytes is an inquiry: it asks whether the leader has that command.
  */
-export type Attempt = { readonly attempt: number; readonly batch: CommandBatch }
+export type ForwardAttempt = { readonly attempt: number; readonly batch: CommandBatch }
 
 /**
  * A node's refusal of forwarded commands: that node has not logged them, and never will.
@@ -118,8 +118,8 @@ const noAttempts: readonly number[] = []
 export class PendingProposals {
   readonly #options: PendingProposalsOptions
   /** The commands without a result, in the order of their numbers. */
-  readonly #pending = new TransientMap<number, PendingCommand>()
-  /** The total size of the commands in `#pending`, in bytes. */
+  readonly #pendingByNumber = new TransientMap<number, PendingCommand>()
+  /** The total size of the commands in `#pendingByNumber`, in bytes. */
   #unansweredBytes = 0
   /** The commands in state `queued`, oldest first. */
   #queue = new Set<PendingCommand>()
@@ -148,7 +148,7 @@ export class PendingProposals {
   }
 
   get size(): number {
-    return this.#pending.size
+    return this.#pendingByNumber.size
   }
 
   get waitingBytes(): number {
@@ -175,15 +175,15 @@ export class PendingProposals {
    */
   setIncarnation(incarnation: number | undefined): void {
     this.#incarnation = incarnation
-    for (const pending of [...this.#pending.values()]) {
-      if (pending.attempts.length > 0)
-        this.#deliverResult(pending, { error: noOutcomeError(pending, 'to this node') })
+    for (const pendingCommand of [...this.#pendingByNumber.values()]) {
+      if (pendingCommand.attempts.length > 0)
+        this.#deliverResult(pendingCommand, { error: noOutcomeError(pendingCommand, 'to this node') })
     }
   }
 
   /** All commands up to this number have their results, so the state machine may forget their outcomes. */
-  get acked(): number {
-    for (const { number } of this.#pending.values()) return number - 1
+  get answeredUpToNumber(): number {
+    for (const { number } of this.#pendingByNumber.values()) return number - 1
     return this.#lastNumber
   }
 
@@ -198,22 +198,28 @@ export class PendingProposals {
     const firstNumber = this.#lastNumber + 1
     let lastNumber = this.#lastNumber
     const waiter: Call['waiter'] = new Waiter(options, () => {
-      for (const pending of this.#unansweredBetween(firstNumber, lastNumber)) this.#forget(pending)
+      for (const pendingCommand of this.#unansweredBetween(firstNumber, lastNumber))
+        this.#forget(pendingCommand)
     })
     if (commands.length === 0) waiter.resolve([])
-    if (waiter.settled) return waiter.promise
-    const order =
+    if (waiter.isSettled) return waiter.promise
+    const keyOrder =
       commands.length > 1 ? new KeyOrder(() => this.#unansweredBetween(firstNumber, lastNumber)) : undefined
-    const call: Call = { waiter, results: new Array(commands.length), missingResults: commands.length, order }
-    const times = { queuedAt: this.#options.clock.monotonic(), sentAt: 0 }
+    const call: Call = {
+      waiter,
+      results: new Array(commands.length),
+      missingResults: commands.length,
+      keyOrder,
+    }
+    const sendTimes = { queuedAt: this.#options.clock.monotonic(), sentAt: 0 }
     let refusedKeys: RefusedKeys | undefined
-    for (let at = 0; at < commands.length; at++) {
-      const bytes = commands[at] ?? noBytes
+    for (let resultIndex = 0; resultIndex < commands.length; resultIndex++) {
+      const bytes = commands[resultIndex] ?? noBytes
       let error = bytes instanceof Uint8Array ? this.#overloadError(bytes) : bytes
-      if (error !== undefined && order !== undefined) refusedKeys ??= new RefusedKeys()
+      if (error !== undefined && keyOrder !== undefined) refusedKeys ??= new RefusedKeys()
       if (refusedKeys !== undefined && bytes instanceof Uint8Array) error = refusedKeys.errorOf(bytes, error)
-      if (error !== undefined) settleCommand(call, at, { error })
-      else if (bytes instanceof Uint8Array) this.#accept(bytes, call, at, times)
+      if (error !== undefined) settleCommand(call, resultIndex, { error })
+      else if (bytes instanceof Uint8Array) this.#accept(bytes, call, resultIndex, sendTimes)
     }
     lastNumber = this.#lastNumber
     if (lastNumber < firstNumber) return waiter.promise
@@ -225,8 +231,8 @@ export class PendingProposals {
 
   *#unansweredBetween(firstNumber: number, lastNumber: number): Generator<PendingCommand> {
     for (let number = firstNumber; number <= lastNumber; number++) {
-      const pending = this.#pending.get(number)
-      if (pending !== undefined) yield pending
+      const pendingCommand = this.#pendingByNumber.get(number)
+      if (pendingCommand !== undefined) yield pendingCommand
     }
   }
 
@@ -254,23 +260,23 @@ export class PendingProposals {
     )
   }
 
-  #accept(bytes: Uint8Array, call: Call, at: number, times: SendTimes): void {
+  #accept(bytes: Uint8Array, call: Call, resultIndex: number, sendTimes: SendTimes): void {
     this.#lastNumber++
-    const pending: PendingCommand = {
+    const pendingCommand: PendingCommand = {
       number: this.#lastNumber,
       bytes,
       call,
-      at,
-      times,
+      resultIndex,
+      sendTimes,
       state: 'queued',
-      wasBlocked: false,
-      lastInquiry: 0,
-      after: undefined,
+      hasWaitedForKey: false,
+      lastInquiryAttempt: 0,
+      resendAfterIndex: undefined,
       attempts: noAttempts,
     }
-    this.#pending.set(this.#lastNumber, pending)
+    this.#pendingByNumber.set(this.#lastNumber, pendingCommand)
     this.#unansweredBytes += bytes.byteLength
-    this.#enqueue(pending)
+    this.#enqueue(pendingCommand)
   }
 
   /**
@@ -283,33 +289,34 @@ export class PendingProposals {
     maxBytes: number,
     maxVersion = Number.POSITIVE_INFINITY,
     { isLocal = false } = {},
-  ): Attempt | undefined {
+  ): ForwardAttempt | undefined {
     if (!this.hasQueued) return undefined
     const attempt = this.#lastAttempt + 1
     const commands: NumberedCommand[] = []
     const now = this.#options.clock.monotonic()
-    const onlyThisAttempt = [attempt]
-    let times: SendTimes | undefined
+    const attemptsOfFirstSend = [attempt]
+    let sendTimes: SendTimes | undefined
     let bytes = 0
-    for (const pending of this.#queue) {
-      if (bytes > 0 && bytes + pending.bytes.byteLength > maxBytes) break
-      this.#unqueue(pending)
-      if ((commandVersionOf(pending.bytes) ?? 0) > maxVersion) {
-        this.#refuseOrDefer(pending)
+    for (const pendingCommand of this.#queue) {
+      if (bytes > 0 && bytes + pendingCommand.bytes.byteLength > maxBytes) break
+      this.#unqueue(pendingCommand)
+      if ((commandVersionOf(pendingCommand.bytes) ?? 0) > maxVersion) {
+        this.#refuseOrDefer(pendingCommand)
         continue
       }
-      if (pending.call.order?.maySend(pending.number, attempt, isLocal) === false) {
-        pending.state = 'blocked'
-        pending.wasBlocked = true
+      if (pendingCommand.call.keyOrder?.maySend(pendingCommand.number, attempt, isLocal) === false) {
+        pendingCommand.state = 'blocked'
+        pendingCommand.hasWaitedForKey = true
         continue
       }
-      bytes += pending.bytes.byteLength
-      pending.state = 'sent'
-      if (times?.queuedAt !== pending.times.queuedAt)
-        times = { queuedAt: pending.times.queuedAt, sentAt: now }
-      pending.times = times
-      pending.attempts = pending.attempts.length === 0 ? onlyThisAttempt : [...pending.attempts, attempt]
-      commands.push({ number: pending.number, bytes: pending.bytes })
+      bytes += pendingCommand.bytes.byteLength
+      pendingCommand.state = 'sent'
+      if (sendTimes?.queuedAt !== pendingCommand.sendTimes.queuedAt)
+        sendTimes = { queuedAt: pendingCommand.sendTimes.queuedAt, sentAt: now }
+      pendingCommand.sendTimes = sendTimes
+      pendingCommand.attempts =
+        pendingCommand.attempts.length === 0 ? attemptsOfFirstSend : [...pendingCommand.attempts, attempt]
+      commands.push({ number: pendingCommand.number, bytes: pendingCommand.bytes })
     }
     // Replace the empty set with a new set. A long-lived set that is often filled and emptied keeps removed
     // commands in memory until V8's next full garbage collection (see `TransientMap`).
@@ -321,44 +328,47 @@ export class PendingProposals {
    * Returns a message that asks whether the leader has the commands without an outcome. Undefined if there
    * are no such commands. If the message is lost, a later tick repeats it.
    */
-  nextInquiry(): Attempt | undefined {
+  nextInquiry(): ForwardAttempt | undefined {
     if (this.#commandsInDoubt.size === 0 || this.#incarnation === undefined) return undefined
     const attempt = this.#lastAttempt + 1
     const commands: NumberedCommand[] = []
     const now = this.#options.clock.monotonic()
-    for (const pending of this.#commandsInDoubt) {
+    for (const pendingCommand of this.#commandsInDoubt) {
       if (commands.length === maxCommandsPerInquiry) break
-      this.#commandsInDoubt.delete(pending)
-      pending.state = 'sent'
-      pending.times = { queuedAt: pending.times.queuedAt, sentAt: now }
-      pending.lastInquiry = attempt
-      commands.push({ number: pending.number, bytes: noBytes })
+      this.#commandsInDoubt.delete(pendingCommand)
+      pendingCommand.state = 'sent'
+      pendingCommand.sendTimes = { queuedAt: pendingCommand.sendTimes.queuedAt, sentAt: now }
+      pendingCommand.lastInquiryAttempt = attempt
+      commands.push({ number: pendingCommand.number, bytes: noBytes })
     }
     return commands.length === 0 ? undefined : this.#newAttempt(commands)
   }
 
-  #newAttempt(commands: readonly NumberedCommand[]): Attempt {
+  #newAttempt(commands: readonly NumberedCommand[]): ForwardAttempt {
     const peer = this.#options.self
     const incarnation = this.#incarnation
     assert(incarnation !== undefined, 'commands are sent under an incarnation')
     this.#lastAttempt++
-    return { attempt: this.#lastAttempt, batch: { peer, incarnation, acked: this.acked, commands } }
+    return {
+      attempt: this.#lastAttempt,
+      batch: { peer, incarnation, acked: this.answeredUpToNumber, commands },
+    }
   }
 
   /** Requeues the commands of an attempt that could not be sent, and that therefore no node has seen. */
-  putBack({ attempt, batch }: Attempt): void {
+  putBack({ attempt, batch }: ForwardAttempt): void {
     const requeuedCommands: PendingCommand[] = []
     for (const { number } of batch.commands) {
-      const pending = this.#pending.get(number)
-      if (pending === undefined) continue
+      const pendingCommand = this.#pendingByNumber.get(number)
+      if (pendingCommand === undefined) continue
       assert(
-        pending.state === 'sent' && pending.attempts.at(-1) === attempt,
+        pendingCommand.state === 'sent' && pendingCommand.attempts.at(-1) === attempt,
         'only the latest attempt is put back',
       )
-      pending.attempts = pending.attempts.slice(0, -1)
-      pending.state = 'queued'
-      this.#queuedBytes += pending.bytes.byteLength
-      requeuedCommands.push(pending)
+      pendingCommand.attempts = pendingCommand.attempts.slice(0, -1)
+      pendingCommand.state = 'queued'
+      this.#queuedBytes += pendingCommand.bytes.byteLength
+      requeuedCommands.push(pendingCommand)
     }
     this.#queue = new Set([...requeuedCommands, ...this.#queue])
   }
@@ -367,13 +377,13 @@ export class PendingProposals {
    * When the command with this number was accepted and sent. Undefined if no caller waits for it any more.
    */
   sendTimesOf(number: number): SendTimes | undefined {
-    return this.#pending.get(number)?.times
+    return this.#pendingByNumber.get(number)?.sendTimes
   }
 
   /** Delivers the result of the command with this number, which this node has just applied. */
-  decided(number: number, executed: CommandResult): void {
-    const pending = this.#pending.get(number)
-    if (pending !== undefined) this.#deliverResult(pending, { value: executed })
+  deliverAppliedResult(number: number, commandResult: CommandResult): void {
+    const pendingCommand = this.#pendingByNumber.get(number)
+    if (pendingCommand !== undefined) this.#deliverResult(pendingCommand, { value: commandResult })
   }
 
   /**
@@ -381,18 +391,19 @@ export class PendingProposals {
    * it names, because a node processes each message at most once. But if this node has sent the same commands
    * in an earlier message, they may still be in a log.
    */
-  refused({ from, attempt, numbers, code, after }: AttemptRefusal): void {
+  handleRefusal({ from, attempt, numbers, code, after }: AttemptRefusal): void {
     const isRefusalTrusted = attempt > (this.#lastAttemptAtDisconnect.get(from) ?? 0)
     for (const number of numbers) {
-      const pending = this.#pending.get(number)
-      if (pending?.lastInquiry === attempt) this.#onCommandMissingAtLeader(pending, code, after)
-      const attemptPosition = pending?.attempts.indexOf(attempt) ?? -1
-      if (pending === undefined || attemptPosition < 0) continue
-      const isLatestAttempt = attemptPosition === pending.attempts.length - 1
-      if (isRefusalTrusted) pending.attempts = pending.attempts.toSpliced(attemptPosition, 1)
-      if (pending.state !== 'sent' || !isLatestAttempt) continue
-      if (code !== 'no-leader' && pending.attempts.length === 0) this.#refuse(pending, code)
-      else if (code === 'no-leader') this.#defer(pending)
+      const pendingCommand = this.#pendingByNumber.get(number)
+      if (pendingCommand?.lastInquiryAttempt === attempt)
+        this.#onCommandMissingAtLeader(pendingCommand, code, after)
+      const attemptPosition = pendingCommand?.attempts.indexOf(attempt) ?? -1
+      if (pendingCommand === undefined || attemptPosition < 0) continue
+      const isLatestAttempt = attemptPosition === pendingCommand.attempts.length - 1
+      if (isRefusalTrusted) pendingCommand.attempts = pendingCommand.attempts.toSpliced(attemptPosition, 1)
+      if (pendingCommand.state !== 'sent' || !isLatestAttempt) continue
+      if (code !== 'no-leader' && pendingCommand.attempts.length === 0) this.#refuse(pendingCommand, code)
+      else if (code === 'no-leader') this.#defer(pendingCommand)
       // In the remaining case, an earlier attempt may have put the command into a log. The node asks the
       // leader about the command later, as for any command without an outcome.
     }
@@ -406,12 +417,12 @@ export class PendingProposals {
    * A leader of an earlier version does not understand the question, and refuses it as an invalid command.
    * The node then resends the command at once.
    */
-  #onCommandMissingAtLeader(pending: PendingCommand, code: ErrorCode, after = 0): void {
-    pending.lastInquiry = 0
-    if (pending.state !== 'sent') return
-    if (code !== 'no-leader') pending.after = after
-    if (code !== 'no-leader' && after <= this.#options.applied()) this.#enqueue(pending)
-    else this.#defer(pending)
+  #onCommandMissingAtLeader(pendingCommand: PendingCommand, code: ErrorCode, after = 0): void {
+    pendingCommand.lastInquiryAttempt = 0
+    if (pendingCommand.state !== 'sent') return
+    if (code !== 'no-leader') pendingCommand.resendAfterIndex = after
+    if (code !== 'no-leader' && after <= this.#options.appliedIndex()) this.#enqueue(pendingCommand)
+    else this.#defer(pendingCommand)
   }
 
   /**
@@ -428,9 +439,9 @@ export class PendingProposals {
    */
   resend(): void {
     this.#deferredCommands = []
-    for (const pending of this.#pending.values()) {
-      pending.after = undefined
-      if (pending.state !== 'queued') this.#retry(pending)
+    for (const pendingCommand of this.#pendingByNumber.values()) {
+      pendingCommand.resendAfterIndex = undefined
+      if (pendingCommand.state !== 'queued') this.#retry(pendingCommand)
     }
   }
 
@@ -439,42 +450,44 @@ export class PendingProposals {
    */
   tick(): void {
     const now = this.#options.clock.monotonic()
-    if (this.#deadlines.due(now)) this.#failOverdueCommands(now)
+    if (this.#deadlines.mayHavePassed(now)) this.#failOverdueCommands(now)
     const deferredCommands = this.#deferredCommands
     this.#deferredCommands = []
-    for (const pending of deferredCommands) {
-      if (pending.state !== 'deferred') continue
-      if (pending.after === undefined) this.#retry(pending)
-      else if (pending.after > this.#options.applied()) this.#deferredCommands.push(pending)
-      else this.#enqueue(pending)
+    for (const pendingCommand of deferredCommands) {
+      if (pendingCommand.state !== 'deferred') continue
+      if (pendingCommand.resendAfterIndex === undefined) this.#retry(pendingCommand)
+      else if (pendingCommand.resendAfterIndex > this.#options.appliedIndex())
+        this.#deferredCommands.push(pendingCommand)
+      else this.#enqueue(pendingCommand)
     }
-    for (const pending of this.#pending.values()) {
-      if (pending.state !== 'sent') continue
+    for (const pendingCommand of this.#pendingByNumber.values()) {
+      if (pendingCommand.state !== 'sent') continue
       // Stop at the first command that was sent recently, because later commands were sent even later. A
       // command that had to wait for its key may have been sent out of order, so the search skips it.
-      if (now - pending.times.sentAt >= this.#options.inquireAfterMs) this.#retry(pending)
-      else if (!pending.wasBlocked) break
+      if (now - pendingCommand.sendTimes.sentAt >= this.#options.inquireAfterMs) this.#retry(pendingCommand)
+      else if (!pendingCommand.hasWaitedForKey) break
     }
   }
 
   #failOverdueCommands(now: number): void {
-    for (const pending of this.#pending.values()) {
-      const { deadline } = pending.call.waiter
+    for (const pendingCommand of this.#pendingByNumber.values()) {
+      const { deadline } = pendingCommand.call.waiter
       if (deadline > now) this.#deadlines.add(deadline)
-      else this.#deliverResult(pending, { error: noOutcomeError(pending, 'before its deadline') })
+      else
+        this.#deliverResult(pendingCommand, { error: noOutcomeError(pendingCommand, 'before its deadline') })
     }
   }
 
   /** Fails all pending commands, because the node stops and will not learn their outcomes. */
   close(): void {
-    for (const pending of this.#pending.values()) {
+    for (const pendingCommand of this.#pendingByNumber.values()) {
       const error =
-        pending.attempts.length > 0
-          ? noOutcomeError(pending, 'before this node stopped')
+        pendingCommand.attempts.length > 0
+          ? noOutcomeError(pendingCommand, 'before this node stopped')
           : new TrivetError('shutting-down', 'This node is stopping; the command was not passed on')
-      settleCommand(pending.call, pending.at, { error })
+      settleCommand(pendingCommand.call, pendingCommand.resultIndex, { error })
     }
-    this.#pending.clear()
+    this.#pendingByNumber.clear()
     this.#queue.clear()
     this.#commandsInDoubt.clear()
     this.#deferredCommands = []
@@ -485,30 +498,30 @@ export class PendingProposals {
   /**
    * Resends a command if it cannot be in any log. Otherwise the node first asks whether the leader has it.
    */
-  #retry(pending: PendingCommand): void {
-    if (pending.attempts.length === 0) {
-      this.#enqueue(pending)
+  #retry(pendingCommand: PendingCommand): void {
+    if (pendingCommand.attempts.length === 0) {
+      this.#enqueue(pendingCommand)
       return
     }
-    pending.state = 'in-doubt'
-    this.#commandsInDoubt.add(pending)
+    pendingCommand.state = 'in-doubt'
+    this.#commandsInDoubt.add(pendingCommand)
   }
 
-  #enqueue(pending: PendingCommand): void {
-    if (pending.state === 'in-doubt') this.#commandsInDoubt.delete(pending)
-    pending.state = 'queued'
-    pending.after = undefined
-    this.#queue.add(pending)
-    this.#queuedBytes += pending.bytes.byteLength
+  #enqueue(pendingCommand: PendingCommand): void {
+    if (pendingCommand.state === 'in-doubt') this.#commandsInDoubt.delete(pendingCommand)
+    pendingCommand.state = 'queued'
+    pendingCommand.resendAfterIndex = undefined
+    this.#queue.add(pendingCommand)
+    this.#queuedBytes += pendingCommand.bytes.byteLength
   }
 
-  #unqueue(pending: PendingCommand): void {
-    if (this.#queue.delete(pending)) this.#queuedBytes -= pending.bytes.byteLength
+  #unqueue(pendingCommand: PendingCommand): void {
+    if (this.#queue.delete(pendingCommand)) this.#queuedBytes -= pendingCommand.bytes.byteLength
   }
 
-  #defer(pending: PendingCommand): void {
-    pending.state = 'deferred'
-    this.#deferredCommands.push(pending)
+  #defer(pendingCommand: PendingCommand): void {
+    pendingCommand.state = 'deferred'
+    this.#deferredCommands.push(pendingCommand)
   }
 
   /**
@@ -516,25 +529,25 @@ export class PendingProposals {
    * is refused. Otherwise a refusal could be false, so the caller keeps waiting for the outcome or the
    * deadline.
    */
-  #refuseOrDefer(pending: PendingCommand): void {
-    if (pending.attempts.length === 0) this.#refuse(pending, 'not-ready')
-    else this.#defer(pending)
+  #refuseOrDefer(pendingCommand: PendingCommand): void {
+    if (pendingCommand.attempts.length === 0) this.#refuse(pendingCommand, 'not-ready')
+    else this.#defer(pendingCommand)
   }
 
-  #refuse(pending: PendingCommand, code: ErrorCode): void {
+  #refuse(pendingCommand: PendingCommand, code: ErrorCode): void {
     const upgradeMessage = code === 'not-ready' ? this.#options.upgradeRefusal?.() : undefined
-    this.#deliverResult(pending, { error: new TrivetError(code, upgradeMessage ?? refusalText(code)) })
+    this.#deliverResult(pendingCommand, { error: new TrivetError(code, upgradeMessage ?? refusalText(code)) })
   }
 
-  #deliverResult(pending: PendingCommand, result: SettledResult<CommandResult>): void {
-    const error = pending.call.order && errorForLaterWrites(result)
-    const laterWrites = error === undefined ? undefined : this.#unsentLaterWrites(pending)
-    this.#forget(pending)
-    settleCommand(pending.call, pending.at, result)
+  #deliverResult(pendingCommand: PendingCommand, result: SettledResult<CommandResult>): void {
+    const error = pendingCommand.call.keyOrder && errorForLaterWrites(result)
+    const laterWrites = error === undefined ? undefined : this.#unsentLaterWrites(pendingCommand)
+    this.#forget(pendingCommand)
+    settleCommand(pendingCommand.call, pendingCommand.resultIndex, result)
     if (laterWrites === undefined) return
     for (const laterWrite of laterWrites) {
       this.#forget(laterWrite)
-      settleCommand(laterWrite.call, laterWrite.at, { error })
+      settleCommand(laterWrite.call, laterWrite.resultIndex, { error })
     }
   }
 
@@ -544,26 +557,26 @@ export class PendingProposals {
    */
   #unsentLaterWrites({ call, number }: PendingCommand): PendingCommand[] {
     const unsentWrites: PendingCommand[] = []
-    for (const laterNumber of call.order?.laterInSession(number) ?? []) {
-      const pending = this.#pending.get(laterNumber)
-      if (pending === undefined || pending.attempts.length > 0) break
-      unsentWrites.push(pending)
+    for (const laterNumber of call.keyOrder?.laterSessionWritesOnKey(number) ?? []) {
+      const pendingCommand = this.#pendingByNumber.get(laterNumber)
+      if (pendingCommand === undefined || pendingCommand.attempts.length > 0) break
+      unsentWrites.push(pendingCommand)
     }
     return unsentWrites
   }
 
-  #forget(pending: PendingCommand): void {
-    const { number, state } = pending
-    pending.state = 'answered'
-    this.#pending.delete(number)
+  #forget(pendingCommand: PendingCommand): void {
+    const { number, state } = pendingCommand
+    pendingCommand.state = 'answered'
+    this.#pendingByNumber.delete(number)
     if (this.#traces.size > 0) this.#traces.delete(number)
-    this.#unansweredBytes -= pending.bytes.byteLength
-    if (state === 'queued') this.#unqueue(pending)
-    else if (state === 'in-doubt') this.#commandsInDoubt.delete(pending)
-    const unblockedNumbers = pending.call.order?.answered(number)
+    this.#unansweredBytes -= pendingCommand.bytes.byteLength
+    if (state === 'queued') this.#unqueue(pendingCommand)
+    else if (state === 'in-doubt') this.#commandsInDoubt.delete(pendingCommand)
+    const unblockedNumbers = pendingCommand.call.keyOrder?.markAnswered(number)
     if (unblockedNumbers === undefined) return
     for (const unblockedNumber of unblockedNumbers) {
-      const unblockedCommand = this.#pending.get(unblockedNumber)
+      const unblockedCommand = this.#pendingByNumber.get(unblockedNumber)
       if (unblockedCommand?.state === 'blocked') this.#enqueue(unblockedCommand)
     }
   }
@@ -595,10 +608,10 @@ function errorIfOverLimit(
   bytes: Uint8Array,
   limit: number,
 ): TrivetError | undefined {
-  const actual = usedBytes + bytes.byteLength
-  if (usedBytes === 0 || actual <= limit) return undefined
+  const neededBytes = usedBytes + bytes.byteLength
+  if (usedBytes === 0 || neededBytes <= limit) return undefined
   const message = `This node has reached its limit of ${limit} bytes of ${field}: try again later`
-  return new TrivetError('overloaded', message, { field, limit, actual })
+  return new TrivetError('overloaded', message, { field, limit, actual: neededBytes })
 }
 
 const refusalMessages = {
@@ -611,8 +624,8 @@ function refusalText(code: ErrorCode): string {
   return messageByCode[code] ?? `The leader refused the command: ${code}`
 }
 
-function noOutcomeError(pending: PendingCommand, when: string): TrivetError {
-  return pending.attempts.length > 0
+function noOutcomeError(pendingCommand: PendingCommand, when: string): TrivetError {
+  return pendingCommand.attempts.length > 0
     ? new TrivetError(
         'outcome-unknown',
         `The outcome of the write is not known ${when}: it may take effect, even later`,

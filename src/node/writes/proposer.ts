@@ -9,18 +9,18 @@ import { commandTypeOf, deletesRange } from '../../store/commands/commands.ts'
 import { encodeEntryData } from '../../store/commands/entry-data.ts'
 import type { CommandBatch } from '../../store/model/commands.ts'
 import type { QueueBounds } from '../model/replica-environment.ts'
-import type { Evaluator } from '../node-api.ts'
+import type { ScriptEvaluator } from '../node-api.ts'
 import { ScriptQueue } from '../scripts/script-queue.ts'
 import type { PeerMessage } from '../transport.ts'
 import { batchBytes, ForwardedCommands } from './forwarded-commands.ts'
 import { LoggedCommands } from './logged-commands.ts'
-import { type Attempt, PendingProposals } from './pending-proposals.ts'
+import { type ForwardAttempt, PendingProposals } from './pending-proposals.ts'
 
 export type ProposerOptions = {
   readonly self: MemberId
   readonly raft: Raft
   readonly bounds: QueueBounds
-  readonly evaluators: ReadonlySet<Evaluator>
+  readonly evaluators: ReadonlySet<ScriptEvaluator>
   /**
    * How long a sent command may go without an outcome before the node asks the leader about it, in
    * milliseconds.
@@ -67,7 +67,7 @@ export class Proposer {
       maxWaitingBytes: bounds.waitingBytes,
       maxUnansweredBytes: bounds.waitingBytes + bounds.unappliedBytes,
       freeBytes: () => (raft.role === 'leader' ? this.#freeBytes : Number.POSITIVE_INFINITY),
-      applied: () => raft.log.appliedIndex,
+      appliedIndex: () => raft.log.appliedIndex,
       inquireAfterMs,
       upgradeRefusal: options.upgradeRefusal,
       clock,
@@ -80,7 +80,7 @@ export class Proposer {
       clock,
     })
     this.#forwardedCommands = new ForwardedCommands((to, refusal) => {
-      if (to === self) this.proposals.refused({ from: self, ...refusal })
+      if (to === self) this.proposals.handleRefusal({ from: self, ...refusal })
       else options.send(to, { type: 'forwardRefused', ...refusal })
     })
   }
@@ -109,20 +109,20 @@ export class Proposer {
    * Handles commands that another node has forwarded. This node proposes or refuses them, but never forwards
    * them again.
    */
-  receive(from: MemberId, forward: Attempt): void {
+  receive(from: MemberId, forward: ForwardAttempt): void {
     const leaderState =
       this.#raft.role === 'leader'
         ? {
             freeBytes: this.#freeBytes,
             maxVersion: this.#options.commandVersion(),
             isFull: this.#options.isFull(),
-            logged: this.#loggedCommands(),
-            applied: this.#raft.log.appliedIndex,
+            loggedCommands: this.#loggedCommands(),
+            appliedIndex: this.#raft.log.appliedIndex,
           }
         : undefined
     this.#forwardedCommands.receive(
       from,
-      { ...forward, batch: this.scripts.without(forward.batch) },
+      { ...forward, batch: this.scripts.removeQueuedFrom(forward.batch) },
       leaderState,
     )
   }
@@ -131,7 +131,7 @@ export class Proposer {
    * Refuses the forwarded commands, so that their origins send them to the new leader. Call this when the
    * replica no longer leads.
    */
-  refuseForwarded(): void {
+  refuseForwardedCommands(): void {
     this.#forwardedCommands.refuseAll()
     this.scripts.clear()
   }
@@ -140,7 +140,7 @@ export class Proposer {
    * Discards the lookup table of unapplied commands. Call this when a reopened state has applied less of the
    * log than before.
    */
-  forgetLogged(): void {
+  resetLoggedCommands(): void {
     this.#loggedCommandsOfTerm = undefined
   }
 
@@ -189,13 +189,13 @@ export class Proposer {
     // After a member was downgraded, the script queue may have commands that are too new for that member.
     // Empty the queue then. The sending nodes resend the commands, and the leader checks their versions
     // again.
-    if (!scripts.isEmpty && commandVersion() < scripts.version) scripts.clear()
+    if (!scripts.isEmpty && commandVersion() < scripts.maxCommandVersion) scripts.clear()
     const { lastIndex, commitIndex } = this.#raft.status
     const shouldGatherMoreCommands =
       isSaving || (lastIndex > commitIndex && clock.monotonic() - this.#lastProposedAt < maxBatchDelayMs)
     // Let waiting scripts lock their keys before new commands are queued. Otherwise a steady stream of writes
     // to those keys could starve the scripts.
-    if (scripts.hasReady) scripts.advance()
+    if (scripts.hasWritesReadyForLog) scripts.advance()
     while (
       !shouldGatherMoreCommands &&
       (this.proposals.hasQueued || !this.#forwardedCommands.isEmpty) &&
@@ -207,12 +207,12 @@ export class Proposer {
       const forwardedBatches = this.#forwardedCommands.take(bytesLeft, { atLeastOne: ownBatch === undefined })
       const takenBatches = ownBatch === undefined ? forwardedBatches : [ownBatch, ...forwardedBatches]
       const batches = takenBatches
-        .map((batch) => loggedCommands.without(batch))
+        .map((batch) => loggedCommands.removeLoggedFrom(batch))
         .filter(({ commands }) => commands.length > 0)
       if (batches.length > 0 && !scripts.accept(batches)) this.#append(batches)
     }
     scripts.advance()
-    while (!shouldGatherMoreCommands && scripts.hasReady && this.#canAppend)
+    while (!shouldGatherMoreCommands && scripts.hasWritesReadyForLog && this.#canAppend)
       scripts.flush(bounds.entryBytes, (batches) => this.#append(batches))
   }
 
@@ -224,11 +224,11 @@ export class Proposer {
   #append(batches: readonly CommandBatch[]): void {
     const { self, clock, logTime } = this.#options
     const peersAwaitingCommit = batches.map(({ peer }) => peer).filter((peer) => peer !== self)
-    for (const entry of splitIntoLogEntries(batches)) {
-      const data = encodeEntryData({ time: logTime(), batches: entry })
-      const proposal = this.#raft.propose(data, peersAwaitingCommit)
+    for (const entryBatches of splitIntoLogEntries(batches)) {
+      const entryData = encodeEntryData({ time: logTime(), batches: entryBatches })
+      const proposal = this.#raft.propose(entryData, peersAwaitingCommit)
       assert(proposal.type === 'appended', 'a leader that is not handing over takes proposals')
-      this.#loggedCommands().add(proposal.index, entry)
+      this.#loggedCommands().add(proposal.index, entryBatches)
     }
     this.#lastProposedAt = clock.monotonic()
   }
@@ -263,20 +263,21 @@ export class Proposer {
  * or removes deleted rows may change 100,000 keys, so each such command ends its entry.
  */
 function* splitIntoLogEntries(batches: readonly CommandBatch[]): Generator<readonly CommandBatch[], void> {
-  let entry: CommandBatch[] = []
+  let entryBatches: CommandBatch[] = []
   for (const batch of batches) {
     const { commands } = batch
-    let from = 0
+    let sliceStart = 0
     for (let at = 0; at < commands.length; at++) {
       const command = commands[at]
       if (command === undefined || !mustEndLogEntry(command.bytes)) continue
-      yield [...entry, { ...batch, commands: commands.slice(from, at + 1) }]
-      entry = []
-      from = at + 1
+      yield [...entryBatches, { ...batch, commands: commands.slice(sliceStart, at + 1) }]
+      entryBatches = []
+      sliceStart = at + 1
     }
-    if (from < commands.length) entry.push(from === 0 ? batch : { ...batch, commands: commands.slice(from) })
+    if (sliceStart < commands.length)
+      entryBatches.push(sliceStart === 0 ? batch : { ...batch, commands: commands.slice(sliceStart) })
   }
-  if (entry.length > 0) yield entry
+  if (entryBatches.length > 0) yield entryBatches
 }
 
 function mustEndLogEntry(command: Uint8Array): boolean {

@@ -7,9 +7,9 @@ import type { WriteTiming } from '../node-api.ts'
 
 /** A range of entries that were saved together, with the times at which the save began and finished. */
 type LogSaveTimes = {
-  readonly first: number
-  readonly last: number
-  readonly seenAt: number
+  readonly firstIndex: number
+  readonly lastIndex: number
+  readonly startedAt: number
   savedAt: number
 }
 
@@ -25,32 +25,37 @@ export class Stopwatch {
   }
 
   /** Records that entries have entered the log and their save begins. */
-  appended(entries: readonly Entry[]): void {
+  recordAppended(entries: readonly Entry[]): void {
     const firstEntry = entries[0]
     const lastEntry = entries.at(-1)
     if (firstEntry === undefined || lastEntry === undefined) return
     const now = this.#clock.monotonic()
-    this.#saves.push({ first: firstEntry.index, last: lastEntry.index, seenAt: now, savedAt: now })
+    this.#saves.push({
+      firstIndex: firstEntry.index,
+      lastIndex: lastEntry.index,
+      startedAt: now,
+      savedAt: now,
+    })
   }
 
-  saved(entries: readonly Entry[]): void {
+  recordSaved(entries: readonly Entry[]): void {
     const save = this.#saves.at(-1)
-    if (save !== undefined && save.first === entries[0]?.index) save.savedAt = this.#clock.monotonic()
+    if (save !== undefined && save.firstIndex === entries[0]?.index) save.savedAt = this.#clock.monotonic()
   }
 
   /**
    * Records that entries are committed and their apply begins. Forgets the saves of entries that were applied
    * earlier.
    */
-  committed(entries: readonly Entry[]): void {
+  recordCommitted(entries: readonly Entry[]): void {
     this.#committedAt = this.#clock.monotonic()
     const firstEntry = entries[0]
     if (firstEntry === undefined) return
-    const firstUnappliedSave = this.#saves.findIndex((save) => save.last >= firstEntry.index)
+    const firstUnappliedSave = this.#saves.findIndex((save) => save.lastIndex >= firstEntry.index)
     this.#saves.splice(0, firstUnappliedSave === -1 ? this.#saves.length : firstUnappliedSave)
   }
 
-  applied(): void {
+  recordApplied(): void {
     this.#appliedAt = this.#clock.monotonic()
   }
 
@@ -59,13 +64,15 @@ export class Stopwatch {
    * the command was sent to the leader, if another node leads.
    */
   timing(index: number, sent: { readonly queuedAt: number; readonly sentAt?: number }): WriteTiming {
-    const save = this.#saves.findLast((candidate) => candidate.first <= index && index <= candidate.last)
-    const appendedAt = save?.seenAt ?? this.#committedAt
+    const save = this.#saves.findLast(
+      (candidate) => candidate.firstIndex <= index && index <= candidate.lastIndex,
+    )
+    const appendedAt = save?.startedAt ?? this.#committedAt
     const sentAt = sent.sentAt ?? appendedAt
     return {
       forward: Math.max(0, appendedAt - sentAt),
       queue: Math.max(0, sentAt - sent.queuedAt),
-      fsync: save === undefined ? 0 : save.savedAt - save.seenAt,
+      fsync: save === undefined ? 0 : save.savedAt - save.startedAt,
       quorum: Math.max(0, this.#committedAt - appendedAt),
       apply: this.#appliedAt - this.#committedAt,
     }

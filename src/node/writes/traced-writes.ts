@@ -28,12 +28,12 @@ export class TracedWrites {
     this.#clock = clock
   }
 
-  get isExpecting(): boolean {
+  get hasTraceAnnouncements(): boolean {
     return this.#announcements.size > 0
   }
 
   /** Records the announcement of a traced command, which arrives just before the command itself. */
-  announced(peer: MemberId, { incarnation, number, trace }: TracedWrite): void {
+  recordAnnouncement(peer: MemberId, { incarnation, number, trace }: TracedWrite): void {
     if (Tracing.find('trivet') === undefined) return
     for (const oldestKey of this.#announcements.keys()) {
       if (this.#announcements.size < maxTraceAnnouncements) break
@@ -49,15 +49,15 @@ export class TracedWrites {
    * Emits the leader's span when another node's traced command has been applied. `timing` returns the phase
    * durations since a given time.
    */
-  applied(id: CommandId, timing: (since: number) => WriteTiming): void {
+  emitLeaderSpan(id: CommandId, timing: (since: number) => WriteTiming): void {
     const commandKey = commandKeyOf(id)
     const announcement = this.#announcements.get(commandKey)
     if (announcement === undefined) return
     this.#announcements.delete(commandKey)
-    const { trace, at } = announcement
-    const span = Tracing.find('trivet')?.begin('lead write', { caller: trace, at })
+    const { trace, at: announcedAt } = announcement
+    const span = Tracing.find('trivet')?.begin('lead write', { caller: trace, at: announcedAt })
     if (span === undefined) return
-    addWritePhaseSpans(span, timing(at), this.#clock.monotonic())
+    addWritePhaseSpans(span, timing(announcedAt), this.#clock.monotonic())
     span.end()
   }
 }

@@ -17,7 +17,7 @@ type WriteOutcomesOptions = {
   readonly self: MemberId
   readonly proposals: PendingProposals
   readonly stopwatch: Stopwatch
-  readonly traced: TracedWrites
+  readonly tracedWrites: TracedWrites
   readonly load: Pick<LoadMeter, 'recordWrite'> | undefined
 }
 
@@ -29,7 +29,7 @@ export class WriteOutcomes {
   }
 
   /** Whether a client of this node waits for the outcome of this command. */
-  isAwaited(id: CommandId): boolean {
+  hasWaitingClient(id: CommandId): boolean {
     const { self, proposals } = this.#options
     // Check that this process has sent the command, and not an earlier process of this node. Each process
     // numbers its commands from the start, so the number alone could match another client's command.
@@ -44,13 +44,13 @@ export class WriteOutcomes {
    * Resolves the callers at this node, and ends the spans of traced writes that other nodes have forwarded.
    */
   deliver(applied: AppliedCommands, revision: number): void {
-    const { self, proposals, stopwatch, traced, load } = this.#options
+    const { self, proposals, stopwatch, tracedWrites, load } = this.#options
     let cachedTiming:
       | { readonly index: number; readonly sent: SendTimes; readonly timing: WriteTiming }
       | undefined
     for (const { id, index, outcome } of applied) {
       if (id.peer !== self || id.incarnation !== proposals.incarnation) {
-        if (traced.isExpecting) this.#endSpan(id, index)
+        if (tracedWrites.hasTraceAnnouncements) this.#endSpan(id, index)
         continue
       }
       const sendTimes = proposals.sendTimesOf(id.number)
@@ -60,12 +60,12 @@ export class WriteOutcomes {
         cachedTiming = { index, sent: sendTimes, timing: stopwatch.timing(index, sendTimes) }
       const { timing } = cachedTiming
       load?.recordWrite(timing.forward + timing.queue + timing.quorum + timing.apply)
-      proposals.decided(id.number, { outcome, revision, timing })
+      proposals.deliverAppliedResult(id.number, { outcome, revision, timing })
     }
   }
 
   #endSpan(id: CommandId, index: number): void {
-    const { traced, stopwatch } = this.#options
-    traced.applied(id, (since) => stopwatch.timing(index, { queuedAt: since }))
+    const { tracedWrites, stopwatch } = this.#options
+    tracedWrites.emitLeaderSpan(id, (since) => stopwatch.timing(index, { queuedAt: since }))
   }
 }

@@ -42,8 +42,8 @@ export function nextIncarnation(previous: number, now: number): number {
  * With a repeated incarnation the cluster would mistake new commands for retries, and acknowledge them
  * without applying them.
  */
-export function incarnationAfterLogLoss(known: number, now: number): number {
-  const highestKnown = Math.max(known, Math.floor(now / 1000))
+export function incarnationAfterLogLoss(highestStoredIncarnation: number, now: number): number {
+  const highestKnown = Math.max(highestStoredIncarnation, Math.floor(now / 1000))
   const clockIncarnation = Math.floor(
     (now - incarnationClockAfterLogLoss.since) / incarnationClockAfterLogLoss.stepMs,
   )
@@ -66,20 +66,20 @@ export function isEarlierIncarnation(
 }
 
 /**
- * Whether the leader has demoted the member to a learner since the member lost its log. `lostAt` is the
+ * Whether the leader has demoted the member to a learner since the member lost its log. `lostAtIncarnation` is the
  * process start at which the loss was noticed.
  */
-export function isDemotedSince(member: Member, lostAt: number): boolean {
-  return member.log === undefined && member.since >= lostAt
+export function isDemotedSince(member: Member, lostAtIncarnation: number): boolean {
+  return member.log === undefined && member.since >= lostAtIncarnation
 }
 
 /**
  * Whether a replica that has lost its log may respond to a leader. The replica could contradict its earlier
- * acknowledgements, so it stays silent until the leader has discarded them. `lostAt` is the process start at
+ * acknowledgements, so it stays silent until the leader has discarded them. `lostAtIncarnation` is the process start at
  * which the log was lost, and `since` is the first process start that the leader counts.
  */
-export function mayAnswerAfterLogLoss(lostAt: number | undefined, since: number): boolean {
-  return lostAt === undefined || since >= lostAt
+export function mayAnswerAfterLogLoss(lostAtIncarnation: number | undefined, since: number): boolean {
+  return lostAtIncarnation === undefined || since >= lostAtIncarnation
 }
 
 /**

@@ -99,7 +99,7 @@ export class Feed {
       const query = {
         prefixes: reads.prefixes(permit),
         keys: [],
-        isAllGranted: true,
+        coversAllGrantedPrefixes: true,
         start: { type: 'now' },
         values: false,
       } as const

@@ -209,7 +209,7 @@ export class Tracking implements FeedListener {
     )
     this.#pendingChanges = []
     for (const keyString of keyStrings) this.#untrack(keyString)
-    this.#options.memory.reservations.tracking.settle(this.#trackedBytes)
+    this.#options.memory.reservations.tracking.forceResize(this.#trackedBytes)
     if (keyStrings.size === 0) return undefined
     return {
       messages: [['invalidate', [...keyStrings].map((keyString) => Buffer.from(keyString, 'latin1'))]],
@@ -240,7 +240,7 @@ export class Tracking implements FeedListener {
 
   #untrackAll(): void {
     for (const keyString of [...this.#trackedKeys]) this.#untrack(keyString)
-    this.#options.memory.reservations.tracking.settle(this.#trackedBytes)
+    this.#options.memory.reservations.tracking.forceResize(this.#trackedBytes)
     this.#pendingChanges = []
   }
 }

@@ -155,7 +155,7 @@ export class RedisConnection {
 
   #onData(chunk: Buffer): void {
     if (this.#disconnected.signal.aborted) return
-    this.#acceptedClient.buffered(this.#socket.bytesRead)
+    this.#acceptedClient.reserveInputMemory(this.#socket.bytesRead)
     this.#reader.add(chunk)
     this.#countBytes('total_net_input_bytes', chunk.length)
     if (!this.#isProcessingCommands) void this.#processCommands()
@@ -202,10 +202,10 @@ export class RedisConnection {
         if (!isComplete) break
         socket.pause()
         const pendingReplies = this.#respond(isAuthenticated ? maxParsedCommands : 1)
-        await (input.size === 0 ? pendingReplies : input.during(pendingReplies))
+        await (input.size === 0 ? pendingReplies : input.keepReservedDuring(pendingReplies))
         // Release the memory of the answered commands. The next commands must reserve memory again, so that
         // other connections get their turn.
-        input.settle(this.#session.queuedCost)
+        input.forceResize(this.#session.queuedCost)
       }
       if (this.#session.client.isClosing || this.#isEnding) this.#finish()
     } catch (error) {
@@ -238,7 +238,7 @@ export class RedisConnection {
     }
     this.#countBytes('total_net_output_bytes', bytes)
     if (output.size > 0 || this.#writer.bytes > maxUnreservedBytes) await this.#writer.flush()
-    output.settle(0)
+    output.forceResize(0)
     this.#disconnected.signal.throwIfAborted()
   }
 

@@ -3,7 +3,7 @@
 
 import type { LoginRule } from '../../node/config/config-logins.ts'
 import { withDeadline } from '../../node/model/waiters.ts'
-import type { LoggedIn, WaitOptions } from '../../node/node-api.ts'
+import type { LoginResult, WaitOptions } from '../../node/node-api.ts'
 import { type ErrorCode, type ErrorDetails, TrivetError } from '../../protocol/errors.ts'
 import { type LoginExplanation, loginLimits } from '../../protocol/login.ts'
 import type { Admin } from '../admin.ts'
@@ -80,7 +80,7 @@ export class JwtLogins extends ServicePart {
    * unknown, and with `overloaded` above the rule's rate limit. Also rejects with the errors of
    * `Admin.logIn`.
    */
-  async login(name: string, jwt: string, wait: WaitOptions): Promise<LoggedIn & SubjectToken> {
+  async login(name: string, jwt: string, wait: WaitOptions): Promise<LoginResult & SubjectToken> {
     const activeRule = this.#rules.get(name)
     if (activeRule === undefined) throw loginRefusedError(noSuchRuleReason)
     const verification = await this.#verify(activeRule, jwt, wait)
@@ -143,7 +143,7 @@ export class JwtLogins extends ServicePart {
     { name: minter, ttl, forget, share }: LoginRule,
     { name, grants, subject }: SubjectToken,
     wait: WaitOptions,
-  ): Promise<LoggedIn> {
+  ): Promise<LoginResult> {
     try {
       return await this.#admin.logIn({ minter, name, grants, ttl, forget, share }, wait)
     } catch (error) {

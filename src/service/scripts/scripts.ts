@@ -83,7 +83,7 @@ export class Scripts {
       keys,
       valueCount,
       maxBytes,
-      isAllOrNone: true,
+      needsAllValuesOrNone: true,
       reservation: caller.reservation,
       wait: { deadline: clock.monotonic() + caller.memoryTimeoutMs, signal: caller.signal },
       authorize: () => auth.refreshKeys(permit, keys),
@@ -120,7 +120,7 @@ export class Scripts {
       const startedAt = clock.monotonic()
       const evaluatesLocally =
         prefersLocalEvaluation || !this.#canLeaderEvaluate || task.request.replyBytes > maxReplyBytesInLog
-      const { outcome, response, wasLocked } = await caller.reservation.during(
+      const { outcome, response, wasLocked } = await caller.reservation.keepReservedDuring(
         evaluatesLocally
           ? this.#localEvaluator.attempt({ ...task, claim: lockClaim }, { hadConflict })
           : this.#attemptAtLeader(task, lockClaim),
@@ -261,7 +261,7 @@ export class Scripts {
     // A quarter more is reserved than the reply needs, because the reply may be larger again in the next
     // attempt.
     const replyBytes = Math.ceil(1.25 * bytes)
-    reservation.settle(0)
+    reservation.forceResize(0)
     await reservation.resize(replyBytes, { deadline: startedAt + memoryTimeoutMs, signal })
     return this.#extendDeadline({ ...task, request: { ...task.request, replyBytes } }, startedAt)
   }

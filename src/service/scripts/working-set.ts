@@ -87,7 +87,7 @@ export class WorkingSet {
         items.length = 0
         // The reservation is released before it grows. So it waits for memory in its token's queue, like a
         // new request, and retains no memory meanwhile.
-        if (this.entries.size === 0 && this.writtenBytes === 0) this.#options.reservation.settle(0)
+        if (this.entries.size === 0 && this.writtenBytes === 0) this.#options.reservation.forceResize(0)
         limitBytes = Math.min(maxBytes, wantedBytes * 2 ** round)
         continue
       }

@@ -93,7 +93,7 @@ export async function compareKeys<Key extends WantedKey>(
           sameSizeKeys.map(({ key }) => key),
           {
             reservation,
-            expected: wantedBytes,
+            expectedBytes: wantedBytes,
             maxBytes: wantedBytes,
             costOf: (readBytes) => reservedBytes + readBytes,
           },
@@ -164,7 +164,7 @@ export async function executeSteps(
   // The abort signal is left out, because the values stay in memory until they are applied, even if the
   // client has disconnected.
   const wait = { deadline: permit.deadline, trace: permit.trace }
-  const replies = await reservation.during(context.writes.writeEach(writes, wait))
+  const replies = await reservation.keepReservedDuring(context.writes.writeEach(writes, wait))
   const outcomes = replies.map(outcomeOf)
   const errors = outcomes.filter((outcome) => outcome instanceof TrivetError)
   const error = errors.find(({ code }) => code === 'outcome-unknown') ?? errors[0]

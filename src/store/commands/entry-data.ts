@@ -69,7 +69,7 @@ export class EntryReader extends ByteReader {
   constructor(data: Uint8Array) {
     super(asBuffer(data), invalidEntryError)
     const format = this.byte()
-    if (format !== entryFormat) throw this.fault(`it has format ${format}, not ${entryFormat}`)
+    if (format !== entryFormat) throw this.malformedError(`it has format ${format}, not ${entryFormat}`)
     this.time = this.uint(6)
     this.#batchesLeft = this.uint(4)
   }
@@ -89,7 +89,7 @@ export class EntryReader extends ByteReader {
     }
     this.#batchesLeft -= 1
     const start = this.skip(this.byte())
-    const peer = this.source.toString('utf8', start, this.source.length - this.left)
+    const peer = this.source.toString('utf8', start, this.source.length - this.remainingBytes)
     const batch = { peer, incarnation: this.uint(6), acked: this.uint(6) }
     this.#commandsLeft = this.uint(4)
     return batch

@@ -181,7 +181,7 @@ export function outcomeList(indexLayout: Layout<number>): Layout<readonly (Outco
       ),
     read(source) {
       const outcomes: Outcome[] = []
-      while (source.left > 0) outcomes[indexLayout.read(source)] = outcomeLayout.read(source)
+      while (source.remainingBytes > 0) outcomes[indexLayout.read(source)] = outcomeLayout.read(source)
       return outcomes
     },
   }
@@ -193,7 +193,7 @@ export function outcomeList(indexLayout: Layout<number>): Layout<readonly (Outco
  */
 function readFields(source: ByteReader, transactionRevision: number | undefined): Record<string, unknown> {
   const typeAndLayout = layoutsByKind.get(source.byte())
-  if (typeAndLayout === undefined) throw source.fault('its kind is unknown')
+  if (typeAndLayout === undefined) throw source.malformedError('its kind is unknown')
   const { type, layout } = typeAndLayout
   const flagBits = source.byte()
   const revision = transactionRevision ?? source.uint(6)
@@ -223,7 +223,7 @@ function readRefusal(source: ByteReader, hasFlag: (name: string) => boolean, rev
   const limit = source.uint(6)
   const name = hasFlag('field') ? source.take(source.byte()).toString('latin1') : undefined
   const field = refusedFields.find((knownField) => knownField === name)
-  if (!isErrorCode(code) || field !== name) throw source.fault('its code or field is unknown')
+  if (!isErrorCode(code) || field !== name) throw source.malformedError('its code or field is unknown')
   return {
     type: 'refused',
     code,

@@ -211,9 +211,9 @@ export class StateWriter {
       const batchNumber = this.#lastBatch + 1
       const slotRow = slotRowOf({ number: batchNumber, lastApplied })
       const localRows = [...capturedRows, singleVersionRow({ number: batchNumber, lastApplied })]
-      const rows = await new TimeSlice(this.#clock).through(overlay.takeDirtyRows())
+      const rows = await new TimeSlice(this.#clock).runSteps(overlay.takeDirtyRows())
       await writeBatch(level, rows.concat(localRows, meta, slotRow), this.#clock)
-      await new TimeSlice(this.#clock).through(overlay.cacheFlushedRows())
+      await new TimeSlice(this.#clock).runSteps(overlay.cacheFlushedRows())
       this.#lastBatch = batchNumber
       this.#durableIndex = lastApplied
       onWritten()

@@ -41,7 +41,7 @@ export function decompressSnappy(bytes: Buffer, reusableBuffer?: Buffer): Buffer
       ? reusableBuffer.subarray(0, size)
       : Buffer.alloc(size)
   let outputLength = 0
-  while (reader.left > 0) {
+  while (reader.remainingBytes > 0) {
     const tag = reader.byte()
     const elementType = tag & 3
     const tagLengthBits = tag >> 2

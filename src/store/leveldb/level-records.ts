@@ -185,7 +185,7 @@ export function readManifest(file: Buffer, from = 0, earlierManifest?: Manifest)
   for (const record of levelRecords(file, from)) {
     const editReader = levelReader(record)
     const addedTables = new Map<string, LiveTable>()
-    while (editReader.left > 0) {
+    while (editReader.remainingBytes > 0) {
       const tag = editReader.varint()
       switch (tag) {
         case 1:

@@ -74,7 +74,7 @@ export function readFooter(footer: Buffer): { readonly metaindex: BlockHandle; r
   const metaindex = { offset: footerReader.varint(), size: footerReader.varint() }
   const index = { offset: footerReader.varint(), size: footerReader.varint() }
   const isPadded = !footer
-    .subarray(footerSize - footerReader.left, footerHandlesSize)
+    .subarray(footerSize - footerReader.remainingBytes, footerHandlesSize)
     .some((byte) => byte !== 0)
   if (!isPadded || !footer.subarray(footerHandlesSize).equals(magic)) {
     throw new LevelFormatError('its footer is invalid')

@@ -2,7 +2,7 @@
 // reads only LevelDB.
 
 import { TrivetError } from '../../protocol/errors.ts'
-import { orAborted } from '../../runtime/abort.ts'
+import { raceWithAbort } from '../../runtime/abort.ts'
 import { Semaphore } from '../../runtime/semaphore.ts'
 import type { RowRange } from '../engine/level.ts'
 import { readChanges, readEvents } from '../history/change-pages.ts'
@@ -53,7 +53,7 @@ export class HistoryReads {
     if (keyPrefix === undefined)
       throw new TrivetError('no-such-store', `There is no store ${storeNameOf(query.store)}.`)
     if (stores.byNumber(keyPrefix.store)?.definition.history === undefined) throw noHistoryError()
-    await orAborted(flush(), signal)
+    await raceWithAbort(flush(), signal)
     const inView = this.#createViewRunner(keyPrefix.store, signal)
     switch (query.type) {
       case 'get':

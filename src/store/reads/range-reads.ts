@@ -1,7 +1,7 @@
 // Reads ranges of keys, and the records that are due to expire.
 
 import { TrivetError } from '../../protocol/errors.ts'
-import { orAborted } from '../../runtime/abort.ts'
+import { raceWithAbort } from '../../runtime/abort.ts'
 import { Semaphore } from '../../runtime/semaphore.ts'
 import { TimeSlice } from '../../runtime/yielding.ts'
 import type { AppliedState } from '../apply/apply.ts'
@@ -120,7 +120,7 @@ export class RangeReads {
         })
       )
     })
-    if (pageWithoutFlush === undefined || pageWithoutFlush.isCut) await orAborted(flush(), signal)
+    if (pageWithoutFlush === undefined || pageWithoutFlush.isCut) await raceWithAbort(flush(), signal)
     const { isCut, hasTombstones, page } =
       pageWithoutFlush ??
       (await runUnderReadLock(() => readFromRows(level, { maxHidden: maxDeletedRowsToSkip })))
@@ -249,7 +249,7 @@ export class RangeReads {
     // next expiry. An unflushed update cancels no row.
     const maxRows = limit + unflushedRows.filter(({ value }) => value === undefined).length + 1
     const storedRows = await level.lock.read(() => level.iterator({ ...allExpiries, limit: maxRows }).all())
-    const earliestExpiries = await new TimeSlice(clock).through(
+    const earliestExpiries = await new TimeSlice(clock).runSteps(
       mergeEarliestExpiries(storedRows, unflushedRows, limit + 1),
     )
     finishScan(earliestExpiries[0]?.expires ?? Number.POSITIVE_INFINITY)

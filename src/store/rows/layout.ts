@@ -47,7 +47,7 @@ function withLength<Value>(
     size: (value) => (lengthPrefix?.size(0) ?? 0) + sizeOf(value),
     write: (target, at, value) => put(target, lengthPrefix?.write(target, at, sizeOf(value)) ?? at, value),
     read: (source) =>
-      from(source.take(typeof length === 'object' ? length.read(source) : (length ?? source.left))),
+      from(source.take(typeof length === 'object' ? length.read(source) : (length ?? source.remainingBytes))),
   }
 }
 

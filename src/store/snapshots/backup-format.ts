@@ -174,7 +174,7 @@ async function* encodeOpening(
   { tokens, ...fields }: HeaderSource,
   slice: TimeSlice,
 ): AsyncGenerator<Uint8Array, BackupDigest> {
-  const parts = await slice.through(headerParts({ ...fields, tokens: [] }))
+  const parts = await slice.runSteps(headerParts({ ...fields, tokens: [] }))
   const closingBrackets = parts.splice(-2)
   let separator = ''
   let text = ''

@@ -108,7 +108,7 @@ const fragmentsLayout: Layout<readonly RowFragment[]> = {
   },
   read(source) {
     const fragments: RowFragment[] = []
-    while (source.left > 0) {
+    while (source.remainingBytes > 0) {
       const keyLength = source.uint(2)
       const size = source.uint(4)
       const offset = source.uint(4)

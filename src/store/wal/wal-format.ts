@@ -97,7 +97,7 @@ export function readEntry(reader: ByteReader): Entry {
     case recordTags.configuration:
       return { type: 'configuration', index, term, configuration: readConfiguration(reader) }
     default:
-      throw reader.fault(`an entry has the unknown type ${tag}`)
+      throw reader.malformedError(`an entry has the unknown type ${tag}`)
   }
 }
 
@@ -106,9 +106,9 @@ function readConfiguration(reader: ByteReader): Configuration {
   try {
     configuration = JSON.parse(reader.slice().toString())
   } catch (error) {
-    throw error instanceof SyntaxError ? reader.fault('a configuration is not JSON') : error
+    throw error instanceof SyntaxError ? reader.malformedError('a configuration is not JSON') : error
   }
-  if (!isConfiguration(configuration)) throw reader.fault('a configuration has invalid members')
+  if (!isConfiguration(configuration)) throw reader.malformedError('a configuration has invalid members')
   return configuration
 }
 
@@ -172,7 +172,7 @@ export function readBody(body: Buffer): BatchBody {
     hardState = { term, votedFor: votedFor === '' ? undefined : votedFor }
   }
   const entries: Entry[] = []
-  while (reader.left > 0) entries.push(readEntry(reader))
+  while (reader.remainingBytes > 0) entries.push(readEntry(reader))
   return { hardState, entries }
 }
 

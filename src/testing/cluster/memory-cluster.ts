@@ -337,7 +337,7 @@ export class MemoryCluster implements Controls {
     // Make the leader update the cluster time at once. Each update corrects that time toward the nodes' wall
     // clocks, by up to a tenth of the time since the previous update. If a status message from before the
     // jump arrived first, its old clock reading would make the update undo a tenth of the jump.
-    this.#leader?.inside?.replica.logTime()
+    this.#leader?.internals?.replica.logTime()
     // Wait a moment, because the cluster time may lag behind the wall clocks by the latency of a link.
     await this.#world.sleep(3)
     const leader = this.#leader
@@ -363,7 +363,7 @@ export class MemoryCluster implements Controls {
 
   async #waitForDiskReports(): Promise<void> {
     const hasDiskReports = ({ id, node }: ClusterNode) => {
-      const memberReports = node?.inside === undefined ? [] : node.cluster().members
+      const memberReports = node?.internals === undefined ? [] : node.cluster().members
       return this.#reachableFrom(id).every((other) =>
         memberReports.some(
           ({ id, freeBytes }) => id === other.id && (freeBytes === 0) === this.#faults.has('fillDisk', id),
@@ -383,7 +383,7 @@ export class MemoryCluster implements Controls {
    * leader would find them only at its next periodic check, up to a second later.
    */
   async #expireDueKeysAndTokens(leader: Node): Promise<void> {
-    const { replica, machine } = leader.inside ?? {}
+    const { replica, machine } = leader.internals ?? {}
     if (replica === undefined || machine === undefined) return
     try {
       for (let expiredCount = maxExpiriesPerEntry; expiredCount >= maxExpiriesPerEntry; ) {

@@ -287,7 +287,7 @@ export class Machine {
 
   /** False if the node's log refers to a state directory that is missing from the disk. */
   get hasState(): boolean {
-    const name = this.#node?.inside?.wal.base.directory
+    const name = this.#node?.internals?.wal.base.directory
     if (name === undefined) return true
     // Cache the path for speed. The simulator's checks call this getter after every event, and a newly built
     // string would have to be hashed for each lookup.
@@ -300,7 +300,7 @@ export class Machine {
    * log.
    */
   get liveState(): LiveState | undefined {
-    const name = this.#node?.inside?.wal.base.directory
+    const name = this.#node?.internals?.wal.base.directory
     if (name === undefined || !this.hasState) return undefined
     const path = `${dataDirectory}/${name}`
     const directory = this.#disk.directoryAt(path)
@@ -359,7 +359,7 @@ export class Machine {
         random: random.next,
         // Report the node's thread as 90% busy. A busy node throttles the snapshots that it sends, so the
         // simulator tests that code too.
-        worked: () => world.now * 0.9,
+        eventLoopBusyMs: () => world.now * 0.9,
         bounds: this.#options.bounds ?? narrowBounds,
       },
       clock,
@@ -369,7 +369,7 @@ export class Machine {
       keepBytes,
       reserveBytes,
       drawSalt: () => 1 + random.below(2 ** 32 - 1),
-      drawClusterId: () => Array.from({ length: 32 }, () => random.below(16).toString(16)).join(''),
+      generateClusterId: () => Array.from({ length: 32 }, () => random.below(16).toString(16)).join(''),
       watchLog: this.#options.watchLog,
       overlayBytes: this.#options.overlayBytes,
       sizes: this.#options.sizes,

@@ -111,7 +111,7 @@ describe('backup and restore', () => {
       `POST /v1/restore HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer ${other}\r\nContent-Length: ${backup.length}\r\n\r\n`,
     )
     socket.write(backup.subarray(0, backup.length - 40))
-    const machine = () => target.cluster.node('n1').inside?.machine
+    const machine = () => target.cluster.node('n1').internals?.machine
     await eventually(() => expect(machine()?.garbage.restoreExpiresAt).toBeDefined())
     socket.destroy()
     await eventually(() => expect(machine()?.garbage.restoreExpiresAt).toBeUndefined())

@@ -25,7 +25,7 @@ it('hides a key from reads, lists, counts, conditions and batches as soon as it 
     const type = { 'content-type': 'application/json' }
     return ask(servers.next(), method, path, { token: secret, headers: { ...type, ...headers }, body })
   }
-  const machines = () => cluster.ids.map((id) => cluster.node(id).inside?.machine)
+  const machines = () => cluster.ids.map((id) => cluster.node(id).internals?.machine)
   // Waits until every node uses a command version with exact expiry.
   await eventually(
     () =>
@@ -59,7 +59,7 @@ it('hides a key from reads, lists, counts, conditions and batches as soon as it 
     await as('PUT', `${keys}/k?ttl=50ms`, '5')
     const item = await leader.state.get('default', Buffer.from('k'))
     const expires = item?.expires ?? 0
-    await eventually(() => expect(leader.inside?.replica.logTime()).toBeGreaterThanOrEqual(expires), {
+    await eventually(() => expect(leader.internals?.replica.logTime()).toBeGreaterThanOrEqual(expires), {
       pauseMs: 1,
     })
     expect(await probe(), name).toEqual(answer)

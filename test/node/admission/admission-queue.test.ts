@@ -178,7 +178,7 @@ describe('fairness between teams (tenants) in the admission queue', () => {
       for (const name of ['first', 'second']) void fixture.add(name)
       expect(await fixture.add('too many')).toMatchObject(overloaded)
       void fixture.add('of another team', commandWithCost('full', tokens.cart.hash))
-      expect(fixture.queue.waiting).toBe(3)
+      expect(fixture.queue.waitingCount).toBe(3)
     }
   })
 })
@@ -212,7 +212,7 @@ describe('the admission queue under overload', () => {
     await fixture.advance(10_000)
     for (const name of ['in the log', 'waits']) void fixture.add(name)
     await fixture.advance(2499)
-    expect(fixture.queue.waiting).toBe(1)
+    expect(fixture.queue.waitingCount).toBe(1)
   })
 
   it('refuses a command that has waited for half of its timeout, and never proposes it (rule 17)', async () => {
@@ -220,7 +220,7 @@ describe('the admission queue under overload', () => {
     void fixture.add('in the log')
     const late = fixture.add('late')
     await fixture.advance(2499)
-    expect(fixture.queue.waiting).toBe(1)
+    expect(fixture.queue.waitingCount).toBe(1)
     await fixture.advance(1)
     expect(await late).toMatchObject(overloaded)
     await fixture.apply()
@@ -239,9 +239,9 @@ describe('the admission queue under overload', () => {
       await fixture.apply()
       for (const name of ['in the log', 'late']) void fixture.add(name)
       await fixture.advance(waitMs - 1)
-      expect(fixture.queue.waiting).toBe(1)
+      expect(fixture.queue.waitingCount).toBe(1)
       await fixture.advance(1)
-      expect(fixture.queue.waiting).toBe(0)
+      expect(fixture.queue.waitingCount).toBe(0)
     },
   )
 
@@ -254,7 +254,7 @@ describe('the admission queue under overload', () => {
     await fixture.advance()
     client.abort()
     await Promise.allSettled([early, fixture.add('late', commandWithCost('full'), { signal })])
-    expect(fixture.queue.waiting).toBe(0)
+    expect(fixture.queue.waitingCount).toBe(0)
   })
 
   it("refuses a command at once if its team's queue moves too slowly for the command's timeout", async () => {
@@ -264,7 +264,7 @@ describe('the admission queue under overload', () => {
     expect(await fixture.add('refused')).toMatchObject(overloaded)
     void fixture.add('patient', commandWithCost('full'), { timeoutMs: 60_000 })
     void fixture.add('of another team', commandWithCost('full', tokens.cart.hash))
-    expect(fixture.queue.waiting).toBe(3)
+    expect(fixture.queue.waitingCount).toBe(3)
   })
 
   it.each([
@@ -337,7 +337,7 @@ describe('a large range delete', () => {
     const fixture = new Fixture()
     const late = fixture.add('late', commandWithCost('range'))
     await fixture.advance(4999)
-    expect(fixture.queue.waiting).toBe(1)
+    expect(fixture.queue.waitingCount).toBe(1)
     await fixture.advance(1)
     expect(await late).toMatchObject(overloaded)
     void fixture.add('next')
@@ -355,7 +355,7 @@ describe('a large range delete', () => {
       await fixture.advance()
       const last = fixture.add('one too many', commandWithCost('range'))
       await fixture.advance()
-      expect(fixture.queue.waiting).toBe(3)
+      expect(fixture.queue.waitingCount).toBe(3)
       expect(await last).toMatchObject(overloaded)
     },
   )

@@ -85,7 +85,7 @@ describe('the order of writes within a client session', () => {
       first?.leave()
       await second?.ready
       second?.leave()
-      expect(order.hasEarlier([encodeCommand(earlier)])).toBe(false)
+      expect(order.hasEarlierCallInSession([encodeCommand(earlier)])).toBe(false)
     },
   )
 
@@ -115,9 +115,9 @@ describe('the order of writes within a client session', () => {
   it('a batch waits for an earlier delete of its keys, even if one write of the batch was already refused', () => {
     const order = new SessionOrder(realClock)
     enter(order, range('a/'))
-    expect(order.hasEarlier([new TrivetError('overloaded', 'refused'), encodeCommand(write('a/1'))])).toBe(
-      true,
-    )
+    expect(
+      order.hasEarlierCallInSession([new TrivetError('overloaded', 'refused'), encodeCommand(write('a/1'))]),
+    ).toBe(true)
   })
 
   it('removing a finished call from the queue twice does not remove a later call by mistake', () => {
@@ -126,7 +126,7 @@ describe('the order of writes within a client session', () => {
     first?.leave()
     enter(order, range('b/'))
     first?.leave()
-    expect(order.hasEarlier([encodeCommand(write('b/1'))])).toBe(true)
+    expect(order.hasEarlierCallInSession([encodeCommand(write('b/1'))])).toBe(true)
   })
 
   it('a write waits for all earlier calls, even on other keys, once they have too many keys to track (over 16,000)', async () => {
@@ -193,7 +193,7 @@ it(
     const within = (ms: number) => ({ deadline: performance.now() + ms })
     await node.execute(openSession(1, token), within(3000))
     const measured = Promise.withResolvers<{ work: number; largeRanges: [] }>()
-    Object.assign(node.inside?.machine?.costs ?? {}, { measure: () => measured.promise })
+    Object.assign(node.internals?.machine?.costs ?? {}, { measure: () => measured.promise })
     const deleted = node.execute(range('a/'), within(3000))
     await node.execute(write('b'), within(100))
     await expect(node.execute(write('a/1', inSession(1, 3)), within(100))).rejects.toMatchObject({
@@ -218,7 +218,7 @@ it(
     // This leaves time for one commit, and not for two.
     await Promise.all([node.execute(range('a/'), within(70)), node.execute(write('a/1'), within(70))])
 
-    Object.assign(node.inside?.machine?.costs ?? {}, { measure: () => new Promise(() => {}) })
+    Object.assign(node.internals?.machine?.costs ?? {}, { measure: () => new Promise(() => {}) })
     const refused = node.execute(range('a/', inSession(1, 3)), within(100))
     await expect(refused).rejects.toMatchObject({ code: 'overloaded' })
     await node.execute(write('a/1', inSession(1, 4)), within(100))
@@ -230,7 +230,7 @@ it(
   inVirtualTime(async () => {
     await using cluster = await SimulatedCluster.start({ seed: 1 })
     const node = cluster.node(await cluster.leader())
-    Object.assign(node.inside?.machine?.costs ?? {}, { measure: () => new Promise(() => {}) })
+    Object.assign(node.internals?.machine?.costs ?? {}, { measure: () => new Promise(() => {}) })
     const errors: unknown[] = []
     for (const command of [range('a/'), transactionOf([everything, operation('delete', 'x')]), write('a/1')])
       node.execute(command, { deadline: performance.now() + 60_000 }).catch((error) => errors.push(error))

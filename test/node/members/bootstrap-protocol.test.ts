@@ -50,7 +50,7 @@ class TestNode {
   /** If set, the node crashes before it stores the bootstrap record (`found`) or before it begins. */
   crashBefore: 'found' | 'begin' | undefined
   /** Whether the key of the node is derived from the secret of the cluster. */
-  hasFirstKey = false
+  hasDerivedKey = false
   /** The membership that this node sends to a member that wants to join. */
   membership: Membership | undefined
   /** The membership with which the node has joined. */
@@ -79,14 +79,14 @@ class TestNode {
     const cluster = this.#cluster
     return {
       own: addressOf(this.name),
-      hasFirstKey: this.hasFirstKey,
+      hasDerivedKey: this.hasDerivedKey,
       nodes: cluster.names.map(addressOf),
-      without: this.without,
+      excludedNodeIds: this.without,
       version: commandVersion,
       bootstrapState: () => this.bootstrapState,
       membership: () => (this.up && this.begun ? this.membership : undefined),
       errors: this.configErrors,
-      compose: (ids, now, commandVersion) => {
+      composeRecord: (ids, now, commandVersion) => {
         cluster.bootstraps++
         return {
           ...bootstrapRecordOf(`cluster-${cluster.bootstraps}-by-${this.name}`, ids),
@@ -137,8 +137,9 @@ class TestNode {
           begun: true,
         }
       },
-      withNewKey: (peer) => initialKeyReplacedFinding({ type: 'shell' }, { ...addressOf(this.name), peer }),
-      waiting: (wait) => {
+      findingForNewKey: (peer) =>
+        initialKeyReplacedFinding({ type: 'shell' }, { ...addressOf(this.name), peer }),
+      onWaiting: (wait) => {
         this.waiting = wait
         this.polls++
       },
@@ -367,7 +368,7 @@ describe('the bootstrap of a cluster', () => {
   describe('a node whose key is derived from the cluster secret', () => {
     async function setUpWipedNode(change: (cluster: InProcessCluster) => void) {
       const cluster = new InProcessCluster(['n1', 'n2', 'n3'])
-      for (const node of cluster.all) node.hasFirstKey = true
+      for (const node of cluster.all) node.hasDerivedKey = true
       await runAll(cluster)
       cluster.node('n1').wipe()
       change(cluster)

@@ -2,7 +2,7 @@
 // correct response to every request.
 
 import { describe, expect, it } from 'vitest'
-import { CatchUp } from '../../../src/node/members/automatic-membership-changer.ts'
+import { CatchUpTracker } from '../../../src/node/members/automatic-membership-changer.ts'
 import { MembershipController } from '../../../src/node/members/membership-controller.ts'
 import type { PeerMessage } from '../../../src/node/transport.ts'
 import type { ChangeResult, Configuration, Member, MemberId, Role } from '../../../src/raft/types.ts'
@@ -307,7 +307,7 @@ describe('a learner', () => {
 
 describe('the check whether a learner has caught up', () => {
   it("counts a learner as caught up only while it replicates the leader's new entries within a short time", () => {
-    const catchUp = new CatchUp(0, 100)
+    const catchUp = new CatchUpTracker(0, 100)
     catchUp.check({ now: 0, matchIndex: 0, lastIndex: 1000 })
     catchUp.check({ now: 500, matchIndex: 1000, lastIndex: 2000 })
     expect(catchUp.isCaughtUp(5000), 'the first round was long').toBe(false)

@@ -29,7 +29,7 @@ function setUp({
       status: { identity, rebuilding, role: 'leader', term: 2 },
       raft: { log: { configurations, voters } },
     },
-    renew: async () => void seen.renewals++,
+    renewLogIdentity: async () => void seen.renewals++,
     onFatal: (error) => (seen.fatal = (error as FindingError).finding.problem),
     logger: pino({ level: 'silent' }),
   })

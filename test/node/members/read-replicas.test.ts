@@ -135,7 +135,7 @@ describe('a read replica', () => {
         nodes: 1,
         parts: { segmentBytes: 4096, keepBytes: 0 },
       })
-      const log = () => cluster.node('n1').inside?.replica.raft.log
+      const log = () => cluster.node('n1').internals?.replica.raft.log
       const named = () => log()?.configuration.configuration.members[1]?.log?.id
       const lost = named()
       await cluster.crash('r1')
@@ -152,7 +152,7 @@ describe('a read replica', () => {
       const replacedAt = log()?.lastIndex ?? 0
       const compacted = async () => {
         await cluster.set('n1', 'k', 'x'.repeat(1000), 20_000)
-        return cluster.node('n1').inside?.wal.base.index
+        return cluster.node('n1').internals?.wal.base.index
       }
       await eventually('a compaction', async () => ((await compacted()) ?? 0) > replacedAt)
       await cluster.start('r1')
@@ -161,7 +161,9 @@ describe('a read replica', () => {
       await cluster.startAll()
       await cluster.ready()
       await expectStillReplica(cluster)
-      expect(cluster.node('n9').inside?.machine?.configuration.members[1]).toMatchObject({ readOnly: true })
+      expect(cluster.node('n9').internals?.machine?.configuration.members[1]).toMatchObject({
+        readOnly: true,
+      })
     }),
   )
 
@@ -222,7 +224,7 @@ describe('a new read replica', () => {
       change: accept,
       request: accept,
       clock: { ...realClock, monotonic: () => 0, timeout: () => new AbortController().signal },
-      statusChange: async () => undefined,
+      waitForStatusChange: async () => undefined,
     })
     await expect(requested).rejects.toMatchObject(refusal)
   })

@@ -15,7 +15,13 @@ it.each([
   (index, wayBack) => {
     const members = configurationOf(['a', 'b', 'c']).members.map((one) => ({ ...one, commandVersion: inUse }))
     const status = () => ({ commandVersion: inUse, configurationIndex: index }) as StatusMessage
-    const upgrade = describeUpgrade({ members, inUse, configurationIndex: 5, hasLeader: true, status })
+    const upgrade = describeUpgrade({
+      members,
+      versionInUse: inUse,
+      configurationIndex: 5,
+      hasLeader: true,
+      status,
+    })
     expect(upgrade.wayBack).toBe(wayBack)
   },
 )
@@ -28,7 +34,7 @@ it.each([
   'reports a cluster as never upgraded only if it was created with the command format that it uses now: created with %s, reported %s',
   (bootstrapVersion, expected) => {
     const { members } = configurationOf(['a'])
-    const facts = { members, inUse: commandVersion, configurationIndex: 5, hasLeader: true }
+    const facts = { members, versionInUse: commandVersion, configurationIndex: 5, hasLeader: true }
     const upgrade = describeUpgrade({ ...facts, bootstrapVersion, status: () => undefined })
     expect([upgrade.wayBack, upgrade.neverUpgraded]).toEqual(['closed', expected])
   },

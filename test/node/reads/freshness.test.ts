@@ -17,7 +17,7 @@ function setUp() {
     clock: { ...realClock, monotonic: () => clock.now, wall: () => clock.now + clock.wallOffset },
   })
   const isLocal = (lastApplied = 5) =>
-    barrier.tryBoundedStaleness(
+    barrier.tryServeWithinStaleness(
       { deadline, staleness: { maxMs: 100, seenIndex: 0, seenRevision: 0 } },
       { lastApplied, revision: 1 },
     )
@@ -30,9 +30,9 @@ describe("the staleness of a node's local data", () => {
     const { clock, barrier, isLocal, id } = setUp()
     expect(isLocal()).toBe(false)
     clock.now = 99
-    barrier.answered(id, 5, 4)
+    barrier.handleResponse(id, 5, 4)
     expect(isLocal(4)).toBe(false)
-    barrier.applied(5)
+    barrier.releaseAppliedReads(5)
     expect([isLocal(5), isLocal(4)]).toEqual([true, false])
     clock.now = 100
     expect(isLocal()).toBe(false)
@@ -45,7 +45,7 @@ describe("the staleness of a node's local data", () => {
     'a read with maxStale does not use local data that is too old, even if one clock hides the age: %s',
     (_, later) => {
       const { clock, barrier, isLocal, id } = setUp()
-      barrier.answered(id, 5, 5)
+      barrier.handleResponse(id, 5, 5)
       Object.assign(clock, later)
       expect(isLocal()).toBe(false)
     },
@@ -61,14 +61,14 @@ describe("the staleness of a node's local data", () => {
       const responses = new Map([[latency, id]])
       for (; clock.now < 2000; clock.now++) {
         const arrived = responses.get(clock.now)
-        if (arrived !== undefined) barrier.answered(arrived, 5, 5)
+        if (arrived !== undefined) barrier.handleResponse(arrived, 5, 5)
         if (!isLocal()) expect(clock.now).toBeLessThan(1000)
-        if (barrier.due) responses.set(clock.now + latency, barrier.startRound())
+        if (barrier.isRequestDue) responses.set(clock.now + latency, barrier.startRound())
       }
       expect(responses.size).toBeLessThanOrEqual(2 * max)
       clock.now += 60
       barrier.tick(true)
-      expect(barrier.due, 'nothing is sent without a read').toBe(false)
+      expect(barrier.isRequestDue, 'nothing is sent without a read').toBe(false)
     },
   )
 })

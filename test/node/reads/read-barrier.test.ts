@@ -35,9 +35,9 @@ describe('the read barrier', () => {
     add('one')
     add('two')
     const id = barrier.startRound()
-    barrier.answered(id, 5, 5)
+    barrier.handleResponse(id, 5, 5)
     expect(await settled()).toEqual(['one', 'two'])
-    expect(barrier.waiting).toBe(0)
+    expect(barrier.waitingCount).toBe(0)
   })
 
   it('never lets a read use a ReadIndex requested before it arrived (rule 19)', async () => {
@@ -45,11 +45,11 @@ describe('the read barrier', () => {
     add('early')
     const first = barrier.startRound()
     add('late')
-    expect(barrier.due).toBe(false)
-    barrier.answered(first, 5, 5)
+    expect(barrier.isRequestDue).toBe(false)
+    barrier.handleResponse(first, 5, 5)
     expect(await settled()).toEqual(['early'])
-    expect(barrier.due).toBe(true)
-    barrier.answered(barrier.startRound(), 6, 6)
+    expect(barrier.isRequestDue).toBe(true)
+    barrier.handleResponse(barrier.startRound(), 6, 6)
     expect(await settled()).toEqual(['early', 'late'])
   })
 
@@ -60,7 +60,7 @@ describe('the read barrier', () => {
       for (let round = 0; round < 1000; round++) {
         add('read')
         const id = barrier.startRound()
-        barrier.answered(id, 1, 1)
+        barrier.handleResponse(id, 1, 1)
         expect(Number.isSafeInteger(id)).toBe(true)
         expect(asked.has(id)).toBe(false)
         asked.add(id)
@@ -71,10 +71,10 @@ describe('the read barrier', () => {
   it('a confirmed read waits until this node has applied its index', async () => {
     const { barrier, add, settled } = setUp()
     add('read')
-    barrier.answered(barrier.startRound(), 5, 3)
-    barrier.applied(4)
+    barrier.handleResponse(barrier.startRound(), 5, 3)
+    barrier.releaseAppliedReads(4)
     expect(await settled()).toEqual([])
-    barrier.applied(5)
+    barrier.releaseAppliedReads(5)
     expect(await settled()).toEqual(['read'])
   })
 
@@ -84,12 +84,12 @@ describe('the read barrier', () => {
     const first = barrier.startRound()
     clock.now = 100
     barrier.tick(true)
-    expect(barrier.due).toBe(true)
+    expect(barrier.isRequestDue).toBe(true)
     const second = barrier.startRound()
     expect(second).not.toBe(first)
-    barrier.answered(second, 5, 9)
+    barrier.handleResponse(second, 5, 9)
     expect(await settled()).toEqual(['read'])
-    expect(barrier.due).toBe(false)
+    expect(barrier.isRequestDue).toBe(false)
   })
 
   it('accepts a late response to a retried ReadIndex request, so that reads succeed on a slow link', async () => {
@@ -103,24 +103,24 @@ describe('the read barrier', () => {
       if (round === 1) add('late')
     }
     // The second request was sent before the late read arrived, so its response cannot confirm that read.
-    barrier.answered(asked[1] ?? 0, 5, 9)
+    barrier.handleResponse(asked[1] ?? 0, 5, 9)
     expect(await settled()).toEqual(['early'])
-    expect(barrier.waiting).toBe(1)
-    barrier.answered(asked[0] ?? 0, 4, 9)
+    expect(barrier.waitingCount).toBe(1)
+    barrier.handleResponse(asked[0] ?? 0, 4, 9)
     expect(await settled()).toEqual(['early'])
-    barrier.answered(asked[2] ?? 0, 6, 9)
+    barrier.handleResponse(asked[2] ?? 0, 6, 9)
     expect(await settled()).toEqual(['early', 'late'])
-    expect(barrier.due).toBe(false)
-    expect(barrier.waiting).toBe(0)
+    expect(barrier.isRequestDue).toBe(false)
+    expect(barrier.waitingCount).toBe(0)
   })
 
   it('retries a ReadIndex request at the next tick if the leader could not confirm it', () => {
     const { barrier, add } = setUp()
     add('read')
-    barrier.answered(barrier.startRound(), undefined, 0)
-    expect(barrier.due).toBe(false)
+    barrier.handleResponse(barrier.startRound(), undefined, 0)
+    expect(barrier.isRequestDue).toBe(false)
     barrier.tick(false)
-    expect(barrier.due).toBe(true)
+    expect(barrier.isRequestDue).toBe(true)
   })
 
   it('retries a ReadIndex request at once after a leader change', () => {
@@ -128,7 +128,7 @@ describe('the read barrier', () => {
     add('read')
     barrier.startRound()
     barrier.retry()
-    expect(barrier.due).toBe(true)
+    expect(barrier.isRequestDue).toBe(true)
   })
 
   it('times reads out with no-leader if there is no leader, and deadline-exceeded otherwise', async () => {
@@ -142,7 +142,7 @@ describe('the read barrier', () => {
     clock.now = 60
     barrier.tick(true)
     await expect(second).rejects.toMatchObject({ code: 'deadline-exceeded', outcome: 'none' })
-    expect(barrier.waiting).toBe(0)
+    expect(barrier.waitingCount).toBe(0)
   })
 
   it('limits the waiting reads, and frees the slot of an aborted one (rule 25)', async () => {
@@ -152,9 +152,9 @@ describe('the read barrier', () => {
     await expect(add('second')).rejects.toMatchObject({ code: 'overloaded', limit: 1 })
     controller.abort(new Error('enough'))
     await expect(first).rejects.toThrow('enough')
-    expect(barrier.waiting).toBe(0)
+    expect(barrier.waitingCount).toBe(0)
     add('third')
-    expect(barrier.waiting).toBe(1)
+    expect(barrier.waitingCount).toBe(1)
   })
 
   it('rejects all waiting reads when the node stops', async () => {

@@ -15,7 +15,7 @@ describe('reads with minRevision', () => {
     await waiters.add(5, { deadline: 100 })
     const later = waiters.add(7, { deadline: 100 })
     state.revision = 7
-    waiters.applied()
+    waiters.releaseAppliedReads()
     await later
   })
 

@@ -12,7 +12,7 @@ import { type CompactionLimits, compactionBytes, compactUpTo } from '../../../sr
 const limits = (more: Partial<CompactionLimits> = {}): CompactionLimits => ({
   baseIndex: 0,
   durableIndex: 100,
-  needed: [],
+  indexesNeededByMembers: [],
   bytesAfter: (index) => (120 - index) * 10,
   keepBytes: 200,
   maxBytes: 100_000,
@@ -25,25 +25,25 @@ describe('compaction', () => {
     const MiB = 2 ** 20
     const entries = { bytesAfter: (index: number) => (3000 - index) * MiB, keepBytes: undefined }
     const wide = limits({ ...entries, durableIndex: 3000, maxBytes: undefined })
-    expect(compactUpTo({ ...wide, needed: [] })).toBe(3000 - 64)
-    expect(compactUpTo({ ...wide, needed: [2900] })).toBe(2900 - 64)
-    expect(compactUpTo({ ...wide, needed: [10] })).toBe(3000 - 1025)
+    expect(compactUpTo({ ...wide, indexesNeededByMembers: [] })).toBe(3000 - 64)
+    expect(compactUpTo({ ...wide, indexesNeededByMembers: [2900] })).toBe(2900 - 64)
+    expect(compactUpTo({ ...wide, indexesNeededByMembers: [10] })).toBe(3000 - 1025)
   })
 
   it('keeps some extra log entries before the oldest entry that a follower or a snapshot still needs (rule 26)', () => {
     expect(compactUpTo(limits())).toBe(80)
-    expect(compactUpTo(limits({ needed: [100, 120] }))).toBe(80)
-    expect(compactUpTo(limits({ needed: [90, 50] }))).toBe(30)
-    expect(compactUpTo(limits({ needed: [10] }))).toBe(0)
+    expect(compactUpTo(limits({ indexesNeededByMembers: [100, 120] }))).toBe(80)
+    expect(compactUpTo(limits({ indexesNeededByMembers: [90, 50] }))).toBe(30)
+    expect(compactUpTo(limits({ indexesNeededByMembers: [10] }))).toBe(0)
   })
 
   it('compacts the log past a follower that lags by more than the limit', () => {
-    expect(compactUpTo(limits({ needed: [10], maxBytes: 500 }))).toBe(69)
+    expect(compactUpTo(limits({ indexesNeededByMembers: [10], maxBytes: 500 }))).toBe(69)
   })
 
   it('never removes log entries that LevelDB has not made durable, even if the log is too large (rule 26)', () => {
     expect(compactUpTo(limits({ durableIndex: 5, maxBytes: 500 }))).toBe(5)
-    expect(compactUpTo(limits({ durableIndex: 5, needed: [100] }))).toBe(0)
+    expect(compactUpTo(limits({ durableIndex: 5, indexesNeededByMembers: [100] }))).toBe(0)
   })
 
   it('never moves the start of the log back, and never compacts entries that a follower still needs', async () => {
@@ -52,7 +52,12 @@ describe('compaction', () => {
       fc.property(index, index, fc.array(index), index, (base, durable, needed, keep) => {
         fc.pre(base <= durable)
         const upTo = compactUpTo(
-          limits({ baseIndex: base, durableIndex: durable, needed, keepBytes: keep * 10 }),
+          limits({
+            baseIndex: base,
+            durableIndex: durable,
+            indexesNeededByMembers: needed,
+            keepBytes: keep * 10,
+          }),
         )
         expect(upTo).toBeGreaterThanOrEqual(base)
         expect(upTo).toBeLessThanOrEqual(Math.max(base, Math.min(durable, ...needed)))

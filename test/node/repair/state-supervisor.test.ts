@@ -11,7 +11,7 @@ import { SimulatedCluster } from '../../support/simulated-cluster.ts'
 import { inVirtualTime } from '../../support/virtual-time.ts'
 
 function inside(cluster: SimulatedCluster, id: string) {
-  const { wal, machine, replica } = cluster.node(id).inside ?? {}
+  const { wal, machine, replica } = cluster.node(id).internals ?? {}
   if (wal === undefined || machine === undefined || replica === undefined)
     throw new Error(`${id} has a state`)
   return { wal, machine, replica }
@@ -179,7 +179,7 @@ describe('a node whose state differs from that of the majority', () => {
     inVirtualTime(async () => {
       await using cluster = await SimulatedCluster.start({ seed: 47 })
       const { leader, follower } = await rolesOf(cluster)
-      const machine = cluster.node(follower).inside?.machine
+      const machine = cluster.node(follower).internals?.machine
       if (machine === undefined) throw new Error('The follower has no state')
       // Make this member apply a different value than the log has.
       const apply = machine.apply.bind(machine)

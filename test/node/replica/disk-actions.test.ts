@@ -13,7 +13,7 @@ const sleep = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms))
  */
 async function endsBy(cluster: SimulatedCluster, id: string, method: keyof Wal): Promise<void> {
   const error = new Error(`EIO: ${method}`)
-  const { wal } = await eventually('the log', () => cluster.node(id).inside)
+  const { wal } = await eventually('the log', () => cluster.node(id).internals)
   Object.assign(wal, { [method]: () => Promise.reject(error) })
   expect(await eventually(`${id} to end`, () => cluster.failure(id))).toBe(error)
 }

@@ -26,7 +26,7 @@ describe('the meter that detects a slow disk', () => {
   it("scales a large write's duration by its size to judge the disk's speed, but reports the unscaled duration to peers", () => {
     const { meter, save } = metered()
     save({ times: 8, ms: 320, bytes: 32_000 })
-    expect(meter.sustained('log')).toEqual({ ms: 320, unitMs: 10 })
+    expect(meter.sustainedWait('log')).toEqual({ ms: 320, unitMs: 10 })
     expect(meter.reportedMs('log')).toBe(320)
   })
 
@@ -34,9 +34,9 @@ describe('the meter that detects a slow disk', () => {
     const { clock, meter, save } = metered()
     expect(meter.reportedMs('log')).toBeUndefined()
     save({ times: 6, ms: 700, bytes: 10 })
-    expect(meter.sustained('log').ms).toBe(700)
+    expect(meter.sustainedWait('log').ms).toBe(700)
     clock.now += 10_001
-    expect(meter.sustained('log').ms).toBe(0)
+    expect(meter.sustainedWait('log').ms).toBe(0)
     expect(meter.reportedMs('log')).toBe(700)
   })
 
@@ -49,7 +49,7 @@ describe('the meter that detects a slow disk', () => {
     meter.tick(state)
     clock.now += 700
     meter.tick(state)
-    expect(meter.pending('state').ms).toBe(700)
+    expect(meter.runningWait('state').ms).toBe(700)
   })
 
   it('reports the full duration of a write while it hangs, and a capped duration once it has finished', () => {

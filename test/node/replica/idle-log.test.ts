@@ -28,7 +28,7 @@ async function placeOf(
 
 /** Resolves when the idle log has synced once more, which confirms its last append. */
 async function untilConfirmed(cluster: SimulatedCluster, id: string): Promise<void> {
-  const syncs = () => cluster.node(id).inside?.wal.counters().syncs ?? 0
+  const syncs = () => cluster.node(id).internals?.wal.counters().syncs ?? 0
   const before = syncs()
   await eventually('the log to be proven', () => syncs() !== before)
 }

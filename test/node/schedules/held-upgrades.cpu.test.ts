@@ -45,7 +45,7 @@ async function upgradeAt(cluster: SimulatedCluster, id: string) {
   const node = cluster.node(id)
   const { upgrade } = node.cluster()
   const holders = upgrade?.holders.map((holder) => `${holder.id} ${holder.reason}`)
-  return { ...upgrade, holders, state: node.inside?.machine?.commandVersion }
+  return { ...upgrade, holders, state: node.internals?.machine?.commandVersion }
 }
 
 const held = { wayBack: 'open', state: previousCommandVersion }

@@ -41,7 +41,7 @@ async function setUp(cluster: SimulatedCluster): Promise<Fixture> {
 }
 
 function stateOf(cluster: SimulatedCluster, id: string) {
-  return cluster.node(id).inside?.machine ?? assert.fail(`${id} has no state`)
+  return cluster.node(id).internals?.machine ?? assert.fail(`${id} has no state`)
 }
 
 function setRoundTrip(cluster: SimulatedCluster, ms: number): void {

@@ -10,7 +10,7 @@ import { inVirtualTime } from '../../support/virtual-time.ts'
 import { makeLeader, startScheduleCluster, write } from './steps.ts'
 
 function replicaOf(cluster: SimulatedCluster, id: string) {
-  const replica = cluster.node(id).inside?.replica
+  const replica = cluster.node(id).internals?.replica
   assert(replica !== undefined, `${id} takes part`)
   return replica
 }
@@ -54,7 +54,7 @@ it(
       [{ ...identity, nonces: [1] }, 0],
       [identity, 1],
     ] as const) {
-      leader.forwarded('peer-n3', next, { incarnation: 1, log })
+      leader.onForwardedCommands('peer-n3', next, { incarnation: 1, log })
       await delay(50)
       expect(leader.status.lastIndex - lastIndex).toBe(appended)
     }

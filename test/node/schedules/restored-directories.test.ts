@@ -194,7 +194,7 @@ it(
   "still treats a node's data as an old copy if it restarts without --restored before the cluster has readmitted it",
   inVirtualTime(async () => {
     await using cluster = await startScheduleCluster()
-    const identity = () => cluster.node('n3').inside?.replica.status.identity.id
+    const identity = () => cluster.node('n3').internals?.replica.status.identity.id
     const old = identity()
     await cluster.crash(...cluster.ids)
     await cluster.start('n3', { restored: true })

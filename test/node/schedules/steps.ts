@@ -214,6 +214,6 @@ export async function expectWriteSurvivesFault(
 
 /** Returns the entry of the member `id` in each configuration in the log of n1. */
 export function memberHistoryOf(cluster: SimulatedCluster, id: string) {
-  const configurations = cluster.node('n1').inside?.replica.raft.log.configurations ?? []
+  const configurations = cluster.node('n1').internals?.replica.raft.log.configurations ?? []
   return configurations.flatMap(({ configuration }) => configuration.members.filter((one) => one.id === id))
 }

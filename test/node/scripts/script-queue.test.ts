@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import type { Evaluation, Evaluator } from '../../../src/node/node-api.ts'
+import type { ScriptBatch, ScriptEvaluator } from '../../../src/node/node-api.ts'
 import { encodeWriteSet, ScriptQueue } from '../../../src/node/scripts/script-queue.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
 import { decodeCommand } from '../../../src/store/commands/commands.ts'
@@ -30,8 +30,8 @@ function script(name: string, options: Partial<EvaluateCommand> = {}): Command {
 function setUp() {
   const log = { lastIndex: 0, appliedIndex: 0 }
   const events: string[] = []
-  const running: Evaluation[] = []
-  const evaluators = new Set<Evaluator>([
+  const running: ScriptBatch[] = []
+  const evaluators = new Set<ScriptEvaluator>([
     (evaluation) => {
       running.push(evaluation)
       events.push(`start ${evaluation.commands.map(({ request }) => String(request)).join(' ')}`)
@@ -48,7 +48,7 @@ function setUp() {
   })
   const drive = () => {
     queue.advance()
-    while (queue.hasReady) {
+    while (queue.hasWritesReadyForLog) {
       queue.flush(2 ** 20, (batches) => {
         log.lastIndex += 1
         for (const one of batches.flatMap(({ commands }) => commands))
@@ -116,7 +116,7 @@ describe('a lock on the keys of a script (rule 30)', () => {
     expect(add([set('a', ''), lock('first')])).toEqual(['set 1', 'expire 2'])
     expect(add([set('a', ''), lock('second'), set('z', '')])).toEqual(['set 5'])
     expect(add([set('a', ''), release('first')])).toEqual(['set 6', 'set 3', 'expire 7', 'expire 4'])
-    expect(queue.version).toBeLessThan(5)
+    expect(queue.maxCommandVersion).toBeLessThan(5)
   })
 
   it('is granted only after a running script on the same key has finished, and expires if it is never released', () => {
@@ -172,7 +172,7 @@ describe("the leader's script queue (rule 30)", () => {
     const { queue, add, finish, apply, wait } = setUp()
     add([script('a')])
     add([script('ab')])
-    expect(queue.without(batch([[2, script('ab')]])).commands).toEqual([])
+    expect(queue.removeQueuedFrom(batch([[2, script('ab')]])).commands).toEqual([])
     add([set('z', '')], 2)
     expect([...finish(), ...apply(), ...wait(1000)]).toEqual(['writeSet 1'])
     expect([queue.bytes, add([set('a', '')])]).toEqual([0, 'bypassed'])

@@ -26,7 +26,7 @@ describe('the snapshot receiver', () => {
     expect(seen.offered).toHaveLength(1)
     const [loaded] = seen.offered
     expect(loaded).toMatchObject({ index: 20, term: 1, directory: 'state-1' })
-    if (loaded !== undefined) expect(await dump(loaded.level)).toEqual(await dump(level))
+    if (loaded !== undefined) expect(await dump(loaded.levelDb)).toEqual(await dump(level))
     expect(seen.discarded).toEqual([])
     expect(new Set(seen.asked)).toEqual(new Set(['b holdSnapshot', 'b sendChunk']))
   })

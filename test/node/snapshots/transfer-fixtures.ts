@@ -90,7 +90,7 @@ export async function createSender<Level extends StateLevel = MemoryState>(
   }
   const sender = new SnapshotSender({
     machine: () => fixture.machine,
-    worked: () => work.ms,
+    eventLoopBusyMs: () => work.ms,
     keysRead: () => work.keysRead,
     clock: {
       ...realClock,
@@ -147,7 +147,7 @@ export async function createReceiver(
       seen.needed = undefined
       return true
     },
-    needed: () => seen.needed,
+    minNeededIndex: () => seen.needed,
     clock: {
       ...realClock,
       sleep: async (ms) => {

@@ -26,13 +26,13 @@ async function setUp(seed: number, restarts: boolean): Promise<Fixture> {
   const leader = await cluster.leader()
   const [follower = ''] = cluster.ids.filter((id) => id !== leader)
   const { peer } = cluster.address(follower)
-  const incarnation = cluster.node(follower).inside?.wal.recovered.incarnation ?? 0
+  const incarnation = cluster.node(follower).internals?.wal.recovered.incarnation ?? 0
   if (restarts) {
     await cluster.crash(follower)
     await cluster.start(follower)
     await cluster.ready()
   }
-  const replica = cluster.node(await cluster.leader()).inside?.replica
+  const replica = cluster.node(await cluster.leader()).internals?.replica
   if (replica === undefined) throw new Error('the leader takes part')
   const heard = () => (replica.raft.progress?.get(peer)?.matchIndex ?? 0) >= replica.raft.log.commitIndex
   await eventually('the follower has caught up', heard)
@@ -109,8 +109,8 @@ it.each([
       cluster.ids.filter((id) => id !== follower),
     )
     await cluster.start(follower)
-    await eventually('the follower to open its log', () => cluster.node(follower).inside !== undefined)
-    const replica = cluster.node(follower).inside?.replica
+    await eventually('the follower to open its log', () => cluster.node(follower).internals !== undefined)
+    const replica = cluster.node(follower).internals?.replica
     assert(replica !== undefined)
     const peers = { from: cluster.address(leader).peer, to: cluster.address(follower).peer }
     const heartbeat = { type: 'heartbeat', term: replica.raft.term, round: 1, commitIndex: 0 } as const

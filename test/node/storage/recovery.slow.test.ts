@@ -144,7 +144,7 @@ class StoppedMember {
       },
       reserveBytes: 4096,
       clock: { ...realClock, wall: () => this.now },
-      drawClusterId: () => newId,
+      generateClusterId: () => newId,
     }
   }
 

@@ -36,7 +36,7 @@ function readAll(chunks: readonly Uint8Array[], maxMessageBytes = limit) {
   let parts = 0
   const sink = {
     message: (bytes: Buffer) => messages.push(bytes),
-    part: () => {
+    onPartialMessage: () => {
       parts += 1
     },
   }
@@ -87,7 +87,7 @@ describe('frames', () => {
         for (const bytes of sent) expect(outbox.offer(Buffer.from(bytes))).toBe(true)
         const writes = takeAll(outbox)
         expect(outbox.bytes).toBe(0)
-        expect(outbox.empty).toBe(true)
+        expect(outbox.isEmpty).toBe(true)
         expect(writes.every(({ length }) => length <= maxFrameBytes)).toBe(true)
         expect(Buffer.concat(writes).equals(Buffer.concat(sent.map(framed)))).toBe(true)
       }),

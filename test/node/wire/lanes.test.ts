@@ -61,10 +61,10 @@ test('queues messages until a full stream drains', async () => {
   lane.offer(long)
   await Promise.resolve()
   expect(stream.written.length).toBe(2)
-  expect(lane.empty).toBe(false)
+  expect(lane.isEmpty).toBe(false)
   stream.capacity = 100
-  lane.pump()
-  expect(lane.empty).toBe(true)
+  lane.writeQueued()
+  expect(lane.isEmpty).toBe(true)
   expect(stream.messages()[0]?.equals(long)).toBe(true)
 })
 

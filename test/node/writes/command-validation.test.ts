@@ -80,8 +80,8 @@ describe('a command that a member could not receive or apply', () => {
         freeBytes: Number.POSITIVE_INFINITY,
         maxVersion: 5,
         isFull: false,
-        applied: 0,
-        logged: { isComplete: true, without: (all) => all },
+        appliedIndex: 0,
+        loggedCommands: { isComplete: true, removeLoggedFrom: (all) => all },
       },
     )
     expect(refusals).toEqual([

@@ -32,8 +32,8 @@ describe('commands that followers forward to the leader', () => {
       { base: { index: 0, term: 1 }, lastIndex: 0, terms: [], configurations, appliedIndex: 0 },
       { cacheBytes: 1000 },
     )
-    const logged = new LoggedCommands(log)
-    const leading = { freeBytes: 1000, maxVersion: 1, isFull: false, logged, applied: 7 }
+    const loggedCommands = new LoggedCommands(log)
+    const leading = { freeBytes: 1000, maxVersion: 1, isFull: false, loggedCommands, appliedIndex: 7 }
     const add = (from: string, of: CommandBatch, freeBytes = 1000) => {
       attempts++
       forwarded.receive(from, { attempt: attempts, batch: of }, { ...leading, freeBytes })
@@ -42,7 +42,7 @@ describe('commands that followers forward to the leader', () => {
     const append = (...numbers: number[]) => {
       const index = log.lastIndex + 1
       log.append([{ type: 'noop', index, term: 1 }])
-      logged.add(index, [batch(...numbers)])
+      loggedCommands.add(index, [batch(...numbers)])
     }
     const nextInquiry = (...numbers: number[]) =>
       add('b', { ...batch(), commands: numbers.map((number) => ({ number, bytes: Buffer.of() })) })

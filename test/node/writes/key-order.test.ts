@@ -42,7 +42,7 @@ function setUp(commands: readonly Command[], signal?: AbortSignal) {
     maxWaitingBytes: 1e6,
     maxUnansweredBytes: 1e6,
     freeBytes: () => 1e6,
-    applied: () => 0,
+    appliedIndex: () => 0,
     inquireAfterMs: 1000,
     clock: { ...realClock, monotonic: () => clock.now },
   })
@@ -66,18 +66,18 @@ describe('commands on one key', () => {
       set('b', '1'),
     ])
     expect(take()).toEqual([1, 5])
-    pending.refused({ from: 'b', attempt: 1, numbers: [1], code: 'overloaded' })
+    pending.handleRefusal({ from: 'b', attempt: 1, numbers: [1], code: 'overloaded' })
     expect(take()).toEqual([2, 3])
-    pending.decided(3, result)
+    pending.deliverAppliedResult(3, result)
     expect(take()).toEqual([])
-    pending.decided(2, result)
+    pending.deliverAppliedResult(2, result)
     expect(take()).toEqual([4])
   })
 
   it('a follower forwards several sets of one key together, but retries them one at a time', () => {
     const { pending, take } = setUp([set('a', '1'), set('a', '2'), increment('a'), set('a', '3')])
     expect(take()).toEqual([1, 2])
-    pending.refused({ from: 'b', attempt: 1, numbers: [1, 2], code: 'no-leader' })
+    pending.handleRefusal({ from: 'b', attempt: 1, numbers: [1, 2], code: 'no-leader' })
     pending.tick()
     expect(take()).toEqual([1])
   })
@@ -87,9 +87,10 @@ describe('commands on one key', () => {
     async (by) => {
       const { pending, results, take } = setUp(inSession([set('a', '1'), increment('a'), set('a', '2')]))
       expect(take()).toEqual([1])
-      if (by === 'the leader') pending.refused({ from: 'b', attempt: 1, numbers: [1], code: 'overloaded' })
+      if (by === 'the leader')
+        pending.handleRefusal({ from: 'b', attempt: 1, numbers: [1], code: 'overloaded' })
       else if (by === 'apply')
-        pending.decided(1, { ...result, outcome: { type: 'refused', code: 'overloaded' } })
+        pending.deliverAppliedResult(1, { ...result, outcome: { type: 'refused', code: 'overloaded' } })
       else pending.setIncarnation(2)
       expect([take(), pending.size, pending.waitingBytes]).toEqual([[], 0, 0])
       const error = { retryable: true, outcome: 'none' }
@@ -100,7 +101,7 @@ describe('commands on one key', () => {
   it("does not fail a session's already sent write when its earlier write to the same key is refused", () => {
     const { pending, take } = setUp(inSession([set('a', '1'), set('a', '2')]))
     expect(take()).toEqual([1, 2])
-    pending.decided(1, { ...result, outcome: { type: 'refused', code: 'overloaded' } })
+    pending.deliverAppliedResult(1, { ...result, outcome: { type: 'refused', code: 'overloaded' } })
     expect(pending.size).toBe(1)
   })
 
@@ -127,12 +128,12 @@ describe('commands on one key', () => {
           : taken.filter((number) => kindOf(number) !== kindOf(taken[lost]))
         for (const number of kept) {
           applied.push(number)
-          pending.decided(number, result)
+          pending.deliverAppliedResult(number, result)
         }
         pending.resend()
         const inquiry = pending.nextInquiry()
         const numbers = inquiry?.batch.commands.map(({ number }) => number) ?? []
-        pending.refused({ from: 'b', attempt: inquiry?.attempt ?? 0, numbers, code: 'not-found' })
+        pending.handleRefusal({ from: 'b', attempt: inquiry?.attempt ?? 0, numbers, code: 'not-found' })
       }
       const byKey = (numbers: number[]) => Object.groupBy(numbers, (number) => keys[number - 1] ?? '')
       expect(byKey(applied)).toEqual(byKey(keys.map((_, at) => at + 1)))
@@ -144,7 +145,7 @@ describe('commands on one key', () => {
     const { clock, pending, take } = setUp([set('a', '1'), remove('a'), set('b', '1')])
     take()
     clock.now = 1000
-    pending.decided(1, result)
+    pending.deliverAppliedResult(1, result)
     take()
     pending.tick()
     expect(pending.nextInquiry()?.batch.commands).toMatchObject([{ number: 3 }])

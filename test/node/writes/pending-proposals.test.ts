@@ -22,7 +22,7 @@ function setUp(options: { maxWaitingBytes?: number; maxUnansweredBytes?: number 
     maxWaitingBytes: options.maxWaitingBytes ?? 1000,
     maxUnansweredBytes: options.maxUnansweredBytes ?? 10_000,
     freeBytes: () => log.freeBytes,
-    applied: () => log.applied,
+    appliedIndex: () => log.applied,
     inquireAfterMs: 1000,
     clock: { ...realClock, monotonic: () => clock.now },
   })
@@ -37,7 +37,7 @@ function setUp(options: { maxWaitingBytes?: number; maxUnansweredBytes?: number 
   }
   /** Simulates that the leader refuses the attempt with this number. */
   const refuse = (attempt: number, code: ErrorCode, numbers = [1], after?: number) =>
-    commands.refused({ from: 'leader', attempt, numbers, code, after })
+    commands.handleRefusal({ from: 'leader', attempt, numbers, code, after })
   const asked = () => commands.nextInquiry()?.batch.commands.map((command) => command.number) ?? []
   const taken = () => commands.take(1000)?.batch.commands.map((command) => command.number) ?? []
   return { clock, log, commands, add, addBytes, taken, asked, refuse }
@@ -93,12 +93,12 @@ describe("a node's commands that wait to be committed", () => {
     const first = add()
     const second = add()
     taken()
-    commands.decided(2, executed)
+    commands.deliverAppliedResult(2, executed)
     await second
-    expect(commands.acked).toBe(0)
-    commands.decided(1, executed)
+    expect(commands.answeredUpToNumber).toBe(0)
+    commands.deliverAppliedResult(1, executed)
     await first
-    expect(commands.acked).toBe(2)
+    expect(commands.answeredUpToNumber).toBe(2)
     add()
     expect(commands.take(1000)?.batch.acked).toBe(2)
   })
@@ -271,7 +271,7 @@ describe("a node's commands that wait to be committed", () => {
     const tooNew = addBytes(Uint8Array.of(0x91, 2))
     expect(commands.take(1000, 1)?.batch.commands.map(({ number }) => number)).toEqual([1])
     await expect(tooNew).rejects.toMatchObject({ code: 'not-ready', retryable: true, outcome: 'none' })
-    commands.decided(1, executed)
+    commands.deliverAppliedResult(1, executed)
     await expect(old).resolves.toBe(executed)
   })
 
@@ -309,7 +309,7 @@ describe("a node's commands that wait to be committed", () => {
     const large = add(300)
     taken()
     await expect(add(1)).rejects.toMatchObject({ code: 'overloaded', limit: 100, actual: 301 })
-    commands.decided(1, executed)
+    commands.deliverAppliedResult(1, executed)
     await large
     add(1)
     expect(taken()).toEqual([2])
@@ -366,10 +366,10 @@ describe('several commands of one call', () => {
     const { commands, taken, refuse } = setUp()
     const promise = many(commands, [10, 10, 10])
     expect(taken()).toEqual([1, 2, 3])
-    commands.decided(3, executed)
+    commands.deliverAppliedResult(3, executed)
     refuse(1, 'storage-full', [2])
     expect(await Promise.race([promise, 'waiting'])).toBe('waiting')
-    commands.decided(1, executed)
+    commands.deliverAppliedResult(1, executed)
     expect(await promise).toEqual([
       { value: executed },
       { error: expect.objectContaining({ code: 'storage-full' }) },
@@ -383,7 +383,7 @@ describe('several commands of one call', () => {
     const { commands, taken } = setUp({ maxWaitingBytes: 25 })
     const promise = many(commands, [10, 20, 10])
     expect(taken()).toEqual([1, 2])
-    for (const number of [1, 2]) commands.decided(number, executed)
+    for (const number of [1, 2]) commands.deliverAppliedResult(number, executed)
     expect(await promise).toEqual([
       { value: executed },
       { error: expect.objectContaining({ code: 'overloaded', limit: 25, actual: 30 }) },

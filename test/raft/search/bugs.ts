@@ -6,7 +6,7 @@ import type { Edit } from './core.ts'
 export type Bug = { readonly name: string; readonly scenario: string; readonly edits: readonly Edit[] }
 
 function fromAnyLog(type: string): Edit {
-  const find = 'if (requiresRecordedLog[type]) return false'
+  const find = 'if (messageTypesRequiringRecordedLog[type]) return false'
   return { file: 'raft.ts', find, replace: `if (type === '${type}') return true\n${find}` }
 }
 
@@ -53,7 +53,7 @@ export const bugs: readonly Bug[] = [
     edits: [
       {
         file: 'follower.ts',
-        find: 'if (!mayAnswerAfterLogLoss(vote.rebuilding, message.since)) return',
+        find: 'if (!mayAnswerAfterLogLoss(termAndVote.rebuilding, message.since)) return',
         replace: '',
       },
     ],

@@ -37,7 +37,7 @@ export function loadCore(edits: readonly Edit[] = []): Core {
 const ignored = new Set(
   [
     // Any timer may expire at any step, so times do not distinguish states.
-    '$now $leaderKnownAt $leaderHeardAt $timeoutAt $deferredUntil $ticksSinceHeartbeat $progressedAt $matchIndexSum heardAt ticks',
+    '$now $leaderKnownAt $leaderHeardAt $electionTimeoutAt $campaignDeferredUntil $ticksSinceHeartbeat $lastProgressTick $matchIndexSum heardAt ticks',
     // Round numbers only grow, so they would turn every heartbeat into a new state.
     '$lastSentRound $lastConfirmedRound $fastestVoters answeredRound',
     // These fields never change, or are serialized through another object.
@@ -50,12 +50,12 @@ export function stateOf(value: unknown, lastIndex = Number.POSITIVE_INFINITY): s
   if (typeof value === 'function') return ''
   if (typeof value !== 'object' || value === null) return `${value}`
   // A pre-candidate differs from a follower only by an expired timer.
-  if ('answers' in value && Reflect.get(value, 'role') === 'preCandidate') return 'undefined'
+  if ('votesByMember' in value && Reflect.get(value, 'role') === 'preCandidate') return 'undefined'
   const last: number = Reflect.get(value, '$log')?.lastIndex ?? lastIndex
-  // In the search all members await every new entry, so an `awaitedIndex` beyond the last entry makes no
+  // In the search all members await every new entry, so an `awaitedCommitIndex` beyond the last entry makes no
   // difference.
   const field = (key: string) =>
-    key === 'awaitedIndex' ? Math.min(Reflect.get(value, key), last) : Reflect.get(value, key)
+    key === 'awaitedCommitIndex' ? Math.min(Reflect.get(value, key), last) : Reflect.get(value, key)
   let text = '('
   if (Symbol.iterator in value)
     for (const item of value as Iterable<unknown>) text += `${stateOf(item, last)} `

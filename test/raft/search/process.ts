@@ -88,7 +88,7 @@ export class Process {
     for (let tick = 0; raft.role === 'leader' && tick < tuning.electionTicks; tick++) raft.tick()
     this.#drive()
     this.sent = []
-    raft.tick(raft.quietTicks + 1)
+    raft.tick(raft.skippableTicks + 1)
     for (let tick = 1; this.saving !== undefined && tick < tuning.electionTicks; tick++) raft.tick()
     this.#drive()
   }
@@ -103,7 +103,7 @@ export class Process {
 
   renew(): void {
     this.disk.renew()
-    this.raft.renew(this.disk.identity)
+    this.raft.renewLogIdentity(this.disk.identity)
   }
 
   compact(): void {

@@ -2,7 +2,7 @@
 // computes each transition only once.
 
 import { hash } from 'node:crypto'
-import type { ConfigurationAt } from '../../../src/raft/log.ts'
+import type { IndexedConfiguration } from '../../../src/raft/log.ts'
 import type { Configuration, MemberId, RaftStatus } from '../../../src/raft/types.ts'
 import type { RaftDisk } from '../raft-node.ts'
 import type { Core } from './core.ts'
@@ -61,8 +61,8 @@ export class Replica {
   readonly id: MemberId
   readonly status: RaftStatus
   readonly configuration: Configuration
-  readonly configurations: readonly ConfigurationAt[]
-  readonly committedConfiguration: ConfigurationAt
+  readonly configurations: readonly IndexedConfiguration[]
+  readonly committedConfiguration: IndexedConfiguration
   readonly terms: Process['terms']
   readonly disk: RaftDisk
   readonly isSaving: boolean

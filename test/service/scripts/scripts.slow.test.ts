@@ -91,7 +91,7 @@ async function setUp(mode: Mode = 'the leader', nodes = 3) {
   ) =>
     call(at, token, (scripts, caller) => scripts.run(caller, scriptOf(instructions, options))).then(repliesOf)
   const events: string[] = []
-  cluster.node(leader).inside?.machine?.follow({
+  cluster.node(leader).internals?.machine?.follow({
     changed: (changes) => {
       for (const { type, key } of changes) events.push(`${type} ${Buffer.from(key)}`)
     },
@@ -223,7 +223,7 @@ describe.each<Mode>([
       ),
     ).rejects.toMatchObject({ code: 'result-too-large' })
     expect(await get('n')).toBe('3')
-    await eventually(() => expect(budget.scripts.level.size).toBe(0))
+    await eventually(() => expect(budget.scripts.queueLevel.size).toBe(0))
   })
 })
 
@@ -286,7 +286,7 @@ describe('a script (rule 30)', () => {
     const { cluster, leader, run, set, budget } = await setUp('the leader', 1)
     await set('n', '1')
     const other = budget.scripts.reservation(admin)
-    other.settle(budget.scripts.limits.capacity)
+    other.forceResize(budget.scripts.limits.capacity)
     const { lastApplied } = cluster.node(leader).state
     const running = run([['increment', 'n']])
     // A new log entry shows that the evaluator has given up waiting for memory once.

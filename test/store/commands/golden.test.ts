@@ -24,7 +24,7 @@ it.each([
     for (const { command, encoded, outcome, row } of applied) {
       expect(decodeCommand(encoded)).toEqual(command)
       const source = readerOf(row, 0)
-      expect({ outcome: outcomeLayout.read(source), end: row.length - source.left }).toStrictEqual({
+      expect({ outcome: outcomeLayout.read(source), end: row.length - source.remainingBytes }).toStrictEqual({
         outcome,
         end: row.length,
       })

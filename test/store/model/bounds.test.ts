@@ -45,7 +45,7 @@ const smallCommand: Command = { type: 'deleteRange', token, store: 'default', pr
 describe('the largest value that can be configured', () => {
   it('fits the largest value into a request body, and two such bodies into the memory budget', () => {
     expect(maxBodyBytes).toBeGreaterThanOrEqual(maxValueBytes)
-    expect(new Budget().bodies.level.bound).toBeGreaterThanOrEqual(2 * maxBodyBytes)
+    expect(new Budget().bodies.queueLevel.bound).toBeGreaterThanOrEqual(2 * maxBodyBytes)
   })
 
   it('the largest value fits into one Raft append message together with a full batch of small commands', () => {

@@ -130,7 +130,7 @@ describe('compaction', () => {
     const index = compactUpTo({
       baseIndex: 0,
       durableIndex: 2,
-      needed: [],
+      indexesNeededByMembers: [],
       bytesAfter,
       keepBytes: 8 * 65_536,
     })

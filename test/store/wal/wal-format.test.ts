@@ -57,7 +57,7 @@ describe('the codec of entries', () => {
         expect(writeEntry(buffer, offset, entry)).toBe(offset + size)
         const reader = readerOf(buffer, offset)
         expect(plain([readEntry(reader)])).toEqual(plain([entry]))
-        expect(reader.left).toBe(0)
+        expect(reader.remainingBytes).toBe(0)
       }),
     )
   })
@@ -80,7 +80,7 @@ describe('the codec of entries', () => {
         try {
           const reader = readerOf(garbage)
           readEntry(reader)
-          expect(reader.left).toBeGreaterThanOrEqual(0)
+          expect(reader.remainingBytes).toBeGreaterThanOrEqual(0)
         } catch (error) {
           expect(error).toBeInstanceOf(MalformedEntryError)
         }

@@ -32,7 +32,7 @@ it('a lagging node catches up through a snapshot during writes, and ends with ev
     for (const node of cluster.running) {
       // Writes enough to start a new segment, because a log is compacted only then.
       await cluster.write(there, 'bulk', 'x'.repeat(MiB / 8))
-      if ((node.inside?.wal.base.index ?? 0) === 0) return undefined
+      if ((node.internals?.wal.base.index ?? 0) === 0) return undefined
     }
     return true
   })
@@ -60,7 +60,7 @@ it('a lagging node catches up through a snapshot during writes, and ends with ev
   for (let at = 0; at < round; at++) expect(await cluster.read(away, `turn-${at}`)).toBe(String(at))
   // Verifies every row of each node against its digest.
   const states = await Promise.all(
-    cluster.running.map(async (node) => (await node.inside?.machine?.verifyRows())?.rows ?? 0),
+    cluster.running.map(async (node) => (await node.internals?.machine?.verifyRows())?.rows ?? 0),
   )
   expect(Math.min(...states)).toBeGreaterThan(count)
   expect(cluster.failures).toEqual([])

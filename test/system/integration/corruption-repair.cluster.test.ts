@@ -25,7 +25,7 @@ async function filled(nodes: number): Promise<InProcessCluster> {
   for (const age of ['old', 'new']) {
     await cluster.write('n1', 'large', textOf(`${age} large`, 8000))
     await cluster.write('n1', 'small', textOf(`${age} small`, 1500))
-    for (const { inside } of cluster.running) await inside?.machine?.flush()
+    for (const { internals: inside } of cluster.running) await inside?.machine?.flush()
   }
   let n = 0
   await eventually('compacted logs', async () => {
@@ -128,7 +128,7 @@ it.concurrent('a node reuses an intact state that an older release quarantined a
   expect(await repairs(cluster)).toEqual({ repairs: [] })
 
   await restart(cluster, quarantine('its digest at entry 1024 is not that of a majority'))
-  expect(cluster.node('n1').inside?.machine).toBeUndefined()
+  expect(cluster.node('n1').internals?.machine).toBeUndefined()
   await cluster.stop('n1')
   expect(await readQuarantineRecord(cluster.dataDirectory('n1'))).toMatchObject({ evidence: 'diverged' })
   await expect(inspectStoppedNode(cluster.dataDirectory('n1'))).rejects.toThrow('not that of a majority')
@@ -140,7 +140,7 @@ it.concurrent('if all nodes have quarantined their states as corrupt, they verif
   await using cluster = await filled(3)
   const ids = ['n1', 'n2', 'n3']
   const undo = await Promise.all(ids.map((id) => flip(cluster.data(id), 'new large', '.values')))
-  await Promise.allSettled(cluster.running.map(({ inside }) => inside?.machine?.verifyRows()))
+  await Promise.allSettled(cluster.running.map(({ internals: inside }) => inside?.machine?.verifyRows()))
   for (const id of ids)
     await eventually(() => expect(cluster.said(id, 'the state is corrupt')).toHaveLength(1))
   await undo[1]?.()

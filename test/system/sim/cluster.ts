@@ -181,7 +181,7 @@ export class Cluster implements Served {
    * does.
    */
   get ids(): readonly string[] {
-    const participating = this.running.filter(({ node }) => node?.inside !== undefined)
+    const participating = this.running.filter(({ node }) => node?.internals !== undefined)
     return (participating.length > 0 ? participating : this.machines).map(({ id }) => id)
   }
 
@@ -340,12 +340,12 @@ export class Cluster implements Served {
     await outsider.format()
     outsider.start()
     await this.world.sleep(2000)
-    return outsider.node?.inside !== undefined
+    return outsider.node?.internals !== undefined
   }
 
   /** The log time that the leader would assign to an entry now. */
   get time(): number | undefined {
-    return this.leader?.node?.inside?.replica.logTime()
+    return this.leader?.node?.internals?.replica.logTime()
   }
 
   /**

@@ -501,7 +501,7 @@ class Scenario {
   /** Checks that all replicas end up with the same replicated rows. */
   async #compareRows(): Promise<void> {
     const deadline = this.#world.now + recoveryMs
-    const applied = () => this.#members.map(({ node }) => node?.inside?.machine?.lastApplied ?? -1)
+    const applied = () => this.#members.map(({ node }) => node?.internals?.machine?.lastApplied ?? -1)
     let found: string | undefined
     for (let before: string | undefined; before !== applied().join(', '); ) {
       while (new Set(applied()).size > 1) {
@@ -543,7 +543,7 @@ class Scenario {
   }
 
   get #machines(): readonly StateMachine[] {
-    return this.#members.flatMap(({ node }) => node?.inside?.machine ?? [])
+    return this.#members.flatMap(({ node }) => node?.internals?.machine ?? [])
   }
 
   #judge(): void {

@@ -47,7 +47,7 @@ export class Durability {
   has(peer: string, index: number, term: number): boolean {
     if (this.#exempted.has(peer) || this.#losses.has(peer)) return true
     const machine = this.#observed.machineOf(peer)
-    const log = machine?.node?.inside?.replica.raft.log
+    const log = machine?.node?.internals?.replica.raft.log
     if (log !== undefined) return index <= log.savedIndex && log.term(index) === term
     // For a stopped node, only its last durable position is known. It also had all entries before that
     // position.

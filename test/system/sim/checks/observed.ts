@@ -6,7 +6,7 @@ import type { Replica } from '../../../../src/node/replica/replica.ts'
 import type { Entry } from '../../../../src/raft/types.ts'
 import type { Transcript } from '../../../../src/testing/simulator/transcript.ts'
 
-export type Inside = NonNullable<Node['inside']>
+export type Inside = NonNullable<Node['internals']>
 export type Core = Replica['raft']
 export type Position = { readonly index: number; readonly term: number }
 

@@ -53,7 +53,7 @@ export class Observer {
       committed: [],
       transcript,
       machineOf,
-      coreOf: (peer) => machineOf(peer)?.node?.inside?.replica.raft,
+      coreOf: (peer) => machineOf(peer)?.node?.internals?.replica.raft,
       must: (isTrue, invariant, facts) => this.#must(isTrue, invariant, facts),
     }
     this.#observed = observed
@@ -140,7 +140,7 @@ export class Observer {
    * node.
    */
   isInOtherCluster({ node }: Watched): boolean {
-    const clusterId = node?.inside?.wal.base.bootstrapRecord.clusterId
+    const clusterId = node?.internals?.wal.base.bootstrapRecord.clusterId
     this.#clusterId ??= clusterId
     return clusterId !== undefined && clusterId !== this.#clusterId
   }
@@ -184,7 +184,7 @@ export class Observer {
   checkAll(): void {
     if (this.#hasStoppedChecks) return
     for (const machine of this.#machines) {
-      const inside = machine.node?.inside
+      const inside = machine.node?.internals
       if (inside === undefined) continue
       if (this.isInOtherCluster(machine)) {
         // A second cluster is acceptable only if all initial members have lost their data, because then none

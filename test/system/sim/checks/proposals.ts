@@ -81,7 +81,7 @@ export class Proposals {
    * the response to another request.
    */
   asked(from: string, id: number): void {
-    const asking = this.#observed.machineOf(from)?.node?.inside?.replica
+    const asking = this.#observed.machineOf(from)?.node?.internals?.replica
     this.#observed.must(
       this.#numbers.asked(from, id, asking),
       'no read id is used again after a restart (rule 19)',

@@ -130,7 +130,7 @@ export function corruptValueFile(cluster: Cluster, random: Random, how: 'flip' |
  */
 export function garbleEntry(cluster: Cluster, random: Random): string | undefined {
   const machine = victim(cluster, random, 'wrong state')
-  const state = machine?.node?.inside?.machine
+  const state = machine?.node?.internals?.machine
   const { leader, world, dataFaults } = cluster
   if (machine === undefined || state === undefined || leader === undefined) return undefined
   const key = Buffer.from(`garbled at ${world.now}`)

@@ -195,7 +195,7 @@ export const garbling = { meant: 'right', garbled: 'wrong' } as const
 
 export function hasWrongState({ node }: Machine): boolean {
   return (
-    node?.inside?.machine?.catalog
+    node?.internals?.machine?.catalog
       .stores()
       .some(({ name, keys }) => name === garbling.garbled && keys > 0) === true
   )

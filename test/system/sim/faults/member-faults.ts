@@ -10,7 +10,7 @@ import { addressOf, type Cluster } from '../cluster.ts'
 function pickNewMember({ running, observer }: Cluster, random: Random): Machine | undefined {
   const known = new Set(observer.possibleConfigurations.flatMap(({ members }) => members))
   const fresh = running.filter(
-    ({ peer, node }) => !known.has(peer) && node?.inside === undefined && node !== undefined,
+    ({ peer, node }) => !known.has(peer) && node?.internals === undefined && node !== undefined,
   )
   return fresh.length === 0 ? undefined : random.pick(fresh)
 }
@@ -53,7 +53,7 @@ function change(
   way: ChangeOptions,
 ): string | undefined {
   const { world, leaving } = cluster
-  const asked = cluster.running.filter(({ node }) => node?.inside !== undefined)
+  const asked = cluster.running.filter(({ node }) => node?.internals !== undefined)
   if (asked.length === 0) return undefined
   const through = way.through !== undefined && asked.includes(way.through) ? way.through : random.pick(asked)
   if (through.node === undefined) return undefined

@@ -160,7 +160,7 @@ export async function creepingDelay(cluster: Cluster, random: Random): Promise<s
  */
 export async function restartDuringReadIndex(cluster: Cluster, random: Random): Promise<string | undefined> {
   const { leader, network, world, machines, electionMs } = cluster
-  const members = machines.filter((machine) => machine !== leader && machine.node?.inside !== undefined)
+  const members = machines.filter((machine) => machine !== leader && machine.node?.internals !== undefined)
   if (leader === undefined || members.length < 2) return undefined
   const follower = random.pick(members)
   const slow = electionMs * random.pick([1, 2, 3])
@@ -202,7 +202,7 @@ async function play(cluster: Cluster, random: Random, ms: number): Promise<void>
  */
 export async function crashInInstall(cluster: Cluster, random: Random): Promise<string | undefined> {
   const { world, machines, network } = cluster
-  const members = machines.filter((machine) => machine.node?.inside !== undefined)
+  const members = machines.filter((machine) => machine.node?.internals !== undefined)
   if (members.length < 3) return undefined
   const absent = random.pick(members)
   if (!cluster.stoppable.includes(absent)) return undefined

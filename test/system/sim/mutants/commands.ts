@@ -71,8 +71,8 @@ export const commands: readonly Mutant[] = [
   mutantOf(
     'takes a refusal by one who does not lead for the last word',
     'node/writes/pending-proposals.ts',
-    "    if (code !== 'no-leader') pending.after = after\n",
-    "    if (code === 'no-leader') return this.#refuse(pending, code)\n    pending.after = after\n",
+    "    if (code !== 'no-leader') pendingCommand.resendAfterIndex = after\n",
+    "    if (code === 'no-leader') return this.#refuse(pendingCommand, code)\n    pendingCommand.resendAfterIndex = after\n",
     withFaults(['transfer', 'slow disk', 'break connection'], {
       betweenFaultsMs: 30,
       delay: { min: 5, max: 15 },
@@ -82,9 +82,9 @@ export const commands: readonly Mutant[] = [
   mutantOf(
     'says of a command that left once that it has no effect',
     'node/writes/pending-proposals.ts',
-    `  return pending.attempts.length > 0
+    `  return pendingCommand.attempts.length > 0
     ? new TrivetError(`,
-    `  return pending.attempts.length > 1
+    `  return pendingCommand.attempts.length > 1
     ? new TrivetError(`,
   ),
   // ── scripts ────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -115,20 +115,20 @@ export const commands: readonly Mutant[] = [
     edits: [
       {
         file: 'node/writes/pending-proposals.ts',
-        find: '    if (pending.attempts.length === 0) {\n      this.#enqueue(pending)',
-        replace: '    if (pending.attempts.length >= 0) {\n      this.#enqueue(pending)',
+        find: '    if (pendingCommand.attempts.length === 0) {\n      this.#enqueue(pendingCommand)',
+        replace: '    if (pendingCommand.attempts.length >= 0) {\n      this.#enqueue(pendingCommand)',
       },
       {
         file: 'node/writes/logged-commands.ts',
-        find: 'if (origin === undefined || batch.commands.every(({ number }) => number > origin.highest)) return batch',
-        replace: 'if (batch.commands.length > 0) return batch',
+        find: 'commandsOfProcess === undefined ||\n      batch.commands.every(({ number }) => number > commandsOfProcess.highestNumber)',
+        replace: 'batch.commands.length > 0',
       },
     ],
   },
   mutantOf(
     'counts no log that has left the memory',
     'raft/log.ts',
-    'if (entry.index > this.#appliedIndex) this.#evictedSizes.push(size)',
+    'if (entry.index > this.#appliedIndex) this.#evictedSizes.push(entrySize)',
     'if (entry.index > this.#appliedIndex) this.#unappliedBytes -= size',
     withFaults([], { faultPhaseMs: 500, livenessTest: 'more writes than disks take' }),
   ),
@@ -185,9 +185,9 @@ export const commands: readonly Mutant[] = [
     edits: [
       {
         file: 'node/active-node.ts',
-        find: '    state.setLeaderClock(this.readExpiry)\n',
+        find: '    state.setLeaderClock(this.expiryBeforeReads)\n',
         replace:
-          '    state.setLeaderClock(this.readExpiry)\n    replica.machine?.tellTime(this.#options.clock.wall)\n',
+          '    state.setLeaderClock(this.expiryBeforeReads)\n    replica.machine?.tellTime(this.#options.clock.wall)\n',
       },
       {
         file: 'store/state-machine.ts',

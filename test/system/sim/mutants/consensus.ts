@@ -75,8 +75,8 @@ export const consensus: readonly Mutant[] = [
     edits: [
       {
         file: 'raft/leadership.ts',
-        find: 'Math.min(progress.matchIndex, this.#log.commitIndex)\n      progress.sentCommit',
-        replace: 'this.#log.commitIndex\n      progress.sentCommit',
+        find: 'Math.min(progress.matchIndex, this.#log.commitIndex)\n      progress.sentCommitIndex',
+        replace: 'this.#log.commitIndex\n      progress.sentCommitIndex',
       },
       {
         file: 'raft/follower.ts',
@@ -102,15 +102,15 @@ export const consensus: readonly Mutant[] = [
   mutantOf(
     'reads without a round',
     'raft/leadership.ts',
-    'else if (this.#hasCommittedInTerm) this.#readRounds.join(read, this.#log.commitIndex)',
+    'else if (this.#hasCommittedInTerm) this.#readRounds.addToNextRound(read, this.#log.commitIndex)',
     'else if (this.#hasCommittedInTerm) this.#options.answerRead(read, this.#log.commitIndex)',
     withFaults(['freeze in a round']),
   ),
   mutantOf(
     'reads before the first commit of the term',
     'raft/leadership.ts',
-    'else if (this.#hasCommittedInTerm) this.#readRounds.join(read, this.#log.commitIndex)',
-    'else if (this.#log.commitIndex > 0) this.#readRounds.join(read, this.#log.commitIndex)',
+    'else if (this.#hasCommittedInTerm) this.#readRounds.addToNextRound(read, this.#log.commitIndex)',
+    'else if (this.#log.commitIndex > 0) this.#readRounds.addToNextRound(read, this.#log.commitIndex)',
     withFaults(['crash', 'depose', 'heal links', 'slow disk'], {
       keys: ['a'],
       counters: [],
@@ -174,7 +174,11 @@ export const consensus: readonly Mutant[] = [
         find: "this.#send(message.from, { type: 'heartbeatAnswer', round: 0 })",
         replace: '',
       },
-      { file: 'raft/raft.ts', find: 'isInTerm: message.term === this.term', replace: 'isInTerm: true' },
+      {
+        file: 'raft/raft.ts',
+        find: 'isRequesterInLeaderTerm: message.term === this.term',
+        replace: 'isRequesterInLeaderTerm: true',
+      },
     ],
     focus: withFaults(['depose with a minority'], {
       ...busyReaders,
@@ -186,8 +190,8 @@ export const consensus: readonly Mutant[] = [
   mutantOf(
     'counts the request of a learner in the quorum of a read',
     'raft/leadership.ts',
-    'return count >= majority(',
-    'return count + (this.#voters.includes(from) ? 0 : 1) >= majority(',
+    'return confirmationCount >= majority(',
+    'return confirmationCount + (this.#voters.includes(from) ? 0 : 1) >= majority(',
     withFaults(['add read replica', 'depose with a minority'], {
       ...busyReaders,
       spares: 2,
@@ -197,15 +201,15 @@ export const consensus: readonly Mutant[] = [
   mutantOf(
     'counts the request and the answer of one voter as two',
     'raft/leadership.ts',
-    '(voter === from && isInTerm === true)) count++',
-    '(voter === from && isInTerm === true)) count += hasAnswered && voter === from ? 2 : 1',
+    'confirmationCount++',
+    'confirmationCount += hasAnswered && voter === from ? 2 : 1',
     withFaults(['depose with a minority'], { ...busyReaders, nodes: 5 }),
   ),
   mutantOf(
     'counts the age of its state from the end of a barrier',
     'node/reads/freshness.ts',
     'this.#lastCompletedRequest = request\n',
-    'this.#lastCompletedRequest = { ...request, at: this.#clock.monotonic(), wallAt: this.#clock.wall() }\n',
+    'this.#lastCompletedRequest = { ...request, sentAt: this.#clock.monotonic(), sentAtWallTime: this.#clock.wall() }\n',
     withFaults([], {
       ...busyReaders,
       timeoutsMs: [400],
@@ -217,8 +221,8 @@ export const consensus: readonly Mutant[] = [
   mutantOf(
     'serves reads for twice their maxStale',
     'node/reads/freshness.ts',
-    'request.wallAt) < maxMs',
-    'request.wallAt) < 2 * maxMs',
+    'request.sentAtWallTime) < maxMs',
+    'request.sentAtWallTime) < 2 * maxMs',
     withFaults(['isolate', 'heal links'], { ...busyReaders, maxStales: [20, 40] }),
   ),
 ]

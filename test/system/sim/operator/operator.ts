@@ -224,7 +224,7 @@ export class Operator {
     const machine = machines.find((one) => one.id === id)
     if (machine === undefined) return false
     if (lost.has(machine)) return true
-    return withoutQuorum.has(problem) && this.#shutOut.has(id) && machine.node?.inside === undefined
+    return withoutQuorum.has(problem) && this.#shutOut.has(id) && machine.node?.internals === undefined
   }
 
   /**

@@ -92,7 +92,7 @@ export async function keysAfterRecovery(
 }
 
 function placeOf(machine: Machine): RecoveryOptions {
-  const { data, drawClusterId, restored: _, ...dependencies } = machine.offlineDependencies()
-  if (drawClusterId === undefined) throw new Error('A simulated machine draws its own cluster ids.')
-  return { ...dependencies, directory: data, self: machine.peer, drawClusterId }
+  const { data, generateClusterId, restored: _, ...dependencies } = machine.offlineDependencies()
+  if (generateClusterId === undefined) throw new Error('A simulated machine draws its own cluster ids.')
+  return { ...dependencies, directory: data, self: machine.peer, generateClusterId }
 }

@@ -11,7 +11,7 @@ export function isReady({ node }: Machine): boolean {
 }
 
 function clusterIdOf({ node }: Machine): string | undefined {
-  return node?.inside?.wal.base.bootstrapRecord.clusterId
+  return node?.internals?.wal.base.bootstrapRecord.clusterId
 }
 
 /**
@@ -19,7 +19,7 @@ function clusterIdOf({ node }: Machine): string | undefined {
  * has no stores.
  */
 export function isRecovered({ node }: Machine): boolean {
-  return node?.inside?.wal.base.bootstrapRecord.stores.length === 0
+  return node?.internals?.wal.base.bootstrapRecord.stores.length === 0
 }
 
 /**
@@ -30,7 +30,7 @@ export function isRecovered({ node }: Machine): boolean {
 export function inService(cluster: Cluster): readonly Machine[] {
   const { observer, lost, twins, intendedMembers } = cluster
   const isOutsider = (machine: Machine): boolean =>
-    machine.node?.inside === undefined || (observer.isInOtherCluster(machine) && !isRecovered(machine))
+    machine.node?.internals === undefined || (observer.isInOtherCluster(machine) && !isRecovered(machine))
   const machines = cluster.machines.filter(
     (machine) => intendedMembers.includes(machine) || !isOutsider(machine),
   )
@@ -51,7 +51,7 @@ export function isLostAmidChange({ running, observer, dataFaults }: Cluster): bo
   if (observer.hasStoppedChecks || dataFaults.isMinority) return false
   const committed = new Set(observer.committedConfiguration.members)
   return running.some(({ node }) => {
-    const members = node?.inside?.replica.raft.log.configuration.configuration.members
+    const members = node?.internals?.replica.raft.log.configuration.configuration.members
     return (
       members !== undefined &&
       committed.symmetricDifference(new Set(members.map(({ peer }) => peer))).size > 0
@@ -64,7 +64,7 @@ export function servingMembers(cluster: Cluster): readonly Member[] {
   const leader = inService(cluster).find(
     (machine) => machine.node?.status?.role === 'leader' && isReady(machine),
   )
-  return leader?.node?.inside?.replica.raft.log.configuration.configuration.members ?? []
+  return leader?.node?.internals?.replica.raft.log.configuration.configuration.members ?? []
 }
 
 /**

@@ -79,7 +79,7 @@ export class Steps {
     if (machine.isRunning) {
       // A node without data can find its cluster only through its configuration file, so it is restarted if
       // that file is outdated.
-      const isLonely = machine.node !== undefined && machine.node.inside === undefined
+      const isLonely = machine.node !== undefined && machine.node.internals === undefined
       if (!isLonely || this.#listsIntendedMembers(machine)) return 'nothing to do'
       await this.#commands.stop(machine)
     }

@@ -83,7 +83,7 @@ export class LeaseClients {
       const found = (await node.state.getAll(store, keys)).filter((item) => item !== undefined).length
       // The state machine is fetched after the read, because the state may have been reopened while the read
       // waited.
-      const { machine } = node.inside ?? {}
+      const { machine } = node.internals ?? {}
       const allowed =
         expires === 'ended' ? [0] : machine !== undefined && machine.time < expires ? [2] : [0, 2]
       if (!allowed.includes(found))

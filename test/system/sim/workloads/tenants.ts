@@ -45,7 +45,7 @@ export class TenantClients {
     const random = this.#random
     let id = ''
     const state: CommandTarget['state'] = () => {
-      const { state, inside, time } = cluster.node(id)
+      const { state, internals: inside, time } = cluster.node(id)
       return {
         time: inside?.machine?.time ?? time,
         catalog: state,
