@@ -65,7 +65,7 @@ export class CollectionSchedule {
   #liveBufferBytes = Number.POSITIVE_INFINITY
   /** The thread's smallest size in the current period, and in the previous period. */
   #baselineSize = { since: 0, now: Number.POSITIVE_INFINITY, previousPeriod: Number.POSITIVE_INFINITY }
-  /** The start and end times of the last full collection. `ended` is infinite while it runs. */
+  /** The start and end times of the last full collection. `endedAt` is infinite while it runs. */
   #lastFullCollection = { startedAt: 0, endedAt: 0 }
   #retryMs = fullCollectionRetry.firstMs
   /** The largest size of the heap since the thread last returned free pages to the system. */
@@ -80,8 +80,8 @@ export class CollectionSchedule {
   }
 
   /**
-   * Returns the kind of collection that is due, if any. Call it at short intervals, and call `onFullCollectionDone`
-   * after a full collection.
+   * Returns the kind of collection that is due, if any. Call it at short intervals, and call
+   * `onFullCollectionDone` after a full collection.
    */
   dueCollection(now: number, { heap, buffers }: ThreadSize): 'young' | 'full' | 'shrink' | undefined {
     this.#recordSize(now, heap + buffers)

@@ -69,7 +69,7 @@ export class Bootstrap {
   }
 
   /**
-   * Resolves when this node may start Raft, or with undefined if `stopped` returned true first. In the
+   * Resolves when this node may start Raft, or with undefined if `isStopped` returned true first. In the
    * result, `isNewCluster` is true if the cluster is so new that it cannot have had a leader.
    */
   async bootstrapOrJoin(isStopped: () => boolean): Promise<{ readonly isNewCluster: boolean } | undefined> {

@@ -124,7 +124,7 @@ export class OwnDiagnosis {
     const { settings, clock } = this.#options
     if (settings.nodes.some((node) => node.peer === peer)) {
       this.#contacts.set(peer, {
-        contactKind: contactKind,
+        contactKind,
         expiresAt: clock.monotonic() + rememberContactMs[contactKind],
       })
     }

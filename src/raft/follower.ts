@@ -22,8 +22,8 @@ type FollowerParts = {
   readonly stateFeed: StateFeed
   readonly termAndVote: Pick<TermAndVote, 'term' | 'rebuilding'>
   /**
-   * `send` queues a message that may be sent at once. `sendAfterSave` queues an acknowledgement, which is sent only
-   * after the acknowledged entries are on disk (see `Outbox`).
+   * `send` queues a message that may be sent at once. `sendAfterSave` queues an acknowledgement, which is
+   * sent only after the acknowledged entries are on disk (see `Outbox`).
    */
   readonly send: (to: MemberId, body: MessageBody) => void
   readonly sendAfterSave: (to: MemberId, body: MessageBody) => void

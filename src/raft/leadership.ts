@@ -185,8 +185,8 @@ export class Leadership {
   }
 
   /**
-   * Advances time by `count` ticks. Sends heartbeats when they are due, and abandons a leadership transfer
-   * that takes too long. Returns false if it has just abandoned a transfer.
+   * Advances time by `tickCount` ticks. Sends heartbeats when they are due, and abandons a leadership
+   * transfer that takes too long. Returns false if it has just abandoned a transfer.
    */
   tick(now: number, tickCount: number): boolean {
     this.#ticksSinceHeartbeat += tickCount

@@ -195,8 +195,8 @@ export class Raft {
   }
 
   /**
-   * Advances time by `count` ticks. `count` may exceed 1 only if all ticks but the last were quiet (see
-   * `skippableTicks`).
+   * Advances time by `tickCount` ticks. `tickCount` may exceed 1 only if all ticks but the last were quiet
+   * (see `skippableTicks`).
    */
   tick(tickCount = 1): void {
     assert(tickCount === 1 || tickCount <= this.skippableTicks + 1, 'only quiet ticks are passed together')
@@ -271,10 +271,10 @@ export class Raft {
   }
 
   /**
-   * Appends commands to the leader's log. `awaiting` lists the members whose clients wait for these commands,
-   * by default all members. The leader tells those members at once when the entry is committed. The other
-   * members learn of the commit with the next message or at the next tick, or at once if the cluster was
-   * idle.
+   * Appends commands to the leader's log. `awaitingMembers` lists the members whose clients wait for these
+   * commands, by default all members. The leader tells those members at once when the entry is committed. The
+   * other members learn of the commit with the next message or at the next tick, or at once if the cluster
+   * was idle.
    */
   propose(data: Uint8Array, awaitingMembers?: readonly MemberId[]): ProposalResult {
     if (this.#leadership === undefined) return { type: 'refused', reason: 'not-leader' }

@@ -240,8 +240,8 @@ export type Action =
   | { readonly type: 'snapshot'; readonly index: number }
   /**
    * Replace the state machine's content with the snapshot, and make the log begin after the snapshot. Both
-   * changes must be durable. No save and no apply runs meanwhile. If `keepsLaterEntries` is true, the log keeps its
-   * entries after `base`. Otherwise the log becomes empty.
+   * changes must be durable. No save and no apply runs meanwhile. If `keepsLaterEntries` is true, the log
+   * keeps its entries after `base`. Otherwise the log becomes empty.
    */
   | { readonly type: 'install'; readonly base: Snapshot; readonly keepsLaterEntries: boolean }
   /**

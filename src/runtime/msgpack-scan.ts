@@ -29,7 +29,8 @@ export type ScanRules = {
 /** The result of a successful scan. */
 export type ScanResult = {
   /**
-   * The number of values in the input, not counting those inside the fields that `ScanRules.selectedFields` selects.
+   * The number of values in the input, not counting those inside the fields that `ScanRules.selectedFields`
+   * selects.
    */
   readonly values: number
   /**

@@ -366,8 +366,8 @@ export class AdmissionQueue {
     const { clock, prefetch } = this.#options
     const { lane, waiter } = queuedCommand
     const admittedAt = clock.monotonic()
-    // Count at least one unit of work. A lane without waiting commands and without admitted work counts as idle,
-    // and would be removed while this command is still in the log.
+    // Count at least one unit of work. A lane without waiting commands and without admitted work counts as
+    // idle, and would be removed while this command is still in the log.
     const work = Math.max(1, cost.work)
     // Small commands within `guaranteedWorkPerLane` do not count against the limit that all teams share.
     // Otherwise many teams with small commands could starve a larger command.

@@ -73,8 +73,8 @@ export type BootstrapOptions = {
   readonly version: number
   readonly bootstrapState: () => BootstrapState
   /**
-   * Returns the data that the node `joining` needs to join this node's cluster; undefined while this node has
-   * not started Raft.
+   * Returns the data that the node `joiningPeer` needs to join this node's cluster; undefined while this node
+   * has not started Raft.
    */
   readonly membership: (joiningPeer: MemberId) => Membership | undefined
   /** Error messages that prevent this node from bootstrapping a cluster. */
@@ -206,7 +206,7 @@ class PeerProbe {
 }
 
 /**
- * Polls the peers until this node has bootstrapped or joined a cluster, or until `stopped` returns true.
+ * Polls the peers until this node has bootstrapped or joined a cluster, or until `isStopped` returns true.
  * Rejects if the disk fails, or if this node is the initiator and its configuration file has errors.
  */
 export async function runBootstrap(options: BootstrapOptions, isStopped: () => boolean): Promise<void> {

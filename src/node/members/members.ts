@@ -68,7 +68,7 @@ export class Members {
   #rollbackDetector: RollbackDetector | undefined
   /**
    * Set if this node has lost its disk and bootstrapped a second cluster, while the first cluster still lists
-   * it as a member. The node must not serve until the time `until`.
+   * it as a member. The node must not serve until the time `expiresAt`.
    */
   #claimByEarlierCluster: { readonly claim: Exclusion; readonly expiresAt: number } | undefined
   /** The node refuses requests until this time, because it is about to be removed. */
@@ -79,8 +79,8 @@ export class Members {
   /** The index of the last committed configuration, as of the last tick. */
   #configurationIndexAtLastTick = 0
   /**
-   * Whether this node was searching for its cluster (`#isSearchingForCluster`) when it last updated the transport's
-   * list of peers.
+   * Whether this node was searching for its cluster (`#isSearchingForCluster`) when it last updated the
+   * transport's list of peers.
    */
   #wasSearchingForCluster = false
 
@@ -113,7 +113,10 @@ export class Members {
     return this.#controller?.needsEveryTick === true
   }
 
-  /** Call this at every tick of the replica while `needsEveryTick` is true, and otherwise a few times a second. */
+  /**
+   * Call this at every tick of the replica while `needsEveryTick` is true, and otherwise a few times a
+   * second.
+   */
   tick(): void {
     this.#controller?.tick()
     this.#duplicateDetector?.tick()
@@ -153,7 +156,8 @@ export class Members {
   }
 
   /**
-   * Returns the data that the node `joining` needs to join; undefined while this node has not started Raft.
+   * Returns the data that the node `joiningPeer` needs to join; undefined while this node has not started
+   * Raft.
    */
   membership(joiningPeer: MemberId): Membership | undefined {
     const bootstrapState = this.#deps.bootstrapState()

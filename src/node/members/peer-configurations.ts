@@ -24,8 +24,8 @@ export class PeerConfigurations {
   }
 
   /**
-   * Records the configuration index in a peer's status. Returns true if it is below this node's index `own`,
-   * so that this node should send the peer its members.
+   * Records the configuration index in a peer's status. Returns true if it is below this node's index
+   * `ownIndex`, so that this node should send the peer its members.
    */
   recordIndex(index: number, ownIndex: number): boolean {
     this.#highestIndex = Math.max(this.#highestIndex, index)
@@ -54,8 +54,8 @@ export class PeerConfigurations {
   }
 
   /**
-   * Forgets announced configurations that are no newer than `own`, this node's configuration. Also forgets
-   * all data from peers that are not in `allowed`.
+   * Forgets announced configurations that are no newer than `ownConfiguration`, this node's configuration.
+   * Also forgets all data from peers that are not in `allowedPeers`.
    */
   retain(ownConfiguration: MembersAtIndex, allowedPeers: ReadonlySet<MemberId>): void {
     for (const [peer, { index }] of this.#announcements) {
@@ -64,7 +64,10 @@ export class PeerConfigurations {
     for (const peer of this.#refusingPeers) if (!allowedPeers.has(peer)) this.#refusingPeers.delete(peer)
   }
 
-  /** Returns the newest known members: `own` from this node's log, or those that a peer has announced. */
+  /**
+   * Returns the newest known members: `ownConfiguration` from this node's log, or those that a peer has
+   * announced.
+   */
   newest(ownConfiguration: MembersAtIndex): MembersAtIndex {
     let newestConfiguration = ownConfiguration
     for (const announcement of this.#announcements.values())

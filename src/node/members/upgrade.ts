@@ -31,7 +31,10 @@ export type UpgradeFacts = {
 
 type UpgradeSettings = Pick<NodeSettings, 'holdUpgrade' | 'newKeys'>
 
-/** The command version that a node announces. `versionInUse` is undefined while the node belongs to no cluster. */
+/**
+ * The command version that a node announces. `versionInUse` is undefined while the node belongs to no
+ * cluster.
+ */
 export function announcedVersion({ holdUpgrade }: UpgradeSettings, versionInUse?: number): number {
   return holdUpgrade === true
     ? Math.min(versionInUse ?? previousCommandVersion, commandVersion)
@@ -59,7 +62,7 @@ export function describeUpgrade(facts: UpgradeFacts): UpgradeDescription {
     return {
       ...member,
       status,
-      recordedVersion: recordedVersion,
+      recordedVersion,
       commandVersion: status?.commandVersion ?? recordedVersion,
     }
   })

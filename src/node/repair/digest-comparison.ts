@@ -56,8 +56,8 @@ export class DigestComparison {
 
   /**
    * Compares the digests at the highest log index that this node and another voter have both reported.
-   * `copies` are the members whose data came as a snapshot. They count towards no majority, because they
-   * would only repeat the sender's error.
+   * `membersWithCopiedState` are the members whose data came as a snapshot. They count towards no majority,
+   * because they would only repeat the sender's error.
    */
   compare(
     voters: readonly MemberId[],

@@ -70,8 +70,8 @@ export type RewrittenBackupHeader = {
 
 /**
  * Validates and rewrites a backup's header. `time` is the cluster time in milliseconds since the epoch. With
- * `sendsTokensSeparately`, the tokens move from the header to `takeTokens`. Throws `invalid-request` if no cluster can
- * have written the header, and `request-too-large` for too many grants.
+ * `sendsTokensSeparately`, the tokens move from the header to `takeTokens`. Throws `invalid-request` if no
+ * cluster can have written the header, and `request-too-large` for too many grants.
  */
 export function* prepareHeader(
   originalHeader: Uint8Array,

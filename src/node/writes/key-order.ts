@@ -43,7 +43,7 @@ export class KeyOrder {
    */
   #groupByCommandNumber: Map<number, ReorderableCommands> | undefined
 
-  /** `unanswered` returns the call's commands that have no result yet, in order. */
+  /** `unansweredCommands` returns the call's commands that have no result yet, in order. */
   constructor(unansweredCommands: () => Iterable<NumberedCommand>) {
     this.#unansweredCommands = unansweredCommands
   }

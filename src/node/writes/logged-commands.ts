@@ -11,8 +11,8 @@ import { countWhile } from '../../store/rows/record-range.ts'
 type CommandNumberRange = { readonly index: number; readonly first: number; last: number }
 
 /**
- * The logged commands that one process of a node has sent. `highest` is the highest command number among
- * them.
+ * The logged commands that one process of a node has sent. `highestNumber` is the highest command number
+ * among them.
  */
 type LoggedCommandsOfProcess = { numberRanges: CommandNumberRange[]; highestNumber: number }
 

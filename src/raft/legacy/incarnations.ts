@@ -35,12 +35,12 @@ export function nextIncarnation(previous: number, now: number): number {
 
 /**
  * Returns a new incarnation for a node that has lost its log or was restored from a copy. It is above all
- * incarnations that the node has used before. `known` is the highest incarnation that can still be read from
- * disk.
+ * incarnations that the node has used before. `highestStoredIncarnation` is the highest incarnation that can
+ * still be read from disk.
  *
- * The result derives from the clock, because a copy that is restored twice has the same `known` both times.
- * With a repeated incarnation the cluster would mistake new commands for retries, and acknowledge them
- * without applying them.
+ * The result derives from the clock, because a copy that is restored twice has the same
+ * `highestStoredIncarnation` both times. With a repeated incarnation the cluster would mistake new commands
+ * for retries, and acknowledge them without applying them.
  */
 export function incarnationAfterLogLoss(highestStoredIncarnation: number, now: number): number {
   const highestKnown = Math.max(highestStoredIncarnation, Math.floor(now / 1000))
@@ -66,8 +66,8 @@ export function isEarlierIncarnation(
 }
 
 /**
- * Whether the leader has demoted the member to a learner since the member lost its log. `lostAtIncarnation` is the
- * process start at which the loss was noticed.
+ * Whether the leader has demoted the member to a learner since the member lost its log. `lostAtIncarnation`
+ * is the process start at which the loss was noticed.
  */
 export function isDemotedSince(member: Member, lostAtIncarnation: number): boolean {
   return member.log === undefined && member.since >= lostAtIncarnation
@@ -75,8 +75,8 @@ export function isDemotedSince(member: Member, lostAtIncarnation: number): boole
 
 /**
  * Whether a replica that has lost its log may respond to a leader. The replica could contradict its earlier
- * acknowledgements, so it stays silent until the leader has discarded them. `lostAtIncarnation` is the process start at
- * which the log was lost, and `since` is the first process start that the leader counts.
+ * acknowledgements, so it stays silent until the leader has discarded them. `lostAtIncarnation` is the
+ * process start at which the log was lost, and `since` is the first process start that the leader counts.
  */
 export function mayAnswerAfterLogLoss(lostAtIncarnation: number | undefined, since: number): boolean {
   return lostAtIncarnation === undefined || since >= lostAtIncarnation
