@@ -77,14 +77,14 @@ export class ActiveNode {
     this.#options = options
     this.replica = this.#createReplica()
     this.#lastIndexAtStart = this.replica.status.lastIndex
-    const { router, state, hub, space } = options
+    const { router, state, watchHub, spaceMonitor } = options
     const parts = { ...options, replica: this.replica }
     this.supervisor = new StateSupervisor({
       ...parts,
       keysRead: () => parts.load.keysRead,
       onState: (machine) => {
         state.setMachine(machine)
-        hub.setState(machine)
+        watchHub.setState(machine)
         // Tell the other members at once that this node has a state again. An operator may change the
         // membership as soon as this node is ready, and the leader must then know that the node is healthy.
         router.sendStatus()
@@ -96,14 +96,14 @@ export class ActiveNode {
     this.#leaderTasks = [
       this.#expiryProposer,
       new DeletedRowCollector(parts),
-      new HistoryTrimmer({ ...parts, areDisksFull: () => space.storageFullError(true) !== undefined }),
-      new HistoryBudget({ ...parts, freeBytes: () => space.quorumFreeBytes }),
+      new HistoryTrimmer({ ...parts, areDisksFull: () => spaceMonitor.storageFullError(true) !== undefined }),
+      new HistoryBudget({ ...parts, freeBytes: () => spaceMonitor.quorumFreeBytes }),
     ]
   }
 
   start(): void {
     const { replica, supervisor } = this
-    const { members, load, router, state, hub, space, logger } = this.#options
+    const { members, load, router, state, watchHub, spaceMonitor, logger } = this.#options
     members.attachReplica(
       replica,
       new OutdatedLogDetector({
@@ -120,11 +120,11 @@ export class ActiveNode {
       router.sendStatusIfDue()
     })
     this.#addPeriodicTask(maintenanceIntervalMs, () => supervisor.tick())
-    this.#addPeriodicTask(maintenanceIntervalMs, () => replica.machine?.maintain(space))
+    this.#addPeriodicTask(maintenanceIntervalMs, () => replica.machine?.maintain(spaceMonitor))
     state.setLeaderClock(this.expiryBeforeReads)
     for (const task of this.#leaderTasks) this.#addPeriodicTask(leaderTaskIntervalMs, () => void task.tick())
     this.#addPeriodicTask(watchTickIntervalMs, () =>
-      hub.tick({
+      watchHub.tick({
         hasLeader: replica.raft.leader !== undefined,
         isClosed: members.isClosed,
       }),
@@ -186,7 +186,7 @@ export class ActiveNode {
   }
 
   #createReplica(): Replica {
-    const { settings, transport, clock, storage, members, view, space } = this.#options
+    const { settings, transport, clock, storage, members, clusterView, spaceMonitor } = this.#options
     const { wal, hardState } = this.#openLog
     this.#logRepairs()
     return new Replica({
@@ -209,19 +209,19 @@ export class ActiveNode {
       heartbeatMs: settings.heartbeatMs,
       send: (to, message) => transport.send(to, message),
       broadcastRequest: (request) => this.#broadcastRequest(request),
-      clusterTime: (min) => view.nextEntryTime(members.currentMembers, min),
+      clusterTime: (min) => clusterView.nextEntryTime(members.currentMembers, min),
       onStatus: (status) => {
         this.#options.onStatus(status)
         void this.#expiryProposer.tick()
       },
       onConfiguration: () => {
-        view.forgetNonMembers(members.currentMembers)
+        clusterView.forgetNonMembers(members.currentMembers)
         members.configurationChanged()
         this.#options.onConfiguration()
         void this.#expiryProposer.tick()
       },
       rebuilding: storage.rebuilding && (storage.rebuilding.incarnation ?? identifiedByLogId),
-      isFull: () => space.storageFullError(true) !== undefined,
+      isFull: () => spaceMonitor.storageFullError(true) !== undefined,
       onSnapshotNeeded: (index) => this.supervisor.fetchSnapshot(index),
       install: (base) => this.supervisor.install(base),
       onNewLogAdmitted: () => void this.#onLogAdmitted(),

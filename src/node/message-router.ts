@@ -54,9 +54,9 @@ export class MessageRouter {
 
   constructor(deps: MessageRouterDependencies) {
     this.#deps = deps
-    const { view, members, getActiveNode, clock, logger } = deps
+    const { clusterView, members, getActiveNode, clock, logger } = deps
     const readClockOffsets = () => {
-      const { clock, time } = view.clockOffsets(members.currentMembers)
+      const { clock, time } = clusterView.clockOffsets(members.currentMembers)
       // Only the leader reports an offset of the cluster time, because only the leader writes that time into
       // log entries.
       return { clock, time: getActiveNode()?.replica.raft.role === 'leader' ? time : undefined }
@@ -112,7 +112,8 @@ export class MessageRouter {
 
   /** The status message of this node; undefined until it has bootstrapped or joined a cluster. */
   get status(): StatusMessage | undefined {
-    const { own, storage, members, view, space, getActiveNode, livenessFailures, clock, load } = this.#deps
+    const { own, storage, members, clusterView, spaceMonitor, getActiveNode, livenessFailures, clock, load } =
+      this.#deps
     const activeNode = getActiveNode()
     if (activeNode === undefined) return undefined
     const { replica, supervisor, diskMonitor } = activeNode
@@ -124,7 +125,7 @@ export class MessageRouter {
     const rebuilding = storage.rebuilding && (storage.rebuilding.incarnation ?? identifiedByLogId)
     const machine = storage.opened?.machine
     const digest = machine?.periodicDigest
-    const time = view.clusterTime
+    const time = clusterView.clusterTime
     const leader = this.#deps.leader()
     const { redis } = this.#deps.settings
     const isSoleVoter = replica.raft.log.voters.every((voter) => voter === own.peer)
@@ -144,11 +145,11 @@ export class MessageRouter {
       commitIndex,
       lastApplied: machine?.lastApplied ?? 0,
       clock: clock.wall(),
-      freeBytes: space.freeBytes,
+      freeBytes: spaceMonitor.freeBytes,
       alarms: [
         ...livenessFailures(),
         ...diskMonitor.alarms,
-        ...space.alarms,
+        ...spaceMonitor.alarms,
         ...supervisor.alarms,
         ...this.#clockMonitor.alarms,
       ],
@@ -201,7 +202,7 @@ export class MessageRouter {
    */
   sendStatusIfDue(): void {
     this.#clockMonitor.tick()
-    this.#deps.view.compareClocks(this.#deps.members.currentMembers)
+    this.#deps.clusterView.compareClocks(this.#deps.members.currentMembers)
     const { status } = this
     if (status === undefined) return
     const { clock, time, freeBytes, ...stableFields } = status
@@ -249,7 +250,7 @@ export class MessageRouter {
   }
 
   #handleMessage(from: MemberId, message: PeerMessage, hello: Hello): void {
-    const { members, view, getActiveNode, logger } = this.#deps
+    const { members, clusterView, getActiveNode, logger } = this.#deps
     const activeNode = getActiveNode()
     if (activeNode === undefined) return
     const { replica, supervisor, diskMonitor } = activeNode
@@ -273,7 +274,7 @@ export class MessageRouter {
         replica.onForwardRefused({ from, ...message })
         return
       case 'status':
-        view.onStatus(from, message, replica.status)
+        clusterView.onStatus(from, message, replica.status)
         members.onStatus(from, message, hello.incarnation)
         supervisor.onStatus(from, message)
         diskMonitor.onStatus(from, message)

@@ -50,7 +50,7 @@ export function gatherMetrics(
   electionCounter: ElectionCounter,
   time: number,
 ): NodeMetrics {
-  const { transport, storage, view, space, hub, name } = parts
+  const { transport, storage, clusterView, spaceMonitor, watchHub, name } = parts
   const members = parts.members.currentMembers
   const { replica, supervisor, diskMonitor } = activeNode ?? {}
   const { outboxes, ...counters } = transport.counters()
@@ -77,12 +77,12 @@ export function gatherMetrics(
     },
     queues: [
       ...(replica?.queues ?? []),
-      ...hub.queues,
+      ...watchHub.queues,
       ...outboxes.map((outbox) => outboxLevel(outbox, name)),
     ],
-    freeBytes: space.freeBytes,
+    freeBytes: spaceMonitor.freeBytes,
     isDiskSlow: diskMonitor?.report.isSick ?? false,
-    clocks: view.clockOffsets(members),
+    clocks: clusterView.clockOffsets(members),
   }
 }
 

@@ -175,10 +175,10 @@ export class OwnDiagnosis {
   }
 
   #memberFacts(member: Member): MemberFacts {
-    const { self, view, ownStatus } = this.#options
+    const { self, clusterView, ownStatus } = this.#options
     const { peer, id } = member
     const status = peer === self ? ownStatus() : this.#options.status(peer)
-    const data = peer === self ? resolve(this.#options.data) : view.dataDirectory(peer)
+    const data = peer === self ? resolve(this.#options.data) : clusterView.dataDirectory(peer)
     return {
       ...member,
       data: data ?? this.#host.directories?.[id],

@@ -17,8 +17,8 @@ export type NodeParts = Omit<NodeDependencies, 'onFatal'> &
     readonly settings: NodeSettings
     readonly storage: Storage
     readonly members: Members
-    readonly view: ClusterView
-    readonly space: SpaceMonitor
+    readonly clusterView: ClusterView
+    readonly spaceMonitor: SpaceMonitor
     readonly load: LoadMeter
-    readonly hub: WatchHub
+    readonly watchHub: WatchHub
   }

@@ -17,7 +17,7 @@ type DeletedRowCollectorOptions = LeaderTaskOptions<CommandResult> & {
       | { readonly garbage: Pick<StateMachine['garbage'], 'tombstones' | 'dropped' | 'awaitBacklogCapacity'> }
       | undefined
   }
-  readonly view: Pick<ClusterView, 'maxLag'>
+  readonly clusterView: Pick<ClusterView, 'maxLag'>
 }
 
 /** About how long it takes to apply one command that removes deleted rows, in milliseconds. */
@@ -81,7 +81,7 @@ export class DeletedRowCollector extends LeaderTask<DeletedRowCollectorOptions> 
    * its clients would have to wait for all of them.
    */
   async #throttle({ timing }: CommandResult, maxPendingSteps: number): Promise<void> {
-    const { clock, view } = this.options
-    if (view.maxLag > maxPendingSteps + 1) await clock.sleep(Math.min(2 * timing.apply, maxThrottleMs))
+    const { clock, clusterView } = this.options
+    if (clusterView.maxLag > maxPendingSteps + 1) await clock.sleep(Math.min(2 * timing.apply, maxThrottleMs))
   }
 }

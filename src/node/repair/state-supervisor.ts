@@ -32,8 +32,8 @@ type StateSupervisorOptions = NodeContext & {
   readonly storage: Storage
   readonly replica: Replica
   readonly members: Members
-  readonly view: ClusterView
-  readonly space: SpaceMonitor
+  readonly clusterView: ClusterView
+  readonly spaceMonitor: SpaceMonitor
   /** Called with the state that may be served, or with undefined while the state is lost or being checked. */
   readonly onState: (machine: StateMachine | undefined) => void
   readonly environment: Pick<ReplicaEnvironment, 'random' | 'eventLoopBusyMs'>
@@ -290,26 +290,26 @@ export class StateSupervisor {
   }
 
   #compactLog(): void {
-    const { storage, members, view, space, keepBytes } = this.#options
+    const { storage, members, clusterView, spaceMonitor, keepBytes } = this.#options
     const logAndState = storage.opened
     assert(logAndState !== undefined, 'the log is compacted only while the state is open')
     const { wal, machine } = logAndState
     const lowestSnapshotIndex = this.#sender.lowestIndex
     // Normally the node keeps log entries until every member has them. When disk space is low, it ignores the
     // read replicas, because a slow read replica must not fill the voters' disks.
-    const ignoredMembers = space.isLow ? members.currentMembers.filter(({ readOnly }) => readOnly) : []
+    const ignoredMembers = spaceMonitor.isLow ? members.currentMembers.filter(({ readOnly }) => readOnly) : []
     const compactionIndex = compactUpTo({
       baseIndex: wal.base.index,
       // Compact only entries that are durable in LevelDB, and that the Raft core knows to be applied. An
       // entry can become durable shortly before the core learns of it.
       durableIndex: Math.min(machine.durableIndex, this.#options.replica.raft.log.appliedIndex),
       indexesNeededByMembers: [
-        ...view.lastApplied(ignoredMembers),
+        ...clusterView.lastApplied(ignoredMembers),
         ...(lowestSnapshotIndex === undefined ? [] : [lowestSnapshotIndex]),
       ],
       bytesAfter: (after) => wal.fileBytesAfter(after),
       // When space is low, keep no margin beyond the entries that the members still need.
-      keepBytes: space.isLow ? 0 : keepBytes,
+      keepBytes: spaceMonitor.isLow ? 0 : keepBytes,
     })
     const term = this.#options.replica.raft.log.term(compactionIndex)
     if (compactionIndex > wal.base.index && term !== undefined) wal.compact({ index: compactionIndex, term })

@@ -21,7 +21,7 @@ function sleep(ms: number): Promise<void> {
  */
 class Leader {
   readonly raft = { role: 'leader' }
-  readonly view = { maxLag: 0 }
+  readonly clusterView = { maxLag: 0 }
   readonly proposed: Command['type'][] = []
   dropped: number[] = []
   mostInLog = 0
@@ -69,7 +69,7 @@ class Leader {
     const clock = { ...realClock, monotonic: () => performance.now(), sleep }
     await new DeletedRowCollector({
       replica: this,
-      view: this.view,
+      clusterView: this.clusterView,
       clock,
       logger: pino({ level: 'silent' }),
     }).tick()
@@ -119,7 +119,7 @@ it.each([
   (maxLag, tookMs) =>
     inVirtualTime(async () => {
       const leader = new Leader({ steps: 10, commitMs: 1 })
-      leader.view.maxLag = maxLag
+      leader.clusterView.maxLag = maxLag
       expect(await leader.collect()).toBeCloseTo(tookMs, -1)
     })(),
 )
@@ -128,7 +128,7 @@ it(
   "does not slow the garbage collection of deleted rows if a member lags only by the collection's own commands",
   inVirtualTime(async () => {
     const leader = new Leader({ steps: 100, commitMs: 100 })
-    leader.view.maxLag = 12
+    leader.clusterView.maxLag = 12
     expect(await leader.collect()).toBeLessThan(100 * applyMs + 400)
   }),
 )
