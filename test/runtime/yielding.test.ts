@@ -1,4 +1,4 @@
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { realClock } from '../../src/runtime/clock.ts'
 import {
   forEachYielding,
@@ -82,6 +82,23 @@ describe('forEachYielding', () => {
   it('never yields to the event loop for a short list, and always for a long list', async () => {
     expect(await yields(itemsPerStep)).toBe(false)
     expect(await yields(itemsPerStep + 1)).toBe(true)
+  })
+
+  it('yields within a long list as soon as a group of items has used up the time slice', async () => {
+    let now = 0
+    const monotonic = vi.spyOn(performance, 'now').mockImplementation(() => now)
+    onTestFinished(() => monotonic.mockRestore())
+    let visitedBeforeTurn = 0
+    let hadTurn = false
+    setImmediate(() => {
+      hadTurn = true
+    })
+    const visit = (): void => {
+      now += 3 / itemsPerStep
+      if (!hadTurn) visitedBeforeTurn += 1
+    }
+    await forEachYielding(range(5 * itemsPerStep), visit, {})
+    expect(visitedBeforeTurn).toBe(2 * itemsPerStep)
   })
 
   it('rejects if the list is long and the signal is aborted', async () => {

@@ -303,6 +303,15 @@ describe('a learner', () => {
     await controlled.advanceTime(60)
     expect(controlled.members[3]?.voter).toBe(true)
   })
+
+  it('needs every tick while it measures the progress of a learner, but not after it has lost the leadership', async () => {
+    const controlled = new TestController(four)
+    await controlled.advanceTime(10)
+    expect(controlled.controller.isAwaited).toBe(true)
+    controlled.raft.role = 'follower'
+    await controlled.advanceTime(10)
+    expect(controlled.controller.isAwaited).toBe(false)
+  })
 })
 
 describe('the check whether a learner has caught up', () => {

@@ -307,6 +307,27 @@ describe('a node whose files are intact', () => {
   )
 
   it(
+    'scrubs its rows once within minutes of a start, if the scrub is overdue (rule 9)',
+    inVirtualTime(async () => {
+      let scrubCount = 0
+      await using cluster = await SimulatedCluster.start({
+        seed: 45,
+        nodes: 1,
+        bootstrapRecord: { heartbeatMs: 200, electionMs: 1000 },
+        parts: { checkFiles: async () => ({ type: 'intact', bytes: 1 }) },
+        onLog: (_, message) => {
+          if (message.startsWith('scrub:')) scrubCount += 1
+        },
+      })
+      await cluster.stop('n1')
+      cluster.machine('n1').clockOffsetMs = 2 * 86_400_000
+      await cluster.startAll()
+      await delay(6 * 60_000)
+      expect(scrubCount).toBe(1)
+    }),
+  )
+
+  it(
     'verifies every database row at startup if the check of the LevelDB files is inconclusive',
     inVirtualTime(async () => {
       let files: LevelFileCheckResult = { type: 'intact', bytes: 1 }

@@ -1,8 +1,11 @@
 // Before command version 9, a process takes its incarnation from the clock (rule 16).
 
+import { setTimeout as delay } from 'node:timers/promises'
 import { expect, it } from 'vitest'
+import { identifiedByLogId } from '../../../src/raft/log-identity.ts'
+import { eventually } from '../../../src/testing/eventually.ts'
 import { inVirtualTime } from '../../support/virtual-time.ts'
-import { add, readWithRetries, soon, startScheduleCluster, write } from './steps.ts'
+import { add, makeLeader, readWithRetries, soon, startScheduleCluster, write } from './steps.ts'
 
 it.each([1, 3])(
   'a cluster that still uses an older command version accepts writes through every member after restarts: %i initial nodes',
@@ -21,5 +24,37 @@ it.each([1, 3])(
       await write(cluster, id, id)
       expect(await readWithRetries(cluster, 'n1', id)).toEqual({ value: 'v' })
     }
+  }),
+)
+
+it.each([
+  { first: 'a commit', message: { type: 'commit' }, usesClock: false },
+  {
+    first: 'a heartbeat of a leader that records its log',
+    message: { type: 'heartbeat', round: 0, since: identifiedByLogId },
+    usesClock: false,
+  },
+  {
+    first: 'a heartbeat of a leader that records no log',
+    message: { type: 'heartbeat', round: 0, since: 0 },
+    usesClock: true,
+  },
+] as const)(
+  'a follower takes its incarnation from the clock only if its leader shows an older version (rule 16): $first',
+  inVirtualTime(async ({ message, usesClock }) => {
+    await using cluster = await startScheduleCluster({ commandVersion: 8 })
+    await makeLeader(cluster, 'n1')
+    await cluster.crash('n3')
+    cluster.partition(['n3'], ['n1', 'n2'])
+    await cluster.start('n3')
+    const replica = await eventually('n3 to open its log', () => cluster.node('n3').inside?.replica)
+    const term = cluster.node('n1').status?.term ?? 0
+    replica.step(
+      { ...message, from: 'peer-n1', to: 'peer-n3', term, commitIndex: 0 },
+      { incarnation: 2 ** 36 },
+    )
+    await delay(10)
+    expect(replica.status.leader).toBe('peer-n1')
+    expect(replica.isRegistered).toBe(usesClock)
   }),
 )

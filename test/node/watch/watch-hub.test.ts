@@ -30,6 +30,15 @@ describe('a watch stream', () => {
     expect(eventLines(reader)).toEqual(['set a 1', 'set a 2', 'delete a', 'progress'])
   })
 
+  it('a watch reads its snapshot only after the expired keys have been removed', async () => {
+    await using testStates = new TestStates()
+    const removeExpiredKeys = async (): Promise<void> => void (await fixture.machine.run(del('expired')))
+    const fixture = await WatchFixture.make(testStates, { removeExpiredRows: removeExpiredKeys })
+    await fixture.machine.run(set('expired', '1'), set('kept', '1'))
+    const reader = await fixture.watch({ start: { type: 'snapshot' } }).upTo(2)
+    expect(eventLines(reader)).toEqual(['set kept 1', 'progress'])
+  })
+
   it('a watch delivers no event twice when it switches from the disk to live events', async () => {
     await using testStates = new TestStates()
     const fixture = await WatchFixture.make(testStates, { flushEveryMs: 0 })
@@ -392,6 +401,18 @@ describe('permission to watch', () => {
     const position = { revision: 0 }
     const again = await fixture.watch({ store: 'sessions', start: { type: 'after', position } }).upTo(4)
     expect(eventLines(again)).toEqual(['set x 2', 'progress'])
+  })
+
+  it('a watch ends if a new store has replaced its store before its first read', async () => {
+    await using testStates = new TestStates()
+    const fixture = await WatchFixture.make(testStates)
+    const reader = fixture.watch({ store: 'sessions' })
+    await fixture.machine.run(
+      { type: 'dropStore', token: admin, name: 'sessions' },
+      { type: 'createStore', token: admin, definition: { name: 'sessions' } },
+    )
+    await reader.read()
+    expect(reader.types).toEqual(['store-dropped'])
   })
 
   it("the watch of an app's user sees only that user's keys, without their namespace prefix", async () => {

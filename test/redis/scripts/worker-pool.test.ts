@@ -1,6 +1,7 @@
 // Tests how teams (tenants) share the workers for Lua scripts.
 
 import { expect, it, onTestFinished, vi } from 'vitest'
+import { decodeReplies } from '../../../src/redis/scripts/format.ts'
 import { WorkerPool } from '../../../src/redis/scripts/worker-pool.ts'
 import type { Batch } from '../../../src/service/scripts/types.ts'
 import { listeningLogger } from '../../support/http-client.ts'
@@ -25,4 +26,20 @@ it('alternates between the scripts of two logged-in users, even if one user has 
   const wereRunning = ['a1', 'a2', 'a3', 'b1', 'a2'].filter((token) => pool.kill(token))
   await pool.close()
   expect(wereRunning).toEqual(['a1', 'b1', 'a2'])
+})
+
+it.each([
+  { waitMs: 4900, code: 'LOADING' },
+  { waitMs: 5100, code: 'BUSY' },
+])('refuses a waiting script with $code if the pool closes after $waitMs ms', async ({ waitMs, code }) => {
+  vi.useFakeTimers()
+  onTestFinished(() => void vi.useRealTimers())
+  const pool = new WorkerPool(listeningLogger())
+  const batch = { jobs: [{ tokenHash: 'a', team: 'a', consumer: 'a' }] } as unknown as Batch
+  void pool.run(batch)
+  const waiting = pool.run(batch)
+  vi.advanceTimersByTime(waitMs)
+  await pool.close()
+  const [result] = await waiting
+  expect(() => result?.type === 'done' && decodeReplies(result.reply)).toThrow(code)
 })
