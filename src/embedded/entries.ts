@@ -3,7 +3,10 @@
 import type { EntryHead } from '../sdk/types.ts'
 import type { Item } from '../store/model/items.ts'
 
-/** `ignoreBOM` keeps a leading U+FEFF, which is part of the key. */
+/**
+ * With `ignoreBOM`, the decoder keeps a byte order mark (U+FEFF) at the start of a key. By default it would
+ * strip the mark, and so change the key.
+ */
 const decoder = new TextDecoder('utf-8', { ignoreBOM: true })
 
 export function keyText(key: Uint8Array): string {

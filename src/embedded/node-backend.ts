@@ -67,9 +67,9 @@ type BackendOptions = {
 type NodeLeases = Omit<LeaseBackend, 'revoke'> & Pick<RestLeases, 'revoke' | 'inspect' | 'list'>
 
 /**
- * Converts the option `maxStale` to the service's staleness limits. `seenIndex` and `seenRevision` protect a
- * client that switches between nodes. They stay 0 here, because the application always reads from this one
- * node.
+ * Converts the SDK's option `maxStale` to the service's staleness bound. A network client also sends the
+ * newest log index and revision that it has seen, so that another node cannot serve it older data. Both are 0
+ * here, because the application always reads from this one node.
  */
 function stalenessOf(options: StalenessOptions): Call['staleness'] {
   const maxMs = maxStaleOf(options)
@@ -82,8 +82,9 @@ function idempotencyOf(options: WriteOptions): Idempotency | undefined {
 }
 
 /**
- * Keeps one client object and one write queue for each embedded node. Each call on a `Node` creates a new
- * backend, so the backends must share these objects to keep writes in order.
+ * The objects that all backends of one embedded node share: the SDK's client identity, and the queue of
+ * writes. Each call on a `Node` creates a new backend. With separate queues, writes of the same key could
+ * overtake each other.
  */
 const clientByService = new WeakMap<
   Service,
@@ -196,7 +197,8 @@ export class NodeBackend implements Backend {
     )
     try {
       for (let page = await scan.next(); page !== undefined; page = await scan.next()) {
-        // Values are copied, because other readers may share their memory.
+        // Copy each value. The node may share the value's memory with other readers, and the application
+        // could modify it.
         for (const item of page)
           yield values && item.value
             ? { ...entryHeadOf(item), value: new Uint8Array(item.value) }
@@ -343,7 +345,10 @@ export class NodeBackend implements Backend {
     }
   }
 
-  /** Authorizes a write that is not tied to one store, and returns what the service needs to execute it. */
+  /**
+   * Authorizes an administrative write or a lease command, which is not tied to one store. Returns the
+   * caller's identity as the service's methods expect it.
+   */
   async change(options: CallOptions): Promise<ChangeCaller> {
     const permit = await this.#service.auth.authorize({ ...this.#call(options), mode: 'write', role: 'data' })
     return { permit, idempotency: undefined }

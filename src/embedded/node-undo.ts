@@ -9,7 +9,8 @@ import type { Permit } from '../service/permit.ts'
 import type { Service } from '../service/service.ts'
 
 /**
- * Creates the undo backend of an embedded node. The callback `open` authorizes the caller to read a store.
+ * Creates the undo backend of an embedded node. The callback `authorizeRead` returns a permit to read a
+ * store.
  */
 export function nodeUndo(
   { undo, budget, status }: Service,

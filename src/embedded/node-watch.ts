@@ -44,11 +44,14 @@ class NodeWatch {
   /** The position at which the next stream of events begins. */
   #resumePoint: WatchStart
   /**
-   * The number of the watched store, which reveals if the store was dropped and created again. Undefined
-   * until the first stream is open.
+   * The internal number of the watched store. A different number at a reconnect shows that the store was
+   * dropped and created again. Undefined until the first stream is open.
    */
   #storeNumber: number | undefined
-  /** The current stream of events, once it has delivered all past changes. */
+  /**
+   * The current stream of events. It is set only after the stream has delivered all past changes, and has
+   * begun to deliver live changes.
+   */
   #caughtUpStream: WatchStream | undefined
   #wasRefreshRequested = false
   /** The events to yield next. */
@@ -74,8 +77,9 @@ class NodeWatch {
         throw new TrivetError('no-such-store', `The store ${store} was dropped`)
       if (endEvent?.type === 'compacted' || this.#resumePoint.type === 'snapshot') this.#reset()
       yield* this.#readyEvents.splice(0)
-      // Pause before opening a new stream if the node has closed the last one. After the event `revoked`, the
-      // watch reopens at once, because the token may only have been rotated.
+      // If the node has closed the stream, for example because it is stopping, pause before opening a new
+      // one. Other causes need no pause. After the event `revoked`, the token may only have got a new secret,
+      // so the watch tries again at once.
       if (!this.#wasRefreshRequested && (endEvent === undefined || endEvent.type === 'closing'))
         await sleep(retryPauseMs, options.signal)
       this.#wasRefreshRequested = false
@@ -99,7 +103,8 @@ class NodeWatch {
         const permit = await this.#task.authorize()
         const wasStoreRecreated = (this.#storeNumber ?? permit.storeNumber) !== permit.storeNumber
         if (wasStoreRecreated && this.#resumePoint.type !== 'snapshot') this.#reset()
-        // The position to resume from if the stream ends before its first event.
+        // A watch that starts "now" remembers the current revision. If the stream ends before its first
+        // event, the next stream resumes from there and misses no change.
         const position = { revision: status.revision }
         const stream = await reads.watch(permit, { ...keyFilter, start: this.#resumePoint })
         this.#storeNumber = permit.storeNumber
@@ -135,8 +140,8 @@ class NodeWatch {
       this.#readyEvents.push(sdkEventOf(event))
       return
     }
-    // Skip an event that would move the resume position back. After a resume in the middle of a revision, the
-    // node may send a `progress` event for the previous revision.
+    // Skip an event that lies before the resume position. If a stream resumes in the middle of a revision's
+    // events, the node may first send a `progress` event for the previous revision.
     if (this.#resumePoint.type === 'after' && isAfter(this.#resumePoint.position, event.id)) return
     this.#resumePoint = { type: 'after', position: event.id }
     const sdkEvent = sdkEventOf(event)

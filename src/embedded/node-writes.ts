@@ -1,6 +1,6 @@
-// Executes the application's writes on the embedded node. The writes of each key keep the order of their
-// calls (`sdk/write-order.ts`). Writes that queue up on one key are proposed together, so that a busy key
-// does not need one commit for each write.
+// Executes the application's writes on the embedded node. The writes of one key take effect in the order in
+// which the application called them (`sdk/write-order.ts`). Writes that queue up on one key are proposed
+// together, so that a busy key does not need one commit for each write.
 
 import { TrivetError } from '../protocol/errors.ts'
 import { operationLimits } from '../protocol/rest.ts'
@@ -32,14 +32,15 @@ export const dialect = { base64: false, anyContentType: true } as const satisfie
 const maxGroupBytes = 1024 * 1024
 
 /**
- * A group of writes shares the deadline of its first write. So a write joins the group only if it was called
- * at most this many milliseconds after the first.
+ * Writes that are proposed together all get the deadline of the first write. So a write joins a group only if
+ * it was called at most this many milliseconds after the first. Otherwise it would lose too much of its own
+ * timeout.
  */
 const maxCallGapInGroupMs = 250
 
 type KeyCall = Call & { readonly idempotency: Idempotency | undefined }
 
-/** A write that is queued behind earlier writes of the same key. `place` is its position in that queue. */
+/** A write that is queued behind earlier writes of the same key. */
 type WaitingWrite = {
   readonly operation: SingleOperation
   readonly call: KeyCall

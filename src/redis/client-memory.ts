@@ -7,7 +7,8 @@ import type { ClientConnection, Reservation } from '../budget/reservation.ts'
 import { RedisError } from './resp/errors.ts'
 
 /**
- * The longest wait of a command for memory, in milliseconds. It is long because Redis clients do not retry.
+ * The longest time that a command waits for free memory, in milliseconds. It is long because Redis clients do
+ * not retry a command that failed for lack of memory.
  */
 export const memoryTimeoutMs = 60_000
 
@@ -43,8 +44,8 @@ export class ClientMemory {
     this.#client = client
     this.#connection = connection
     this.reservations = this.#createReservations('')
-    // The reservations stay closed until the client authenticates. A closed reservation cannot get memory
-    // from the budget, so an unauthenticated client can use only small amounts that need no reservation.
+    // An unauthenticated client must not take memory from the budget. So its reservations are closed until it
+    // authenticates. It can still use the small amounts that need no reservation.
     this.#closeReservations()
   }
 
@@ -55,8 +56,8 @@ export class ClientMemory {
   }
 
   /**
-   * Sets how many bytes the connection retains of one kind of data. Returns false if the size has grown and
-   * the budget is exhausted.
+   * Records how much memory the connection now retains for one kind of data, and reserves that memory.
+   * Returns false, and changes nothing, if the amount has grown and the budget cannot cover it.
    */
   tryRetain(kind: RetainedKind, bytes: number): boolean {
     const totalBytes = this.#retainedBytes - (this.#retainedBytesByKind.get(kind) ?? 0) + bytes

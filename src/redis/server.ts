@@ -26,7 +26,10 @@ export type RedisOptions = {
   readonly queryThreads?: QueryThreads | undefined
   /** How long a client may take for its TLS handshake, and then again to authenticate, in milliseconds. */
   readonly authTimeoutMs?: number | undefined
-  /** How long `close` keeps serving a client that it has told to move to another node, in milliseconds. */
+  /**
+   * At shutdown, the server tells cluster clients to move to another node. It keeps serving those clients for
+   * this many milliseconds.
+   */
   readonly migrationMs?: number | undefined
 }
 
@@ -67,7 +70,7 @@ export class RedisServer {
         this.#connections.add(connection)
         socket.once('close', () => this.#connections.delete(connection))
       },
-      // This is the message of Redis itself, because clients recognize it.
+      // The text is exactly the error of Redis itself, because client libraries recognize it.
       refusal: () => '-ERR max number of clients reached\r\n',
     })
   }
@@ -92,7 +95,7 @@ export class RedisServer {
     }
   }
 
-  /** Serves a connection that did not come from the listener. */
+  /** Serves a connection that was not accepted by this server's listening socket. */
   accept(socket: Duplex): void {
     this.#server.emit('connection', socket)
   }

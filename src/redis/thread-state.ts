@@ -1,6 +1,6 @@
 // The state that one thread keeps for its Redis clients: Lua scripts, cursors, connections and counters.
-// Clients expect this state to be the same for the whole node, but their connection pools are spread over all
-// threads. So a thread also queries the other threads.
+// Clients expect a node to have only one such state, but the connections of one client may be served by
+// different threads. So a thread also queries the state of the other threads.
 
 import { type CommandCounts, Statistics } from './info/statistics.ts'
 import { LuaScriptCache } from './lua/script.ts'
@@ -9,14 +9,14 @@ import type { WorkerPool } from './scripts/worker-pool.ts'
 /** The most bytes that one thread adds to `CLIENT LIST`. */
 export const maxClientListBytes = 1024 * 1024
 /**
- * The size of one thread's cursor cache, in bytes, for all tokens together. An evicted cursor still works,
- * but costs a search.
+ * The size of one thread's cache of `SCAN` cursors, in bytes, for all tokens together. A cursor that was
+ * evicted still works, but the node must then search the keys for its position.
  */
 const maxCursorBytes = 8 * 1024 * 1024
 
 /**
- * The token of an authenticated connection, and the store of its selected database. `user` is the store of
- * database 0.
+ * What a connection is logged in as: its token, its Redis user name, its selected database, and the store
+ * behind that database. The user name is also the name of the store for database 0.
  */
 export type Login = {
   readonly tokenHash: string
@@ -24,7 +24,8 @@ export type Login = {
   readonly database: number
   readonly store: string
   /**
-   * Whether the user name ended in `+spin`. Spin expects some commands to behave differently than in Redis.
+   * Whether the client is the Spin framework, which says so with the suffix `+spin` on its user name. Spin
+   * expects some commands to behave differently than in Redis.
    */
   readonly isSpin: boolean
 }
@@ -42,7 +43,7 @@ export type ClientFilter = { tokenHash?: string; isSubscribed?: boolean; ids?: R
 
 type TokenQuery = { readonly tokenHash: string }
 
-/** The input and the result of each query. */
+/** The queries that one thread can send to the others. Each has a pair of types: its input and its result. */
 type Queries = {
   script: [TokenQuery & { readonly sha: string }, Uint8Array | undefined]
   hasScripts: [TokenQuery & { readonly shas: readonly string[] }, readonly boolean[]]
@@ -68,7 +69,10 @@ export class ThreadState {
   readonly clients = new Set<ListedClient>()
   readonly #workers: WorkerPool
   readonly #queryThreads: QueryThreads | undefined
-  /** The key at which each recent `SCAN` cursor continues, by the cursor's name, oldest first. */
+  /**
+   * The position (a key prefix) at which each recent `SCAN` cursor continues, oldest first. The map's key
+   * combines the token, the store and the cursor's number.
+   */
   readonly #cursors = new Map<string, string>()
   #cursorBytes = 0
 

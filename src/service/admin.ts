@@ -35,8 +35,8 @@ import { Reply } from './reply.ts'
 import { hashSecret, newSecret } from './tokens.ts'
 
 /**
- * The caller of an administrative write: its permit, and the request id by which the cluster recognizes a
- * retry.
+ * Identifies who sends an administrative command or a lease command. `idempotency` is the client's request
+ * id, by which the cluster recognizes a retry.
  */
 export type ChangeCaller = { readonly permit: Permit; readonly idempotency: Idempotency | undefined }
 
@@ -47,7 +47,10 @@ type UpdateResult = { readonly settings: SettingsDescription; readonly reply: Re
 /** With `force`, the change is made even if the remaining voters may be too few for a quorum. */
 type ForceOption = { readonly force?: boolean | undefined }
 
-/** The size of one frame of a backup, in bytes. A frame is larger only if a single value is. */
+/**
+ * The usual size of one frame (a block of rows) in a backup file, in bytes. A frame is larger only if it
+ * contains one value above this size.
+ */
 const frameBytes = 1024 * 1024
 
 /**
@@ -206,8 +209,8 @@ export class Admin extends ServicePart {
   }
 
   /**
-   * Gives a logged-in subject a new secret (see `NodeApi.logIn`). This method takes no permit, because the
-   * caller has verified a JWT instead of a token.
+   * Gives a new secret to a client that has logged in with a JWT (see `NodeApi.logIn`). This method takes no
+   * permit, because that client has no token yet. The caller must have verified the JWT.
    */
   logIn(login: Login & { readonly minter: string }, wait: WaitOptions): Promise<LoginResult> {
     const { minter, name, grants, ttl, forget, share } = login
@@ -233,8 +236,9 @@ export class Admin extends ServicePart {
     const overlapMs = overlap === undefined ? 0 : parseBoundedDuration('overlap', overlap, { min: 0 })
     const reply = await executeChange(this.node, caller, {
       command: { type: 'rotateToken', name, hash, overlap: overlapMs, ...parseTokenTtl(ttl) },
-      // The node hashes `request` to recognize a retry. Older nodes hash this request without a field `ttl`,
-      // so an absent `ttl` is left out here. A retry then has the same hash on every node.
+      // The cluster recognizes a retry by the hash of `request`, so every node must compute the same hash.
+      // Nodes of an earlier version do not know `ttl`, and hash only the name and the overlap. So `ttl` is
+      // added only if the client has given it.
       request: ttl === undefined ? [name, overlap] : [name, overlap, ttl],
       success: 'tokenRotated',
       messages: tokenMessages(name, caller.permit.token),
@@ -283,7 +287,8 @@ export class Admin extends ServicePart {
     const adminPermit = await this.#confirmAdmin(permit)
     const from = this.node.leader
     const transfer = (wait: WaitOptions) => this.node.transferLeadership(to, wait)
-    // If `to` already leads, as after a retry, the audit log gets no new entry.
+    // If `to` is already the leader, for example after a retry, nothing changes. The audit log then gets no
+    // entry.
     if (from === to) await transfer(adminPermit)
     else
       await this.#audit.recordChange(
@@ -329,8 +334,8 @@ export class Admin extends ServicePart {
   }
 
   /**
-   * Streams a backup (see `NodeApi.backup`). The caller must keep the memory reservation until the backup
-   * ends, because the stream keeps data in memory between two reads.
+   * Streams a backup (see `NodeApi.backup`). The stream buffers up to a few frames while it waits for its
+   * reader. So the caller must keep the memory reservation until the backup ends.
    */
   async backup(permit: Permit, reservation: Reservation): Promise<AsyncGenerator<Uint8Array, void>> {
     await reservation.resize(3 * (frameBytes + this.limits.valueBytes), permit)
@@ -349,9 +354,9 @@ export class Admin extends ServicePart {
   }
 
   /**
-   * Reads the list of all tokens or of all stores. Memory is reserved for the whole list, even if the caller
-   * may see only a part. The result also has the caller's token, which was authorized again after the wait
-   * for memory.
+   * Reads the list of all tokens or of all stores. It first reserves memory for the whole list, even if the
+   * caller may see only a part. The caller's token may lose permissions during the wait for memory. So the
+   * token is authorized again, and is returned with the list.
    */
   async #listAll<Name extends 'tokens' | 'stores'>(
     name: Name,
@@ -365,21 +370,23 @@ export class Admin extends ServicePart {
   }
 
   /**
-   * Checks after a read barrier that the caller is an admin. The state machine cannot make this check,
-   * because a change of the members or of the leader carries no token into the log (safety rule 20).
+   * Checks against up-to-date tokens (after a read barrier) that the caller is an admin. For other writes,
+   * the state machine makes this check when it applies the command. A change of the members or of the leader
+   * is no command and carries no token, so the service must check it (safety rule 20).
    */
   #confirmAdmin(permit: Permit): Promise<Permit> {
     return this.auth.authorize({ ...permit, mode: 'read', role: 'admin' })
   }
 
   /**
-   * Returns the expiry of a token that was just written, or undefined if it has none. It also returns
-   * undefined if this node has lost its state since the write. It must not throw then, because the client
-   * would conclude that the write has failed (safety rule 17).
+   * Returns the expiry of a token that was just written, or undefined if the token does not expire. If this
+   * node has lost its state since the write, the lookup fails with `not-ready`. The method then returns
+   * undefined too, because an error would tell the client that its successful write has failed (safety rule
+   * 17).
    */
   async #expiryOf(tokenHash: string): Promise<number | undefined> {
     try {
-      // A thread that serves clients has no state of its own, so it first fetches the token from the node's
+      // A client thread has only a copy of some tokens. So it first fetches this token from the node's
       // thread.
       await this.node.prefetch?.({ tokenHash })
       return this.node.state.token(tokenHash)?.expires
@@ -411,9 +418,9 @@ export class Admin extends ServicePart {
   }
 
   /**
-   * Returns a store's settings after an update. If the store was dropped since the update, or this node has
-   * lost its state, only the changed settings are returned. The method must not throw then, because the
-   * client would conclude that the update has failed (safety rule 17).
+   * Returns a store's settings after an update. The lookup fails if the store was dropped since the update,
+   * or if this node has lost its state. The method then returns only the changed settings, because an error
+   * would tell the client that its successful update has failed (safety rule 17).
    */
   #settingsAfterUpdate(namespace: Namespace, changes: SettingChanges): SettingsDescription {
     try {

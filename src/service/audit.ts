@@ -54,9 +54,10 @@ export class Audit extends ServicePart {
   }
 
   /**
-   * Records an action in the audit log. The method waits for at most half of the permit's remaining time, and
-   * the recording then continues in the background. So a client can download a backup even while the cluster
-   * cannot write. Rejects only with `access-denied`.
+   * Records an action in the audit log. Recording is a write, so it cannot finish while the cluster has no
+   * leader. That must not block actions such as a backup. So the method waits for at most half of the
+   * permit's remaining time, and the recording then continues in the background. Rejects only with
+   * `access-denied`.
    */
   async record(
     permit: Permit,
@@ -78,8 +79,8 @@ export class Audit extends ServicePart {
   }
 
   /**
-   * Runs a change of the members or of the leader, and records the change unless it was refused. `removes` is
-   * the id of the member that leaves the cluster, if any.
+   * Runs a change of the members or of the leader, and records the change in the audit log unless it was
+   * refused. `removedMemberId` names the member that the change removes from the cluster, if any.
    */
   async recordChange(
     permit: Permit,
@@ -88,12 +89,13 @@ export class Audit extends ServicePart {
   ): Promise<void> {
     const recordOutcome = (outcome?: string) =>
       this.record(permit, { action, details: { ...details, outcome } })
-    // A node records its own removal in advance, because a removed node cannot propose commands any more.
+    // If this node removes itself, it writes the audit entry before the removal. Afterwards it is no member,
+    // and cannot write to the log.
     const isRemovingSelf = removes === this.node.id
     if (isRemovingSelf) await recordOutcome('requested')
     try {
-      // The client's abort signal is left out, because a client must not avoid the audit entry by
-      // disconnecting.
+      // The change does not stop when the client disconnects (it gets no abort signal). Otherwise a client
+      // could start a change, disconnect, and so avoid the audit entry.
       await change({ deadline: permit.deadline })
     } catch (error) {
       const isRefused =

@@ -1,7 +1,9 @@
-// Authorizes each call against the same state that serves the call (safety rule 20).
+// Checks a request's token and grants. The check uses the same state that then serves the request (safety
+// rule 20).
 //
-// This node's copy of the grants may be outdated. A stale read or a write is accepted on that copy alone. But
-// before the authorizer refuses a call, it waits for a read barrier and checks again.
+// This node's copy of the grants may be outdated. If that copy allows a stale read or a write, the request
+// proceeds. If the copy refuses a request, the node may merely have missed a new grant. So the authorizer
+// first catches up with the leader (a read barrier), and checks again.
 
 import type { BarrierOptions, NodeApi, ReadTarget, Staleness } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
@@ -48,7 +50,8 @@ export class Authorizer {
   }
 
   /**
-   * Returns the key under which the node counts this token's memory and connections. See `Tokens.consumerOf`.
+   * Returns the name under which this token's memory and connections count against the per-client limits. See
+   * `TokenLookup.consumerOf`.
    */
   consumerOf(tokenHash: string): string {
     return this.#tokens.consumerOf(tokenHash)
@@ -77,8 +80,8 @@ export class Authorizer {
       permit = await this.withRetry(call, this.#issuePermit)
     }
     if (call.key !== undefined) checkKey(call.key, this.#limits)
-    // The usage metrics count each access once. Only a `Permit` has the field `token`, so a call with that
-    // field was authorized and counted before.
+    // The metrics must count each request once, although a request can be authorized several times. A
+    // repeated authorization passes the earlier `Permit` as `call`, which is recognized by its field `token`.
     if (call.target !== undefined && !('token' in call))
       this.usage.add(usageNameOf(permit.token), permit.store)
     return permit
@@ -94,8 +97,8 @@ export class Authorizer {
   }
 
   /**
-   * Like `refresh`, and also checks that the token may still read these keys. The keys are checked only if
-   * the token's permissions have changed, because there may be very many keys.
+   * Like `reauthorize`, and also checks that the token may still read these keys. Checking very many keys is
+   * slow, so they are checked only if the token's permissions have changed.
    */
   async refreshKeys(permit: Permit, keys: readonly Uint8Array[]): Promise<Permit> {
     const refreshedPermit = await this.refresh(permit)
@@ -115,8 +118,9 @@ export class Authorizer {
   }
 
   /**
-   * Returns a function that authorizes one store and key at a time, for a request with many operations. The
-   * function caches a permit for each store, so callers must not use it after an `await`.
+   * Returns a function that authorizes one operation at a time, for a request with many operations. That
+   * function caches a permit for each store. Callers must not use it after an `await`, because the grants may
+   * have changed by then.
    */
   forTargets(permit: Permit): (target: AccessTarget) => Permit {
     const permitsByStore = new Map<string, Permit>()
@@ -130,16 +134,20 @@ export class Authorizer {
     }
   }
 
-  /** Runs a check of grants. If the check throws a refusal, it runs once more after a read barrier. */
+  /**
+   * Runs a check of grants. If the check refuses the call, this node's grants may be outdated. So the method
+   * waits for a read barrier, and runs the check once more.
+   */
   async withRetry<C extends Call, Result>(call: C, check: (call: C) => Result): Promise<Result> {
     try {
       return check(call)
     } catch (thrown) {
       const refusal = requireTrivetError(thrown)
       await this.#node.barrier(this.#barrierOptionsOf(call)).catch((error: unknown) => {
-        // The read barrier has failed, so this node cannot confirm the refusal. A call about this node itself
-        // (mode `local`) must work without a leader, so it gets the unconfirmed refusal. The exception is a
-        // node without a state: it knows no tokens, so it throws the barrier's error.
+        // The read barrier has failed, so this node cannot tell whether the refusal is right. Usually the
+        // client then gets the barrier's error. A request about this node itself (mode `local`) must work
+        // without a leader, so it gets the refusal instead. But a node without a state (`not-ready`) knows no
+        // tokens and refuses everybody, so it always reports the barrier's error.
         throw call.mode === 'local' && !isNotReady(error) ? refusal : error
       })
       return check(call)
@@ -162,8 +170,8 @@ export class Authorizer {
     try {
       token = tokenName === undefined ? this.#tokens.find(tokenHash) : this.#tokens.findByName(tokenName)
     } catch (error) {
-      // A node that has lost its state cannot look tokens up. A call about the node itself (mode `local`)
-      // then uses the cached token, because operators need the node's metrics most at that time.
+      // A node that has lost its state cannot look tokens up. Operators need the node's metrics most at that
+      // time. So a request about the node itself (mode `local`) is authorized with the token from the cache.
       token = mode === 'local' && isNotReady(error) ? this.#tokens.lastFound(tokenHash) : undefined
       if (token === undefined) throw error
     }

@@ -1,4 +1,5 @@
-// Executes a batch. Its operations are independent, except that operations on the same key keep their order.
+// Executes a batch: a list of reads and writes that a client sends in one request. Each operation succeeds or
+// fails on its own. Only operations on the same key keep their order.
 
 import { encodedSize, responseCost, resultOverheadBytes } from '../budget/costs.ts'
 import type { Reservation } from '../budget/reservation.ts'
@@ -35,7 +36,10 @@ type BatchOptions = {
   readonly idempotency: BatchIdempotency | undefined
   /** If true, this node serves the reads from its own state, without asking the leader. */
   readonly stale: boolean
-  /** This node serves the reads from its own state if that state meets this staleness bound. */
+  /**
+   * If set, this node serves the reads without asking the leader, provided that its state is at most this
+   * stale.
+   */
   readonly staleness?: Staleness | undefined
   /** Reserves the memory for the values in the results. */
   readonly reservation: Reservation
@@ -54,8 +58,8 @@ type BatchReply = {
 }
 
 /**
- * One operation of the batch, at position `at`. `entry` is the parsed operation, or the error if the
- * operation is malformed. The client gets that error only if its token may access `target`.
+ * One operation of the batch. `parsed` is the parsed operation, or the error if the operation is malformed.
+ * The client gets that error only if its token may access `target`. Otherwise it gets `access-denied`.
  */
 type BatchItem = {
   readonly at: number
@@ -91,21 +95,21 @@ class Batch {
   #permitAfterBarrier: Promise<Permit> | undefined
   #timing: WriteTiming | undefined
   /**
-   * The phase durations of the last write that was merged into `#timing`. All writes of one log entry share
-   * one such object, so remembering it saves merging it again for each write.
+   * The timing of the last write that was merged into `#timing`. All writes of one log entry share one timing
+   * object, which needs to be merged only once.
    */
   #lastMergedTiming: WriteTiming | undefined
   #hasNonRetryWrite = false
   /**
-   * The total size of the values in the results so far, in bytes. `#encodedBytes` is their size in the
-   * encoded response.
+   * The total size of the values in the results so far, in bytes. The next field, `#encodedBytes`, is the
+   * size of the same values after they are encoded for the response.
    */
   #valueBytes = 0
   #encodedBytes = 0
   /**
-   * A queue that runs one group of reads at a time, because all reads share one memory reservation. If a
-   * group rejects, the whole batch fails, and no later read runs. The queue is a plain chain of promises,
-   * because a `Mutex` would allocate more for every batch.
+   * The end of a promise chain that runs one group of reads at a time. The groups must not overlap, because
+   * they all resize the same memory reservation. If a group rejects, no later group runs, and the whole batch
+   * fails. A `Mutex` would allocate more objects for every batch.
    */
   #readQueue: Promise<void> = Promise.resolve()
 
@@ -124,8 +128,9 @@ class Batch {
     const localReadPermit = this.#authorizeLocalReads(items)
     const permit = localReadPermit === undefined ? this.#permit : await localReadPermit
     for (const step of splitIntoSteps(items)) {
-      // Two kinds of operations wait for a read barrier: linearizable reads, and operations that this node's
-      // possibly outdated grants refuse. The other operations run meanwhile.
+      // Some operations are deferred until this node has caught up with the leader (a read barrier).
+      // Linearizable reads always are. So is an operation that this node's grants refuse, because those
+      // grants may be outdated. All other operations start at once.
       const canRunNow = ({ target }: BatchItem) => localReadPermit !== undefined || target?.access !== 'read'
       const [immediateItems, deferredItems] = step.every(canRunNow)
         ? [step, [] as BatchItem[]]
@@ -258,8 +263,8 @@ class Batch {
   }
 
   /**
-   * This loop is not part of `#executeWrites`, because a loop in an async function allocates on every
-   * iteration.
+   * Stores the result of each write. The loop has its own method, because inside the async `#executeWrites`
+   * it would allocate memory on every iteration.
    */
   #recordWrites(writes: readonly Write[], replies: readonly (WriteReply | TrivetError)[]): void {
     let index = 0
@@ -287,7 +292,9 @@ class Batch {
   }
 }
 
-/** The latest operation on a key so far: whether it writes, and the step in which it runs. */
+/**
+ * The last operation on a key among those assigned so far: whether it is a write, and the index of its step.
+ */
 type LatestOperation = { readonly writes: boolean; readonly step: number }
 
 /**

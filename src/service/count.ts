@@ -22,8 +22,8 @@ export class KeyCounter {
   #keyCount = 0
   #totalBytes = 0
   /**
-   * The running counts of the prefix that the scan is in. Keys arrive in order, so the counts of all earlier
-   * prefixes are final.
+   * The prefix that is being counted, with its keys and bytes so far. Keys arrive sorted, so a prefix is
+   * complete as soon as the next prefix begins.
    */
   #currentPrefix: { readonly prefix: Buffer; count: number; bytes: number } | undefined
   #largestPrefixes: PrefixCount[] = []

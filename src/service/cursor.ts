@@ -1,5 +1,5 @@
-// Encodes and decodes the cursors of listings. A cursor has the last key of a page, and a checksum over the
-// query and the store.
+// Encodes and decodes the cursors with which a client requests the next page of a listing. A cursor contains
+// the last key of the previous page, and a checksum over the query and the store.
 
 import { hash } from 'node:crypto'
 import { TrivetError } from '../protocol/errors.ts'

@@ -1,5 +1,5 @@
-// Returns pages of a store's history in the shape that REST and the SDK share. It parses their parameters,
-// and formats their items and cursors.
+// Serves pages of a store's history in the format that REST and the SDK share. This module parses the
+// request's parameters, and formats the items and the cursor of each page.
 
 import { hash } from 'node:crypto'
 import type { Reservation } from '../budget/reservation.ts'
@@ -161,8 +161,9 @@ type CursorCodec = {
 }
 
 /**
- * Checks the request's cursor, and returns an encoder for the next cursor. The checksum only detects
- * mistakes. A cursor grants nothing, because every page is authorized.
+ * Decodes the request's cursor, and returns an encoder for the next page's cursor. A cursor has a checksum
+ * over the query, which detects a cursor from another query. The checksum is not a signature: a forged cursor
+ * gains nothing, because the token is authorized for every page.
  */
 function cursorCodecOf(kind: string, { permit, parameters, owner }: PurgeRequest): CursorCodec {
   const { key, prefix, order = 'newest', cursor } = parameters

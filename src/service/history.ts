@@ -52,10 +52,11 @@ export class History extends ServicePart {
   }
 
   /**
-   * Removes the earlier values of a key from the history, in several commands. The method stops after half of
-   * the permit's remaining time. If values remain, the result has `next`, which the caller passes as `after`
-   * to continue. Repeating a purge is harmless. `owner` is set for a key of a Mattermost app; the permit then
-   * names no store.
+   * Removes the earlier values of a key from the history. That may take several commands, and the method
+   * stops after half of the permit's remaining time. If values remain, the result has `next`, which the
+   * caller passes as `after` to continue. Repeating a purge is harmless.
+   *
+   * `owner` is set for a key of a Mattermost app. The permit then names no store.
    */
   async purge(
     permit: Permit,
@@ -72,8 +73,8 @@ export class History extends ServicePart {
     requireRole(permit.token, 'admin')
     checkKey(key, this.limits)
     const purgeDeadline = (this.clock.monotonic() + permit.deadline) / 2
-    // Expired keys are removed first, because an expired value enters the history only when its row is
-    // removed.
+    // Remove expired keys first. An expired value moves into the history only when its key is removed, so the
+    // purge would miss it otherwise.
     await this.node.clearExpired(permit)
     const command = {
       type: 'purgeHistory',

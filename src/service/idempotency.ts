@@ -17,8 +17,8 @@ import { invalid } from './refusals.ts'
 type IdempotencyKey = { readonly type: 'key'; readonly key: string }
 
 /**
- * The request id as the client sends it. `withRequestId` adds the digest of the request to an idempotency
- * key.
+ * The request id as the client sends it: a session with a sequence number, or an idempotency key. For an
+ * idempotency key, `withRequestId` adds a hash of the request.
  */
 export type Idempotency = Extract<RequestId, { type: 'session' }> | IdempotencyKey
 
@@ -32,8 +32,9 @@ export type BatchIdempotency =
 type DataCommand = Extract<Command, KeyCommand | { type: 'deleteRange' | 'transaction' }>
 
 /**
- * Derives the request id of one write in a batch. Throws `invalid-request` when `seq` is missing, is not
- * above `acked`, or is given without a session.
+ * Derives the request id of one write in a batch. In a session, the write's sequence number `seq` must be
+ * above `acked`, the last number whose response the client has acknowledged. Throws `invalid-request` if
+ * `seq` is missing or too low, or is given without a session.
  */
 export function idempotencyInBatch(
   batch: BatchIdempotency | undefined,
@@ -41,8 +42,8 @@ export function idempotencyInBatch(
 ): Idempotency | undefined {
   if (batch?.type !== 'session') {
     if (seq !== undefined) throw invalid('seq', 'seq requires the header Trivet-Session')
-    // The derived key is a hash, so that it stays within the length limit, and no client chooses the same key
-    // by chance.
+    // Each write gets its own idempotency key, made from the batch's key and the write's position. Hashing
+    // keeps the new key within the length limit, and makes a collision with a client's own key unlikely.
     return batch && { type: 'key', key: `batch/${hash('sha256', `${at} ${batch.key}`, 'base64url')}` }
   }
   const { session, acked } = batch
@@ -97,8 +98,9 @@ function digestOf(command: DataCommand): Uint8Array {
 }
 
 /**
- * Returns the bounds `start` and `end` of a range delete, as input for the request's hash. Older nodes do not
- * hash these bounds. So a range without them adds nothing, and its retry has the same hash on every node.
+ * Returns the bounds `start` and `end` of a range delete, as input for the request's hash. Nodes of an
+ * earlier version do not know these bounds. A range without bounds therefore adds nothing to the hash, so
+ * that its retry is recognized through a node of any version.
  */
 function boundsToHash({ start, end }: Extract<DataCommand, { type: 'deleteRange' }>): readonly string[] {
   if (start === undefined && end === undefined) return []

@@ -23,8 +23,8 @@ import type { Reply } from './reply.ts'
  */
 export class Leases extends ServicePart {
   /**
-   * Creates a lease with the TTL `ttl`. Callers must take the lease's id from the outcome, with `grantedId`,
-   * because a retry returns the lease that its first attempt created.
+   * Creates a lease with the TTL `ttl`. Each attempt generates a new lease id, but a retry returns the lease
+   * that the first attempt created. So callers must read the id from the outcome, with `grantedLeaseId`.
    */
   async grant(caller: ChangeCaller, ttl: string): Promise<Reply<'leaseGranted'>> {
     const { name, principal } = caller.permit.token
@@ -99,8 +99,8 @@ function describeLease({ id, owner, ttl, expires, keyCount }: LeaseStatus): Leas
 }
 
 /**
- * Returns a list with the leased key if the caller may read the key, and otherwise an empty list. Even an
- * admin does not see the keys of Mattermost apps.
+ * Decides whether the description of a lease shows one of its keys. Returns a list with that key if the
+ * caller may read it, and otherwise an empty list. Even an admin does not see the keys of Mattermost apps.
  */
 function keyIfVisibleTo(
   principal: Principal,

@@ -46,16 +46,17 @@ export function checkBounds(bounds: Bounds, { keyBytes: limit }: Limits): void {
 }
 
 /**
- * Throws `value-too-large` if a value exceeds the limit. The service checks this before it proposes the
- * write, for two reasons. The state machine knows only the limit that was set at the cluster's bootstrap. And
- * it could refuse the value only after the log has stored it.
+ * Throws `value-too-large` if a value exceeds the limit. The state machine checks sizes too, but the service
+ * must check them first, for two reasons. The state machine knows only the limit from the cluster's
+ * bootstrap, and not the current setting. Also, it sees a value only after the log has stored the value.
  */
 export function checkValueSize(bytes: number, limit: number): void {
   if (bytes > limit) throw valueTooLarge({ limit, actual: bytes })
 }
 
 /**
- * Throws `request-too-large` if a script may not use this many keys. `range-limit.ts` checks range deletes.
+ * Throws `request-too-large` if a script uses more keys than the setting `limits.atomicKeys` allows.
+ * `range-limit.ts` enforces the same setting for range deletes.
  */
 export function checkAtomicKeys(count: number, { atomicKeys: limit }: Limits): void {
   if (limit === undefined || count <= limit) return
@@ -82,7 +83,10 @@ export function checkDelimiters(delimiters: KeyRange['delimiters'] = []): void {
     throw invalid('delimiter', `delimiter must have 1 to ${bytes} bytes`)
 }
 
-/** Whether an item of a listing stands for a common prefix and not for a key. */
+/**
+ * Whether an item of a listing with delimiters represents a group of keys with a common prefix (like a
+ * directory), and not a single key.
+ */
 export function isPrefixItem({ key }: { readonly key: Uint8Array }, query: Grouping): boolean {
   return commonPrefix(key, query) !== undefined
 }

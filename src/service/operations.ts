@@ -23,8 +23,8 @@ type OperationDefinition<Type extends Operation['type']> = {
   /** The fields that the operation accepts besides `op`, `store` and `key`. */
   readonly fields: readonly string[]
   /**
-   * Parses the operation's fields. The operation is built as one object literal, because merging objects
-   * would cost more than the parsing. `deletePrefix` ignores `key`.
+   * Parses the operation's fields. Each parser builds its result as one object literal, because merging
+   * objects would cost more than the parsing. The parser of `deletePrefix` ignores `key`.
    */
   readonly parse: (input: Input, store: string, key: Uint8Array) => OperationOf<Type>
   /**
@@ -67,7 +67,8 @@ export const operations = {
     fields: ['delta', 'ttl', 'expires', 'lease'],
     parse: (input, store, key) => {
       const delta = input.has('delta') ? input.int64('delta') : 1n
-      // An increment keeps the key's expiry by default, so the command needs no `keep`.
+      // An increment without `ttl` already keeps the key's expiry. So the TTL `keep` is left out of the
+      // command.
       const { ttl = 'keep' } = parseExpiryOrKeep(input.expiry())
       return ttl === 'keep'
         ? { type: 'increment', store, key, delta }

@@ -26,14 +26,17 @@ import type {
 const maxClockSkewMs = 1000
 
 /**
- * The most keys in one read of the history. The limit keeps each read short, because writes to LevelDB wait
- * until the read ends.
+ * The most keys in one read of the history. LevelDB's writes wait while such a read runs, so the limit keeps
+ * each read short.
  */
 const keysPerRead = 128
 
 type ReadOptions = { readonly clock: Clock; readonly signal: AbortSignal | undefined }
 
-/** Like `StateReader.readHistory`, but waits and retries if the client's clock is slightly ahead. */
+/**
+ * Like `StateReader.readHistory`. If the query names a time that is slightly in the future, this function
+ * waits for that time and tries again, instead of failing.
+ */
 export async function readHistory<Query extends HistoryQuery>(
   state: StateReader,
   query: Query,
@@ -47,8 +50,8 @@ export async function readHistory<Query extends HistoryQuery>(
       throw error
     const aheadMs = requestedTime - (error.limit ?? 0)
     if (aheadMs > maxClockSkewMs) throw error
-    // The read waits an eighth longer than the requested time is ahead, because the cluster time runs up to a
-    // tenth slower while it corrects a drift (safety rule 23).
+    // Wait an eighth longer than `aheadMs`. The cluster time can run up to a tenth slower than real time
+    // while it corrects a drift (safety rule 23), so a shorter wait might not reach the requested time.
     await clock.sleep(aheadMs * 1.125 + 2)
     return state.readHistory(query, { signal })
   }

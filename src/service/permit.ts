@@ -21,12 +21,14 @@ export type Mode =
    */
   | 'stale'
   /**
-   * A write: authorized like `stale`, but only so that the node can refuse early. The state machine
-   * authorizes the write again when it applies the write. A permit of this mode cannot be used for reads.
+   * A write. This node checks the token against its possibly outdated state, only to refuse bad requests
+   * early. The state machine makes the binding check when it applies the write. A permit of this mode cannot
+   * be used for reads.
    */
   | 'write'
   /**
-   * A request about this node itself, such as its metrics. Such a request needs neither a leader nor a state.
+   * A request about this node itself, such as its metrics. It is authorized even if the cluster has no
+   * leader, or this node has lost its state.
    */
   | 'local'
 
@@ -39,7 +41,8 @@ export type Call = WaitOptions & {
   readonly mode: Mode
   /**
    * For a call of mode `read`: how outdated this node's state may be. The bound applies only to the first
-   * authorization. Later read barriers with the permit always ask the leader.
+   * authorization. If the resulting permit is later confirmed with a read barrier, that barrier always asks
+   * the leader.
    */
   readonly staleness?: Staleness | undefined
   /** The role that the token must have. Default: `any`. */
@@ -47,8 +50,9 @@ export type Call = WaitOptions & {
   /** The store, and the key or prefix, for which the token must have a grant. The store must exist. */
   readonly target?: AccessTarget | undefined
   /**
-   * The key, if the call concerns a single key. The authorizer validates the key. A thread that serves
-   * clients also fetches the key's value with the read barrier, which saves a message to the node's thread.
+   * The key, if the call concerns a single key. The authorizer checks that the key is valid. On a client
+   * thread, the read barrier also fetches this key's value, which saves a second message to the node's
+   * thread.
    */
   readonly key?: Uint8Array | undefined
   /**
@@ -73,8 +77,8 @@ const roles = {
     refusal: 'is neither an admin token nor a backup token',
   },
   /**
-   * This role only allows a token to send a request to mint tokens. The state machine then checks whether the
-   * new token stays within the minter's own permissions.
+   * This role only lets the token send a request to create (mint) a token. The state machine then checks that
+   * the new token has no more permissions than the token that creates it.
    */
   minter: { has: mayMint, refusal: 'may not mint tokens' },
   app: { has: ({ type }) => type === 'app', refusal: 'is not an app token' },

@@ -1,9 +1,9 @@
-// Refuses a range delete of more keys than `limits.atomicKeys`. The keys are counted before the command
-// enters the log.
+// Refuses a range delete of more keys than the setting `limits.atomicKeys` allows. The keys are counted
+// before the command enters the log.
 //
-// The state machine cannot enforce this setting, because nodes may have different settings and must still
-// decide alike. It enforces only the fixed limit of the log format. The count here is approximate: it misses
-// keys that are written meanwhile, and keys that this node has not applied yet.
+// The state machine cannot enforce this setting: nodes may be configured differently, and their states would
+// then diverge. It enforces only the fixed limit of the log format. The count here is approximate, because it
+// misses keys that are written meanwhile, and keys that this node has not applied yet.
 
 import type { Budget } from '../budget/budget.ts'
 import { memoryWaitOptionsForWrite } from '../budget/costs.ts'
@@ -37,8 +37,8 @@ export class RangeLimit extends ServicePart {
   }
 
   /**
-   * Whether `limits.atomicKeys` is below the fixed limit of the log format. If it is not, callers skip these
-   * checks, because the state machine enforces the fixed limit.
+   * Whether the setting `limits.atomicKeys` is stricter than the fixed limit of the log format. Callers need
+   * these checks only then, because the state machine enforces the fixed limit itself.
    */
   get isLowered(): boolean {
     return this.#maxKeys < formatLimits.rangeKeys
@@ -58,8 +58,9 @@ export class RangeLimit extends ServicePart {
 
   async #checkRanges(permit: Permit, ranges: readonly Range[]): Promise<void> {
     if (ranges.length === 0 || !(await this.#exceedsKeyLimit(permit, ranges))) return
-    // The keys are counted again after a read barrier, because this node may not have applied an earlier
-    // delete yet. Only a delete that seems too large pays for that round trip.
+    // The count may be too high, because this node may not have applied an earlier delete yet. So catch up
+    // with the leader and count again before refusing. Only a delete that seems too large pays for this round
+    // trip.
     await this.node.barrier({ deadline: permit.deadline, signal: permit.signal })
     if (!(await this.#exceedsKeyLimit(permit, ranges))) return
     const limit = this.#maxKeys

@@ -27,9 +27,11 @@ type ReadOutcome = { readonly succeeded: true; readonly revision: number; readon
 const refusalCodes: readonly string[] = ['access-denied', 'no-such-store', 'invalid-key']
 
 /**
- * Serves a transaction from this node's state if it has no conditions and only one kind of read in one store.
- * Otherwise it returns undefined, and the caller must use `Transactions.execute`. It also returns undefined
- * instead of a refusal, so that the errors are the same with and without a staleness bound.
+ * Serves a simple read-only transaction from this node's state. The transaction must have no conditions, and
+ * its operations must be reads of one type in one store.
+ *
+ * Returns undefined for any other transaction, and also if a read is refused. The caller must then use
+ * `Transactions.execute`, which produces the usual error.
  */
 export async function tryReadTransaction(
   { auth, reads, status }: Service,

@@ -36,13 +36,13 @@ type GetManyOptions = Pick<
 
 type ScanOptions = {
   readonly values: boolean
-  /** The interval at which a scan confirms the token's grants with the cluster, in milliseconds. */
+  /** How often a long scan checks with the leader that the token still has its grants, in milliseconds. */
   readonly confirmMs?: number | undefined
 }
 
 /**
- * Reads a whole range page by page, as of one revision. The caller must close the scan, because it may occupy
- * disk space.
+ * Reads a whole range page by page, as of one revision. The caller must close the scan, because a large scan
+ * keeps a checkpoint (a copy of the state) on disk.
  */
 export type Scan = {
   readonly revision: number
@@ -80,8 +80,8 @@ export class Reads extends ServicePart {
     if (openReservation === undefined) return state.get(permit.namespace, key)
     const reservation = openReservation()
     if (item.value !== undefined && reservation.tryResize(expectedBytes)) return item
-    // The value is dropped before the wait for memory, because the memory budget does not account for it yet.
-    // It is read again afterwards.
+    // The memory budget has no space for this value now. Drop the value before waiting for memory, because it
+    // would occupy unreserved memory during the wait. It is read again afterwards.
     item = undefined
     return (await this.#getWithReservation(permit, keys, { reservation, expectedBytes })).pop()
   }
@@ -200,7 +200,8 @@ export class Reads extends ServicePart {
           confirmedAt = now
         }
         this.#checkRange(this.auth.recheck(permit), range)
-        // The items are moved to a new array, because the suspended generator would keep the page in memory.
+        // Move the items out of the page's array. The paused generator still refers to that array, and would
+        // keep the items in memory until the next page.
         const items = (await pages.next()).value?.splice(0)
         if (items !== undefined || isFirstPage) this.auth.load.countReadItems(permit, items ?? [])
         isFirstPage = false

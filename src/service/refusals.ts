@@ -26,8 +26,8 @@ export type CommandSender = {
 }
 
 /**
- * Messages that replace the default message of an error code for one command. An entry for a code and a field
- * takes precedence over an entry for the code alone.
+ * Messages that replace the default error messages for one command. A key is an error code, optionally
+ * followed by the refused field, as in `access-denied ttl`. A key with a field takes precedence.
  */
 export type MessageOverrides = Partial<Record<ErrorCode | `${ErrorCode} ${'grants' | 'ttl'}`, string>>
 
@@ -57,8 +57,8 @@ export function accessDeniedError(
 }
 
 /**
- * The most prefixes that an error message lists. A token may have 1,000 grants, and the response to a batch
- * may repeat the message 1,000 times.
+ * The most granted prefixes that an `access-denied` message lists. Without a limit the response could be
+ * huge: a token may have 1,000 grants, and a batch may repeat the message for 1,000 operations.
  */
 const maxListedPrefixes = 3
 
@@ -109,8 +109,9 @@ function describeSubjectOrTeamLimit(
   limit: number | undefined,
   token: Token,
 ): string | undefined {
-  // The state machine names a lease limit "... of a token", although the limit applies to the token's whole
-  // team. Those names are part of replicated outcomes, so they cannot be corrected.
+  // The state machine calls one lease limit "... of a token", although that limit applies to the token's
+  // whole team. So `token` is treated like `team` here. The wrong name cannot be corrected at its source,
+  // because it is stored in replicated outcomes.
   const [, resource, scope] = /^(.+) of a (subject|team|token)$/.exec(field ?? '') ?? []
   if (scope === undefined) return undefined
   if (scope === 'subject') {
@@ -158,8 +159,9 @@ export function refusalOf(
 ): TrivetError {
   const errorWithMessage = (message: string) =>
     new TrivetError(code, message, { revision, limit, field, index })
-  // In a refusal about a token, `field` is `grants` or `ttl` to tell the reason, and does not name a field of
-  // the request. So it selects the error message, and is left out of the error.
+  // When the state machine refuses to create or change a token, it gives the reason in `field`: `grants` or
+  // `ttl`. That is not the name of a request field. So it only selects the message, and is left out of the
+  // error.
   const fieldMessage = field === 'grants' || field === 'ttl' ? messages[`${code} ${field}`] : undefined
   if (fieldMessage !== undefined) return new TrivetError(code, fieldMessage)
   const customMessage = messages[code]
@@ -216,9 +218,9 @@ export function refusalOf(
 }
 
 /**
- * Returns a copy of the error that also says which operation of a batch or transaction has failed. If `list`
- * is given, `field` becomes a path such as `then.3.key`. The error of a condition (the list `if`) gets no
- * `index`.
+ * Returns a copy of the error that also says which operation of a batch or transaction has failed, in
+ * `index`. For a transaction, `list` is `if`, `then` or `else`, and `field` becomes a path such as
+ * `then.3.key`. A failed condition (in the list `if`) gets no `index`, because it is not an operation.
  */
 export function withOperationPosition(error: TrivetError, at: number, list?: string): TrivetError {
   const { field, limit, actual, revision, cause } = error

@@ -8,8 +8,9 @@ import { type CommandSender, type MessageOverrides, refusalOf } from './refusals
 
 export class Reply<Type extends Outcome['type']> {
   /**
-   * The raw outcome. Callers that expect certain refusals read it instead of calling `unwrap`, because
-   * creating an error costs more than a write.
+   * The outcome as the state machine returned it. A caller that expects frequent refusals inspects this field
+   * instead of calling `unwrap`, because creating the error for a refusal costs more time than the write
+   * itself.
    */
   readonly outcome: Outcome
   /** The revision of this node's state after the command. */

@@ -36,8 +36,8 @@ export type ServiceOptions = {
   /** The memory budget that the node's threads share. By default the service has a budget of its own. */
   readonly budget?: Budget | undefined
   /**
-   * The tokens with which the cluster is bootstrapped. They can read the node's metrics even before the node
-   * has a state.
+   * The initial tokens from the configuration file. With them, an operator can read the node's metrics even
+   * before the node has a state.
    */
   readonly tokens?: readonly Token[] | undefined
   readonly logins?: readonly LoginRule[] | undefined
@@ -67,8 +67,8 @@ export type Service = {
   readonly audit: Audit
   readonly status: Status
   /**
-   * Creates the object that runs scripts. Until that object is closed, this thread also evaluates the scripts
-   * of other nodes whenever its node is the leader.
+   * Creates the object that runs scripts. It also registers this thread as an evaluator: while this node is
+   * the leader, the thread evaluates the scripts that other nodes send. Closing the object ends that.
    */
   readonly scripts: (interpreter: Interpreter) => Scripts
 }

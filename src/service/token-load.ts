@@ -16,8 +16,8 @@ import { type Permit, requireRole } from './permit.ts'
 const reportDelayMs = 100
 
 /**
- * A function that starts a timer. The `Clock` is not used, because its timers would keep the process alive in
- * an application that embeds a node.
+ * A function that starts a timer. It replaces the service's `Clock` here, because a pending timer of that
+ * clock would keep an application with an embedded node from exiting.
  */
 type Schedule = (ms: number, run: () => void) => void
 
@@ -38,7 +38,7 @@ export class TokenLoad {
     counts.readBytes += bytes
   }
 
-  /** Counts the read of these items. An empty listing counts as one key. */
+  /** Counts a read of these items. A listing without results counts as a read of one key. */
   countReadItems(permit: Permit, items: readonly (LimitedItem | undefined)[]): void {
     let bytes = 0
     for (const item of items) bytes += item?.value?.length ?? 0
@@ -52,8 +52,8 @@ export class TokenLoad {
   }
 
   /**
-   * Counts the conditions of a transaction and the branch that was taken. A refused transaction counts as one
-   * write.
+   * Counts the reads and writes of a transaction. Each condition counts as a read, and only the operations of
+   * the executed branch count. A refused transaction counts as its conditions and one write.
    */
   countTransaction(
     permit: Permit,

@@ -18,11 +18,11 @@ export class Tokens {
    * are cached, so that guessed secrets cannot evict them.
    */
   readonly #hashesBySecret = new Map<string, string>()
-  /** The most recently found tokens, by the hash of their secret. */
+  /** A cache of the tokens that `find` has returned, by the hash of their secret. */
   readonly #recentTokens = new Map<string, Token>()
   /**
-   * The tokens with which the cluster was bootstrapped. The list is emptied once the node has a state,
-   * because these tokens may have been revoked since the bootstrap.
+   * The tokens with which the cluster was bootstrapped. They are used only until the node first has a state.
+   * The list is then emptied, because these tokens may have been revoked since the bootstrap.
    */
   #initialTokens: readonly Token[]
 
@@ -36,7 +36,8 @@ export class Tokens {
     const cachedHash = this.#hashesBySecret.get(secret)
     if (cachedHash !== undefined) return cachedHash
     const secretHash = hashSecret(secret)
-    // The secret is copied, because a slice of the request's text would keep that whole text in memory.
+    // Copy the secret before caching it. The string is a slice of the HTTP request's text, and V8 would keep
+    // that whole text in memory for it.
     if (this.#recentTokens.has(secretHash))
       addToCache(this.#hashesBySecret, Buffer.from(secret).toString(), secretHash)
     return secretHash
@@ -61,9 +62,10 @@ export class Tokens {
   }
 
   /**
-   * Returns the key under which the node counts a client's memory and connections. That is the secret's hash,
-   * except that all secrets of a logged-in subject with a `share` count together. The hash of a token that is
-   * not in the cache is returned unchanged.
+   * Returns the name under which a client's memory and connections count against the per-client limits.
+   * Usually that is the hash of its secret. If a login rule limits the client to a `share`, it is the token's
+   * name, so that all secrets of that client count together. For a token that is not in the cache, it is
+   * always the hash.
    */
   consumerOf(secretHash: string): string {
     const token = this.#recentTokens.get(secretHash)
@@ -74,8 +76,8 @@ export class Tokens {
   lastFound(secretHash: string): Token | undefined {
     const token =
       this.#recentTokens.get(secretHash) ?? this.#initialTokens.find((initial) => initial.hash === secretHash)
-    // The expiry is checked here, because a node without a state applies no log entry that would delete
-    // expired tokens.
+    // Check the expiry here. Normally a log entry deletes an expired token, but a node without a state
+    // applies no log entries.
     return token?.expires !== undefined && token.expires <= this.#clock.wall() ? undefined : token
   }
 }

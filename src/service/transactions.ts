@@ -33,14 +33,14 @@ type TransactionOptions = {
    */
   readonly openReservation?: () => Reservation
   /**
-   * If true, the service does not refuse a transaction that names an unknown store. The state machine refuses
-   * it instead, but only if the branch with that store runs. Embedded nodes have always behaved so, and
-   * applications may rely on it.
+   * If true, a transaction may name a store that does not exist, as long as the branch with that store does
+   * not run. The service then skips its own check, and leaves the refusal to the state machine. Embedded
+   * nodes have always allowed this, and applications may rely on it.
    */
   readonly allowUnknownStores?: true
   /**
-   * If true, the call waits for the outcome even if the client has disconnected. A caller sets this if it
-   * keeps memory reserved for the command until the outcome arrives.
+   * If true, the call waits for the outcome even if the client has disconnected. A caller sets this if it has
+   * reserved memory for the command, because that memory stays in use until the outcome arrives.
    */
   readonly isDetached?: true
 }
@@ -48,8 +48,9 @@ type TransactionOptions = {
 type TransactionCommand = Extract<Command, { type: 'transaction' }>
 
 /**
- * The least memory that is reserved for each `get` of a transaction, in bytes, because the value may grow
- * before the transaction is applied. The minimum also limits how many `get` operations are in flight.
+ * The least memory that is reserved for each `get` of a transaction, in bytes. A small value gets this
+ * margin, because it may grow before the transaction is applied. The minimum also limits how many `get`
+ * operations can be in flight.
  */
 const minReservedBytesPerGet = 64 * 1024
 
@@ -160,8 +161,9 @@ export class Transactions extends ServicePart {
   }
 
   /**
-   * Reserves memory for the results, and then executes the command. The reservation comes first, because a
-   * command in the log can neither wait for memory nor be refused for a lack of it.
+   * Reserves memory for the values that the transaction will read, and then executes the command. The memory
+   * must be reserved in advance. Once the command is in the log, every node must apply it, whether or not
+   * memory is free.
    */
   async #propose(
     permit: Permit,
@@ -185,8 +187,8 @@ export class Transactions extends ServicePart {
       reservation.forceResize(0)
       await reservation.resize(reservedBytes, memoryWaitOptionsForWrite(permit))
     }
-    // The abort signal is left out, because the state machine reads the values even if the client has
-    // disconnected.
+    // Wait for the outcome even if the client disconnects (no abort signal). The state machine reads the
+    // values anyway, so their memory must stay reserved until then.
     const commandResult = await reservation.keepReservedDuring(this.node.execute(command, waitWithoutSignal))
     const results = commandResult.outcome.type === 'transaction' ? commandResult.outcome.results : []
     let bytes = 0
@@ -197,7 +199,8 @@ export class Transactions extends ServicePart {
 
   /** Estimates how many bytes the `get` operations of a branch would return now. It reads only metadata. */
   async #estimateGetBytes({ token }: Permit, branch: readonly Operation[]): Promise<number> {
-    // A get may return a value that the same branch has set.
+    // A `get` may return a value that the same branch has just set. So each `get` is assumed to be at least
+    // as large as the branch's largest value.
     const minBytesPerGet = Math.max(
       minReservedBytesPerGet,
       ...branch.map((part) => ('value' in part ? part.value.length : 0)),

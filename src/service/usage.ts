@@ -11,8 +11,8 @@ type UsageCount = { readonly token: string; readonly store: string; count: numbe
 export class Usage {
   readonly #countsByTokenAndStore = new Map<string, Map<string, UsageCount>>()
   /**
-   * The shared count for all pairs of token and store beyond the limit. Its label `(other)` is not a valid
-   * store name, so it cannot collide.
+   * The shared count for all pairs of token and store beyond `maxTokenStorePairs`. Its label `(other)` is not
+   * a valid store name, so no real store can have the same label.
    */
   readonly #countOfOtherPairs: UsageCount = { token: '(other)', store: '(other)', count: 0 }
   readonly #counts = [this.#countOfOtherPairs]

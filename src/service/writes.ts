@@ -55,8 +55,8 @@ export class Writes extends ServicePart {
   }
 
   /**
-   * Proposes independent writes together. Returns a reply or an error for each write, in order. An error in
-   * `writes` is returned at the same position.
+   * Proposes independent writes together. Returns a reply or an error for each write, in order. An item of
+   * `writes` that is already an error is passed through to the same position of the result.
    */
   async writeEach(
     writes: readonly (PermittedWrite | TrivetError)[],
@@ -117,8 +117,8 @@ export class Writes extends ServicePart {
     permit: Permit,
   ): Promise<{ readonly session: string; readonly reply: Reply<'sessionOpened'> }> {
     requireRole(permit.token, 'data')
-    // The id is random, so that a session of an earlier cluster cannot be mistaken for a session of this
-    // cluster.
+    // The session id is random. A counter could repeat an id from an earlier cluster, and a client that still
+    // has that id would then share this session.
     const session = randomBytes(16).toString('base64url')
     const result = await this.node.execute({ type: 'openSession', token: permit.tokenHash, session }, permit)
     return { session, reply: new Reply(result, 'sessionOpened', permit) }

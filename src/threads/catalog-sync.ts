@@ -1,5 +1,5 @@
-// Keeps a client thread's copy of the catalog, which is the tokens and stores, up to date. It tracks what
-// that thread knows, and collects the changes to send.
+// Keeps a client thread's copy of the tokens and stores (the catalog) up to date. This code runs on the
+// node's thread. It remembers what it has sent to the client thread, and collects the changes to send next.
 
 import type { LocalNode, ReadTarget } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
@@ -77,8 +77,9 @@ export class CatalogSync {
   collectChanges(): void {
     const { state } = this.#node
     if (clusterIdOf(this.#node) === undefined) {
-      // The node has lost its state, so the client thread forgets all tokens and stores. Reset the change
-      // counters too, so that the rebuilt state always counts as changed.
+      // The node has lost its state, and the next message makes the client thread forget all tokens and
+      // stores. Forget what was sent, too. Resetting the counters makes sure that everything is sent again
+      // once the state is rebuilt.
       this.#seenCatalogChangeCount = Number.NaN
       this.#seenStoreChangeCount = Number.NaN
       this.#sentTokens.clear()
@@ -111,7 +112,10 @@ export class CatalogSync {
     }
   }
 
-  /** Adds the caller's token and the status of its store to the next message, if they have changed. */
+  /**
+   * Adds a request's token and the status of its store to the next message, unless the client thread already
+   * has their current versions.
+   */
   syncTarget({ tokenHash, store }: ReadTarget): void {
     if (tokenHash === undefined || clusterIdOf(this.#node) === undefined) return
     const token = this.#syncToken(tokenHash)

@@ -39,7 +39,10 @@ export type ClientThreadMethods = {
   listen(address: Address): Promise<number>
   /** Starts the Redis server. */
   listenRedis(address: Address): Promise<void>
-  /** Queries this thread's Redis clients. Returns undefined while the thread does not serve Redis. */
+  /**
+   * Answers a query about this thread's Redis clients, such as `CLIENT LIST`. Returns undefined while the
+   * thread does not serve Redis.
+   */
   queryRedis(query: ThreadQuery): { readonly result: unknown } | undefined
   drain(): void
   close(): Promise<void>

@@ -1,5 +1,5 @@
-// Carries control calls between the main thread and a client thread, in both directions. These calls are
-// rare, so they are sent as plain, unbatched messages.
+// A small RPC channel between the main thread and a client thread, for control calls such as `listen` and
+// `close`. Both sides can call the other. These calls are rare, so each is sent as its own plain message.
 
 import type { MessagePort, Worker } from 'node:worker_threads'
 

@@ -1,5 +1,5 @@
-// Measures the results that the node's thread sends, and splits long results into parts, because encoding one
-// at once would block Raft.
+// Measures the results that the node's thread sends to a client thread, and splits long results into parts.
+// The node's thread also runs Raft, and encoding a long result in one piece would block it.
 
 import type { WatchEvent } from '../node/node-api.ts'
 import type { LimitedItem } from '../store/model/items.ts'
@@ -7,22 +7,26 @@ import type { HistoryQuery, HistoryResults, LocalState } from '../store/model/re
 import type { Token } from '../store/model/tokens.ts'
 import type { ResultsMessage } from './thread-messages.ts'
 
-/** The most bytes in one message to a client thread. Only the last item of a message may exceed this size. */
+/**
+ * The size at which a message to a client thread counts as full, in bytes. The item that reaches this size is
+ * still included, so a message can be larger.
+ */
 export const maxMessageBytes = 1024 * 1024
 
 /**
- * The overhead that each item adds to the size of a message, in bytes. It limits a message to 2,000 items,
- * because encoding even small items takes time.
+ * Each item counts as this many bytes in addition to its key and value. That limits a message to 2,000 items,
+ * because encoding takes time even for tiny items.
  */
 const itemOverheadBytes = maxMessageBytes / 2000
 const missingItemBytes = 32
 
 /**
- * Splits a list into non-empty parts. It removes the items from `items`, so that the items of a sent part can
- * be freed.
+ * Splits a list into parts that each fill one message. It removes the items from `items`, so that a part can
+ * be garbage-collected once it is sent.
  */
 export function* splitIntoParts<Item>(items: Item[]): Generator<Item[]> {
-  // The list is reversed, because removing items from the beginning would move all other items each time.
+  // Reverse the list, and take the parts from its end. Removing items from the beginning would shift all
+  // other items each time.
   for (items.reverse(); items.length > 0; ) {
     let partStart = items.length
     for (let bytes = 0; partStart > 0 && bytes < maxMessageBytes; ) {
@@ -33,7 +37,10 @@ export function* splitIntoParts<Item>(items: Item[]): Generator<Item[]> {
   }
 }
 
-/** Yields all tokens in parts. The state splits the list, because it knows the size of the tokens' grants. */
+/**
+ * Yields all tokens in parts that each fill one message. The state decides where a part ends, because only it
+ * knows the size of each token's grants.
+ */
 export function* tokenParts(state: LocalState): Generator<readonly Token[]> {
   const pageAfter = (after?: Token) => state.tokens({ after, maxBytes: maxMessageBytes })
   for (let page = pageAfter(); page.length > 0; page = pageAfter(page.at(-1))) yield page

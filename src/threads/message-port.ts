@@ -4,23 +4,28 @@ import type { MessagePort } from 'node:worker_threads'
 import { Packr } from 'msgpackr'
 
 /**
- * With `sequential`, the structure of an object is sent only once. Otherwise the receiver would compile a
- * reader for each structure in each message.
+ * Creates a MessagePack codec. With the option `sequential`, the field names of each object shape are sent
+ * only once, and later messages refer to them. Otherwise the receiver would compile a new decoder for each
+ * shape in each message.
  */
 const newPackr = () => new Packr({ useRecords: true, moreTypes: true, sequential: true })
 
 /**
- * A message with at least this many bytes of values is encoded into a buffer of its own, which saves a copy.
+ * A message with at least this many bytes of values is encoded into a new buffer, which is then transferred
+ * to the other thread. A smaller message is encoded into the encoder's reusable buffer, and copied from
+ * there.
  */
 const largeMessageBytes = 256 * 1024
 /**
- * msgpackr keeps a buffer as large as its largest message. A buffer of more than this many bytes is dropped.
+ * The encoder (msgpackr) reuses its buffer, which grows to the size of the largest message so far. After a
+ * message of more than this many bytes, the buffer is replaced to free that memory.
  */
 const maxKeptBufferBytes = 16 * 1024 * 1024
 
 /**
- * One end of the channel between two threads. Messages are encoded instead of cloned, because cloning a small
- * `Uint8Array` would copy the whole large buffer that it is a view of.
+ * One end of the channel between two threads. Messages are encoded with MessagePack, and not passed to
+ * `postMessage` as objects. Keys and values are often views into large buffers, and `postMessage` would copy
+ * each of those buffers whole.
  */
 export class MsgpackPort {
   readonly #port: MessagePort
@@ -46,8 +51,8 @@ export class MsgpackPort {
       const bytes = isLarge ? packedMessage : new Uint8Array(packedMessage)
       this.#port.postMessage(bytes, [bytes.buffer as ArrayBuffer])
     } catch (error) {
-      // The message was not sent, so the encoder is replaced. The old encoder assumes that the receiver has
-      // learned the object structures in this message, and would never send them again.
+      // The message was not sent, so replace the encoder. The old encoder believes that the receiver now
+      // knows the object shapes in this message. It would refer to them later without sending them.
       this.#encoder = newPackr()
       throw error
     }

@@ -46,11 +46,13 @@ import {
 } from './thread-messages.ts'
 
 /**
- * A command shares its buffer with the message that carried it, so a waiting command keeps the whole message
- * in memory. Commands are copied out only of messages with more than this many bytes.
+ * A decoded command is a view into the message that carried it, so a waiting command keeps that whole message
+ * in memory. That is accepted for messages up to this many bytes. From larger messages, the commands may be
+ * copied out.
  */
 const maxRetainedMessageBytes = 256 * 1024
 
+/** An open scan, watch or backup, whose parts the client thread requests one by one. */
 type Stream = {
   readonly next: () => Promise<StreamPart | undefined>
   readonly end: () => Promise<unknown>
@@ -66,8 +68,9 @@ export type ForwardedMethodName =
   'logIn' | 'transferLeadership' | 'addMember' | 'promoteMember' | 'removeMember'
 
 /**
- * The methods that a client thread may call. `barrier` also returns the item that the caller is about to
- * read, to save a round trip. It returns undefined if the token may not read that key.
+ * The RPC methods that a client thread may call. `barrier` waits for a read barrier. To save a round trip, it
+ * also returns the item that the caller is about to read. It returns undefined if the request names no key,
+ * or if the token may not read the key.
  */
 export type RpcMethods = ReturnType<NodeHost['handlers']> & {
   barrier(
@@ -101,7 +104,10 @@ export class NodeHost {
   readonly #streams = new Map<StreamId, Stream>()
   readonly #requestedChunks = new Map<StreamId, RequestedChunk>()
   #lastStreamId = 0
-  /** The abort controllers of the running requests that end when their client disconnects, by request id. */
+  /**
+   * The abort controllers of the running requests that can be cancelled, by request id. The client thread
+   * cancels a request when its client disconnects.
+   */
   readonly #abortControllers = new TransientMap<number, AbortController>()
   #removeEvaluator: (() => void) | undefined
   #isClosed = false
@@ -179,8 +185,9 @@ export class NodeHost {
   }
 
   /**
-   * Moves large values that transactions have read out of their results, and sends those values in several
-   * messages. The results keep empty values as placeholders.
+   * Keeps the response to an `execute` call small. If its transactions have read large values, those values
+   * are sent separately, in several messages. The results keep empty placeholders, which the client thread
+   * fills in again.
    */
   #sendValuesSeparately(
     id: number,
@@ -225,7 +232,8 @@ export class NodeHost {
         }: Deadline & { commands: (Uint8Array | ErrorMessage)[]; trace: string | undefined },
         id: number,
       ) =>
-        // The commands are removed from the request, so that the message can be freed while they wait.
+        // Take the commands out of the request object (`splice`). The request lives until the call ends, and
+        // its commands would keep the whole message in memory.
         node
           .executeEncoded(copyCommandsOutOfMessage(commands.splice(0)), {
             deadline: deadlineOf(until),
@@ -257,7 +265,7 @@ export class NodeHost {
           id,
           splitIntoParts(await state.getAll(store, 'ends' in keys ? unpackKeys(keys) : keys, budget)),
         ),
-      /** Sets whether the client thread evaluates scripts for the leader from now on. */
+      /** Sets whether this client thread is available to evaluate scripts while the node is the leader. */
       evaluates: (isOn: boolean) => {
         this.#removeEvaluator?.()
         if (!isOn || this.#isClosed) return
@@ -307,8 +315,8 @@ export class NodeHost {
           next: () => nextPartOf(events),
           end: async () => {
             abort.abort()
-            // End the iterator too, because aborting alone does not release the snapshot of a watch that
-            // nobody reads.
+            // Also end the iterator. If nobody is reading the watch, the abort alone is not noticed, and the
+            // watch would keep its snapshot open.
             await events.return?.()
           },
           closing: () => stream.close(),
@@ -327,7 +335,10 @@ export class NodeHost {
       },
       /** Ends a watch with the event `closing`, after the events that are already queued. */
       closing: (id: StreamId) => this.#streams.get(id)?.closing?.(),
-      /** Runs a restore. The node's thread requests the chunks one by one, with `wanted` messages. */
+      /**
+       * Restores a backup that the client thread is receiving. The node's thread asks for one chunk at a time
+       * with a `wanted` message, and the client thread answers by calling `chunk`.
+       */
       restore: (
         { stream: restoreId, ...options }: { stream: StreamId; id: string; token: string },
         id: number,
@@ -369,8 +380,8 @@ export class NodeHost {
   }
 
   /**
-   * Serves the reads of one message that allow the same staleness. One read barrier serves them all, because
-   * they all arrived before it began.
+   * Waits for one read barrier, and then serves all these reads. They arrived in one message and allow the
+   * same staleness. One barrier is enough, because it begins after all of them have arrived.
    */
   async #serveReads(requests: readonly BarrierRequest[], extraValueBytes: number): Promise<void> {
     const deadline = deadlineOf(Math.min(...requests.map(({ params: { until } }) => until)))
@@ -393,9 +404,11 @@ export class NodeHost {
   }
 
   /**
-   * Reads the requested keys right after the read barrier, to save the client thread a round trip. All
-   * requests have the same token and store. The size of the values is limited, because no memory is reserved
-   * for them yet: a small amount for each request, plus `extraValueBytes`.
+   * Reads the requested keys right after the read barrier, and sends the items with the barrier's response.
+   * That saves the client thread a second call. All requests have the same token and store.
+   *
+   * No memory is reserved for these values yet. So their total size is limited to a small amount for each
+   * request, plus `extraValueBytes`.
    */
   async #readAhead(requests: readonly BarrierRequest[], extraValueBytes: number): Promise<void> {
     const { tokenHash = '', store = '' } = requests[0]?.params ?? {}

@@ -24,14 +24,14 @@ import {
 export class NodeThread {
   readonly #port: MsgpackPort
   /**
-   * The requests from this turn of the event loop. They are sent as one message after the sockets have been
-   * read.
+   * The requests that were made in this turn of the event loop. They are sent together as one message at the
+   * end of the turn, when all ready sockets have been read.
    */
   readonly #unsentRequests: RpcRequest[] = []
   readonly #pendingCalls = new TransientMap<number, Waiter<unknown>>()
   /**
-   * The parts of a `LongList` that have arrived ahead of their result. The map is weak, so the parts are
-   * freed if the caller gives up.
+   * For each call with a long list as its result: the parts of the list that have arrived so far. The map is
+   * weak, so the parts are freed if the caller gives up.
    */
   readonly #receivedParts = new WeakMap<Waiter<unknown>, (readonly unknown[])[]>()
   readonly #restoreSources = new Map<StreamId, AsyncIterator<Uint8Array>>()
@@ -49,15 +49,19 @@ export class NodeThread {
   }
   /** When the last message from the node's thread arrived, by `performance.now()`. */
   receivedAt = 0
-  /** Whether more changed stores will follow the last message, so that some stores here are out of date. */
+  /**
+   * True while the node's thread is still sending a long series of changed stores. Until then, this thread's
+   * copy of the stores is incomplete.
+   */
   hasMoreStores = false
   /** The script evaluators that are registered on this thread. Only the first evaluator gets work. */
   readonly evaluators = new Set<ScriptEvaluator>()
   readonly tokens = new Map<string, Token>()
   readonly stores = new Map<string, StoreStatus>()
   /**
-   * Items that the node's thread has sent early, with its response to a read barrier. They are looked up by
-   * the identity of the requested key's `Uint8Array`, not by its bytes.
+   * Items that the node's thread has sent together with its response to a read barrier, so that the following
+   * read needs no call. The map's key is the request's own `Uint8Array` object, so an item can only serve the
+   * request that it was read for.
    */
   readonly readAhead = new WeakMap<Uint8Array, LimitedItem | undefined>()
 
@@ -110,8 +114,8 @@ export class NodeThread {
         continue
       }
       if ('evaluation' in response) {
-        // If this thread has no script evaluator any more, drop the work. The node's thread will notice, and
-        // start the evaluation again.
+        // The node's thread has assigned scripts to this thread. If the last evaluator has just been removed,
+        // drop the assignment. The node's thread will notice, and start the evaluation again.
         const [evaluator] = this.evaluators
         evaluator?.(response.evaluation)
         continue

@@ -1,6 +1,6 @@
-// Packs the keys of a read of many keys into one byte string, because an object for each key would block the
-// node's thread and fill its heap. Receiving 50,000 short keys takes under 1 ms and 1 MB instead of 28 ms and
-// 11 MB (measured).
+// Packs the keys of a large read into one byte string, for the message to the node's thread. Decoding a
+// separate object for each key would block that thread and fill its heap. Receiving 50,000 short keys takes
+// under 1 ms and 1 MB packed, and 28 ms and 11 MB unpacked (measured).
 
 import { asBuffer } from '../runtime/bytes.ts'
 import { forEachYielding } from '../runtime/yielding.ts'

@@ -1,8 +1,9 @@
 // A proxy that implements `NodeApi` on a client thread, while the node itself runs on its own thread.
 //
-// The client thread authorizes tokens itself, with the catalog that the node's thread has sent. Each message
-// from the node's thread describes one revision, and its responses are processed before the next message is
-// read. So a request is authorized, and gets its revision, as if the node ran on the client thread.
+// The client thread authorizes requests itself, with a copy of the tokens and stores. Each message from the
+// node's thread carries one revision, the changes to that copy, and responses. The client thread finishes
+// handling these responses before it reads the next message. So a request sees tokens, data and a revision
+// that belong together, as if the node ran on the client thread.
 
 import type { MessagePort } from 'node:worker_threads'
 import type {
@@ -171,8 +172,8 @@ async function* streamParts<Of extends StreamPart>(
     const part = await thread.call('next', streamId, signal)
     if (part === undefined) return
     yield part as Of
-    // Empty the array once the consumer is done with it. Otherwise this generator would keep its items in
-    // memory while it waits for the next part.
+    // Empty the array once the consumer has asked for the next part. The paused generator still refers to the
+    // array, and would keep its items in memory while it waits.
     if (isEmptied && Array.isArray(part)) part.length = 0
   }
 }
@@ -287,7 +288,8 @@ export class RemoteNode implements NodeApi {
     revision: number,
     { deadline, signal, tokenHash, store, key }: WaitOptions & ReadTarget,
   ): Promise<void> {
-    // A value that was read ahead is dropped, because it may be older than the requested revision.
+    // Drop the item that was fetched with the read barrier, if any. It may be older than the requested
+    // revision.
     if (key !== undefined) this.#thread.readAhead.delete(key)
     await this.#thread.call('revision', { revision, until: epochTimeOf(deadline), tokenHash, store }, signal)
   }
@@ -317,8 +319,8 @@ export class RemoteNode implements NodeApi {
     { signal }: { readonly signal?: AbortSignal | undefined },
   ): Promise<WatchStream> {
     const thread = this.#thread
-    // Pass no abort signal. An aborted call would lose the id of the new stream, and the stream could then
-    // never be closed.
+    // This call gets no abort signal. If it were aborted, the node's thread would still open the stream, but
+    // this thread would never learn the stream's id, and could not close it.
     const streamId = await thread.call('watch', query)
     let pendingEnd: Promise<void> | undefined
     const end = (): void => {

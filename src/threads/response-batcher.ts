@@ -7,8 +7,8 @@ import type { MsgpackPort } from './message-port.ts'
 import type { RpcResponse, ThreadMessage } from './thread-messages.ts'
 
 /**
- * Responses share a message only up to this many bytes of values, because one slow client keeps the whole
- * message in memory.
+ * The most bytes of values that several responses may carry in one shared message. The values are views into
+ * that message, so one slow client keeps the whole message in memory.
  */
 const maxValueBytesPerMessage = 128 * 1024
 
@@ -68,7 +68,7 @@ export class ResponseBatcher {
     this.#post()
   }
 
-  /** Call this when the client thread has ended. The remaining stores are not sent. */
+  /** Stops sending the remaining changed stores. Call this when the client thread has ended. */
   stop(): void {
     this.#isStopped = true
   }

@@ -1,8 +1,9 @@
-// Lets the threads of one node share a port, but keeps two nodes from sharing one.
+// Lets the threads of one node listen on the same port, but keeps a second node from joining them.
 //
-// With `reusePort`, the operating system lets every process of the same user join a port, and then divides
-// the connections among them. So the first thread tests that the port is free. A lock keeps other nodes out
-// between this test and the call of `listen`.
+// The threads listen with `reusePort`. With that option, the operating system lets any process of the same
+// user join the port, and divides the connections among them without an error. So the first thread checks
+// that the port is free before it listens. A lock keeps other nodes out between the check and the call of
+// `listen`.
 
 import { once } from 'node:events'
 import { createServer, type ListenOptions, type Server } from 'node:net'
@@ -31,8 +32,9 @@ export async function claimPort<Result>(
 }
 
 /**
- * Locks a port number against other nodes. The lock is an abstract Unix socket of Linux, because such a
- * socket belongs to the same network namespace as the port, and disappears with its process.
+ * Takes a lock for a port number, which other nodes on this machine respect. The lock is a Unix socket in
+ * Linux's abstract namespace. Like the port, such a socket is private to its network namespace (a container),
+ * and disappears when its process dies.
  */
 async function lockPort(port: number): Promise<Server | undefined> {
   if (process.platform !== 'linux') return undefined

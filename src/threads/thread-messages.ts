@@ -49,8 +49,8 @@ export type RpcResponse =
   | { readonly evaluation: ScriptBatch }
 
 /**
- * One message with responses from one revision. The other fields describe the node's status for all these
- * responses.
+ * One message from the node's thread to a client thread. All its responses come from the same revision. The
+ * other fields are the node's current status, and the changes to the tokens and stores.
  */
 export type ThreadMessage = {
   readonly revision: number
@@ -69,8 +69,8 @@ export type ThreadMessage = {
   readonly tokens: readonly (readonly [string, Token | undefined])[]
   readonly stores: readonly (readonly [string, StoreStatus | undefined])[]
   /**
-   * True if further messages with changed stores will follow. Such a message has no responses, but its tokens
-   * are up to date.
+   * True if further messages with changed stores will follow. The responses are held back until the last of
+   * those messages. Changed tokens are always sent at once.
    */
   readonly hasMoreStores: boolean
   readonly responses: readonly RpcResponse[]
@@ -99,8 +99,8 @@ export type ErrorMessage =
     }
 
 /**
- * The results of an `execute` call. Adjacent results nearly always have the same revision and timing, so
- * these are run-length encoded in `runs`.
+ * The results of an `execute` call. Adjacent results nearly always have the same revision and timing. So
+ * these two fields are sent once for each run of results, in `runs`.
  */
 export type ResultsMessage = {
   readonly outcomes: readonly (Outcome | ErrorMessage)[]
@@ -133,8 +133,8 @@ export function resultsOf({ outcomes, runs }: ResultsMessage): SettledResult<Com
 }
 
 /**
- * Returns a copy of the results, in which `replace` has mapped each value that a transaction has read. The
- * values are visited in order.
+ * Returns a copy of the results in which each value that a transaction has read is replaced by
+ * `replace(value)`. The values are visited in order.
  */
 export function withReadValues(
   { outcomes, runs }: ResultsMessage,

@@ -28,8 +28,8 @@ export class ThreadMetrics {
   /** The counters of each thread at the last scrape. */
   readonly #lastCounters = new Map<ThreadWithCounters, ServerCounters>()
   /**
-   * The sum of the last counters of all threads that were replaced. It is kept because a Prometheus counter
-   * must never fall.
+   * The sum of the last known counters of all threads that have died. It is added to every scrape, because
+   * the totals would otherwise drop when a thread is replaced, and a Prometheus counter must never decrease.
    */
   #registryOfReplacedThreads = new Registry()
   readonly #mutex = new Mutex()
@@ -38,7 +38,10 @@ export class ThreadMetrics {
     collectDefaultMetrics({ register: this.#registry })
   }
 
-  /** Scrapes run one at a time, so that the counters of a replaced thread are not added twice. */
+  /**
+   * Collects the metrics of all threads. Scrapes run one at a time, because two concurrent scrapes could both
+   * add the counters of a dead thread to the saved sum.
+   */
   gather(threads: readonly ThreadWithCounters[], restarts: number): Promise<ProcessMetrics> {
     return this.#mutex.run(() => this.#gather(threads, restarts))
   }

@@ -25,8 +25,8 @@ import type { ThreadMetrics } from './thread-metrics.ts'
 const workerFile = join(import.meta.dirname, `worker${extname(import.meta.filename)}`)
 
 /**
- * The pause before a dead thread is replaced, in milliseconds, because a thread that dies at once would keep
- * the machine busy.
+ * The pause before a dead thread is replaced, in milliseconds. Without it, a thread that crashes at its start
+ * would be restarted in a tight loop.
  */
 const restartDelayMs = 200
 
@@ -143,7 +143,7 @@ export class ClientThreads {
     return this.#address.port
   }
 
-  /** The running threads. Tests terminate them to check the recovery. */
+  /** The client threads, for tests that terminate a thread to check that it is replaced. */
   get alive(): readonly Pick<ClientThread, 'terminate'>[] {
     return this.#threads
   }
@@ -181,8 +181,9 @@ export class ClientThreads {
 
   /** Makes a thread listen for HTTP and Redis, and returns the HTTP port. */
   async #listenOn(thread: ClientThread, address: Address): Promise<number> {
-    // Wait until the thread has loaded its code, by making any call to it. Otherwise `claimPort` would hold
-    // its lock during the loading, and delay other nodes.
+    // Wait until the thread has loaded its code. Any call does that, because the thread answers only
+    // afterwards. `claimPort` below takes a lock that other nodes wait for, and should not hold it during the
+    // loading.
     await thread.count()
     if (this.#isDraining) await thread.control.call('drain')
     const mustClaimPort = this.#options.count > 1 && !this.#threads.some(({ isListening }) => isListening)
@@ -195,8 +196,8 @@ export class ClientThreads {
   }
 
   readonly #scrape = async (): Promise<ProcessMetrics> => {
-    // The module is loaded at the first scrape, because collecting process metrics wakes the process a
-    // hundred times a second.
+    // Load the metrics module only at the first scrape. Its collectors wake the process a hundred times a
+    // second, which is wasted if nobody reads the metrics.
     this.#metrics ??= import('./thread-metrics.ts').then(({ ThreadMetrics }) => new ThreadMetrics())
     return (await this.#metrics).gather(this.#threads, this.#restartCount)
   }
@@ -211,8 +212,8 @@ export class ClientThreads {
   }
 
   /**
-   * Sends a catalog change to all threads, because a client that learns of the change from one thread may
-   * send its next request to another.
+   * Sends changed tokens and stores to all threads at once. For example, a client may create a token through
+   * one thread, and use it in its next request through another thread.
    */
   readonly #onCatalogChange = (): void => {
     for (const { host } of this.#threads) host.sendCatalog()

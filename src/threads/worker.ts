@@ -42,13 +42,14 @@ const flushTimeoutMs = 3000
 
 const remoteNode = new RemoteNode(port, node)
 await remoteNode.prefetch({})
-// Only `trivet start` exposes `gc` (`cli/server/heap.ts`). This thread's heap is small enough to collect in
-// one step.
+// Force garbage collections when memory grows. The function `gc` exists only under `trivet start` (see
+// `cli/server/heap.ts`). This thread's heap is small, so a full collection pauses it only briefly.
 if (globalThis.gc !== undefined) collectUnderPressure(globalThis.gc)
 const budget = new Budget({ memory: options.budget, thread: threadIndex })
 const service = createService({ ...serving, node: remoteNode, budget })
 const api = await createApi({ ...serving, service, logger, gatherMetrics: () => mainThread.call('scrape') })
-// Without this call, Node would write the compile cache only when the thread ends.
+// Write Node's compile cache to disk now, so that later starts load faster. Node itself would write it only
+// when the thread ends.
 flushCompileCache()
 let redis: RedisServer | undefined
 methods.resolve({
@@ -70,8 +71,8 @@ methods.resolve({
   drain: () => api.drain(),
   close: async () => {
     await Promise.all([api.close(), redis?.close()])
-    // The spans are flushed here, because a worker thread gets no signals, so OpenTelemetry does not notice
-    // that the process ends.
+    // Export the remaining tracing spans. OpenTelemetry normally does that when the process gets a signal to
+    // end, but a worker thread receives no signals.
     await Promise.race([Tracing.find('trivet')?.flush(), sleep(flushTimeoutMs)])
   },
   reloadTls: async () => {

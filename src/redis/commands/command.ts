@@ -21,8 +21,8 @@ export type CommandSpec = {
   /** Whether the command needs the values of its keys, and not just their size or expiry. */
   readonly needsValues?: true | ((args: Args) => boolean)
   /**
-   * Set if the command runs a Lua script. Says whether the first argument is the script's source or its
-   * SHA-1.
+   * Set if the command runs a Lua script. It says whether the command's first argument is the script's source
+   * (`EVAL`) or the script's SHA-1 (`EVALSHA`).
    */
   readonly lua?: 'source' | 'sha'
   /**
@@ -34,7 +34,10 @@ export type CommandSpec = {
   readonly noAuth?: true
   /** Set if the command is allowed on a RESP2 connection that has subscriptions. */
   readonly whileSubscribed?: true
-  /** Set if `MULTI` does not queue the command, but executes it immediately or refuses it. */
+  /**
+   * What happens to the command after `MULTI`: it is executed immediately, or it is refused. By default it is
+   * queued for `EXEC`.
+   */
   readonly inMulti?: 'immediate' | 'refused'
   /**
    * Evaluates the command: alone, within `EXEC`, or for a Lua script. A command without `run` needs the
@@ -42,8 +45,9 @@ export type CommandSpec = {
    */
   readonly run?: (args: Args, view: KeyView, context: RunContext) => RedisReply
   /**
-   * Converts the command to a blind write, which reads nothing first. Returns undefined if these arguments
-   * need `run`.
+   * Converts the command to a single write of the store that needs no earlier read (a blind write). That is
+   * cheaper than evaluating `run` in a script. Returns undefined if the command needs `run` with these
+   * arguments.
    */
   readonly asBlindWrite?: (args: Args) => BlindWrite | undefined
 }
@@ -51,9 +55,9 @@ export type CommandSpec = {
 export type RunContext = {
   readonly database: number
   /**
-   * Returns a random number from 0 up to 1. A script gets the same sequence each time that it is evaluated
-   * again. Otherwise a script that reads a randomly named key would ask for a different key in each
-   * evaluation, and never finish.
+   * Returns a random number from 0 up to 1. A script runs again when it needs a key that was not loaded, and
+   * it gets the same random numbers in each run. Otherwise a script that reads a randomly named key would
+   * need a different key each time, and never finish.
    */
   readonly random: () => number
 }
@@ -74,8 +78,8 @@ export type BlindWrite = {
     | { readonly type: 'increment'; readonly delta: bigint; readonly ttl: Ttl; readonly strict: true }
   )
   /**
-   * Converts the write's outcome to the Redis reply. Returns undefined for a refusal that has no special
-   * reply in Redis.
+   * Converts the write's outcome to the Redis reply. Returns undefined if the write was refused for a reason
+   * that Redis does not have. The caller then replies with the refusal's own error.
    */
   readonly reply: (outcome: Outcome | OperationResult) => RedisReply | undefined
 }

@@ -1,18 +1,21 @@
 // Encodes the cursors of SCAN, so that any node can continue a scan without shared state.
 //
-// A cursor cannot contain a key: some clients parse it as a double, so it has only 53 bits. Instead, a page
-// ends at a boundary, which is the shortest prefix of the next key that sorts after the page's last key. The
-// cursor contains the boundary's length and 41 bits of its hash. A node finds the boundary again by hashing
-// the prefixes of its keys. The keys with that prefix have not been returned yet, so the cursor stays valid
-// if the client deletes the keys that it has received.
+// A cursor cannot contain a key: some clients parse the cursor as a double, so it has only 53 bits. Instead,
+// a cursor identifies a boundary: the shortest prefix of the next page's first key that sorts after the
+// previous page's last key. The cursor contains the boundary's length and 41 bits of its hash. A node finds
+// the boundary again by hashing the prefixes of that length of its keys.
+//
+// The client has not received any key with that prefix yet. So the cursor stays valid even if the client
+// deletes the keys that it has received.
 
 import { hash } from 'node:crypto'
 import { RedisError } from '../resp/errors.ts'
 
 /**
- * A SCAN page may have up to this many extra keys. That lets the page end between two keys that differ early,
- * so its cursor needs only a short key prefix. A cursor fails if all keys with its prefix are deleted, which
- * is less likely for a short prefix.
+ * A SCAN page may exceed its size by up to this many keys, so that it can end at a good position. A position
+ * is good if the keys before and after it differ early, because the cursor then identifies a short key
+ * prefix. A cursor stops working if all keys with its prefix are deleted, and a short prefix is shared by
+ * more keys.
  */
 export const maxExtraPageKeys = 200
 

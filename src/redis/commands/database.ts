@@ -11,8 +11,8 @@ import { boundaryBetween, cursorOf, findBoundary, maxExtraPageKeys, unknownCurso
 import { compileGlob, literalPrefix } from './glob.ts'
 
 /**
- * The least and the most keys that one `SCAN` examines, regardless of `COUNT`. Most stores are smaller than
- * the minimum, so their scans need no cursor.
+ * The least and the most keys that one `SCAN` examines, whatever its `COUNT` option says. With the high
+ * minimum, a small store is listed in one page and needs no cursor.
  */
 const minScanCount = 1000
 const maxScanCount = 100_000

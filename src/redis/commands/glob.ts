@@ -2,7 +2,10 @@
 
 import { RedisError } from '../resp/errors.ts'
 
-/** The longest pattern, in bytes. The longest key fits even if every byte is escaped. */
+/**
+ * The longest pattern, in bytes. A pattern that spells out the longest possible key fits, even if every byte
+ * is escaped.
+ */
 const maxPatternBytes = 16 * 1024
 
 /** Throws `RedisError` for a pattern that is too long to compile. */
@@ -52,8 +55,8 @@ export function compileGlob(pattern: Buffer): (text: string) => boolean {
       const rowOffset = text.charCodeAt(at) * states.length
       let carry = 0
       let activeStates = 0
-      // The loop visits only the states that can still lead to a match. From lower states, the rest of the
-      // text is too short to finish the pattern. Higher states cannot have been reached yet.
+      // Visit only the states that can still lead to a match. A lower state has too few bytes of text left to
+      // finish the pattern. A higher state needs more bytes than have been read so far.
       for (
         let word = Math.max(0, at - bytesMatchedByStars) >> 5, lastWord = Math.min(length, at + 1) >> 5;
         word <= lastWord;

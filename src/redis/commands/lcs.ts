@@ -6,7 +6,10 @@ import type { RedisReply } from '../resp/reply.ts'
 import { keywordOf, missingArgument, parseInteger } from './arguments.ts'
 import { type CommandSpec, valueReadSpec } from './command.ts'
 
-/** The most cells in the table of subsequence lengths, which takes two bytes for each pair of positions. */
+/**
+ * The size limit of the dynamic programming table. The table has one cell of two bytes for each pair of
+ * positions in the two values.
+ */
 const maxCells = 16 * 1024 * 1024
 
 /** A run of consecutive bytes that both values share, with its start position in each value. */

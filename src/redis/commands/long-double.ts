@@ -1,5 +1,6 @@
-// Adds numbers as Redis does on x86-64: as C's `long double`, whose mantissa has 64 bits. A JavaScript number
-// has 53.
+// Adds floating-point numbers for `INCRBYFLOAT`, with the same results as Redis on x86-64. Redis uses C's
+// `long double`, whose mantissa has 64 bits. A JavaScript number has only 53, so this module emulates the
+// type with bigints.
 
 import { toLatin1 } from '../../service/scripts/key-view.ts'
 import { RedisError } from '../resp/errors.ts'
@@ -39,8 +40,9 @@ function fromDecimal(digits: bigint, power: number): LongDouble | undefined {
   if (power >= 0) return round(digits * scale, 0)
   const extraBits = bitLength(scale) + 70
   const shiftedDigits = digits << BigInt(extraBits)
-  // If the division has a remainder, the lowest bit of the quotient is set. Otherwise a number just above the
-  // midpoint of two floats would be rounded as if it were exactly the midpoint.
+  // If the division has a remainder, set the quotient's lowest bit (a sticky bit) to record that the result
+  // is inexact. Otherwise a number just above the midpoint between two floats would be rounded as if it were
+  // exactly the midpoint.
   return round((shiftedDigits / scale) | (shiftedDigits % scale === 0n ? 0n : 1n), -extraBits)
 }
 

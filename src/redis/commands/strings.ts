@@ -93,9 +93,9 @@ function setCommand(
     if (returnsOld || typeof expiry === 'string' || typeof condition === 'object') return undefined
     const now = Date.now()
     const ttl = expiry === undefined ? 'none' : positiveExpiryOf(expiry, now, args) - now
-    // Two cases cannot be a blind write, and need `run`. An absolute expiry may lie in the past, and must
-    // then delete the key. A TTL above `maxTtlMs` must be converted to an absolute time, because the log
-    // accepts no longer TTL.
+    // In two cases the expiry cannot be sent to the log as a plain TTL, so the command must run as a script.
+    // An absolute expiry time may lie in the past, and must then delete the key. A TTL above `maxTtlMs` is
+    // too long for the log, and must be converted to an absolute time.
     if (expiry?.unit.isAbsolute || (ttl !== 'none' && ttl > maxTtlMs)) return undefined
     const conditions =
       condition === undefined ? [] : [{ type: condition === 'NX' ? 'absent' : 'exists' } as const]

@@ -52,8 +52,8 @@ const sessionCommands = {
   EXEC: { arity: 1, inMulti: 'immediate' },
   DISCARD: { arity: 1, inMulti: 'immediate' },
   WATCH: { arity: -2, keys: [1, -1, 1], inMulti: 'immediate' },
-  // Redis allows no argument, but the Spin framework sends `UNWATCH` with a key: see
-  // `session/transaction.ts`.
+  // In Redis, `UNWATCH` takes no argument. Arguments are allowed here because the Spin framework sends a key
+  // with it (see `session/transaction.ts`).
   UNWATCH: { arity: -1 },
   SUBSCRIBE: { arity: -2, ...subscriptionSpec },
   PSUBSCRIBE: { arity: -2, ...subscriptionSpec },

@@ -1,5 +1,6 @@
-// The CLUSTER commands, which tell clients where the other nodes are. The leader is reported as the owner of
-// all hash slots, which saves writes a network hop. The other nodes are reported as its replicas.
+// The CLUSTER commands, which tell clients where the other nodes are. The leader is reported as the master of
+// all hash slots, and the other nodes as its replicas. Cluster clients then send their writes straight to the
+// leader, which saves forwarding them.
 
 import { hash } from 'node:crypto'
 import type { ClusterStatus, MemberStatus } from '../../node/node-api.ts'
@@ -17,8 +18,9 @@ type RedisMember = {
 }
 
 /**
- * Returns the members that serve Redis, the leader first. If the leader is unknown or does not serve Redis,
- * this node comes first instead, because it can forward writes.
+ * Returns the members that serve Redis. Clients will treat the first member as the master, so the leader
+ * comes first. If the leader is unknown or does not serve Redis, this node comes first instead, because it
+ * can forward writes.
  */
 function redisMembers({ members, leader }: ClusterStatus): readonly [RedisMember, ...RedisMember[]] {
   const withAddress = (member: MemberStatus): readonly RedisMember[] => {
@@ -96,9 +98,11 @@ export function clusterSlots(status: ClusterStatus): RedisReply {
 }
 
 /**
- * Builds the push message that tells a node-redis cluster client to move to another node once its replies
- * have arrived. Returns undefined if there is no other node. A `MOVED` reply would not work: node-redis then
- * drops the commands that are in flight, and non-cluster clients treat it as an error.
+ * Builds the push message that this node sends at shutdown. The message tells a node-redis cluster client to
+ * move to another node once its pending replies have arrived. Returns undefined if there is no other node.
+ *
+ * The usual `MOVED` reply would not work: node-redis then drops the commands that are in flight, and
+ * non-cluster clients treat it as an error.
  */
 export function migrationNotice(status: ClusterStatus): RedisReply | undefined {
   if (!status.members.some(({ self, redis }) => self && redis !== undefined)) return undefined
@@ -109,12 +113,13 @@ export function migrationNotice(status: ClusterStatus): RedisReply | undefined {
   if (self === undefined || otherMember === undefined) return undefined
   const ownAddress = `${self.host}:${self.port}`
   const targetAddress = `${otherMember.host}:${otherMember.port}`
-  // The id is the same on every thread, so that a client with several connections moves only once.
+  // The message's id depends only on the node and the process, so every thread sends the same id. A client
+  // with several connections then recognizes the duplicates, and moves only once.
   const id = hash('sha1', `${self.id} ${process.pid} ${performance.timeOrigin}`, 'buffer').readUIntBE(0, 6)
-  // The notice has two slot moves, because node-redis does not move slots to a node that it knows as a
-  // replica. The first move goes from the target to this node, and only makes node-redis forget that the
-  // target is a replica. If node-redis does not know the target as a replica, it skips that move. The second
-  // move gives all slots to the target.
+  // The goal is to move all hash slots to the target node. But node-redis ignores a move to a node that it
+  // knows as a replica. So a dummy move from the target to this node comes first, which makes node-redis
+  // forget that the target is a replica. If node-redis does not know the target as a replica, it skips the
+  // dummy move.
   const slotMoves = [
     [targetAddress, ownAddress, '0'],
     [ownAddress, targetAddress, `0-${slotCount - 1}`],
@@ -128,8 +133,8 @@ export function ownNodeId({ members }: ClusterStatus): RedisReply {
 }
 
 /**
- * The hash slot of a key. If the key has text within braces, only that text counts, so that clients can keep
- * keys together.
+ * Returns the Redis Cluster hash slot of a key. If the key contains text in braces (a hash tag), only that
+ * text is hashed. Clients use hash tags to give related keys the same slot.
  */
 export function slotOf(key: Buffer): number {
   const openBraceIndex = key.indexOf('{')

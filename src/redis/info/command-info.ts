@@ -9,8 +9,8 @@ import { RedisError } from '../resp/errors.ts'
 import type { RedisReply } from '../resp/reply.ts'
 
 /**
- * The most command names in one `COMMAND INFO`, because each description is far larger than the name that
- * requests it.
+ * The most command names in one `COMMAND INFO`. Each description is far larger than its name, so without a
+ * limit a small request could produce a huge reply.
  */
 const maxCommandNames = 200
 

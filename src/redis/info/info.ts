@@ -59,8 +59,8 @@ function infoSections(
     },
     Persistence: { loading: 0, aof_enabled: 1, aof_rewrite_in_progress: 0, rdb_bgsave_in_progress: 0 },
     Stats: { ...totals, evicted_keys: 0 },
-    // Every node reports itself as a master, because every node accepts writes, and a client that knows only
-    // one node must keep using it.
+    // Every node reports itself as a master, because every node accepts writes. A client that found a replica
+    // here might stop sending writes to this node.
     Replication: { role: 'master', connected_slaves: 0, trivet_leader: leader ?? '' },
     CPU: { used_cpu_sys: (cpu.system / 1e6).toFixed(6), used_cpu_user: (cpu.user / 1e6).toFixed(6) },
     Commandstats: Object.fromEntries(
@@ -132,8 +132,8 @@ export function configGet(patterns: Args, service: Service): RedisReply {
 export function configSet([setting, value, extraArg]: Args): RedisReply {
   if (truncatedTextOf(setting).toLowerCase() !== notificationsSetting || extraArg !== undefined)
     throw new RedisError('ERR CONFIG SET failed: settings must be changed in cluster.yml')
-  // The event classes `m` (key misses) and `n` (new keys) are refused, because a watch does not report these
-  // events.
+  // Accept only valid flags of `notify-keyspace-events` that turn notifications on. The event classes `m`
+  // (key misses) and `n` (new keys) are refused, because Trivet never sends these events.
   if (!/^(?=.*[KE])[KEg$lshzxetdA]+$/.test(truncatedTextOf(value)))
     throw new RedisError(
       `ERR Notifications are never off: ${notificationsSetting} must have K or E, and only classes within A`,

@@ -1,5 +1,6 @@
-// Runs Lua 5.1 with the libraries of Redis. This is the only module that imports `lua-redis-wasm`. A script
-// blocks the thread, and the engine itself enforces no deadline.
+// Runs Lua 5.1 with the libraries of Redis. This is the only module that imports `lua-redis-wasm`. A running
+// script blocks its thread, and the engine cannot interrupt it. So the engine runs in a worker thread, which
+// is terminated if a script exceeds its deadline.
 
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
@@ -65,8 +66,8 @@ type LuaScriptRun = {
 type HostState = { script?: LuaScriptRun | undefined; random?: Random48 | undefined; failure?: unknown }
 
 /**
- * The private fields of `lua-redis-wasm` that this module uses. The library's version is pinned because of
- * them.
+ * The private fields of `lua-redis-wasm` that this module uses. They may change in any release, so
+ * `package.json` pins the library's exact version.
  */
 type EngineInternals = {
   readonly exports: ConstructorParameters<typeof WasmEngine>[0]
@@ -88,8 +89,9 @@ export class LuaEngine {
     const module = await load({
       wasmBytes: moduleBytes(),
       profile: 'valkey-8.0',
-      // The library's instruction limit is effectively off, because a script could catch its error with
-      // `pcall`. The caller stops a script at a deadline instead.
+      // The library's instruction limit (fuel) is set so high that it has no effect. It could not stop an
+      // endless script, because the script can catch the limit's error with `pcall`. The caller stops a
+      // script at a deadline instead.
       limits: { maxFuel: 2 ** 32 - 1 },
       redisProps: {
         REDIS_VERSION: { value: redisVersion.text },
@@ -99,12 +101,14 @@ export class LuaEngine {
     const { exports, handlers } = module as unknown as EngineInternals
     const stackBytes = stack.top - stack.bottom + 64 * 1024
     const stackBlockAddress = exports._alloc(stackBytes)
-    // Checks that the allocated block covers the stack. It must also cover 128 bytes below the stack, which a
-    // function that calls no other function may use without moving the stack pointer.
+    // `stack-check.ts` has moved the C stack into the heap, and the block above reserves its addresses. Check
+    // that the block really covers the stack. It must also cover 128 bytes below the stack, which a leaf
+    // function may use without moving the stack pointer.
     assert(stackBlockAddress + 128 < stack.bottom && stackBlockAddress + 64 * 1024 > stack.bottom)
     const { props } = handlers
-    // Run the setup code of `prelude.ts` from this callback. The library calls it after it has created Lua's
-    // globals, and before it makes them read-only.
+    // The setup code in `prelude.ts` must run after Lua's globals are created, and before they become
+    // read-only. The library calls `props` at exactly that moment, so the setup code is hooked into this
+    // callback.
     handlers.props = (...args) => {
       const setupEngine = new WasmEngine(exports, undefined)
       assert.equal(setupEngine.evalWithArgs("assert(loadstring(ARGV[1], '=prelude'))()", [], [prelude]), null)
@@ -115,16 +119,17 @@ export class LuaEngine {
       try {
         if (state.failure === undefined) return callHost(state, args)
       } catch (error) {
-        // Record the error instead of throwing it, because the library would turn it into an error that the
-        // script can catch. A `RangeError` means that Lua has left too little of the thread's JavaScript
-        // stack.
+        // Record the error for `run` to rethrow later. If it were thrown here, the library would turn it into
+        // a Lua error that the script can catch. A `RangeError` is a JavaScript stack overflow, which means
+        // that the Lua script has recursed too deeply.
         state.failure = error instanceof RangeError ? new EngineFailure(error) : error
       }
       return { err: Buffer.from('ERR The script was stopped') }
     }
     const wasm = module.create({ redisCall: onHostCall, redisPcall: onHostCall, log: () => {} })
-    // The library ignores `maxMemoryBytes`. To enforce the limit, allocate a block that takes up all memory
-    // above it. The block costs no physical memory, because it is never touched.
+    // Limit Lua to `memoryBytes`. The library ignores its own option `maxMemoryBytes`, so this allocates an
+    // unused block that fills the rest of the engine's memory. The block costs no physical memory, because it
+    // is never touched.
     exports._alloc(Math.max(0, maxLuaMemoryBytes - memoryBytes - stackBytes))
     return new LuaEngine(wasm, exports.HEAPU8, state)
   }
@@ -196,8 +201,9 @@ function toLua(reply: RedisReply): ReplyValue {
   if (reply instanceof Map) return [...reply].flat().map(toLua)
   if (typeof reply === 'object' && 'status' in reply) return { ok: Buffer.from(reply.status) }
   assert(Array.isArray(reply), 'No command that a script can call has another type of reply')
-  // Limit the total size of a list reply. The library concatenates the items outside Lua's limited memory,
-  // and one `MGET` can name the same large value many times.
+  // Limit the total size of a list that a Redis command returns to Lua. The library copies all items into one
+  // buffer, which Lua's memory limit does not cover. That buffer could be huge, because one `MGET` can name
+  // the same large value many times.
   const bytes = reply.reduce((sum, item) => sum + (item instanceof Uint8Array ? item.length : 0), 0)
   if (bytes > maxLuaMemoryBytes / 2) throw new EngineFailure()
   return reply.map(toLua)

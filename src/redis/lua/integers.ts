@@ -3,8 +3,8 @@
 const minInt64 = -(2n ** 63n)
 
 /**
- * Converts a double to a 64-bit integer as C does on x86-64. A number that is out of range becomes the
- * smallest signed integer, or 0.
+ * Converts a double to a 64-bit integer as C does on x86-64. A number that is out of range becomes the bit
+ * pattern of -2^63. The exception is an unsigned conversion of 2^64 or more, which gives 0.
  */
 function toInt64(number: number, isSigned: boolean): bigint {
   if (!isSigned && number >= 2 ** 64) return 0n
@@ -16,8 +16,8 @@ function toInt64(number: number, isSigned: boolean): bigint {
 const radixes: Readonly<Record<string, number>> = { o: 8, x: 16, X: 16 }
 
 /**
- * Formats one integer conversion of `string.format`. The conversion is passed in parts: `%-8.3d` is `-`, `8`,
- * `.3` and `d`.
+ * Formats one integer placeholder of Lua's `string.format`. The placeholder is passed in its parts: for
+ * `%-8.3d`, they are `-`, `8`, `.3` and `d`.
  */
 export function formatInteger(
   number: number,

@@ -6,8 +6,9 @@
 // `engine.ts`.
 
 /**
- * A reply leaves Lua as a flat list. A string is a single item. Any other value is two items: one of these
- * tags, and its payload.
+ * The type tags with which Lua passes a script's reply to JavaScript. A nested reply is flattened into one
+ * list. In that list a string is a single item. Any other value is two items: one of these tags, and its
+ * payload.
  */
 export const tags = {
   null: 0,

@@ -7,10 +7,11 @@
 import assert from 'node:assert/strict'
 
 /**
- * The addresses of the new stack in the module's memory. The stack grows down from `top` to `bottom`. The
- * engine must allocate this range as the first block of the heap. `overflowFlag` is the address of a byte in
- * the original, now unused stack. An overflow sets this byte before it traps, because a caller may catch the
- * trap.
+ * The addresses of Lua's enlarged C stack in the WebAssembly memory. The stack grows down from `top` to
+ * `bottom`. This range lies in the heap, so the engine must reserve it with its first allocation.
+ *
+ * `overflowFlag` is the address of a byte in the original, now unused stack. A stack overflow sets this byte
+ * and then traps. The flag reveals the overflow even if some caller catches the trap.
  */
 export const stack = { top: 640 * 1024, bottom: 128 * 1024, overflowFlag: 64 * 1024 } as const
 
@@ -50,7 +51,8 @@ const overflowCheck = Buffer.from([
 ])
 
 /**
- * For each range of opcodes, the number of integer operands that follow the opcode. Any other opcode fails an
+ * For each range of WebAssembly opcodes, the number of integer operands that follow the opcode. The patcher
+ * needs these numbers to skip from one instruction to the next. An opcode that is not listed fails an
  * assertion.
  */
 const operandCounts: readonly (readonly [first: number, last: number, count: number])[] = [
@@ -128,8 +130,8 @@ function addChecksToFunction(body: Buffer): Buffer {
 }
 
 /**
- * Encodes an integer as LEB128. The result is valid as both signed and unsigned, because the last byte never
- * has the sign bit.
+ * Encodes a non-negative integer as LEB128, WebAssembly's variable-length format. The sign bit of the last
+ * byte is always 0, so the result is valid both as a signed and as an unsigned number.
  */
 function leb128(value: number): number[] {
   return value < 0x40 ? [value] : [(value & 0x7f) | 0x80, ...leb128(value >>> 7)]

@@ -23,8 +23,8 @@ export type KeyChange = {
 export type FeedListener = {
   readonly onChange: (change: KeyChange) => void
   /**
-   * Called when the feed's watch has ended. The listener misses changes until another call of `join` has
-   * resolved.
+   * Called when the feed's watch has ended unexpectedly. The listener gets no more changes until it calls
+   * `addListener` again, which starts a new watch.
    */
   readonly onChangesMissed: () => void
 }

@@ -13,8 +13,8 @@ import type { Feed, FeedListener, KeyChange } from './feed.ts'
 
 const eventNames = { set: 'set', delete: 'del', expire: 'expired' } as const
 /**
- * The events that a client may subscribe to. `evicted` is accepted but never sent, which is correct because
- * Trivet evicts no keys.
+ * The events that a client may subscribe to. A subscription to `evicted` is accepted, but never gets a
+ * message, because Trivet evicts no keys.
  */
 const knownEvents: readonly string[] = [...Object.values(eventNames), 'evicted']
 
@@ -38,8 +38,8 @@ export type SubscriptionsOptions = {
   /** Called when messages are waiting to be sent, with their total size in bytes. */
   readonly onMessagesWaiting: (bytes: number) => void
   /**
-   * Ends the connection because it has missed changes. The client can reconnect and subscribe again, if its
-   * token still permits that.
+   * Ends the connection gracefully. It is called when the subscriptions have missed changes, because a
+   * disconnect is the only way to tell the client. The client can then reconnect and subscribe again.
    */
   readonly end: () => void
   /** Destroys the connection immediately, because the client does not read its messages. */
@@ -55,8 +55,8 @@ type SubscribeOptions = {
 }
 
 /**
- * The prefixes of a database's channel names: `key` for the channel of one key, `event` for the channel of
- * one type of event.
+ * The prefixes of a database's channel names. A `keyspace` channel reports all events of one key. A
+ * `keyevent` channel reports one type of event for all keys.
  */
 type ChannelPrefixes = { readonly key: string; readonly event: string }
 
@@ -96,7 +96,8 @@ export class Subscriptions implements FeedListener {
     const nameBytesByName = new Map<string, Buffer>()
     const messages: RedisReply[][] = []
     const newNames: string[] = []
-    // A request may repeat a name any number of times, and each occurrence gets a reply.
+    // Adds one channel or pattern of the request. As in Redis, a name may appear several times, and each
+    // occurrence gets its own confirmation message.
     const addName = (source: Buffer) => {
       const name = toLatin1(source)
       if (!nameBytesByName.has(name) && !subscribedNames.has(name)) newNames.push(name)
@@ -117,8 +118,8 @@ export class Subscriptions implements FeedListener {
         channelsOrPatterns.flatMap((channel) => keyOfChannel(channel, channelPrefixes) ?? []),
       )
     const feed = options.feed()
-    // A subscription that failed earlier may have left this connection listening to the changes of another
-    // database.
+    // Leave the previous feed of key changes if it is a different one. That happens if an earlier `SUBSCRIBE`
+    // joined a feed and then failed, and the client has since switched to another database.
     if (this.#feed !== feed) this.#feed?.leave(this)
     this.#channelPrefixes = channelPrefixes
     this.#feed = feed
@@ -231,7 +232,10 @@ function unknownChannelError(channel: Buffer, { key, event }: ChannelPrefixes): 
   )
 }
 
-/** The key whose changes the channel reports; undefined for a channel that reports one event of all keys. */
+/**
+ * Returns the key of a keyspace channel. Returns undefined for a keyevent channel, which is not about one
+ * key. Throws `RedisError` for any other channel.
+ */
 function keyOfChannel(channel: Buffer, channelPrefixes: ChannelPrefixes): Buffer | undefined {
   const name = toLatin1(channel)
   if (name.startsWith(channelPrefixes.key)) return channel.subarray(channelPrefixes.key.length)

@@ -1,8 +1,9 @@
-// CLIENT TRACKING for one connection: tells a client that caches values when one of the keys changes.
+// CLIENT TRACKING for one connection: tells a client that caches values when one of its keys changes.
 //
-// The connection starts to track a key before it reads the key. An invalidation that arrives while a command
-// is being executed is sent after the reply, so that a client never caches an old value after its
-// invalidation. If changes may have been missed, the client is told to drop its whole cache.
+// Two rules keep the client from caching an outdated value. The connection starts to track a key before it
+// reads the key. And if the key changes during a command, the invalidation is sent after the command's reply,
+// so the client cannot cache the reply afterwards. If changes may have been missed, the client is told to
+// drop its whole cache.
 
 import { toLatin1 } from '../../service/scripts/key-view.ts'
 import { type ClientMemory, nameOverheadBytes } from '../client-memory.ts'
@@ -17,9 +18,15 @@ import type { Feed, FeedListener, KeyChange } from './feed.ts'
  * when the budget is exhausted, the client is told to drop its whole cache.
  */
 const maxTrackedBytes = 16 * 1024 * 1024
-/** The most changes that may wait while a command is being executed. */
+/**
+ * The most key changes that may wait to be sent as invalidations. With more changes, the client is told to
+ * drop its whole cache instead.
+ */
 const maxPendingChanges = 10_000
-/** How many of its own writes a connection remembers, so that `NOLOOP` can recognize their changes. */
+/**
+ * With the option `NOLOOP`, a client gets no invalidations for its own writes. To recognize them, the
+ * connection remembers the revisions of this many of its latest writes.
+ */
 const maxOwnWriteRevisions = 1000
 
 export type TrackingOptions = {
@@ -64,7 +71,10 @@ export class Tracking implements FeedListener {
     return this.#mode !== undefined
   }
 
-  /** Whether `CLIENT CACHING` was sent for the next command, which must then be executed alone. */
+  /**
+   * Whether the client has sent `CLIENT CACHING`. That command applies only to the next command, which
+   * therefore must not be grouped with later commands.
+   */
   get hasCachingChoice(): boolean {
     return this.#hasCachingChoice
   }
@@ -169,7 +179,10 @@ export class Tracking implements FeedListener {
       this.onChangesMissed()
   }
 
-  /** Records that this connection made the changes of this revision, so that `NOLOOP` can skip them. */
+  /**
+   * Records the revision of a write that this connection has made. With the option `NOLOOP`, the changes of
+   * that revision cause no invalidation.
+   */
   recordOwnWrite(revision: number): void {
     if (this.#mode?.noLoop !== true) return
     this.#ownWriteRevisions.add(revision)
@@ -192,8 +205,9 @@ export class Tracking implements FeedListener {
   }
 
   /**
-   * Removes and returns the pending invalidations. Must not be called while a command is being executed.
-   * `NOLOOP` skips the connection's own writes, and their revisions are known only after the command.
+   * Removes and returns the pending invalidations. It must not be called while a command is being executed.
+   * The revision of that command's write is not recorded yet, so `NOLOOP` could not filter out its
+   * invalidation.
    */
   takeMessages(): Messages | undefined {
     if (this.#mustInvalidateAll) {
@@ -217,8 +231,8 @@ export class Tracking implements FeedListener {
   }
 
   /**
-   * Starts to receive key changes from this feed. If the client used another token or store before, it is
-   * told to drop its whole cache.
+   * Starts to receive key changes from this feed. The client may have used another feed before, for another
+   * token or store. Its cached keys are then no longer tracked, so it is told to drop its whole cache.
    */
   async attach(feed: Feed): Promise<void> {
     if (this.#feed !== feed) {

@@ -29,11 +29,15 @@ export class CommandReader {
   #buffer = noBytes
   #start = 0
   #end = 0
-  /** The first command cannot be complete until this many bytes are buffered. */
+  /**
+   * A lower bound for the size of the first buffered command, in bytes. Once that command is complete, this
+   * is its exact size.
+   */
   #minCommandBytes = 1
   /**
-   * The number of arguments that the first buffered command declares. The next fields keep the rest of the
-   * scan's progress: the offset at which it resumes, and the start and end of each argument so far.
+   * The number of arguments that the first buffered command declares. A command can arrive in several chunks,
+   * so the next two fields remember how far it has been parsed. They have the offset at which parsing
+   * resumes, and the start and end of each argument so far.
    */
   #argCount = 0
   #scanOffset = 0
@@ -51,8 +55,9 @@ export class CommandReader {
   }
 
   /**
-   * Estimates the memory needed to execute the buffered commands, in bytes. The estimate uses what `scan` has
-   * seen of the first command, and assumes that any further commands are short.
+   * Estimates the memory needed to execute the buffered commands, in bytes. For the first command, it uses
+   * the size and argument count that are known so far. The remaining bytes are assumed to be short commands,
+   * which need eight more bytes of overhead for each byte.
    */
   get cost(): number {
     if (this.bufferedBytes === 0) return 0
@@ -83,15 +88,17 @@ export class CommandReader {
   }
 
   /**
-   * Returns whether the first command is complete. It allocates no arguments, and resumes where the previous
-   * call stopped.
+   * Returns whether the first buffered command has arrived completely. It continues parsing where the
+   * previous call stopped, and allocates no arguments yet. Throws `RedisError` if the command is larger than
+   * `maxBytes`.
    */
   scan(maxBytes = this.#maxBytes): boolean {
     if (!this.#isComplete && this.bufferedBytes >= this.#minCommandBytes) {
       const unparsedBytes = this.#buffer.subarray(this.#start, this.#end)
       this.#minCommandBytes =
         unparsedBytes[0] === 0x2a ? this.#scanArrayCommand(unparsedBytes) : inlineCommandSize(unparsedBytes)
-      // For an inline command, assume the worst case: every second byte begins an argument.
+      // The argument count of an inline command (a plain line of words) is not known yet. For the memory
+      // estimate, assume the worst case: every second byte begins an argument.
       if (unparsedBytes[0] !== 0x2a) this.#argCount = this.#minCommandBytes >> 1
       this.#isComplete = this.#minCommandBytes <= unparsedBytes.length
     }
@@ -124,7 +131,8 @@ export class CommandReader {
     this.#isComplete = false
     const { bufferedBytes } = this
     if (bufferedBytes === 0) this.#setBuffer(noBytes, 0)
-    // Copy the remainder, so that a few bytes do not retain the buffer of a large command.
+    // Copy the unparsed bytes into a small buffer. Otherwise a few leftover bytes would keep the buffer of a
+    // large command in memory.
     else if (this.#buffer.length > 2 * (bufferedBytes + maxSocketReadBytes))
       this.#setBuffer(Buffer.from(this.#buffer.subarray(this.#start, this.#end)), bufferedBytes)
   }
@@ -157,7 +165,8 @@ export class CommandReader {
       const lengthLine = parseLengthLine(unparsedBytes, at + 1)
       if (lengthLine === undefined) return unparsedBytes.length + 1
       const end = lengthLine.end + checkedLength(lengthLine.length, this.#maxBytes, 'bulk') + 2
-      // Each of the missing arguments takes at least four bytes.
+      // This argument is incomplete. For the lower bound, assume that each later argument takes at least four
+      // bytes.
       if (end > unparsedBytes.length) return end + (remainingArgs - 1) * 4
       this.#argBounds.push(lengthLine.end, end - 2)
       this.#scanOffset = end

@@ -20,15 +20,15 @@ const redisCodeByErrorCode: Readonly<Partial<Record<TrivetError['code'], string>
 }
 
 /**
- * The start of the error message for a write with an unknown outcome, by which applications recognize this
- * case. The error uses the plain code `ERR`, because some clients automatically resend a command on certain
- * other codes.
+ * The start of the error message for a write with an unknown outcome. Applications recognize this case by the
+ * text. The error has the plain code `ERR`, because some clients automatically resend a command on certain
+ * other codes, and the write could then take effect twice.
  */
 const unknownOutcomePrefix = 'The outcome of the write is not known'
 
 /**
- * Converts an error to a Redis error reply. Rethrows unexpected errors, and the error that aborts a command
- * when its client has disconnected.
+ * Converts a `TrivetError` to a Redis error reply, and returns a `RedisError` unchanged. It rethrows any
+ * other error, such as a bug or the abort after a client has disconnected.
  */
 export function errorReply(error: unknown): RedisError {
   if (error instanceof RedisError) return error
@@ -49,8 +49,9 @@ const codesAffectingWholeGroup: readonly TrivetError['code'][] = [
 ]
 
 /**
- * Whether an error applies to all commands that ran together. The caller must not retry them one by one then:
- * either each command would get the same error, or the commands may already have taken effect.
+ * Whether an error is the final result for every command of a group that ran together. If so, the caller must
+ * not retry the commands one by one. Either each command would get the same error again, or the commands may
+ * already have taken effect.
  */
 export function affectsWholeGroup({ code }: TrivetError): boolean {
   return codesAffectingWholeGroup.includes(code)

@@ -18,8 +18,9 @@ import { encodeAbort, encodeReplies, type RedisScript } from './format.ts'
 
 const maxPrefetchBytes = 4 * 1024 * 1024
 /**
- * The longest time for a script that combines the requests of several clients, in milliseconds. A slower
- * script would outlast the leader's lock on its keys. So it is aborted, and the requests run separately.
+ * The time limit for a script that combines the requests of several clients, in milliseconds. The leader
+ * locks the script's keys only briefly, and a slower script would lose that lock. So a slower script is
+ * aborted, and its requests run separately.
  */
 const maxCombinedScriptMs = 50
 
@@ -30,8 +31,8 @@ type Evaluation = {
 }
 
 /**
- * Evaluates one script of a batch, and yields before each Redis command. `batch` is modified only after the
- * last command. Throws the errors of the Lua engine.
+ * Evaluates one script of a batch, and yields before each Redis command. The script's writes become visible
+ * in `batch` only after its last command. Throws the errors of the Lua engine.
  */
 export function* evaluate(batch: Batch, job: Job, evaluation: Evaluation): Generator<void, JobResult> {
   try {
@@ -66,8 +67,9 @@ function* evaluateCommands(view: KeyView, evaluation: Evaluation): Generator<voi
           parts,
         )
     } catch (error) {
-      // An error that Redis does not have, such as an exceeded limit of Trivet, aborts the whole transaction.
-      // In Redis this command would succeed, so the transaction's other commands may depend on its effect.
+      // As in Redis, a failed command usually does not abort its transaction. But a `TrivetError`, such as an
+      // exceeded size limit, does. Real Redis would have executed this command, so the transaction's other
+      // commands may depend on its effect.
       if (isInTransaction && error instanceof TrivetError) throw error
       writeReply(errorReply(error), version, parts)
     }
@@ -80,9 +82,9 @@ function* evaluateCommands(view: KeyView, evaluation: Evaluation): Generator<voi
     // even after a later command has replaced the value.
     replies.push(joinParts(parts))
   }
-  // Combining requests must not change their effect. A plain `SET` that runs alone detaches its key from a
-  // lease, but the key keeps the lease if the same script has read the key. In that case the requests must
-  // run separately.
+  // Combining several requests into one script must not change their effect. It would for a key with a lease:
+  // a plain `SET` detaches the key from the lease, but not if the same script has also read the key. In that
+  // case the requests must run separately.
   if (requestCount > 1 && view.keepsLease) throw runSeparatelyError()
   return encodeReplies(replies)
 }
@@ -124,8 +126,8 @@ function runLuaScript(
     if (run === undefined) return new RedisError('ERR This Redis command is not allowed from script')
     if (access === 'write' && !mayWrite)
       return new RedisError('ERR Write commands are not allowed from read-only scripts.')
-    // A failed `SELECT` throws past `pcall` and stops the script, which would otherwise continue in the wrong
-    // database.
+    // If `SELECT` fails, its error stops the whole script, and even `pcall` cannot catch it. Otherwise the
+    // script would continue in the wrong database.
     if (command.name === 'SELECT') return run(calledArgs, view, context)
     const reply = resultOrErrorReply(() => view.atomically(() => run(calledArgs, view, context)))
     if (command.name === 'KEYS' || command.name === 'SCAN') keyListingReply = reply
@@ -146,16 +148,17 @@ function runLuaScript(
 }
 
 /**
- * Requests the keys that a Lua script got from `KEYS` or `SCAN`, so that they are all loaded for its next
- * run. A key that is not loaded looks missing, so a script that loops over the list may fail at the first
- * key. Without this prefetch, each run would get only one key further.
+ * Makes sure that all keys that a Lua script got from `KEYS` or `SCAN` are loaded for the script's next run.
+ * A key that is not loaded looks missing, so a script that loops over the list may fail at the first key.
+ * Without this prefetch, each run would load only one more key.
  */
 function prefetchListedKeys(view: KeyView, keyListingReply: RedisReply): void {
   let bytes = 0
   for (const key of Array.isArray(keyListingReply) ? keyListingReply.flat() : []) {
     const entry = key instanceof Uint8Array ? view.get(key) : undefined
-    // Accessing `entry.value` asks for the value to be loaded for the script's next run. A value that is not
-    // loaded looks empty, so `size` minus its length is the number of bytes to load.
+    // Reading `entry.value` has a side effect: it marks the value to be loaded for the script's next run.
+    // Until then the value looks empty. So the difference to `size` is the number of bytes that will be
+    // loaded.
     if (entry !== undefined) bytes += entry.size - entry.value.length
     if (bytes > maxPrefetchBytes) return
   }

@@ -22,8 +22,8 @@ export type ScriptOptions = {
    */
   readonly luaScripts: ReadonlyMap<string, Buffer>
   /**
-   * Set if the script combines the requests of several clients. If it is aborted, each request runs
-   * separately.
+   * Set if the script combines the requests of several clients. If such a script is aborted, the caller runs
+   * each request again separately.
    */
   readonly isCombined?: boolean
 }
@@ -40,8 +40,8 @@ type ByteStringLists = readonly (readonly Uint8Array[])[]
 function pack(typeByte: number, lists: ByteStringLists): Buffer {
   let size = 1
   for (const list of lists) size = list.reduce((sum, { length }) => sum + 4 + length, size + 4)
-  // `alloc` does not use Node's buffer pool. Sending a pooled buffer to another thread would copy the whole
-  // pool.
+  // Use `alloc`, which gives the buffer its own memory. A small buffer from `allocUnsafe` is a slice of
+  // Node's shared pool, and sending it to another thread would copy the whole pool.
   const bytes = Buffer.alloc(size)
   let at = bytes.writeUInt8(typeByte)
   for (const list of lists) {

@@ -8,16 +8,18 @@ import { decodeScript, isSlow, language } from './format.ts'
 import type { WorkerPool } from './worker-pool.ts'
 
 /**
- * The time budget for evaluating a batch on this thread, in milliseconds. Even quick commands can take long
- * on large values, so a script that exceeds the budget starts again in a worker thread. Each key and each
- * command adds to the budget. So a long `MULTI` of small values stays on this thread, and its keys need not
- * be copied to a worker.
+ * How long a batch of scripts may run on this thread, in milliseconds: a base amount, plus an amount for each
+ * key and each command. Even quick commands can take long on large values. A script that exceeds the budget
+ * starts again in a worker thread.
+ *
+ * The budget grows with the batch so that a long `MULTI` of small values stays on this thread. Moving it
+ * would mean copying all its keys to the worker.
  */
 const timeBudgetOnThisThreadMs = { first: 100, perKey: 0.03, perCommand: 0.03 } as const
 
 /**
- * The evaluation yields to the thread's other clients after this many milliseconds. It yields rarely, because
- * the leader keeps the keys locked meanwhile.
+ * The evaluation yields to the event loop after this many milliseconds, so that the thread can serve other
+ * clients. Yielding more often would make the scripts slower, and their keys would stay locked for longer.
  */
 const timeSliceMs = 20
 

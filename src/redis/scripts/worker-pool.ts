@@ -1,9 +1,9 @@
 // The pool of worker threads that evaluate Lua scripts and slow commands for one Redis server. A worker
 // starts on first use, and ends when it has been idle for some time.
 //
-// A team is a token together with all tokens that it has minted. Each team uses one worker at a time. The
-// pool serves the teams round-robin, and also the tokens within a team. So the endless scripts of one team do
-// not block other teams.
+// The pool shares the workers fairly between teams (tenants). A team is a token together with all tokens that
+// it has created. Each team uses at most one worker at a time, so its endless scripts do not block other
+// teams. The pool serves the teams round-robin, and also the tokens within a team.
 
 import { extname, join } from 'node:path'
 import { Worker } from 'node:worker_threads'
@@ -26,8 +26,8 @@ const workerFile = join(import.meta.dirname, `worker${extname(import.meta.filena
  */
 const scriptTimeouts = { slowMs: 3000, longMs: 9000 } as const
 /**
- * The longest wait for a worker, in milliseconds. Together with `scriptTimeouts.slowMs` it stays below the timeout
- * of a command.
+ * The longest wait for a free worker, in milliseconds. This wait plus the script's own time limit
+ * (`scriptTimeouts.slowMs`) must stay below the timeout of a Redis command.
  */
 const queueTimeoutMs = 5000
 const maxWorkers = 2
@@ -40,6 +40,7 @@ const idleTimeoutMs = 300_000
 
 const shutdownMessage = 'LOADING This node is shutting down'
 
+/** A batch of one token's scripts that waits for a worker, or runs in one. */
 type Task = {
   readonly tokenHash: string
   readonly team: string
@@ -64,7 +65,10 @@ type WorkerSlot = {
 export class WorkerPool {
   readonly #logger: Logger
   readonly #slots = new Set<WorkerSlot>()
-  /** The waiting tasks, grouped by consumer: a token, or all secrets of one logged-in subject. */
+  /**
+   * The waiting tasks, in one queue for each client (consumer). A client is usually one secret of a token:
+   * see `consumerOf`.
+   */
   readonly #queue = new FairQueue<Task>()
   #dispatchTimer: NodeJS.Timeout | undefined
   #isClosed = false
@@ -146,8 +150,9 @@ export class WorkerPool {
   }
 
   /**
-   * Resolves a task with its results. The same client's other tasks then move to the back of the queue.
-   * Otherwise another client could wait for two slow scripts in a row, and exceed `queueTimeoutMs`.
+   * Resolves a task with its results, and moves the same client's waiting tasks to the back of the queue.
+   * Otherwise that client could run two slow scripts in a row, and another client's wait would exceed
+   * `queueTimeoutMs`.
    */
   #finishTask({ consumer, resolve }: Task, results: readonly JobResult[]): void {
     resolve(results)

@@ -11,8 +11,8 @@ import { evaluate } from './evaluate.ts'
 import { decodeScript, encodeAbort } from './format.ts'
 
 /**
- * A message to the pool. The worker sends each result immediately, so that the result is not lost if a later
- * job never ends.
+ * A message from the worker to the pool. The worker sends the result of each script at once. A later script
+ * of the batch may never end, and terminating the worker would lose all unsent results.
  */
 export type WorkerMessage = 'ready' | { readonly result: JobResult; readonly isLast: boolean }
 
@@ -30,12 +30,13 @@ const batchTimeSliceMs = 25
 const smallEnginePool = { bytes: 2 * 1024 * 1024, max: 16, engines: new Map<string, LuaEngine>() }
 const largeEnginePool = { bytes: maxLuaMemoryBytes, max: 1, engines: new Map<string, LuaEngine>() }
 
-// The engine prints each failure before it throws. Silence it, so that clients cannot flood the node's log.
+// The Lua library prints each failure to the console before it throws. Silence the console, so that clients
+// cannot flood the node's log with failing scripts.
 console.error = () => {}
 
 /**
- * Creating the first engine is slowest, because it compiles the Lua module. It is created before the worker
- * sends `ready`, so that this time counts against no script's deadline.
+ * Creating the first Lua engine is slow, because it compiles the WebAssembly module. So one engine is created
+ * before the worker reports `ready`, when no script's deadline is running yet.
  */
 const spareEngines = [await LuaEngine.create(smallEnginePool.bytes)]
 
@@ -51,8 +52,8 @@ async function engineOf(
   engines.delete(tokenHash)
   const [leastRecentToken = ''] = engines.keys()
   if (engines.size >= max) engines.delete(leastRecentToken)
-  // Collect garbage now, because V8 would let several discarded large engines pile up. `trivet start` exposes
-  // `gc`.
+  // Before creating a large engine, free the memory of discarded ones. V8 would otherwise let several of them
+  // pile up. The function `gc` exists only under `trivet start`.
   if (!existingEngine?.isUsable && bytes === largeEnginePool.bytes) globalThis.gc?.()
   const engine = existingEngine?.isUsable ? existingEngine : await createEngine(bytes)
   engines.set(tokenHash, engine)
@@ -62,10 +63,10 @@ async function engineOf(
 async function evaluateJob(batch: Batch, job: Job): Promise<JobResult> {
   const script = decodeScript(job.code)
   if (script.luaScripts.size === 0) return runToCompletion(evaluate(batch, job, { script }))
-  // A token's scripts use the large Lua engine if they have used it recently, or if their small engine has
-  // run out of memory. The unusable small engine stays in its pool as the record of that failure. The `catch`
-  // below does not see every such failure, because a run that also needs unloaded keys reports only those
-  // keys.
+  // Use the large Lua engine if this token has used it last, or if the token's small engine has run out of
+  // memory. A failed small engine stays in its pool, marked as unusable, to record that failure. This record
+  // is needed because the `catch` below can miss the failure. If the same run also used keys that were not
+  // loaded, it reports only those keys, and does not throw.
   const needsLargeEngine =
     largeEnginePool.engines.has(job.tokenHash) ||
     smallEnginePool.engines.get(job.tokenHash)?.isUsable === false
@@ -95,10 +96,11 @@ async function runBatch(batch: Batch): Promise<void> {
   }
 }
 
-// Keep Node's buffer pool small. A small buffer keeps its whole pool in memory, and sending it to another
-// thread copies the whole pool.
+// Keep Node's shared buffer pool small. A small buffer is a slice of that pool. It keeps the whole pool in
+// memory, and sending it to another thread copies the whole pool.
 Buffer.poolSize = 1024
-// Without forced collections, an idle worker would retain the garbage of its last script.
+// Force garbage collections when memory grows. Otherwise an idle worker would keep the garbage of its last
+// script in memory.
 if (globalThis.gc !== undefined) collectUnderPressure(globalThis.gc)
 // An unexpected error ends the thread, and the pool logs it.
 parentPort?.on('message', (batch: Batch) => void runBatch(batch))

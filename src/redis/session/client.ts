@@ -81,7 +81,10 @@ export class Client implements ListedClient {
   version: RespVersion = 2
   /** Whether the connection must end after the current reply. */
   isClosing = false
-  /** Whether the client has asked for a notification before this node stops. */
+  /**
+   * Whether the client has asked to be told when this node shuts down, so that it can move to another node
+   * (`CLIENT MAINT_NOTIFICATIONS`).
+   */
   wantsMigration = false
   /**
    * Whether the client has sent `READONLY`, which means that it is a cluster client and regards this node as
@@ -96,13 +99,14 @@ export class Client implements ListedClient {
   #login: Login | undefined
   #counts: CommandCounts | undefined
   /**
-   * The selected database. It survives a new `AUTH`, because a client that renews its token does not send
-   * `SELECT` again.
+   * The selected database. A new `AUTH` does not reset it, because a client that renews its token does not
+   * send `SELECT` again.
    */
   #database = 0
   /**
-   * The error of the last `AUTH`, if the node could not check the token, for example without a leader. Later
-   * commands get this error instead of `NOAUTH`.
+   * The error of the last `AUTH`, if that command failed because the node could not check the token, for
+   * example without a leader. Later commands get this error instead of `NOAUTH`, which would suggest a wrong
+   * password.
    */
   #authError: RedisError | undefined
   /**
@@ -139,8 +143,8 @@ export class Client implements ListedClient {
   }
 
   /**
-   * Whether the client may only send commands about subscriptions, because RESP2 cannot tell messages from
-   * replies.
+   * Whether the client may only send commands that manage its subscriptions. This applies to a subscribed
+   * RESP2 client, because RESP2 cannot distinguish published messages from replies.
    */
   get isInSubscriberMode(): boolean {
     return this.version === 2 && this.isSubscribed
@@ -230,8 +234,9 @@ export class Client implements ListedClient {
       this.#selectError = undefined
     } catch (error) {
       this.selectFailed(errorReply(error))
-      // Clients send `SELECT` only when they connect. After a transient error, close the connection so that
-      // the client reconnects and tries again.
+      // `SELECT` has failed for a temporary reason, such as a missing leader. Clients send `SELECT` only when
+      // they connect, and would not repeat it. So close the connection, which makes the client reconnect and
+      // try again.
       if (error instanceof TrivetError && !isAuthorizationError(error)) this.isClosing = true
       throw error
     }

@@ -1,8 +1,8 @@
-// Combines the requests that several connections of one token send for the same keys within one turn of the
-// event loop.
+// Combines requests from several connections into one script. The requests must have the same token, commands
+// and keys, and must arrive in the same turn of the event loop.
 //
-// The requests run as one script, like a pipeline. On a hot key this saves most of the cost, which lies in
-// the messages between nodes and in the log.
+// Most of a script's cost lies in the messages between nodes and in the log. On a hot key, the combined
+// requests share that cost.
 
 import { setImmediate as turn } from 'node:timers/promises'
 import { maxUnreservedBytes } from '../../budget/budget.ts'
@@ -17,8 +17,9 @@ import type { RedisReply } from '../resp/reply.ts'
 import { decodeReplies, encodeScript, type ScriptOptions } from '../scripts/format.ts'
 
 /**
- * The most requests that are combined into one script. The state machine stores a script's replies for a
- * retry only up to a size limit, and the replies of more `INCR` commands would exceed that limit.
+ * The most requests that are combined into one script. If a node has to resend a script to the leader, the
+ * state machine returns the stored replies of the first execution. It stores at most
+ * `maxRememberedReplyBytes`, and the replies of more `INCR` commands would not fit.
  */
 const maxCombinedRequests = 32
 /** Only requests up to this many bytes are combined. Each argument counts as its size plus 32 bytes. */
@@ -45,8 +46,9 @@ export class Combiner {
   }
 
   /**
-   * Runs a request together with similar requests, and returns a reply for each of its commands. Returns
-   * undefined if nothing took effect, and the caller must run the request alone.
+   * Runs a request together with similar requests of other connections, and returns a reply for each of its
+   * commands. Returns undefined if the request was not combined, or if the combined script was aborted.
+   * Nothing has taken effect then, and the caller must run the request alone.
    */
   async run(request: Request): Promise<Replies> {
     const combinationKey = combinationKeyOf(request)
@@ -76,7 +78,8 @@ export class Combiner {
   ): Promise<Replies> {
     const reservation = this.#service.budget.answers.reservation(caller.tokenHash)
     try {
-      // Use neither the signal nor the reservation of the first client, because that client may disconnect.
+      // The script runs for several clients, so it must continue if the first client disconnects. It
+      // therefore uses neither that client's abort signal nor its memory reservation.
       const result = await this.#scripts.run(
         { ...caller, signal: undefined, reservation },
         {

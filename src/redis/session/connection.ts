@@ -22,13 +22,13 @@ export type ConnectionOptions = {
 }
 
 /**
- * A connection ends when its client has neither read its replies nor sent the rest of a command for this many
- * milliseconds.
+ * A connection is closed if its client stalls for this many milliseconds: either the client does not read its
+ * replies, or it has sent only a part of a command.
  */
 const stallTimeoutMs = 120_000
 /**
- * How long a refused client may keep sending, in milliseconds. Closing immediately would reset the
- * connection, and the client would lose the error reply.
+ * After a fatal error reply, the socket stays open for this many milliseconds. Closing it while the client is
+ * still sending would reset the TCP connection, and the client would lose the error reply.
  */
 const closeDelayAfterRefusalMs = 2000
 /** TCP keep-alive probes start after this many milliseconds without traffic. */
@@ -38,13 +38,13 @@ const maxBytesBeforeAuth = 16 * 1024
 /** The connection parses at most this many commands before it answers them. */
 const maxParsedCommands = 1024
 /**
- * When more than this many bytes of push messages are waiting, they are sent without waiting for the end of
- * the event loop's turn.
+ * Push messages are normally collected until the end of the event loop's turn, and sent together. If more
+ * than this many bytes are waiting, they are sent at once.
  */
 const immediateSendThresholdBytes = 32 * 1024
 /**
- * If one read returns at least `min` bytes, the rest of a pipeline is probably waiting in the socket. The
- * connection then reads ahead, up to `max` bytes.
+ * If at least `min` bytes of commands arrive at once, the client is probably sending a long pipeline. The
+ * connection then reads more from the socket, up to `max` bytes, before it executes the commands.
  */
 const readAheadBytes = { min: 16 * 1024, max: 256 * 1024 } as const
 
@@ -88,8 +88,9 @@ export class RedisConnection {
     }, authTimeoutMs)
     socket.setKeepAlive(true, keepAliveMs).setTimeout(stallTimeoutMs)
     socket.on('timeout', () => {
-      // Only a stalled client is disconnected. A connection stays open if it is idle or is waiting for this
-      // node.
+      // The socket has had no traffic for a long time. Disconnect the client only if it has stalled, with
+      // unread replies or an incomplete command. An idle client stays connected, and so does a client that is
+      // waiting for this node.
       if (socket.writableLength > 0 || (this.#reader.bufferedBytes > 0 && !this.#isProcessingCommands))
         socket.destroy()
       else if (this.#isProcessingCommands) socket.setTimeout(stallTimeoutMs)
@@ -163,8 +164,9 @@ export class RedisConnection {
   }
 
   /**
-   * Returns true if the rest of a pipeline is probably still in the socket, and memory for it could be
-   * reserved. The caller then reads ahead, so that the whole pipeline needs only one commit.
+   * Decides whether to read more from the socket before executing the buffered commands, so that a whole
+   * pipeline needs only one commit. Returns true if the rest of a pipeline is probably still in the socket,
+   * and memory for it could be reserved.
    */
   #tryReadAhead(): boolean {
     const { bufferedBytes } = this.#reader
@@ -204,7 +206,7 @@ export class RedisConnection {
         const pendingReplies = this.#respond(isAuthenticated ? maxParsedCommands : 1)
         await (input.size === 0 ? pendingReplies : input.keepReservedDuring(pendingReplies))
         // Release the memory of the answered commands. The next commands must reserve memory again, so that
-        // other connections get their turn.
+        // one busy connection cannot keep memory for which other connections are waiting.
         input.forceResize(this.#session.queuedCost)
       }
       if (this.#session.client.isClosing || this.#isEnding) this.#finish()
@@ -224,8 +226,8 @@ export class RedisConnection {
   }
 
   /**
-   * Sends replies. Small replies are buffered. Large replies are flushed before the next command reserves
-   * memory.
+   * Sends replies. Small replies are buffered, so that they go out in one write. Large replies are written to
+   * the socket now, so that their memory is released before the next command reserves more.
    */
   readonly #send = async (replies: readonly RedisReply[]): Promise<void> => {
     const { output } = this.#memory.reservations
@@ -243,8 +245,9 @@ export class RedisConnection {
   }
 
   /**
-   * Parses up to `count` complete commands. Malformed bytes after valid commands do not throw here. They
-   * throw in the next scan, after the valid commands have been answered.
+   * Parses up to `count` complete commands. If malformed bytes follow valid commands, this method returns the
+   * valid commands and does not throw. The next attempt to parse throws the error, after those commands have
+   * been answered.
    */
   #parseCommands(count: number): readonly Args[] {
     const commands: Args[] = []
@@ -276,8 +279,9 @@ export class RedisConnection {
   }
 
   /**
-   * Ends the connection, and frees its input immediately. Further bytes are read and dropped, so that the
-   * server notices when the client closes.
+   * Ends the connection, with a last error reply if one is given, and frees the buffered commands. The socket
+   * keeps reading and discarding bytes, because otherwise it would not notice when the client closes its
+   * side.
    */
   #finish(error?: RedisError): void {
     if (this.#disconnected.signal.aborted) return

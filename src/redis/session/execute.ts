@@ -1,5 +1,6 @@
-// Passes the commands that use keys to the service: as writes that read nothing first (blind writes), as one
-// read, or as a script.
+// Passes the commands that use keys to the service, in the cheapest of three ways. Simple writes that need no
+// earlier read (blind writes) are sent as they are. Simple reads become one read of several keys. Everything
+// else becomes a script.
 
 import assert from 'node:assert/strict'
 import { addWritePhaseSpans } from '../../node/writes/write-spans.ts'
@@ -19,8 +20,8 @@ import type { Client } from './client.ts'
 
 /**
  * How long a compare-and-swap from the Spin framework waits for its outcome, in milliseconds. The wait is
- * long, because Spin reports a timeout as `cas-failed` even if the write has taken effect. Each swap has its
- * own connection, so the wait delays no other command.
+ * long because a timeout would mislead the application: Spin reports it as `cas-failed`, even if the write
+ * has taken effect. Each swap has its own connection, so the wait delays no other command.
  */
 const spinCompareAndSwapTimeoutMs = 60_000
 
@@ -55,8 +56,8 @@ async function executeBlindWrite(client: Client, write: BlindWrite): Promise<Red
 }
 
 /**
- * Executes unconditional writes to different keys atomically. They form one transaction, because separate
- * commands could overtake each other on their way into the log.
+ * Executes pipelined, unconditional writes to different keys as one transaction. Redis executes a pipeline in
+ * order, and separate commands could overtake each other on their way into the log.
  */
 export async function writeInOneTransaction(
   client: Client,
@@ -191,8 +192,8 @@ function keyAccessOf({ tracking, server }: Client, commands: readonly Command[],
     for (const key of keysOf(command)) {
       keys.push(key)
       if (needsKeyValues) valueKeys.push(key)
-      // The keys of a Lua script are not listed as written, because the script needs write access only if it
-      // does write.
+      // The keys of a Lua script are not listed as written, because it is unknown whether the script will
+      // write them. The script needs a write grant only when it does.
       if (access === 'read' || lua !== undefined) trackedKeys.push(key)
       else if (target === undefined || key === command.args[target]) writtenKeys.push(key)
     }
@@ -287,8 +288,8 @@ async function resolveLuaScript(
 }
 
 /**
- * Finds a Lua script in the cache of any thread. The source counts as input memory of the connection, as if
- * the client had sent it.
+ * Finds the source of a Lua script for `EVALSHA`, in the cache of any thread. Memory for the source is
+ * reserved as if the client had sent it with the command.
  */
 async function cachedLuaScript(client: Client, sha: string): Promise<Buffer> {
   const { tokenHash } = client.requireLogin()

@@ -23,8 +23,8 @@ import type { Transaction } from './transaction.ts'
 type Handler = (client: Client, args: Args, transaction: Transaction) => RedisReply | Promise<RedisReply>
 
 /**
- * The longest wait for a leader election, in milliseconds, for the commands that clients send while they
- * connect. Clients give up after a second.
+ * How long `INFO` and the `CLUSTER` commands wait for a leader election, in milliseconds. Clients send these
+ * commands while they connect, and give up after a second.
  */
 const maxElectionWaitMs = 900
 const maxLabelBytes = 4096
@@ -120,8 +120,8 @@ const handlers: Readonly<Record<HandledCommand, Handler>> = {
   'CLIENT|NO-EVICT': acceptOnOffWithoutEffect,
   'CLIENT|NO-TOUCH': acceptOnOffWithoutEffect,
   'CLIENT|MAINT_NOTIFICATIONS': (client, [, , state]) => {
-    // Only node-redis is accepted, because `migrationNotice` is written for it. Other libraries send this
-    // command too, and continue after a refusal.
+    // Accept this command only from the library node-redis, because the shutdown message (`migrationNotice`)
+    // is tailored to it. Other libraries send this command too, and carry on if it is refused.
     if (client.version !== 3 || !client.labels['lib-name'].startsWith('node-redis'))
       throw new RedisError("ERR unknown subcommand 'MAINT_NOTIFICATIONS' of CLIENT")
     client.wantsMigration = parseOnOff(state)
@@ -172,7 +172,8 @@ const handlers: Readonly<Record<HandledCommand, Handler>> = {
     client.isForReplica = false
     return ok
   },
-  // There is nothing to wait for: every acknowledged write is on the disks of a majority.
+  // `WAIT` returns at once, because every acknowledged write is already on the disks of a majority. The reply
+  // is the number of followers in such a majority.
   WAIT: async ({ server }, [, replicas, timeout]) => {
     parseInteger(replicas)
     if (parseInteger(timeout, 'ERR timeout is not an integer or out of range') < 0n)
@@ -268,9 +269,9 @@ async function clusterStatusOf(client: Client): Promise<ClusterStatus> {
 }
 
 /**
- * Whether a `KEYS` command comes from the Spin framework and means "read these keys". It does if it has
- * several arguments, which Redis would refuse. It also does if a Spin client sends any argument but `*`, the
- * only pattern that Spin uses.
+ * Whether a `KEYS` command is really the Spin framework's request to read several keys, and not a listing.
+ * That is so in two cases. The command has several arguments, which Redis would refuse. Or a Spin client
+ * sends an argument other than `*`, the only pattern with which Spin lists keys.
  */
 function isSpinGetMany(client: Client, args: Args): boolean {
   return args.length > 2 || (client.requireLogin().isSpin && truncatedTextOf(args[1]) !== '*')
@@ -333,8 +334,8 @@ async function listClients(client: Client, [, , option, ...values]: Args): Promi
 }
 
 /**
- * Collects the statistics for `INFO`. While the node has no state, it returns empty statistics instead of an
- * error, because clients send `INFO` to test their connection.
+ * Collects the statistics for `INFO`. Clients send `INFO` to test their connection, so it should not fail. If
+ * the statistics are unavailable, for example while the node has no state, they are left empty.
  */
 async function usageOf(client: Client): Promise<Usage> {
   const { service, thread } = client.server

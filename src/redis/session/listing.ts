@@ -26,8 +26,8 @@ const pageSize = { limit: 1000 + maxExtraPageKeys, maxBytes: 4 * 1024 * 1024 } a
 /** The most memory for the keys in one reply, in bytes. */
 const maxReplyKeyBytes = maxResponseBytes / 2
 /**
- * The most bytes of keys that one step of `FLUSHDB` deletes in a large store, because a node keeps the keys
- * of a deleted range in memory.
+ * `FLUSHDB` empties a large store with several range deletes. This is the most bytes of keys in one of them,
+ * because a node keeps the keys of a deleted range in memory.
  */
 const maxKeyBytesPerFlushStep = 16 * 1024 * 1024
 
@@ -36,8 +36,8 @@ type ListingOptions = {
   /** The first key to list, inclusive. */
   readonly start?: Buffer | undefined
   /**
-   * If set, the caller needs only the distinct key prefixes of this length. Each page then skips the keys
-   * that have the same prefix as the previous page's last key.
+   * If set, the caller needs only one key for each distinct key prefix of this length. Each new page then
+   * begins after all keys that share the prefix of the previous page's last key.
    */
   readonly distinctBytes?: number
   /** Returns how many bytes of earlier pages the caller still retains. */
@@ -45,8 +45,8 @@ type ListingOptions = {
 }
 
 /**
- * Yields the keys that the token may read, in order and in pages. The token's granted prefixes are listed one
- * after another, and `more` says whether the current prefix has another page.
+ * Yields the keys that the token may read, sorted and in pages. A token with grants for several prefixes gets
+ * one prefix after another. `hasMorePages` says whether the current prefix has another page.
  */
 async function* keyPages(
   client: Client,
@@ -75,7 +75,8 @@ async function* keyPages(
       const keys = page.items.map(({ key }) => Buffer.from(key))
       more = page.more
       lastKey = keys.at(-1)
-      // Appending 0xff skips all keys with this prefix. No key contains that byte, because keys are UTF-8.
+      // Start the next page after all keys with this prefix. The prefix plus the byte 0xff sorts after all of
+      // them, because keys are UTF-8 and never contain 0xff.
       if (lastKey !== undefined && lastKey.length > (listing.distinctBytes ?? lastKey.length))
         lastKey = Buffer.concat([lastKey.subarray(0, listing.distinctBytes), Buffer.of(0xff)])
       yield { keys, more }
@@ -88,8 +89,8 @@ function memoryBytesOf(keys: readonly Buffer[]): number {
 }
 
 /**
- * Examines about `count` keys, and returns those that match the pattern. If keys remain, `end` is the key
- * prefix at which the next page begins.
+ * Examines about `count` keys, and returns those that match the pattern. If keys remain, `nextBoundary` is
+ * the key prefix at which the next page begins.
  */
 async function findKeys(
   client: Client,
@@ -132,15 +133,15 @@ async function findKeys(
 export async function scan(client: Client, args: Args): Promise<RedisReply> {
   const { cursor, pattern, count, wantsStrings } = parseScan(args)
   const { tokenHash, store, isSpin } = client.requireDatabase()
-  // The Spin framework gets all keys in the first page, because it would mistake an error on a later page for
-  // the end of the listing.
+  // The Spin framework gets all keys in one page. If a later page failed, Spin would mistake the error for
+  // the end of the listing, and silently miss keys.
   if (isSpin && cursor === 0 && wantsStrings) return ['0', await listKeys(client, pattern)]
   const { thread } = client.server
   const prefix = literalPrefix(pattern)
   const cursorNameOf = (number: number) => `${tokenHash} ${store} ${number}`
   /**
-   * The name under which this node remembers the position of its latest cursor for this token, store and
-   * prefix.
+   * The cache key under which this node remembers where its latest page ended, for this token, store and
+   * prefix. If a cursor is not in the cache, the search for its position starts there.
    */
   const latestCursorName = `${tokenHash} ${store} latest ${toLatin1(prefix)}`
   let start: Buffer | undefined
@@ -164,9 +165,10 @@ export async function scan(client: Client, args: Args): Promise<RedisReply> {
 }
 
 /**
- * Finds the key prefix at which a cursor continues, for a cursor that this node has not cached. The search
- * starts at `nearBoundary`, the position of this node's latest cursor, because a scan that alternates between
- * nodes is only a few pages further.
+ * Searches the keys for the position (a key prefix) at which a cursor continues. This is needed if the node
+ * has not cached the cursor, for example because another node issued it. The search starts at `nearBoundary`,
+ * where this node's latest page ended. A scan that alternates between nodes is usually only a few pages
+ * further.
  */
 async function findCursorBoundary(
   client: Client,
@@ -236,8 +238,8 @@ export async function flush(client: Client, args: Args): Promise<RedisReply> {
       start = end
     } while (start !== undefined)
   } catch (error) {
-    // Some keys are already deleted, so the reply has the plain code `ERR`. Most other error codes tell the
-    // client that nothing has changed.
+    // If an earlier step has already deleted keys, reply with the plain code `ERR` and say so. Most other
+    // error codes tell the client that nothing has changed.
     if (start === undefined) throw error
     throw new RedisError(
       `ERR FLUSHDB deleted only a part of the keys, and must be sent again: ${errorReply(error).message}`,
@@ -252,7 +254,8 @@ export async function flush(client: Client, args: Args): Promise<RedisReply> {
  */
 async function endKeyOfFlushStep(client: Client, start: Buffer | undefined): Promise<Buffer | undefined> {
   const { atomicKeys = formatLimits.rangeKeys } = client.server.service.limits
-  // Use half of the limit, so that a step still fits if clients write keys meanwhile.
+  // Put only half as many keys into a step as one range delete allows. The step then still fits if clients
+  // add keys to its range meanwhile.
   let keysLeft = Math.floor(atomicKeys / 2)
   let bytes = 0
   for await (const { keys } of keyPages(client, { start })) {

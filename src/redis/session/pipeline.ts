@@ -29,11 +29,12 @@ export function nextGroup(
 ): Group | undefined {
   const commands = leadingKeyCommands(waitingCommands, !isWatching)
   if (commands.length < 2) return undefined
-  // Plain reads and blind writes (writes that read nothing first) cost less than a script. So if more than
-  // half of the commands are a leading run of one of these kinds, that run forms its own group.
+  // A mixed group must run as a script, which costs more than a group of only reads or only blind writes
+  // (writes that need no earlier read). So if more than half of the commands, from the start, are of one of
+  // these two kinds, they form their own group.
   const writes = leadingBlindWrites(commands)
-  // If the command after the leading blind writes is a `SET`, for example of a repeated key, the writes get
-  // no group of their own. All commands run as one script instead, because two groups would cost two commits.
+  // The blind writes get no group of their own if another `SET` follows them, for example one that repeats a
+  // key. That `SET` would need a second commit. One script for all commands needs only one.
   if (2 * writes.length > commands.length && commands[writes.length]?.name !== 'SET')
     return { commands: commands.slice(0, writes.length), writes }
   const leadingReadCount = commands.findIndex((command) => !isPlainRead(command))
@@ -98,7 +99,10 @@ export async function executeGroup(
   }
 }
 
-/** Moves the results of each transaction into the reply of its `EXEC`. */
+/**
+ * Builds the replies for a group of commands that may contain transactions. As in Redis, `MULTI` gets `OK`,
+ * each command of a transaction gets `QUEUED`, and `EXEC` gets the list of their results.
+ */
 function moveRepliesIntoExec(
   commands: readonly Command[],
   results: readonly RedisReply[] | RedisError,

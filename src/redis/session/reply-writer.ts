@@ -17,8 +17,8 @@ import {
 /** Small parts of replies are joined into one write of up to this many bytes. */
 const maxJoinedWriteBytes = 64 * 1024
 /**
- * The connection keeps executing commands while at most this many bytes of replies are unread, because some
- * clients send a whole pipeline before they read.
+ * The connection keeps executing commands until the client has this many bytes of unread replies. Some
+ * clients send a whole pipeline before they read any reply, and would deadlock without this allowance.
  */
 const maxUnreadReplyBytes = 1024 * 1024
 /** A connection ends when more than this many bytes of push messages are unread. */
@@ -85,8 +85,9 @@ export class ReplyWriter {
   }
 
   /**
-   * Writes the buffered replies. Resolves when the socket no longer refers to their values, or when the
-   * client has disconnected.
+   * Writes the buffered replies to the socket, and waits if the client reads too slowly. When it resolves,
+   * the socket no longer refers to the replies' values, so their memory can be released. It also resolves if
+   * the client disconnects.
    */
   async flush(): Promise<void> {
     const parts = this.#parts
@@ -110,8 +111,8 @@ export class ReplyWriter {
   }
 
   /**
-   * Sends push messages immediately. They have no backpressure, so a client that leaves too many of them
-   * unread is disconnected.
+   * Sends push messages immediately. The writes that cause these messages cannot be slowed down for one
+   * client. So a client that leaves too many messages unread is disconnected.
    */
   push(messages: readonly RedisReply[], version: 2 | 3): void {
     if (messages.length === 0 || !this.#socket.writable) return
@@ -123,8 +124,9 @@ export class ReplyWriter {
 
   #write(chunk: Uint8Array): void {
     const socket = this.#socket
-    // Write without a callback first, because the operating system accepts most replies immediately. A
-    // callback would delay each reply by one tick.
+    // First try to write without a callback, because the operating system accepts most replies immediately,
+    // and a callback would delay each reply by one tick. If bytes remain unsent, an empty write with a
+    // callback reports when they are gone.
     const writesWithoutCallback = socket.writableLength === 0 && !('encrypted' in socket)
     if (writesWithoutCallback) socket.write(chunk)
     if (writesWithoutCallback && socket.writableLength === 0) return
@@ -150,7 +152,8 @@ export class ReplyWriter {
 }
 
 /**
- * Returns the index at which the chunk of parts that begins at `from` ends. A chunk has at least one part.
+ * Decides which reply parts go into the next socket write, starting at index `from`. Returns the index after
+ * the last of them. A write has at least one part.
  */
 function chunkEnd(parts: readonly ReplyPart[], from: number): number {
   let bytes = 0

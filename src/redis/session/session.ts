@@ -64,8 +64,9 @@ export class Session {
     let maxGroupSize = maxGroupCommands
     let ungroupedUntilIndex = 0
     /**
-     * Executes one command or one group of commands, and returns how many commands it has answered. It is a
-     * separate function, so that the replies can be garbage-collected before the next step.
+     * Executes the next command or group of commands, and returns how many commands it has answered. It
+     * returns 0 if a group must be split up and tried again. The step is a separate function, so that its
+     * replies can be garbage-collected before the next step.
      */
     const executeStep = async (at: number, first: Command | RedisError): Promise<number> => {
       const startedAt = performance.now()
@@ -144,7 +145,8 @@ export class Session {
   #reject(args: Args, error: RedisError): RedisError {
     const name = keywordOf(args[0])
     this.#transaction.abort()
-    // A rejected `SELECT` of the current database is harmless, for example `SELECT 0` before `AUTH`.
+    // After a failed `SELECT`, commands on keys are refused, because they would use the wrong database. That
+    // is unnecessary if the `SELECT` named the current database, such as `SELECT 0` before `AUTH`.
     if (name === 'SELECT' && keywordOf(args[1]) !== String(this.client.database))
       this.client.selectFailed(error)
     if (name !== 'EXEC' || this.client.login === undefined) return error
@@ -183,10 +185,9 @@ export class Session {
       const cause =
         reply instanceof RedisError && reply.cause instanceof TrivetError ? reply.cause : undefined
       if (cause?.code === 'unauthenticated') client.logOut()
-      // If this node is not ready, it closes the connection, so that a load balancer can send the client to
-      // another node. After the error `no-leader` the connection stays open, because other nodes usually have
-      // no leader either. A client that reconnects would then fail its `AUTH`, after which some clients wait
-      // for minutes.
+      // If this node is not ready, close the connection, so that a load balancer can send the client to
+      // another node. The error `no-leader` does not close it, because the other nodes usually have no leader
+      // either. The client's `AUTH` would fail after a reconnect, and some clients then wait for minutes.
       if (cause?.code === 'not-ready') this.#endConnection()
       // Only a server error marks the span as failed. A client's mistake does not.
       if (cause !== undefined && cause.status >= 500) failure = cause
@@ -211,8 +212,8 @@ export class Session {
 }
 
 /**
- * Maps an error reply to one of a fixed set of metric labels, because a Lua script can reply with any error
- * code.
+ * Returns the metric label for an error reply: its error code if that is a known code, and otherwise `ERR`. A
+ * Lua script can reply with any error code, and must not create unlimited labels.
  */
 function errorLabel(error: string): string {
   return (

@@ -112,9 +112,9 @@ export class Transaction {
   }
 
   /**
-   * Executes `UNWATCH`. The Spin framework mistakes the null reply of a failed `EXEC` for success, and then
-   * sends `UNWATCH` with a key. So `UNWATCH` with a key returns an error after a failed `EXEC`, which tells
-   * Spin about the conflict.
+   * Executes `UNWATCH`, with a workaround for the Spin framework. When a watched key has changed, `EXEC`
+   * replies with null, which Spin mistakes for success. Spin then sends `UNWATCH` with a key, which no other
+   * client does. That command returns an error after a failed `EXEC`, so that Spin notices the conflict.
    */
   unwatch([key]: Args): RedisReply {
     this.reset()
@@ -152,8 +152,9 @@ export class Transaction {
       else {
         const encodedReply = encodeReply(await handle(command).catch(errorReply), this.#client.version)
         keylessReplyBytes += encodedReply.length
-        // The transaction has taken effect, so `EXEC` can neither fail nor wait. If memory runs out, the
-        // remaining replies are errors.
+        // The transaction is already committed, so `EXEC` must not fail or wait for memory now. If memory
+        // runs out, this pushes the count over its limit. The remaining commands without keys then get an
+        // error as their reply.
         if (!output.tryResize(scriptReplyBytes + keylessReplyBytes)) keylessReplyBytes += maxKeylessReplyBytes
         replies.push({ encoded: encodedReply })
       }
@@ -181,8 +182,9 @@ export class Transaction {
   }
 
   /**
-   * Returns the login for the database that the transaction's keys are in, taking queued `SELECT`s into
-   * account. Returns undefined if the transaction uses no keys.
+   * Returns the login for the one database in which the transaction uses keys. A queued `SELECT` changes the
+   * database for the commands after it. Returns undefined if the transaction uses no keys, and throws if it
+   * uses keys in several databases.
    */
   async #loginForKeysOf(
     queuedCommands: readonly Command[],

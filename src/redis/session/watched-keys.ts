@@ -16,8 +16,8 @@ export class WatchedKeys {
   readonly revisions = new Map<string, number>()
   readonly #client: Client
   /**
-   * For each key that was missing at `WATCH`, the state's revision at that time. The oldest entry comes
-   * first.
+   * For each key that did not exist at `WATCH`: the node's revision at that moment. `mustFailExec` searches
+   * the changes since then for a creation of the key. The oldest entry comes first.
    */
   readonly #watchRevisionByMissingKey = new Map<string, number>()
   #login: Login | undefined
@@ -72,8 +72,9 @@ export class WatchedKeys {
   }
 
   /**
-   * Whether `EXEC` must fail even if every watched key still has its recorded revision. That is so if a
-   * `WATCH` command has failed, or if a missing key may have been created and deleted again.
+   * Whether `EXEC` must fail for a reason that comparing the keys' revisions cannot detect. One reason is a
+   * failed `WATCH` command. The other is a key that was missing at `WATCH`, and may have been created and
+   * deleted again since.
    */
   async mustFailExec(): Promise<boolean> {
     const [oldestRevision] = this.#watchRevisionByMissingKey.values()
@@ -98,8 +99,8 @@ export class WatchedKeys {
   }
 
   /**
-   * Whether a missing key was created after it was watched, according to the changes since `revision`. Also
-   * returns true if the node no longer has all these changes.
+   * Whether a key that was missing at `WATCH` has been created since. The method searches the changes after
+   * `revision`. To be safe, it also returns true if the node no longer has all these changes.
    */
   async #wasMissingKeyCreated(
     permit: Permit,

@@ -46,8 +46,8 @@ export function parseExpiry({ ttl, expires, lease }: ExpiryInput): {
   const expiryTime = Date.parse(expires)
   // A Redis client can set an expiry after the year 9999, which ISO 8601 writes with a sign and six digits.
   const isUtcTime = /^(\d{4}|\+\d{6})-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,3})?Z$/.test(expires) && expiryTime >= 1
-  // The date must survive a round trip, because `Date.parse` moves a day that does not exist, such as 30
-  // February, into the next month.
+  // Reject a day that does not exist, such as 30 February. `Date.parse` moves such a day into the next month,
+  // so the parsed date is formatted again and compared with the input.
   if (!isUtcTime || !new Date(expiryTime).toISOString().startsWith(expires.replace(/(\.\d+)?Z$/, ''))) {
     throw invalid('expires', 'expires must be a time in UTC, such as 2027-01-31T12:00:00.000Z')
   }

@@ -6,6 +6,7 @@ import { invalid } from '../refusals.ts'
 import type { ExpiryInput } from './expiry.ts'
 import { storedContentType } from './media-type.ts'
 
+/** How one protocol encodes the fields of an operation, and which values it accepts. */
 export type Dialect = {
   /** If true, byte strings arrive as base64 text, as they do in JSON. */
   readonly base64: boolean
@@ -160,8 +161,8 @@ const defaultContentTypes = {
 }
 
 /**
- * Returns undefined for invalid base64. Node's decoder alone would silently skip the characters that it does
- * not know.
+ * Decodes base64, and returns undefined for invalid text. The checks are needed because Node's decoder
+ * silently skips characters that are not base64.
  */
 function fromBase64(text: string): Buffer | undefined {
   if (text.length % 4 !== 0 || text.includes('-') || text.includes('_')) return undefined

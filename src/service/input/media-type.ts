@@ -7,11 +7,14 @@ import { invalid } from '../refusals.ts'
 const maxLength = 255
 const tokenPattern = "[!#$%&'*+.^_`|~0-9A-Za-z-]+"
 const parameterPattern = `${tokenPattern}=(?:${tokenPattern}|"(?:[ !\\x23-\\x5b\\x5d-\\x7e]|\\\\[ -~])*")`
-// Matches a media type with its parameters. Only one part of the pattern can match any given space, so a text
-// with many spaces cannot cause slow backtracking.
+// Matches a media type with its parameters. The pattern is written so that there is only one way to match
+// each space. Otherwise a text with many spaces could cause very slow backtracking.
 const mediaTypePattern = new RegExp(`^${tokenPattern}/${tokenPattern}(?: *;(?: *${parameterPattern})?)*$`)
 
-/** The most common content types skip the regular expression, because it would slow down every set. */
+/**
+ * The most common content types. They are accepted without the regular expression, which would slow down
+ * every write.
+ */
 const commonContentTypes: ReadonlySet<string> = new Set([
   defaultContentType,
   'application/json',

@@ -111,8 +111,9 @@ function grantOf(newGrant: NewGrant): Grant {
 type AuthorFilter = { readonly by?: string | undefined; readonly includeMinted?: boolean | undefined }
 
 /**
- * Validates the filter that selects changes by their author. `includeMinted` without `by` throws
- * `invalid-request`, because a revert with that filter would undo the changes of all tokens.
+ * Validates the filter that selects changes by their author. `by` names a token, and `includeMinted` adds the
+ * tokens that it has created. `includeMinted` without `by` throws `invalid-request`, because a revert would
+ * then undo the changes of all tokens.
  */
 export function parseAuthor({ by, includeMinted }: AuthorFilter): AuthorFilter {
   if (includeMinted === true && by === undefined) throw invalid('includeMinted', 'includeMinted requires by')

@@ -19,8 +19,8 @@ export function parsePoint(field: string, text: string): HistoryPoint {
       `${field} is ambiguous: it must have a time of day and a zone, such as 2027-01-31T12:00:00Z or 2027-01-31T13:00:00+01:00`,
     )
   const time = minute === undefined ? Number.NaN : Date.parse(`${minute}${seconds}${zone?.replace(' ', '+')}`)
-  // The date must survive a round trip, because `Date.parse` moves a day that does not exist, such as 30
-  // February, into the next month.
+  // Reject a day that does not exist, such as 30 February. `Date.parse` moves such a day into the next month,
+  // so the parsed date is formatted again and compared with the input.
   if (Number.isFinite(time) && new Date(`${minute}Z`).toISOString().startsWith(`${minute}`)) return { time }
   throw invalid(field, `${field} must be a revision, or a time such as 2027-01-31T12:00:00Z`)
 }

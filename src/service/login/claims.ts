@@ -90,7 +90,8 @@ function asList(value: unknown): readonly unknown[] {
 }
 
 function isOneOf(value: unknown, values: readonly string[]): boolean {
-  // A number beyond the safe integers never matches, because it has lost digits and so equals its neighbours.
+  // A claim is compared with the rule's values as text. A number above 2^53 never matches: JSON parsing has
+  // rounded it, so two different ids could have the same text.
   const hasExactText = typeof value === 'string' || typeof value === 'boolean' || Number.isSafeInteger(value)
   return hasExactText && values.includes(String(value))
 }

@@ -14,8 +14,10 @@ export function explanationOf(verification: Verification): LoginExplanation {
 
 /**
  * Tests a login rule against a JWT without a cluster. The calling process fetches the issuer's keys itself,
- * and uses its own clock. No node is involved, so nobody can use this test to make a node fetch a URL. The
- * test skips the check of the service token that mints the rule's tokens.
+ * and uses its own clock. No node is involved, so nobody can use this test to make a node fetch a URL.
+ *
+ * A real login also checks that the rule's service token may create the subject's token. This test skips that
+ * check.
  */
 export async function tryRule(rule: LoginRule, jwt: string, clock: Clock): Promise<LoginExplanation> {
   const time = clock.wall()

@@ -1,5 +1,6 @@
-// Fetches and caches the public keys of one JWT issuer. Anybody can request a login, so the content of a JWT
-// must not decide where or how often the node fetches.
+// Fetches and caches the public keys of one JWT issuer. Login requests are not authenticated, so an attacker
+// can send any JWT. A JWT therefore never decides which URL the node fetches, and cannot make the node fetch
+// more often than a fixed rate.
 
 import { readFile } from 'node:fs/promises'
 import type { IncomingMessage } from 'node:http'
@@ -15,7 +16,9 @@ import { printableJson } from './printable-json.ts'
  * may accept that key until its cache is this old.
  */
 const maxKeyAgeMs = 5 * 60_000
-/** How long fetched keys are used while fetches from the issuer fail, in milliseconds. */
+/**
+ * While the issuer cannot be reached, the node keeps using its cached keys up to this age, in milliseconds.
+ */
 const maxKeyAgeWhileFetchesFailMs = 60 * 60_000
 /** The shortest time from the end of one fetch to the start of the next, in milliseconds. */
 const minFetchIntervalMs = 10_000
@@ -27,8 +30,8 @@ const fetchTimeoutMs = 3000
 const maxDocumentBytes = 256 * 1024
 const maxKeys = 100
 /**
- * The most JWTs that may wait for a key that the node does not have. JWTs with made-up key ids must not crowd
- * out other logins.
+ * The most JWTs that may wait for a fetch because their signing key is unknown. Without this limit, forged
+ * JWTs with random key ids could fill the login queue, and block valid logins.
  */
 const maxWaitingJwts = 100
 
@@ -39,7 +42,7 @@ export type KeySet = {
   readonly find: ReturnType<typeof createLocalJWKSet>
   /**
    * The number of the fetch that returned these signing keys: 1 for the first fetch from this issuer, and so
-   * on. `IssuerKeys.fetches` has the latest number.
+   * on. A comparison with `IssuerKeys.fetchCount` shows whether the keys were fetched after a JWT arrived.
    */
   readonly fetch: number
   /**
@@ -88,8 +91,8 @@ export class IssuerKeys {
     const cachedKeys = this.#keysYoungerThan(maxKeyAgeMs)
     if (cachedKeys !== undefined) return cachedKeys
     const pendingFetch = this.#fetchUnlessJustFetched()
-    // After a failed fetch, a login uses the cached keys at once, because the new fetch will probably fail
-    // too.
+    // Wait for the fetch, unless the previous fetch failed and the cached keys are still usable. In that case
+    // this fetch will probably fail too, so the login continues with the cached keys at once.
     if (
       this.#lastFetchError === undefined ||
       this.#keysYoungerThan(maxKeyAgeWhileFetchesFailMs) === undefined
@@ -178,7 +181,8 @@ async function fetchFromKubernetes(
   const readAccountFile = (name: string) => readFile(join(account, name), 'utf8')
   const [token, ca] = await Promise.all([readAccountFile('token'), readAccountFile('ca.crt')])
   const headers = { authorization: `Bearer ${token.trim()}` }
-  // Like `kubectl`, the node trusts an intermediate CA in `ca.crt` without its root.
+  // Trust an intermediate CA certificate in `ca.crt` even if its root certificate is missing, as `kubectl`
+  // does.
   const options = { signal, ca, allowPartialTrustChain: true, headers }
   const { issuer } = (await getJson(new URL(discoveryPath, apiServer), options)).fields
   if (typeof issuer !== 'string') throw new Error(`${apiServer} names no issuer`)
@@ -214,11 +218,12 @@ async function getJson(url: URL, options: https.RequestOptions): Promise<JsonDoc
       ...options.headers,
     }
     response = await new Promise<IncomingMessage>((resolve, reject) => {
-      // `node:http` is loaded at run time, because importing it would load all of undici.
+      // `node:http` is loaded with `getBuiltinModule`. An `import` of it would also load Node's large HTTP
+      // client library, undici.
       const client = url.protocol === 'https:' ? https : process.getBuiltinModule('node:http')
       const request = client.get(url, { ...options, headers }, resolve).on('error', reject)
-      // A response with status 101 makes Node close the request without a `response` or `error` event. The
-      // abort signal has no effect then, so this listener ends the wait.
+      // If the server responds with status 101, Node closes the request without a `response` or `error`
+      // event, and the timeout no longer fires. Without this listener, the promise would never settle.
       request.on('close', () => reject(new Error('the connection was closed without an answer')))
     })
     if (response.statusCode !== 200) throw new Error(`the status is ${response.statusCode}`)

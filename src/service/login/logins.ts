@@ -84,8 +84,8 @@ export class JwtLogins extends ServicePart {
     const activeRule = this.#rules.get(name)
     if (activeRule === undefined) throw loginRefusedError(noSuchRuleReason)
     const verification = await this.#verify(activeRule, jwt, wait)
-    // If the rules were reloaded meanwhile, the login starts again, because the new rules may exclude this
-    // subject.
+    // The rules may have been reloaded during the verification. The login then starts again, because the new
+    // rule may refuse this JWT.
     if (this.#rules.get(name) !== activeRule) return this.login(name, jwt, wait)
     if (verification.type !== 'admitted')
       throw verification.type === 'refused'
@@ -121,8 +121,9 @@ export class JwtLogins extends ServicePart {
   }
 
   /**
-   * Throws if the rule's rate limit is reached. The limit counts distinct verified subjects, so that neither
-   * forged JWTs nor one JWT sent in a loop can keep other subjects out.
+   * Throws if too many subjects have logged in by this rule within the current second. Only verified subjects
+   * count, and each counts once. So an attacker cannot use up the limit with forged JWTs, or by sending one
+   * valid JWT in a loop.
    */
   #enforceRateLimit(activeRule: ActiveRule, { name }: SubjectToken): void {
     const limit = loginLimits.perSecond

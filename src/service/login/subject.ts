@@ -30,8 +30,9 @@ export function tokenOf(rule: LoginRule, claims: Claims): SubjectToken {
   const grants = rule.grants.map((grant) =>
     grant.prefix === undefined ? grant : { ...grant, prefix: fillInSubject(grant.prefix, subject) },
   )
-  // The token's name contains a hash of its grants. The grants are sorted first, so that reordering them in
-  // the configuration file does not change the name.
+  // The token's name contains a hash of its grants, so that a change of the grants gives the subject a new
+  // token. The grants are sorted first, so that merely reordering them in the configuration file keeps the
+  // name.
   const sortedGrantTexts = grants
     .map(({ store, access, prefix = '' }) => `${store} ${access} ${prefix}`)
     .sort()
@@ -52,7 +53,8 @@ export function tokenOf(rule: LoginRule, claims: Claims): SubjectToken {
 
 function subjectOf({ sub }: Claims, grants: readonly Grant[]): string {
   const { subjectBytes } = loginLimits
-  // Lone surrogates are refused, because they all encode to the same bytes in a key.
+  // Refuse control characters, and unpaired UTF-16 surrogates. UTF-8 encodes every unpaired surrogate as the
+  // same bytes, so two different subjects could get the same key prefix.
   if (typeof sub !== 'string' || !/^[^\p{Cc}\p{Cs}]+$/u.test(sub) || Buffer.byteLength(sub) > subjectBytes)
     throw new Error(
       `sub must be a text of 1 to ${subjectBytes} bytes without control characters, but is ${printableJson(sub)}`,

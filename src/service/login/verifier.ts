@@ -20,8 +20,8 @@ import { type SubjectToken, tokenOf } from './subject.ts'
 const allowedAlgorithms = 'RS256 RS384 RS512 PS256 PS384 PS512 ES256 ES384 ES512 EdDSA Ed25519'.split(' ')
 
 /**
- * The most signature checks that run at once. The checks share Node's thread pool with the log's fsync calls,
- * so a flood of forged JWTs must not fill that pool's queue.
+ * The most signature checks that run at once. The checks run in Node's thread pool, which also runs the fsync
+ * calls of the Raft log. Without a limit, a flood of forged JWTs would delay every write.
  */
 const maxConcurrentSignatureChecks = 2
 
@@ -42,8 +42,8 @@ export type Verification =
 type TimeSource = Pick<NodeApi, 'time' | 'realTime'>
 
 /**
- * A JWT that waits for its signature check. It keeps only strings, because the parsed claims of a forged JWT
- * can take twenty times the JWT's size.
+ * A JWT that waits for its signature check. Its parsed claims are not kept meanwhile, because the claims of a
+ * forged JWT can take twenty times more memory than its text.
  */
 type UnverifiedJwt = { readonly jwt: string; readonly kid: string | undefined; readonly iss: string }
 
@@ -81,8 +81,8 @@ export class Verifier {
   }
 
   /**
-   * Returns the key set that has signed the JWT. It looks for new keys if needed, because an issuer may begin
-   * to use a new key at any time.
+   * Checks the JWT's signature, and returns the issuer's key set that contains the signing key. If no cached
+   * key fits, the method fetches the keys again, because an issuer may begin to use a new key at any time.
    */
   async #signingKeySetOf(unverifiedJwt: UnverifiedJwt, keys: IssuerKeys): Promise<KeySet> {
     const fetchCountAtArrival = keys.fetches
@@ -93,9 +93,9 @@ export class Verifier {
 
     const { kid } = unverifiedJwt
     const hasKeyId = kid !== undefined && latestKeys.ids.has(kid)
-    // The cached keys may be too old to contain the JWT's signing key. So a JWT with an unknown key is
-    // refused for good only if the keys were fetched after the JWT arrived. Otherwise the client may try
-    // again.
+    // The JWT's signing key is unknown, and no fetch has begun and succeeded since the JWT arrived. The
+    // issuer may have added the key after the last fetch. So the result is `undecided`, and the client may
+    // try again.
     if (!hasKeyId && latestKeys.fetch <= fetchCountAtArrival) {
       const reason = keys.failure?.message ?? 'it will look for new keys within 10 s'
       throw new UndecidedError(
@@ -107,7 +107,8 @@ export class Verifier {
   }
 
   async #isSignedBy({ jwt, kid, iss }: UnverifiedJwt, keys: KeySet): Promise<boolean> {
-    // The issuer is compared first, so that a JWT of another issuer gets a final refusal and causes no fetch.
+    // Compare the issuer before the key id. A JWT of another issuer is then refused at once, and its unknown
+    // key id causes no fetch.
     if (iss !== keys.issuer)
       throw new Error(
         `the claim iss is ${printableJson(iss)}, but the rule's issuer is ${printableJson(keys.issuer)}`,
@@ -117,12 +118,13 @@ export class Verifier {
   }
 
   /**
-   * Returns the time against which the JWT's expiry is checked: the median of the voters' clocks.
+   * Returns the current time for checking the JWT's expiry. It is the median of the voters' clocks, so that
+   * one wrong clock does no harm.
    *
-   * With an even number of voters, the median is a range between the two middle clocks. The method then takes
-   * the later of the issuer's time and the cluster time, and clamps it to that range. It takes the later time
-   * because either can lag: the issuer's response may come from a cache, and the cluster time follows the
-   * earlier middle clock.
+   * With an even number of voters, the median is the range between the two middle clocks. The method then
+   * picks a time within that range: the issuer's time or the cluster time, whichever is later. It prefers the
+   * later time because each of the two can lag. The issuer's response may come from a cache, and the cluster
+   * time follows the earlier middle clock.
    */
   async #realTime({ clockOffsetMs }: KeySet): Promise<number> {
     const voterTimeRange = await this.#timeSource.realTime().catch(throwUndecided)
@@ -145,8 +147,8 @@ function parseUnverified(jwt: string): UnverifiedJwt {
   const { alg, kid, b64 } = decodeProtectedHeader(jwt)
   if (alg === undefined || !allowedAlgorithms.includes(alg))
     throw new Error(`the algorithm ${printableJson(alg)} is not allowed`)
-  // With `b64: false`, the signature would cover another payload than the one that is decoded here (RFC
-  // 7797).
+  // Refuse the header `b64: false` (RFC 7797). With it, the signature check reads the payload as plain text,
+  // while the claims are decoded from base64. The two would disagree about the payload.
   if (b64 === false) throw new Error('the payload of a JWT must be encoded')
   if (kid !== undefined && typeof kid !== 'string')
     throw new Error(`the key id ${printableJson(kid)} is no text`)
@@ -192,8 +194,8 @@ function throwUndecided({ message }: Error): never {
 }
 
 /**
- * Shortens and escapes an error message, because a library's message may quote a header of the JWT or a
- * document of the issuer.
+ * Makes an error message safe for the log: shortens it, and escapes control characters. A library's message
+ * may quote text that an outsider controls, such as a header of the JWT.
  */
 function reasonOf(error: unknown): string {
   const message = error instanceof Error ? error.message : String(error)

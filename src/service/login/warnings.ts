@@ -12,8 +12,9 @@ const gitlabOwnerClaims =
   'ci_config_ref_uri user_id user_login user_email email groups_direct'
 
 /**
- * The issuers at which anybody can get an account. The value lists the claims that an outsider cannot choose
- * freely. A rule for such an issuer should require `sub` or one of these claims.
+ * The public issuers, at which anybody can get an account and a valid JWT. For each issuer, the value lists
+ * the claims that identify the account's owner, separated by spaces. A login rule for such an issuer should
+ * require `sub` or one of these claims.
  */
 const ownerClaimsByPublicIssuer: ReadonlyMap<string, string> = new Map([
   ['token.actions.githubusercontent.com', githubOwnerClaims],
@@ -67,8 +68,8 @@ async function audiencesOfPod(account: string): Promise<readonly unknown[]> {
     const [, payload = ''] = (await readFile(join(account, 'token'), 'utf8')).split('.')
     return [JSON.parse(Buffer.from(payload, 'base64url').toString()).aud].flat()
   } catch {
-    // The pod's token cannot be read. That needs no warning here, because the node then cannot fetch the
-    // signing keys either, and every login by the rule logs that reason.
+    // The pod's token cannot be read, so the audiences are unknown. No warning is needed: without that token
+    // the node cannot fetch the signing keys either, and each failed login logs this reason.
     return []
   }
 }

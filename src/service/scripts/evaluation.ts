@@ -1,6 +1,6 @@
-// Evaluates scripts one after another on a shared set of loaded keys. Each script produces a response and a
-// write set. The write set has the script's writes, and the conditions that the keys it has read are
-// unchanged.
+// Evaluates scripts one after another on a shared set of loaded keys, without changing the state. Each script
+// produces a response and a write set. A write set is the command that commits the script. It contains the
+// script's writes, and for each key that the script has read, the condition that this key is unchanged.
 
 import type { Reservation } from '../../budget/reservation.ts'
 import type { CommandResult, SettledResult } from '../../node/node-api.ts'
@@ -19,6 +19,7 @@ import { errorResponse, type ScriptRequest, type ScriptResponse } from './messag
 import type { Job, JobResult, Writes } from './types.ts'
 import { valuesTooLargeError, WorkingSet } from './working-set.ts'
 
+/** One script to evaluate, with its permit and the keys that it has declared. */
 export type Task = {
   readonly permit: Permit
   readonly keys: readonly Uint8Array[]
@@ -26,8 +27,8 @@ export type Task = {
 }
 
 /**
- * The result of evaluating one script: its response and its write set. The field `reply` of the write set is
- * still empty.
+ * The result of evaluating one script: its response for the client, and its write set for the log. The write
+ * set's field `reply` is empty here. The leader later fills it with the encoded response.
  */
 export type EvaluatedScript = { readonly response: ScriptResponse; readonly writeSet: WriteSetCommand }
 
@@ -40,8 +41,8 @@ export type Attempt = {
 }
 
 /**
- * The log commands that commit a group of evaluated scripts. `settle` converts the results of these commands
- * to one result for each script.
+ * The log commands that commit a group of evaluated scripts. `toAttempts` converts the results of these
+ * commands to one result for each script.
  */
 export type CommitPlan = {
   readonly commands: readonly Command[]
@@ -56,28 +57,30 @@ type EvaluationOptions = ScriptDependencies & {
   /** The current time as the scripts see it, in milliseconds since the epoch. */
   readonly time: number
   /**
-   * True if `time` is a log time: the time in a log entry, by which keys expire. The state machine will then
-   * have reached `time` before it applies the scripts' writes.
+   * True if `time` is a log time, by which the state machine expires keys. The scripts' writes are then
+   * applied at or after `time`. So a key that expires by `time` can already be treated as missing.
    */
   readonly isLogTime: boolean
 }
 
 /**
- * The limits of one evaluation, in time and in bytes. The remaining scripts go to the next evaluation,
- * because other writes wait while the scripts' keys are locked.
+ * One evaluation starts no further script after this much time, or after it has read and written this many
+ * bytes. The remaining scripts go to the next evaluation. The limits keep an evaluation short, because other
+ * writes of the locked keys wait for it.
  */
 const evaluationLimits = { ms: 25, bytes: 4 * 1024 * 1024 } as const
 /** How long an evaluation may keep loading keys that its scripts did not declare, in milliseconds. */
 const undeclaredKeysTimeoutMs = 8000
 /**
- * The longest wait for memory, in milliseconds. After this time the script fails with `overloaded`, and the
- * node that received it can retry. The wait is short, so that this happens before that node reports an
- * unknown outcome.
+ * The longest wait for memory, in milliseconds. The script then fails with `overloaded`, and the node that
+ * received it from the client can retry. With a longer wait, that node would time out first, and would have
+ * to report an unknown outcome.
  */
 const maxMemoryWaitMs = 3000
 /**
- * When a script uses keys that it did not declare, their values are loaded in advance if they total at most
- * this many bytes. Otherwise only their metadata is certain to be loaded.
+ * When a script uses keys that it did not declare, it runs again after those keys are loaded. It will
+ * probably need their values too. So the values are loaded with the keys, if they total at most this many
+ * bytes.
  */
 const maxUndeclaredValueBytes = 1024 * 1024
 
@@ -134,8 +137,9 @@ export class Evaluation {
       )
         await this.#runNextTasks()
     } catch (error) {
-      // An error is reported only if no script has finished yet. A later script may have failed only because
-      // the earlier scripts use the memory, so it runs again at the start of the next evaluation.
+      // Only the first script of an evaluation fails with this error. A later script may have failed merely
+      // because the earlier scripts occupy the memory. It gets no result here, and runs first in the next
+      // evaluation.
       if (taskResults.length === 0)
         this.#finishTask(withEmptyWriteSet(this.#tasks[0].permit, errorResponse(error)))
     }
@@ -144,8 +148,8 @@ export class Evaluation {
   }
 
   /**
-   * Yields to the event loop if the working set has very many keys. Each stage then takes tens of
-   * milliseconds, and the thread's other clients must be served in between.
+   * Yields to the event loop if very many keys are loaded. Loading the keys, running the scripts and building
+   * the write sets then take tens of milliseconds each. The thread must serve its other clients in between.
    */
   #yieldIfManyKeys(): Promise<void> | undefined {
     return this.#workingSet.entries.size > yieldThreshold.keys ? this.#options.clock.turn() : undefined
@@ -171,8 +175,8 @@ export class Evaluation {
   async #runNextTasks(): Promise<void> {
     const [firstTask, ...laterTasks] = this.#tasks.slice(this.#results.length)
     if (firstTask === undefined || this.#finishIfWatchFailed(firstTask)) return
-    // The scripts that run together end before the next script that has keys from a Redis `WATCH`. Those keys
-    // must be checked after all earlier scripts have made their writes.
+    // Pass the scripts to the interpreter in one call, but stop before the next script that has keys from a
+    // Redis `WATCH`. Its watched keys can be checked only after all earlier scripts have made their writes.
     const indexOfNextTaskWithWatch = laterTasks.findIndex(({ request }) => request.watched.length > 0)
     const tasks = [
       firstTask,
@@ -206,8 +210,8 @@ export class Evaluation {
       if (results.length === 0) throw new Error('The interpreter returned no result')
       return results
     } catch (error) {
-      // The interpreter has failed on a group of scripts. The first script runs again alone, so that only the
-      // script that causes the error fails.
+      // The interpreter has failed on a group of scripts, and it is unknown which script is at fault. Run the
+      // first script again alone, so that only a script that fails by itself gets the error.
       if (tasks.length === 1) throw error
       return this.#interpret(tasks.slice(0, 1))
     }
@@ -233,8 +237,8 @@ export class Evaluation {
     const workingSet = this.#workingSet
     if (result.type === 'too-many-keys') throw tooManyKeysError()
     if (result.type === 'out-of-memory') {
-      // A script may write as many bytes as its request contains, in addition to `maxBytes`. So large values
-      // that the client has sent do not count against that limit.
+      // The limit for writes and the reply is `maxBytes` plus the size of the script itself. The script
+      // contains the values that the client has sent, and writing those values must not use up `maxBytes`.
       const limitBytes = maxBytes + request.code.length
       if (result.bytes > limitBytes) throw valuesTooLargeError(maxBytes)
       const bytesForRemainingTasks = Math.min(

@@ -18,23 +18,26 @@ export type LockClaim = Pick<KeyClaim, 'holdMs' | 'isExclusive'>
 export type TaskWithLockClaim = Task & { readonly claim: LockClaim }
 
 /**
- * Builds the command that releases a key lock. `count` is the number of commands that commit the scripts'
- * writes. The caller must propose those commands and then the release, all in one call.
+ * Builds the command that releases a key lock. The caller must propose the commands that commit the scripts'
+ * writes, followed by this release, in one call. `count` is the number of those commit commands.
  */
 export type ReleaseCommandBuilder = (count: number) => Command
 
-/** A leader that has ignored a lock request is not asked again for this many milliseconds. */
+/**
+ * A leader of an earlier version does not support key locks. After a leader has ignored a lock request, it is
+ * not asked again for this many milliseconds.
+ */
 const lockRetryDelayMs = 5000
 /**
- * For this many milliseconds after a conflict, further scripts with the same first key lock their keys on
- * their first attempt.
+ * A conflict shows that a key is contended. For this many milliseconds afterwards, scripts with the same
+ * first key request a lock at once, instead of first trying without one.
  */
 const contentionWindowMs = 1000
 const maxContendedQueues = 256
 
 export class KeyLocker {
   readonly #dependencies: ScriptDependencies
-  /** The time of the last conflict in each queue, by the name from `queueNameOf`. */
+  /** The time of the last conflict for each queue of scripts, by the queue's name (see `queueNameOf`). */
   readonly #conflictTimes = new Map<string, number>()
   #ignoredLockRequest: { readonly leader: string | undefined; readonly until: number } | undefined
 
@@ -83,8 +86,8 @@ export class KeyLocker {
         return (count) => keyLockCommand({ type: 'release', id: lockId, store, count })
       this.#ignoredLockRequest = { leader: node.leader, until: clock.monotonic() + lockRetryDelayMs }
     } catch (error) {
-      // If the lock request has an unknown outcome, the scripts are not affected, because a key lock changes
-      // no data and expires by itself.
+      // If it is unknown whether the lock was granted, continue as if it was not. That is safe, because a key
+      // lock changes no data and expires by itself.
       if (requireTrivetError(error).code !== 'outcome-unknown') throw error
     }
     return undefined
@@ -100,8 +103,9 @@ export function queueNameOf({ permit, keys: [key] }: Task): string {
 }
 
 /**
- * Combines the lock requests of several scripts into one. The request with the longest lock time wins. The
- * keys of the other scripts are added if the token may write them.
+ * Combines the lock requests of several scripts into one request. It takes the lock time, the scope and the
+ * keys from the script that asks for the longest lock. The keys of the other scripts are added if the token
+ * may write them.
  */
 function mergeLockClaims(tasks: readonly [TaskWithLockClaim, ...TaskWithLockClaim[]]): KeyClaim {
   const taskWithLongestLock = tasks.reduce((max, task) => (task.claim.holdMs > max.claim.holdMs ? task : max))

@@ -1,5 +1,5 @@
-// The keys as one script sees them: a snapshot, plus the script's own writes. The view records every read
-// that the script depends on.
+// The keys as one script sees them: the keys that were loaded for it, plus the script's own writes. The view
+// records the script's reads, so that the commit can check that those keys have not changed.
 //
 // A script may use a key that was not loaded. That key looks missing, or its value looks empty. The script's
 // result is then discarded, and the script runs again after the keys are loaded. The script does not stop at
@@ -22,9 +22,12 @@ type SetOptions = { readonly expires?: number | undefined; readonly contentType?
 const emptyValue = new Uint8Array(0)
 
 /**
- * Runs one script (a job) on a new view. The generator `evaluate` executes the script and returns its reply,
- * and `runJob` yields whenever `evaluate` yields. If `evaluate` throws, the batch stays unchanged. The error
- * is rethrown, unless the script was interrupted, for example by a key that was not loaded.
+ * Runs one script on a new view of the batch's keys. The generator `evaluate` executes the script and returns
+ * its reply. `runJob` yields whenever `evaluate` yields.
+ *
+ * If `evaluate` throws, the script's writes are dropped. The error is rethrown, unless the script has used a
+ * key that was not loaded or has exceeded a limit. The result then says so, because that may have caused the
+ * error.
  */
 export function* runJob(
   batch: Batch,
@@ -41,7 +44,9 @@ export function* runJob(
   }
 }
 
-/** Returns the result of a job that was stopped and changes nothing. */
+/**
+ * Returns the result for a script that was aborted. The result has only this reply, and no reads or writes.
+ */
 export function abortedJob(reply: Uint8Array): JobResult {
   return { type: 'done', reply, reads: new Map(), listed: [], steps: [] }
 }
@@ -65,16 +70,16 @@ export class KeyView {
   readonly #reads = new Map<string, 'existence' | 'content'>()
   readonly #listedPrefixes: string[] = []
   /**
-   * The writes of each finished step (see `endStep`). `#finishedWrites` has the last write of each key across
-   * those steps.
+   * The writes of the finished steps, one map for each revision that they will get (see `endStep`). The next
+   * field, `#finishedWrites`, merges these maps into the latest write of each key.
    */
   readonly #writesByStep: Map<string, WrittenEntry>[] = []
   readonly #finishedWrites = new Map<string, WrittenEntry>()
   /** The writes since the last call of `endStep`. */
   #currentWrites = new Map<string, WrittenEntry>()
   /**
-   * An undo log for each open call of `atomically`: the entries that `#currentWrites` had before that call
-   * changed them.
+   * One undo log for each running call of `atomically`. An undo log has the entries of `#currentWrites` as
+   * they were before that call changed them, so that the call can be rolled back.
    */
   readonly #undoLogs: Map<string, WrittenEntry | 'unwritten'>[] = []
   #unloadedData: UnloadedData | undefined
@@ -85,8 +90,9 @@ export class KeyView {
   #replyBytes = 0
 
   /**
-   * `isPlainRead` creates a view for a plain read, which cannot be run again. Such a read must use only keys that
-   * were loaded, and the view does not record its reads.
+   * With `isPlainRead`, the view serves a read request that is not a script and cannot be run again. Such a
+   * request must use only keys that were loaded. The view does not record its reads, because nothing is
+   * committed.
    */
   constructor(batch: Omit<Batch, 'jobs'>, job: Omit<Job, 'code'>, { isPlainRead = false } = {}) {
     this.#isPlainRead = isPlainRead
@@ -101,8 +107,8 @@ export class KeyView {
   }
 
   /**
-   * Reads a key. If the key's value was not loaded, accessing `value` makes the script run again with that
-   * value loaded. Spreading the entry (`...entry`) also accesses `value`.
+   * Reads a key. If only the key's metadata was loaded, `value` is empty, and accessing it makes the script
+   * run again with the value loaded. Spreading the entry (`...entry`) also counts as such an access.
    */
   get(key: Uint8Array): ValueEntry | undefined {
     const keyString = this.#authorize(key, 'read')
@@ -119,8 +125,8 @@ export class KeyView {
   }
 
   /**
-   * Whether the key exists. Unlike `get`, this read does not conflict with a concurrent write that replaces
-   * the value.
+   * Whether the key exists. The script then depends only on the key's existence. So, unlike after `get`, a
+   * concurrent write that replaces the value does not make the script run again.
    */
   has(key: Uint8Array): boolean {
     return this.#lookUp(this.#authorize(key, 'read'), 'existence') !== undefined
@@ -190,9 +196,9 @@ export class KeyView {
   }
 
   /**
-   * Ends a step: a group of commands whose writes must be atomic. If a later step writes the same key, that
-   * write gets its own revision, so that watchers see both writes. This method must not be called inside
-   * `atomically`.
+   * Ends a step: one client request within the script, such as a command or a `MULTI` block. Steps usually
+   * share a revision. But if a step writes a key that the current revision has already written, it starts a
+   * new revision, so that watchers see both writes. This method must not be called inside `atomically`.
    */
   endStep(): void {
     const currentWrites = this.#currentWrites
@@ -206,8 +212,9 @@ export class KeyView {
   }
 
   /**
-   * Counts bytes of the reply against the memory limit. Call this before the reply grows, because a short
-   * script can return the same value very often.
+   * Counts a part of the reply against the script's memory limit, and throws if the limit is exceeded. Call
+   * this before adding the part, because a short script can build a huge reply by returning one value many
+   * times.
    */
   reserve(bytes: number): void {
     this.#replyBytes += bytes
@@ -215,8 +222,9 @@ export class KeyView {
   }
 
   /**
-   * Whether the script has both read and written a key that is attached to a lease. A write after a read
-   * keeps the key's lease, even if two different client requests in the script made the read and the write.
+   * Whether the script has both read and written a key that is attached to a lease. The key then stays
+   * attached, whereas a write without a read would detach it. This matters if the read and the write come
+   * from two different client requests that were combined into one script.
    */
   get keepsLease(): boolean {
     for (const [keyString, writtenEntry] of this.#finishedWrites)
@@ -225,8 +233,9 @@ export class KeyView {
   }
 
   /**
-   * The reason why the script's result will be discarded, or undefined. If there is a reason, an interpreter
-   * may stop early.
+   * The result to report instead of the script's own, because the script has used data that was not loaded or
+   * has exceeded a limit. Undefined if neither has happened. Once it is set, an interpreter may stop the
+   * script early.
    */
   get interruption(): JobResult | undefined {
     if (this.#unloadedData === undefined) return this.#overLimitResult
@@ -266,8 +275,9 @@ export class KeyView {
 
   #recordUnloadedAccess(kind: 'keys' | 'values' | 'prefixes', keyString: string): void {
     assert(!this.#isPlainRead, 'A read must declare the keys and values that it uses')
-    // The number of accesses to keys that were not loaded is limited. That ends a script that loops until a
-    // key exists, or that generates new keys without end.
+    // Limit how often a script may access keys that were not loaded. Such keys look missing, so a script that
+    // loops until a key exists would never end. A long key counts several times, because it takes more
+    // memory.
     this.#unloadedAccessCount += 1 + (keyString.length >> 8)
     if (this.#unloadedAccessCount > maxScriptKeys) throw tooManyKeysError()
     this.#unloadedData ??= { keys: new Set(), values: new Set(), prefixes: new Set() }

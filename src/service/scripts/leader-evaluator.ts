@@ -75,9 +75,9 @@ async function evaluate(
 }
 
 /**
- * Authorizes a script against this node's grants, which may be outdated. That leaks no data, because the
- * state machine authorizes every key that the script has read again, before the client gets the reply (safety
- * rule 20).
+ * Authorizes a script against this node's grants, which may be outdated. Outdated grants cannot leak data.
+ * The state machine checks the token again for every key that the script has read, and only then does the
+ * client get the reply (safety rule 20).
  */
 function authorize({ token, store }: EvaluateCommand, { auth, clock }: ScriptDependencies): Promise<Permit> {
   const deadline = clock.monotonic() + authorizeTimeoutMs

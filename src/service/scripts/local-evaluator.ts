@@ -1,6 +1,6 @@
-// Evaluates scripts on the thread that received them, instead of on the leader. Read-only scripts always run
-// here. Other scripts run here if the leader cannot evaluate them, because it has no interpreter or a member
-// runs an earlier version.
+// Evaluates scripts on the thread that received them, instead of on the leader. Read-only scripts and scripts
+// with a large reply run here. Other scripts run here if the leader cannot evaluate them, because it has no
+// interpreter or because some member runs an earlier version.
 //
 // Scripts with the same first key share a queue. One round evaluates and commits the waiting scripts of a
 // queue together. After a conflict, the next round first asks the leader to lock its keys.
@@ -16,20 +16,21 @@ import { KeyLocker, queueNameOf, type ReleaseCommandBuilder, type TaskWithLockCl
 import { asTransaction } from './legacy/as-transaction.ts'
 
 type WaitingTask = TaskWithLockClaim & PromiseWithResolvers<Attempt> & { readonly needsKeyLock: boolean }
+/** The scripts of one queue that are evaluated and committed together. */
 type Round = readonly [WaitingTask, ...WaitingTask[]]
 
 /**
- * The shortest timeout for a commit, in milliseconds. An attempt that starts just before the script's
- * deadline would otherwise time out with an unknown outcome.
+ * A commit gets at least this many milliseconds, even beyond the script's deadline. Otherwise a commit that
+ * starts just before the deadline would time out, and the client would not learn whether it took effect.
  */
 export const minCommitTimeoutMs = 1000
 
 const maxTasksPerRound = 256
 
 /**
- * If the leader is too old to support key locks, a busy queue pauses at random, on average once in this many
- * rounds. The pause lasts as long as three rounds. Without pauses, the thread nearest to the leader would win
- * every conflict.
+ * Gives all threads a chance on a contended key if the leader is too old to support key locks. Without locks,
+ * the thread nearest to the leader would win every conflict. So a thread that has just committed pauses at
+ * random, on average once in this many rounds. The pause lasts as long as three rounds.
  */
 const roundsPerPause = 6
 const maxPauseMs = 500
@@ -77,7 +78,8 @@ export class LocalEvaluator {
         (queue.length > 1 || firstTask.needsKeyLock) &&
         random() * roundsPerPause < 1
       queue.splice(0, settledAttempts.length)
-      // During this wait, the scripts that had a conflict rejoin the queue.
+      // Wait at least one turn of the event loop, so that the scripts that had a conflict can rejoin the
+      // queue before the next round.
       const pauseMs = shouldPause ? Math.min(maxPauseMs, 3 * (clock.monotonic() - startedAt)) : 0
       await (pauseMs === 0 ? clock.turn() : clock.sleep(pauseMs))
     }
@@ -132,8 +134,8 @@ export class LocalEvaluator {
     const { node, auth } = this.#dependencies
     const [{ permit }] = tasks
     const { token } = await auth.confirm(permit)
-    // Each script is authorized again with the current grants. A script that only reads may never reach the
-    // state machine, so this can be its only check.
+    // Authorize each script again with the current grants. If a script only reads, no command may be sent for
+    // it. The state machine then never checks its token, so this is the last check.
     const reauthorize = (task: Task): Task => ({ ...task, permit: auth.recheck(task.permit) })
     const options = { ...this.#dependencies, reservation, time: node.time, isLogTime: false }
     const evaluation = new Evaluation([reauthorize(tasks[0]), ...tasks.slice(1).map(reauthorize)], options)

@@ -1,5 +1,5 @@
-// Encodes the request that a node sends to the evaluator of a script, and the evaluator's response. Nodes and
-// the log pass both on as opaque bytes.
+// Encodes the request with which a node asks the leader to evaluate a script, and the leader's response. The
+// messages between nodes and the Raft log carry both as opaque bytes.
 
 import { type ErrorCode, isErrorCode, TrivetError } from '../../protocol/errors.ts'
 import { fromLatin1, toLatin1 } from './key-view.ts'
@@ -37,7 +37,8 @@ const responseTags = { reply: 1, json: 2 } as const
 
 /**
  * Encodes a script for the leader. The layout is: format u8 | header length u32 | header in JSON | code. The
- * enclosing `evaluate` command names only the keys to lock, and `moreKeys` are the script's remaining keys.
+ * result is sent inside an `evaluate` command, which lists only the keys that the leader locks.
+ * `unlockedKeys` are the script's other declared keys.
  */
 export function encodeRequest(
   language: string,
@@ -61,7 +62,10 @@ export function encodeRequest(
   return bytes
 }
 
-/** Returns undefined if the request has an unknown format or is for another language. */
+/**
+ * Decodes the result of `encodeRequest`. Returns undefined if this node cannot evaluate the script, because
+ * the request has an unknown format or is for another interpreter (`language`).
+ */
 export function decodeRequest(
   language: string,
   encoded: Uint8Array,

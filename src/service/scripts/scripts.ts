@@ -1,4 +1,6 @@
-// Reads several keys at one revision, and runs scripts, retrying each until its write set is committed.
+// The service's entry point for scripts, and for reads of several keys at one revision. A script is
+// evaluated, and its writes are committed only if the keys that it has read are unchanged. After a conflict,
+// the script is evaluated again.
 
 import { maxResponseBytes, maxUnreservedBytes } from '../../budget/budget.ts'
 import { readWithReservedMemory } from '../../budget/reserved-read.ts'
@@ -31,8 +33,9 @@ const lockDurations = { firstMs: 100, factor: 4, maxMs: 6400 } as const
 const leaderRetryDelayMs = 1000
 
 /**
- * The largest reply that may go through the log. A script with a larger reply is evaluated on this thread,
- * even after conflicts.
+ * The largest reply of a script that the leader may evaluate, in bytes. The leader sends its reply back
+ * through the Raft log, which a larger reply would burden. So such a script is always evaluated on this
+ * thread.
  */
 const maxReplyBytesInLog = 4 * 1024 * 1024
 
@@ -68,8 +71,8 @@ export class Scripts {
     const { beforeRead, maxBytes = maxResponseBytes } = request
     const entries = new Map<string, KeyState | undefined>()
     const { keys, valueCount } = await distinctKeys(request, [], entries, caller)
-    // A single key is fetched together with the read barrier, which saves a message. This shortcut is skipped
-    // if there is a `beforeRead` hook, because the hook must run before the key is read.
+    // If there is only one key, the read barrier also fetches its value, which saves a message to the node's
+    // thread. A `beforeRead` hook rules this shortcut out, because the hook must run before the key is read.
     const key = keys.length === 1 && beforeRead === undefined ? keys[0] : undefined
     const permit = await auth.authorize(callOf(caller, 'read', key))
     await this.#checkKeys(permit, keys, [])
@@ -145,9 +148,9 @@ export class Scripts {
           return { type: 'done', reply: response.reply, revision: outcome.revision || undefined }
         }
         task = await this.#reserveReply(caller, task, response.bytes)
-        // The reply is large, so the next attempt runs on this node, where the reply need not go through the
-        // log. The exception is a script that has had a conflict even with locked keys, which stays with the
-        // leader.
+        // The reply is large, so the next attempt runs on this node. The leader would have to send the reply
+        // through the log. But if earlier conflicts have already made the script's key lock longer, the keys
+        // are contended, and the script stays with the leader.
         prefersLocalEvaluation = lockClaim === initialLockClaim
       } else if (outcome.type === 'conflict') {
         prefersLocalEvaluation = false
@@ -177,8 +180,8 @@ export class Scripts {
     let permit = await auth.authorize(callOf(caller, 'write', undefined))
     const { requests = 1 } = script
     for (let n = requests; n > 1; n--) auth.usage.add(usageNameOf(permit.token), permit.store)
-    // Before the token is treated as unable to write, its grants are checked again after a read barrier. This
-    // node may not have applied a new grant yet (`safety.md`, rule 20).
+    // The token seems to have no write grant in this store, but this node may not have applied a new grant
+    // yet. So check again after a read barrier (`safety.md`, rule 20).
     if (!isReadOnly && !permit.allows('read-write', undefined)) permit = await auth.confirm(permit)
     try {
       await this.#checkKeys(permit, keys, written)
@@ -190,14 +193,14 @@ export class Scripts {
     if (beforeRead !== undefined) await beforeRead()
     // The scripts of a token that cannot write are treated as read-only, so they stay out of the log.
     const cannotWrite = isReadOnly || !permit.allows('read-write', undefined)
-    // The token's load is estimated from the declared keys, because the script may be evaluated on the
-    // leader.
+    // Count the token's reads and writes for the usage statistics. They are estimated from the declared keys,
+    // because this node does not see the script's real accesses if the leader evaluates it.
     const declaredKeyCount = Math.max(1, script.keys.length)
     const writtenKeyCount = cannotWrite ? 0 : written.length || declaredKeyCount
     auth.load.countReads(permit, requests * Math.max(0, declaredKeyCount - writtenKeyCount), 0)
     if (writtenKeyCount > 0) auth.load.countWrites(permit, requests * writtenKeyCount, code.length)
-    // The reply may initially be as large as the request, because the caller has already reserved that much
-    // memory for the request.
+    // Allow a reply as large as the script itself without a new reservation, because the caller has already
+    // reserved that much memory for the script.
     const replyBytes = Math.min(maxReplyBytesInLog, Math.max(maxUnreservedBytes, code.length))
     return {
       permit,
@@ -258,8 +261,8 @@ export class Scripts {
     const { maxBytes, code } = task.request
     if (bytes > maxBytes + code.length) throw valuesTooLargeError(maxBytes)
     const startedAt = clock.monotonic()
-    // A quarter more is reserved than the reply needs, because the reply may be larger again in the next
-    // attempt.
+    // Reserve a quarter more than this reply needed. The script runs again, and its next reply may be a
+    // little larger.
     const replyBytes = Math.ceil(1.25 * bytes)
     reservation.forceResize(0)
     await reservation.resize(replyBytes, { deadline: startedAt + memoryTimeoutMs, signal })
@@ -283,8 +286,9 @@ function callOf(
 }
 
 /**
- * Returns the request's keys without duplicates. The first `valueCount` keys are those whose values are
- * needed. `entries` must be empty, and gets an entry with the value undefined for each key.
+ * Returns the request's keys and `extraKeys` without duplicates. The keys whose values are needed come first,
+ * and `valueCount` is their number. The caller passes an empty map as `keyStates`, and this function adds
+ * each key to it with the state undefined.
  */
 async function distinctKeys(
   { keys, valueKeys = keys }: KeyRequest,
@@ -308,9 +312,12 @@ async function distinctKeys(
 }
 
 /**
- * Returns the key lock to request after a conflict: a longer lock, which may cover the whole store. `key` is
- * the conflicting key, or undefined if the conflict has no single key. A token that may not write all the
- * keys keeps the initial lock, so that a reader cannot delay writers for long.
+ * Returns the key lock to request after a script has had a conflict despite its lock. The new lock lasts
+ * longer, and may cover the whole store. `key` is the conflicting key, or undefined if the conflict has no
+ * single key.
+ *
+ * The lock grows only if the token may write all of the script's keys. Otherwise a token that may only read a
+ * key could delay the writers of that key for long.
  */
 function escalateLockClaim(
   lockClaim: LockClaim,
@@ -329,7 +336,8 @@ function escalateLockClaim(
 }
 
 /**
- * Moves a conflicting key to the front of the task's keys, so that the leader locks it on the next attempt.
+ * Moves the key that caused a conflict to the front of the task's keys. The leader locks only the first
+ * `maxLockedKeys` keys, so the next attempt then locks this key.
  */
 function withConflictingKeyFirst(task: Task, key: Uint8Array | undefined): Task {
   if (key === undefined) return task

@@ -1,5 +1,5 @@
-// The types for scripts. A script is client code, such as Lua or a Redis MULTI block, that reads keys and
-// then writes keys, atomically (`safety.md`, rule 30).
+// The types for scripts. A script is client code, such as Lua or a Redis MULTI block, that reads and writes
+// keys atomically (`safety.md`, rule 30).
 //
 // A protocol such as Redis encodes its commands as a `Script`, and provides the `Interpreter` that executes
 // them. A script may be executed on another node, and more than once. So a script must carry everything that
@@ -22,8 +22,8 @@ export type Caller = WaitOptions & {
 
 export type KeyRequest = {
   /**
-   * The keys that the script declares in advance. A script may use further keys, but must then be evaluated
-   * again.
+   * The keys that the script declares in advance, which are loaded before it runs. A script may also use
+   * other keys. Those keys are then loaded, and the script runs again.
    */
   readonly keys: readonly Uint8Array[]
   /** The subset of `keys` whose values are needed. Default: all keys. */
@@ -36,11 +36,14 @@ export type KeyRequest = {
 
 export type Script = KeyRequest & {
   readonly code: Uint8Array
-  /** The subset of `keys` for which the token needs write access before the script runs at all. */
+  /**
+   * The keys among `keys` that the script is known to write. The request is refused before the script runs
+   * unless the token may write all of them.
+   */
   readonly written?: readonly Uint8Array[] | undefined
   /**
-   * The watched keys with their expected revisions, where 0 means a missing key. The script runs only if all
-   * of them match. The map's keys come from `toLatin1`.
+   * The keys from a Redis `WATCH`, each with the revision that it must still have (0 for a missing key). The
+   * script runs only if all revisions match. The map's keys are strings from `toLatin1`.
    */
   readonly watched?: ReadonlyMap<string, number> | undefined
   /** If true, the script runs on this node, and its view refuses writes. */
@@ -54,8 +57,8 @@ export type Script = KeyRequest & {
 
 export type ScriptResult =
   /**
-   * `revision` is the revision of the script's last write. It is undefined if the script wrote nothing, or
-   * shares the revision with other scripts.
+   * `revision` is the revision of the script's last write. It is undefined if the script wrote nothing, or if
+   * its writes were merged with those of other scripts into one revision.
    */
   | { readonly type: 'done'; readonly reply: Uint8Array; readonly revision: number | undefined }
   | { readonly type: 'watch-failed' }
@@ -67,9 +70,9 @@ export type Interpreter = {
    */
   readonly language: string
   /**
-   * Executes the batch's scripts in order with `runJob`, on this or another thread. It must return a result
-   * for at least the first script, and must stop after a result that is not `done`. The caller passes the
-   * remaining scripts again in a later call. Several calls may be in flight.
+   * Executes the batch's scripts in order with `runJob`, on this or another thread. It may stop early, but
+   * must return a result for at least the first script. It must stop after a result whose type is not `done`.
+   * The caller passes the remaining scripts again in a later call. Several calls may be in flight.
    */
   readonly run: (batch: Batch) => Promise<readonly JobResult[]> | readonly JobResult[]
 }
@@ -97,18 +100,19 @@ export type Batch = {
   freeBytes: number
 }
 
+/** One script as the interpreter gets it: its code, and the token and store that it runs with. */
 export type Job = {
   readonly code: Uint8Array
   readonly tokenHash: string
   readonly tokenName: string
   /**
-   * The token's team: a token together with all tokens that it has minted. The scripts of one team use one
-   * worker thread at a time.
+   * The tenant to which the token belongs. A team is a token together with all tokens that it has created.
+   * The scripts of one team use at most one worker thread at a time.
    */
   readonly team: string
   /**
-   * The key under which the node counts the client's resources (see `consumerOf`). Jobs with the same key
-   * wait in one queue.
+   * Identifies the client for fair scheduling: usually the hash of its secret (see `consumerOf`). The scripts
+   * of one consumer wait in one queue.
    */
   readonly consumer: string
   readonly principal: Principal
@@ -143,15 +147,18 @@ export type JobResult =
       readonly type: 'done'
       readonly reply: Uint8Array
       /**
-       * For each key that the job has read: whether it depends only on the key's existence, or on its
-       * content.
+       * The keys that the script has read. Each entry says whether the script depends only on the key's
+       * existence, or also on its content.
        */
       readonly reads: ReadonlyMap<string, 'existence' | 'content'>
       /** The prefixes that the job has listed. */
       readonly listed: readonly string[]
       readonly steps: readonly Writes[]
     }
-  /** The job must run again after these keys, values and listings have been loaded. */
+  /**
+   * The script has used data that was not loaded. It must run again after these `keys`, the `values` of these
+   * keys, and the key lists of these `prefixes` have been loaded.
+   */
   | {
       readonly type: 'missing'
       readonly keys: readonly string[]

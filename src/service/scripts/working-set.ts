@@ -18,8 +18,8 @@ type WorkingSetOptions = {
   readonly reservation: Reservation
   readonly wait: () => WaitOptions
   /**
-   * Keys that expire at or before this time are loaded as missing, even if they have not expired in the
-   * node's state yet.
+   * Keys that expire at or before this time are loaded as missing. They may still exist in the node's state,
+   * but will have expired when the scripts' writes are applied.
    */
   readonly expiryCutoff: number
   /** The initial value of `WorkingSet.freeBytes`. */
@@ -46,7 +46,10 @@ export class WorkingSet {
   valueBytes = 0
   /** The total size of the writes and replies so far, in bytes. */
   writtenBytes = 0
-  /** The number of reads from the state. After a single read, all entries come from one revision. */
+  /**
+   * How many times keys were loaded from the state. If there was only one load, all loaded keys come from the
+   * same revision.
+   */
   reads = 0
   readonly #options: WorkingSetOptions
   readonly #fingerprints = new Map<Uint8Array, Uint8Array>()
@@ -85,8 +88,9 @@ export class WorkingSet {
       const { wanted: wantedBytes, read: loadedBytes } = measureValues(items, keysNeedingValues.size)
       if (loadedBytes < wantedBytes && wantedBytes <= maxBytes) {
         items.length = 0
-        // The reservation is released before it grows. So it waits for memory in its token's queue, like a
-        // new request, and retains no memory meanwhile.
+        // The values need more memory than is reserved. If nothing is loaded yet, release the whole
+        // reservation first. The evaluation then waits for the larger amount like a new request, and blocks
+        // no memory while it waits.
         if (this.entries.size === 0 && this.writtenBytes === 0) this.#options.reservation.forceResize(0)
         limitBytes = Math.min(maxBytes, wantedBytes * 2 ** round)
         continue
@@ -172,8 +176,9 @@ export class WorkingSet {
   }
 
   /**
-   * Returns the condition for a commit that this key is unchanged. The condition covers only the key's
-   * existence, or also its content.
+   * Returns the commit condition that a key is still as the script has read it. With the dependency
+   * `existence`, the condition checks only whether the key exists. With `content`, it also checks that the
+   * key was not rewritten.
    */
   expect(keyString: string, dependency: 'existence' | 'content'): Expectation {
     const key = fromLatin1(keyString)
@@ -209,8 +214,9 @@ export function keyStateOf(item: LimitedItem | undefined): KeyState | undefined 
 }
 
 /**
- * Returns the total size of the values of the first `valueCount` items (`wanted`), and how many of those
- * bytes were loaded (`read`).
+ * Measures the values of the first `valueCount` items. `totalBytes` is the size of all these values.
+ * `loadedBytes` is the size of the values that were actually loaded, which is less if the read hit its size
+ * limit.
  */
 export function measureValues(
   items: readonly (LimitedItem | undefined)[],

@@ -1,5 +1,5 @@
-// Writes keys from a backup into a live store. The client reads and verifies the backup file, so a node never
-// has more than one request's keys in memory.
+// Restores keys from a backup into a live store. The client reads and verifies the backup file, and sends its
+// keys in many requests. So the node has only the keys of one request in memory.
 
 import type { Reservation } from '../../budget/reservation.ts'
 import { TrivetError } from '../../protocol/errors.ts'
@@ -56,7 +56,8 @@ export async function restoreKeys(
 ): Promise<UndoPage> {
   const { auth, audit, limits } = context
   const { from, backupRevision, ifAbsent = false, includeExpired = false } = request
-  // The token is authorized again, because the body may have taken long to arrive.
+  // Authorize the token again. The request's body may have taken long to arrive, and the token may have lost
+  // a grant meanwhile.
   const permit = await auth.confirm(initialPermit)
   const prefix = Buffer.from(request.prefix ?? '')
   permit.require('read-write', prefix)
@@ -114,8 +115,8 @@ function parseKey(rawKey: unknown, dialect: Dialect): WantedKey {
   if (!isObject(rawKey)) throw invalid(undefined, 'Each of keys must be an object')
   const input = new Input(rawKey, dialect)
   input.allowOnly(allowedKeyFields)
-  // The content type is not validated as a media type, because an embedded node may have stored any other
-  // string.
+  // The content type need not be a valid media type here. An embedded node accepts other strings too, so a
+  // backup can contain them.
   const contentType = input.string('contentType')
   if (!isContentType(contentType))
     throw invalid('contentType', 'contentType must have 1 to 255 printable ASCII characters')

@@ -1,5 +1,6 @@
-// Reverts one page of keys to an earlier revision or time (safety rule 38). The cursor carries all progress,
-// so any node can continue or repeat a page.
+// Reverts keys to their values at an earlier revision or time, one page of keys per request (safety rule 38).
+// The nodes keep no state between pages. The cursor contains all progress, so any node can serve the next
+// page or repeat one.
 
 import { hash } from 'node:crypto'
 import type { Reservation } from '../../budget/reservation.ts'
@@ -36,8 +37,8 @@ export type RevertRequest = {
   readonly by?: string | undefined
   readonly includeMinted?: boolean | undefined
   /**
-   * The revision at which the revert was planned. Keys that changed later are skipped. Default: the revision
-   * of the first page.
+   * The revision at which the user planned the revert, for example with a dry run. Keys that changed after
+   * this revision are skipped. Default: the current revision when the first page is read.
    */
   readonly asOf?: number | undefined
   readonly includeExpired?: boolean | undefined
@@ -46,9 +47,11 @@ export type RevertRequest = {
 }
 
 type CursorPosition = {
+  /** The revision that the keys are reverted to. */
   readonly to: number
   readonly asOf: number
   readonly isAudited: boolean
+  /** The last key of the previous page. */
   readonly after: Uint8Array
   /**
    * How many keys and bytes the earlier pages of a dry run would have added to the store. It is tracked only
@@ -76,8 +79,8 @@ export async function revertPage(
     throw invalid('prefix', 'A revert must have exactly one of key, a prefix that is not empty, and all')
   if (by === '') throw invalid('by', 'by must be the name of a token')
   const position = request.cursor === undefined ? undefined : decodeCursor(permit, request, request.cursor)
-  // The current revision is noted before the page of changed keys is read. The page certainly has all changes
-  // up to that revision, but may miss later changes.
+  // Note the current revision before reading the page, as the default for `asOf`. The page is certain to
+  // contain all changes up to this revision. It may miss changes that are made during the read.
   const revisionBeforeRead = context.node.state.revision
   const page = await context.history.changedKeys(
     permit,
@@ -114,8 +117,8 @@ export async function revertPage(
       prefix: keyOrPrefix,
       details: { to, asOf, by, includeMinted: includeMinted || undefined },
     })
-  // A revert needs only one entry in the audit log. If this page reports a reverted key but writes nothing,
-  // the request is a retry, and its first attempt has already made that entry.
+  // A whole revert gets only one audit entry, and the cursor remembers that it exists. A page that reports
+  // reverted keys but writes nothing is a retry. Its first attempt has made the entry, so that counts too.
   isAudited ||= steps.some(({ report }) => report.action !== 'skip')
   const { keys, growth } = dryRun
     ? await simulateSteps(context, permit, steps, position?.growth ?? noGrowth)
@@ -145,8 +148,9 @@ function planRevertStep(
   const { before, last } = row
   const isPurged = before !== undefined && comparedKey.content === undefined
   const wasLeased = before?.leased === true
-  // The key is deleted if its earlier value has expired by now or was attached to a lease. That value would
-  // be gone anyway if nobody had overwritten it. Skipping the key would keep the unwanted value forever.
+  // Delete the key if its earlier value cannot be restored, because that value has expired by now or belonged
+  // to a lease. Without the unwanted write, the key would be gone by now too. Skipping the key instead would
+  // keep the unwanted value forever.
   const shouldDelete =
     current !== undefined &&
     (comparedKey.skipReason === 'expired' || (wasLeased && comparedKey.skipReason !== 'leased'))
@@ -155,8 +159,9 @@ function planRevertStep(
     : comparedKey
   if (keyToRewrite.isSame && !isPurged) {
     if (dryRun || last.revision <= asOf || last.by !== permit.token.name) return undefined
-    // The key is already reverted, by an earlier attempt of this request whose response was lost. The key is
-    // reported as reverted again, so that the client's counts are right.
+    // The key already has its earlier value, and this same token wrote it after the revert began. So this
+    // request is a retry whose first response was lost. Report the key as reverted again, so that the
+    // client's counts are right.
     const action = current === undefined ? 'delete' : current.createdRevision > asOf ? 'create' : 'overwrite'
     return { report: { key: asBuffer(row.key).toString(), action } }
   }
@@ -165,12 +170,12 @@ function planRevertStep(
     : wasLeased && !shouldDelete
       ? 'leased'
       : keyToRewrite.skipReason
-  // Only the owner of a lease may restore the value of a key that is attached to the lease. So the key is
-  // skipped with the reason `changed`, for a person to check.
+  // The key is attached to a lease, so only the lease's owner may restore its value. Report the key as
+  // `changed`, which asks a person to check it. Lock keys keep the reason `leased`.
   if (reason === 'leased' && before !== undefined && current !== undefined && !isLockKey(row.key))
     reason = 'changed'
-  // The key has changed between the read of its history and the read of its value, so the author of that
-  // change is unknown.
+  // The key has changed between the read of its history and the read of its value. Skip it as `changed`. The
+  // report names no author, because the history that was read does not have this change yet.
   if (reason === undefined && current?.revision !== row.current?.revision)
     return planRewriteStep(permit, keyToRewrite, 'changed')
   if (last.revision > asOf || row.changedByOthers === true) reason ??= 'changed'
@@ -179,8 +184,9 @@ function planRevertStep(
 }
 
 /**
- * The cursor's checksum detects mistakes, such as continuing a dry run as a real revert. The checksum is no
- * secret, because each page is authorized.
+ * Encodes the cursor for the next page of a revert. It has a checksum over the request, which detects
+ * mistakes such as continuing a dry run as a real revert. The checksum is not a signature: a forged cursor
+ * gains nothing, because the token is authorized for every page.
  */
 function encodeCursor(permit: Permit, request: RevertRequest, position: CursorPosition): string {
   const { key, prefix, to, by, asOf, includeExpired = false, dryRun = false } = request
@@ -189,8 +195,8 @@ function encodeCursor(permit: Permit, request: RevertRequest, position: CursorPo
     position.asOf,
     Number(position.isAudited),
     asBuffer(position.after).toString('base64url'),
-    // The dry run's added keys and bytes are included only if there are any. Without them, the cursor has the
-    // format that nodes of an earlier version accept.
+    // Nodes of an earlier version do not accept a cursor with the growth of a dry run. So the growth is
+    // included only if there is any.
     ...(position.growth === noGrowth ? [] : [position.growth.keys, position.growth.bytes]),
   ].join('.')
   const author = request.includeMinted === true ? [by] : by

@@ -24,8 +24,8 @@ export type WantedKey = {
   /** The content that the key should get; undefined if the key should be deleted. */
   readonly content: KeyContent | undefined
   /**
-   * Whether the write may detach the key from its current lease. This is true if the key had no lease at the
-   * point to return to, so that removing the lease is part of the undo.
+   * Whether the write may detach the key from its current lease. A revert sets this if the key had no lease
+   * at the target revision, because attaching the lease is then one of the changes to undo.
    */
   readonly detaches?: boolean
 }
@@ -65,9 +65,9 @@ export type UndoContext = ServiceContext & {
 }
 
 /**
- * Compares the contents to restore with the keys' current contents. A current value is read only if it has
- * the same size as the value to restore. So the memory reservation grows by at most the size of the values to
- * restore.
+ * Compares the contents to restore with the keys' current contents. Values of different sizes cannot be
+ * equal, so a current value is read only if its size matches. The memory reservation therefore grows by at
+ * most the total size of the values to restore.
  */
 export async function compareKeys<Key extends WantedKey>(
   { reads, node }: UndoContext,
@@ -150,8 +150,8 @@ export async function simulateSteps(
 }
 
 /**
- * Executes the writes, and returns what happened to each key. Rejects with `outcome-unknown` if only some
- * writes succeeded; repeating the request is safe.
+ * Executes the planned writes, and returns what happened to each key. If some writes succeed and others fail
+ * with an error, it rejects with `outcome-unknown`. Repeating the request is safe.
  */
 export async function executeSteps(
   context: UndoContext,
@@ -161,8 +161,8 @@ export async function executeSteps(
 ): Promise<KeyAction[]> {
   permit.signal?.throwIfAborted()
   const writes = writesOf(steps)
-  // The abort signal is left out, because the values stay in memory until they are applied, even if the
-  // client has disconnected.
+  // Wait for the writes even if the client disconnects (no abort signal). Their values stay in memory until
+  // they are applied, so that memory must stay reserved.
   const wait = { deadline: permit.deadline, trace: permit.trace }
   const replies = await reservation.keepReservedDuring(context.writes.writeEach(writes, wait))
   const outcomes = replies.map(outcomeOf)
@@ -170,9 +170,9 @@ export async function executeSteps(
   const error = errors.find(({ code }) => code === 'outcome-unknown') ?? errors[0]
   if (error !== undefined) throw outcomes.includes('written') ? partlyWrittenError(error) : error
   const outcomesByWrite = new Map(writes.map((write, at) => [write, outcomes[at]]))
-  // A write whose condition has failed still counts as written if the key now has the wanted content. The
-  // conflicting write may have been an earlier attempt of this same request, which a new leader has committed
-  // late.
+  // A write fails its condition if the key has changed since the comparison. That change may come from an
+  // earlier attempt of this same request, which a new leader has committed late. So a key that now has the
+  // wanted content counts as written.
   const refusedWrites = writes.filter((write) => outcomesByWrite.get(write) === 'changed')
   for (const write of await keysAlreadyRestored(context, permit, refusedWrites, reservation))
     outcomesByWrite.set(write, 'written')
@@ -206,7 +206,10 @@ export function isLockKey(key: Uint8Array): boolean {
   return asBuffer(key).includes(lockSegment)
 }
 
-/** Returns the writes of the steps. Deletes come first, because they free space within a quota. */
+/**
+ * Returns the writes of the steps, with the deletes first. In a store with a quota, the deletes free the
+ * space that the other writes may need.
+ */
 function writesOf(steps: readonly RewriteStep[]): NonNullable<RewriteStep['write']>[] {
   const { delete: deletes = [], set: sets = [] } = Object.groupBy(
     steps.flatMap(({ write }) => write ?? []),

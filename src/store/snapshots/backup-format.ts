@@ -30,7 +30,10 @@ const backupFirstLineBytes = Buffer.from(backupMagic)
 /** A chunk of rows has at most this many bytes, unless it is a single larger row. */
 export const chunkBytes = 1024 * 1024
 
-/** Encoding or validating a header may yield to the event loop after every this many stores or tokens. */
+/**
+ * The code that encodes or validates a backup's header offers to yield to the event loop each time it has
+ * handled this many stores or tokens.
+ */
 const itemsPerStep = 64
 
 /** Everything in a backup except its keys. */
@@ -41,7 +44,10 @@ export type BackupHeader = {
   readonly revision: number
   /** The log time of the last entry that the backup covers, in milliseconds since the epoch. */
   readonly time: number
-  /** Includes the stores of apps, named `app:<id>`. */
+  /**
+   * The definitions and sizes of all stores. The list includes the private stores of apps, which are named
+   * `app:<id>`.
+   */
   readonly stores: readonly (StoreDefinition & { readonly keys: number; readonly bytes: number })[]
   readonly tokens: readonly Token[]
 }
@@ -54,7 +60,10 @@ export function hashOfHeader(header: Uint8Array): RowHash {
 export class BackupDigest {
   readonly #sum: RowSum
 
-  /** Starts a digest with the encoded header. To resume a digest from its `hex`, use the constructor. */
+  /**
+   * Starts a digest that covers only the encoded header so far. To continue a digest that was saved as `hex`,
+   * use the constructor instead.
+   */
   static begin(header: Uint8Array): BackupDigest {
     const digest = new BackupDigest(undefined)
     digest.#sum.add(hashOfHeader(header))
@@ -70,8 +79,8 @@ export class BackupDigest {
   }
 
   /**
-   * Updates the digest as if the backup had another header. `before` and `after` are results of
-   * `hashOfHeader`.
+   * Updates the digest as if the backup had another header, without hashing the rows again. `before` is the
+   * hash of the old header, and `after` the hash of the new one (see `hashOfHeader`).
    */
   replaceHeader({ before, after }: { readonly before: RowHash; readonly after: RowHash }): void {
     this.#sum.remove(before)
@@ -90,14 +99,17 @@ export function encodeHeader(header: BackupHeader): Buffer {
   return runToCompletion(encodeHeaderInSlices(header))
 }
 
-/** Encodes the header as JSON in steps, because its lists may have 100,000 items. */
+/**
+ * Encodes the header as JSON. The generator yields regularly so that the caller can let other work run,
+ * because the header may list 100,000 stores or tokens.
+ */
 export function* encodeHeaderInSlices(header: BackupHeader): Generator<void, Buffer> {
   return Buffer.concat(yield* headerParts(header))
 }
 
 /**
- * Encodes the header as a list of JSON parts. The last two parts are the closing bracket of the last list and
- * the closing brace.
+ * Encodes the header as JSON, in parts that the caller concatenates. The last two parts are the final `]` and
+ * `}`. So a caller can append more items to the header's last list by inserting them before these two parts.
  */
 function* headerParts(header: BackupHeader): Generator<void, Buffer[]> {
   const parts: Buffer[] = []
@@ -120,8 +132,8 @@ function* headerParts(header: BackupHeader): Generator<void, Buffer[]> {
 }
 
 /**
- * Encodes a backup's tokens for the log entries of a restore, in parts of about `partBytes`. `decodeTokens`
- * reads each part.
+ * Encodes a backup's tokens in parts of about `partBytes` each, so that a restore can write them to the log
+ * in several entries. `decodeTokens` reads one part.
  */
 export function* encodeTokens(tokens: readonly Token[], partBytes: number): Generator<Buffer, void> {
   let texts: string[] = []
@@ -156,7 +168,7 @@ function putRow(bytes: Buffer, row: BackupRow): Buffer {
   return bytes
 }
 
-/** Returns the store number followed by the key. The backup's digest hashes a row under these bytes. */
+/** Returns the bytes that identify a row in the backup's digest: the store's number, followed by the key. */
 export function locationOfRow({ store, key }: Pick<BackupRow, 'store' | 'key'>): Buffer {
   const location = Buffer.allocUnsafe(4 + key.length)
   location.writeUInt32BE(store, 0)
@@ -164,7 +176,10 @@ export function locationOfRow({ store, key }: Pick<BackupRow, 'store' | 'key'>):
   return location
 }
 
-/** A header whose tokens are read while it is encoded, so that they are never all in memory as objects. */
+/**
+ * The input for a backup's header. The tokens are an iterable that is read during the encoding, so that they
+ * are never all in memory as objects.
+ */
 export type HeaderSource = Omit<BackupHeader, 'tokens'> & {
   readonly tokens: Iterable<Token> | AsyncIterable<Token>
 }
@@ -246,14 +261,16 @@ function frameHeader(type: number, content: Buffer): Buffer {
 // ── reading ────────────────────────────────────────────────────────────────────────────────────────────────────
 
 /**
- * Decodes a backup with `decodeFrames` and Node's CRC-32. The caller must compare the rows with the digest.
+ * Decodes a backup into its parts, and checks the CRC-32 of each frame. It does not check the backup's
+ * digest, so the caller must compare the rows with it.
  */
 export function decodeBackup(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<BackupPart, void> {
   return decodeFrames(chunks, crc32)
 }
 
 /**
- * Whether a chunk contains a row with an empty key. It does not validate the rows, which `decodeRows` does.
+ * Whether a chunk of backup rows contains a row with an empty key. It only skips from row to row, and leaves
+ * their validation to `decodeRows`.
  */
 export function hasEmptyKey(chunk: Uint8Array): boolean {
   const source = asBuffer(chunk)
@@ -303,7 +320,8 @@ function* parseHeader(bytes: Uint8Array): Generator<void, JsonFields> {
 }
 
 /**
- * Converts each item with `read`, in steps. Clears `items` as it goes, so that no item is in memory twice.
+ * Converts each item with `read`, and yields regularly. It clears each slot of `items` after its conversion,
+ * so that the original and the converted list are not both in memory.
  */
 function* convertItemsInSteps<Item>(
   items: unknown[],

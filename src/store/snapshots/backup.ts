@@ -1,8 +1,8 @@
 // Writes a point-in-time backup of the state's stores, tokens and records, in the format of
 // `backup-format.ts`.
 //
-// Keys that are attached to a lease are left out, because they represent processes that have no lease in the
-// restored cluster.
+// Keys that are attached to a lease are left out. Such a key says that some process is alive, and the backup
+// has no leases. In a restored cluster, nothing would ever remove the key.
 
 import type { BackupRow } from '../../protocol/backup.ts'
 import { asBuffer } from '../../runtime/bytes.ts'
@@ -79,12 +79,13 @@ async function readTables(rows: Rows): Promise<Tables> {
 }
 
 /**
- * Yields the tokens for the backup's header, with one item for each secret, because every version can read
- * that form.
+ * Yields the tokens for the backup's header. A token with several secrets appears once for each secret,
+ * because earlier versions of Trivet can read only that form.
  */
 async function* readTokens(source: BackupSource): AsyncGenerator<Token, void> {
-  // Tokens from logins are left out of the backup. A restore gives tokens new identities, so the user may as
-  // well log in again.
+  // Tokens that were created by a login with a JWT are left out of the backup. After a restore, their clients
+  // simply log in again. Keeping such a token would gain little, because a restore gives every token a new
+  // identity.
   for await (const page of decodedPages(source, tableRange('tokens'), decodeToken))
     for (const { identity, team, login, ...row } of page) if (login !== true) yield* secretsOf(row)
 }

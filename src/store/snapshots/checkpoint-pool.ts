@@ -1,4 +1,5 @@
-// Manages checkpoints: read-only copies of the state, for reads that take too long to block batches.
+// Manages checkpoints: read-only copies of the state. A read of the live LevelDB blocks all writes to it, so
+// long reads use a checkpoint instead.
 
 import { TrivetError } from '../../protocol/errors.ts'
 import { Mutex } from '../../runtime/mutex.ts'
@@ -7,7 +8,7 @@ import { causeMessage, classifyLevelError, isCorruption, outOfDescriptorsError }
 import type { Checkpoint, Rows, StateLevel } from '../engine/level.ts'
 import { corrupt, StateCorruptError } from '../rows/record.ts'
 
-/** The rows of a checkpoint, which stays pinned until `close` is called. */
+/** The rows of a checkpoint. The checkpoint is pinned: it stays on disk until `close` is called. */
 export type PinnedRows = { readonly rows: Rows; readonly close: () => Promise<void> }
 
 type TrackedCheckpoint = { readonly checkpoint: Promise<Checkpoint>; closed?: Promise<void> }
@@ -16,13 +17,15 @@ type TrackedCheckpoint = { readonly checkpoint: Promise<Checkpoint>; closed?: Pr
 type SharedCheckpoint = TrackedCheckpoint & { users: number; readonly rows: Promise<Rows> }
 
 /**
- * Shares checkpoints between readers. All callers that ask before the next checkpoint is created get that
- * same checkpoint. So a thousand watchers that arrive together cost a few checkpoints, not a thousand.
+ * Shares checkpoints between readers. Checkpoints are created one at a time, and all readers that are waiting
+ * when a creation begins get the same checkpoint. So a thousand watchers that arrive together cost a few
+ * checkpoints, not a thousand.
  */
 export class CheckpointPool {
   readonly #level: StateLevel
   /**
-   * The upcoming checkpoint, which all new callers share. It is created once the previous checkpoint is open.
+   * The checkpoint that has been requested, but whose creation has not begun yet. All new readers share it.
+   * Its creation begins when the previous checkpoint has been opened.
    */
   #nextCheckpoint: SharedCheckpoint | undefined
   /** Serializes creating and opening the shared checkpoints. */
@@ -93,7 +96,8 @@ export class CheckpointPool {
   #createShared(): SharedCheckpoint {
     const checkpoint = this.#mutex.run(() =>
       this.#level.lock.read(() => {
-        // Later callers need another checkpoint, because they must see the batches written after this point.
+        // The checkpoint's content is fixed from here on. A later reader must see later writes too, so it
+        // must not share this checkpoint.
         this.#nextCheckpoint = undefined
         return this.#level.createCheckpoint()
       }),
@@ -115,8 +119,9 @@ export class CheckpointPool {
 }
 
 /**
- * Converts an error from creating a checkpoint. The state counts as corrupt only if LevelDB says so or a file
- * is missing.
+ * Converts an error from creating a checkpoint to the error that the caller gets. Only two causes count as a
+ * corrupt state: LevelDB reports corruption, or a file is missing. Other causes, such as a full disk, fail
+ * only this request.
  */
 function checkpointError(error: unknown): Error {
   if (isCorruption(error)) return classifyLevelError(error, 'read')

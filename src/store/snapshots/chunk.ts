@@ -32,8 +32,8 @@ export type RowFragment = {
 }
 
 /**
- * How far a snapshot has been read: up to `sent` bytes of this row's value, or the whole row if `sent` is
- * undefined.
+ * How far a snapshot has been sent: up to the row with this key. `sentBytes` says how much of that row's
+ * value was sent, and is undefined if the whole row was sent.
  */
 export type SnapshotPosition = { readonly key: Uint8Array; readonly sent: number | undefined }
 
@@ -75,14 +75,17 @@ const chunkFormat = 1
 const chunkHeaderSize = 1 + 6 + 2 + 2
 const fragmentOverhead = 2 + 4 + 4 + 4
 
-/** The size in bytes of the header of a chunk that begins at this cursor, without the cursor `next`. */
+/**
+ * The size of a chunk's header in bytes, including the start cursor `after`. The end cursor is not included,
+ * because it is not known until the chunk is full.
+ */
 export function headerSizeAfter(after: Cursor | undefined): number {
   return chunkHeaderSize + (after?.length ?? 0)
 }
 
 /**
- * The overhead that a fragment adds to a chunk, in bytes. The last fragment costs `asLast` more, because the
- * cursor `next` repeats its key.
+ * The bytes that a row fragment needs in a chunk, besides its part of the value. The chunk's last fragment
+ * needs `extraBytesIfLast` more, because the chunk's end cursor repeats its key.
  */
 export function sizeOfFragment(key: Uint8Array): { readonly overhead: number; readonly asLast: number } {
   return { overhead: fragmentOverhead + key.length, asLast: cursorSize + key.length }
@@ -132,8 +135,9 @@ export function encodeChunk(content: ChunkContent): Chunk {
 }
 
 /**
- * Reads a chunk's `next` cursor without verifying the chunk, so that the receiver can request the next chunk
- * early. The loader checks the order later. Returns undefined for the last chunk, and for a malformed chunk.
+ * Reads a chunk's end cursor without verifying the chunk. With it, the receiver can request the next chunk
+ * while it still processes this one. A wrong cursor is harmless, because the loader checks the order of the
+ * chunks later. Returns undefined for the last chunk, and for a malformed chunk.
  */
 export function peekNext({ bytes }: Chunk): Cursor | undefined {
   const buffer = asBuffer(bytes)

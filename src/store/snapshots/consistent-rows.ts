@@ -60,7 +60,8 @@ export async function* consistentRows(rows: AsyncIterable<SealedRow>): AsyncGene
         attachmentsByRowName.set(attachment.name, attachment)
         break
       }
-      // The history is dropped, because a history with a lost row would give wrong answers.
+      // Drop all rows of the stores' histories. One of them may be among the lost rows, and an incomplete
+      // history would give wrong answers about the past.
       case 'historyChanges':
       case 'historyValues':
       case 'historyTimeline':
@@ -81,8 +82,8 @@ export async function* consistentRows(rows: AsyncIterable<SealedRow>): AsyncGene
         yield row
     }
   }
-  // A running restore has two rows: its progress and its header. With any other count the restore is
-  // abandoned.
+  // An unfinished restore of a backup has two rows: its progress and its header. It can continue only if both
+  // have survived. Otherwise its rows are left out, and the hidden stores that it was filling are dropped.
   const isRestoring = restoreRows.length === 2
   if (isRestoring) yield* restoreRows
   for (const store of stores.values()) {

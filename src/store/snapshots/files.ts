@@ -19,15 +19,19 @@ import { type ExpectedState, type StateLoaderOptions, verifyAndMarkComplete } fr
 import type { VerifiedState, VerifyOptions } from './verify.ts'
 
 /**
- * The format number of a snapshot in files. Format 2 includes this version's local rows and value files. A
- * receiver that cannot read the format asks for rows instead.
+ * The version of the format in which a snapshot is sent as files. Version 2 includes the value files, and the
+ * node-local rows of this version of Trivet. A receiver that does not know the version asks for a snapshot as
+ * rows instead.
  */
 export const filesFormat = 2
 
 /** The names of LevelDB's files and of value files. Files with other names are neither sent nor accepted. */
 export const fileNamePattern = '^(?:CURRENT|MANIFEST-[0-9]{1,20}|[0-9]{1,20}\\.(?:ldb|log|values))$'
 
-/** A state with more files than this is sent as rows. A LevelDB table has about 2 MB. */
+/**
+ * The most files in a snapshot. A state with more files is sent as rows instead. One LevelDB table file has
+ * about 2 MB.
+ */
 export const maxFiles = 200_000
 
 /** The name and size of one file of a snapshot. */
@@ -80,8 +84,9 @@ export async function stateFilesOf(meta: Meta, { directory, close }: Checkpoint)
 }
 
 /**
- * Turns the files received from another member into this node's state. `level` is open on a copy of the
- * files. Verifies all rows, and rejects with `StateCorruptError` unless they are the expected snapshot.
+ * Turns the LevelDB files that were received from another member into this node's state. The caller has
+ * opened a copy of the files as a database. The function verifies all rows, and rejects with
+ * `StateCorruptError` unless they are the expected snapshot.
  */
 export async function adoptReceivedFiles(
   { level, expected, clock = realClock }: StateLoaderOptions,
@@ -89,8 +94,9 @@ export async function adoptReceivedFiles(
 ): Promise<VerifiedState> {
   const batch = await lastBatch(level)
   const singleVersionMarker = await level.get(singleVersionKey)
-  // Refuse the files unless their single-version marker is up to date. Without it, LevelDB may have two
-  // versions of a key, and a later compaction could resurrect the older version.
+  // Refuse files that may contain two versions of one key, because a later compaction could bring the older
+  // version back. The single-version marker rules that out, but only if it has the number of the last write
+  // batch (see `singleVersionKey`).
   if (
     batch === undefined ||
     singleVersionMarker === undefined ||

@@ -1,5 +1,5 @@
-// Parses a JSON object with long lists in slices, because `JSON.parse` cannot yield to the event loop
-// (`safety.md`, rule 22).
+// Parses a JSON object with very long lists in small steps. One call of `JSON.parse` for the whole text would
+// block the event loop for too long (`safety.md`, rule 22).
 
 /** The parser yields after scanning or parsing about this many bytes. */
 const sliceBytes = 64 * 1024
@@ -12,7 +12,8 @@ const decoder = new TextDecoder('utf-8', { ignoreBOM: true })
 type JsonListSlices = Uint8Array[]
 
 /**
- * Accepts the same objects as `JSON.parse`, with the same fields. Throws a `SyntaxError` for any other bytes.
+ * Parses a JSON object with the same result as `JSON.parse`, and yields regularly. Throws a `SyntaxError` if
+ * the bytes are not a JSON object.
  */
 export function* parseObjectInSlices(bytes: Uint8Array): Generator<void, Record<string, unknown>> {
   const { outline, lists } = yield* splitIntoOutlineAndLists(bytes)
@@ -40,9 +41,10 @@ export function* parseObjectInSlices(bytes: Uint8Array): Generator<void, Record<
 }
 
 /**
- * Estimates the work of parsing a JSON text, by counting its lists, objects and commas. `all` covers the
- * whole text. `outline` covers the text outside the top-level lists, and `item` the largest item of those
- * lists. The last two matter because each is parsed without yielding.
+ * Estimates of the work of parsing a JSON object. Each is a count of lists, objects and commas. `all` counts
+ * the whole text. `outline` counts the text outside the object's top-level lists, and `item` the largest item
+ * of those lists. The outline and each item are parsed without yielding, so these two counts bound the
+ * longest pause.
  */
 export type JsonParts = { all: number; outline: number; item: number }
 
@@ -80,8 +82,9 @@ export function* countJsonParts(bytes: Uint8Array): Generator<void, JsonParts> {
 }
 
 /**
- * Splits a JSON object into its top-level lists and an outline. In the outline, each list contains only its
- * own index in `lists`.
+ * Splits a JSON object into its top-level lists and the remaining text, the outline. In the outline, each
+ * list is replaced by a placeholder with its index in `lists`. For example, `{"a":[7,8]}` has the outline
+ * `{"a":[0]}`.
  */
 function* splitIntoOutlineAndLists(
   bytes: Uint8Array,

@@ -70,10 +70,11 @@ type ReassembledRows = {
 }
 
 /**
- * Writes each chunk in one synced, numbered batch, together with the cursor after the chunk. So after any
- * interruption, all rows up to that cursor are durable, and loading resumes there. A state machine cannot
- * open the rows before `finish`. At most one chunk is being written while the next chunk is received and
- * checked.
+ * Loads a snapshot's chunks into LevelDB, and can resume after a crash. The complete rows of each chunk are
+ * written in one synced batch, together with the cursor after the last of these rows. After an interruption,
+ * loading resumes at that cursor. A state machine cannot open the database before `finish` has verified it.
+ *
+ * The loader writes one chunk while it receives and checks the next.
  */
 export class StateLoader {
   readonly #options: Required<StateLoaderOptions>
@@ -123,8 +124,8 @@ export class StateLoader {
     this.#lastBatch = number
     this.#resumeCursor = after
     this.#lastKey = after === undefined ? undefined : decodeCursor(after).key
-    // Loading is complete if a batch was written and no cursor is left. The cursor `after` alone cannot tell,
-    // because it is also undefined before the first chunk.
+    // A missing cursor can mean that no chunk has arrived, or that the last chunk has arrived. It means the
+    // latter if a batch has been written.
     this.#isComplete = number > 0 && after === undefined
   }
 
@@ -139,9 +140,9 @@ export class StateLoader {
   }
 
   /**
-   * Accepts the chunk that begins at `after`. The caller must not change the chunk's bytes afterwards.
-   * Resolves while the chunk is still being written, and the next `add` or `flush` reports an error of that
-   * write.
+   * Accepts the next chunk, which must begin at `resumeCursor`. The caller must not change the chunk's bytes
+   * afterwards. The method resolves while the chunk is still being written. If that write fails, the next
+   * call of `add` or `flush` rejects.
    *
    * Rejects with `ChunkRefusedError` if the chunk is out of order or was corrupted in transit. That changes
    * nothing, so the caller may request the chunk again. After a `StateDiskError` the caller must close
@@ -167,7 +168,7 @@ export class StateLoader {
     }
   }
 
-  /** Resolves when all accepted chunks are durable. */
+  /** Resolves when the complete rows of all accepted chunks are durable. */
   flush(): Promise<void> {
     return this.#lastWrite
   }
@@ -240,9 +241,10 @@ export class StateLoader {
 }
 
 /**
- * Reads all rows back from LevelDB and compares them with the expected snapshot. If they match, marks them as
- * a complete state. Otherwise rejects with `StateCorruptError`. The caller must sync the directory to make
- * the names of LevelDB's files durable. `lastBatch` is the number of the last batch in LevelDB.
+ * Reads all rows back from LevelDB and compares them with the expected snapshot. If they match, it marks the
+ * database as a complete state. Otherwise it rejects with `StateCorruptError`. Afterwards the caller must
+ * sync the directory, so that LevelDB's new files survive a crash. `lastBatch` is the number of the last
+ * write batch in LevelDB.
  */
 export async function verifyAndMarkComplete(
   { lastBatch: number, ...target }: Required<StateLoaderOptions> & { readonly lastBatch: number },
@@ -289,7 +291,8 @@ async function verifyLevel(level: StateLevel, clock: Clock, options: VerifyOptio
   try {
     checkpoint = await level.lock.read(() => level.createCheckpoint())
   } catch (error) {
-    // If the disk has no space for a checkpoint, read the rows through LevelDB, which is slower.
+    // A checkpoint allows a fast scan of the table files, but needs disk space. If the disk is full, read the
+    // rows through LevelDB instead, which is slower.
     if (!isDiskFull(error)) throw error
     return verify({ rows: level, clock }, options)
   }

@@ -44,8 +44,9 @@ export async function reassignCluster(
   const meta = await readMeta(level).catch(rejectAsReadFailure)
   if (meta.clusterId === clusterId) return
   const nextBatch = { number: batch.number + 1, lastApplied: batch.lastApplied }
-  // Carry the single-version marker (`singleVersionKey`) over to the new batch only if it was up to date. If
-  // an older version of Trivet wrote the last batch, the next start must still detect that.
+  // The single-version marker (see `singleVersionKey`) is valid only if it has the number of the last write
+  // batch. This function writes a new batch, so it renews a valid marker. An outdated marker must stay
+  // outdated: it tells the next start that an earlier version of Trivet has written to this database.
   const singleVersionRows = (await hasSingleVersionMarker(level, batch).catch(rejectAsReadFailure))
     ? [singleVersionRow(nextBatch)]
     : []

@@ -51,6 +51,7 @@ export type SalvageSource = {
 export type Loss =
   { readonly type: 'row'; readonly key: Buffer } | ({ readonly type: 'range' } & CorruptFileRange)
 
+/** A summary of the rows that can still be read from a corrupt state. */
 export type Survey = {
   readonly meta: Meta
   /** Whether the readable rows match the digest, so that nothing is lost. */
@@ -65,8 +66,8 @@ export type Survey = {
 const batchBytes = 1024 * 1024
 
 /**
- * Reads all surviving rows and summarizes them. Returns undefined if no version of the metadata row survives,
- * because then the last applied entry is unknown.
+ * Reads all surviving rows and summarizes them, without writing anything. Returns undefined if the metadata
+ * row is lost. The state is then useless, because it is unknown which log entries it includes.
  */
 export async function surveyState(
   source: SalvageSource,
@@ -133,8 +134,9 @@ export async function copyState(source: SalvageSource, survey: Survey, level: St
 }
 
 /**
- * Drops the range tombstones and the records that they hide, because each store's keys are recounted.
- * Tombstones sort before records, so one pass is enough.
+ * Leaves out the tombstones of range deletes, and the deleted records that they hide. The copy's keys are
+ * counted again later, and deleted records must not count. Tombstones sort before records, so one pass is
+ * enough.
  */
 async function* withoutRangeDeletedRows(
   rows: AsyncIterable<SealedRow>,
@@ -172,9 +174,9 @@ async function* readableRows(
         continue
       }
       onLoss({ type: 'row', key })
-      // If the newest version is corrupt, fall back to the previous version only for the metadata row and for
-      // store rows, because all keys depend on them. An older version of a key or a token would be stale
-      // data.
+      // The row's newest version is corrupt, but LevelDB may still have the previous one. Use that version
+      // only for the metadata row and for the definitions of stores, because without them all keys would be
+      // lost. For a key or a token, it would bring back stale data.
       const olderValue = previous && (await readVerifiedRow(key, previous, files))
       if (olderValue !== undefined && ['meta', 'stores'].includes(tableOf(key)))
         yield { key, value: olderValue }
@@ -185,7 +187,8 @@ async function* readableRows(
 }
 
 /**
- * Verifies and returns a row, following its pointer if it has one. Returns undefined if the row is corrupt.
+ * Verifies a row and returns its value. A large row is stored in a separate value file, and LevelDB has only
+ * a pointer to it. Returns undefined if the row is corrupt.
  */
 async function readVerifiedRow(key: Buffer, stored: Buffer, files: ValueFiles): Promise<Buffer | undefined> {
   try {

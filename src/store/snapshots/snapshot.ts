@@ -47,7 +47,10 @@ export class StateSnapshot {
   /** Caches the row that is being sent in fragments, so that it is not read again for each fragment. */
   #splitRow: { readonly key: Uint8Array; readonly value: Uint8Array } | undefined
   readonly #rowHashSum = new RowHashAccumulator()
-  /** The rows up to this cursor were sent in order, and their hashes are included in the running sum. */
+  /**
+   * The rows are hashed while they are sent, so that `verify` need not read them again. This is the cursor up
+   * to which they have been hashed. It advances only while the chunks are requested in order.
+   */
   #hashedUpToCursor: Cursor | undefined | 'the end'
 
   constructor(options: StateSnapshotOptions) {
@@ -61,9 +64,9 @@ export class StateSnapshot {
   }
 
   /**
-   * Verifies the rows against the digest, so that the sender notices its own corruption (`safety.md`, rule
-   * 9). The receiver verifies them too. If all chunks were read in order, their rows are already summed and
-   * are not read again.
+   * Verifies the snapshot's rows against its digest. The receiver verifies them too, but the sender must
+   * learn if its own state is corrupt (`safety.md`, rule 9). If all chunks were read in order, their hashes
+   * are already summed, and no row is read again.
    */
   verify(options: VerifyOptions = {}): Promise<VerifiedState> {
     const { reading, meta } = this.#options
@@ -131,7 +134,10 @@ export class StateSnapshot {
     return { key, value, offset }
   }
 
-  /** Adds the rows that end in this chunk to the running sum, if the chunk is the next in order. */
+  /**
+   * Adds the hashes of the rows that end in this chunk to the sum that `verify` checks. A chunk that is
+   * repeated or out of order is skipped, because each row must be added exactly once.
+   */
   #addToRowHashSum(after: Cursor | undefined, chunk: FilledChunk): void {
     const { fragments, next, rest } = chunk
     const isNextInOrder =
@@ -176,8 +182,8 @@ class ChunkBuilder {
   }
 
   /**
-   * Estimates how many more rows of the average size fit into the chunk. Adds one row, which shows whether
-   * another chunk follows.
+   * Estimates how many more rows to read for this chunk, from the average size of its rows so far. The
+   * estimate includes one extra row, which shows whether another chunk follows.
    */
   get rowsNeeded(): number {
     const { length } = this.fragments

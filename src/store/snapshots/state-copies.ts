@@ -40,7 +40,9 @@ export class StateCopies {
     return this.#checkpoints.size
   }
 
-  /** Whether the state is stored in files that `files` can return. It is false only in tests. */
+  /**
+   * Whether the state is stored in files on disk, which `snapshotInFiles` needs. It is false only in tests.
+   */
   get hasFiles(): boolean {
     return this.#level.hasFiles === true
   }
@@ -53,8 +55,8 @@ export class StateCopies {
       checkpoint = await this.#openIfUsable(() => this.#checkpoints.createExclusive())
     } catch (error) {
       if (!(error instanceof TrivetError) || error.code !== 'storage-full') throw error
-      // The disk is too full for a checkpoint, so verify the live database instead. New writes to LevelDB
-      // then wait until the verification is done.
+      // A checkpoint needs disk space, and the disk is full. So verify the live database instead. That is
+      // only a fallback, because it blocks all writes to LevelDB until the verification is done.
       return this.#guard.readIfUsable(() =>
         this.#level.lock.read(() => verify({ rows: this.#level, clock }, options)),
       )
@@ -83,8 +85,9 @@ export class StateCopies {
   }
 
   /**
-   * Recreates value files that were deleted while they were open, and returns their names. Call it
-   * periodically, and before closing the state.
+   * Recreates value files that somebody has deleted from the directory, and returns their names. That is
+   * possible while this process still has such a file open. So call this method periodically, and before
+   * closing the state.
    */
   async restoreFiles(): Promise<readonly string[]> {
     if (this.#guard.isClosed) return []

@@ -44,8 +44,9 @@ export type VerifyOptions = {
   /** Limits the average read rate, so that other work can use the disk. Default: no limit. */
   readonly bytesPerSecond?: number | undefined
   /**
-   * Whether LevelDB's table files are checked too, as at a start. Only that finds a corrupt filter, which
-   * hides rows from lookups but not from scans.
+   * Whether to also check the structure of LevelDB's table files, as a node does when it starts. Only this
+   * check finds a corrupt Bloom filter. Such a filter hides rows from lookups, while a scan of all rows still
+   * sees them.
    */
   readonly withTables?: boolean
 }
@@ -125,7 +126,8 @@ async function verifyByScan(
   let meta: Meta | undefined
   try {
     const rows = scan(replicatedRange.gte, (key, value) => {
-      // A record's checksum is skipped, because the sum of the hashes covers every byte of the record.
+      // Skip the checksum of a record (a key with its value) to save time. The final comparison of the hash
+      // sum covers every byte of the record anyway.
       if (!isRecord(key) || !isRecordRow(value)) checkRow(key, value)
       if (meta === undefined && metaKey.equals(key)) meta = decodeMeta(value)
       rowSummer.add(key, value)
@@ -140,7 +142,8 @@ async function verifyByScan(
 }
 
 /**
- * The shortest sleep for throttling, in milliseconds. Shorter sleeps would only wake the process more often.
+ * The throttle sleeps only when the read is at least this many milliseconds ahead of its rate limit. Shorter
+ * sleeps would only wake the process more often.
  */
 const minThrottleSleepMs = 20
 

@@ -38,9 +38,10 @@ export function asTransaction(evaluated: readonly EvaluatedScript[], tasks: read
 }
 
 /**
- * Guesses which key caused a conflict, because a transaction does not say which condition failed. It names a
- * key that was not locked, so that the next attempt locks that key. If more than `maxKeysToGuessAmong` keys were
- * not locked, it names no key.
+ * Guesses which key caused a conflict, because a failed transaction does not say which condition failed. The
+ * likely cause is a key that the script has read without a lock. Naming that key makes the next attempt lock
+ * it. If there are more than `maxKeysToGuessAmong` such keys, the result names no key, and the next attempt
+ * may lock the whole store.
  */
 function guessConflict({ expected }: WriteSetCommand, declaredKeys: readonly Uint8Array[]): Outcome {
   const lockedKeys = new Set(declaredKeys.slice(0, maxLockedKeys).map(toLatin1))
@@ -53,9 +54,11 @@ function guessConflict({ expected }: WriteSetCommand, declaredKeys: readonly Uin
 }
 
 /**
- * Merges as many leading write sets as fit into one transaction, and returns their number as `count`. All
- * write sets must have the same token. A transaction has one revision, so watchers see only the last of
- * several sets of a key. A set and a delete of the same key are never merged.
+ * Merges write sets into one transaction, from the start of the list and as long as they fit. `mergedCount`
+ * says how many were merged. All write sets must have the same token.
+ *
+ * A transaction has one revision. So if several scripts set the same key, watchers see only the last value. A
+ * set and a delete of the same key are never merged.
  */
 function mergeWriteSets(writeSets: readonly WriteSetCommand[]): {
   readonly transaction: Command
