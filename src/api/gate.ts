@@ -14,7 +14,7 @@ import { TrivetError } from '../protocol/errors.ts'
 import { timeouts } from '../protocol/rest.ts'
 import type { Authorizer } from '../service/authorizer.ts'
 import { parsePoint } from '../service/input/point.ts'
-import type { Call, Mode, Permit, Role } from '../service/permit.ts'
+import type { AuthorizationMode, Call, Permit, Role } from '../service/permit.ts'
 import { requireReadAccessToRanges } from '../service/reads.ts'
 import { invalid, requireTrivetError } from '../service/refusals.ts'
 import type { Service } from '../service/service.ts'
@@ -42,7 +42,7 @@ export type GateRule = {
    * Whether the request is authorized as a read, as a write, or only from this node's local state. A `read`
    * becomes a stale read if the query has `consistency=stale`.
    */
-  readonly mode: Exclude<Mode, 'stale'>
+  readonly mode: Exclude<AuthorizationMode, 'stale'>
   /** The conditional headers that the route supports. */
   readonly conditionalHeaders?: readonly ConditionalHeader[]
   /** The query parameters that may be given more than once. */
@@ -128,7 +128,7 @@ export class Gate {
   async applyReadPosition(gatePermit: Permit, { minRevision, at }: ReadPositionQuery): Promise<Permit> {
     let permit = gatePermit
     if (at !== undefined) permit = permit.readingAt(parsePoint('at', at))
-    if (minRevision !== undefined) permit = await this.#auth.refresh(permit, minRevision)
+    if (minRevision !== undefined) permit = await this.#auth.reauthorize(permit, minRevision)
     return permit
   }
 
@@ -161,7 +161,7 @@ export class Gate {
   async authorize(request: GateRequest, rule: GateRule): Promise<Permit> {
     const { requiredAccess, mode } = rule
     assert(requiredAccess !== 'nothing', 'an open route has no permit')
-    const tokenHash = this.#auth.hashOf(bearerTokenOf(request.headers))
+    const tokenHash = this.#auth.hashOfSecret(bearerTokenOf(request.headers))
     const timeoutMsOrError = parseTimeoutHeader(request)
     const keyOrError =
       typeof requiredAccess === 'object' && requiredAccess.scope === 'key' ? keyInPath(request) : undefined

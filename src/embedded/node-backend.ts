@@ -42,10 +42,10 @@ import { claimsOf, type OrderOptions } from '../sdk/write-order.ts'
 import type { ChangeCaller } from '../service/admin.ts'
 import { KeyCounter } from '../service/count.ts'
 import { decodeCursor, encodeCursor } from '../service/cursor.ts'
-import { changedKeysPage, changesPage, purgeStep } from '../service/history-pages.ts'
+import { purgeHistoryStep, readChangedKeysPage, readChangesPage } from '../service/history-pages.ts'
 import type { Idempotency } from '../service/idempotency.ts'
 import { parseOptionalPoint } from '../service/input/point.ts'
-import { grantedId } from '../service/leases.ts'
+import { grantedLeaseId } from '../service/leases.ts'
 import { boundsOf, delimitersOf, isPrefixItem } from '../service/limits.ts'
 import { responseOfResult } from '../service/operations.ts'
 import type { Call, Permit } from '../service/permit.ts'
@@ -55,7 +55,7 @@ import { executeSingle } from '../service/single.ts'
 import { entryHeadOf, keyText } from './entries.ts'
 import { nodeUndo } from './node-undo.ts'
 import { watchNode } from './node-watch.ts'
-import { dialect, NodeWrites } from './node-writes.ts'
+import { embeddedDialect, NodeWrites } from './node-writes.ts'
 
 type BackendOptions = {
   /** The name of the token that the application acts as. */
@@ -107,17 +107,20 @@ export class NodeBackend implements Backend {
       givenEndpoints: [],
       timeoutMs: options.timeoutMs,
       hasTokenFunction: false,
-      order: this.#writes.order,
+      order: this.#writes.writeOrder,
     }
     clientByService.set(service, { client: this.client, writes: this.#writes })
-    this.undo = nodeUndo(service, (store, call) => this.open(store, call))
+    this.undo = nodeUndo(service, (store, call) => this.authorizeRead(store, call))
   }
 
   /** Resolves with a permit to read the store. Rejects with `access-denied` or `no-such-store`. */
-  async open(store: string, options: ReadOptions): Promise<Permit> {
+  async authorizeRead(store: string, options: ReadOptions): Promise<Permit> {
     const { auth } = this.#service
-    const permit = await auth.authorize({ ...this.#call(options), target: { store, access: 'read' } })
-    return options.minRevision === undefined ? permit : auth.refresh(permit, options.minRevision)
+    const permit = await auth.authorize({
+      ...this.#serviceCallOf(options),
+      target: { store, access: 'read' },
+    })
+    return options.minRevision === undefined ? permit : auth.reauthorize(permit, options.minRevision)
   }
 
   async run<O extends SingleOperation>(
@@ -125,13 +128,13 @@ export class NodeBackend implements Backend {
     options: ReadOptions & WriteOptions & OrderOptions,
   ): Promise<SingleResult<O>> {
     const call = {
-      ...this.#call(options),
+      ...this.#serviceCallOf(options),
       minRevision: options.minRevision,
       idempotency: idempotencyOf(options),
     }
     const response = isWrite(operation)
       ? this.#writes.write(operation, call, options)
-      : executeSingle(this.#service, call, operation, dialect)
+      : executeSingle(this.#service, call, operation, embeddedDialect)
     return readSingle(operation, await response)
   }
 
@@ -141,23 +144,26 @@ export class NodeBackend implements Backend {
     options: WriteOptions & OrderOptions,
   ): Promise<RangeDeleted> {
     const { auth, writes } = this.#service
-    const call = this.#call(options)
-    return this.#writes.inOrder({ claims: [{ type: 'range', store, bounds }], call, options }, async () => {
-      const target = { store, access: 'read-write', within: Buffer.from(bounds.prefix) } as const
-      const permit = await auth.authorize({ ...call, mode: 'write', target })
-      const { revision, deleted } = (
-        await writes.deleteRange(permit, boundsOf(bounds), idempotencyOf(options))
-      ).unwrap()
-      return { revision, deleted }
-    })
+    const call = this.#serviceCallOf(options)
+    return this.#writes.runInOrder(
+      { claims: [{ type: 'range', store, bounds }], call, options },
+      async () => {
+        const target = { store, access: 'read-write', within: Buffer.from(bounds.prefix) } as const
+        const permit = await auth.authorize({ ...call, mode: 'write', target })
+        const { revision, deleted } = (
+          await writes.deleteRange(permit, boundsOf(bounds), idempotencyOf(options))
+        ).unwrap()
+        return { revision, deleted }
+      },
+    )
   }
 
   async transact(
     transaction: Transaction,
     options: WriteOptions & StalenessOptions & OrderOptions,
   ): Promise<TransactionOutcome> {
-    const call = this.#call(options)
-    return this.#writes.inOrder({ claims: claimsOf(transaction), call, options }, () =>
+    const call = this.#serviceCallOf(options)
+    return this.#writes.runInOrder({ claims: claimsOf(transaction), call, options }, () =>
       this.#transact(transaction, call, options),
     )
   }
@@ -169,7 +175,7 @@ export class NodeBackend implements Backend {
   ): Promise<TransactionOutcome> {
     const { auth, transactions } = this.#service
     const permit = await auth.authorize({ ...call, mode: 'write', role: 'data' })
-    const parsedTransaction = await transactions.parse(permit, transaction, dialect)
+    const parsedTransaction = await transactions.parse(permit, transaction, embeddedDialect)
     const readOnlyResponse = await tryReadTransaction(this.#service, permit, parsedTransaction, {
       staleness: stalenessOf(options),
     })
@@ -191,7 +197,7 @@ export class NodeBackend implements Backend {
   ): AsyncGenerator<ListedEntry, void, undefined> {
     const { values, reverse } = query
     const scan = await this.#service.reads.scan(
-      await this.open(store, query),
+      await this.authorizeRead(store, query),
       { ...boundsOf(query), reverse },
       { values },
     )
@@ -212,7 +218,7 @@ export class NodeBackend implements Backend {
   async page(store: string, query: PageQuery): Promise<Page> {
     const { reads, budget, status } = this.#service
     const { limit, cursor, reverse = false } = query
-    const permit = await this.open(store, query)
+    const permit = await this.authorizeRead(store, query)
     const prefix = query.prefix ?? ''
     const start = query.start ?? ''
     const end = query.end ?? ''
@@ -248,7 +254,9 @@ export class NodeBackend implements Backend {
       delimiters: delimitersOf(options.delimiter),
       reverse: options.reverse,
     }
-    const scan = await this.#service.reads.scan(await this.open(store, options), range, { values: false })
+    const scan = await this.#service.reads.scan(await this.authorizeRead(store, options), range, {
+      values: false,
+    })
     try {
       for (let page = await scan.next(); page !== undefined; page = await scan.next()) {
         for (const item of page)
@@ -263,7 +271,9 @@ export class NodeBackend implements Backend {
 
   async count(store: string, options: CountOptions): Promise<KeyCount> {
     const query = { ...boundsOf(options), delimiters: delimitersOf(options.delimiter), limit: options.limit }
-    return (await KeyCounter.open(this.#service.reads, await this.open(store, options), query)).finish()
+    return (
+      await KeyCounter.open(this.#service.reads, await this.authorizeRead(store, options), query)
+    ).countToEnd()
   }
 
   async history<Result>(
@@ -272,14 +282,18 @@ export class NodeBackend implements Backend {
     parse: (body: Fields) => Result,
   ): Promise<Result> {
     const { type, store, parameters } = request
-    const executeQuery = { changes: changesPage, changedKeys: changedKeysPage, purge: purgeStep }[type]
-    const permit = await this.open(store, { signal: options.signal })
-    return parse(await executeQuery(this.#service, { permit, parameters, encode: (value) => value }))
+    const executeQuery = {
+      changes: readChangesPage,
+      changedKeys: readChangedKeysPage,
+      purge: purgeHistoryStep,
+    }[type]
+    const permit = await this.authorizeRead(store, { signal: options.signal })
+    return parse(await executeQuery(this.#service, { permit, parameters, encodeValue: (value) => value }))
   }
 
   async audit(options: AuditOptions): Promise<AuditPage> {
     const { auth, audit } = this.#service
-    const page = await audit.read(await auth.authorize(this.#call(options)), {
+    const page = await audit.read(await auth.authorize(this.#serviceCallOf(options)), {
       ...options,
       since: sinceText(options.since),
     })
@@ -292,11 +306,14 @@ export class NodeBackend implements Backend {
 
   async usage(options: UsageOptions): Promise<ClusterUsage> {
     const { auth } = this.#service
-    return auth.load.gather(await auth.authorize({ ...this.#call(options), mode: 'read' }), options.limit)
+    return auth.tokenLoad.gatherFromCluster(
+      await auth.authorize({ ...this.#serviceCallOf(options), mode: 'read' }),
+      options.limit,
+    )
   }
 
   async revision(store: string, { signal }: CallOptions): Promise<number> {
-    await this.open(store, { signal })
+    await this.authorizeRead(store, { signal })
     return this.#service.status.revision
   }
 
@@ -310,11 +327,11 @@ export class NodeBackend implements Backend {
     onBegin?: (refresh: RefreshWatch) => void,
   ): AsyncIterable<WatchEvent> {
     const { status } = this.#service
-    const authorize = () => this.open(store, { signal: options.signal })
+    const authorize = () => this.authorizeRead(store, { signal: options.signal })
     return watchNode(this.#service, {
       store,
       options,
-      now: status.hasState ? status.revision : undefined,
+      defaultStartRevision: status.hasState ? status.revision : undefined,
       authorize,
       onBegin,
     })
@@ -323,13 +340,13 @@ export class NodeBackend implements Backend {
   get leases(): NodeLeases {
     const { leases, auth } = this.#service
     const authorizeRead = ({ signal }: CallOptions) =>
-      auth.authorize({ ...this.#call({ signal }), role: 'data' })
+      auth.authorize({ ...this.#serviceCallOf({ signal }), role: 'data' })
     return {
       grant: async (ttl, options) =>
-        grantedId((await leases.grant(await this.change(options), ttl)).unwrap()),
-      renew: async (id, options) => (await leases.renew(await this.change(options), id)).unwrap(),
+        grantedLeaseId((await leases.grant(await this.authorizeChange(options), ttl)).unwrap()),
+      renew: async (id, options) => (await leases.renew(await this.authorizeChange(options), id)).unwrap(),
       revoke: async (id, options) => {
-        const { revision, deleted } = (await leases.revoke(await this.change(options), id)).unwrap()
+        const { revision, deleted } = (await leases.revoke(await this.authorizeChange(options), id)).unwrap()
         return { revision, deleted }
       },
       inspect: async (id, options) => leases.inspect(await authorizeRead(options), id),
@@ -349,12 +366,16 @@ export class NodeBackend implements Backend {
    * Authorizes an administrative write or a lease command, which is not tied to one store. Returns the
    * caller's identity as the service's methods expect it.
    */
-  async change(options: CallOptions): Promise<ChangeCaller> {
-    const permit = await this.#service.auth.authorize({ ...this.#call(options), mode: 'write', role: 'data' })
+  async authorizeChange(options: CallOptions): Promise<ChangeCaller> {
+    const permit = await this.#service.auth.authorize({
+      ...this.#serviceCallOf(options),
+      mode: 'write',
+      role: 'data',
+    })
     return { permit, idempotency: undefined }
   }
 
-  #call({ signal, consistency, maxStale, at }: ReadOptions): Call {
+  #serviceCallOf({ signal, consistency, maxStale, at }: ReadOptions): Call {
     const { as: tokenName, timeoutMs } = this.#options
     const mode = consistency === 'stale' ? 'stale' : 'read'
     return {

@@ -14,14 +14,14 @@ import type { Service } from '../service/service.ts'
  */
 export function nodeUndo(
   { undo, budget, status }: Service,
-  open: (store: string, options: CallOptions) => Promise<Permit>,
+  authorizeRead: (store: string, options: CallOptions) => Promise<Permit>,
 ): UndoBackend {
-  async function run<Page>(
+  async function runWithPermitAndMemory<Page>(
     store: string,
     options: CallOptions,
     call: (permit: Permit, reservation: Reservation) => Promise<Page>,
   ): Promise<Page> {
-    const permit = await open(store, options)
+    const permit = await authorizeRead(store, options)
     const reservation = budget.answers.reservation(permit.tokenHash)
     try {
       return await call(permit, reservation)
@@ -30,11 +30,13 @@ export function nodeUndo(
     }
   }
   return {
-    timeAgo: (store, ms, options) => open(store, options).then(() => timeAgo(status, ms)),
+    timeAgo: (store, ms, options) => authorizeRead(store, options).then(() => timeAgo(status, ms)),
     revert: (store, query, options) =>
-      run(store, options, (permit, reservation) => undo.revert(permit, query, reservation)),
+      runWithPermitAndMemory(store, options, (permit, reservation) =>
+        undo.revert(permit, query, reservation),
+      ),
     restore: (store, query, options) =>
-      run(store, options, (permit, reservation) =>
+      runWithPermitAndMemory(store, options, (permit, reservation) =>
         undo.restore(permit, query, { dialect: { base64: false }, reservation }),
       ),
   }

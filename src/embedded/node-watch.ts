@@ -16,14 +16,14 @@ import { entryHeadOf, keyText } from './entries.ts'
 /** The pause before the watch opens a new stream, after the node has closed the stream or had no leader. */
 const retryPauseMs = 250
 
-type WatchTask = {
+type WatchRequest = {
   readonly store: string
   readonly options: WatchOptions
   /**
    * The revision after which the watch begins if the caller has not given `from`. If this is undefined, the
    * watch begins at the revision at which its first stream opens.
    */
-  readonly now: number | undefined
+  readonly defaultStartRevision: number | undefined
   /** Authorizes the watch. Resolves when the node's state has every acknowledged write. */
   readonly authorize: () => Promise<Permit>
   readonly onBegin: ((refresh: RefreshWatch) => void) | undefined
@@ -32,15 +32,18 @@ type WatchTask = {
 type DataEvent = Exclude<NodeEvent, WatchEnd | { type: 'reserve' | 'keep-alive' }>
 
 /** See `Store.watch`. */
-export function watchNode(service: Service, task: WatchTask): AsyncGenerator<WatchEvent, void, undefined> {
-  const watch = new NodeWatch(service, task)
-  task.onBegin?.(() => watch.refresh())
+export function watchNode(
+  service: Service,
+  request: WatchRequest,
+): AsyncGenerator<WatchEvent, void, undefined> {
+  const watch = new NodeWatch(service, request)
+  request.onBegin?.(() => watch.refresh())
   return watch.events()
 }
 
 class NodeWatch {
   readonly #service: Service
-  readonly #task: WatchTask
+  readonly #request: WatchRequest
   /** The position at which the next stream of events begins. */
   #resumePoint: WatchStart
   /**
@@ -58,24 +61,24 @@ class NodeWatch {
   readonly #readyEvents: WatchEvent[] = []
   readonly #revisionEnds = new RevisionEnds((event) => this.#readyEvents.push(event))
 
-  constructor(service: Service, task: WatchTask) {
+  constructor(service: Service, request: WatchRequest) {
     this.#service = service
-    this.#task = task
-    const { from, snapshot } = task.options
-    const position = from ?? (snapshot === true ? undefined : task.now)
+    this.#request = request
+    const { from, snapshot } = request.options
+    const position = from ?? (snapshot === true ? undefined : request.defaultStartRevision)
     if (position !== undefined)
       this.#resumePoint = { type: 'after', position: parsePosition(String(position)) }
     else this.#resumePoint = { type: snapshot === true ? 'snapshot' : 'now' }
   }
 
   async *events(): AsyncGenerator<WatchEvent, void, undefined> {
-    const { store, options } = this.#task
+    const { store, options } = this.#request
     for (;;) {
       const endEvent = yield* this.#readStream(await this.#openStream())
       options.signal?.throwIfAborted()
       if (endEvent?.type === 'store-dropped')
         throw new TrivetError('no-such-store', `The store ${store} was dropped`)
-      if (endEvent?.type === 'compacted' || this.#resumePoint.type === 'snapshot') this.#reset()
+      if (endEvent?.type === 'compacted' || this.#resumePoint.type === 'snapshot') this.#restartFromSnapshot()
       yield* this.#readyEvents.splice(0)
       // If the node has closed the stream, for example because it is stopping, pause before opening a new
       // one. Other causes need no pause. After the event `revoked`, the token may only have got a new secret,
@@ -94,15 +97,15 @@ class NodeWatch {
 
   async #openStream(): Promise<WatchStream> {
     const { reads, status } = this.#service
-    const { prefix = [], key = [], signal } = this.#task.options
+    const { prefix = [], key = [], signal } = this.#request.options
     const bytesOf = (texts: string | readonly string[]) =>
       [texts].flat().map((text) => new TextEncoder().encode(text))
     const keyFilter = { prefixes: bytesOf(prefix), keys: bytesOf(key), values: true }
     for (;;) {
       try {
-        const permit = await this.#task.authorize()
+        const permit = await this.#request.authorize()
         const wasStoreRecreated = (this.#storeNumber ?? permit.storeNumber) !== permit.storeNumber
-        if (wasStoreRecreated && this.#resumePoint.type !== 'snapshot') this.#reset()
+        if (wasStoreRecreated && this.#resumePoint.type !== 'snapshot') this.#restartFromSnapshot()
         // A watch that starts "now" remembers the current revision. If the stream ends before its first
         // event, the next stream resumes from there and misses no change.
         const position = { revision: status.revision }
@@ -124,7 +127,7 @@ class NodeWatch {
           if (event.type === 'reserve' || event.type === 'keep-alive') continue
           if (isEndEvent(event)) return event
           if (event.type === 'progress') this.#caughtUpStream = stream
-          this.#deliver(event)
+          this.#queueEvent(event)
           for (const readyEvent of this.#readyEvents.splice(0)) yield readyEvent
         }
       }
@@ -135,7 +138,7 @@ class NodeWatch {
     }
   }
 
-  #deliver(event: DataEvent): void {
+  #queueEvent(event: DataEvent): void {
     if (event.id === undefined) {
       this.#readyEvents.push(sdkEventOf(event))
       return
@@ -152,7 +155,7 @@ class NodeWatch {
     })
   }
 
-  #reset(): void {
+  #restartFromSnapshot(): void {
     this.#revisionEnds.flush()
     this.#readyEvents.push({ type: 'reset' })
     this.#resumePoint = { type: 'snapshot' }

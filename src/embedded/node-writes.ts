@@ -17,7 +17,7 @@ import {
   WriteOrder,
 } from '../sdk/write-order.ts'
 import type { Idempotency } from '../service/idempotency.ts'
-import type { Dialect } from '../service/input/input.ts'
+import type { InputDialect } from '../service/input/input.ts'
 import { type Response, responseOfResult } from '../service/operations.ts'
 import { isWrite, parseStandaloneOperation, rawTargetOf } from '../service/parse.ts'
 import type { Call } from '../service/permit.ts'
@@ -26,7 +26,7 @@ import type { Service } from '../service/service.ts'
 import { executeSingle } from '../service/single.ts'
 import type { PermittedWrite } from '../service/writes.ts'
 
-export const dialect = { base64: false, anyContentType: true } as const satisfies Dialect
+export const embeddedDialect = { base64: false, allowsAnyContentType: true } as const satisfies InputDialect
 
 /** The most bytes of values in a group of writes that are proposed together, as in a batch of the SDK. */
 const maxGroupBytes = 1024 * 1024
@@ -45,12 +45,12 @@ type WaitingWrite = {
   readonly operation: SingleOperation
   readonly call: KeyCall
   readonly place: Place
-  readonly wait: OrderWait
-  readonly settle: (response: Promise<Response>) => void
+  readonly orderWait: OrderWait
+  readonly resolveResponse: (response: Promise<Response>) => void
 }
 
 export class NodeWrites {
-  readonly order = new WriteOrder()
+  readonly writeOrder = new WriteOrder()
   readonly #service: Service
   readonly #timeouts = new Timeouts()
 
@@ -61,15 +61,15 @@ export class NodeWrites {
   /** Executes a write of one key. */
   async write(operation: SingleOperation, call: KeyCall, options: OrderOptions): Promise<Response> {
     call.signal?.throwIfAborted()
-    const place = (options[orderOption] ?? this.order).enter([claimOf(operation, { isAlone: false })])
+    const place = (options[orderOption] ?? this.writeOrder).enter([claimOf(operation, { isAlone: false })])
     try {
-      if (place.isFirst) return await executeSingle(this.#service, call, operation, dialect)
-      return await new Promise<Response>((settle, onFailure) => {
-        const wait = this.#waitUntilFirst(place, call, {
+      if (place.isFirst) return await executeSingle(this.#service, call, operation, embeddedDialect)
+      return await new Promise<Response>((resolveResponse, onFailure) => {
+        const orderWait = this.#waitUntilFirst(place, call, {
           onFirst: () => this.#executeGroup(write),
           onFailure,
         })
-        const write: WaitingWrite = { operation, call, place, wait, settle }
+        const write: WaitingWrite = { operation, call, place, orderWait, resolveResponse }
         place.carrier = write
       })
     } finally {
@@ -78,12 +78,12 @@ export class NodeWrites {
   }
 
   /** Runs a transaction or a range delete once the earlier writes of its keys have ended. */
-  async inOrder<Result>(
+  async runInOrder<Result>(
     { claims, call, options }: { claims: readonly Claim[]; call: Call; options: OrderOptions },
     execute: () => Promise<Result>,
   ): Promise<Result> {
     call.signal?.throwIfAborted()
-    const place = (options[orderOption] ?? this.order).enter(claims)
+    const place = (options[orderOption] ?? this.writeOrder).enter(claims)
     try {
       if (!place.isFirst)
         await new Promise<void>((onFirst, onFailure) =>
@@ -110,14 +110,14 @@ export class NodeWrites {
   #executeGroup(first: WaitingWrite): void {
     const group = groupOf(first)
     const replies = this.#propose(group, first.call.deadline)
-    for (const [at, { call, wait, settle }] of group.entries()) {
-      wait.cancel()
-      const response = replies.then((all) => {
-        const reply = all[at]
+    for (const [at, { call, orderWait, resolveResponse }] of group.entries()) {
+      orderWait.cancel()
+      const response = replies.then((groupReplies) => {
+        const reply = groupReplies[at]
         if (reply === undefined || reply instanceof TrivetError) throw reply
         return responseOfResult(reply.unwrap())
       })
-      settle(abortable(response, call.signal))
+      resolveResponse(abortable(response, call.signal))
     }
   }
 
@@ -125,7 +125,9 @@ export class NodeWrites {
     group: readonly WaitingWrite[],
     deadline: number,
   ): ReturnType<Service['writes']['writeEach']> {
-    const writes = await Promise.all(group.map((write) => this.#authorize(write).catch(requireTrivetError)))
+    const writes = await Promise.all(
+      group.map((write) => this.#authorize(write).catch(requireTrivetError)),
+    )
     return this.#service.writes.writeEach(writes, { deadline })
   }
 
@@ -139,13 +141,13 @@ export class NodeWrites {
       target: rawTargetOf(rawOperation),
       mode: 'write',
     })
-    const { operation, conditions } = parseStandaloneOperation(rawOperation, dialect)
+    const { operation, conditions } = parseStandaloneOperation(rawOperation, embeddedDialect)
     if (!isWrite(operation)) throw new Error('Only a write can wait for earlier writes')
     // Before refusing the write, check the token again with the leader. This node may not know the token's
     // newest grants yet (`safety.md`, rule 20).
-    const permit = permitFromLocalState.allows('read-write', operation.key)
+    const permit = permitFromLocalState.hasGrant('read-write', operation.key)
       ? permitFromLocalState
-      : await auth.confirm(permitFromLocalState)
+      : await auth.reauthorizeAfterBarrier(permitFromLocalState)
     return { permit, operation, conditions, idempotency: call.idempotency }
   }
 }
@@ -156,14 +158,14 @@ export class NodeWrites {
  */
 function groupOf(first: WaitingWrite): WaitingWrite[] {
   const group = [first]
-  let bytes = bytesOf(first)
+  let groupBytes = valueBytesOf(first)
   for (
     let nextWrite = nextQueuedWrite(first);
     nextWrite !== undefined;
     nextWrite = nextQueuedWrite(nextWrite)
   ) {
-    bytes += bytesOf(nextWrite)
-    const isFull = group.length === operationLimits.operations || bytes > maxGroupBytes
+    groupBytes += valueBytesOf(nextWrite)
+    const isFull = group.length === operationLimits.operations || groupBytes > maxGroupBytes
     if (isFull || nextWrite.call.deadline > first.call.deadline + maxCallGapInGroupMs) break
     group.push(nextWrite)
   }
@@ -179,6 +181,6 @@ function nextQueuedWrite({ place }: WaitingWrite): WaitingWrite | undefined {
   return follower?.onFirst === undefined ? undefined : (follower.carrier as WaitingWrite | undefined)
 }
 
-function bytesOf({ operation }: WaitingWrite): number {
+function valueBytesOf({ operation }: WaitingWrite): number {
   return operation.op === 'set' ? operation.value.length : 0
 }

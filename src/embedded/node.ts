@@ -161,7 +161,7 @@ export class Node implements AsyncDisposable {
   async open(name: string, options: OpenStoreOptions): Promise<Store> {
     const { as, signal, maxStale } = checkNodeOptions(options)
     const backend = this.#backend(as)
-    await backend.open(name, { signal })
+    await backend.authorizeRead(name, { signal })
     return new StoreHandle(name, backend, this.#scope, maxStaleOf({ maxStale }))
   }
 
@@ -230,8 +230,8 @@ export class Node implements AsyncDisposable {
     const { as, signal } = checkNodeOptions(options)
     checkOptions('createStore', store)
     const { name, maxValueBytes, ...settings } = store
-    const change = await this.#backend(as).change({ signal })
-    const { reply } = await this.#service.admin.createStore(change, {
+    const caller = await this.#backend(as).authorizeChange({ signal })
+    const { reply } = await this.#service.admin.createStore(caller, {
       name,
       maxValueBytes,
       ...settingsRequest(settings),
@@ -243,8 +243,8 @@ export class Node implements AsyncDisposable {
   async updateStore(name: string, changes: StoreChanges, options: OpenStoreOptions): Promise<void> {
     const { as, signal } = checkNodeOptions(options)
     checkOptions('a change of settings', changes)
-    const change = await this.#backend(as).change({ signal })
-    const { reply } = await this.#service.admin.updateStore(change, name, settingsRequest(changes))
+    const caller = await this.#backend(as).authorizeChange({ signal })
+    const { reply } = await this.#service.admin.updateStore(caller, name, settingsRequest(changes))
     reply.unwrap()
   }
 

@@ -16,7 +16,7 @@ export const memoryTimeoutMs = 60_000
  * The approximate memory overhead of one map entry, such as a watched key or a channel, in bytes. The length
  * of its name comes on top.
  */
-export const nameOverheadBytes = 300
+export const mapEntryOverheadBytes = 300
 
 /** The kinds of data that a connection retains between commands. */
 type RetainedKind = 'watched keys' | 'subscriptions' | 'tracking prefixes' | 'unread replies' | 'messages'
@@ -27,7 +27,7 @@ type Reservations = {
   /** Memory for the values in the replies that are being built or sent. */
   readonly output: Reservation
   readonly tracking: Reservation
-  readonly retained: Reservation
+  readonly retainedData: Reservation
 }
 
 export class ClientMemory {
@@ -49,7 +49,7 @@ export class ClientMemory {
     this.#closeReservations()
   }
 
-  authenticated(tokenHash: string): void {
+  onAuthenticated(tokenHash: string): void {
     if (this.#client.isAuthenticated || this.#isClosed) return
     this.#client.markAuthenticated(tokenHash)
     this.reservations = this.#createReservations(tokenHash)
@@ -61,7 +61,8 @@ export class ClientMemory {
    */
   tryRetain(kind: RetainedKind, bytes: number): boolean {
     const totalBytes = this.#retainedBytes - (this.#retainedBytesByKind.get(kind) ?? 0) + bytes
-    if (!this.reservations.retained.tryResize(totalBytes) && totalBytes > this.#retainedBytes) return false
+    if (!this.reservations.retainedData.tryResize(totalBytes) && totalBytes > this.#retainedBytes)
+      return false
     this.#retainedBytesByKind.set(kind, bytes)
     this.#retainedBytes = totalBytes
     return true
@@ -91,7 +92,7 @@ export class ClientMemory {
       input: bodies.reservation(owner, this.#connection),
       output: answers.reservation(owner, this.#connection),
       tracking: tracking.reservation(owner),
-      retained: sessions.reservation(owner),
+      retainedData: sessions.reservation(owner),
     }
   }
 }

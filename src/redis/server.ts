@@ -8,11 +8,11 @@ import { createServer as createTlsServer, Server as TlsServer } from 'node:tls'
 import { type Logger, listenFailure, readTls, type TlsFiles } from '../service/listening.ts'
 import type { Service } from '../service/service.ts'
 import { migrationNotice } from './info/cluster.ts'
-import { Feeds } from './notifications/feed.ts'
+import { KeyChangeFeeds } from './notifications/feed.ts'
 import { createInterpreter } from './scripts/interpreter.ts'
 import { WorkerPool } from './scripts/worker-pool.ts'
 import type { ServerContext } from './session/client.ts'
-import { Combiner } from './session/combiner.ts'
+import { RequestCombiner } from './session/combiner.ts'
 import { RedisConnection } from './session/connection.ts'
 import { type QueryThreads, type ThreadQuery, ThreadState } from './thread-state.ts'
 
@@ -30,7 +30,7 @@ export type RedisOptions = {
    * At shutdown, the server tells cluster clients to move to another node. It keeps serving those clients for
    * this many milliseconds.
    */
-  readonly migrationMs?: number | undefined
+  readonly migrationGraceMs?: number | undefined
 }
 
 const defaultAuthTimeoutMs = 15_000
@@ -51,19 +51,19 @@ export class RedisServer {
     this.#server = server
     const { service, logger, authTimeoutMs = defaultAuthTimeoutMs } = options
     const { keyBytes, valueBytes, bodyBytes = defaultBodyBytes } = service.limits
-    const commandBytes = Math.max(valueBytes + keyBytes + 1024, bodyBytes)
+    const maxCommandBytes = Math.max(valueBytes + keyBytes + 1024, bodyBytes)
     this.#workers = new WorkerPool(logger)
-    const scripts = service.scripts(createInterpreter(this.#workers))
+    const scripts = service.createScripts(createInterpreter(this.#workers))
     this.#context = {
       service,
       scripts,
-      combiner: new Combiner(service, scripts),
+      combiner: new RequestCombiner(service, scripts),
       logger,
       metrics: options.metrics,
-      feeds: new Feeds(service, logger),
-      thread: new ThreadState(this.#workers, options.queryThreads),
+      feeds: new KeyChangeFeeds(service, logger),
+      threadState: new ThreadState(this.#workers, options.queryThreads),
     }
-    const connectionOptions = { server: this.#context, authTimeoutMs, commandBytes }
+    const connectionOptions = { server: this.#context, authTimeoutMs, maxCommandBytes }
     service.budget.connectionLimiter.guard(server, {
       accepted: (socket, client) => {
         const connection = new RedisConnection(socket, client, connectionOptions)
@@ -108,8 +108,8 @@ export class RedisServer {
   }
 
   /** Answers a query that another thread has sent through `queryThreads`. */
-  answer(query: ThreadQuery): unknown {
-    return this.#context.thread.answer(query)
+  answerThreadQuery(query: ThreadQuery): unknown {
+    return this.#context.threadState.answerQuery(query)
   }
 
   /** Reads the TLS files again for new connections, like `Api.reloadTls`. */
@@ -124,12 +124,12 @@ export class RedisServer {
    * commands that it has sent are answered.
    */
   async close(): Promise<void> {
-    const { service, migrationMs = defaultMigrationGraceMs } = this.#options
+    const { service, migrationGraceMs = defaultMigrationGraceMs } = this.#options
     const serverClosed = new Promise<void>((resolve) => this.#server.close(() => resolve()))
     const canMigrate = [...this.#connections].some((connection) => connection.canMigrate)
-    const notice = canMigrate ? migrationNotice(await service.status.cluster()) : undefined
+    const migrationMessage = canMigrate ? migrationNotice(await service.status.cluster()) : undefined
     for (const connection of this.#connections) {
-      if (notice !== undefined && connection.canMigrate) connection.notify(notice)
+      if (migrationMessage !== undefined && connection.canMigrate) connection.sendNotice(migrationMessage)
       else connection.end()
     }
     const scheduleForAll = (ms: number, action: 'end' | 'destroy') =>
@@ -137,8 +137,8 @@ export class RedisServer {
         for (const connection of this.#connections) connection[action]()
       }, ms)
     const timers = [
-      scheduleForAll(migrationMs, 'end'),
-      scheduleForAll(Math.max(migrationMs, closeTimeoutMs), 'destroy'),
+      scheduleForAll(migrationGraceMs, 'end'),
+      scheduleForAll(Math.max(migrationGraceMs, closeTimeoutMs), 'destroy'),
     ]
     await serverClosed
     for (const timer of timers) clearTimeout(timer)

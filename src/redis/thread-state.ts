@@ -44,7 +44,7 @@ export type ClientFilter = { tokenHash?: string; isSubscribed?: boolean; ids?: R
 type TokenQuery = { readonly tokenHash: string }
 
 /** The queries that one thread can send to the others. Each has a pair of types: its input and its result. */
-type Queries = {
+type ThreadQueries = {
   script: [TokenQuery & { readonly sha: string }, Uint8Array | undefined]
   hasScripts: [TokenQuery & { readonly shas: readonly string[] }, readonly boolean[]]
   flushScripts: [TokenQuery, unknown]
@@ -55,12 +55,12 @@ type Queries = {
   statistics: [{ readonly user: string }, CommandCounts]
 }
 
-export type ThreadQuery<Type extends keyof Queries = keyof Queries> = {
+export type ThreadQuery<Type extends keyof ThreadQueries = keyof ThreadQueries> = {
   readonly type: Type
-  readonly input: Queries[Type][0]
+  readonly input: ThreadQueries[Type][0]
 }
 
-/** Calls `answer` on every thread of the node that serves Redis, including this one. */
+/** Calls `answerQuery` on every thread of the node that serves Redis, including this one. */
 export type QueryThreads = (query: ThreadQuery) => Promise<readonly unknown[]>
 
 export class ThreadState {
@@ -73,7 +73,7 @@ export class ThreadState {
    * The position (a key prefix) at which each recent `SCAN` cursor continues, oldest first. The map's key
    * combines the token, the store and the cursor's number.
    */
-  readonly #cursors = new Map<string, string>()
+  readonly #positionByCursor = new Map<string, string>()
   #cursorBytes = 0
 
   constructor(workers: WorkerPool, queryThreads: QueryThreads | undefined) {
@@ -82,63 +82,63 @@ export class ThreadState {
   }
 
   /** Sends a query to all threads, and returns their results. */
-  async queryAllThreads<Type extends keyof Queries>(
+  async queryAllThreads<Type extends keyof ThreadQueries>(
     type: Type,
-    input: Queries[Type][0],
-  ): Promise<readonly Queries[Type][1][]> {
-    if (this.#queryThreads === undefined) return [this.answer({ type, input })]
-    return (await this.#queryThreads({ type, input })) as Queries[Type][1][]
+    input: ThreadQueries[Type][0],
+  ): Promise<readonly ThreadQueries[Type][1][]> {
+    if (this.#queryThreads === undefined) return [this.answerQuery({ type, input })]
+    return (await this.#queryThreads({ type, input })) as ThreadQueries[Type][1][]
   }
 
   /** Returns this thread's result for a query, or else the result of any other thread that has one. */
-  async find<Type extends 'script' | 'cursor'>(
+  async findOnAnyThread<Type extends 'script' | 'cursor'>(
     type: Type,
-    input: Queries[Type][0],
-  ): Promise<Queries[Type][1] | undefined> {
+    input: ThreadQueries[Type][0],
+  ): Promise<ThreadQueries[Type][1] | undefined> {
     return (
-      this.answer({ type, input }) ??
+      this.answerQuery({ type, input }) ??
       (await this.queryAllThreads(type, input)).find((result) => result !== undefined)
     )
   }
 
-  answer<Type extends keyof Queries>({ type, input }: ThreadQuery<Type>): Queries[Type][1] {
+  answerQuery<Type extends keyof ThreadQueries>({ type, input }: ThreadQuery<Type>): ThreadQueries[Type][1] {
     return this.#queryHandlers[type](input)
   }
 
   rememberCursor(name: string, position: string): void {
     this.#forgetCursor(name)
-    this.#cursors.set(name, position)
+    this.#positionByCursor.set(name, position)
     this.#cursorBytes += cursorMemoryBytes(name, position)
-    for (const oldestName of this.#cursors.keys()) {
+    for (const oldestName of this.#positionByCursor.keys()) {
       if (this.#cursorBytes <= maxCursorBytes) break
       this.#forgetCursor(oldestName)
     }
   }
 
   #forgetCursor(name: string): void {
-    const position = this.#cursors.get(name)
+    const position = this.#positionByCursor.get(name)
     if (position !== undefined) this.#cursorBytes -= cursorMemoryBytes(name, position)
-    this.#cursors.delete(name)
+    this.#positionByCursor.delete(name)
   }
 
   readonly #queryHandlers: {
-    readonly [Type in keyof Queries]: (input: Queries[Type][0]) => Queries[Type][1]
+    readonly [Type in keyof ThreadQueries]: (input: ThreadQueries[Type][0]) => ThreadQueries[Type][1]
   } = {
     script: ({ tokenHash, sha }) => this.luaScripts.get(tokenHash, sha),
     hasScripts: ({ tokenHash, shas }) => shas.map((sha) => this.luaScripts.get(tokenHash, sha) !== undefined),
     flushScripts: ({ tokenHash }) => this.luaScripts.flush(tokenHash),
     killScript: ({ tokenHash }) => this.#workers.kill(tokenHash),
-    cursor: (name) => this.#cursors.get(name),
+    cursor: (name) => this.#positionByCursor.get(name),
     statistics: ({ user }) => this.statistics.countsOf(user),
     clients: ({ tokenHash, isSubscribed, ids }) => {
-      let text = ''
+      let clientLines = ''
       for (const client of this.clients) {
         if (tokenHash !== undefined && client.login?.tokenHash !== tokenHash) continue
         if (isSubscribed === !client.isSubscribed || ids?.has(client.id) === false) continue
-        text += client.describe()
-        if (text.length > maxClientListBytes) return undefined
+        clientLines += client.describe()
+        if (clientLines.length > maxClientListBytes) return undefined
       }
-      return text
+      return clientLines
     },
   }
 }

@@ -51,7 +51,7 @@ type ForceOption = { readonly force?: boolean | undefined }
  * The usual size of one frame (a block of rows) in a backup file, in bytes. A frame is larger only if it
  * contains one value above this size.
  */
-const frameBytes = 1024 * 1024
+const backupFrameBytes = 1024 * 1024
 
 /**
  * The administrative operations. Every method rejects with `access-denied` unless the token has the required
@@ -70,9 +70,9 @@ export class Admin extends ServicePart {
    * Describes the permit's store. The counts of keys and bytes are included only if the token has a grant for
    * the whole store.
    */
-  async store(permit: Permit): Promise<StoreDescription> {
+  async getStore(permit: Permit): Promise<StoreDescription> {
     const { token, store: name } = permit
-    if (mayReadWholeStore(token.principal, name)) await this.#clearExpired(permit)
+    if (mayReadWholeStore(token.principal, name)) await this.#removeExpiredKeys(permit)
     const status = this.node.state.store(permit.namespace)
     if (status === undefined) throw noSuchStore(name)
     return this.#describeStore({ ...status, name }, token)
@@ -82,18 +82,20 @@ export class Admin extends ServicePart {
    * Lists the stores that the token may open. An app token sees only its private store, under the name
    * `self`.
    */
-  async stores(permit: Permit, reservation?: Reservation): Promise<StoreDescription[]> {
+  async listStores(permit: Permit, reservation?: Reservation): Promise<StoreDescription[]> {
     const { state } = this.node
     requireRole(permit.token, 'data')
-    await this.#clearExpired(permit)
-    const { all, token } = await this.#listAll('stores', permit, reservation)
+    await this.#removeExpiredKeys(permit)
+    const { allItems, token } = await this.#listTokensOrStores('stores', permit, reservation)
     if (token.principal.type === 'app') {
       const selfStoreStatus = state.store(namespaceOf(token.principal, selfStoreName))
       return selfStoreStatus === undefined
         ? []
         : [this.#describeStore({ ...selfStoreStatus, name: selfStoreName }, token)]
     }
-    const grantedStores = all.filter(({ name }) => permits(token.principal, { store: name, access: 'read' }))
+    const grantedStores = allItems.filter(({ name }) =>
+      permits(token.principal, { store: name, access: 'read' }),
+    )
     return grantedStores.map((status) => this.#describeStore(status, token))
   }
 
@@ -116,7 +118,7 @@ export class Admin extends ServicePart {
     const reply = await executeChange(this.node, caller, {
       command: { type: 'createStore', definition },
       request,
-      success: 'storeCreated',
+      successType: 'storeCreated',
       messages: { 'store-exists': `The store ${name} already exists` },
     })
     return { store: this.#describeDefinition(definition), reply }
@@ -128,7 +130,7 @@ export class Admin extends ServicePart {
     const reply = await executeChange(this.node, caller, {
       command: { type: 'updateStore', name, changes },
       request: [name, changes],
-      success: 'storeUpdated',
+      successType: 'storeUpdated',
       messages: { 'no-such-store': `There is no store ${name}` },
     })
     return { settings: this.#settingsAfterUpdate(name, changes), reply }
@@ -139,7 +141,7 @@ export class Admin extends ServicePart {
     return executeChange(this.node, caller, {
       command: { type: 'dropStore', name },
       request: name,
-      success: 'storeDropped',
+      successType: 'storeDropped',
       messages: {
         'store-protected': `The store ${name} cannot be dropped`,
         'no-such-store': `There is no store ${name}`,
@@ -151,15 +153,15 @@ export class Admin extends ServicePart {
    * Lists all tokens for an admin. A service token sees only the tokens that it has minted, directly or
    * through other tokens.
    */
-  async tokens(permit: Permit, reservation?: Reservation): Promise<readonly Token[]> {
+  async listTokens(permit: Permit, reservation?: Reservation): Promise<readonly Token[]> {
     requireRole(permit.token, 'minter')
-    const { all, token } = await this.#listAll('tokens', permit, reservation)
-    if (token.principal.type === 'admin') return all
+    const { allItems, token } = await this.#listTokensOrStores('tokens', permit, reservation)
+    if (token.principal.type === 'admin') return allItems
     const minterNames = new Set([token.name])
-    const tokensByMinter = Map.groupBy(all, ({ mintedBy }) => mintedBy)
+    const tokensByMinter = Map.groupBy(allItems, ({ mintedBy }) => mintedBy)
     for (const minter of minterNames)
       for (const { name } of tokensByMinter.get(minter) ?? []) minterNames.add(name)
-    return all.filter(({ mintedBy = '' }) => minterNames.has(mintedBy))
+    return allItems.filter(({ mintedBy = '' }) => minterNames.has(mintedBy))
   }
 
   /** Creates a token. A retry returns no secret, because the secret of the first attempt is not stored. */
@@ -172,14 +174,14 @@ export class Admin extends ServicePart {
     const reply = await executeChange(this.node, caller, {
       command: { type: 'mintToken', minted },
       request,
-      success: 'tokenMinted',
+      successType: 'tokenMinted',
       messages: {
         'token-exists': `A token with the name ${minted.name} or with this secret already exists`,
         'access-denied': 'This token may mint only within its own grants and TTL',
         ...exceedsMinterMessages(minted.name),
       },
     })
-    const expires = await this.#expiryOf(minted.hash)
+    const expires = await this.#tokenExpiryOf(minted.hash)
     return reply.replayed ? { expires, reply } : { secret, expires, reply }
   }
 
@@ -188,8 +190,8 @@ export class Admin extends ServicePart {
     return executeChange(this.node, caller, {
       command: { type: 'revokeToken', name },
       request: name,
-      success: 'tokenRevoked',
-      messages: tokenMessages(name, caller.permit.token),
+      successType: 'tokenRevoked',
+      messages: tokenErrorMessages(name, caller.permit.token),
     })
   }
 
@@ -203,8 +205,8 @@ export class Admin extends ServicePart {
     return executeChange(this.node, caller, {
       command: { type: 'updateToken', name, ...update },
       request: [name, update],
-      success: 'tokenUpdated',
-      messages: tokenMessages(name, caller.permit.token),
+      successType: 'tokenUpdated',
+      messages: tokenErrorMessages(name, caller.permit.token),
     })
   }
 
@@ -240,15 +242,17 @@ export class Admin extends ServicePart {
       // Nodes of an earlier version do not know `ttl`, and hash only the name and the overlap. So `ttl` is
       // added only if the client has given it.
       request: ttl === undefined ? [name, overlap] : [name, overlap, ttl],
-      success: 'tokenRotated',
-      messages: tokenMessages(name, caller.permit.token),
+      successType: 'tokenRotated',
+      messages: tokenErrorMessages(name, caller.permit.token),
     })
-    return reply.replayed ? { reply } : { secret, tokenExpires: await this.#expiryOf(hash), reply }
+    return reply.replayed ? { reply } : { secret, tokenExpires: await this.#tokenExpiryOf(hash), reply }
   }
 
-  async apps(permit: Permit): Promise<(SettingsDescription & { id: string; keys: number; bytes: number })[]> {
+  async listApps(
+    permit: Permit,
+  ): Promise<(SettingsDescription & { id: string; keys: number; bytes: number })[]> {
     requireRole(permit.token, 'admin')
-    await this.#clearExpired(permit)
+    await this.#removeExpiredKeys(permit)
     const apps = await this.node.report('apps')
     return apps.map(({ id, keys, bytes, ...settings }) => ({
       id,
@@ -264,7 +268,7 @@ export class Admin extends ServicePart {
     const reply = await executeChange(this.node, caller, {
       command: { type: 'updateApp', app, changes },
       request: [app, changes],
-      success: 'storeUpdated',
+      successType: 'storeUpdated',
       messages: { 'not-found': `There is no app ${app}` },
     })
     return { settings: this.#settingsAfterUpdate({ app, prefix: new Uint8Array() }, changes), reply }
@@ -275,7 +279,7 @@ export class Admin extends ServicePart {
     return executeChange(this.node, caller, {
       command: { type: 'removeApp', app },
       request: app,
-      success: 'appRemoved',
+      successType: 'appRemoved',
       messages: { 'not-found': `There is no app ${app}` },
     })
   }
@@ -306,7 +310,11 @@ export class Admin extends ServicePart {
   ): Promise<void> {
     await this.#audit.recordChange(
       await this.#confirmAdmin(permit),
-      { action: 'member-add', details: { id, peer, p2p, replaces, force, readOnly }, removes: replaces },
+      {
+        action: 'member-add',
+        details: { id, peer, p2p, replaces, force, readOnly },
+        removedMemberId: replaces,
+      },
       (wait) =>
         this.node.addMember(
           { id, http, p2p, peer, ...(readOnly !== undefined && { readOnly }) },
@@ -328,7 +336,7 @@ export class Admin extends ServicePart {
   async removeMember(permit: Permit, id: string, { force }: ForceOption): Promise<void> {
     await this.#audit.recordChange(
       await this.#confirmAdmin(permit),
-      { action: 'member-remove', details: { id, force }, removes: id },
+      { action: 'member-remove', details: { id, force }, removedMemberId: id },
       (wait) => this.node.removeMember(id, { ...wait, force }),
     )
   }
@@ -338,9 +346,9 @@ export class Admin extends ServicePart {
    * reader. So the caller must keep the memory reservation until the backup ends.
    */
   async backup(permit: Permit, reservation: Reservation): Promise<AsyncGenerator<Uint8Array, void>> {
-    await reservation.resize(3 * (frameBytes + this.limits.valueBytes), permit)
+    await reservation.resize(3 * (backupFrameBytes + this.limits.valueBytes), permit)
     await this.#audit.record(permit, { action: 'backup', details: { node: this.node.id } })
-    requireRole((await this.auth.refresh(permit)).token, 'backup')
+    requireRole((await this.auth.reauthorize(permit)).token, 'backup')
     return this.node.backup()
   }
 
@@ -358,15 +366,15 @@ export class Admin extends ServicePart {
    * caller may see only a part. The caller's token may lose permissions during the wait for memory. So the
    * token is authorized again, and is returned with the list.
    */
-  async #listAll<Name extends 'tokens' | 'stores'>(
+  async #listTokensOrStores<Name extends 'tokens' | 'stores'>(
     name: Name,
     permit: Permit,
     reservation?: Reservation,
-  ): Promise<{ readonly all: NodeReports[Name]; readonly token: Token }> {
-    if (reservation === undefined) return { all: await this.node.report(name), token: permit.token }
+  ): Promise<{ readonly allItems: NodeReports[Name]; readonly token: Token }> {
+    if (reservation === undefined) return { allItems: await this.node.report(name), token: permit.token }
     await reservation.resize(jsonCost((await this.node.report('listBytes'))[name]), permit)
-    const { token } = await this.auth.refresh(permit)
-    return { all: await reservation.keepReservedDuring(this.node.report(name)), token }
+    const { token } = await this.auth.reauthorize(permit)
+    return { allItems: await reservation.keepReservedDuring(this.node.report(name)), token }
   }
 
   /**
@@ -384,7 +392,7 @@ export class Admin extends ServicePart {
    * undefined too, because an error would tell the client that its successful write has failed (safety rule
    * 17).
    */
-  async #expiryOf(tokenHash: string): Promise<number | undefined> {
+  async #tokenExpiryOf(tokenHash: string): Promise<number | undefined> {
     try {
       // A client thread has only a copy of some tokens. So it first fetches this token from the node's
       // thread.
@@ -400,7 +408,7 @@ export class Admin extends ServicePart {
    * Removes expired keys before a store is described, because the store's counts include them until they are
    * removed.
    */
-  async #clearExpired(permit: Permit): Promise<void> {
+  async #removeExpiredKeys(permit: Permit): Promise<void> {
     if (permit.mode === 'read') await this.node.clearExpired(permit)
   }
 
@@ -451,23 +459,23 @@ export async function executeChange<Type extends Outcome['type']>(
   action: {
     command: WithoutToken<AdminCommand> | LeaseAction
     request: unknown
-    success: Type
+    successType: Type
     messages?: MessageOverrides
   },
 ): Promise<Reply<Type>> {
-  const { command, request, success, messages } = action
+  const { command, request, successType, messages } = action
   const computeDigest = () => hash('sha256', JSON.stringify([command.type, request]), 'buffer')
   const requestId = idempotency?.type === 'key' ? { ...idempotency, digest: computeDigest() } : idempotency
   const result = await node.execute(
     { ...command, token: permit.tokenHash, ...(requestId && { requestId }) },
     permit,
   )
-  return new Reply(result, success, permit, messages)
+  return new Reply(result, successType, permit, messages)
 }
 
 type WithoutToken<Command> = Command extends unknown ? Omit<Command, 'token'> : never
 
-function tokenMessages(name: string, { principal }: Token): MessageOverrides {
+function tokenErrorMessages(name: string, { principal }: Token): MessageOverrides {
   return {
     'not-found': `There is no token ${name}`,
     'access-denied':

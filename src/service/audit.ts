@@ -49,7 +49,7 @@ export class Audit extends ServicePart {
       throw invalid('before', 'before must be the id of an entry')
     const since = query.since === undefined ? undefined : parseSince(query.since, this.node.time)
     await reservation?.resize(jsonCost(auditPageBytes), permit)
-    requireRole((await this.auth.refresh(permit)).token, 'admin')
+    requireRole((await this.auth.reauthorize(permit)).token, 'admin')
     return this.node.audit.read({ by, action, store, since, before, limit })
   }
 
@@ -64,9 +64,9 @@ export class Audit extends ServicePart {
     { action, prefix = new Uint8Array(), details }: ActionToRecord,
   ): Promise<void> {
     const requiredRole = reportedActions[action]
-    if (requiredRole === 'writer') permit.require('read-write', prefix)
+    if (requiredRole === 'writer') permit.requireGrant('read-write', prefix)
     else requireRole(permit.token, requiredRole)
-    const recording = this.node.audit.record({
+    const recordingFinished = this.node.audit.record({
       token: { name: permit.token.name, hash: permit.tokenHash },
       action,
       ...(requiredRole === 'writer' ? { range: { store: permit.store, prefix } } : {}),
@@ -75,7 +75,7 @@ export class Audit extends ServicePart {
     const { promise: timedOut, resolve } = Promise.withResolvers<void>()
     const remainingMs = Math.max(0, permit.deadline - this.clock.monotonic())
     const cancelTimer = this.clock.after(Math.min(remainingMs / 2, 30_000), resolve)
-    await Promise.race([recording, timedOut]).finally(cancelTimer)
+    await Promise.race([recordingFinished, timedOut]).finally(cancelTimer)
   }
 
   /**
@@ -84,14 +84,14 @@ export class Audit extends ServicePart {
    */
   async recordChange(
     permit: Permit,
-    { action, details, removes }: ActionToRecord & { readonly removes?: string | undefined },
+    { action, details, removedMemberId }: ActionToRecord & { readonly removedMemberId?: string | undefined },
     change: (wait: WaitOptions) => Promise<void>,
   ): Promise<void> {
     const recordOutcome = (outcome?: string) =>
       this.record(permit, { action, details: { ...details, outcome } })
     // If this node removes itself, it writes the audit entry before the removal. Afterwards it is no member,
     // and cannot write to the log.
-    const isRemovingSelf = removes === this.node.id
+    const isRemovingSelf = removedMemberId === this.node.id
     if (isRemovingSelf) await recordOutcome('requested')
     try {
       // The change does not stop when the client disconnects (it gets no abort signal). Otherwise a client
@@ -111,8 +111,8 @@ export class Audit extends ServicePart {
 function parseSince(text: string, now: number): number {
   const agoMs = parseDuration(text)
   if (agoMs !== undefined) return now - agoMs
-  const point = /^\d{4}-/.test(text) ? parsePoint('since', text) : undefined
-  if (point !== undefined && 'time' in point) return point.time
+  const sincePoint = /^\d{4}-/.test(text) ? parsePoint('since', text) : undefined
+  if (sincePoint !== undefined && 'time' in sincePoint) return sincePoint.time
   throw invalid(
     'since',
     'since must be a duration such as 30m, or a time with a zone such as 2027-01-31T12:00:00Z',

@@ -16,37 +16,37 @@ import { checkKey, type Limits } from './limits.ts'
 import { type Call, Permit, requireRole } from './permit.ts'
 import { accessDeniedError, invalidToken, noSuchStore, requireTrivetError } from './refusals.ts'
 import { TokenLoad } from './token-load.ts'
-import { Tokens } from './tokens.ts'
-import { Usage } from './usage.ts'
+import { TokenLookup } from './tokens.ts'
+import { AccessCounter } from './usage.ts'
 
 type AuthorizerOptions = {
   readonly limits: Limits
   /** The initial tokens, with which the cluster is bootstrapped. */
   readonly initialTokens: readonly Token[]
   readonly clock: Clock
-  readonly load?: TokenLoad
+  readonly tokenLoad?: TokenLoad
 }
 
 export class Authorizer {
-  readonly usage = new Usage()
-  readonly load: TokenLoad
+  readonly accessCounter = new AccessCounter()
+  readonly tokenLoad: TokenLoad
   readonly #node: NodeApi
   readonly #limits: Limits
-  readonly #tokens: Tokens
+  readonly #tokenLookup: TokenLookup
 
   constructor(
     node: NodeApi,
-    { limits, initialTokens, clock, load = new TokenLoad(node) }: AuthorizerOptions,
+    { limits, initialTokens, clock, tokenLoad = new TokenLoad(node) }: AuthorizerOptions,
   ) {
-    this.load = load
+    this.tokenLoad = tokenLoad
     this.#node = node
     this.#limits = limits
-    this.#tokens = new Tokens(node.state, initialTokens, clock)
+    this.#tokenLookup = new TokenLookup(node.state, initialTokens, clock)
   }
 
   /** Returns the hash of a secret, which a `Call` carries as `tokenHash`. */
-  hashOf(secret: string): string {
-    return this.#tokens.hashOf(secret)
+  hashOfSecret(secret: string): string {
+    return this.#tokenLookup.hashOfSecret(secret)
   }
 
   /**
@@ -54,7 +54,7 @@ export class Authorizer {
    * `TokenLookup.consumerOf`.
    */
   consumerOf(tokenHash: string): string {
-    return this.#tokens.consumerOf(tokenHash)
+    return this.#tokenLookup.consumerOf(tokenHash)
   }
 
   /**
@@ -66,7 +66,9 @@ export class Authorizer {
     if (call.mode === 'read') {
       await this.#node.barrier(this.#barrierOptionsOf(call, call.staleness))
       permit =
-        call.staleness === undefined ? this.#issuePermit(call) : await this.withRetry(call, this.#issuePermit)
+        call.staleness === undefined
+          ? this.#issuePermit(call)
+          : await this.retryAfterBarrier(call, this.#issuePermit)
     } else {
       if (this.#node.prefetch !== undefined) {
         const { tokenHash, target, mode } = call
@@ -77,13 +79,13 @@ export class Authorizer {
           'not-ready',
           `The data of ${this.#node.id} has not caught up with the cluster: use another node, and ask /readyz of ${this.#node.id} whether waiting helps`,
         )
-      permit = await this.withRetry(call, this.#issuePermit)
+      permit = await this.retryAfterBarrier(call, this.#issuePermit)
     }
     if (call.key !== undefined) checkKey(call.key, this.#limits)
     // The metrics must count each request once, although a request can be authorized several times. A
     // repeated authorization passes the earlier `Permit` as `call`, which is recognized by its field `token`.
     if (call.target !== undefined && !('token' in call))
-      this.usage.add(usageNameOf(permit.token), permit.store)
+      this.accessCounter.add(usageNameOf(permit.token), permit.store)
     return permit
   }
 
@@ -91,29 +93,29 @@ export class Authorizer {
    * Authorizes a permit again, once this node has applied `minRevision`. Callers must do this after every
    * wait, because the token may have lost a grant meanwhile.
    */
-  async refresh(permit: Permit, minRevision = 0): Promise<Permit> {
+  async reauthorize(permit: Permit, minRevision = 0): Promise<Permit> {
     await this.#node.waitForRevision(minRevision, this.#barrierOptionsOf(permit))
-    return this.withRetry(permit, this.#issuePermit)
+    return this.retryAfterBarrier(permit, this.#issuePermit)
   }
 
   /**
    * Like `reauthorize`, and also checks that the token may still read these keys. Checking very many keys is
    * slow, so they are checked only if the token's permissions have changed.
    */
-  async refreshKeys(permit: Permit, keys: readonly Uint8Array[]): Promise<Permit> {
-    const refreshedPermit = await this.refresh(permit)
+  async reauthorizeKeys(permit: Permit, keys: readonly Uint8Array[]): Promise<Permit> {
+    const refreshedPermit = await this.reauthorize(permit)
     if (refreshedPermit.token.principal !== permit.token.principal)
-      for (const key of keys) refreshedPermit.require('read', key)
+      for (const key of keys) refreshedPermit.requireGrant('read', key)
     return refreshedPermit
   }
 
   /** Authorizes a permit again after a read barrier. The new permit has the mode `read`. */
-  confirm(permit: Permit, deadline = permit.deadline): Promise<Permit> {
+  reauthorizeAfterBarrier(permit: Permit, deadline = permit.deadline): Promise<Permit> {
     return this.authorize({ ...permit, mode: 'read', deadline })
   }
 
   /** Authorizes a permit again in this node's current state, without waiting. Throws like `authorize`. */
-  recheck(permit: Permit): Permit {
+  reauthorizeNow(permit: Permit): Permit {
     return this.#issuePermit(permit)
   }
 
@@ -122,14 +124,14 @@ export class Authorizer {
    * function caches a permit for each store. Callers must not use it after an `await`, because the grants may
    * have changed by then.
    */
-  forTargets(permit: Permit): (target: AccessTarget) => Permit {
+  authorizerForTargets(permit: Permit): (target: AccessTarget) => Permit {
     const permitsByStore = new Map<string, Permit>()
     return (target) => {
       const cachedPermit = permitsByStore.get(target.store)
-      cachedPermit?.require(target.access, target.within)
+      cachedPermit?.requireGrant(target.access, target.within)
       const storePermit = cachedPermit ?? this.#issuePermit({ ...permit, target })
       if (cachedPermit === undefined) permitsByStore.set(target.store, storePermit)
-      this.usage.add(usageNameOf(storePermit.token), target.store)
+      this.accessCounter.add(usageNameOf(storePermit.token), target.store)
       return storePermit
     }
   }
@@ -138,7 +140,7 @@ export class Authorizer {
    * Runs a check of grants. If the check refuses the call, this node's grants may be outdated. So the method
    * waits for a read barrier, and runs the check once more.
    */
-  async withRetry<C extends Call, Result>(call: C, check: (call: C) => Result): Promise<Result> {
+  async retryAfterBarrier<C extends Call, Result>(call: C, check: (call: C) => Result): Promise<Result> {
     try {
       return check(call)
     } catch (thrown) {
@@ -168,11 +170,12 @@ export class Authorizer {
   #tokenOf({ tokenHash, tokenName, mode }: Call): Token {
     let token: Token | undefined
     try {
-      token = tokenName === undefined ? this.#tokens.find(tokenHash) : this.#tokens.findByName(tokenName)
+      token =
+        tokenName === undefined ? this.#tokenLookup.find(tokenHash) : this.#tokenLookup.findByName(tokenName)
     } catch (error) {
       // A node that has lost its state cannot look tokens up. Operators need the node's metrics most at that
       // time. So a request about the node itself (mode `local`) is authorized with the token from the cache.
-      token = mode === 'local' && isNotReady(error) ? this.#tokens.lastFound(tokenHash) : undefined
+      token = mode === 'local' && isNotReady(error) ? this.#tokenLookup.findCached(tokenHash) : undefined
       if (token === undefined) throw error
     }
     if (token !== undefined) return token

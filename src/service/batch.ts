@@ -9,7 +9,7 @@ import { operationLimits } from '../protocol/rest.ts'
 import type { AccessTarget } from '../store/model/grants.ts'
 import type { LimitedItem } from '../store/model/items.ts'
 import { type BatchIdempotency, idempotencyInBatch } from './idempotency.ts'
-import type { Dialect } from './input/input.ts'
+import type { InputDialect } from './input/input.ts'
 import { checkKey } from './limits.ts'
 import {
   type KeyOperation,
@@ -32,7 +32,7 @@ import type { Service } from './service.ts'
 import type { PermittedWrite, WriteReply } from './writes.ts'
 
 type BatchOptions = {
-  readonly dialect: Dialect
+  readonly dialect: InputDialect
   readonly idempotency: BatchIdempotency | undefined
   /** If true, this node serves the reads from its own state, without asking the leader. */
   readonly stale: boolean
@@ -59,20 +59,20 @@ type BatchReply = {
 
 /**
  * One operation of the batch. `parsed` is the parsed operation, or the error if the operation is malformed.
- * The client gets that error only if its token may access `target`. Otherwise it gets `access-denied`.
+ * The client gets that error only if its token may access `target`. Otherwise it gets the authorization error.
  */
 type BatchItem = {
-  readonly at: number
+  readonly position: number
   readonly target: AccessTarget | undefined
-  readonly entry: StandaloneOperation | TrivetError
+  readonly parsed: StandaloneOperation | TrivetError
 }
 
-type Read = {
-  readonly at: number
+type BatchRead = {
+  readonly position: number
   readonly permit: Permit
   readonly operation: Exclude<KeyOperation, KeyWrite>
 }
-type Write = PermittedWrite & { readonly at: number }
+type BatchWrite = PermittedWrite & { readonly position: number }
 
 /**
  * Executes a batch, and gives each operation the result that it would have alone. Rejects only if
@@ -84,18 +84,18 @@ export function executeBatch(
   rawOperations: unknown,
   options: BatchOptions,
 ): Promise<BatchReply> {
-  return new Batch(service, permit, options).run(rawOperations)
+  return new BatchExecution(service, permit, options).run(rawOperations)
 }
 
-class Batch {
+class BatchExecution {
   readonly #service: Service
   readonly #permit: Permit
   readonly #options: BatchOptions
   readonly #results: BatchResult[] = []
   #permitAfterBarrier: Promise<Permit> | undefined
-  #timing: WriteTiming | undefined
+  #longestTiming: WriteTiming | undefined
   /**
-   * The timing of the last write that was merged into `#timing`. All writes of one log entry share one timing
+   * The timing of the last write that was merged into `#longestTiming`. All writes of one log entry share one timing
    * object, which needs to be merged only once.
    */
   #lastMergedTiming: WriteTiming | undefined
@@ -120,8 +120,8 @@ class Batch {
   }
 
   async run(rawOperations: unknown): Promise<BatchReply> {
-    const items = parseList(rawOperations, 'operations').map((rawOperation, at) =>
-      this.#parseItem(rawOperation, at),
+    const items = parseList(rawOperations, 'operations').map((rawOperation, position) =>
+      this.#parseItem(rawOperation, position),
     )
     if (this.#permit.at !== undefined && items.some(({ target }) => target?.access === 'read-write'))
       throw invalid('at', 'A batch with at must have only reads')
@@ -138,7 +138,7 @@ class Batch {
       const immediateExecution = this.#execute(permit, immediateItems, (item) => deferredItems.push(item))
       await Promise.all([immediateExecution, this.#executeAfterBarrier(deferredItems)])
     }
-    const timing = this.#timing
+    const timing = this.#longestTiming
     return { results: this.#results, timing, replayed: timing !== undefined && !this.#hasNonRetryWrite }
   }
 
@@ -154,24 +154,24 @@ class Batch {
     return auth.authorize({ ...this.#permit, mode: 'read', staleness })
   }
 
-  #parseItem(rawOperation: unknown, at: number): BatchItem {
+  #parseItem(rawOperation: unknown, position: number): BatchItem {
     try {
-      const entry = parseStandaloneOperation(rawOperation, this.#options.dialect)
+      const parsed = parseStandaloneOperation(rawOperation, this.#options.dialect)
       // The key of a read is checked here, because reads are executed in groups, and one invalid key must not
       // fail its group.
-      if (!isWrite(entry.operation)) checkKey(entry.operation.key, this.#service.limits)
-      return { at, target: targetOf(entry.operation), entry }
+      if (!isWrite(parsed.operation)) checkKey(parsed.operation.key, this.#service.limits)
+      return { position, target: targetOf(parsed.operation), parsed }
     } catch (error) {
-      return { at, target: rawTargetOf(rawOperation), entry: requireTrivetError(error) }
+      return { position, target: rawTargetOf(rawOperation), parsed: requireTrivetError(error) }
     }
   }
 
   async #executeAfterBarrier(items: readonly BatchItem[]): Promise<void> {
     if (items.length === 0) return
-    this.#permitAfterBarrier ??= this.#service.auth.confirm(this.#permit)
+    this.#permitAfterBarrier ??= this.#service.auth.reauthorizeAfterBarrier(this.#permit)
     const permit = await this.#permitAfterBarrier.catch(requireTrivetError)
-    if (permit instanceof TrivetError) for (const { at } of items) this.#recordError(at, permit)
-    else await this.#execute(permit, items, ({ at }, refusal) => this.#recordError(at, refusal))
+    if (permit instanceof TrivetError) for (const { position } of items) this.#recordError(position, permit)
+    else await this.#execute(permit, items, ({ position }, refusal) => this.#recordError(position, refusal))
   }
 
   /**
@@ -183,30 +183,30 @@ class Batch {
     items: readonly BatchItem[],
     onRefused: (item: BatchItem, refusal: TrivetError) => void,
   ): Promise<unknown> {
-    const authorize = this.#service.auth.forTargets(batchPermit)
-    const reads: Read[] = []
-    const writes: Write[] = []
+    const authorize = this.#service.auth.authorizerForTargets(batchPermit)
+    const reads: BatchRead[] = []
+    const writes: BatchWrite[] = []
     for (const item of items) {
-      const { at, target, entry } = item
+      const { position, target, parsed } = item
       let permit: Permit | undefined
       try {
         permit = target === undefined ? batchPermit : authorize(target)
-        if (entry instanceof TrivetError) throw entry
-        const { operation, conditions, seq } = entry
+        if (parsed instanceof TrivetError) throw parsed
+        const { operation, conditions, seq } = parsed
         if (isWrite(operation)) {
-          const idempotency = idempotencyInBatch(this.#options.idempotency, { at, seq })
-          writes.push({ at, permit, operation, conditions, idempotency })
-        } else reads.push({ at, permit, operation })
+          const idempotency = idempotencyInBatch(this.#options.idempotency, { position, seq })
+          writes.push({ position, permit, operation, conditions, idempotency })
+        } else reads.push({ position, permit, operation })
       } catch (error) {
         if (permit === undefined) onRefused(item, requireTrivetError(error))
-        else this.#recordError(at, error)
+        else this.#recordError(position, error)
       }
     }
     if (reads.length > 0) this.#readQueue = this.#readQueue.then(() => this.#executeReads(reads))
     return Promise.all([this.#readQueue, this.#executeWrites(writes)])
   }
 
-  async #executeReads(reads: readonly Read[]): Promise<void> {
+  async #executeReads(reads: readonly BatchRead[]): Promise<void> {
     for (const [permit, storeReads] of Map.groupBy(reads, ({ permit }) => permit)) {
       for (const [isGet, group] of Map.groupBy(storeReads, ({ operation }) => operation.type === 'get')) {
         const keys = group.map(({ operation }) => operation.key)
@@ -221,7 +221,7 @@ class Batch {
           const { code, field } = requireTrivetError(error)
           if (code === 'compacted' && field === 'key' && group.length > 1)
             for (const read of group) await this.#executeReads([read])
-          else for (const { at } of group) this.#recordError(at, error)
+          else for (const { position } of group) this.#recordError(position, error)
         }
       }
     }
@@ -240,24 +240,24 @@ class Batch {
     })
   }
 
-  #recordReads(reads: readonly Read[], items: readonly (LimitedItem | undefined)[]): void {
+  #recordReads(reads: readonly BatchRead[], items: readonly (LimitedItem | undefined)[]): void {
     let index = 0
     for (const read of reads) this.#recordRead(read, items[index++])
   }
 
-  #recordRead({ at, operation: { type } }: Read, item: LimitedItem | undefined): void {
+  #recordRead({ position, operation: { type } }: BatchRead, item: LimitedItem | undefined): void {
     if (type === 'get' && item !== undefined) {
       if (item.value === undefined) {
-        this.#recordError(at, resultTooLarge())
+        this.#recordError(position, resultTooLarge())
         return
       }
       this.#valueBytes += item.value.length
       this.#encodedBytes += encodedSize(item.value.length, this.#options.dialect.base64)
     }
-    this.#results[at] = { response: responseOfRead(type, item), replayed: false }
+    this.#results[position] = { response: responseOfRead(type, item), replayed: false }
   }
 
-  async #executeWrites(writes: readonly Write[]): Promise<void> {
+  async #executeWrites(writes: readonly BatchWrite[]): Promise<void> {
     if (writes.length === 0) return
     this.#recordWrites(writes, await this.#service.writes.writeEach(writes, this.#permit))
   }
@@ -266,36 +266,40 @@ class Batch {
    * Stores the result of each write. The loop has its own method, because inside the async `#executeWrites`
    * it would allocate memory on every iteration.
    */
-  #recordWrites(writes: readonly Write[], replies: readonly (WriteReply | TrivetError)[]): void {
+  #recordWrites(writes: readonly BatchWrite[], replies: readonly (WriteReply | TrivetError)[]): void {
     let index = 0
-    for (const { at } of writes) {
+    for (const { position } of writes) {
       const reply = replies[index++]
-      if (reply instanceof TrivetError) this.#recordError(at, reply)
-      else if (reply !== undefined) this.#recordWrite(at, reply)
+      if (reply instanceof TrivetError) this.#recordError(position, reply)
+      else if (reply !== undefined) this.#recordWrite(position, reply)
     }
   }
 
-  #recordWrite(at: number, reply: WriteReply): void {
+  #recordWrite(position: number, reply: WriteReply): void {
     const { timing, replayed } = reply
-    if (timing !== this.#lastMergedTiming) this.#timing = longestPhasesOf(this.#timing ?? timing, timing)
+    if (timing !== this.#lastMergedTiming)
+      this.#longestTiming = longestPhasesOf(this.#longestTiming ?? timing, timing)
     this.#lastMergedTiming = timing
     this.#hasNonRetryWrite ||= !replayed
     try {
-      this.#results[at] = { response: responseOfResult(reply.unwrap()), replayed }
+      this.#results[position] = { response: responseOfResult(reply.unwrap()), replayed }
     } catch (error) {
-      this.#recordError(at, error, replayed)
+      this.#recordError(position, error, replayed)
     }
   }
 
-  #recordError(at: number, error: unknown, replayed = false): void {
-    this.#results[at] = { response: withOperationPosition(requireTrivetError(error), at), replayed }
+  #recordError(position: number, error: unknown, replayed = false): void {
+    this.#results[position] = {
+      response: withOperationPosition(requireTrivetError(error), position),
+      replayed,
+    }
   }
 }
 
 /**
  * The last operation on a key among those assigned so far: whether it is a write, and the index of its step.
  */
-type LatestOperation = { readonly writes: boolean; readonly step: number }
+type LatestOperation = { readonly isWriteOperation: boolean; readonly step: number }
 
 /**
  * Splits the operations into steps that run one after another. The operations within a step run in parallel.
@@ -308,7 +312,7 @@ function splitIntoSteps(items: readonly BatchItem[]): readonly (readonly BatchIt
   const steps: BatchItem[][] = [[]]
   const latestByKey = new Map<string, LatestOperation>()
   for (const item of items) {
-    const step = item.entry instanceof TrivetError ? 0 : assignStep(item.entry, latestByKey)
+    const step = item.parsed instanceof TrivetError ? 0 : assignStep(item.parsed, latestByKey)
     const stepItems = steps[step]
     if (stepItems === undefined) steps[step] = [item]
     else stepItems.push(item)
@@ -321,9 +325,9 @@ function assignStep({ operation }: StandaloneOperation, latestByKey: Map<string,
   const storeAndKey = `${store}/${Buffer.from(key.buffer, key.byteOffset, key.byteLength).toString('latin1')}`
   const writes = isWrite(operation)
   const previousOperation = latestByKey.get(storeAndKey)
-  if (previousOperation?.writes === writes) return previousOperation.step
+  if (previousOperation?.isWriteOperation === writes) return previousOperation.step
   const step = previousOperation === undefined ? 0 : previousOperation.step + 1
-  latestByKey.set(storeAndKey, { writes, step })
+  latestByKey.set(storeAndKey, { isWriteOperation: writes, step })
   return step
 }
 

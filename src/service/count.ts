@@ -31,7 +31,7 @@ export class KeyCounter {
   /** Begins a count. Rejects with the same errors as `Reads.scan`. */
   static async open(reads: Reads, permit: Permit, query: CountQuery): Promise<KeyCounter> {
     const { delimiters, limit = countLimits.defaultPrefixes, ...range } = query
-    permit.require('read', range.prefix ?? new Uint8Array())
+    permit.requireGrant('read', range.prefix ?? new Uint8Array())
     checkDelimiters(delimiters)
     checkLimit(limit, countLimits.prefixes)
     return new KeyCounter(await reads.scan(permit, range, { values: false }), query, limit)
@@ -48,29 +48,29 @@ export class KeyCounter {
   }
 
   /** The number of keys that have been counted so far. */
-  get counted(): number {
+  get countedKeys(): number {
     return this.#keyCount
   }
 
   /** Counts one page of keys. Resolves with the total if no page is left, and otherwise with undefined. */
-  async step(): Promise<KeyCount | undefined> {
+  async countNextPage(): Promise<KeyCount | undefined> {
     const page = await this.#scan.next()
     if (page !== undefined) {
       for (const item of page) this.#countItem(item)
       return undefined
     }
-    const total = { count: this.#keyCount, bytes: this.#totalBytes, revision: this.revision }
-    if (this.#grouping.delimiters === undefined) return total
-    this.#endPrefix()
+    const totals = { count: this.#keyCount, bytes: this.#totalBytes, revision: this.revision }
+    if (this.#grouping.delimiters === undefined) return totals
+    this.#finishCurrentPrefix()
     this.#keepLargestPrefixes()
-    return { ...total, prefixes: this.#largestPrefixes }
+    return { ...totals, prefixes: this.#largestPrefixes }
   }
 
   /** Counts all remaining pages, and closes the counter. */
-  async finish(): Promise<KeyCount> {
+  async countToEnd(): Promise<KeyCount> {
     try {
       for (;;) {
-        const result = await this.step()
+        const result = await this.countNextPage()
         if (result !== undefined) return result
       }
     } finally {
@@ -83,18 +83,18 @@ export class KeyCounter {
   }
 
   #countItem(item: LimitedItem): void {
-    const bytes = item.key.length + valueSize(item)
+    const keyAndValueBytes = item.key.length + valueSize(item)
     this.#keyCount += 1
-    this.#totalBytes += bytes
+    this.#totalBytes += keyAndValueBytes
     const prefix = commonPrefix(item.key, this.#grouping)
     if (prefix === undefined) return
-    if (this.#currentPrefix?.prefix.equals(prefix) === false) this.#endPrefix()
+    if (this.#currentPrefix?.prefix.equals(prefix) === false) this.#finishCurrentPrefix()
     this.#currentPrefix ??= { prefix, count: 0, bytes: 0 }
     this.#currentPrefix.count += 1
-    this.#currentPrefix.bytes += bytes
+    this.#currentPrefix.bytes += keyAndValueBytes
   }
 
-  #endPrefix(): void {
+  #finishCurrentPrefix(): void {
     if (this.#currentPrefix === undefined) return
     this.#largestPrefixes.push({ ...this.#currentPrefix, prefix: this.#currentPrefix.prefix.toString() })
     this.#currentPrefix = undefined

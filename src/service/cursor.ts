@@ -36,12 +36,12 @@ export function encodeCursor(query: CursorQuery, key: Uint8Array): string {
  * issue, or that belongs to another query.
  */
 export function decodeCursor(query: CursorQuery, cursor: string): Uint8Array {
-  const bytes = Buffer.from(cursor, 'base64url')
-  const key = bytes.subarray(1 + checksumBytes)
+  const cursorBytes = Buffer.from(cursor, 'base64url')
+  const key = cursorBytes.subarray(1 + checksumBytes)
   const isValid =
-    bytes[0] === formatVersion &&
-    bytes.toString('base64url') === cursor &&
-    bytes.subarray(1, 1 + checksumBytes).equals(checksumOf(query, key))
+    cursorBytes[0] === formatVersion &&
+    cursorBytes.toString('base64url') === cursor &&
+    cursorBytes.subarray(1, 1 + checksumBytes).equals(checksumOf(query, key))
   if (!isValid) {
     throw new TrivetError(
       'invalid-cursor',

@@ -22,7 +22,7 @@ type PageRequest = {
   readonly parameters: HistoryParameters
   readonly reservation?: Reservation
   /** Encodes a stored value for the response, for example as base64. */
-  readonly encode: (value: Uint8Array) => string | Uint8Array
+  readonly encodeValue: (value: Uint8Array) => string | Uint8Array
 }
 
 /**
@@ -35,7 +35,7 @@ type PurgeRequest = Pick<PageRequest, 'permit' | 'parameters'> & { readonly owne
 type FormattedChangeInfo = Omit<ChangeInfo, 'time'> & { readonly time: string }
 
 /**
- * A version of a key, with `expires` as an ISO 8601 string, and `value` encoded by the request's `encode`.
+ * A version of a key, with `expires` as an ISO 8601 string, and `value` encoded by the request's `encodeValue`.
  */
 type FormattedVersion = Omit<ValueVersion, 'expires' | 'value'> & {
   readonly expires: string | undefined
@@ -69,42 +69,42 @@ type PageOfChangedKeys = Paging & { readonly keys: readonly FormattedChangedKey[
  */
 type PurgeProgress = { readonly purged: number; readonly cursor: string | undefined }
 
-export async function changesPage({ history }: Service, request: PageRequest): Promise<PageOfChanges> {
-  const { permit, parameters, reservation, encode } = request
+export async function readChangesPage({ history }: Service, request: PageRequest): Promise<PageOfChanges> {
+  const { permit, parameters, reservation, encodeValue } = request
   const { to, order = 'newest' } = parameters
   const cursorCodec = cursorCodecOf('changes', request)
-  const after = cursorCodec.givenContent && decodePosition(cursorCodec.givenContent)
+  const after = cursorCodec.requestCursorContent && decodePosition(cursorCodec.requestCursorContent)
   const query = { ...changeFilterOf(parameters), to: parseOptionalPoint('to', to), order, after }
   const { changes, next, revision } = await history.changes(permit, query, { reservation })
   return {
     changes: changes.map((change) => ({
       key: Buffer.from(change.key).toString(),
       ...formatChangeInfo(change),
-      before: formatVersion(change.before, encode),
-      after: formatVersion(change.after, encode),
+      before: formatVersion(change.before, encodeValue),
+      after: formatVersion(change.after, encodeValue),
     })),
     cursor: next && cursorCodec.encode(encodePosition(next)),
     revision,
   }
 }
 
-export async function changedKeysPage(
+export async function readChangedKeysPage(
   { history }: Service,
   request: PageRequest,
 ): Promise<PageOfChangedKeys> {
-  const { permit, parameters, reservation, encode } = request
+  const { permit, parameters, reservation, encodeValue } = request
   const cursorCodec = cursorCodecOf('changed-keys', request)
   const query = {
     ...changeFilterOf(parameters),
     deleted: parameters.deleted,
-    after: cursorCodec.givenContent,
+    after: cursorCodec.requestCursorContent,
   }
   const { keys, next, revision } = await history.changedKeys(permit, query, { reservation })
   return {
     keys: keys.map(({ key, before, current, last, changedByOthers }) => ({
       key: Buffer.from(key).toString(),
-      before: formatVersion(before, encode),
-      current: formatVersion(current, encode),
+      before: formatVersion(before, encodeValue),
+      current: formatVersion(current, encodeValue),
       last: formatChangeInfo(last),
       changedByOthers: changedByOthers || undefined,
     })),
@@ -113,9 +113,9 @@ export async function changedKeysPage(
   }
 }
 
-export async function purgeStep({ history }: Service, request: PurgeRequest): Promise<PurgeProgress> {
+export async function purgeHistoryStep({ history }: Service, request: PurgeRequest): Promise<PurgeProgress> {
   const cursorCodec = cursorCodecOf('purge', request)
-  const after = cursorCodec.givenContent && decodePosition(cursorCodec.givenContent).revision
+  const after = cursorCodec.requestCursorContent && decodePosition(cursorCodec.requestCursorContent).revision
   const key = Buffer.from(request.parameters.key ?? '')
   const { purged, next } = await history.purge(request.permit, { key, owner: request.owner, after })
   return {
@@ -143,19 +143,19 @@ function formatChangeInfo({ type, revision, time, by }: ChangeInfo): FormattedCh
 
 function formatVersion(
   version: ValueVersion | undefined,
-  encode: PageRequest['encode'],
+  encodeValue: PageRequest['encodeValue'],
 ): FormattedVersion | undefined {
   if (version === undefined) return undefined
   const { revision, size, contentType, leased, value, purged } = version
   const expires = version.expires === undefined ? undefined : new Date(version.expires).toISOString()
-  return { revision, size, contentType, expires, leased, value: value && encode(value), purged }
+  return { revision, size, contentType, expires, leased, value: value && encodeValue(value), purged }
 }
 
 const checksumBytes = 12
 
 type CursorCodec = {
   /** The decoded content of the request's cursor; undefined if the request has no cursor. */
-  readonly givenContent: Buffer | undefined
+  readonly requestCursorContent: Buffer | undefined
   /** Encodes the cursor of the next page, with its checksum. */
   readonly encode: (content: Uint8Array) => string
 }
@@ -172,10 +172,10 @@ function cursorCodecOf(kind: string, { permit, parameters, owner }: PurgeRequest
     const checksum = hash('sha256', Buffer.concat([queryBytes, content]), 'buffer').subarray(0, checksumBytes)
     return Buffer.concat([checksum, content]).toString('base64url')
   }
-  const givenContent =
+  const requestCursorContent =
     cursor === undefined ? undefined : Buffer.from(cursor, 'base64url').subarray(checksumBytes)
-  if (givenContent !== undefined && encode(givenContent) !== cursor) throw invalidCursor()
-  return { givenContent, encode }
+  if (requestCursorContent !== undefined && encode(requestCursorContent) !== cursor) throw invalidCursor()
+  return { requestCursorContent, encode }
 }
 
 const positionBytes = 6 + 4

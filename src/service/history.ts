@@ -109,13 +109,13 @@ export class History extends ServicePart {
     if (keysAndPrefixes.length > 1) throw invalid('key', 'key and prefix must not be given together')
     if (key !== undefined) checkKey(key, this.limits)
     checkBounds({ prefix }, this.limits)
-    const maxItemBytes = this.limits.keyBytes + (values ? 2 * permit.valueBytes : 0)
+    const maxItemBytes = this.limits.keyBytes + (values ? 2 * permit.maxValueBytes : 0)
     const reservedBytes = costOf(
       Math.min(limit * maxItemBytes, historyPageBytes + maxItemBytes) + limit * itemOverheadBytes,
     )
     if (reservation?.tryResize(reservedBytes) === false) {
       await reservation.resize(reservedBytes, permit)
-      requireReadAccessToRanges(await this.auth.refresh(permit), keysAndPrefixes)
+      requireReadAccessToRanges(await this.auth.reauthorize(permit), keysAndPrefixes)
     }
     const page = readHistory(this.node.state, query, { clock: this.clock, signal: permit.signal })
     return reservation?.keepReservedDuring(page) ?? page

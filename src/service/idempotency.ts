@@ -38,13 +38,13 @@ type DataCommand = Extract<Command, KeyCommand | { type: 'deleteRange' | 'transa
  */
 export function idempotencyInBatch(
   batch: BatchIdempotency | undefined,
-  { at, seq }: { readonly at: number; readonly seq: number | undefined },
+  { position, seq }: { readonly position: number; readonly seq: number | undefined },
 ): Idempotency | undefined {
   if (batch?.type !== 'session') {
     if (seq !== undefined) throw invalid('seq', 'seq requires the header Trivet-Session')
     // Each write gets its own idempotency key, made from the batch's key and the write's position. Hashing
     // keeps the new key within the length limit, and makes a collision with a client's own key unlikely.
-    return batch && { type: 'key', key: `batch/${hash('sha256', `${at} ${batch.key}`, 'base64url')}` }
+    return batch && { type: 'key', key: `batch/${hash('sha256', `${position} ${batch.key}`, 'base64url')}` }
   }
   const { session, acked } = batch
   if (seq === undefined || seq <= acked)
@@ -120,7 +120,7 @@ function hashOperation(digest: Hash, operation: Operation, conditions: readonly 
     condition.type === 'revision' ? condition.revisions.join() : condition.type,
   )
   const keyFields = 'key' in operation ? [toBase64(operation.key), conditionTexts] : []
-  const fields = definitionOf(type).digest(operation)
+  const fields = definitionOf(type).hashedFields(operation)
   hashFields(
     digest,
     [type, store, ...keyFields, ...fields],

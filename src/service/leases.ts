@@ -76,15 +76,15 @@ export class Leases extends ServicePart {
   async #execute<Type extends LeaseOutcome['type']>(
     caller: ChangeCaller,
     command: LeaseAction,
-    success: Type,
+    successType: Type,
   ): Promise<Reply<Type>> {
     requireRole(caller.permit.token, 'data')
     const request = 'ttl' in command ? command.ttl : command.lease
-    return executeChange(this.node, caller, { command, request, success })
+    return executeChange(this.node, caller, { command, request, successType })
   }
 }
 
-export function grantedId({ lease }: Extract<LeaseOutcome, { type: 'leaseGranted' }>): string {
+export function grantedLeaseId({ lease }: Extract<LeaseOutcome, { type: 'leaseGranted' }>): string {
   return Buffer.from(lease).toString('hex')
 }
 

@@ -77,8 +77,9 @@ export function delimitersOf(texts: string | readonly string[] | undefined): Key
 
 /** Throws `invalid-request` if there are too many delimiters, or if one is empty or too long. */
 export function checkDelimiters(delimiters: KeyRange['delimiters'] = []): void {
-  const { count, bytes } = delimiterLimits
-  if (delimiters.length > count) throw invalid('delimiter', `delimiter must be given at most ${count} times`)
+  const { count: maxDelimiters, bytes } = delimiterLimits
+  if (delimiters.length > maxDelimiters)
+    throw invalid('delimiter', `delimiter must be given at most ${maxDelimiters} times`)
   if (delimiters.some(({ length }) => length === 0 || length > bytes))
     throw invalid('delimiter', `delimiter must have 1 to ${bytes} bytes`)
 }

@@ -6,7 +6,7 @@ import type { KeyCommand, Operation } from '../store/model/commands.ts'
 import type { LimitedItem } from '../store/model/items.ts'
 import type { OperationResult } from '../store/model/outcomes.ts'
 import { parseExpiry, parseExpiryOrKeep } from './input/expiry.ts'
-import type { Input } from './input/input.ts'
+import type { InputReader } from './input/input.ts'
 import { invalid } from './refusals.ts'
 
 type OperationOf<Type extends Operation['type']> = Operation & { readonly type: Type }
@@ -26,14 +26,14 @@ type OperationDefinition<Type extends Operation['type']> = {
    * Parses the operation's fields. Each parser builds its result as one object literal, because merging
    * objects would cost more than the parsing. The parser of `deletePrefix` ignores `key`.
    */
-  readonly parse: (input: Input, store: string, key: Uint8Array) => OperationOf<Type>
+  readonly parse: (input: InputReader, store: string, key: Uint8Array) => OperationOf<Type>
   /**
    * Returns the fields that go into the request's hash, besides key and value. The hash detects an
    * idempotency key that is reused for another request, so these fields must never change.
    */
-  readonly digest: (operation: OperationOf<Type>) => readonly unknown[]
+  readonly hashedFields: (operation: OperationOf<Type>) => readonly unknown[]
   /** The type of the operation's result. */
-  readonly result: OperationResult['type']
+  readonly resultType: OperationResult['type']
 }
 
 type OperationDefinitions = { readonly [Type in Operation['type']]: OperationDefinition<Type> }
@@ -41,28 +41,28 @@ type OperationDefinitions = { readonly [Type in Operation['type']]: OperationDef
 function definitionWithoutFields<Type extends Operation['type']>(type: Type) {
   return {
     fields: [],
-    parse: (_: Input, store: string, key: Uint8Array) => ({ type, store, key }),
-    digest: () => [],
+    parse: (_: InputReader, store: string, key: Uint8Array) => ({ type, store, key }),
+    hashedFields: () => [],
   }
 }
 
 export const operations = {
-  get: { ...definitionWithoutFields('get'), result: 'get' },
-  head: { ...definitionWithoutFields('head'), result: 'head' },
-  exists: { ...definitionWithoutFields('exists'), result: 'exists' },
+  get: { ...definitionWithoutFields('get'), resultType: 'get' },
+  head: { ...definitionWithoutFields('head'), resultType: 'head' },
+  exists: { ...definitionWithoutFields('exists'), resultType: 'exists' },
   set: {
     fields: ['value', 'text', 'json', 'contentType', 'ttl', 'expires', 'lease'],
     parse: (input, store, key) => {
-      const { value, contentType } = input.content()
+      const { value, contentType } = input.valueAndContentType()
       const { ttl } = parseExpiryOrKeep(input.expiry())
       return ttl === undefined
         ? { type: 'set', store, key, value, contentType }
         : { type: 'set', store, key, value, contentType, ttl }
     },
-    digest: ({ contentType, ttl, value }) => [contentType, ttl ?? null, value.length],
-    result: 'set',
+    hashedFields: ({ contentType, ttl, value }) => [contentType, ttl ?? null, value.length],
+    resultType: 'set',
   },
-  delete: { ...definitionWithoutFields('delete'), result: 'deleted' },
+  delete: { ...definitionWithoutFields('delete'), resultType: 'deleted' },
   increment: {
     fields: ['delta', 'ttl', 'expires', 'lease'],
     parse: (input, store, key) => {
@@ -74,8 +74,8 @@ export const operations = {
         ? { type: 'increment', store, key, delta }
         : { type: 'increment', store, key, delta, ttl }
     },
-    digest: ({ delta, ttl }) => [String(delta), ttl ?? null],
-    result: 'incremented',
+    hashedFields: ({ delta, ttl }) => [String(delta), ttl ?? null],
+    resultType: 'incremented',
   },
   touch: {
     fields: ['ttl', 'expires', 'lease'],
@@ -84,8 +84,8 @@ export const operations = {
       if (ttl === undefined) throw invalid('ttl', 'A touch must have a ttl or expires, or a lease')
       return { type: 'touch', store, key, ttl }
     },
-    digest: ({ ttl }) => [ttl],
-    result: 'touched',
+    hashedFields: ({ ttl }) => [ttl],
+    resultType: 'touched',
   },
   deletePrefix: {
     fields: ['prefix'],
@@ -95,8 +95,8 @@ export const operations = {
       if (prefix.length === 0) throw invalid('prefix', 'prefix must not be empty')
       return { type: 'deletePrefix', store, prefix }
     },
-    digest: ({ prefix }) => [Buffer.from(prefix).toString('base64')],
-    result: 'rangeDeleted',
+    hashedFields: ({ prefix }) => [Buffer.from(prefix).toString('base64')],
+    resultType: 'rangeDeleted',
   },
 } as const satisfies OperationDefinitions
 

@@ -5,7 +5,7 @@ import { operationLimits } from '../protocol/rest.ts'
 import type { Condition, Operation, TransactionCondition } from '../store/model/commands.ts'
 import type { AccessTarget } from '../store/model/grants.ts'
 import { accessOf } from '../store/model/operations.ts'
-import { type Dialect, Input, isObject } from './input/input.ts'
+import { type InputDialect, InputReader, isObject } from './input/input.ts'
 import { definitionOf, type KeyOperation, type KeyWrite, operations } from './operations.ts'
 import { invalid } from './refusals.ts'
 
@@ -55,13 +55,13 @@ export function parseList(list: unknown, field: string): readonly unknown[] {
 }
 
 /** Parses one operation of a transaction. */
-export function parseOperation(raw: unknown, dialect: Dialect): Operation {
-  const input = inputOf(raw, dialect)
+export function parseOperation(rawOperation: unknown, dialect: InputDialect): Operation {
+  const input = inputOf(rawOperation, dialect)
   return operationOf(input, operationTypeOf(input), 'inTransaction')
 }
 
-export function parseStandaloneOperation(raw: unknown, dialect: Dialect): StandaloneOperation {
-  const input = inputOf(raw, dialect)
+export function parseStandaloneOperation(rawOperation: unknown, dialect: InputDialect): StandaloneOperation {
+  const input = inputOf(rawOperation, dialect)
   const type = operationTypeOf(input)
   if (type === 'deletePrefix')
     throw invalid('op', 'deletePrefix must be part of a transaction, not of a batch')
@@ -82,33 +82,33 @@ export function parseWrite(
   target: Pick<KeyWrite, 'type' | 'store' | 'key'>,
   fields: Readonly<Record<string, unknown>>,
 ): KeyWrite {
-  return definitionOf(target.type).parse(new Input(fields, { base64: true }), target.store, target.key)
+  return definitionOf(target.type).parse(new InputReader(fields, { base64: true }), target.store, target.key)
 }
 
 /** Parses one condition of a transaction. */
-export function parseCondition(raw: unknown, dialect: Dialect): TransactionCondition {
-  if (!isObject(raw)) throw invalid(undefined, 'A condition must be an object')
-  const input = new Input(raw, dialect)
+export function parseCondition(rawOperation: unknown, dialect: InputDialect): TransactionCondition {
+  if (!isObject(rawOperation)) throw invalid(undefined, 'A condition must be an object')
+  const input = new InputReader(rawOperation, dialect)
   input.allowOnly(conditionFields)
   const target = { store: input.string('store'), key: input.utf8('key') }
-  const type = input.oneOf(['revision', 'exists', 'value'])
+  const type = input.exactlyOneOf(['revision', 'exists', 'value'])
   if (type === 'revision') return { type, ...target, revision: input.integer(type, 0) }
   if (type === 'exists') return { type, ...target, exists: input.boolean(type) }
   return { type, ...target, value: input.bytes(type) }
 }
 
-function inputOf(raw: unknown, dialect: Dialect): Input {
-  if (isObject(raw)) return new Input(raw, dialect)
+function inputOf(rawOperation: unknown, dialect: InputDialect): InputReader {
+  if (isObject(rawOperation)) return new InputReader(rawOperation, dialect)
   throw invalid(undefined, 'An operation must be an object')
 }
 
-function operationTypeOf({ op }: Input): Operation['type'] {
+function operationTypeOf({ op }: InputReader): Operation['type'] {
   if (isOperationType(op)) return op
   throw invalid('op', `op must be one of ${Object.keys(operations).join(', ')}`)
 }
 
 function operationOf<Type extends Operation['type']>(
-  input: Input,
+  input: InputReader,
   type: Type,
   context: keyof AllowedFields,
 ): Operation & { readonly type: Type } {
@@ -134,9 +134,12 @@ export function targetOf(operation: Operation): AccessTarget {
  * Returns the store and key that an unparsed, possibly malformed operation would access. Callers authorize
  * this target first, so that only an authorized client learns what is malformed.
  */
-export function rawTargetOf(raw: unknown, access?: AccessTarget['access']): AccessTarget | undefined {
-  if (!isObject(raw)) return undefined
-  const { store, key, prefix, op } = raw
+export function rawTargetOf(
+  rawOperation: unknown,
+  access?: AccessTarget['access'],
+): AccessTarget | undefined {
+  if (!isObject(rawOperation)) return undefined
+  const { store, key, prefix, op } = rawOperation
   if (typeof store !== 'string') return undefined
   const keyOrPrefix = op === 'deletePrefix' ? prefix : key
   return {

@@ -63,12 +63,12 @@ export async function readHistory<Query extends HistoryQuery>(
  */
 export class PastState implements KeyReader {
   readonly #state: StateReader
-  readonly #at: HistoryPoint
+  readonly #historyPoint: HistoryPoint
   readonly #options: ReadOptions
 
   constructor(state: StateReader, at: HistoryPoint, options: ReadOptions) {
     this.#state = state
-    this.#at = at
+    this.#historyPoint = at
     this.#options = options
   }
 
@@ -86,7 +86,14 @@ export class PastState implements KeyReader {
     while (items.length < keys.length) {
       const keysOfThisRead = keys.slice(items.length, items.length + keysPerRead)
       const valueCount = (budget.valueCount ?? keys.length) - items.length
-      const query = { type: 'get', store, at: this.#at, keys: keysOfThisRead, maxBytes, valueCount } as const
+      const query = {
+        type: 'get',
+        store,
+        at: this.#historyPoint,
+        keys: keysOfThisRead,
+        maxBytes,
+        valueCount,
+      } as const
       for (const item of (await readHistory(this.#state, query, this.#options)).items) {
         items.push(item)
         maxBytes -= item?.value?.length ?? 0
@@ -97,7 +104,11 @@ export class PastState implements KeyReader {
 
   async list<Query extends ListQuery>(query: Query): Promise<ListPage<ItemTypeForQuery<Query>>> {
     const listQuery: ListQuery = query
-    const page = await readHistory(this.#state, { ...listQuery, type: 'list', at: this.#at }, this.#options)
+    const page = await readHistory(
+      this.#state,
+      { ...listQuery, type: 'list', at: this.#historyPoint },
+      this.#options,
+    )
     return page as ListPage<ItemTypeForQuery<Query>>
   }
 

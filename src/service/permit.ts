@@ -12,7 +12,7 @@ import type { Principal, Token } from '../store/model/tokens.ts'
 import { accessDeniedError } from './refusals.ts'
 
 /** Says how recent the state that authorizes a call must be (safety rule 20). */
-export type Mode =
+export type AuthorizationMode =
   /** A linearizable read: the call is authorized against a state that includes every acknowledged write. */
   | 'read'
   /**
@@ -34,11 +34,11 @@ export type Mode =
 
 /** The parts of a request that authorization needs. */
 export type Call = WaitOptions & {
-  /** The hash of the caller's secret, from `Authorizer.hashOf`. */
+  /** The hash of the caller's secret, from `Authorizer.hashOfSecret`. */
   readonly tokenHash: string
   /** Names the token instead of `tokenHash`. Only an application that embeds the node uses this field. */
   readonly tokenName?: string | undefined
-  readonly mode: Mode
+  readonly mode: AuthorizationMode
   /**
    * For a call of mode `read`: how outdated this node's state may be. The bound applies only to the first
    * authorization. If the resulting permit is later confirmed with a read barrier, that barrier always asks
@@ -102,7 +102,7 @@ export class Permit implements Call {
   readonly trace: string | undefined
   readonly tokenHash: string
   readonly tokenName: string | undefined
-  readonly mode: Mode
+  readonly mode: AuthorizationMode
   readonly role: Role | undefined
   readonly target: AccessTarget | undefined
   readonly key: Uint8Array | undefined
@@ -111,7 +111,7 @@ export class Permit implements Call {
   /** The name of the target's store; empty if the call has no target. */
   readonly store: string
   /** The largest value that the store accepts, in bytes. */
-  readonly valueBytes: number
+  readonly maxValueBytes: number
   readonly #storeStatus: StoreStatus | undefined
 
   constructor(call: Call, token: Token, status: StoreStatus | undefined, valueBytes: number) {
@@ -127,7 +127,7 @@ export class Permit implements Call {
     this.at = call.at
     this.token = token
     this.store = call.target?.store ?? ''
-    this.valueBytes = status?.maxValueBytes ?? valueBytes
+    this.maxValueBytes = status?.maxValueBytes ?? valueBytes
     this.#storeStatus = status
   }
 
@@ -143,17 +143,17 @@ export class Permit implements Call {
 
   /** Returns a copy of this permit that reads keys as they were at a past revision or time. */
   readingAt(at: HistoryPoint): Permit {
-    return new Permit({ ...this, at }, this.token, this.#storeStatus, this.valueBytes)
+    return new Permit({ ...this, at }, this.token, this.#storeStatus, this.maxValueBytes)
   }
 
   /** Whether a grant covers this key or prefix of the permit's store. */
-  allows(access: AccessTarget['access'], within: Uint8Array | undefined): boolean {
+  hasGrant(access: AccessTarget['access'], within: Uint8Array | undefined): boolean {
     return permits(this.token.principal, { store: this.store, access, within })
   }
 
   /** Throws `access-denied` unless a grant covers this key or prefix of the permit's store. */
-  require(access: AccessTarget['access'], within: Uint8Array | undefined): void {
-    if (!this.allows(access, within))
+  requireGrant(access: AccessTarget['access'], within: Uint8Array | undefined): void {
+    if (!this.hasGrant(access, within))
       throw accessDeniedError(this.token, { store: this.store, access, within })
   }
 }

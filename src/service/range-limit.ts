@@ -17,7 +17,7 @@ import type { Bounds } from './limits.ts'
 import type { Permit } from './permit.ts'
 import { scanPageLimits } from './reads.ts'
 
-type Range = Bounds & { readonly store: string }
+type StoreRange = Bounds & { readonly store: string }
 
 /** The memory to reserve for one page of keys, in bytes. */
 const pageMemoryBytes = scanPageLimits.maxBytes + scanPageLimits.limit * itemBytes
@@ -26,7 +26,7 @@ const pageMemoryBytes = scanPageLimits.maxBytes + scanPageLimits.limit * itemByt
  * Checks range deletes against the key limit. The caller must have authorized the deletes. `checkRange` and
  * `checkBranch` reject with `range-too-large`, with `overloaded`, or with the errors of `NodeApi.barrier`.
  */
-export class RangeLimit extends ServicePart {
+export class RangeDeleteLimit extends ServicePart {
   readonly #budget: Budget
   readonly #maxKeys: number
 
@@ -40,7 +40,7 @@ export class RangeLimit extends ServicePart {
    * Whether the setting `limits.atomicKeys` is stricter than the fixed limit of the log format. Callers need
    * these checks only then, because the state machine enforces the fixed limit itself.
    */
-  get isLowered(): boolean {
+  get isBelowFormatLimit(): boolean {
     return this.#maxKeys < formatLimits.rangeKeys
   }
 
@@ -56,7 +56,7 @@ export class RangeLimit extends ServicePart {
     return this.#checkRanges(permit, deletedPrefixes(branch))
   }
 
-  async #checkRanges(permit: Permit, ranges: readonly Range[]): Promise<void> {
+  async #checkRanges(permit: Permit, ranges: readonly StoreRange[]): Promise<void> {
     if (ranges.length === 0 || !(await this.#exceedsKeyLimit(permit, ranges))) return
     // The count may be too high, because this node may not have applied an earlier delete yet. So catch up
     // with the leader and count again before refusing. Only a delete that seems too large pays for this round
@@ -74,14 +74,14 @@ export class RangeLimit extends ServicePart {
   /**
    * Whether the ranges have more keys together than the limit. It reads at most one key more than the limit.
    */
-  async #exceedsKeyLimit(permit: Permit, ranges: readonly Range[]): Promise<boolean> {
+  async #exceedsKeyLimit(permit: Permit, ranges: readonly StoreRange[]): Promise<boolean> {
     const reservation = this.#budget.answers.reservation(permit.tokenHash)
     try {
       await reservation.resize(pageMemoryBytes, memoryWaitOptionsForWrite(permit))
-      let count = 0
+      let keyCount = 0
       for (const range of ranges) {
-        count += await this.#countKeys(permit, range, this.#maxKeys + 1 - count)
-        if (count > this.#maxKeys) return true
+        keyCount += await this.#countKeys(permit, range, this.#maxKeys + 1 - keyCount)
+        if (keyCount > this.#maxKeys) return true
       }
       return false
     } finally {
@@ -90,7 +90,7 @@ export class RangeLimit extends ServicePart {
   }
 
   /** Counts the keys of a range, and stops at `stopAtCount`. */
-  async #countKeys({ token, signal }: Permit, range: Range, stopAtCount: number): Promise<number> {
+  async #countKeys({ token, signal }: Permit, range: StoreRange, stopAtCount: number): Promise<number> {
     const { state } = this.node
     const { prefix, start, end } = range
     const store = namespaceOf(token.principal, range.store)
@@ -98,15 +98,15 @@ export class RangeLimit extends ServicePart {
     // state machine refuses the delete.
     if (state.store(store) === undefined) return 0
     const query = { store, prefix, start, end, maxBytes: scanPageLimits.maxBytes, valueBytes: 0 }
-    let count = 0
+    let keyCount = 0
     let lastKey: Uint8Array | undefined
     do {
-      const limit = Math.min(scanPageLimits.limit, stopAtCount - count)
+      const limit = Math.min(scanPageLimits.limit, stopAtCount - keyCount)
       const { items, more } = await state.list({ ...query, after: lastKey, limit }, { signal })
-      count += items.length
+      keyCount += items.length
       lastKey = more ? items.at(-1)?.key : undefined
-    } while (lastKey !== undefined && count < stopAtCount)
-    return count
+    } while (lastKey !== undefined && keyCount < stopAtCount)
+    return keyCount
   }
 }
 
@@ -114,10 +114,10 @@ export class RangeLimit extends ServicePart {
  * Returns the prefixes that a branch deletes. A prefix within another prefix is left out, so that no key
  * counts twice.
  */
-function deletedPrefixes(branch: readonly Operation[]): readonly Range[] {
-  const deletes = branch.filter((operation) => operation.type === 'deletePrefix')
-  const ranges: Range[] = []
-  for (const [store, storeDeletes] of Map.groupBy(deletes, (operation) => operation.store)) {
+function deletedPrefixes(branch: readonly Operation[]): readonly StoreRange[] {
+  const prefixDeletes = branch.filter((operation) => operation.type === 'deletePrefix')
+  const ranges: StoreRange[] = []
+  for (const [store, storeDeletes] of Map.groupBy(prefixDeletes, (operation) => operation.store)) {
     let enclosingPrefix: Uint8Array | undefined
     for (const prefix of storeDeletes.map((operation) => operation.prefix).sort(Buffer.compare)) {
       if (

@@ -55,12 +55,12 @@ export async function tryReadTransaction(
       staleness,
       target: { store, access: 'read' },
     })
-    const authorize = auth.forTargets(permit)
+    const authorize = auth.authorizerForTargets(permit)
     for (const within of keys) authorize({ store, access: 'read', within })
     const maxBytes = type === 'get' ? maxReadBytes : 0
     const reservation = type === 'get' ? openReservation?.() : undefined
     const items = await (reservation === undefined
-      ? reads.getUnreserved(permit, keys, maxBytes)
+      ? reads.getManyWithoutReserving(permit, keys, maxBytes)
       : reads.getMany(permit, keys, {
           reservation,
           maxBytes,

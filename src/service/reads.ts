@@ -37,7 +37,7 @@ type GetManyOptions = Pick<
 type ScanOptions = {
   readonly values: boolean
   /** How often a long scan checks with the leader that the token still has its grants, in milliseconds. */
-  readonly confirmMs?: number | undefined
+  readonly reauthorizeIntervalMs?: number | undefined
 }
 
 /**
@@ -72,10 +72,10 @@ export class Reads extends ServicePart {
   ): Promise<LimitedItem | undefined> {
     const keys = [key]
     this.#checkKeys(permit, keys)
-    const state = this.#stateOf(permit)
+    const state = this.#keyReaderOf(permit)
     let item = (await readWithoutReserving(state, permit.namespace, keys, maxUnreservedBytes)).pop()
     const expectedBytes = item === undefined || needsValue?.(item) === false ? 0 : valueSize(item)
-    this.auth.load.countReads(permit, 1, expectedBytes)
+    this.auth.tokenLoad.countReads(permit, 1, expectedBytes)
     if (item === undefined || expectedBytes <= maxUnreservedBytes) return item
     if (openReservation === undefined) return state.get(permit.namespace, key)
     const reservation = openReservation()
@@ -97,7 +97,7 @@ export class Reads extends ServicePart {
   ): Promise<(LimitedItem | undefined)[]> {
     this.#checkKeys(permit, keys)
     const items = await this.#getWithReservation(permit, keys, options)
-    this.auth.load.countReadItems(permit, items)
+    this.auth.tokenLoad.countReadItems(permit, items)
     return items
   }
 
@@ -106,10 +106,10 @@ export class Reads extends ServicePart {
     keys: readonly Uint8Array[],
     options: GetManyOptions,
   ): Promise<(LimitedItem | undefined)[]> {
-    const authorize = async () => this.#checkKeys(await this.auth.refresh(permit), keys)
+    const authorize = async () => this.#checkKeys(await this.auth.reauthorize(permit), keys)
     return readWithReservedMemory({
       ...options,
-      state: this.#stateOf(permit),
+      state: this.#keyReaderOf(permit),
       namespace: permit.namespace,
       keys,
       wait: permit,
@@ -119,28 +119,28 @@ export class Reads extends ServicePart {
 
   /** Like `getMany`, but reads only the metadata of the keys. */
   async getMetadata(permit: Permit, keys: readonly Uint8Array[]): Promise<(LimitedItem | undefined)[]> {
-    return this.getUnreserved(permit, keys, 0)
+    return this.getManyWithoutReserving(permit, keys, 0)
   }
 
   /**
    * Like `getMany`, for a caller that reserves the memory itself. Once the values exceed `maxBytes`, items
    * have only their metadata.
    */
-  async getUnreserved(
+  async getManyWithoutReserving(
     permit: Permit,
     keys: readonly Uint8Array[],
     maxBytes: number,
   ): Promise<(LimitedItem | undefined)[]> {
     if (keys.length > itemsPerStep) await this.#checkManyKeys(permit, keys)
     else this.#checkKeys(permit, keys)
-    const items = await readWithoutReserving(this.#stateOf(permit), permit.namespace, keys, maxBytes)
-    this.auth.load.countReadItems(permit, items)
+    const items = await readWithoutReserving(this.#keyReaderOf(permit), permit.namespace, keys, maxBytes)
+    this.auth.tokenLoad.countReadItems(permit, items)
     return items
   }
 
   /** Returns the prefixes inside `within` that the permit may list or watch, sorted and without overlap. */
-  prefixes(permit: Permit, within: Buffer = Buffer.alloc(0)): Buffer[] {
-    if (permit.allows('read', within)) return [within]
+  readablePrefixes(permit: Permit, within: Buffer = Buffer.alloc(0)): Buffer[] {
+    if (permit.hasGrant('read', within)) return [within]
     const { principal } = permit.token
     const startsWith = (bytes: Buffer, prefix: Buffer) => prefix.equals(bytes.subarray(0, prefix.length))
     const grantedPrefixes = (principal.type === 'component' ? principal.grants : [])
@@ -164,12 +164,12 @@ export class Reads extends ServicePart {
     this.#checkRange(permit, query)
     const page = await listWithReservedMemory({
       ...options,
-      state: this.#stateOf(permit),
+      state: this.#keyReaderOf(permit),
       query: { ...query, store: permit.namespace },
       wait: permit,
-      authorize: async () => this.#checkRange(await this.auth.refresh(permit), query),
+      authorize: async () => this.#checkRange(await this.auth.reauthorize(permit), query),
     })
-    this.auth.load.countReadItems(permit, page.items)
+    this.auth.tokenLoad.countReadItems(permit, page.items)
     return page
   }
 
@@ -180,11 +180,11 @@ export class Reads extends ServicePart {
   async scan(
     permit: Permit,
     range: Omit<KeyRange, 'store'>,
-    { values, confirmMs = 5000 }: ScanOptions,
+    { values, reauthorizeIntervalMs = 5000 }: ScanOptions,
   ): Promise<Scan> {
     this.#checkRange(permit, range)
     const pageSize = { ...scanPageLimits, valueBytes: values ? Number.POSITIVE_INFINITY : 0 }
-    const consistentRead = await this.#stateOf(permit).openRead(
+    const consistentRead = await this.#keyReaderOf(permit).openRead(
       [{ ...range, store: permit.namespace }],
       pageSize,
     )
@@ -195,15 +195,15 @@ export class Reads extends ServicePart {
       revision: consistentRead.revision,
       next: async () => {
         const now = this.clock.monotonic()
-        if (permit.mode === 'read' && now - confirmedAt >= confirmMs) {
-          await this.auth.confirm(permit, now + confirmMs)
+        if (permit.mode === 'read' && now - confirmedAt >= reauthorizeIntervalMs) {
+          await this.auth.reauthorizeAfterBarrier(permit, now + reauthorizeIntervalMs)
           confirmedAt = now
         }
-        this.#checkRange(this.auth.recheck(permit), range)
+        this.#checkRange(this.auth.reauthorizeNow(permit), range)
         // Move the items out of the page's array. The paused generator still refers to that array, and would
         // keep the items in memory until the next page.
         const items = (await pages.next()).value?.splice(0)
-        if (items !== undefined || isFirstPage) this.auth.load.countReadItems(permit, items ?? [])
+        if (items !== undefined || isFirstPage) this.auth.tokenLoad.countReadItems(permit, items ?? [])
         isFirstPage = false
         return items
       },
@@ -245,7 +245,7 @@ export class Reads extends ServicePart {
     )
   }
 
-  #stateOf({ at, signal }: Permit): KeyReader {
+  #keyReaderOf({ at, signal }: Permit): KeyReader {
     const { state } = this.node
     return at === undefined ? state : new PastState(state, at, { clock: this.clock, signal })
   }
@@ -260,7 +260,7 @@ export class Reads extends ServicePart {
     await forEachYielding(keys, (key) => checkKey(key, this.limits), permit)
     // The token is authorized again, because the checks have yielded to the event loop, and the token may
     // have lost a grant meanwhile (`safety.md`, rule 20).
-    await this.auth.refreshKeys(permit, keys)
+    await this.auth.reauthorizeKeys(permit, keys)
   }
 
   #checkRange(permit: Permit, bounds: Bounds & Pick<KeyRange, 'delimiters'>): void {
@@ -280,5 +280,5 @@ export function requireReadAccessToRanges(permit: Permit, ranges: readonly Uint8
 
 function requireReadAccess(permit: Permit, keys: readonly Uint8Array[]): void {
   assert(permit.mode === 'read' || permit.mode === 'stale', 'only a permit for reading can read')
-  for (const key of keys) permit.require('read', key)
+  for (const key of keys) permit.requireGrant('read', key)
 }

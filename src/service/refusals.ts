@@ -152,7 +152,7 @@ export function resultTooLarge(index?: number): TrivetError {
 }
 
 /** Returns the error for a command that the state machine has refused. */
-export function refusalOf(
+export function errorForRefusal(
   { code, revision, limit, field, index }: Extract<Outcome, { type: 'refused' }>,
   { token, store, key }: CommandSender,
   messages: MessageOverrides = {},

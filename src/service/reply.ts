@@ -4,7 +4,7 @@
 import type { CommandResult, WriteTiming } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { isOutcome, type Outcome } from '../store/model/outcomes.ts'
-import { type CommandSender, type MessageOverrides, refusalOf } from './refusals.ts'
+import { type CommandSender, errorForRefusal, type MessageOverrides } from './refusals.ts'
 
 export class Reply<Type extends Outcome['type']> {
   /**
@@ -20,11 +20,11 @@ export class Reply<Type extends Outcome['type']> {
   readonly #sender: CommandSender
   readonly #messages: MessageOverrides | undefined
 
-  constructor(result: CommandResult, success: Type, sender: CommandSender, messages?: MessageOverrides) {
+  constructor(result: CommandResult, successType: Type, sender: CommandSender, messages?: MessageOverrides) {
     this.outcome = result.outcome
     this.revision = result.revision
     this.timing = result.timing
-    this.#successType = success
+    this.#successType = successType
     this.#sender = sender
     this.#messages = messages
   }
@@ -38,7 +38,7 @@ export class Reply<Type extends Outcome['type']> {
   unwrap(): Extract<Outcome, { type: Type }> {
     const { outcome } = this
     if (isOutcome(outcome, this.#successType)) return outcome
-    if (outcome.type === 'refused') throw refusalOf(outcome, this.#sender, this.#messages)
+    if (outcome.type === 'refused') throw errorForRefusal(outcome, this.#sender, this.#messages)
     // The outcome has the wrong type if the client has used one sequence number of its session for two kinds
     // of writes. The cluster takes the second write for a retry, and returns the outcome of the first.
     if (this.replayed) {

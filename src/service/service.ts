@@ -15,12 +15,12 @@ import { Admin } from './admin.ts'
 import { Audit } from './audit.ts'
 import { Authorizer } from './authorizer.ts'
 import { History } from './history.ts'
-import type { Dialect } from './input/input.ts'
+import type { InputDialect } from './input/input.ts'
 import { Leases } from './leases.ts'
 import type { Limits } from './limits.ts'
 import { JwtLogins } from './login/logins.ts'
 import type { Permit } from './permit.ts'
-import { RangeLimit } from './range-limit.ts'
+import { RangeDeleteLimit } from './range-limit.ts'
 import { Reads } from './reads.ts'
 import { Scripts } from './scripts/scripts.ts'
 import type { Interpreter } from './scripts/types.ts'
@@ -70,7 +70,7 @@ export type Service = {
    * Creates the object that runs scripts. It also registers this thread as an evaluator: while this node is
    * the leader, the thread evaluates the scripts that other nodes send. Closing the object ends that.
    */
-  readonly scripts: (interpreter: Interpreter) => Scripts
+  readonly createScripts: (interpreter: Interpreter) => Scripts
 }
 
 type Undo = {
@@ -78,7 +78,7 @@ type Undo = {
   readonly restore: (
     permit: Permit,
     request: RestoreRequest,
-    options: { readonly dialect: Dialect; readonly reservation: Reservation },
+    options: { readonly dialect: InputDialect; readonly reservation: Reservation },
   ) => Promise<UndoPage>
 }
 
@@ -89,7 +89,7 @@ export function createService(options: ServiceOptions): Service {
   const context = { node, auth, limits, clock }
   const audit = new Audit(context)
   const admin = new Admin(context, audit)
-  const rangeLimit = new RangeLimit(context, budget)
+  const rangeLimit = new RangeDeleteLimit(context, budget)
   const keyServices = {
     reads: new Reads(context),
     writes: new Writes(context, rangeLimit),
@@ -111,6 +111,6 @@ export function createService(options: ServiceOptions): Service {
       revert: revertPage.bind(undefined, undoContext),
       restore: restoreKeys.bind(undefined, undoContext),
     },
-    scripts: (interpreter) => new Scripts({ ...context, budget, interpreter, random: Math.random }),
+    createScripts: (interpreter) => new Scripts({ ...context, budget, interpreter, random: Math.random }),
   }
 }

@@ -1,7 +1,7 @@
 // Executes one operation in the shape that REST and the SDK share, from authorization to response.
 
 import type { Idempotency } from './idempotency.ts'
-import type { Dialect } from './input/input.ts'
+import type { InputDialect } from './input/input.ts'
 import { type Response, responseOfRead, responseOfResult } from './operations.ts'
 import { isWrite, parseStandaloneOperation, rawTargetOf } from './parse.ts'
 import type { Call } from './permit.ts'
@@ -15,7 +15,7 @@ export async function executeSingle(
   { auth, reads, writes }: Service,
   call: Call & { readonly minRevision?: number | undefined; readonly idempotency?: Idempotency | undefined },
   rawOperation: unknown,
-  dialect: Dialect,
+  dialect: InputDialect,
 ): Promise<Response> {
   const target = rawTargetOf(rawOperation)
   let permit = await auth.authorize({
@@ -28,7 +28,7 @@ export async function executeSingle(
     return responseOfResult(
       (await writes.write(permit, { operation, conditions, idempotency: call.idempotency })).unwrap(),
     )
-  if (call.minRevision !== undefined) permit = await auth.refresh(permit, call.minRevision)
+  if (call.minRevision !== undefined) permit = await auth.reauthorize(permit, call.minRevision)
   const { type, key } = operation
   return responseOfRead(type, await reads.get(permit, key, { needsValue: () => type === 'get' }))
 }

@@ -50,7 +50,7 @@ export class Status {
   }
 
   /** The index of the last log entry that this node has applied. */
-  get index(): number {
+  get lastAppliedIndex(): number {
     return this.#node.state.lastApplied
   }
 
@@ -78,14 +78,14 @@ export class Status {
   async stats(): Promise<NodeStats> {
     const [{ notReadyReasons }, stores, metrics] = await Promise.all([
       this.health(),
-      this.#stores(),
+      this.#storesAndApps(),
       this.#node.report('metrics'),
     ])
     const { id, version, revision } = this
     return { id, version, revision, isReady: notReadyReasons.length === 0, metrics, ...stores }
   }
 
-  async #stores(): Promise<Pick<NodeStats, 'stores' | 'apps'>> {
+  async #storesAndApps(): Promise<Pick<NodeStats, 'stores' | 'apps'>> {
     try {
       const [stores, apps] = await Promise.all([this.#node.report('stores'), this.#node.report('apps')])
       return { stores, apps }

@@ -19,36 +19,39 @@ const reportDelayMs = 100
  * A function that starts a timer. It replaces the service's `Clock` here, because a pending timer of that
  * clock would keep an application with an embedded node from exiting.
  */
-type Schedule = (ms: number, run: () => void) => void
+type StartTimer = (ms: number, run: () => void) => void
 
 export class TokenLoad {
   readonly #node: Pick<NodeApi, 'usage'>
   readonly #countsByToken = new Map<string, UsageCounts>()
-  readonly #schedule: Schedule
+  readonly #startTimer: StartTimer
   #isReportScheduled = false
 
-  constructor(node: Pick<NodeApi, 'usage'>, schedule: Schedule = (ms, run) => setTimeout(run, ms).unref()) {
-    this.#schedule = schedule
+  constructor(
+    node: Pick<NodeApi, 'usage'>,
+    startTimer: StartTimer = (ms, run) => setTimeout(run, ms).unref(),
+  ) {
+    this.#startTimer = startTimer
     this.#node = node
   }
 
-  countReads(permit: Permit, keys: number, bytes: number): void {
+  countReads(permit: Permit, keyCount: number, valueBytes: number): void {
     const counts = this.#countsOf(permit)
-    counts.reads += keys
-    counts.readBytes += bytes
+    counts.reads += keyCount
+    counts.readBytes += valueBytes
   }
 
   /** Counts a read of these items. A listing without results counts as a read of one key. */
   countReadItems(permit: Permit, items: readonly (LimitedItem | undefined)[]): void {
-    let bytes = 0
-    for (const item of items) bytes += item?.value?.length ?? 0
-    this.countReads(permit, Math.max(1, items.length), bytes)
+    let valueBytes = 0
+    for (const item of items) valueBytes += item?.value?.length ?? 0
+    this.countReads(permit, Math.max(1, items.length), valueBytes)
   }
 
-  countWrites(permit: Permit, keys: number, bytes: number): void {
+  countWrites(permit: Permit, keyCount: number, valueBytes: number): void {
     const counts = this.#countsOf(permit)
-    counts.writes += keys
-    counts.writtenBytes += bytes
+    counts.writes += keyCount
+    counts.writtenBytes += valueBytes
   }
 
   /**
@@ -78,7 +81,7 @@ export class TokenLoad {
    * Returns the load by token, summed over all members. Rejects with `access-denied` unless the token is an
    * admin or monitor token.
    */
-  async gather(permit: Permit, limit: number = usageLimits.defaultTokens): Promise<ClusterUsage> {
+  async gatherFromCluster(permit: Permit, limit: number = usageLimits.defaultTokens): Promise<ClusterUsage> {
     requireRole(permit.token, 'monitor')
     checkLimit(limit, usageLimits.tokens)
     this.#reportCounts()
@@ -91,7 +94,7 @@ export class TokenLoad {
     if (this.#countsByToken.size >= usageLimits.tokens) this.#reportCounts()
     if (!this.#isReportScheduled) {
       this.#isReportScheduled = true
-      this.#schedule(reportDelayMs, () => {
+      this.#startTimer(reportDelayMs, () => {
         this.#isReportScheduled = false
         this.#reportCounts()
       })

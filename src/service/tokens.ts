@@ -10,7 +10,7 @@ type TokenSource = Pick<LocalState, 'token'> & Partial<Pick<LocalState, 'hashOfT
 
 const maxCacheEntries = 1024
 
-export class Tokens {
+export class TokenLookup {
   readonly #state: TokenSource
   readonly #clock: Clock
   /**
@@ -32,7 +32,7 @@ export class Tokens {
     this.#clock = clock
   }
 
-  hashOf(secret: string): string {
+  hashOfSecret(secret: string): string {
     const cachedHash = this.#hashesBySecret.get(secret)
     if (cachedHash !== undefined) return cachedHash
     const secretHash = hashSecret(secret)
@@ -73,7 +73,7 @@ export class Tokens {
   }
 
   /** Returns the token from the cache or from the initial tokens, for a node that has no state. */
-  lastFound(secretHash: string): Token | undefined {
+  findCached(secretHash: string): Token | undefined {
     const token =
       this.#recentTokens.get(secretHash) ?? this.#initialTokens.find((initial) => initial.hash === secretHash)
     // Check the expiry here. Normally a log entry deletes an expired token, but a node without a state

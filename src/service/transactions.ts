@@ -11,11 +11,11 @@ import { valueSize } from '../store/model/items.ts'
 import { namespaceOf } from '../store/model/namespaces.ts'
 import { type ServiceContext, ServicePart } from './context.ts'
 import { type Idempotency, withRequestId } from './idempotency.ts'
-import type { Dialect } from './input/input.ts'
+import type { InputDialect } from './input/input.ts'
 import { checkBounds, checkKey, checkValueSize } from './limits.ts'
 import { parseCondition, parseList, parseOperation, rawTargetOf, targetOf } from './parse.ts'
 import type { Permit } from './permit.ts'
-import type { RangeLimit } from './range-limit.ts'
+import type { RangeDeleteLimit } from './range-limit.ts'
 import { requireTrivetError, withOperationPosition } from './refusals.ts'
 import { Reply } from './reply.ts'
 
@@ -42,7 +42,7 @@ type TransactionOptions = {
    * If true, the call waits for the outcome even if the client has disconnected. A caller sets this if it has
    * reserved memory for the command, because that memory stays in use until the outcome arrives.
    */
-  readonly isDetached?: true
+  readonly waitsAfterDisconnect?: true
 }
 
 type TransactionCommand = Extract<Command, { type: 'transaction' }>
@@ -59,9 +59,9 @@ const minReservedBytesPerGet = 64 * 1024
  * `index`.
  */
 export class Transactions extends ServicePart {
-  readonly #rangeLimit: RangeLimit
+  readonly #rangeLimit: RangeDeleteLimit
 
-  constructor(context: ServiceContext, rangeLimit: RangeLimit) {
+  constructor(context: ServiceContext, rangeLimit: RangeDeleteLimit) {
     super(context)
     this.#rangeLimit = rangeLimit
   }
@@ -73,7 +73,7 @@ export class Transactions extends ServicePart {
   async parse(
     permit: Permit,
     input: Record<keyof Transaction, unknown>,
-    dialect: Dialect,
+    dialect: InputDialect,
   ): Promise<Transaction> {
     const rawTransaction = {
       conditions: parseList(input.conditions, 'if'),
@@ -121,7 +121,7 @@ export class Transactions extends ServicePart {
         valueLimitsByStore.get(part.store) ?? limits.valueBytes,
       )
     mapConditionsAndOperations(transaction, () => undefined, checkValue)
-    if (this.#rangeLimit.isLowered) {
+    if (this.#rangeLimit.isBelowFormatLimit) {
       // Both branches are checked, because only the state machine knows which branch is taken.
       await this.#rangeLimit.checkBranch(permit, transaction.onSuccess)
       await this.#rangeLimit.checkBranch(permit, transaction.onFailure)
@@ -135,7 +135,7 @@ export class Transactions extends ServicePart {
       else: transaction.onFailure,
     }
     const result = await this.#propose(permit, withRequestId(command, options.idempotency), options)
-    this.auth.load.countTransaction(permit, command, result.outcome)
+    this.auth.tokenLoad.countTransaction(permit, command, result.outcome)
     return new Reply(result, 'transaction', permit)
   }
 
@@ -145,12 +145,12 @@ export class Transactions extends ServicePart {
     targets: Transaction<AccessTarget | undefined, AccessTarget | undefined>,
     { allowUnknownStores }: TransactionOptions,
   ): Promise<ReadonlyMap<string, number>> {
-    return this.auth.withRetry(permit, () => {
-      const authorize = this.auth.forTargets(permit)
+    return this.auth.retryAfterBarrier(permit, () => {
+      const authorize = this.auth.authorizerForTargets(permit)
       const valueLimitsByStore = new Map<string, number>()
       const authorizeTarget = (target: AccessTarget | undefined): void => {
         try {
-          if (target !== undefined) valueLimitsByStore.set(target.store, authorize(target).valueBytes)
+          if (target !== undefined) valueLimitsByStore.set(target.store, authorize(target).maxValueBytes)
         } catch (error) {
           if (!allowUnknownStores || requireTrivetError(error).code !== 'no-such-store') throw error
         }
@@ -176,7 +176,7 @@ export class Transactions extends ServicePart {
     )
     const reservation = branchesWithGets.length === 0 ? undefined : options.openReservation?.()
     if (reservation === undefined)
-      return this.node.execute(command, options.isDetached ? waitWithoutSignal : permit)
+      return this.node.execute(command, options.waitsAfterDisconnect ? waitWithoutSignal : permit)
     for (;;) {
       const branchBytes = await Promise.all(
         branchesWithGets.map((branch) => this.#estimateGetBytes(permit, branch)),
@@ -191,9 +191,9 @@ export class Transactions extends ServicePart {
     // values anyway, so their memory must stay reserved until then.
     const commandResult = await reservation.keepReservedDuring(this.node.execute(command, waitWithoutSignal))
     const results = commandResult.outcome.type === 'transaction' ? commandResult.outcome.results : []
-    let bytes = 0
-    for (const result of results) if (result.type === 'get') bytes += result.item?.value.length ?? 0
-    reservation.forceResize(responseCost(bytes))
+    let totalValueBytes = 0
+    for (const result of results) if (result.type === 'get') totalValueBytes += result.item?.value.length ?? 0
+    reservation.forceResize(responseCost(totalValueBytes))
     return commandResult
   }
 
@@ -206,7 +206,7 @@ export class Transactions extends ServicePart {
       ...branch.map((part) => ('value' in part ? part.value.length : 0)),
     )
     const gets = branch.flatMap((part) => (part.type === 'get' ? [part] : []))
-    let bytes = 0
+    let totalValueBytes = 0
     for (const [store, storeGets] of Map.groupBy(gets, (get) => get.store)) {
       const keys = storeGets.map(({ key }) => key)
       const allMetadata = await readWithoutReserving(
@@ -216,9 +216,9 @@ export class Transactions extends ServicePart {
         0,
       )
       for (const metadata of allMetadata)
-        bytes += Math.max(minBytesPerGet, metadata === undefined ? 0 : valueSize(metadata))
+        totalValueBytes += Math.max(minBytesPerGet, metadata === undefined ? 0 : valueSize(metadata))
     }
-    return bytes
+    return totalValueBytes
   }
 }
 

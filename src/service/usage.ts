@@ -8,7 +8,7 @@ const maxTokenStorePairs = 500
 
 type UsageCount = { readonly token: string; readonly store: string; count: number }
 
-export class Usage {
+export class AccessCounter {
   readonly #countsByTokenAndStore = new Map<string, Map<string, UsageCount>>()
   /**
    * The shared count for all pairs of token and store beyond `maxTokenStorePairs`. Its label `(other)` is not
@@ -22,20 +22,20 @@ export class Usage {
   }
 
   add(token: string, store: string): void {
-    const entry = this.#countsByTokenAndStore.get(token)?.get(store) ?? this.#createCount(token, store)
-    entry.count += 1
+    const usageCount = this.#countsByTokenAndStore.get(token)?.get(store) ?? this.#createCount(token, store)
+    usageCount.count += 1
   }
 
   #createCount(token: string, store: string): UsageCount {
     if (this.#counts.length > maxTokenStorePairs) return this.#countOfOtherPairs
     // The names are copied, because a string that was sliced from a request keeps the request's whole text in
     // memory.
-    const entry = structuredClone({ token, store, count: 0 })
+    const usageCount = structuredClone({ token, store, count: 0 })
     this.#countsByTokenAndStore.set(
-      entry.token,
-      (this.#countsByTokenAndStore.get(token) ?? new Map()).set(entry.store, entry),
+      usageCount.token,
+      (this.#countsByTokenAndStore.get(token) ?? new Map()).set(usageCount.store, usageCount),
     )
-    this.#counts.push(entry)
-    return entry
+    this.#counts.push(usageCount)
+    return usageCount
   }
 }

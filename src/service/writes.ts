@@ -10,7 +10,7 @@ import { type Idempotency, keyCommandOf, withRequestId } from './idempotency.ts'
 import { type Bounds, checkBounds, checkKey, checkValueSize } from './limits.ts'
 import { type KeyWrite, operations } from './operations.ts'
 import { type Permit, requireRole } from './permit.ts'
-import type { RangeLimit } from './range-limit.ts'
+import type { RangeDeleteLimit } from './range-limit.ts'
 import { type CommandSender, requireTrivetError } from './refusals.ts'
 import { Reply } from './reply.ts'
 
@@ -21,7 +21,7 @@ export type Write<Type extends KeyWrite['type'] = KeyWrite['type']> = {
 }
 
 export type WriteReply<Type extends KeyWrite['type'] = KeyWrite['type']> = Reply<
-  (typeof operations)[Type]['result']
+  (typeof operations)[Type]['resultType']
 >
 
 /** A write with the permit for its store. */
@@ -32,9 +32,9 @@ export type PermittedWrite = Write & { readonly permit: Permit }
  * `NodeApi.execute`. If the state machine refuses a write, the returned `Reply` has the refusal.
  */
 export class Writes extends ServicePart {
-  readonly #rangeLimit: RangeLimit
+  readonly #rangeLimit: RangeDeleteLimit
 
-  constructor(context: ServiceContext, rangeLimit: RangeLimit) {
+  constructor(context: ServiceContext, rangeLimit: RangeDeleteLimit) {
     super(context)
     this.#rangeLimit = rangeLimit
   }
@@ -46,12 +46,12 @@ export class Writes extends ServicePart {
   ): Promise<WriteReply<Type>> {
     // If the grant seems to be missing, the token is checked again after a read barrier. This node may not
     // have applied a new grant yet (`safety.md`, rule 20).
-    const permit = initialPermit.allows('read-write', write.operation.key)
+    const permit = initialPermit.hasGrant('read-write', write.operation.key)
       ? initialPermit
-      : await this.auth.confirm(initialPermit)
+      : await this.auth.reauthorizeAfterBarrier(initialPermit)
     const result = await this.node.execute(this.#commandOf(permit, write), permit)
     const type: Type = write.operation.type
-    return new Reply(result, operations[type].result, senderOf(permit, write))
+    return new Reply(result, operations[type].resultType, senderOf(permit, write))
   }
 
   /**
@@ -78,7 +78,7 @@ export class Writes extends ServicePart {
       const result = results[nextResultIndex++]
       assert(result !== undefined, 'every command has a result')
       if ('error' in result) return requireTrivetError(result.error)
-      return new Reply(result.value, operations[write.operation.type].result, senderOf(write.permit, write))
+      return new Reply(result.value, operations[write.operation.type].resultType, senderOf(write.permit, write))
     })
   }
 
@@ -89,13 +89,13 @@ export class Writes extends ServicePart {
     idempotency?: Idempotency,
   ): Promise<Reply<'rangeDeleted'>> {
     const { prefix = new Uint8Array(0), start, end } = bounds
-    const permit = initialPermit.allows('read-write', prefix)
+    const permit = initialPermit.hasGrant('read-write', prefix)
       ? initialPermit
-      : await this.auth.confirm(initialPermit)
-    permit.require('read-write', prefix)
+      : await this.auth.reauthorizeAfterBarrier(initialPermit)
+    permit.requireGrant('read-write', prefix)
     checkBounds(bounds, this.limits)
-    if (this.#rangeLimit.isLowered) await this.#rangeLimit.checkRange(permit, bounds)
-    this.auth.load.countWrites(permit, 1, 0)
+    if (this.#rangeLimit.isBelowFormatLimit) await this.#rangeLimit.checkRange(permit, bounds)
+    this.auth.tokenLoad.countWrites(permit, 1, 0)
     const { tokenHash: token, store } = permit
     const command = {
       type: 'deleteRange',
@@ -126,10 +126,10 @@ export class Writes extends ServicePart {
 
   #commandOf(permit: Permit, { operation, conditions = [], idempotency }: Write): KeyCommand {
     assert(operation.store === permit.store, 'the permit is for another store')
-    permit.require('read-write', operation.key)
+    permit.requireGrant('read-write', operation.key)
     if (operation.key !== permit.key) checkKey(operation.key, this.limits)
-    if ('value' in operation) checkValueSize(operation.value.length, permit.valueBytes)
-    this.auth.load.countWrites(permit, 1, 'value' in operation ? operation.value.length : 0)
+    if ('value' in operation) checkValueSize(operation.value.length, permit.maxValueBytes)
+    this.auth.tokenLoad.countWrites(permit, 1, 'value' in operation ? operation.value.length : 0)
     return keyCommandOf(permit.tokenHash, operation, conditions, idempotency)
   }
 }

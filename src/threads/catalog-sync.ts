@@ -55,7 +55,7 @@ export class CatalogSync {
   }
 
   /** Returns the token with this hash, as the client thread will know it after the next message. */
-  token(hash: string): Token | undefined {
+  sentToken(hash: string): Token | undefined {
     return this.#sentTokens.get(hash)
   }
 
@@ -103,9 +103,9 @@ export class CatalogSync {
 
   /** Adds up to `maxStoresPerTurn` of the changed stores to the next message. */
   syncSomeStores(): void {
-    let remainingStores = maxStoresPerTurn
+    let remainingStoreCount = maxStoresPerTurn
     for (const name of this.#unsentStores) {
-      if (remainingStores-- === 0) return
+      if (remainingStoreCount-- === 0) return
       this.#unsentStores.delete(name)
       const app = appOf(name)
       this.#syncStore(app === undefined ? name : namespaceOfApp(app))
@@ -116,7 +116,7 @@ export class CatalogSync {
    * Adds a request's token and the status of its store to the next message, unless the client thread already
    * has their current versions.
    */
-  syncTarget({ tokenHash, store }: ReadTarget): void {
+  syncTokenAndStore({ tokenHash, store }: ReadTarget): void {
     if (tokenHash === undefined || clusterIdOf(this.#node) === undefined) return
     const token = this.#syncToken(tokenHash)
     if (token === undefined) return
@@ -134,9 +134,9 @@ export class CatalogSync {
     }
     this.#sentTokens.set(hash, token)
     if (this.#sentTokens.size > maxCachedTokens) {
-      const [oldest = ''] = this.#sentTokens.keys()
-      this.#sentTokens.delete(oldest)
-      this.#tokensToSend.push([oldest, undefined])
+      const [oldestTokenHash = ''] = this.#sentTokens.keys()
+      this.#sentTokens.delete(oldestTokenHash)
+      this.#tokensToSend.push([oldestTokenHash, undefined])
     }
     return token
   }

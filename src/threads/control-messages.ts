@@ -25,10 +25,10 @@ export type ThreadOptions = {
   /** The port to the `NodeHost` that serves this thread. */
   readonly port: MessagePort
   readonly node: { readonly id: string; readonly version: string }
-  readonly serving: SharedServerOptions
-  /** The index of this thread, from 0 to `threads` - 1. */
+  readonly serverOptions: SharedServerOptions
+  /** The index of this thread, from 0 to `threadCount` - 1. */
   readonly threadIndex: number
-  readonly threads: number
+  readonly threadCount: number
   readonly budget: BudgetMemory
   /** Whether every request is logged. */
   readonly debug: boolean

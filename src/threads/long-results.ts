@@ -29,9 +29,9 @@ export function* splitIntoParts<Item>(items: Item[]): Generator<Item[]> {
   // other items each time.
   for (items.reverse(); items.length > 0; ) {
     let partStart = items.length
-    for (let bytes = 0; partStart > 0 && bytes < maxMessageBytes; ) {
+    for (let totalBytes = 0; partStart > 0 && totalBytes < maxMessageBytes; ) {
       const item = items[--partStart]
-      bytes += item === undefined ? missingItemBytes : itemOverheadBytes + bytesOfItem(item)
+      totalBytes += item === undefined ? missingItemBytes : itemOverheadBytes + bytesOfItem(item)
     }
     yield items.splice(partStart).reverse()
   }
@@ -51,19 +51,19 @@ export function valueBytesIn(result: unknown): number {
   if (result instanceof Uint8Array) return result.length
   if (Array.isArray(result)) return result.reduce((sum, item) => sum + bytesOfItem(item), 0)
   if (typeof result !== 'object' || result === null) return 0
-  const bytes = 'items' in result ? valueBytesIn(result.items) : 0
-  return 'outcomes' in result ? bytes + outcomeBytes(result as ResultsMessage) : bytes
+  const totalBytes = 'items' in result ? valueBytesIn(result.items) : 0
+  return 'outcomes' in result ? totalBytes + outcomeBytes(result as ResultsMessage) : totalBytes
 }
 
 /** Like `valueBytesIn`, for a page of a store's history. */
 export function historyBytesIn(result: HistoryResults[HistoryQuery['type']]): number {
   if ('items' in result) return valueBytesIn(result.items)
-  let bytes = 0
+  let totalBytes = 0
   for (const row of 'keys' in result ? result.keys : result.changes) {
     const versionAfter = 'after' in row ? row.after : undefined
-    bytes += row.key.length + (row.before?.value?.length ?? 0) + (versionAfter?.value?.length ?? 0)
+    totalBytes += row.key.length + (row.before?.value?.length ?? 0) + (versionAfter?.value?.length ?? 0)
   }
-  return bytes
+  return totalBytes
 }
 
 function bytesOfItem(item: unknown): number {
@@ -76,11 +76,12 @@ function bytesOfItem(item: unknown): number {
 }
 
 function outcomeBytes({ outcomes }: ResultsMessage): number {
-  let bytes = 0
+  let totalBytes = 0
   for (const outcome of outcomes) {
-    if (outcome.type === 'committed') bytes += outcome.reply?.length ?? 0
+    if (outcome.type === 'committed') totalBytes += outcome.reply?.length ?? 0
     if (outcome.type !== 'transaction') continue
-    for (const result of outcome.results) if (result.type === 'get') bytes += result.item?.value.length ?? 0
+    for (const result of outcome.results)
+      if (result.type === 'get') totalBytes += result.item?.value.length ?? 0
   }
-  return bytes
+  return totalBytes
 }

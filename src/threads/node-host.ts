@@ -38,11 +38,11 @@ import {
   errorMessageOf,
   errorOf,
   type LongList,
+  mapReadValues,
   type ResultsMessage,
   resultsMessageOf,
   type StreamId,
   type StreamPart,
-  withReadValues,
 } from './thread-messages.ts'
 
 /**
@@ -98,8 +98,8 @@ type RequestedChunk = {
 export class NodeHost {
   readonly #node: LocalNode
   readonly #port: MsgpackPort
-  readonly #catalog: CatalogSync
-  readonly #responses: ResponseBatcher
+  readonly #catalogSync: CatalogSync
+  readonly #responseBatcher: ResponseBatcher
   readonly #handlers: Omit<RpcMethods, 'barrier'>
   readonly #streams = new Map<StreamId, Stream>()
   readonly #requestedChunks = new Map<StreamId, RequestedChunk>()
@@ -116,29 +116,29 @@ export class NodeHost {
   constructor(node: LocalNode, port: MessagePort, onCatalogChange: () => void = () => undefined) {
     this.#node = node
     this.#port = new MsgpackPort(port)
-    this.#catalog = new CatalogSync(node, onCatalogChange)
-    this.#responses = new ResponseBatcher(node, this.#port, this.#catalog)
+    this.#catalogSync = new CatalogSync(node, onCatalogChange)
+    this.#responseBatcher = new ResponseBatcher(node, this.#port, this.#catalogSync)
     this.#handlers = this.handlers()
     port.on('message', (message) => {
-      const reads: BarrierRequest[] = []
+      const barrierRequests: BarrierRequest[] = []
       for (const request of this.#port.read(message) as readonly RpcRequest[]) {
-        if (request.method === 'barrier') reads.push(request)
+        if (request.method === 'barrier') barrierRequests.push(request)
         else void this.#execute(request)
       }
-      const groups = Map.groupBy(reads, stalenessKey)
+      const groups = Map.groupBy(barrierRequests, stalenessKey)
       for (const group of groups.values()) void this.#serveReads(group, maxMessageBytes / groups.size)
     })
   }
 
   /** Sends changed tokens and stores to the client thread now, even if that thread has no request pending. */
   sendCatalog(): void {
-    this.#responses.sendCatalog()
+    this.#responseBatcher.sendCatalog()
   }
 
   /** Ends all requests and streams of the client thread. Call this when that thread has ended. */
   async close(): Promise<void> {
     this.#isClosed = true
-    this.#responses.stop()
+    this.#responseBatcher.stop()
     this.#removeEvaluator?.()
     this.#port.close()
     for (const controller of this.#abortControllers.values()) controller.abort()
@@ -154,12 +154,12 @@ export class NodeHost {
     try {
       const handler = this.#handlers[method] as (params: unknown, id: number) => unknown
       const result = await handler(params, id)
-      this.#responses.add(
+      this.#responseBatcher.add(
         { id, result },
         method === 'readHistory' ? historyBytesIn(result as never) : valueBytesIn(result),
       )
     } catch (error) {
-      this.#responses.add({ id, error: errorMessageOf(error) })
+      this.#responseBatcher.add({ id, error: errorMessageOf(error) })
     } finally {
       this.#abortControllers.delete(id)
     }
@@ -174,7 +174,7 @@ export class NodeHost {
     let count = 0
     for (const nextPart of parts) {
       if (count > 0) {
-        this.#responses.add({ id, items }, valueBytesIn(items))
+        this.#responseBatcher.add({ id, items }, valueBytesIn(items))
         await turn()
         if (this.#isClosed) break
       }
@@ -195,7 +195,7 @@ export class NodeHost {
   ): ResultsMessage | Promise<ResultsMessage & LongList<Uint8Array>> {
     if (valueBytesIn(results) <= maxMessageBytes) return results
     const values: Uint8Array[] = []
-    const resultsWithoutValues = withReadValues(results, (value) => {
+    const resultsWithoutValues = mapReadValues(results, (value) => {
       values.push(value)
       return new Uint8Array()
     })
@@ -250,13 +250,13 @@ export class NodeHost {
           deadline: deadlineOf(until),
           signal: this.#newAbortSignal(id),
         })
-        this.#catalog.syncTarget(target)
+        this.#catalogSync.syncTokenAndStore(target)
       },
       clearExpired: async ({ until, ...target }: Deadline & ReadTarget) => {
         await node.clearExpired({ deadline: deadlineOf(until) })
-        this.#catalog.syncTarget(target)
+        this.#catalogSync.syncTokenAndStore(target)
       },
-      grants: (target: ReadTarget) => this.#catalog.syncTarget(target),
+      grants: (target: ReadTarget) => this.#catalogSync.syncTokenAndStore(target),
       get: async (
         [store, keys, budget]: [Namespace, readonly Uint8Array[] | PackedKeys, ValueBudget],
         id: number,
@@ -270,7 +270,7 @@ export class NodeHost {
         this.#removeEvaluator?.()
         if (!isOn || this.#isClosed) return
         this.#removeEvaluator = node.addEvaluator((evaluation) =>
-          this.#responses.add(
+          this.#responseBatcher.add(
             { evaluation },
             evaluation.commands.reduce((sum, command) => sum + valueBytesOf(command), 0),
           ),
@@ -308,13 +308,13 @@ export class NodeHost {
         return { stream: streamId, revision: openedRead.revision }
       },
       watch: (query: WatchQuery) => {
-        const abort = new AbortController()
-        const stream = node.watch(query, { signal: abort.signal })
+        const abortController = new AbortController()
+        const stream = node.watch(query, { signal: abortController.signal })
         const events = stream[Symbol.asyncIterator]()
         return this.#addStream({
           next: () => nextPartOf(events),
           end: async () => {
-            abort.abort()
+            abortController.abort()
             // Also end the iterator. If nobody is reading the watch, the abort alone is not noticed, and the
             // watch would keep its snapshot open.
             await events.return?.()
@@ -392,14 +392,16 @@ export class NodeHost {
       const failsWithBarrierError = ({ params: { until } }: BarrierRequest) =>
         now < deadline || deadlineOf(until) <= now
       for (const { id } of requests.filter(failsWithBarrierError))
-        this.#responses.add({ id, error: errorMessageOf(error) })
+        this.#responseBatcher.add({ id, error: errorMessageOf(error) })
       const requestsWithTimeLeft = requests.filter((one) => !failsWithBarrierError(one))
       if (requestsWithTimeLeft.length > 0) await this.#serveReads(requestsWithTimeLeft, extraValueBytes)
       return
     }
     const groups = Map.groupBy(requests, ({ params: { tokenHash, store } }) => `${tokenHash} ${store}`)
     await Promise.all(
-      [...groups.values()].map((reads) => this.#readAhead(reads, extraValueBytes / groups.size)),
+      [...groups.values()].map((barrierRequests) =>
+        this.#readKeysAfterBarrier(barrierRequests, extraValueBytes / groups.size),
+      ),
     )
   }
 
@@ -410,12 +412,12 @@ export class NodeHost {
    * No memory is reserved for these values yet. So their total size is limited to a small amount for each
    * request, plus `extraValueBytes`.
    */
-  async #readAhead(requests: readonly BarrierRequest[], extraValueBytes: number): Promise<void> {
+  async #readKeysAfterBarrier(requests: readonly BarrierRequest[], extraValueBytes: number): Promise<void> {
     const { tokenHash = '', store = '' } = requests[0]?.params ?? {}
     let unansweredRequests = requests
     try {
-      this.#catalog.syncTarget({ tokenHash, store })
-      const token = this.#catalog.token(tokenHash)
+      this.#catalogSync.syncTokenAndStore({ tokenHash, store })
+      const token = this.#catalogSync.sentToken(tokenHash)
       const keys: Uint8Array[] = []
       unansweredRequests = requests.filter(({ id, params: { key } }) => {
         const mayRead =
@@ -423,7 +425,7 @@ export class NodeHost {
           key !== undefined &&
           permits(token.principal, { store, access: 'read', within: key })
         if (mayRead) keys.push(key)
-        else this.#responses.add({ id, result: undefined })
+        else this.#responseBatcher.add({ id, result: undefined })
         return mayRead
       })
       if (token === undefined || keys.length === 0) return
@@ -431,10 +433,10 @@ export class NodeHost {
       const items = await this.#node.state.getAll(namespaceOf(token.principal, store), keys, { maxBytes })
       for (const [at, { id }] of unansweredRequests.entries()) {
         const result: ReturnType<RpcMethods['barrier']> = { item: items[at] }
-        this.#responses.add({ id, result }, items[at]?.value?.length)
+        this.#responseBatcher.add({ id, result }, items[at]?.value?.length)
       }
     } catch (error) {
-      for (const { id } of unansweredRequests) this.#responses.add({ id, error: errorMessageOf(error) })
+      for (const { id } of unansweredRequests) this.#responseBatcher.add({ id, error: errorMessageOf(error) })
     }
   }
 
@@ -448,7 +450,7 @@ export class NodeHost {
     while (!this.#isClosed) {
       const { promise, resolve, reject } = Promise.withResolvers<Uint8Array | undefined>()
       this.#requestedChunks.set(restoreId, { resolve, reject })
-      this.#responses.add({ wanted: restoreId })
+      this.#responseBatcher.add({ wanted: restoreId })
       const chunk = await promise
       if (chunk === undefined) return
       yield chunk

@@ -21,7 +21,7 @@ import {
 /**
  * Calls the node's thread from a client thread, and keeps the latest status that the node's thread has sent.
  */
-export class NodeThread {
+export class NodeThreadClient {
   readonly #port: MsgpackPort
   /**
    * The requests that were made in this turn of the event loop. They are sent together as one message at the
@@ -34,10 +34,10 @@ export class NodeThread {
    * weak, so the parts are freed if the caller gives up.
    */
   readonly #receivedParts = new WeakMap<Waiter<unknown>, (readonly unknown[])[]>()
-  readonly #restoreSources = new Map<StreamId, AsyncIterator<Uint8Array>>()
+  readonly #chunkSourcesByRestoreId = new Map<StreamId, AsyncIterator<Uint8Array>>()
   #lastRequestId = 0
   #lastRestoreId = 0
-  status: Omit<ThreadMessage, 'responses' | 'tokens' | 'stores' | 'hasMoreStores'> = {
+  nodeStatus: Omit<ThreadMessage, 'responses' | 'tokens' | 'stores' | 'hasMoreStores'> = {
     revision: 0,
     lastApplied: 0,
     leader: undefined,
@@ -63,7 +63,7 @@ export class NodeThread {
    * read needs no call. The map's key is the request's own `Uint8Array` object, so an item can only serve the
    * request that it was read for.
    */
-  readonly readAhead = new WeakMap<Uint8Array, LimitedItem | undefined>()
+  readonly itemsReadAhead = new WeakMap<Uint8Array, LimitedItem | undefined>()
 
   constructor(port: MessagePort) {
     this.#port = new MsgpackPort(port)
@@ -94,12 +94,12 @@ export class NodeThread {
     if (this.#unsentRequests.length > 1) return
     setImmediate(() => {
       const requests = this.#unsentRequests.splice(0)
-      this.#port.post(requests, writtenBytes(requests))
+      this.#port.post(requests, commandBytesIn(requests))
     })
   }
 
   #onMessage({ responses, tokens, stores, hasMoreStores, ...status }: ThreadMessage): void {
-    this.status = status
+    this.nodeStatus = status
     this.receivedAt = performance.now()
     this.hasMoreStores = hasMoreStores
     if (status.clusterId === undefined) {
@@ -120,11 +120,11 @@ export class NodeThread {
         evaluator?.(response.evaluation)
         continue
       }
-      this.#settle(response)
+      this.#handleResponse(response)
     }
   }
 
-  #settle(response: Extract<RpcResponse, { id: number }>): void {
+  #handleResponse(response: Extract<RpcResponse, { id: number }>): void {
     const waiter = this.#pendingCalls.get(response.id)
     if (waiter === undefined) return
     const parts = this.#receivedParts.get(waiter)
@@ -149,18 +149,18 @@ export class NodeThread {
     this.#lastRestoreId += 1
     const restoreId = this.#lastRestoreId
     const iterator = chunks[Symbol.asyncIterator]()
-    this.#restoreSources.set(restoreId, iterator)
+    this.#chunkSourcesByRestoreId.set(restoreId, iterator)
     try {
       return await this.call('restore', { stream: restoreId, id, token }, signal)
     } finally {
-      this.#restoreSources.delete(restoreId)
+      this.#chunkSourcesByRestoreId.delete(restoreId)
       await iterator.return?.()
     }
   }
 
   async #sendChunk(restoreId: StreamId): Promise<void> {
     try {
-      const nextChunk = await this.#restoreSources.get(restoreId)?.next()
+      const nextChunk = await this.#chunkSourcesByRestoreId.get(restoreId)?.next()
       await this.call('chunk', {
         stream: restoreId,
         chunk: nextChunk?.done === false ? nextChunk.value : undefined,
@@ -172,7 +172,7 @@ export class NodeThread {
 }
 
 /** Returns the size of the commands and write sets in these requests, in bytes. */
-function writtenBytes(requests: readonly RpcRequest[]): number {
+function commandBytesIn(requests: readonly RpcRequest[]): number {
   let bytes = 0
   for (const { method, params } of requests) {
     if (method === 'execute')
@@ -184,11 +184,11 @@ function writtenBytes(requests: readonly RpcRequest[]): number {
 }
 
 function applyChanges<Value>(
-  known: Map<string, Value>,
+  localCopy: Map<string, Value>,
   changes: readonly (readonly [string, Value | undefined])[],
 ): void {
   for (const [name, value] of changes) {
-    if (value === undefined) known.delete(name)
-    else known.set(name, value)
+    if (value === undefined) localCopy.delete(name)
+    else localCopy.set(name, value)
   }
 }

@@ -44,17 +44,17 @@ import type { WriteSetCommand } from '../store/model/scripts.ts'
 import type { StoreStatus } from '../store/model/stores.ts'
 import type { Token } from '../store/model/tokens.ts'
 import type { ForwardedMethodName } from './node-host.ts'
-import { NodeThread } from './node-thread.ts'
+import { NodeThreadClient } from './node-thread.ts'
 import { packKeys } from './packed-keys.ts'
 import {
   epochTimeOf,
   errorMessageOf,
   type LongList,
+  mapReadValues,
   namespaceName,
   resultsOf,
   type StreamId,
   type StreamPart,
-  withReadValues,
 } from './thread-messages.ts'
 
 /**
@@ -70,36 +70,36 @@ function requireAllItems<Item>({ items = [], count = 0 }: Partial<LongList<Item>
 }
 
 class RemoteState implements StateReader {
-  readonly #thread: NodeThread
+  readonly #nodeThread: NodeThreadClient
 
-  constructor(thread: NodeThread) {
-    this.#thread = thread
+  constructor(thread: NodeThreadClient) {
+    this.#nodeThread = thread
   }
 
   get revision(): number {
-    return this.#thread.status.revision
+    return this.#nodeThread.nodeStatus.revision
   }
 
   get lastApplied(): number {
-    return this.#thread.status.lastApplied
+    return this.#nodeThread.nodeStatus.lastApplied
   }
 
   get clusterId(): string {
-    const { clusterId } = this.#thread.status
+    const { clusterId } = this.#nodeThread.nodeStatus
     if (clusterId !== undefined) return clusterId
     throw new TrivetError('not-ready', 'This node has no state to serve at the moment: use another node')
   }
 
   token(hash: string): Token | undefined {
-    return this.clusterId === '' ? undefined : this.#thread.tokens.get(hash)
+    return this.clusterId === '' ? undefined : this.#nodeThread.tokens.get(hash)
   }
 
   store(store: Namespace): StoreStatus | undefined {
-    return this.clusterId === '' ? undefined : this.#thread.stores.get(namespaceName(store))
+    return this.clusterId === '' ? undefined : this.#nodeThread.stores.get(namespaceName(store))
   }
 
   async get(store: Namespace, key: Uint8Array): Promise<Item | undefined> {
-    const { items } = await this.#thread.call('get', [store, [key], {}])
+    const { items } = await this.#nodeThread.call('get', [store, [key], {}])
     return items[0] as Item | undefined
   }
 
@@ -109,17 +109,17 @@ class RemoteState implements StateReader {
     budget: ValueBudget = {},
   ): Promise<(LimitedItem | undefined)[]> {
     const { maxBytes = Number.POSITIVE_INFINITY, valueCount } = budget
-    const { readAhead } = this.#thread
-    const [only] = keys
-    if (keys.length === 1 && only !== undefined && readAhead.has(only)) {
-      const item = readAhead.get(only)
-      readAhead.delete(only)
+    const { itemsReadAhead } = this.#nodeThread
+    const [firstKey] = keys
+    if (keys.length === 1 && firstKey !== undefined && itemsReadAhead.has(firstKey)) {
+      const item = itemsReadAhead.get(firstKey)
+      itemsReadAhead.delete(firstKey)
       if (item === undefined || item.value !== undefined || item.size > maxBytes || valueCount === 0)
         return [item]
     }
-    if (only === undefined) return []
+    if (firstKey === undefined) return []
     const keysToSend = keys.length > itemsPerStep ? await packKeys(keys) : keys
-    return requireAllItems(await this.#thread.call('get', [store, keysToSend, budget])) as (
+    return requireAllItems(await this.#nodeThread.call('get', [store, keysToSend, budget])) as (
       | LimitedItem
       | undefined
     )[]
@@ -129,7 +129,7 @@ class RemoteState implements StateReader {
     query: Query,
     { signal }: { signal?: AbortSignal | undefined } = {},
   ): Promise<ListPage<ItemTypeForQuery<Query>>> {
-    const page = await this.#thread.call('list', query, signal)
+    const page = await this.#nodeThread.call('list', query, signal)
     return { items: requireAllItems(page), more: page.more, revision: page.revision } as ListPage<
       ItemTypeForQuery<Query>
     >
@@ -139,7 +139,7 @@ class RemoteState implements StateReader {
     ranges: readonly KeyRange[],
     size: Size,
   ): Promise<ConsistentRead<ItemTypeForQuery<Size>>> {
-    const thread = this.#thread
+    const thread = this.#nodeThread
     const { stream: streamId, revision } = await thread.call('openRead', { ranges, size })
     return {
       revision,
@@ -149,24 +149,26 @@ class RemoteState implements StateReader {
   }
 
   leases(query: LeaseQuery): Promise<readonly LeaseStatus[]> {
-    return this.#thread.call('leases', query)
+    return this.#nodeThread.call('leases', query)
   }
 
   readHistory<Query extends HistoryQuery>(
     query: Query,
     options?: { signal?: AbortSignal | undefined },
   ): Promise<HistoryResults[Query['type']]> {
-    return this.#thread.call('readHistory', query, options?.signal) as Promise<HistoryResults[Query['type']]>
+    return this.#nodeThread.call('readHistory', query, options?.signal) as Promise<
+      HistoryResults[Query['type']]
+    >
   }
 }
 
 async function* streamParts<Of extends StreamPart>(
-  thread: NodeThread,
+  thread: NodeThreadClient,
   streamId: StreamId,
   {
     signal,
-    isEmptied = false,
-  }: { readonly signal?: AbortSignal | undefined; readonly isEmptied?: boolean } = {},
+    clearsConsumedParts = false,
+  }: { readonly signal?: AbortSignal | undefined; readonly clearsConsumedParts?: boolean } = {},
 ): AsyncGenerator<Of, void> {
   for (;;) {
     const part = await thread.call('next', streamId, signal)
@@ -174,7 +176,7 @@ async function* streamParts<Of extends StreamPart>(
     yield part as Of
     // Empty the array once the consumer has asked for the next part. The paused generator still refers to the
     // array, and would keep its items in memory while it waits.
-    if (isEmptied && Array.isArray(part)) part.length = 0
+    if (clearsConsumedParts && Array.isArray(part)) part.length = 0
   }
 }
 
@@ -183,48 +185,48 @@ export class RemoteNode implements NodeApi {
   readonly version: string
   readonly state: StateReader
   readonly audit: NodeApi['audit'] = {
-    record: (report) => this.#thread.call('recordAudit', report),
-    read: (query) => this.#thread.call('readAudit', query),
+    record: (report) => this.#nodeThread.call('recordAudit', report),
+    read: (query) => this.#nodeThread.call('readAudit', query),
   }
   readonly usage: NodeApi['usage'] = {
-    add: (delta) => void this.#thread.call('addUsage', delta),
-    gather: (limit) => this.#thread.call('gatherUsage', limit),
+    add: (delta) => void this.#nodeThread.call('addUsage', delta),
+    gather: (limit) => this.#nodeThread.call('gatherUsage', limit),
   }
-  readonly checkLogin: NodeApi['checkLogin'] = (check) => this.#thread.call('checkLogin', check)
-  readonly realTime: NodeApi['realTime'] = () => this.#thread.call('realTime', undefined)
-  readonly logIn = this.#forward('logIn')
-  readonly transferLeadership = this.#forward('transferLeadership')
-  readonly addMember = this.#forward('addMember')
-  readonly promoteMember = this.#forward('promoteMember')
-  readonly removeMember = this.#forward('removeMember')
-  readonly #thread: NodeThread
+  readonly checkLogin: NodeApi['checkLogin'] = (check) => this.#nodeThread.call('checkLogin', check)
+  readonly realTime: NodeApi['realTime'] = () => this.#nodeThread.call('realTime', undefined)
+  readonly logIn = this.#forwardedMethodOf('logIn')
+  readonly transferLeadership = this.#forwardedMethodOf('transferLeadership')
+  readonly addMember = this.#forwardedMethodOf('addMember')
+  readonly promoteMember = this.#forwardedMethodOf('promoteMember')
+  readonly removeMember = this.#forwardedMethodOf('removeMember')
+  readonly #nodeThread: NodeThreadClient
 
   /** `port` must be connected to a `NodeHost` on the node's thread. */
   constructor(port: MessagePort, { id, version }: { readonly id: string; readonly version: string }) {
     this.id = id
     this.version = version
-    this.#thread = new NodeThread(port)
-    this.state = new RemoteState(this.#thread)
+    this.#nodeThread = new NodeThreadClient(port)
+    this.state = new RemoteState(this.#nodeThread)
   }
 
   get leader(): string | undefined {
-    return this.#thread.status.leader
+    return this.#nodeThread.nodeStatus.leader
   }
 
   get time(): number {
-    return Math.floor(this.#thread.status.time + performance.now() - this.#thread.receivedAt)
+    return Math.floor(this.#nodeThread.nodeStatus.time + performance.now() - this.#nodeThread.receivedAt)
   }
 
   get clockJump(): ClockJump | undefined {
-    return this.#thread.status.clockJump
+    return this.#nodeThread.nodeStatus.clockJump
   }
 
   get commandVersion(): number {
-    return this.#thread.status.commandVersion
+    return this.#nodeThread.nodeStatus.commandVersion
   }
 
   get hasCaughtUp(): boolean {
-    return this.#thread.status.hasCaughtUp
+    return this.#nodeThread.nodeStatus.hasCaughtUp
   }
 
   execute(command: Command, options: WaitOptions): Promise<CommandResult> {
@@ -243,25 +245,25 @@ export class RemoteNode implements NodeApi {
       bytes instanceof Uint8Array ? bytes : errorMessageOf(bytes),
     )
     const params = { commands: encodedCommands, until: epochTimeOf(deadline), trace }
-    return this.#thread.call('execute', params, signal).then((message) => {
+    return this.#nodeThread.call('execute', params, signal).then((message) => {
       if (message.count === undefined) return resultsOf(message)
       const values = requireAllItems(message).values()
-      return resultsOf(withReadValues(message, (empty) => values.next().value ?? empty))
+      return resultsOf(mapReadValues(message, (empty) => values.next().value ?? empty))
     })
   }
 
   addEvaluator(evaluator: ScriptEvaluator): () => void {
-    const { evaluators } = this.#thread
+    const { evaluators } = this.#nodeThread
     evaluators.add(evaluator)
-    void this.#thread.call('evaluates', true)
+    void this.#nodeThread.call('evaluates', true)
     return () => {
       evaluators.delete(evaluator)
-      void this.#thread.call('evaluates', evaluators.size > 0)
+      void this.#nodeThread.call('evaluates', evaluators.size > 0)
     }
   }
 
   finishEvaluation(id: number, writeSets: readonly (WriteSetCommand | undefined)[]): Promise<void> {
-    return this.#thread.call('finishEvaluation', { id, writeSets: writeSets.map(encodeWriteSet) })
+    return this.#nodeThread.call('finishEvaluation', { id, writeSets: writeSets.map(encodeWriteSet) })
   }
 
   async barrier({
@@ -279,9 +281,9 @@ export class RemoteNode implements NodeApi {
       store,
       key: key?.length ? key : undefined,
     }
-    const readAheadResult = await this.#thread.call('barrier', params, signal)
+    const readAheadResult = await this.#nodeThread.call('barrier', params, signal)
     if (readAheadResult !== undefined && key !== undefined)
-      this.#thread.readAhead.set(key, readAheadResult.item)
+      this.#nodeThread.itemsReadAhead.set(key, readAheadResult.item)
   }
 
   async waitForRevision(
@@ -290,35 +292,39 @@ export class RemoteNode implements NodeApi {
   ): Promise<void> {
     // Drop the item that was fetched with the read barrier, if any. It may be older than the requested
     // revision.
-    if (key !== undefined) this.#thread.readAhead.delete(key)
-    await this.#thread.call('revision', { revision, until: epochTimeOf(deadline), tokenHash, store }, signal)
+    if (key !== undefined) this.#nodeThread.itemsReadAhead.delete(key)
+    await this.#nodeThread.call(
+      'revision',
+      { revision, until: epochTimeOf(deadline), tokenHash, store },
+      signal,
+    )
   }
 
   async clearExpired({ deadline, signal, tokenHash, store }: WaitOptions & ReadTarget): Promise<void> {
-    await this.#thread.call('clearExpired', { until: epochTimeOf(deadline), tokenHash, store }, signal)
+    await this.#nodeThread.call('clearExpired', { until: epochTimeOf(deadline), tokenHash, store }, signal)
   }
 
   async prefetch({ tokenHash, store, mayUseCachedCatalog }: ReadTarget): Promise<void> {
-    const { tokens, receivedAt, hasMoreStores } = this.#thread
+    const { tokens, receivedAt, hasMoreStores } = this.#nodeThread
     const isCatalogFresh =
       mayUseCachedCatalog === true && !hasMoreStores && performance.now() - receivedAt < maxCatalogAgeMs
     if (isCatalogFresh && tokens.has(tokenHash ?? '')) return
-    await this.#thread.call('grants', { tokenHash, store })
+    await this.#nodeThread.call('grants', { tokenHash, store })
   }
 
   report<Name extends keyof NodeReports>(name: Name): Promise<NodeReports[Name]>
   report(name: keyof NodeReports): Promise<unknown> {
     const isList = name === 'tokens' || name === 'stores' || name === 'apps'
     return isList
-      ? this.#thread.call('reportList', name).then(requireAllItems)
-      : this.#thread.call('report', name)
+      ? this.#nodeThread.call('reportList', name).then(requireAllItems)
+      : this.#nodeThread.call('report', name)
   }
 
   async watch(
     query: WatchQuery,
     { signal }: { readonly signal?: AbortSignal | undefined },
   ): Promise<WatchStream> {
-    const thread = this.#thread
+    const thread = this.#nodeThread
     // This call gets no abort signal. If it were aborted, the node's thread would still open the stream, but
     // this thread would never learn the stream's id, and could not close it.
     const streamId = await thread.call('watch', query)
@@ -332,7 +338,7 @@ export class RemoteNode implements NodeApi {
     async function* events(): AsyncGenerator<readonly WatchEvent[], void> {
       try {
         yield* streamParts<readonly WatchEvent[]>(thread, streamId, {
-          isEmptied: query.isFlowControlled === true,
+          clearsConsumedParts: query.isFlowControlled === true,
         })
       } finally {
         signal?.removeEventListener('abort', end)
@@ -343,24 +349,25 @@ export class RemoteNode implements NodeApi {
     return Object.assign(events(), { close: () => void thread.call('closing', streamId) })
   }
 
-  #forward<Name extends ForwardedMethodName>(name: Name): NodeApi[Name] {
+  #forwardedMethodOf<Name extends ForwardedMethodName>(name: Name): NodeApi[Name] {
     const forwardedMethod = (
       argument: unknown,
       { deadline, signal, replaces, force }: Parameters<NodeApi['addMember']>[1],
-    ) => this.#thread.call('forward', [name, argument, epochTimeOf(deadline), { replaces, force }], signal)
+    ) =>
+      this.#nodeThread.call('forward', [name, argument, epochTimeOf(deadline), { replaces, force }], signal)
     return forwardedMethod as NodeApi[Name]
   }
 
   async *backup(): AsyncGenerator<Uint8Array, void> {
-    const streamId = await this.#thread.call('backup', undefined)
+    const streamId = await this.#nodeThread.call('backup', undefined)
     try {
-      yield* streamParts<Uint8Array>(this.#thread, streamId)
+      yield* streamParts<Uint8Array>(this.#nodeThread, streamId)
     } finally {
-      await this.#thread.call('end', streamId)
+      await this.#nodeThread.call('end', streamId)
     }
   }
 
   restore(chunks: AsyncIterable<Uint8Array>, options: RestoreOptions): Promise<RestoreResult> {
-    return this.#thread.restore(chunks, options)
+    return this.#nodeThread.restore(chunks, options)
   }
 }

@@ -22,7 +22,7 @@ type ResponseBatch = {
 export class ResponseBatcher {
   readonly #node: LocalNode
   readonly #port: MsgpackPort
-  readonly #catalog: CatalogSync
+  readonly #catalogSync: CatalogSync
   /**
    * Responses that wait until all changed stores have been sent. The client thread needs its copy of the
    * stores to be complete before it handles them.
@@ -39,7 +39,7 @@ export class ResponseBatcher {
   constructor(node: LocalNode, port: MsgpackPort, catalog: CatalogSync) {
     this.#node = node
     this.#port = port
-    this.#catalog = catalog
+    this.#catalogSync = catalog
   }
 
   /**
@@ -58,14 +58,14 @@ export class ResponseBatcher {
   }
 
   #flush(): void {
-    if (this.#responses.length > 0) this.#post()
+    if (this.#responses.length > 0) this.#closeBatchAndSend()
   }
 
   /** Sends changed tokens and stores to the client thread now, even if that thread has no request pending. */
   sendCatalog(): void {
-    if (!this.#catalog.hasChanged) return
+    if (!this.#catalogSync.hasChanged) return
     if (this.#responses.length === 0) this.#revision = this.#node.state.revision
-    this.#post()
+    this.#closeBatchAndSend()
   }
 
   /** Stops sending the remaining changed stores. Call this when the client thread has ended. */
@@ -73,7 +73,7 @@ export class ResponseBatcher {
     this.#isStopped = true
   }
 
-  #post(): void {
+  #closeBatchAndSend(): void {
     this.#batchesAwaitingStores.push({
       revision: this.#revision,
       responses: this.#responses,
@@ -81,15 +81,15 @@ export class ResponseBatcher {
     })
     this.#responses = []
     this.#valueBytes = 0
-    if (!this.#isSendingStores) this.#sendDeferred()
+    if (!this.#isSendingStores) this.#sendStoresThenBatches()
   }
 
-  #sendDeferred(): void {
-    this.#catalog.collectChanges()
-    if (this.#catalog.hasUnsentStores) this.#catalog.syncSomeStores()
-    this.#isSendingStores = this.#catalog.hasUnsentStores
+  #sendStoresThenBatches(): void {
+    this.#catalogSync.collectChanges()
+    if (this.#catalogSync.hasUnsentStores) this.#catalogSync.syncSomeStores()
+    this.#isSendingStores = this.#catalogSync.hasUnsentStores
     if (this.#isSendingStores) {
-      setImmediate(() => this.#isStopped || this.#sendDeferred())
+      setImmediate(() => this.#isStopped || this.#sendStoresThenBatches())
       this.#send({ revision: this.#sentRevision, responses: [], valueBytes: 0 })
     } else
       for (
@@ -111,8 +111,8 @@ export class ResponseBatcher {
       clockJump,
       hasCaughtUp,
       clusterId: clusterIdOf(this.#node),
-      tokens: this.#catalog.takeTokens(),
-      stores: this.#catalog.takeStores(),
+      tokens: this.#catalogSync.takeTokens(),
+      stores: this.#catalogSync.takeStores(),
       hasMoreStores: this.#isSendingStores,
       responses,
     }

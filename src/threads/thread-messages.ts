@@ -136,7 +136,7 @@ export function resultsOf({ outcomes, runs }: ResultsMessage): SettledResult<Com
  * Returns a copy of the results in which each value that a transaction has read is replaced by
  * `replace(value)`. The values are visited in order.
  */
-export function withReadValues(
+export function mapReadValues(
   { outcomes, runs }: ResultsMessage,
   replace: (value: Uint8Array) => Uint8Array,
 ): ResultsMessage {

@@ -36,8 +36,8 @@ export type ClientThreadsOptions = {
    * The number of client threads, at least 1. More than one needs an operating system on which several
    * sockets can share a port.
    */
-  readonly count: number
-  readonly serving: SharedServerOptions
+  readonly threadCount: number
+  readonly serverOptions: SharedServerOptions
   readonly logger: Logger
 }
 
@@ -45,21 +45,21 @@ export type ClientThreadsOptions = {
 type CrossThreadCallbacks = {
   readonly scrape: () => Promise<ProcessMetrics>
   readonly onCatalogChange: () => void
-  readonly queryRedis: (asker: ClientThread, query: ThreadQuery) => Promise<readonly unknown[]>
+  readonly queryRedis: (askingThread: ClientThread, query: ThreadQuery) => Promise<readonly unknown[]>
 }
 
 /** The main thread's handle on one client thread, from its start to its exit. */
 class ClientThread {
-  readonly ended: Promise<unknown>
+  readonly exited: Promise<unknown>
   readonly host: NodeHost
   /** Whether the thread listens on all addresses of the node. */
   isListening = false
   readonly #worker: Worker
-  readonly control: ControlPort<ClientThreadMethods>
+  readonly controlPort: ControlPort<ClientThreadMethods>
 
   constructor(
-    { node, serving, logger }: ClientThreadsOptions,
-    threadOptions: Omit<ThreadOptions, 'port' | 'node' | 'serving'>,
+    { node, serverOptions, logger }: ClientThreadsOptions,
+    threadOptions: Omit<ThreadOptions, 'port' | 'node' | 'serverOptions'>,
     { scrape, onCatalogChange, queryRedis }: CrossThreadCallbacks,
   ) {
     const { port1, port2 } = new MessageChannel()
@@ -67,17 +67,19 @@ class ClientThread {
     const { id, version } = node
     this.#worker = new Worker(workerFile, {
       name: `clients ${threadOptions.threadIndex + 1}`,
-      workerData: { ...threadOptions, port: port2, node: { id, version }, serving },
+      workerData: { ...threadOptions, port: port2, node: { id, version }, serverOptions },
       transferList: [port2],
     })
-    this.control = new ControlPort(this.#worker, {
+    this.controlPort = new ControlPort(this.#worker, {
       log: ({ level, fields, message }) => logger[level](fields, message),
       scrape,
       queryRedis: (query) => queryRedis(this, query),
     } satisfies MainThreadMethods)
     this.#worker.on('error', (error) => logger.error({ err: error }, 'a client thread has failed'))
     // `events.once` is not used, because it rejects when the thread ends with an error.
-    this.ended = new Promise((resolve) => this.#worker.once('exit', resolve)).then(() => this.#end())
+    this.exited = new Promise((resolve) => this.#worker.once('exit', resolve)).then(() =>
+      this.#cleanUpAfterExit(),
+    )
   }
 
   get busyMs(): number {
@@ -86,16 +88,16 @@ class ClientThread {
 
   /** Returns the thread's counters, or undefined if the thread has ended. */
   async count(): Promise<ServerCounters | undefined> {
-    return this.control.call('count').catch(() => undefined)
+    return this.controlPort.call('count').catch(() => undefined)
   }
 
   async terminate(): Promise<void> {
     await this.#worker.terminate()
   }
 
-  async #end(): Promise<void> {
+  async #cleanUpAfterExit(): Promise<void> {
     this.isListening = false
-    this.control.close()
+    this.controlPort.close()
     await this.host.close()
   }
 }
@@ -104,7 +106,7 @@ class ClientThread {
 export class ClientThreads {
   #options: ClientThreadsOptions
   readonly #threads: ClientThread[] = []
-  readonly #budget: BudgetMemory
+  readonly #budgetMemory: BudgetMemory
   #address: Address | undefined
   #redisAddress: Address | undefined
   #metrics: Promise<ThreadMetrics> | undefined
@@ -114,7 +116,7 @@ export class ClientThreads {
 
   constructor(options: ClientThreadsOptions) {
     this.#options = options
-    this.#budget = Budget.memory(options.count)
+    this.#budgetMemory = Budget.memory(options.threadCount)
   }
 
   /**
@@ -126,7 +128,7 @@ export class ClientThreads {
     try {
       const address = { host, port: await this.#listenOn(this.#startThread(0), { host, port }) }
       this.#address = address
-      const otherThreads = Array.from({ length: this.#options.count - 1 }, (_, at) =>
+      const otherThreads = Array.from({ length: this.#options.threadCount - 1 }, (_, at) =>
         this.#startThread(at + 1),
       )
       await Promise.all(otherThreads.map((thread) => this.#listenOn(thread, address)))
@@ -144,39 +146,39 @@ export class ClientThreads {
   }
 
   /** The client threads, for tests that terminate a thread to check that it is replaced. */
-  get alive(): readonly Pick<ClientThread, 'terminate'>[] {
+  get runningThreads(): readonly Pick<ClientThread, 'terminate'>[] {
     return this.#threads
   }
 
   /** See `Api.drain`. */
   drain(): void {
     this.#isDraining = true
-    for (const thread of this.#threads) thread.control.send('drain')
+    for (const thread of this.#threads) thread.controlPort.send('drain')
   }
 
   /** See `Api.close`. */
   async close(): Promise<void> {
     this.#isClosing = true
-    await Promise.allSettled(this.#threads.map((thread) => thread.control.call('close')))
+    await Promise.allSettled(this.#threads.map((thread) => thread.controlPort.call('close')))
     await Promise.all(this.#threads.map((thread) => thread.terminate()))
   }
 
   /** See `Api.reloadTls`. */
   async reloadTls(): Promise<void> {
-    await Promise.all(this.#threads.map((thread) => thread.control.call('reloadTls')))
+    await Promise.all(this.#threads.map((thread) => thread.controlPort.call('reloadTls')))
   }
 
   /** Replaces the login rules on all threads, including the threads that start later. */
   async setLogins(logins: readonly LoginRule[]): Promise<void> {
-    this.#options = { ...this.#options, serving: { ...this.#options.serving, logins } }
+    this.#options = { ...this.#options, serverOptions: { ...this.#options.serverOptions, logins } }
     await Promise.all(
-      this.#threads.map((thread) => thread.control.call('setLogins', logins).catch(() => 'it has ended')),
+      this.#threads.map((thread) => thread.controlPort.call('setLogins', logins).catch(() => 'it has ended')),
     )
   }
 
   /** Sets whether every request is logged. */
   logRequests(isWanted: boolean): void {
-    for (const thread of this.#threads) thread.control.send('debug', isWanted)
+    for (const thread of this.#threads) thread.controlPort.send('debug', isWanted)
   }
 
   /** Makes a thread listen for HTTP and Redis, and returns the HTTP port. */
@@ -185,28 +187,30 @@ export class ClientThreads {
     // afterwards. `claimPort` below takes a lock that other nodes wait for, and should not hold it during the
     // loading.
     await thread.count()
-    if (this.#isDraining) await thread.control.call('drain')
-    const mustClaimPort = this.#options.count > 1 && !this.#threads.some(({ isListening }) => isListening)
+    if (this.#isDraining) await thread.controlPort.call('drain')
+    const mustClaimPort =
+      this.#options.threadCount > 1 && !this.#threads.some(({ isListening }) => isListening)
     const claimPortIfNeeded: typeof claimPort = mustClaimPort ? claimPort : (_, listen) => listen()
-    const port = await claimPortIfNeeded(address, () => thread.control.call('listen', address))
+    const port = await claimPortIfNeeded(address, () => thread.controlPort.call('listen', address))
     const redis = this.#redisAddress
-    if (redis !== undefined) await claimPortIfNeeded(redis, () => thread.control.call('listenRedis', redis))
+    if (redis !== undefined)
+      await claimPortIfNeeded(redis, () => thread.controlPort.call('listenRedis', redis))
     thread.isListening = true
     return port
   }
 
-  readonly #scrape = async (): Promise<ProcessMetrics> => {
+  readonly #gatherMetrics = async (): Promise<ProcessMetrics> => {
     // Load the metrics module only at the first scrape. Its collectors wake the process a hundred times a
     // second, which is wasted if nobody reads the metrics.
     this.#metrics ??= import('./thread-metrics.ts').then(({ ThreadMetrics }) => new ThreadMetrics())
     return (await this.#metrics).gather(this.#threads, this.#restartCount)
   }
 
-  readonly #queryRedis: CrossThreadCallbacks['queryRedis'] = async (asker, query) => {
-    const threads = this.#threads.filter((thread) => thread.isListening || thread === asker)
+  readonly #queryRedis: CrossThreadCallbacks['queryRedis'] = async (askingThread, query) => {
+    const threads = this.#threads.filter((thread) => thread.isListening || thread === askingThread)
     // The failure of a thread that has ended is ignored, because that thread has no clients any more.
     const answers = await Promise.all(
-      threads.map((thread) => thread.control.call('queryRedis', query).catch(() => undefined)),
+      threads.map((thread) => thread.controlPort.call('queryRedis', query).catch(() => undefined)),
     )
     return answers.filter((answer) => answer !== undefined).map(({ result }) => result)
   }
@@ -220,15 +224,15 @@ export class ClientThreads {
   }
 
   #startThread(threadIndex: number): ClientThread {
-    const { count: threads, logger } = this.#options
+    const { threadCount, logger } = this.#options
     const debug = logger.isLevelEnabled?.('debug') === true
     const thread = new ClientThread(
       this.#options,
-      { budget: this.#budget, threadIndex, threads, debug },
-      { scrape: this.#scrape, onCatalogChange: this.#onCatalogChange, queryRedis: this.#queryRedis },
+      { budget: this.#budgetMemory, threadIndex, threadCount, debug },
+      { scrape: this.#gatherMetrics, onCatalogChange: this.#onCatalogChange, queryRedis: this.#queryRedis },
     )
     this.#threads[threadIndex] = thread
-    void thread.ended.then(() => this.#replaceThread(threadIndex))
+    void thread.exited.then(() => this.#replaceThread(threadIndex))
     return thread
   }
 

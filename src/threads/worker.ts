@@ -16,13 +16,13 @@ import type { ClientThreadMethods, LogLevel, MainThreadMethods, ThreadOptions } 
 import { ControlPort } from './control-port.ts'
 import { RemoteNode } from './remote-node.ts'
 
-const { port, node, serving, threadIndex, ...options } = workerData as ThreadOptions
+const { port, node, serverOptions, threadIndex, ...options } = workerData as ThreadOptions
 let { debug } = options
 
 assert(parentPort !== null, 'a client thread must run as a worker')
 /** Calls from the main thread wait for this promise, which resolves when this thread can serve them. */
-const methods = Promise.withResolvers<ClientThreadMethods>()
-const mainThread = new ControlPort<MainThreadMethods>(parentPort, methods.promise)
+const methodsReady = Promise.withResolvers<ClientThreadMethods>()
+const mainThread = new ControlPort<MainThreadMethods>(parentPort, methodsReady.promise)
 
 const logTo = (level: LogLevel) => (fields: object, message: string) =>
   mainThread.send('log', { level, fields, message })
@@ -38,7 +38,7 @@ const logger: Logger = {
  * The longest wait for the export of spans at shutdown, in milliseconds, in case the collector does not
  * respond.
  */
-const flushTimeoutMs = 3000
+const spanExportTimeoutMs = 3000
 
 const remoteNode = new RemoteNode(port, node)
 await remoteNode.prefetch({})
@@ -46,34 +46,39 @@ await remoteNode.prefetch({})
 // `cli/server/heap.ts`). This thread's heap is small, so a full collection pauses it only briefly.
 if (globalThis.gc !== undefined) collectUnderPressure(globalThis.gc)
 const budget = new Budget({ memory: options.budget, thread: threadIndex })
-const service = createService({ ...serving, node: remoteNode, budget })
-const api = await createApi({ ...serving, service, logger, gatherMetrics: () => mainThread.call('scrape') })
+const service = createService({ ...serverOptions, node: remoteNode, budget })
+const api = await createApi({
+  ...serverOptions,
+  service,
+  logger,
+  gatherMetrics: () => mainThread.call('scrape'),
+})
 // Write Node's compile cache to disk now, so that later starts load faster. Node itself would write it only
 // when the thread ends.
 flushCompileCache()
 let redis: RedisServer | undefined
-methods.resolve({
+methodsReady.resolve({
   listen: async (address) => {
-    await api.listen({ ...address, reusePort: options.threads > 1 })
+    await api.listen({ ...address, reusePort: options.threadCount > 1 })
     return api.address.port
   },
   listenRedis: async (address) => {
     redis = await RedisServer.create({
-      ...serving,
+      ...serverOptions,
       service,
       logger,
       metrics: api.redisMetrics,
-      queryThreads: options.threads > 1 ? (query) => mainThread.call('queryRedis', query) : undefined,
+      queryThreads: options.threadCount > 1 ? (query) => mainThread.call('queryRedis', query) : undefined,
     })
-    await redis.listen({ ...address, reusePort: options.threads > 1 })
+    await redis.listen({ ...address, reusePort: options.threadCount > 1 })
   },
-  queryRedis: (query) => redis && { result: redis.answer(query) },
+  queryRedis: (query) => redis && { result: redis.answerThreadQuery(query) },
   drain: () => api.drain(),
   close: async () => {
     await Promise.all([api.close(), redis?.close()])
     // Export the remaining tracing spans. OpenTelemetry normally does that when the process gets a signal to
     // end, but a worker thread receives no signals.
-    await Promise.race([Tracing.find('trivet')?.flush(), sleep(flushTimeoutMs)])
+    await Promise.race([Tracing.find('trivet')?.flush(), sleep(spanExportTimeoutMs)])
   },
   reloadTls: async () => {
     await Promise.all([api.reloadTls(), redis?.reloadTls()])

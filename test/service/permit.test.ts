@@ -29,7 +29,7 @@ test('a write waits for a read barrier only if the local grants would refuse it 
   const failing = () => {
     throw fault
   }
-  await expect(auth.withRetry(permit, failing)).rejects.toBe(fault)
+  await expect(auth.retryAfterBarrier(permit, failing)).rejects.toBe(fault)
   expect(node.barriers).toBe(1)
 })
 
@@ -45,7 +45,7 @@ test("a permit for a store gives no access to keys outside the token's grants", 
     () => reads.watch(permit, { prefixes: [], keys: [], start: { type: 'now' }, values: false }),
     () => writes.write(permit, { operation: { type: 'delete', store: 'carts', key } }),
     () => writes.deleteRange(permit, {}),
-    () => admin.tokens(permit),
+    () => admin.listTokens(permit),
     () => admin.dropStore({ permit, idempotency: undefined }, 'carts'),
     () => admin.promoteMember(permit, 'n2'),
     () => admin.removeMember(permit, 'n2', {}),

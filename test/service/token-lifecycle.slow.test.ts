@@ -48,9 +48,9 @@ beforeAll(async () => {
   cleanup.defer(() => node.close())
   const threads = new ClientThreads({
     node,
-    count: 2,
+    threadCount: 2,
     logger: listeningLogger(),
-    serving: { limits, closeTimeout: 200 },
+    serverOptions: { limits, closeTimeout: 200 },
   })
   cleanup.defer(() => threads.close())
   const host = '127.0.0.1'

@@ -1,6 +1,6 @@
 import { expect, it, vi } from 'vitest'
 import { realClock } from '../../src/runtime/clock.ts'
-import { Tokens } from '../../src/service/tokens.ts'
+import { TokenLookup } from '../../src/service/tokens.ts'
 import { MemoryState } from '../../src/testing/simulator/storage/memory-state.ts'
 import { bootstrapRecord, TestStates, tokens } from '../support/state-fixtures.ts'
 
@@ -10,7 +10,7 @@ it('finds a token by its name without scanning all tokens (rule 22)', async () =
   await level.open()
   const machine = await states.open(level)
   const scan = vi.spyOn(machine.state.catalog, 'tokens')
-  const finder = new Tokens(machine.state.catalog, [], realClock)
+  const finder = new TokenLookup(machine.state.catalog, [], realClock)
   const token = tokens.admin.hash
   const hash = 'rotated'.padEnd(43, '_')
   expect(finder.findByName('cart')).toEqual(tokens.cart)
@@ -30,8 +30,8 @@ it('finds a token by its name without scanning all tokens (rule 22)', async () =
 it('a node that has no state uses its wall clock to decide whether a cached token has expired', () => {
   let now = 999
   const token = { ...tokens.cart, expires: 1000 }
-  const finder = new Tokens({ token: () => undefined }, [token], { ...realClock, wall: () => now })
-  expect(finder.lastFound(token.hash)).toBe(token)
+  const finder = new TokenLookup({ token: () => undefined }, [token], { ...realClock, wall: () => now })
+  expect(finder.findCached(token.hash)).toBe(token)
   now = 1000
-  expect(finder.lastFound(token.hash)).toBeUndefined()
+  expect(finder.findCached(token.hash)).toBeUndefined()
 })

@@ -1,7 +1,7 @@
 // Tests the metric that counts accesses by token and store.
 
 import { expect, it } from 'vitest'
-import { Usage } from '../../src/service/usage.ts'
+import { AccessCounter } from '../../src/service/usage.ts'
 import { startApiFixture } from '../api/api-fixture.ts'
 
 it('counts requests and batch operations for each token and store', async () => {
@@ -19,7 +19,7 @@ it('counts requests and batch operations for each token and store', async () => 
 })
 
 it('limits the access metric to 500 series, and counts further tokens as (other)', () => {
-  const usage = new Usage()
+  const usage = new AccessCounter()
   for (let at = 0; at < 600; at++) usage.add(`token ${at}`, 'default')
   expect(usage.counts).toHaveLength(501)
   expect(usage.counts).toContainEqual({ token: '(other)', store: '(other)', count: 100 })

@@ -59,7 +59,7 @@ class RandomWalk {
       () => this.#list({ aborts: true }),
       () => this.#list({ aborts: true }),
       () => this.#inParallel(this.#readWatchLog()),
-      () => this.#inParallel(this.#machine.state.verifyRows({ withTables: true })),
+      () => this.#inParallel(this.#machine.state.verifyRows({ checksTableFiles: true })),
       () => this.#inParallel(this.#abortBackup()),
       () => this.#deleteFile(),
       () => this.#reopen(),
@@ -177,7 +177,7 @@ class RandomWalk {
     const { state } = this.#machine
     await Promise.all(this.#readers.splice(0))
     expect(state.copies.openCheckpoints).toBe(0)
-    await state.copies.restoreFiles()
+    await state.copies.recreateDeletedFiles()
     await state.close()
     expect(this.#testStates.failures).toEqual([])
   }
@@ -200,7 +200,7 @@ class RandomWalk {
   }
 
   async #sendFiles(): Promise<void> {
-    const snapshot = await this.#machine.state.copies.files()
+    const snapshot = await this.#machine.state.copies.snapshotInFiles()
     const directory = await this.#moveToNewDirectory()
     for (const { name, bytes } of snapshot.files)
       await writeFile(join(directory, name), (await snapshot.readChunk(name, 0, bytes)).bytes)

@@ -28,7 +28,7 @@ export async function serveRest(node: LocalNode, options: ServeOptions): Promise
     await api.listen({ host, port: 0 })
     return api
   }
-  const threads = new ClientThreads({ node, count, serving, logger })
+  const threads = new ClientThreads({ node, threadCount: count, serverOptions: serving, logger })
   await threads.listen({ host, port: 0 })
   const { port } = threads
   return { address: { url: `http://${host}:${port}`, port }, close: () => threads.close() }
@@ -51,7 +51,7 @@ export async function serveRedis(node: LocalNode, options: ServeOptions): Promis
   }
   // Uses a fixed port rather than port 0, which would give each thread a different port.
   const port = await freePorts(1)
-  const threads = new ClientThreads({ node, count, serving, logger })
+  const threads = new ClientThreads({ node, threadCount: count, serverOptions: serving, logger })
   await threads.listen({ host, port: 0 }, { host, port })
   return { port, close: () => threads.close() }
 }

@@ -302,8 +302,8 @@ export async function transfer(
   maxBytes: number,
 ): Promise<number> {
   let largest = 0
-  while (!loader.complete) {
-    const chunk = await snapshot.chunk(loader.after, maxBytes)
+  while (!loader.isComplete) {
+    const chunk = await snapshot.chunk(loader.resumeCursor, maxBytes)
     largest = Math.max(largest, chunk.bytes.length)
     await loader.add(chunk)
   }

@@ -14,7 +14,12 @@ async function serve(count: number, redis?: { readonly host: string; readonly po
   const node = await FakeNode.start(bootstrapRecord)
   const logger = listeningLogger()
   const limits = { keyBytes: 4096, valueBytes: bootstrapRecord.valueBytes }
-  const threads = new ClientThreads({ node, count, logger, serving: { limits, closeTimeout: 200 } })
+  const threads = new ClientThreads({
+    node,
+    threadCount: count,
+    logger,
+    serverOptions: { limits, closeTimeout: 200 },
+  })
   onTestFinished(async () => {
     await threads.close()
     await node.close()
@@ -56,7 +61,7 @@ describe('client threads', () => {
   it('a client thread is replaced when it dies, while the node keeps running', async () => {
     const { as, threads, logger } = await serve(1)
     expect((await as('PUT', path, { body: 'value' })).status).toBe(201)
-    await threads.alive[0]?.terminate()
+    await threads.runningThreads[0]?.terminate()
     await eventually(
       async () => expect(await as('GET', path).then(({ text }) => text, String)).toBe('value'),
       fastPolling,
@@ -67,7 +72,7 @@ describe('client threads', () => {
   it('client threads fail to start with a clear error if their port is in use', async () => {
     const { threads, node, logger } = await serve(1)
     const limits = { keyBytes: 4096, valueBytes: 1024 }
-    const others = new ClientThreads({ node, count: 2, logger, serving: { limits } })
+    const others = new ClientThreads({ node, threadCount: 2, logger, serverOptions: { limits } })
     await expect(others.listen({ host: '127.0.0.1', port: threads.port })).rejects.toThrow('is in use')
   })
 })

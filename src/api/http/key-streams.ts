@@ -75,7 +75,7 @@ export class KeyStreams {
     const { budget } = this.#deps.service
     const streamSlot = this.#takeStreamSlot(permit, reply)
     const reservation = reservationFor(budget.answers, reply.request.direct, permit)
-    const maxValueBytes = listing.values ? permit.valueBytes : 0
+    const maxValueBytes = listing.values ? permit.maxValueBytes : 0
     const pageAndValueBytes = pageMemoryBytes + maxValueBytes
     await reservation.resize(pageAndValueBytes, permit)
     const reservePage = () =>
@@ -101,18 +101,18 @@ export class KeyStreams {
     const counter = await streamSlot.keepReservedDuring(KeyCounter.open(reads, permit, query))
     reply.request.direct.revision = counter.revision
     if (!acceptsNdjson(reply.request))
-      return streamSlot.keepReservedDuring(reservation.keepReservedDuring(counter.finish()))
+      return streamSlot.keepReservedDuring(reservation.keepReservedDuring(counter.countToEnd()))
     let finalLine: KeyCount | StreamEnd | undefined
     const nextLine = async (): Promise<Buffer> => {
       try {
         this.#throwIfDrainTimeIsOver()
         for (let pageCount = 0; pageCount < pagesPerProgressLine && finalLine === undefined; pageCount++)
-          finalLine = await counter.step()
+          finalLine = await counter.countNextPage()
       } catch (thrown) {
         if (thrown instanceof ClientGone) throw thrown
         finalLine = { error: problemOf(this.#toClientError(thrown, reply.request)) }
       }
-      return encodeLine(finalLine ?? { counted: counter.counted })
+      return encodeLine(finalLine ?? { counted: counter.countedKeys })
     }
     const next = async () =>
       finalLine === undefined ? reservation.keepReservedDuring(nextLine()) : undefined
@@ -150,7 +150,7 @@ export class KeyStreams {
     const { request } = reply
     const scan = await this.#deps.service.reads.scan(permit, range, {
       values: includesValues,
-      confirmMs: this.#timeLimits.grants,
+      reauthorizeIntervalMs: this.#timeLimits.grants,
     })
     const { revision, close } = scan
     request.direct.revision = revision

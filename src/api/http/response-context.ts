@@ -78,7 +78,7 @@ export class ResponseContext {
       headers.revision,
       String(revision),
     ]
-    headerList.push(headers.index, String(this.#status.index))
+    headerList.push(headers.index, String(this.#status.lastAppliedIndex))
     if (leader !== undefined) headerList.push(headers.leader, leader)
     if (this.#origins.length > 0)
       headerList.push(...corsHeaders(this.#origins, message?.headers.origin).flat())

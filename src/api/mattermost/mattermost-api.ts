@@ -143,7 +143,7 @@ export class MattermostApi {
     const secret = secretOf(message)?.trimStart()
     if (!secret) throw invalidToken()
     response.permit = await service.auth.authorize({
-      tokenHash: service.auth.hashOf(secret),
+      tokenHash: service.auth.hashOfSecret(secret),
       deadline: performance.now() + timeoutMsOrError,
       signal: connections.disconnectSignal(message),
       trace: response.span?.traceparent,

@@ -97,7 +97,7 @@ export class Metrics {
   /** Returns the counters of this server alone. */
   async counters(): Promise<ServerCounters> {
     const { http: httpErrorCounts, redis: redisErrorCounts } = this.#errorCounts
-    const accessSeries = [...this.#service.auth.usage.counts].map(({ count, ...labels }) => ({
+    const accessSeries = [...this.#service.auth.accessCounter.counts].map(({ count, ...labels }) => ({
       value: count,
       labels,
     }))

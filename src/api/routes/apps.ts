@@ -15,7 +15,7 @@ export const appRoutes = [
     summary: 'List the Mattermost apps',
     query: ReadQuery,
     result: AppList,
-    handler: async ({ service, permit }) => ({ apps: await service.admin.apps(permit) }),
+    handler: async ({ service, permit }) => ({ apps: await service.admin.listApps(permit) }),
   }),
 
   route({

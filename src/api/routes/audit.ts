@@ -41,7 +41,7 @@ export const auditRoutes = [
     preValidation: async (request) => requireRole(permitOf(request).token, 'monitor'),
     handler: async ({ service, permit, query: { limit = usageLimits.defaultTokens }, openReservation }) => {
       await openReservation().resize(jsonCost(limit * usageBytesPerToken), permit)
-      return service.auth.load.gather(permit, limit)
+      return service.auth.tokenLoad.gatherFromCluster(permit, limit)
     },
   }),
 ]

@@ -7,7 +7,7 @@ import {
   type HistoryParameters,
   HistoryPurged,
 } from '../../protocol/history.ts'
-import { changedKeysPage, changesPage, purgeStep } from '../../service/history-pages.ts'
+import { purgeHistoryStep, readChangedKeysPage, readChangesPage } from '../../service/history-pages.ts'
 import { parseHolder } from '../../service/input/new-token.ts'
 import { requireRole } from '../../service/permit.ts'
 import { base64Of } from '../codec/operation-bodies.ts'
@@ -27,7 +27,7 @@ export const historyRoutes = [
     query: HistoryQuery,
     result: HistoryPage,
     preValidation: authorizeRanges,
-    handler: (call) => readEncodedPage(call, changesPage),
+    handler: (call) => readEncodedPage(call, readChangesPage),
   }),
 
   route({
@@ -39,7 +39,7 @@ export const historyRoutes = [
     query: ChangedKeysQuery,
     result: ChangedKeysPage,
     preValidation: authorizeRanges,
-    handler: (call) => readEncodedPage(call, changedKeysPage),
+    handler: (call) => readEncodedPage(call, readChangedKeysPage),
   }),
 
   route({
@@ -53,7 +53,7 @@ export const historyRoutes = [
     query: PurgeQuery,
     result: HistoryPurged,
     preValidation: async (request) => requireRole(permitOf(request).token, 'admin'),
-    handler: ({ service, permit, query }) => purgeStep(service, { permit, parameters: query }),
+    handler: ({ service, permit, query }) => purgeHistoryStep(service, { permit, parameters: query }),
   }),
 
   route({
@@ -67,16 +67,16 @@ export const historyRoutes = [
     result: HistoryPurged,
     handler: ({ service, permit, params, query }) => {
       const owner = { app: params.id, holder: parseHolder(query, 'A purge in an app') }
-      return purgeStep(service, { permit, parameters: query, owner })
+      return purgeHistoryStep(service, { permit, parameters: query, owner })
     },
   }),
 ]
 
 async function readEncodedPage(
   { service, permit, query: parameters, openReservation, reply }: RouteCall<unknown, HistoryParameters>,
-  readPage: typeof changesPage | typeof changedKeysPage,
+  readPage: typeof readChangesPage | typeof readChangedKeysPage,
 ): Promise<Buffer> {
   const reservation = openReservation()
-  const page = await readPage(service, { permit, parameters, reservation, encode: base64Of })
+  const page = await readPage(service, { permit, parameters, reservation, encodeValue: base64Of })
   return encodeJsonResult(reply, page, reservation)
 }

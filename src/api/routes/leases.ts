@@ -1,7 +1,7 @@
 // The routes that create, renew, revoke, describe and list leases.
 
 import { LeaseDetails, LeaseGranted, LeaseList, LeaseRenewed, LeaseRevoked } from '../../protocol/leases.ts'
-import { grantedId } from '../../service/leases.ts'
+import { grantedLeaseId } from '../../service/leases.ts'
 import { dataReadRule, dataWriteRule } from '../gate.ts'
 import { route } from '../route.ts'
 import { ReadQuery } from '../schemas/keys.ts'
@@ -19,7 +19,7 @@ export const leaseRoutes = [
     result: LeaseGranted,
     handler: async ({ service, changeCaller, body: { ttl }, response }) => {
       const grantOutcome = response.unwrapWrite(await service.leases.grant(changeCaller(), ttl))
-      return { lease: grantedId(grantOutcome), ttl }
+      return { lease: grantedLeaseId(grantOutcome), ttl }
     },
   }),
 

@@ -28,7 +28,7 @@ export const storeRoutes = [
     summary: 'Describe a store, and check that the token may open it',
     query: ReadQuery,
     result: StoreDescription,
-    handler: ({ service, permit }) => service.admin.store(permit),
+    handler: ({ service, permit }) => service.admin.getStore(permit),
   }),
 
   route({
@@ -40,7 +40,7 @@ export const storeRoutes = [
     query: ReadQuery,
     result: StoreList,
     handler: async (call) => ({
-      stores: await call.service.admin.stores(call.permit, call.openReservation()),
+      stores: await call.service.admin.listStores(call.permit, call.openReservation()),
     }),
   }),
 

@@ -63,7 +63,7 @@ export const tokenRoutes = [
     query: ReadQuery,
     result: TokenList,
     handler: async ({ service, permit, openReservation }) => ({
-      tokens: (await service.admin.tokens(permit, openReservation())).map(describeToken),
+      tokens: (await service.admin.listTokens(permit, openReservation())).map(describeToken),
     }),
   }),
 

@@ -49,7 +49,7 @@ export const undoRoutes = [
     openApi: documentJsonAndMsgpack(RestoreBody, RestoredKeys),
     handler: async (call) => {
       const { service, permit, query, openReservation, reply, response } = call
-      const minBodyLimitBytes = permit.valueBytes + requestOverheadBytes
+      const minBodyLimitBytes = permit.maxValueBytes + requestOverheadBytes
       const { format, fields } = await readOperationBody(response, permit, call, ['keys'], minBodyLimitBytes)
       const options = { dialect: { base64: format === 'json' }, reservation: openReservation() }
       const page = await service.undo.restore(permit, { ...query, keys: fields['keys'] }, options)

@@ -46,7 +46,7 @@ export const watchRoute = route({
       watchQuery,
       lastEventId === undefined ? 'from' : 'last-event-id',
     )
-    const { signal, valueBytes } = permit
+    const { signal, maxValueBytes: valueBytes } = permit
     const chunkSource = watchStreams.toChunkSource(stream, {
       initialText: reconnectDelayLine,
       encodeEvents,

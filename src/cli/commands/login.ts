@@ -70,13 +70,13 @@ async function explainByNode(rule: string, options: LoginOptions): Promise<Login
 async function explainByFile(name: string, path: string, options: LoginOptions): Promise<LoginExplanation> {
   // Load these modules lazily, because no other client command needs them.
   const { loadLogins } = await import('../../node/config/config.ts')
-  const { tryRule } = await import('../../service/login/explanation.ts')
-  const { warningsOf } = await import('../../service/login/warnings.ts')
+  const { testRuleAgainstJwt } = await import('../../service/login/explanation.ts')
+  const { warningsAboutLoginRules } = await import('../../service/login/warnings.ts')
   const rules = loadLogins(path, process.env)
   const rule = rules.find((one) => one.name === name)
   if (rule === undefined) throw new Error(`${path} has no rule ${printable(name)} under logins.`)
-  for (const warning of await warningsOf(rules)) warn(`${warning}.`)
-  return tryRule(rule, await readTokenFile(options.jwtFile), systemClock())
+  for (const warning of await warningsAboutLoginRules(rules)) warn(`${warning}.`)
+  return testRuleAgainstJwt(rule, await readTokenFile(options.jwtFile), systemClock())
 }
 
 /** Prints the explanation, and returns the exit status. */

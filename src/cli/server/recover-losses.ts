@@ -4,7 +4,7 @@ import { isUtf8 } from 'node:buffer'
 import type { Salvage } from '../../node/storage/salvage.ts'
 import { isRecord, keyOfRecord, keySizeOfRecord, recordKey } from '../../store/rows/rows.ts'
 import { salvagedStoreName } from '../../store/snapshots/consistent-rows.ts'
-import type { Loss } from '../../store/snapshots/salvage.ts'
+import type { SalvageLoss } from '../../store/snapshots/salvage.ts'
 
 /** Returns one line for each unreadable row or file, followed by the consequences for the recovery. */
 export function describeSalvage({ name, keys, isComplete, losses, stores }: Salvage): readonly string[] {
@@ -23,7 +23,7 @@ export function describeSalvage({ name, keys, isComplete, losses, stores }: Salv
   ]
 }
 
-function describeLoss(loss: Loss, stores: Salvage['stores']): string {
+function describeLoss(loss: SalvageLoss, stores: Salvage['stores']): string {
   if (loss.type === 'row') return describeRow(loss.key, stores)
   const { file, why, from, to } = loss
   const describeBound = (name: string | undefined, fallbackText: string) =>

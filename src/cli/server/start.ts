@@ -14,7 +14,7 @@ import { clientAddressOf, type HostAndPort, hostAndPortText } from '../../node/m
 import { openNode } from '../../node/open.ts'
 import type { RedisServer } from '../../redis/server.ts'
 import { certificateNameWarning, readTls } from '../../service/listening.ts'
-import { warningsOf } from '../../service/login/warnings.ts'
+import { warningsAboutLoginRules } from '../../service/login/warnings.ts'
 import { createService } from '../../service/service.ts'
 import { ClientThreads } from '../../threads/threads.ts'
 import { openInput } from '../input.ts'
@@ -126,7 +126,7 @@ export async function start(options: StartOptions): Promise<number> {
 }
 
 async function warnOfLogins({ logins }: ClusterConfig, logger: Logger): Promise<void> {
-  for (const warning of await warningsOf(logins)) logger.warn(warning)
+  for (const warning of await warningsAboutLoginRules(logins)) logger.warn(warning)
 }
 
 function logLevelOf({ logLevel: flag }: StartOptions, { log }: ClusterConfig): LogLevel {
@@ -247,7 +247,7 @@ async function startNodeAndServers(options: {
   try {
     api =
       apiModule === undefined || service === undefined
-        ? new ClientThreads({ node, count: threads, serving: servingOptions, logger })
+        ? new ClientThreads({ node, threadCount: threads, serverOptions: servingOptions, logger })
         : await apiModule.createApi({ ...servingOptions, service, logger })
     const metrics = api instanceof ClientThreads ? undefined : api.redisMetrics
     redisServer = service && (await redisModule?.RedisServer.create({ tls, service, logger, metrics }))

@@ -67,7 +67,7 @@ export class Scrubber {
     try {
       const { index, rows, bytes } = await machine.verifyRows({
         bytesPerSecond: scrubBytesPerSecond,
-        withTables: true,
+        checksTableFiles: true,
       })
       if (storage.opened?.machine === machine) await storage.recordRowsVerified()
       logger.info({ index, rows, bytes }, 'scrub: the stored data is intact')

@@ -6,7 +6,7 @@ import type { MemberId, Snapshot } from '../../raft/types.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import { type DiskFile, isDiskFull } from '../../store/disk/disk.ts'
 import type { StateLevel } from '../../store/engine/level.ts'
-import { type Cursor, peekNext } from '../../store/snapshots/chunk.ts'
+import { peekNextCursor, type SnapshotCursor } from '../../store/snapshots/chunk.ts'
 import { adoptReceivedFiles, filesFormat } from '../../store/snapshots/files.ts'
 import { StateLoader } from '../../store/snapshots/loader.ts'
 import { logEvents } from '../model/log-events.ts'
@@ -238,7 +238,7 @@ export class SnapshotReceiver {
     })
     const rowTransfer: RowDownload = { ...transfer, loader, prefetched: undefined }
     try {
-      while (!loader.complete) {
+      while (!loader.isComplete) {
         if (!this.#isSnapshotWanted()) return false
         await this.#withRetries(() => this.#loadChunk(rowTransfer))
       }
@@ -265,13 +265,13 @@ export class SnapshotReceiver {
 
   async #loadChunk(transfer: RowDownload): Promise<void> {
     const { loader, prefetched, onBytesReceived } = transfer
-    const afterCursor = cursorText(loader.after)
+    const afterCursor = cursorText(loader.resumeCursor)
     const isPrefetched = prefetched !== undefined && prefetched.after === afterCursor
     if (isPrefetched) transfer.prefetched = undefined
     const chunk = chunkOf(
       await (isPrefetched ? prefetched.response : this.#requestChunk(transfer, afterCursor)),
     )
-    this.#prefetch(transfer, peekNext(chunk))
+    this.#prefetch(transfer, peekNextCursor(chunk))
     await loader.add(chunk)
     onBytesReceived(chunk.bytes.length)
   }
@@ -279,7 +279,7 @@ export class SnapshotReceiver {
   /**
    * Requests the next chunk while the current chunk is checked and written, unless it was already requested.
    */
-  #prefetch(transfer: RowDownload, next: Cursor | undefined): void {
+  #prefetch(transfer: RowDownload, next: SnapshotCursor | undefined): void {
     const afterCursor = cursorText(next)
     if (afterCursor === undefined || transfer.prefetched?.after === afterCursor) return
     const response = this.#requestChunk(transfer, afterCursor)
@@ -296,7 +296,7 @@ export class SnapshotReceiver {
   }
 }
 
-function cursorText(cursor: Cursor | undefined): string | undefined {
+function cursorText(cursor: SnapshotCursor | undefined): string | undefined {
   return cursor && Buffer.from(cursor).toString('base64')
 }
 

@@ -3,7 +3,7 @@
 
 import type { Clock } from '../../runtime/clock.ts'
 import { Mutex } from '../../runtime/mutex.ts'
-import type { Chunk, Cursor } from '../../store/snapshots/chunk.ts'
+import type { Chunk, SnapshotCursor } from '../../store/snapshots/chunk.ts'
 import { filesFormat, maxFiles, type StateFiles } from '../../store/snapshots/files.ts'
 import type { ChunkAndCursor, StateSnapshot } from '../../store/snapshots/snapshot.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
@@ -88,7 +88,7 @@ export class SnapshotSender {
     this.#fileSnapshots = new PinnedSnapshots({
       machine,
       clock,
-      createSnapshot: (state) => state.copies.files(),
+      createSnapshot: (state) => state.copies.snapshotInFiles(),
     })
   }
 
@@ -187,7 +187,7 @@ function readChunk(
     : snapshot.chunk(Buffer.from(after, 'base64'), chunkBytes)
 }
 
-function readAhead(pinnedSnapshot: RowSnapshot, next: Cursor): void {
+function readAhead(pinnedSnapshot: RowSnapshot, next: SnapshotCursor): void {
   const after = Buffer.from(next).toString('base64')
   if (pinnedSnapshot.prefetched?.after === after) return
   const chunk = pinnedSnapshot.snapshot.chunk(next, chunkBytes)

@@ -3,7 +3,12 @@
 
 import { join } from 'node:path'
 import type { BootstrapRecord } from '../../store/model/bootstrap-record.ts'
-import { copyState, type Loss, type Survey, surveyState } from '../../store/snapshots/salvage.ts'
+import {
+  copyState,
+  type SalvageLoss,
+  type SalvageSurvey,
+  surveyState,
+} from '../../store/snapshots/salvage.ts'
 import { StateMachine } from '../../store/state-machine.ts'
 import { stateDirectoryNumberOf } from './state-directories.ts'
 import type { StorageOptions } from './storage.ts'
@@ -14,7 +19,7 @@ type SalvageOptions = Pick<StorageOptions, 'disk' | 'directory' | 'self' | 'open
  * The readable part of the corrupt LevelDB in the directory `name`. `losses` lists the unreadable parts, and
  * is empty if no row is lost.
  */
-export type Salvage = Survey & { readonly name: string; readonly losses: readonly Loss[] }
+export type Salvage = SalvageSurvey & { readonly name: string; readonly losses: readonly SalvageLoss[] }
 
 /**
  * Surveys the existing state directories among `names` without changing them, and returns the one that has
@@ -27,7 +32,7 @@ export async function findSalvage(
   const existingNames = await disk.list(directory)
   let bestSalvage: Salvage | undefined
   for (const name of names.filter((one) => existingNames.includes(one))) {
-    const losses: Loss[] = []
+    const losses: SalvageLoss[] = []
     const survey = await surveyState({ disk, directory: join(directory, name), clock }, (loss) =>
       losses.push(loss),
     )

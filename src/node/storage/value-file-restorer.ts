@@ -36,7 +36,7 @@ export class ValueFileRestorer {
   async #restore(): Promise<boolean> {
     const { machine, repairs, onNotice } = this.#options
     try {
-      const restoredFileNames = (await machine()?.copies.restoreFiles()) ?? []
+      const restoredFileNames = (await machine()?.copies.recreateDeletedFiles()) ?? []
       if (restoredFileNames.length === 0) return true
       const why = `Value files were missing and have been written again: ${restoredFileNames.join(', ')}. Find out what deleted them.`
       onNotice(new Error(why))

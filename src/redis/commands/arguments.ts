@@ -32,17 +32,17 @@ export function parseInteger(arg: Uint8Array | undefined, message = notIntegerMe
   return BigInt(text)
 }
 
-export function databaseNumber(arg: Buffer | undefined): number {
-  const number = parseInteger(arg)
-  if (number < 0n || number >= 2n ** 31n) throw new RedisError('ERR DB index is out of range')
-  return Number(number)
+export function parseDatabaseNumber(arg: Buffer | undefined): number {
+  const parsedNumber = parseInteger(arg)
+  if (parsedNumber < 0n || parsedNumber >= 2n ** 31n) throw new RedisError('ERR DB index is out of range')
+  return Number(parsedNumber)
 }
 
 /**
  * Converts the inclusive indexes `start` and `end` to a range within `size`, in which `to` is exclusive. A
  * negative index counts from the end.
  */
-export function indexRange(
+export function toOffsetRange(
   start: bigint,
   end: bigint,
   size: number,

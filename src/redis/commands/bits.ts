@@ -5,7 +5,7 @@ import type { KeyView } from '../../service/scripts/key-view.ts'
 import type { Args } from '../resp/command-reader.ts'
 import { RedisError, syntaxError } from '../resp/errors.ts'
 import type { RedisReply } from '../resp/reply.ts'
-import { indexRange, keywordOf, missingArgument, parseInteger, truncatedTextOf } from './arguments.ts'
+import { keywordOf, missingArgument, parseInteger, toOffsetRange, truncatedTextOf } from './arguments.ts'
 import { type CommandSpecs, valueReadSpec, valueUpdateSpec } from './command.ts'
 import { paddedCopy } from './strings.ts'
 
@@ -25,14 +25,14 @@ function setBit(value: Uint8Array, offset: number, bit: number): void {
 }
 
 /**
- * Parses a bit offset. If `width` is given, the argument `#n` means the offset of the nth field of that
+ * Parses a bit offset. If `widthBits` is given, the argument `#n` means the offset of the nth field of that
  * width.
  */
-function parseOffset(arg: Buffer | undefined, width?: number): number {
+function parseOffset(arg: Buffer | undefined, widthBits?: number): number {
   const message = 'ERR bit offset is not an integer or out of range'
-  const isFieldIndex = width !== undefined && arg?.[0] === 0x23
+  const isFieldIndex = widthBits !== undefined && arg?.[0] === 0x23
   const offset = isFieldIndex
-    ? Number(parseInteger(arg.subarray(1), message)) * width
+    ? Number(parseInteger(arg.subarray(1), message)) * widthBits
     : Number(parseInteger(arg, message))
   if (offset < 0 || offset >= 2 ** 32) throw new RedisError(message)
   return offset
@@ -45,24 +45,27 @@ function parseUnit(arg: Buffer | undefined): number {
   throw syntaxError()
 }
 
-function bitCount([, key = missingArgument(), ...range]: Args, view: KeyView): number {
+function countSetBits([, key = missingArgument(), ...range]: Args, view: KeyView): number {
   const value = view.get(key)?.value
   if (value === undefined) return 0
   if (range.length === 1 || range.length > 3) throw syntaxError()
   const [start = 0n, end = -1n] = range.slice(0, 2).map((arg) => parseInteger(arg))
   if (start < 0n && end < start) return 0
   const bitsPerIndex = parseUnit(range[2])
-  const { from, to } = indexRange(start, end, (value.length * 8) / bitsPerIndex)
-  let count = 0
+  const { from, to } = toOffsetRange(start, end, (value.length * 8) / bitsPerIndex)
+  let setBitCount = 0
   for (let at = from * bitsPerIndex; at < to * bitsPerIndex; ) {
     const isWholeByte = at % 8 === 0 && at + 8 <= to * bitsPerIndex
-    count += isWholeByte ? (setBitsPerByte[value[at / 8] ?? 0] ?? 0) : getBit(value, at)
+    setBitCount += isWholeByte ? (setBitsPerByte[value[at / 8] ?? 0] ?? 0) : getBit(value, at)
     at += isWholeByte ? 8 : 1
   }
-  return count
+  return setBitCount
 }
 
-function bitPosition([, key = missingArgument(), bitArg, first, last, ...rest]: Args, view: KeyView): number {
+function findBitPosition(
+  [, key = missingArgument(), bitArg, first, last, ...rest]: Args,
+  view: KeyView,
+): number {
   const bit = Number(parseInteger(bitArg))
   if (bit !== 0 && bit !== 1) throw new RedisError('ERR The bit argument must be 1 or 0.')
   const value = view.get(key)?.value
@@ -70,7 +73,7 @@ function bitPosition([, key = missingArgument(), bitArg, first, last, ...rest]: 
   if (rest.length > 1) throw syntaxError()
   const start = first === undefined ? 0n : parseInteger(first)
   const bitsPerIndex = parseUnit(rest[0])
-  const { from, to } = indexRange(
+  const { from, to } = toOffsetRange(
     start,
     last === undefined ? -1n : parseInteger(last),
     (value.length * 8) / bitsPerIndex,
@@ -92,29 +95,29 @@ const bitwiseOperators = new Map<string, (left: number, right: number) => number
   ['NOT', (_, right) => ~right],
 ])
 
-function bitOperation([, operator, target = missingArgument(), ...sources]: Args, view: KeyView): number {
+function runBitOperation([, operator, target = missingArgument(), ...sources]: Args, view: KeyView): number {
   const name = keywordOf(operator)
-  const combine = bitwiseOperators.get(name) ?? missingArgument()
+  const combineBytes = bitwiseOperators.get(name) ?? missingArgument()
   if (name === 'NOT' && sources.length > 1)
     throw new RedisError('ERR BITOP NOT must be called with a single source key.')
   const values = sources.map((key) => view.get(key)?.value ?? emptyValue)
-  const size = values.reduce((max, { length }) => Math.max(max, length), 0)
-  const result = Buffer.alloc(size, name === 'AND' ? 0xff : 0)
+  const resultBytes = values.reduce((max, { length }) => Math.max(max, length), 0)
+  const result = Buffer.alloc(resultBytes, name === 'AND' ? 0xff : 0)
   for (const value of values)
-    for (let at = 0; at < size; at++) result[at] = combine(result[at] ?? 0, value[at] ?? 0)
-  if (size === 0) view.delete(target)
+    for (let at = 0; at < resultBytes; at++) result[at] = combineBytes(result[at] ?? 0, value[at] ?? 0)
+  if (resultBytes === 0) view.delete(target)
   else view.set(target, result)
-  return size
+  return resultBytes
 }
 
 /** One operation of `BITFIELD`. */
 type BitFieldOperation = {
   readonly operation: string
   readonly isSigned: boolean
-  readonly width: number
+  readonly widthBits: number
   readonly offset: number
   readonly operand: bigint
-  readonly overflow: string
+  readonly overflowMode: string
 }
 
 const arityByFieldOperation: ReadonlyMap<string, number> = new Map(
@@ -123,7 +126,7 @@ const arityByFieldOperation: ReadonlyMap<string, number> = new Map(
 
 function parseFields(args: Args): readonly BitFieldOperation[] {
   const fields: BitFieldOperation[] = []
-  let overflow = 'WRAP'
+  let overflowMode = 'WRAP'
   for (let at = 2; at < args.length; ) {
     const operation = keywordOf(args[at])
     const arity = arityByFieldOperation.get(operation) ?? missingArgument()
@@ -131,25 +134,25 @@ function parseFields(args: Args): readonly BitFieldOperation[] {
     at += arity
     if (at > args.length) throw syntaxError()
     if (operation === 'OVERFLOW') {
-      overflow = keywordOf(type)
-      if (!['WRAP', 'SAT', 'FAIL'].includes(overflow))
+      overflowMode = keywordOf(type)
+      if (!['WRAP', 'SAT', 'FAIL'].includes(overflowMode))
         throw new RedisError('ERR Invalid OVERFLOW type specified')
       continue
     }
-    const [, sign, digits] = /^([iu])([1-9]\d?)$/.exec(truncatedTextOf(type)) ?? []
+    const [, sign, widthDigits] = /^([iu])([1-9]\d?)$/.exec(truncatedTextOf(type)) ?? []
     const isSigned = sign === 'i'
-    const width = Number(digits)
-    if (!(width <= (isSigned ? 64 : 63)))
+    const widthBits = Number(widthDigits)
+    if (!(widthBits <= (isSigned ? 64 : 63)))
       throw new RedisError(
         'ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is.',
       )
-    const offset = parseOffset(position, width)
+    const offset = parseOffset(position, widthBits)
     fields.push({
       operation,
       isSigned,
-      width,
+      widthBits,
       offset,
-      overflow,
+      overflowMode,
       operand: amount === undefined ? 0n : parseInteger(amount),
     })
   }
@@ -158,35 +161,35 @@ function parseFields(args: Args): readonly BitFieldOperation[] {
 
 function applyBitFieldOperation(
   value: Uint8Array,
-  { operation, isSigned, width, offset, operand, overflow }: BitFieldOperation,
+  { operation, isSigned, widthBits, offset, operand, overflowMode }: BitFieldOperation,
 ): bigint | null {
-  const wrap = isSigned ? BigInt.asIntN : BigInt.asUintN
+  const wrapToWidth = isSigned ? BigInt.asIntN : BigInt.asUintN
   let bits = 0n
-  for (let at = 0; at < width; at++) bits = (bits << 1n) | BigInt(getBit(value, offset + at))
-  const oldValue = wrap(width, bits)
+  for (let at = 0; at < widthBits; at++) bits = (bits << 1n) | BigInt(getBit(value, offset + at))
+  const oldValue = wrapToWidth(widthBits, bits)
   if (operation === 'GET') return oldValue
-  const resultBeforeOverflow = operation === 'SET' ? wrap(64, operand) : oldValue + operand
-  let result = wrap(width, resultBeforeOverflow)
-  if (result !== resultBeforeOverflow && overflow === 'FAIL') return null
-  if (result !== resultBeforeOverflow && overflow === 'SAT') {
-    const max = (1n << BigInt(isSigned ? width - 1 : width)) - 1n
-    result = resultBeforeOverflow > max ? max : wrap(width, max + 1n)
+  const resultBeforeOverflow = operation === 'SET' ? wrapToWidth(64, operand) : oldValue + operand
+  let result = wrapToWidth(widthBits, resultBeforeOverflow)
+  if (result !== resultBeforeOverflow && overflowMode === 'FAIL') return null
+  if (result !== resultBeforeOverflow && overflowMode === 'SAT') {
+    const max = (1n << BigInt(isSigned ? widthBits - 1 : widthBits)) - 1n
+    result = resultBeforeOverflow > max ? max : wrapToWidth(widthBits, max + 1n)
   }
-  for (let at = 0; at < width; at++)
-    setBit(value, offset + at, Number((result >> BigInt(width - 1 - at)) & 1n))
+  for (let at = 0; at < widthBits; at++)
+    setBit(value, offset + at, Number((result >> BigInt(widthBits - 1 - at)) & 1n))
   return operation === 'SET' ? oldValue : result
 }
 
-function bitField(args: Args, view: KeyView): RedisReply {
+function runBitField(args: Args, view: KeyView): RedisReply {
   const [name, key = missingArgument()] = args
   const fields = parseFields(args)
-  const writes = fields.filter(({ operation }) => operation !== 'GET')
+  const writeOperations = fields.filter(({ operation }) => operation !== 'GET')
   const entry = view.get(key)
-  if (writes.length === 0)
+  if (writeOperations.length === 0)
     return fields.map((field) => applyBitFieldOperation(entry?.value ?? emptyValue, field))
   if (keywordOf(name) === 'BITFIELD_RO')
     throw new RedisError('ERR BITFIELD_RO only supports the GET subcommand')
-  const end = writes.reduce((max, { offset, width }) => Math.max(max, offset + width), 0)
+  const end = writeOperations.reduce((max, { offset, widthBits }) => Math.max(max, offset + widthBits), 0)
   const value = paddedCopy(entry, Math.ceil(end / 8), view)
   const replies = fields.map((field) => applyBitFieldOperation(value, field))
   if (entry === undefined || !value.equals(entry.value)) view.set(key, value, entry)
@@ -216,9 +219,16 @@ export const bitCommands: CommandSpecs = {
       return oldValue
     },
   },
-  BITCOUNT: { ...valueReadSpec, arity: -2, slow: true, run: bitCount },
-  BITPOS: { ...valueReadSpec, arity: -3, slow: true, run: bitPosition },
-  BITOP: { ...valueUpdateSpec, arity: -4, keys: [2, -1, 1], target: 2, slow: true, run: bitOperation },
-  BITFIELD: { ...valueUpdateSpec, arity: -2, slow: true, run: bitField },
-  BITFIELD_RO: { ...valueReadSpec, arity: -2, slow: true, run: bitField },
+  BITCOUNT: { ...valueReadSpec, arity: -2, isSlow: true, run: countSetBits },
+  BITPOS: { ...valueReadSpec, arity: -3, isSlow: true, run: findBitPosition },
+  BITOP: {
+    ...valueUpdateSpec,
+    arity: -4,
+    keys: [2, -1, 1],
+    destinationArgIndex: 2,
+    isSlow: true,
+    run: runBitOperation,
+  },
+  BITFIELD: { ...valueUpdateSpec, arity: -2, isSlow: true, run: runBitField },
+  BITFIELD_RO: { ...valueReadSpec, arity: -2, isSlow: true, run: runBitField },
 }

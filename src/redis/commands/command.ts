@@ -17,28 +17,28 @@ export type CommandSpec = {
    * The position of the destination key among the arguments, for a command such as `COPY` that writes one key
    * and only reads the others.
    */
-  readonly target?: number
+  readonly destinationArgIndex?: number
   /** Whether the command needs the values of its keys, and not just their size or expiry. */
   readonly needsValues?: true | ((args: Args) => boolean)
   /**
    * Set if the command runs a Lua script. It says whether the command's first argument is the script's source
    * (`EVAL`) or the script's SHA-1 (`EVALSHA`).
    */
-  readonly lua?: 'source' | 'sha'
+  readonly luaScriptForm?: 'source' | 'sha'
   /**
    * Set if the command can take long even for a small request and a small reply. Such a command runs in a
    * worker thread, with a deadline.
    */
-  readonly slow?: true
+  readonly isSlow?: true
   /** Set if the command is allowed before `AUTH`. */
-  readonly noAuth?: true
+  readonly isAllowedBeforeAuth?: true
   /** Set if the command is allowed on a RESP2 connection that has subscriptions. */
-  readonly whileSubscribed?: true
+  readonly isAllowedWhileSubscribed?: true
   /**
    * What happens to the command after `MULTI`: it is executed immediately, or it is refused. By default it is
    * queued for `EXEC`.
    */
-  readonly inMulti?: 'immediate' | 'refused'
+  readonly behaviorInMulti?: 'immediate' | 'refused'
   /**
    * Evaluates the command: alone, within `EXEC`, or for a Lua script. A command without `run` needs the
    * connection, and has a handler in `session/handlers.ts`.
@@ -81,7 +81,7 @@ export type BlindWrite = {
    * Converts the write's outcome to the Redis reply. Returns undefined if the write was refused for a reason
    * that Redis does not have. The caller then replies with the refusal's own error.
    */
-  readonly reply: (outcome: Outcome | OperationResult) => RedisReply | undefined
+  readonly replyForOutcome: (outcome: Outcome | OperationResult) => RedisReply | undefined
 }
 
 export const keyReadSpec = { keys: [1, 1, 1], access: 'read' } as const
@@ -94,7 +94,7 @@ export const valueUpdateSpec = { ...keyWriteSpec, needsValues: true } as const
  * accepted the arguments.
  */
 export function keysOf({ spec, args }: Command): Args {
-  if (spec.lua !== undefined) return args.slice(3, 3 + Number(String(args[2])))
+  if (spec.luaScriptForm !== undefined) return args.slice(3, 3 + Number(String(args[2])))
   if (spec.keys === undefined) return []
   const [first, last, step] = spec.keys
   const range = args.slice(first, last === -1 ? undefined : last + 1)

@@ -11,14 +11,14 @@ const zeroValue = Buffer.from('0')
 /** A new counter gets the same content type as one that the store's `increment` operation creates. */
 const newCounterOptions = { contentType: 'text/plain' } as const
 
-const reply: BlindWrite['reply'] = (outcome) => {
+const replyForOutcome: BlindWrite['replyForOutcome'] = (outcome) => {
   if (outcome.type !== 'refused') return outcome.type === 'incremented' ? outcome.value : undefined
   if (outcome.code === 'not-a-number') return new RedisError(notIntegerMessage)
   return outcome.code === 'overflow' ? new RedisError(overflowMessage) : undefined
 }
 
 function incrementCommand(sign: bigint, arity: 2 | 3): CommandSpec {
-  const parse = ([, key = missingArgument(), amount]: Args) => {
+  const parseKeyAndDelta = ([, key = missingArgument(), amount]: Args) => {
     const delta = amount === undefined ? sign : sign * parseInteger(amount)
     if (!isInt64(delta)) throw new RedisError('ERR decrement would overflow')
     return { key, delta }
@@ -27,7 +27,7 @@ function incrementCommand(sign: bigint, arity: 2 | 3): CommandSpec {
     ...valueUpdateSpec,
     arity,
     run: (args, view) => {
-      const { key, delta } = parse(args)
+      const { key, delta } = parseKeyAndDelta(args)
       const entry = view.get(key)
       const sum = parseInteger(entry?.value ?? zeroValue) + delta
       if (!isInt64(sum)) throw new RedisError(overflowMessage)
@@ -35,9 +35,9 @@ function incrementCommand(sign: bigint, arity: 2 | 3): CommandSpec {
       return sum
     },
     asBlindWrite: (args) => ({
-      operation: { type: 'increment', ...parse(args), ttl: 'none', strict: true },
+      operation: { type: 'increment', ...parseKeyAndDelta(args), ttl: 'none', strict: true },
       conditions: [],
-      reply,
+      replyForOutcome,
     }),
   }
 }

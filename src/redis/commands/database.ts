@@ -4,7 +4,7 @@
 import { type KeyView, toLatin1 } from '../../service/scripts/key-view.ts'
 import type { Args } from '../resp/command-reader.ts'
 import { arityError, RedisError, syntaxError } from '../resp/errors.ts'
-import { ok, type RedisReply } from '../resp/reply.ts'
+import { okReply, type RedisReply } from '../resp/reply.ts'
 import { keywordOf, missingArgument, parseInteger, truncatedTextOf } from './arguments.ts'
 import type { CommandSpec, CommandSpecs } from './command.ts'
 import { boundaryBetween, cursorOf, findBoundary, maxExtraPageKeys, unknownCursorError } from './cursor.ts'
@@ -27,7 +27,7 @@ export type ScanRequest = {
    * False if the `TYPE` option names a type other than `string`. No key matches then, because all values are
    * strings.
    */
-  readonly wantsStrings: boolean
+  readonly includesStringType: boolean
 }
 
 export function parseScan([, cursorArg, ...options]: Args): ScanRequest {
@@ -36,17 +36,17 @@ export function parseScan([, cursorArg, ...options]: Args): ScanRequest {
     throw new RedisError('ERR invalid cursor')
   let pattern: Buffer = Buffer.from('*')
   let count = 1
-  let wantsStrings = true
+  let includesStringType = true
   for (let at = 0; at < options.length; at += 2) {
     const name = keywordOf(options[at])
     const value = options[at + 1] ?? missingArgument()
     if (name === 'MATCH') pattern = value
     else if (name === 'COUNT') count = Number(parseInteger(value))
-    else if (name === 'TYPE') wantsStrings = keywordOf(value) === 'STRING'
+    else if (name === 'TYPE') includesStringType = keywordOf(value) === 'STRING'
     else throw syntaxError()
     if (count < 1) throw syntaxError()
   }
-  return { cursor, pattern, wantsStrings, count: Math.min(Math.max(count, minScanCount), maxScanCount) }
+  return { cursor, pattern, includesStringType, count: Math.min(Math.max(count, minScanCount), maxScanCount) }
 }
 
 export function checkFlushOptions([, mode, extraArg]: Args): void {
@@ -54,8 +54,8 @@ export function checkFlushOptions([, mode, extraArg]: Args): void {
 }
 
 export function matchingKeys(keys: readonly Buffer[], pattern: Buffer): Buffer[] {
-  const matches = compileGlob(pattern)
-  return keys.filter((key) => matches(toLatin1(key)))
+  const matchesPattern = compileGlob(pattern)
+  return keys.filter((key) => matchesPattern(toLatin1(key)))
 }
 
 export function randomKey(keys: readonly Buffer[], random = Math.random): RedisReply {
@@ -63,8 +63,8 @@ export function randomKey(keys: readonly Buffer[], random = Math.random): RedisR
 }
 
 function scan(args: Args, view: KeyView): RedisReply {
-  const { cursor, pattern, count, wantsStrings } = parseScan(args)
-  if (!wantsStrings) return ['0', []]
+  const { cursor, pattern, count, includesStringType } = parseScan(args)
+  if (!includesStringType) return ['0', []]
   const prefixKeys = view.keys(literalPrefix(pattern))
   const startBoundary = cursor === 0 ? emptyPrefix : findBoundary(cursor, prefixKeys)
   if (startBoundary === undefined) throw unknownCursorError()
@@ -84,18 +84,18 @@ const flushCommand: CommandSpec = {
   run: (args, view) => {
     checkFlushOptions(args)
     for (const key of view.keys(emptyPrefix)) view.delete(key)
-    return ok
+    return okReply
   },
 }
 
 export const databaseCommands = {
-  SCAN: { arity: -2, access: 'read', slow: true, run: scan },
+  SCAN: { arity: -2, access: 'read', isSlow: true, run: scan },
   KEYS: {
     // Redis takes one pattern. More arguments are allowed because the Spin framework sends `KEYS` with a list
     // of keys to read their values: see `session/handlers.ts`.
     arity: -2,
     access: 'read',
-    slow: true,
+    isSlow: true,
     run: ([, pattern = missingArgument(), extraArg], view) => {
       if (extraArg !== undefined) throw arityError('keys')
       return matchingKeys(view.keys(literalPrefix(pattern)), pattern)

@@ -21,8 +21,8 @@ export function compiledPatternBytes(length: number): number {
 
 /** Returns the literal bytes before the pattern's first wildcard. Every match begins with them. */
 export function literalPrefix(pattern: Buffer): Buffer {
-  const [literal = ''] = /^(?:[^*?[\\]|\\.)*/s.exec(patternText(pattern)) ?? []
-  return Buffer.from(literal.replaceAll(/\\(.)/gs, '$1'), 'latin1')
+  const [escapedPrefix = ''] = /^(?:[^*?[\\]|\\.)*/s.exec(patternText(pattern)) ?? []
+  return Buffer.from(escapedPrefix.replaceAll(/\\(.)/gs, '$1'), 'latin1')
 }
 
 /**
@@ -53,21 +53,22 @@ export function compileGlob(pattern: Buffer): (text: string) => boolean {
     states.fill(0)[0] = 1
     for (let at = 0; at < text.length; at++) {
       const rowOffset = text.charCodeAt(at) * states.length
-      let carry = 0
+      let carryBit = 0
       let activeStates = 0
       // Visit only the states that can still lead to a match. A lower state has too few bytes of text left to
       // finish the pattern. A higher state needs more bytes than have been read so far.
       for (
-        let word = Math.max(0, at - bytesMatchedByStars) >> 5, lastWord = Math.min(length, at + 1) >> 5;
-        word <= lastWord;
-        word++
+        let wordIndex = Math.max(0, at - bytesMatchedByStars) >> 5,
+          lastWordIndex = Math.min(length, at + 1) >> 5;
+        wordIndex <= lastWordIndex;
+        wordIndex++
       ) {
-        const statesBefore = states[word] ?? 0
+        const statesBefore = states[wordIndex] ?? 0
         const statesAfter =
-          (((statesBefore << 1) | carry) & (statesByByte[rowOffset + word] ?? 0)) |
-          (statesBefore & (starStates[word] ?? 0))
-        states[word] = statesAfter
-        carry = statesBefore >>> 31
+          (((statesBefore << 1) | carryBit) & (statesByByte[rowOffset + wordIndex] ?? 0)) |
+          (statesBefore & (starStates[wordIndex] ?? 0))
+        states[wordIndex] = statesAfter
+        carryBit = statesBefore >>> 31
         activeStates |= statesAfter
       }
       if (activeStates === 0) return false
@@ -82,8 +83,8 @@ function automatonOf(pattern: string): Automaton {
   const statesByByte = new Int32Array(256 * wordCount)
   let length = 0
   const setBit = (masks: Int32Array, rowOffset: number): void => {
-    const word = rowOffset * wordCount + (length >> 5)
-    masks[word] = (masks[word] ?? 0) | (1 << length)
+    const wordIndex = rowOffset * wordCount + (length >> 5)
+    masks[wordIndex] = (masks[wordIndex] ?? 0) | (1 << length)
   }
   for (let at = 0; at < pattern.length; at++) {
     const character = pattern[at]
@@ -95,7 +96,7 @@ function automatonOf(pattern: string): Automaton {
     if (character === '?' || character === '[') {
       const characterClass = character === '[' ? parseCharacterClass(pattern, at + 1) : undefined
       for (let byte = 0; byte < 256; byte++)
-        if (characterClass?.members[byte] !== 0) setBit(statesByByte, byte)
+        if (characterClass?.isMemberByByte[byte] !== 0) setBit(statesByByte, byte)
       at = characterClass?.end ?? at
     } else {
       if (character === '\\' && at + 1 < pattern.length) at += 1
@@ -106,15 +107,15 @@ function automatonOf(pattern: string): Automaton {
 }
 
 /**
- * Parses a character class such as `[a-z]`. `members` has a 1 for each byte in the class. A class without a
+ * Parses a character class such as `[a-z]`. `isMemberByByte` has a 1 for each byte in the class. A class without a
  * closing bracket extends to the end of the pattern.
  */
 function parseCharacterClass(
   pattern: string,
   from: number,
-): { readonly members: Uint8Array; readonly end: number } {
+): { readonly isMemberByByte: Uint8Array; readonly end: number } {
   const isNegated = pattern[from] === '^'
-  const members = new Uint8Array(256).fill(Number(isNegated))
+  const isMemberByByte = new Uint8Array(256).fill(Number(isNegated))
   let at = isNegated ? from + 1 : from
   for (; at < pattern.length && pattern[at] !== ']'; at++) {
     const isEscaped = pattern[at] === '\\' && at + 1 < pattern.length
@@ -122,7 +123,7 @@ function parseCharacterClass(
     const firstByte = pattern.charCodeAt(at)
     if (!isEscaped && pattern[at + 1] === '-' && at + 2 < pattern.length) at += 2
     const lastByte = pattern.charCodeAt(at)
-    members.fill(Number(!isNegated), Math.min(firstByte, lastByte), Math.max(firstByte, lastByte) + 1)
+    isMemberByByte.fill(Number(!isNegated), Math.min(firstByte, lastByte), Math.max(firstByte, lastByte) + 1)
   }
-  return { members, end: at }
+  return { isMemberByByte, end: at }
 }

@@ -1,8 +1,8 @@
 // The commands that test, delete, rename and copy keys.
 
 import { RedisError, syntaxError } from '../resp/errors.ts'
-import { ok } from '../resp/reply.ts'
-import { databaseNumber, keywordOf, missingArgument } from './arguments.ts'
+import { okReply } from '../resp/reply.ts'
+import { keywordOf, missingArgument, parseDatabaseNumber } from './arguments.ts'
 import { type CommandSpec, type CommandSpecs, keyReadSpec, valueUpdateSpec } from './command.ts'
 
 const existsCommand: CommandSpec = {
@@ -22,12 +22,12 @@ const deleteCommand: CommandSpec = {
     return {
       operation: { type: 'delete', key },
       conditions: [],
-      reply: (outcome) => (outcome.type === 'deleted' ? Number(outcome.deleted) : undefined),
+      replyForOutcome: (outcome) => (outcome.type === 'deleted' ? Number(outcome.deleted) : undefined),
     }
   },
 }
 
-function renameCommand({ onlyNew }: { readonly onlyNew: boolean }): CommandSpec {
+function renameCommand({ onlyIfAbsent }: { readonly onlyIfAbsent: boolean }): CommandSpec {
   return {
     ...valueUpdateSpec,
     arity: 3,
@@ -35,11 +35,11 @@ function renameCommand({ onlyNew }: { readonly onlyNew: boolean }): CommandSpec 
     run: ([, from = missingArgument(), to = missingArgument()], view) => {
       const entry = view.get(from)
       if (entry === undefined) throw new RedisError('ERR no such key')
-      if (onlyNew && view.has(to)) return 0
-      if (from.equals(to)) return ok
+      if (onlyIfAbsent && view.has(to)) return 0
+      if (from.equals(to)) return okReply
       view.delete(from)
       view.set(to, entry.value, entry)
-      return onlyNew ? 1 : ok
+      return onlyIfAbsent ? 1 : okReply
     },
   }
 }
@@ -54,20 +54,20 @@ export const keyCommands: CommandSpecs = {
   },
   DEL: deleteCommand,
   UNLINK: deleteCommand,
-  RENAME: renameCommand({ onlyNew: false }),
-  RENAMENX: renameCommand({ onlyNew: true }),
+  RENAME: renameCommand({ onlyIfAbsent: false }),
+  RENAMENX: renameCommand({ onlyIfAbsent: true }),
   COPY: {
     ...valueUpdateSpec,
     arity: -3,
     keys: [1, 2, 1],
-    target: 2,
+    destinationArgIndex: 2,
     run: ([, from = missingArgument(), to = missingArgument(), ...options], view, { database }) => {
       let shouldReplace = false
       for (let at = 0; at < options.length; at++) {
         const name = keywordOf(options[at])
         if (name === 'REPLACE') shouldReplace = true
         else if (name !== 'DB') throw syntaxError()
-        else if (databaseNumber(options[++at] ?? missingArgument()) !== database)
+        else if (parseDatabaseNumber(options[++at] ?? missingArgument()) !== database)
           throw new RedisError('ERR The DB of COPY must be the selected database')
       }
       if (from.equals(to)) throw new RedisError('ERR source and destination objects are the same')

@@ -65,7 +65,7 @@ export const lcsCommand: CommandSpec = {
   ...valueReadSpec,
   arity: -3,
   keys: [1, 2, 1],
-  slow: true,
+  isSlow: true,
   run: ([, first = missingArgument(), second = missingArgument(), ...options], view) => {
     const { flags, minLength } = parseOptions(options)
     const value = view.get(first)?.value ?? Buffer.alloc(0)

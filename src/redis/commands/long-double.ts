@@ -52,19 +52,20 @@ function parseLongDouble(bytes: Uint8Array): LongDouble | undefined {
   const text = bytes.length < maxTextBytes ? toLatin1(bytes) : ''
   if (/^[-+]?inf(inity)?$/i.test(text)) return undefined
   const hexMatch = hexadecimalPattern.exec(text)
-  const [, sign, whole, fraction = '', power = '0'] = hexMatch ?? decimalPattern.exec(text) ?? []
-  if (whole === undefined) throw invalidFloatError()
-  const digits = BigInt(`${hexMatch === null ? '' : '0x'}${whole}${fraction}`)
+  const [, sign, integerDigits, fractionDigits = '', power = '0'] =
+    hexMatch ?? decimalPattern.exec(text) ?? []
+  if (integerDigits === undefined) throw invalidFloatError()
+  const digits = BigInt(`${hexMatch === null ? '' : '0x'}${integerDigits}${fractionDigits}`)
   if (digits === 0n) return { mantissa: 0n, exponent: 0 }
   // An exponent this large puts the number out of range, whatever its digits are. It is refused early,
   // because computing the power would be expensive.
   if (Math.abs(Number(power)) > (hexMatch === null ? 2 : 8) * maxTextBytes) throw invalidFloatError()
-  const number =
+  const parsedNumber =
     hexMatch === null
-      ? fromDecimal(digits, Number(power) - fraction.length)
-      : round(digits, Number(power) - 4 * fraction.length)
-  if (number === undefined || number.mantissa === 0n) throw invalidFloatError()
-  return sign === '-' ? { ...number, mantissa: -number.mantissa } : number
+      ? fromDecimal(digits, Number(power) - fractionDigits.length)
+      : round(digits, Number(power) - 4 * fractionDigits.length)
+  if (parsedNumber === undefined || parsedNumber.mantissa === 0n) throw invalidFloatError()
+  return sign === '-' ? { ...parsedNumber, mantissa: -parsedNumber.mantissa } : parsedNumber
 }
 
 function add(left: LongDouble, right: LongDouble): LongDouble | undefined {
@@ -84,6 +85,6 @@ export function addFloats(first: Uint8Array, second: Uint8Array): string {
   if (sum === undefined) throw new RedisError('ERR increment would produce NaN or Infinity')
   const scaledSum = shiftRight(sum.mantissa * 10n ** BigInt(decimalPlaces), -sum.exponent)
   const digits = String(abs(scaledSum)).padStart(decimalPlaces + 1, '0')
-  const fraction = `.${digits.slice(-decimalPlaces)}`.replace(/\.?0*$/, '')
-  return `${scaledSum < 0n ? '-' : ''}${digits.slice(0, -decimalPlaces)}${fraction}`
+  const fractionDigits = `.${digits.slice(-decimalPlaces)}`.replace(/\.?0*$/, '')
+  return `${scaledSum < 0n ? '-' : ''}${digits.slice(0, -decimalPlaces)}${fractionDigits}`
 }

@@ -7,8 +7,8 @@ import type { KeyView, ValueEntry } from '../../service/scripts/key-view.ts'
 import { maxTtlMs } from '../../store/model/bounds.ts'
 import type { Args } from '../resp/command-reader.ts'
 import { arityError, RedisError, syntaxError } from '../resp/errors.ts'
-import { ok, type RedisReply } from '../resp/reply.ts'
-import { indexRange, keywordOf, missingArgument, parseInteger } from './arguments.ts'
+import { okReply, type RedisReply } from '../resp/reply.ts'
+import { keywordOf, missingArgument, parseInteger, toOffsetRange } from './arguments.ts'
 import {
   type BlindWrite,
   type CommandSpec,
@@ -24,7 +24,7 @@ type SetOptions = {
   /** The condition of the write. A `Buffer` is the value that `IFEQ` expects the key to have. */
   condition?: 'NX' | 'XX' | Buffer
   expiry?: ExpiryArgument | 'KEEPTTL' | 'PERSIST'
-  returnsOld?: true
+  returnsOldValue?: true
 }
 
 type SetRequest = SetOptions & { readonly key: Buffer; readonly value: Buffer }
@@ -47,7 +47,7 @@ function parseOptions(args: Args, command: 'SET' | 'GETEX'): SetOptions {
     else if (name === 'KEEPTTL') options.expiry = name
     else if (name === 'NX' || name === 'XX') options.condition = name
     else if (name === 'IFEQ') options.condition = args[++at] ?? missingArgument()
-    else if (name === 'GET') options.returnsOld = true
+    else if (name === 'GET') options.returnsOldValue = true
     else throw syntaxError()
     if (name === 'GET') continue
     const optionKind = ['NX', 'XX', 'IFEQ'].includes(name) ? 'condition' : 'expiry'
@@ -71,26 +71,26 @@ function isConditionMet({ key, condition }: SetRequest, view: KeyView): boolean 
 function setCommand(
   arity: number,
   parse: (args: Args) => SetRequest,
-  [writtenReply, skippedReply]: readonly [RedisReply, RedisReply] = [ok, null],
+  [writtenReply, skippedReply]: readonly [RedisReply, RedisReply] = [okReply, null],
 ): CommandSpec {
   const run = (args: Args, view: KeyView): RedisReply => {
     const request = parse(args)
-    const { key, value, expiry, returnsOld } = request
+    const { key, value, expiry, returnsOldValue } = request
     let expires = typeof expiry === 'object' ? positiveExpiryOf(expiry, view.now, args) : undefined
     if (expiry === 'KEEPTTL') expires = view.get(key)?.expires
-    const oldValue = returnsOld && (view.get(key)?.value ?? null)
+    const oldValue = returnsOldValue && (view.get(key)?.value ?? null)
     const isWritten = isConditionMet(request, view)
     if (isWritten) view.set(key, value, { expires })
     if (oldValue !== undefined) return oldValue
     return isWritten ? writtenReply : skippedReply
   }
-  const reply: BlindWrite['reply'] = (outcome) => {
+  const replyForOutcome: BlindWrite['replyForOutcome'] = (outcome) => {
     if (outcome.type !== 'refused') return writtenReply
     return outcome.code === 'condition-failed' ? skippedReply : undefined
   }
   const asBlindWrite = (args: Args): BlindWrite | undefined => {
-    const { key, value, expiry, condition, returnsOld } = parse(args)
-    if (returnsOld || typeof expiry === 'string' || typeof condition === 'object') return undefined
+    const { key, value, expiry, condition, returnsOldValue } = parse(args)
+    if (returnsOldValue || typeof expiry === 'string' || typeof condition === 'object') return undefined
     const now = Date.now()
     const ttl = expiry === undefined ? 'none' : positiveExpiryOf(expiry, now, args) - now
     // In two cases the expiry cannot be sent to the log as a plain TTL, so the command must run as a script.
@@ -102,7 +102,7 @@ function setCommand(
     return {
       operation: { type: 'set', key, value, contentType: 'application/octet-stream', ttl },
       conditions,
-      reply,
+      replyForOutcome,
     }
   }
   return { ...keyWriteSpec, arity, run, asBlindWrite }
@@ -120,17 +120,17 @@ function setWithTtlCommand(unit: TimeUnit): CommandSpec {
   }))
 }
 
-function setManyCommand({ onlyNew }: { readonly onlyNew: boolean }): CommandSpec {
+function setManyCommand({ onlyIfAbsent }: { readonly onlyIfAbsent: boolean }): CommandSpec {
   return {
     arity: -3,
     keys: [1, -1, 2],
     access: 'write',
     run: (args, view) => {
       if (args.length % 2 === 0) throw arityError(keywordOf(args[0]))
-      if (onlyNew && args.some((key, at) => at % 2 === 1 && view.has(key))) return 0
+      if (onlyIfAbsent && args.some((key, at) => at % 2 === 1 && view.has(key))) return 0
       for (let at = 1; at < args.length; at += 2)
         view.set(args[at] ?? missingArgument(), args[at + 1] ?? missingArgument())
-      return onlyNew ? 1 : ok
+      return onlyIfAbsent ? 1 : okReply
     },
   }
 }
@@ -142,9 +142,9 @@ function setManyCommand({ onlyNew }: { readonly onlyNew: boolean }): CommandSpec
 export function paddedCopy(entry: ValueEntry | undefined, size: number, view: KeyView): Buffer {
   if (size > view.maxValueBytes)
     throw new RedisError(`ERR string exceeds maximum allowed size (${view.maxValueBytes} bytes)`)
-  const copy = Buffer.alloc(Math.max(size, entry?.size ?? 0))
-  if (entry !== undefined) copy.set(entry.value)
-  return copy
+  const paddedValue = Buffer.alloc(Math.max(size, entry?.size ?? 0))
+  if (entry !== undefined) paddedValue.set(entry.value)
+  return paddedValue
 }
 
 const getRangeCommand: CommandSpec = {
@@ -155,7 +155,7 @@ const getRangeCommand: CommandSpec = {
     const end = parseInteger(last)
     const entry = view.get(key)
     if (entry === undefined || (start < 0n && end < start)) return ''
-    const { from, to } = indexRange(start, end, entry.size)
+    const { from, to } = toOffsetRange(start, end, entry.size)
     return entry.value.subarray(from, to)
   },
 }
@@ -182,9 +182,12 @@ export const stringCommands: CommandSpecs = {
   SETEX: setWithTtlCommand(timeUnits.EX),
   PSETEX: setWithTtlCommand(timeUnits.PX),
   SETNX: setCommand(3, (args) => ({ ...keyAndValue(args), condition: 'NX' }), [1, 0]),
-  GETSET: { ...setCommand(3, (args) => ({ ...keyAndValue(args), returnsOld: true })), needsValues: true },
-  MSET: setManyCommand({ onlyNew: false }),
-  MSETNX: setManyCommand({ onlyNew: true }),
+  GETSET: {
+    ...setCommand(3, (args) => ({ ...keyAndValue(args), returnsOldValue: true })),
+    needsValues: true,
+  },
+  MSET: setManyCommand({ onlyIfAbsent: false }),
+  MSETNX: setManyCommand({ onlyIfAbsent: true }),
   GETDEL: {
     ...valueUpdateSpec,
     arity: 2,

@@ -2,8 +2,8 @@
 
 import type { Args } from '../resp/command-reader.ts'
 import { arityError, RedisError } from '../resp/errors.ts'
-import { ok, type RedisReply } from '../resp/reply.ts'
-import { databaseNumber, keywordOf, missingArgument, truncatedTextOf } from './arguments.ts'
+import { okReply, type RedisReply } from '../resp/reply.ts'
+import { keywordOf, missingArgument, parseDatabaseNumber, truncatedTextOf } from './arguments.ts'
 import { bitCommands } from './bits.ts'
 import type { Command, CommandSpec, CommandSpecs } from './command.ts'
 import { counterCommands } from './counters.ts'
@@ -19,39 +19,43 @@ import { stringCommands } from './strings.ts'
  */
 export const redisVersion = { text: '7.4.0', number: 0x07_04_00 } as const
 
-export function ping([, message, extraArg]: Args): RedisReply {
+export function pingReply([, message, extraArg]: Args): RedisReply {
   if (extraArg !== undefined) throw arityError('ping')
   return message ?? { status: 'PONG' }
 }
 
-export function time(now: number): RedisReply {
+export function timeReply(now: number): RedisReply {
   return [String(Math.floor(now / 1000)), String((now % 1000) * 1000)]
 }
 
-const evalSpec = { arity: -3, needsValues: true, slow: true } as const
-const subscriptionSpec = { whileSubscribed: true, inMulti: 'refused' } as const
-const alwaysAllowedSpec = { noAuth: true, whileSubscribed: true, inMulti: 'immediate' } as const
+const evalSpec = { arity: -3, needsValues: true, isSlow: true } as const
+const subscriptionSpec = { isAllowedWhileSubscribed: true, behaviorInMulti: 'refused' } as const
+const alwaysAllowedSpec = {
+  isAllowedBeforeAuth: true,
+  isAllowedWhileSubscribed: true,
+  behaviorInMulti: 'immediate',
+} as const
 
 /** The commands that use the connection or the node. A Lua script may call only those that have `run`. */
 const sessionCommands = {
-  AUTH: { arity: -2, noAuth: true, inMulti: 'refused' },
-  HELLO: { arity: -1, noAuth: true, inMulti: 'refused' },
+  AUTH: { arity: -2, isAllowedBeforeAuth: true, behaviorInMulti: 'refused' },
+  HELLO: { arity: -1, isAllowedBeforeAuth: true, behaviorInMulti: 'refused' },
   QUIT: { arity: -1, ...alwaysAllowedSpec },
   RESET: { arity: 1, ...alwaysAllowedSpec },
-  PING: { arity: -1, whileSubscribed: true, run: ping },
+  PING: { arity: -1, isAllowedWhileSubscribed: true, run: pingReply },
   ECHO: { arity: 2, run: ([, message = missingArgument()]) => message },
-  TIME: { arity: 1, run: (_, view) => time(view.now) },
+  TIME: { arity: 1, run: (_, view) => timeReply(view.now) },
   SELECT: {
     arity: 2,
     run: ([, number], _, { database }) => {
-      if (databaseNumber(number) === database) return ok
+      if (parseDatabaseNumber(number) === database) return okReply
       throw new RedisError('ERR A script must stay in the database of its connection')
     },
   },
-  MULTI: { arity: 1, inMulti: 'immediate' },
-  EXEC: { arity: 1, inMulti: 'immediate' },
-  DISCARD: { arity: 1, inMulti: 'immediate' },
-  WATCH: { arity: -2, keys: [1, -1, 1], inMulti: 'immediate' },
+  MULTI: { arity: 1, behaviorInMulti: 'immediate' },
+  EXEC: { arity: 1, behaviorInMulti: 'immediate' },
+  DISCARD: { arity: 1, behaviorInMulti: 'immediate' },
+  WATCH: { arity: -2, keys: [1, -1, 1], behaviorInMulti: 'immediate' },
   // In Redis, `UNWATCH` takes no argument. Arguments are allowed here because the Spin framework sends a key
   // with it (see `session/transaction.ts`).
   UNWATCH: { arity: -1 },
@@ -72,8 +76,8 @@ const sessionCommands = {
   'CLIENT|NO-TOUCH': { arity: 3 },
   'CLIENT|MAINT_NOTIFICATIONS': { arity: -3 },
   'CLIENT|REPLY': { arity: 3 },
-  'CLIENT|TRACKING': { arity: -3, inMulti: 'refused' },
-  'CLIENT|CACHING': { arity: 3, inMulti: 'refused' },
+  'CLIENT|TRACKING': { arity: -3, behaviorInMulti: 'refused' },
+  'CLIENT|CACHING': { arity: 3, behaviorInMulti: 'refused' },
   'CLIENT|TRACKINGINFO': { arity: 2 },
   'CLIENT|GETREDIR': { arity: 2 },
   COMMAND: { arity: -1 },
@@ -110,11 +114,11 @@ export const commandTable: ReadonlyMap<string, CommandSpec> = new Map(
     ...expiryCommands,
     ...databaseCommands,
     ...sessionCommands,
-    'SCRIPT|LOAD': { arity: 3, slow: true },
-    EVAL: { ...evalSpec, lua: 'source', access: 'write' },
-    EVALSHA: { ...evalSpec, lua: 'sha', access: 'write' },
-    EVAL_RO: { ...evalSpec, lua: 'source', access: 'read' },
-    EVALSHA_RO: { ...evalSpec, lua: 'sha', access: 'read' },
+    'SCRIPT|LOAD': { arity: 3, isSlow: true },
+    EVAL: { ...evalSpec, luaScriptForm: 'source', access: 'write' },
+    EVALSHA: { ...evalSpec, luaScriptForm: 'sha', access: 'write' },
+    EVAL_RO: { ...evalSpec, luaScriptForm: 'source', access: 'read' },
+    EVALSHA_RO: { ...evalSpec, luaScriptForm: 'sha', access: 'read' },
   }),
 )
 
@@ -154,7 +158,7 @@ const unsupportedCommands: readonly (readonly [RegExp, string])[] = [
   [/^(FUNCTION|FCALL|FCALL_RO)$/, 'is not supported: use EVAL'],
 ]
 
-function unknownCommand(args: Args): RedisError {
+function unknownCommandError(args: Args): RedisError {
   const name = keywordOf(args[0])
   const reason = unsupportedCommands.find(([pattern]) => pattern.test(name))?.[1]
   if (reason !== undefined) return new RedisError(`ERR ${name} ${reason}`)
@@ -186,7 +190,7 @@ export function lookUpCommand(args: Args): Command | RedisError {
   const name = hasSubcommands && args.length > 1 ? `${firstWord}|${keywordOf(args[1])}` : firstWord
   const spec = firstWord.includes('|') ? undefined : commandTable.get(name)
   if (spec === undefined) {
-    if (!hasSubcommands) return unknownCommand(args)
+    if (!hasSubcommands) return unknownCommandError(args)
     return args.length === 1
       ? arityError(name)
       : new RedisError(`ERR unknown subcommand '${truncatedTextOf(args[1])}' of ${firstWord}`)

@@ -23,20 +23,20 @@ type RedisMember = {
  * can forward writes.
  */
 function redisMembers({ members, leader }: ClusterStatus): readonly [RedisMember, ...RedisMember[]] {
-  const withAddress = (member: MemberStatus): readonly RedisMember[] => {
+  const toRedisMember = (member: MemberStatus): readonly RedisMember[] => {
     const [, host, port] = /^\[?(.*?)\]?:(\d+)$/.exec(member.redis ?? '') ?? []
     if (host === undefined) return []
     return [{ id: nodeIdOf(member), host, port: Number(port), isSelf: member.self }]
   }
   const isLeader = ({ id }: MemberStatus) => id === leader
-  const [slotOwner, ...rest] = [
-    ...members.filter(isLeader).flatMap(withAddress),
-    ...members.filter((member) => !isLeader(member) && member.self).flatMap(withAddress),
-    ...members.filter((member) => !isLeader(member) && !member.self && member.healthy).flatMap(withAddress),
+  const [slotOwner, ...otherMembers] = [
+    ...members.filter(isLeader).flatMap(toRedisMember),
+    ...members.filter((member) => !isLeader(member) && member.self).flatMap(toRedisMember),
+    ...members.filter((member) => !isLeader(member) && !member.self && member.healthy).flatMap(toRedisMember),
   ]
   if (slotOwner === undefined)
     throw new RedisError('ERR This node does not know its Redis address yet: try again')
-  return [slotOwner, ...rest]
+  return [slotOwner, ...otherMembers]
 }
 
 /** The id of a node, 40 hex digits as in Redis. */

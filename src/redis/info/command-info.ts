@@ -26,9 +26,9 @@ function describeCommand(name: string): RedisReply {
     write: spec.access === 'write',
     readonly: spec.access === 'read',
     noscript: spec.run === undefined,
-    no_auth: spec.noAuth,
-    no_multi: spec.inMulti === 'refused',
-    movablekeys: spec.lua !== undefined,
+    no_auth: spec.isAllowedBeforeAuth,
+    no_multi: spec.behaviorInMulti === 'refused',
+    movablekeys: spec.luaScriptForm !== undefined,
   }).flatMap(([status, isSet]) => (isSet ? [{ status }] : []))
   // The four empty lists are the ACL categories, tips, key specifications and subcommands.
   return [name.toLowerCase(), spec.arity, new Set(flags), ...(spec.keys ?? [0, 0, 0]), [], [], [], []]
@@ -49,7 +49,7 @@ export function commandKeys(args: Args): RedisReply {
       : 'command specified'
     throw new RedisError(`ERR Invalid ${problem}`)
   }
-  if (command.spec.lua !== undefined) return splitEvalArgs(args).keys
+  if (command.spec.luaScriptForm !== undefined) return splitEvalArgs(args).keys
   if (command.spec.keys === undefined) throw new RedisError('ERR The command has no key arguments')
   return keysOf(command)
 }

@@ -8,11 +8,11 @@ import { compileGlob } from '../commands/glob.ts'
 import { redisVersion } from '../commands/table.ts'
 import type { Args } from '../resp/command-reader.ts'
 import { RedisError } from '../resp/errors.ts'
-import { ok, type RedisReply } from '../resp/reply.ts'
+import { okReply, type RedisReply } from '../resp/reply.ts'
 import type { CommandCounts } from './statistics.ts'
 
 /** The statistics that `INFO` shows only to a token with a grant for a whole store. */
-export type Usage = {
+export type UsageStatistics = {
   readonly counts: CommandCounts | undefined
   /** The size of each database, by database number. */
   readonly databases: ReadonlyMap<number, { readonly keys: number; readonly bytes: number }>
@@ -27,7 +27,7 @@ function maxClients({ budget }: Service): number {
 function infoSections(
   service: Service,
   port: number,
-  { counts, databases }: Usage,
+  { counts, databases }: UsageStatistics,
 ): Readonly<Record<string, Fields>> {
   const { id, version, leader } = service.status
   const { connected_clients, ...totals } = counts?.totals ?? {}
@@ -64,9 +64,9 @@ function infoSections(
     Replication: { role: 'master', connected_slaves: 0, trivet_leader: leader ?? '' },
     CPU: { used_cpu_sys: (cpu.system / 1e6).toFixed(6), used_cpu_user: (cpu.user / 1e6).toFixed(6) },
     Commandstats: Object.fromEntries(
-      [...(counts?.commands ?? [])].map(([name, { calls, usec, failed }]) => [
+      [...(counts?.commands ?? [])].map(([name, { calls, usec, failedCalls }]) => [
         `cmdstat_${name.toLowerCase()}`,
-        `calls=${calls},usec=${Math.round(usec)},usec_per_call=${(usec / calls).toFixed(2)},rejected_calls=0,failed_calls=${failed}`,
+        `calls=${calls},usec=${Math.round(usec)},usec_per_call=${(usec / calls).toFixed(2)},rejected_calls=0,failed_calls=${failedCalls}`,
       ]),
     ),
     Cluster: { cluster_enabled: 0 },
@@ -80,9 +80,13 @@ function infoSections(
   }
 }
 
-export function info(
+export function infoReply(
   args: Args,
-  { service, port, usage }: { readonly service: Service; readonly port: number; readonly usage: Usage },
+  {
+    service,
+    port,
+    usage,
+  }: { readonly service: Service; readonly port: number; readonly usage: UsageStatistics },
 ): RedisReply {
   const requestedSections = new Set(args.length === 1 ? ['DEFAULT'] : args.slice(1).map(keywordOf))
   const isRequested = (title: string): boolean =>
@@ -119,8 +123,8 @@ export function configGet(patterns: Args, service: Service): RedisReply {
   })
   const matchingSettings = new Map<string, string>()
   for (const pattern of patterns) {
-    const matches = compileGlob(Buffer.from(truncatedTextOf(pattern).toLowerCase()))
-    for (const [name, value] of settings) if (matches(name)) matchingSettings.set(name, value)
+    const matchesPattern = compileGlob(Buffer.from(truncatedTextOf(pattern).toLowerCase()))
+    for (const [name, value] of settings) if (matchesPattern(name)) matchingSettings.set(name, value)
   }
   return matchingSettings
 }
@@ -138,5 +142,5 @@ export function configSet([setting, value, extraArg]: Args): RedisReply {
     throw new RedisError(
       `ERR Notifications are never off: ${notificationsSetting} must have K or E, and only classes within A`,
     )
-  return ok
+  return okReply
 }

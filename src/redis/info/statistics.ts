@@ -4,7 +4,7 @@
 /** The totals that `INFO` reports, and for each command its `calls`, `usec` and `failed_calls`. */
 export type CommandCounts = {
   readonly totals: Record<(typeof totalNames)[number], number>
-  readonly commands: Map<string, { calls: number; usec: number; failed: number }>
+  readonly commands: Map<string, { calls: number; usec: number; failedCalls: number }>
 }
 
 const totalNames = [
@@ -29,14 +29,14 @@ function emptyCounts(): CommandCounts {
 export function countCalls(
   { commands }: CommandCounts,
   name: string,
-  addedCounts: { calls: number; usec: number; failed: number },
+  addedCounts: { calls: number; usec: number; failedCalls: number },
 ): void {
   const existingCounts = commands.get(name)
   if (existingCounts === undefined) commands.set(name, { ...addedCounts })
   else {
     existingCounts.calls += addedCounts.calls
     existingCounts.usec += addedCounts.usec
-    existingCounts.failed += addedCounts.failed
+    existingCounts.failedCalls += addedCounts.failedCalls
   }
 }
 

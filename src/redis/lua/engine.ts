@@ -9,9 +9,9 @@ import { redisVersion } from '../commands/table.ts'
 import type { Args } from '../resp/command-reader.ts'
 import { RedisError } from '../resp/errors.ts'
 import {
-  header,
+  encodeAggregateHeader,
+  encodeLine,
   joinParts,
-  line,
   type RedisReply,
   type ReplyPart,
   type RespVersion,
@@ -20,7 +20,7 @@ import {
 } from '../resp/reply.ts'
 import { formatInteger, packInteger, Random48, unpackInteger } from './integers.ts'
 import { prelude, tags } from './prelude.ts'
-import { stack, withStackCheck } from './stack-check.ts'
+import { stackAddresses, withStackCheck } from './stack-check.ts'
 
 let patchedModule: Buffer | undefined
 
@@ -51,12 +51,12 @@ type LuaScriptRun = {
   readonly sha: string
   readonly body: Buffer
   /** The script's `KEYS` and `ARGV`. If undefined, the script is only compiled, and the reply is `sha`. */
-  readonly input: { readonly keys: Args; readonly argv: Args } | undefined
+  readonly keysAndArgv: { readonly keys: Args; readonly argv: Args } | undefined
   /**
    * Executes a Redis command for the script. If it throws, the engine executes no further command, and `run`
    * rethrows the error.
    */
-  readonly call: (args: Args) => RedisReply
+  readonly callRedis: (args: Args) => RedisReply
   /** The seed of `math.random`. */
   readonly seed: number
   readonly version: RespVersion
@@ -99,12 +99,15 @@ export class LuaEngine {
       },
     })
     const { exports, handlers } = module as unknown as EngineInternals
-    const stackBytes = stack.top - stack.bottom + 64 * 1024
+    const stackBytes = stackAddresses.top - stackAddresses.bottom + 64 * 1024
     const stackBlockAddress = exports._alloc(stackBytes)
     // `stack-check.ts` has moved the C stack into the heap, and the block above reserves its addresses. Check
     // that the block really covers the stack. It must also cover 128 bytes below the stack, which a leaf
     // function may use without moving the stack pointer.
-    assert(stackBlockAddress + 128 < stack.bottom && stackBlockAddress + 64 * 1024 > stack.bottom)
+    assert(
+      stackBlockAddress + 128 < stackAddresses.bottom &&
+        stackBlockAddress + 64 * 1024 > stackAddresses.bottom,
+    )
     const { props } = handlers
     // The setup code in `prelude.ts` must run after Lua's globals are created, and before they become
     // read-only. The library calls `props` at exactly that moment, so the setup code is hooked into this
@@ -142,15 +145,19 @@ export class LuaEngine {
    * Runs a Lua script, and returns its reply in RESP, which may be an error reply. Throws `EngineFailure`.
    */
   run(script: LuaScriptRun): Buffer {
-    const { sha, input, version } = script
+    const { sha, keysAndArgv, version } = script
     const state = this.#state
     Object.assign(state, { script, random: undefined, failure: undefined })
     let reply: Buffer
     try {
-      const code = `return redis.__run('${sha}', ${input === undefined})`
-      const flatReply = this.#wasm?.evalWithArgs(code, [...(input?.keys ?? [])], [...(input?.argv ?? [])])
+      const code = `return redis.__run('${sha}', ${keysAndArgv === undefined})`
+      const flatReply = this.#wasm?.evalWithArgs(
+        code,
+        [...(keysAndArgv?.keys ?? [])],
+        [...(keysAndArgv?.argv ?? [])],
+      )
       assert(Array.isArray(flatReply) && !(state.failure instanceof EngineFailure))
-      assert.equal(this.#memory?.[stack.overflowFlag], 0)
+      assert.equal(this.#memory?.[stackAddresses.overflowFlag], 0)
       reply = encodeFlatReply(flatReply, version)
     } catch (cause) {
       this.#wasm = undefined
@@ -173,7 +180,7 @@ function callHost(state: HostState, [name, ...args]: Args): ReplyValue {
   assert(script !== undefined)
   switch (String(name)) {
     case 'call':
-      return toLua(script.call(args))
+      return toLua(script.callRedis(args))
     case 'source':
       return script.body
     case 'formatInteger':
@@ -204,8 +211,8 @@ function toLua(reply: RedisReply): ReplyValue {
   // Limit the total size of a list that a Redis command returns to Lua. The library copies all items into one
   // buffer, which Lua's memory limit does not cover. That buffer could be huge, because one `MGET` can name
   // the same large value many times.
-  const bytes = reply.reduce((sum, item) => sum + (item instanceof Uint8Array ? item.length : 0), 0)
-  if (bytes > maxLuaMemoryBytes / 2) throw new EngineFailure()
+  const listBytes = reply.reduce((sum, item) => sum + (item instanceof Uint8Array ? item.length : 0), 0)
+  if (listBytes > maxLuaMemoryBytes / 2) throw new EngineFailure()
   return reply.map(toLua)
 }
 
@@ -219,15 +226,15 @@ function encodeFlatReply(flatReply: readonly ReplyValue[], version: RespVersion)
     const tag = flatReply[at]
     const value = Buffer.isBuffer(tag) ? tag : flatReply[++at]
     if (Buffer.isBuffer(value)) {
-      if (tag === tags.status) parts.push(line('+', value))
-      else if (tag === tags.error) parts.push(line('-', value))
+      if (tag === tags.status) parts.push(encodeLine('+', value))
+      else if (tag === tags.error) parts.push(encodeLine('-', value))
       else if (tag === tags.verbatim) writeVerbatim(value, version, parts)
-      else if (tag === tags.double && version === 3) parts.push(line(',', value))
-      else if (tag === tags.bigNumber && version === 3) parts.push(line('(', value))
+      else if (tag === tags.double && version === 3) parts.push(encodeLine(',', value))
+      else if (tag === tags.bigNumber && version === 3) parts.push(encodeLine('(', value))
       else writeReply(value, version, parts)
-    } else if (tag === tags.array) parts.push(header('*', Number(value), version))
-    else if (tag === tags.map) parts.push(header('%', Number(value), version))
-    else if (tag === tags.set) parts.push(header('~', Number(value), version))
+    } else if (tag === tags.array) parts.push(encodeAggregateHeader('*', Number(value), version))
+    else if (tag === tags.map) parts.push(encodeAggregateHeader('%', Number(value), version))
+    else if (tag === tags.set) parts.push(encodeAggregateHeader('~', Number(value), version))
     else if (tag === tags.boolean && version === 3) parts.push(value === 1 ? '#t\r\n' : '#f\r\n')
     else if (tag === tags.null) writeReply(null, version, parts)
     else parts.push(`:${value}\r\n`)

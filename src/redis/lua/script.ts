@@ -66,14 +66,14 @@ export class LuaScriptCache {
     const sha = hash('sha1', source)
     if (this.get(tokenHash, sha) !== undefined) return sha
     parseLuaScript(source)
-    const bytes = entryOverheadBytes + source.length
-    while (this.#totalBytes + bytes > maxCacheBytes) this.#evictOneScript()
+    const entryBytes = entryOverheadBytes + source.length
+    while (this.#totalBytes + entryBytes > maxCacheBytes) this.#evictOneScript()
     const tokenScripts = this.#scriptsByToken.get(tokenHash) ?? { sources: new Map(), bytes: 0 }
     // Copy the source into a buffer of its own. A slice of the request or of Node's buffer pool would keep
     // that whole buffer in memory.
     tokenScripts.sources.set(sha, Buffer.from(new Uint8Array(source).buffer))
-    tokenScripts.bytes += bytes
-    this.#totalBytes += bytes
+    tokenScripts.bytes += entryBytes
+    this.#totalBytes += entryBytes
     this.#scriptsByToken.set(tokenHash, tokenScripts)
     return sha
   }

@@ -13,7 +13,7 @@ import assert from 'node:assert/strict'
  * `overflowFlag` is the address of a byte in the original, now unused stack. A stack overflow sets this byte
  * and then traps. The flag reveals the overflow even if some caller catches the trap.
  */
-export const stack = { top: 640 * 1024, bottom: 128 * 1024, overflowFlag: 64 * 1024 } as const
+export const stackAddresses = { top: 640 * 1024, bottom: 128 * 1024, overflowFlag: 64 * 1024 } as const
 
 const sectionIds = { global: 6, code: 10 } as const
 const opcodes = {
@@ -24,29 +24,29 @@ const opcodes = {
   globalGet: 0x23,
   globalSet: 0x24,
   store8: 0x3a,
-  i32: 0x41,
-  f32: 0x43,
-  f64: 0x44,
-  isBelow: 0x49,
-  extended: 0xfc,
+  i32Const: 0x41,
+  f32Const: 0x43,
+  f64Const: 0x44,
+  i32LessThanUnsigned: 0x49,
+  extendedPrefix: 0xfc,
 } as const
 const emptyBlockType = 0x40
 
 /**
  * The instructions that set the overflow flag and trap if the stack pointer, which is global 0, is below
- * `stack.bottom`.
+ * `stackAddresses.bottom`.
  */
 const overflowCheck = Buffer.from([
   ...[
     opcodes.globalGet,
     0,
-    opcodes.i32,
-    ...leb128(stack.bottom),
-    opcodes.isBelow,
+    opcodes.i32Const,
+    ...leb128(stackAddresses.bottom),
+    opcodes.i32LessThanUnsigned,
     opcodes.if,
     emptyBlockType,
   ],
-  ...[opcodes.i32, ...leb128(stack.overflowFlag), opcodes.i32, 1, opcodes.store8, 0, 0],
+  ...[opcodes.i32Const, ...leb128(stackAddresses.overflowFlag), opcodes.i32Const, 1, opcodes.store8, 0, 0],
   ...[opcodes.unreachable, opcodes.end],
 ])
 
@@ -71,7 +71,7 @@ const operandCounts: readonly (readonly [first: number, last: number, count: num
   [0x45, 0xc4, 0], // comparisons, arithmetic and conversions
 ]
 /**
- * The number of integer operands of each instruction with the prefix `opcodes.extended`: eight conversions,
+ * The number of integer operands of each instruction with the prefix `opcodes.extendedPrefix`: eight conversions,
  * then the bulk memory instructions.
  */
 const extendedOperandCounts = [0, 0, 0, 0, 0, 0, 0, 0, 2, 1, 2, 1]
@@ -80,8 +80,8 @@ export function withStackCheck(module: Buffer): Buffer {
   const reader = new WasmReader(module)
   const parts = [reader.readBytes(8)]
   while (!reader.isAtEnd) {
-    const sectionId = reader.byte()
-    let content = reader.readBytes(reader.integer())
+    const sectionId = reader.readByte()
+    let content = reader.readBytes(reader.readInteger())
     if (sectionId === sectionIds.global) content = moveStack(content)
     if (sectionId === sectionIds.code) content = addChecksToFunctions(content)
     parts.push(Buffer.from([sectionId, ...leb128(content.length)]), content)
@@ -93,16 +93,16 @@ function moveStack(globals: Buffer): Buffer {
   const reader = new WasmReader(globals)
   const header = reader.readBytes(4)
   assert.equal(header.toString('hex'), '027f0141', 'The first of two globals must be the stack pointer')
-  const originalTop = reader.integer()
-  assert(originalTop > stack.overflowFlag && originalTop - 64 * 1024 < stack.overflowFlag)
-  return Buffer.concat([header, Buffer.from(leb128(stack.top)), globals.subarray(reader.at)])
+  const originalTop = reader.readInteger()
+  assert(originalTop > stackAddresses.overflowFlag && originalTop - 64 * 1024 < stackAddresses.overflowFlag)
+  return Buffer.concat([header, Buffer.from(leb128(stackAddresses.top)), globals.subarray(reader.offset)])
 }
 
 function addChecksToFunctions(code: Buffer): Buffer {
   const reader = new WasmReader(code)
-  const parts: Buffer[] = [Buffer.from(leb128(reader.integer()))]
+  const parts: Buffer[] = [Buffer.from(leb128(reader.readInteger()))]
   while (!reader.isAtEnd) {
-    const body = addChecksToFunction(reader.readBytes(reader.integer()))
+    const body = addChecksToFunction(reader.readBytes(reader.readInteger()))
     parts.push(Buffer.from(leb128(body.length)), body)
   }
   return Buffer.concat(parts)
@@ -111,19 +111,21 @@ function addChecksToFunctions(code: Buffer): Buffer {
 function addChecksToFunction(body: Buffer): Buffer {
   const reader = new WasmReader(body)
   // Skip the declarations of the function's local variables. Each group of locals has a count and a type.
-  reader.skipIntegers(2 * reader.integer())
+  reader.skipIntegers(2 * reader.readInteger())
   const parts: Buffer[] = []
   let copiedUpTo = 0
   while (!reader.isAtEnd) {
-    const opcode = reader.byte()
-    if (opcode === opcodes.f32 || opcode === opcodes.f64) reader.readBytes(opcode === opcodes.f32 ? 4 : 8)
-    else if (opcode === opcodes.branchTable) reader.skipIntegers(reader.integer() + 1)
-    else if (opcode === opcodes.extended) reader.skipIntegers(extendedOperandCounts[reader.integer()])
+    const opcode = reader.readByte()
+    if (opcode === opcodes.f32Const || opcode === opcodes.f64Const)
+      reader.readBytes(opcode === opcodes.f32Const ? 4 : 8)
+    else if (opcode === opcodes.branchTable) reader.skipIntegers(reader.readInteger() + 1)
+    else if (opcode === opcodes.extendedPrefix)
+      reader.skipIntegers(extendedOperandCounts[reader.readInteger()])
     else if (opcode !== opcodes.globalSet)
       reader.skipIntegers(operandCounts.find(([first, last]) => first <= opcode && opcode <= last)?.[2])
-    else if (reader.integer() === 0) {
-      parts.push(body.subarray(copiedUpTo, reader.at), overflowCheck)
-      copiedUpTo = reader.at
+    else if (reader.readInteger() === 0) {
+      parts.push(body.subarray(copiedUpTo, reader.offset), overflowCheck)
+      copiedUpTo = reader.offset
     }
   }
   return Buffer.concat([...parts, body.subarray(copiedUpTo)])
@@ -139,32 +141,32 @@ function leb128(value: number): number[] {
 
 class WasmReader {
   readonly #bytes: Buffer
-  at = 0
+  offset = 0
 
   constructor(bytes: Buffer) {
     this.#bytes = bytes
   }
 
   get isAtEnd(): boolean {
-    return this.at >= this.#bytes.length
+    return this.offset >= this.#bytes.length
   }
 
-  byte(): number {
-    return this.#bytes.readUInt8(this.at++)
+  readByte(): number {
+    return this.#bytes.readUInt8(this.offset++)
   }
 
   readBytes(length: number): Buffer {
-    this.at += length
-    return this.#bytes.subarray(this.at - length, this.at)
+    this.offset += length
+    return this.#bytes.subarray(this.offset - length, this.offset)
   }
 
-  integer(): number {
-    const byte = this.byte()
-    return byte < 0x80 ? byte : byte - 0x80 + 0x80 * this.integer()
+  readInteger(): number {
+    const byte = this.readByte()
+    return byte < 0x80 ? byte : byte - 0x80 + 0x80 * this.readInteger()
   }
 
   skipIntegers(count: number | undefined): void {
     assert(count !== undefined, 'The module must have only known instructions')
-    for (let remaining = count; remaining > 0; remaining--) this.integer()
+    for (let remaining = count; remaining > 0; remaining--) this.readInteger()
   }
 }

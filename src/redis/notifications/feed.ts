@@ -16,7 +16,7 @@ export type KeyChange = {
   readonly type: 'set' | 'delete' | 'expire'
   readonly key: Uint8Array
   /** The key as a latin1 string, for use in maps. */
-  readonly name: string
+  readonly keyString: string
   readonly revision: number
 }
 
@@ -29,7 +29,7 @@ export type FeedListener = {
   readonly onChangesMissed: () => void
 }
 
-export class Feed {
+export class KeyChangeFeed {
   readonly #service: Service
   readonly #login: Login
   readonly #logger: Logger
@@ -52,13 +52,13 @@ export class Feed {
    * Adds a listener. Resolves when the watch is running, so that the listener misses no later change. Rejects
    * with the errors of `Reads.watch`.
    */
-  join(listener: FeedListener): Promise<void> {
+  addListener(listener: FeedListener): Promise<void> {
     this.#listeners.add(listener)
     this.#watchStarted ??= this.#startWatch()
     return this.#watchStarted
   }
 
-  leave(listener: FeedListener): void {
+  removeListener(listener: FeedListener): void {
     this.#allKeysListeners.delete(listener)
     if (!this.#listeners.delete(listener) || this.#listeners.size > 0) return
     this.#watchAbortController.abort()
@@ -84,12 +84,12 @@ export class Feed {
   }
 
   async #startWatch(): Promise<void> {
-    const watchAborter = new AbortController()
-    this.#watchAbortController = watchAborter
+    const abortController = new AbortController()
+    this.#watchAbortController = abortController
     try {
       const { tokenHash, store } = this.#login
       const { auth, reads } = this.#service
-      const wait = { deadline: performance.now() + authorizeTimeoutMs, signal: watchAborter.signal }
+      const wait = { deadline: performance.now() + authorizeTimeoutMs, signal: abortController.signal }
       const permit = await auth.authorize({
         ...wait,
         tokenHash,
@@ -97,13 +97,13 @@ export class Feed {
         target: { store, access: 'read' },
       })
       const query = {
-        prefixes: reads.prefixes(permit),
+        prefixes: reads.readablePrefixes(permit),
         keys: [],
         coversAllGrantedPrefixes: true,
         start: { type: 'now' },
         values: false,
       } as const
-      void this.#consumeEvents(await reads.watch(permit, query), watchAborter.signal)
+      void this.#consumeEvents(await reads.watch(permit, query), abortController.signal)
     } catch (error) {
       this.#watchStarted = undefined
       throw error
@@ -127,9 +127,9 @@ export class Feed {
   #notify(event: WatchEvent): void {
     if (event.type !== 'set' && event.type !== 'delete' && event.type !== 'expire') return
     const { type, key, revision } = event
-    const change = { type, key, name: toLatin1(key), revision }
+    const change = { type, key, keyString: toLatin1(key), revision }
     for (const listener of this.#allKeysListeners) listener.onChange(change)
-    const keyListeners = this.#keyListeners.get(change.name)
+    const keyListeners = this.#keyListeners.get(change.keyString)
     // Iterate over a copy, because a listener may stop listening to the key when it gets the change.
     for (const listener of keyListeners === undefined ? [] : [...keyListeners])
       if (!this.#allKeysListeners.has(listener)) listener.onChange(change)
@@ -137,21 +137,21 @@ export class Feed {
 }
 
 /** The feeds of one thread, one for each pair of token and store. */
-export class Feeds {
+export class KeyChangeFeeds {
   readonly #service: Service
   readonly #logger: Logger
-  readonly #feeds = new Map<string, Feed>()
+  readonly #feeds = new Map<string, KeyChangeFeed>()
 
   constructor(service: Service, logger: Logger) {
     this.#service = service
     this.#logger = logger
   }
 
-  feedOf(login: Login): Feed {
+  feedOf(login: Login): KeyChangeFeed {
     const feedKey = `${login.store}:${login.tokenHash}`
     const existingFeed = this.#feeds.get(feedKey)
     if (existingFeed !== undefined) return existingFeed
-    const feed = new Feed(this.#service, login, this.#logger, () => {
+    const feed = new KeyChangeFeed(this.#service, login, this.#logger, () => {
       if (this.#feeds.get(feedKey) === feed) this.#feeds.delete(feedKey)
     })
     this.#feeds.set(feedKey, feed)

@@ -3,13 +3,13 @@
 
 import { forEachYielding } from '../../runtime/yielding.ts'
 import { toLatin1 } from '../../service/scripts/key-view.ts'
-import { type ClientMemory, nameOverheadBytes } from '../client-memory.ts'
+import { type ClientMemory, mapEntryOverheadBytes } from '../client-memory.ts'
 import { truncatedTextOf } from '../commands/arguments.ts'
 import { compiledPatternBytes, compileGlob, literalPrefix } from '../commands/glob.ts'
 import type { Args } from '../resp/command-reader.ts'
 import { RedisError } from '../resp/errors.ts'
-import type { Messages, RedisReply } from '../resp/reply.ts'
-import type { Feed, FeedListener, KeyChange } from './feed.ts'
+import type { PushMessages, RedisReply } from '../resp/reply.ts'
+import type { FeedListener, KeyChange, KeyChangeFeed } from './feed.ts'
 
 const eventNames = { set: 'set', delete: 'del', expire: 'expired' } as const
 /**
@@ -26,7 +26,7 @@ const maxPatterns = 100
 /** The most bytes of messages that may wait for a client that does not read. */
 const maxUnsentMessageBytes = 8 * 1024 * 1024
 
-type Pattern = { readonly source: Uint8Array; readonly matches: (channel: string) => boolean }
+type Pattern = { readonly source: Uint8Array; readonly matchesChannel: (channel: string) => boolean }
 
 export type SubscriptionsOptions = {
   readonly memory: ClientMemory
@@ -34,16 +34,16 @@ export type SubscriptionsOptions = {
    * Aborted when the client has disconnected. No subscription may start afterwards, because nothing would
    * ever end it.
    */
-  readonly disconnected: AbortSignal
+  readonly disconnectSignal: AbortSignal
   /** Called when messages are waiting to be sent, with their total size in bytes. */
   readonly onMessagesWaiting: (bytes: number) => void
   /**
    * Ends the connection gracefully. It is called when the subscriptions have missed changes, because a
    * disconnect is the only way to tell the client. The client can then reconnect and subscribe again.
    */
-  readonly end: () => void
+  readonly endConnection: () => void
   /** Destroys the connection immediately, because the client does not read its messages. */
-  readonly destroy: () => void
+  readonly destroyConnection: () => void
 }
 
 type SubscribeOptions = {
@@ -51,22 +51,22 @@ type SubscribeOptions = {
   readonly database: number
   /** Rejects unless the token may read these keys. */
   readonly authorize: (keys: Args) => Promise<unknown>
-  readonly feed: () => Feed
+  readonly feed: () => KeyChangeFeed
 }
 
 /**
  * The prefixes of a database's channel names. A `keyspace` channel reports all events of one key. A
  * `keyevent` channel reports one type of event for all keys.
  */
-type ChannelPrefixes = { readonly key: string; readonly event: string }
+type ChannelPrefixes = { readonly keyspace: string; readonly keyevent: string }
 
 function channelPrefixesOf(database: number): ChannelPrefixes {
-  return { key: `__keyspace@${database}__:`, event: `__keyevent@${database}__:` }
+  return { keyspace: `__keyspace@${database}__:`, keyevent: `__keyevent@${database}__:` }
 }
 
 export class Subscriptions implements FeedListener {
   readonly #options: SubscriptionsOptions
-  #feed: Feed | undefined
+  #feed: KeyChangeFeed | undefined
   #channelPrefixes = channelPrefixesOf(0)
   /** The subscribed channels: the bytes of each channel's name, by that name as a latin1 string. */
   readonly #channels = new Map<string, Uint8Array>()
@@ -80,7 +80,7 @@ export class Subscriptions implements FeedListener {
     this.#options = options
   }
 
-  get count(): number {
+  get subscriptionCount(): number {
     return this.#channels.size + this.#patterns.size
   }
 
@@ -89,7 +89,7 @@ export class Subscriptions implements FeedListener {
   }
 
   /** Subscribes to all of these channels or patterns, or to none if one is refused. */
-  async subscribe(args: Args, options: SubscribeOptions): Promise<Messages> {
+  async subscribe(args: Args, options: SubscribeOptions): Promise<PushMessages> {
     const { isPattern } = options
     const subscribedNames: ReadonlyMap<string, unknown> = isPattern ? this.#patterns : this.#channels
     const maxSubscriptions = isPattern ? maxPatterns : maxChannels
@@ -105,11 +105,15 @@ export class Subscriptions implements FeedListener {
         throw new RedisError(
           `ERR A connection must have at most ${maxSubscriptions} ${isPattern ? 'patterns' : 'channels'}`,
         )
-      const copy = nameBytesByName.get(name) ?? Buffer.from(source)
-      nameBytesByName.set(name, copy)
-      messages.push([isPattern ? 'psubscribe' : 'subscribe', copy, this.count + newNames.length])
+      const nameBytes = nameBytesByName.get(name) ?? Buffer.from(source)
+      nameBytesByName.set(name, nameBytes)
+      messages.push([
+        isPattern ? 'psubscribe' : 'subscribe',
+        nameBytes,
+        this.subscriptionCount + newNames.length,
+      ])
     }
-    await forEachYielding(args, addName, { signal: this.#options.disconnected })
+    await forEachYielding(args, addName, { signal: this.#options.disconnectSignal })
     const channelsOrPatterns = [...nameBytesByName.values()]
     const channelPrefixes = channelPrefixesOf(options.database)
     if (isPattern) for (const pattern of channelsOrPatterns) checkPattern(pattern, channelPrefixes)
@@ -120,22 +124,22 @@ export class Subscriptions implements FeedListener {
     const feed = options.feed()
     // Leave the previous feed of key changes if it is a different one. That happens if an earlier `SUBSCRIBE`
     // joined a feed and then failed, and the client has since switched to another database.
-    if (this.#feed !== feed) this.#feed?.leave(this)
+    if (this.#feed !== feed) this.#feed?.removeListener(this)
     this.#channelPrefixes = channelPrefixes
     this.#feed = feed
-    await feed.join(this)
-    this.#options.disconnected.throwIfAborted()
-    this.#retain(newNames.reduce((sum, name) => sum + memoryBytesOf(name, isPattern), 0))
+    await feed.addListener(this)
+    this.#options.disconnectSignal.throwIfAborted()
+    this.#changeRetainedBytes(newNames.reduce((sum, name) => sum + memoryBytesOf(name, isPattern), 0))
     for (const [name, source] of nameBytesByName) {
       if (isPattern)
-        this.#patterns.set(name, this.#patterns.get(name) ?? { source, matches: compileGlob(source) })
+        this.#patterns.set(name, this.#patterns.get(name) ?? { source, matchesChannel: compileGlob(source) })
       else {
         this.#channels.set(name, source)
         const key = keyOfChannel(source, channelPrefixes)
         if (key !== undefined) feed.listenToKey(toLatin1(key), this)
       }
     }
-    this.#listenToAllKeys()
+    this.#updateAllKeysListener()
     return { messages }
   }
 
@@ -143,22 +147,22 @@ export class Subscriptions implements FeedListener {
    * Unsubscribes from the given channels or patterns. Without arguments, it unsubscribes from all channels,
    * or from all patterns.
    */
-  unsubscribe(args: Args, isPattern: boolean): Messages {
+  unsubscribe(args: Args, isPattern: boolean): PushMessages {
     const subscribedNames: Map<string, unknown> = isPattern ? this.#patterns : this.#channels
     const type = isPattern ? 'punsubscribe' : 'unsubscribe'
     const names = args.length === 0 ? [...subscribedNames.keys()] : args.map(toLatin1)
     const messages = names.map((name) => {
-      if (subscribedNames.delete(name)) this.#retain(-memoryBytesOf(name, isPattern))
-      if (!isPattern && name.startsWith(this.#channelPrefixes.key))
-        this.#feed?.stopListeningToKey(name.slice(this.#channelPrefixes.key.length), this)
-      return [type, Buffer.from(name, 'latin1'), this.count]
+      if (subscribedNames.delete(name)) this.#changeRetainedBytes(-memoryBytesOf(name, isPattern))
+      if (!isPattern && name.startsWith(this.#channelPrefixes.keyspace))
+        this.#feed?.stopListeningToKey(name.slice(this.#channelPrefixes.keyspace.length), this)
+      return [type, Buffer.from(name, 'latin1'), this.subscriptionCount]
     })
-    this.#listenToAllKeys()
-    if (this.count === 0) {
-      this.#feed?.leave(this)
+    this.#updateAllKeysListener()
+    if (this.subscriptionCount === 0) {
+      this.#feed?.removeListener(this)
       this.#feed = undefined
     }
-    return { messages: messages.length === 0 ? [[type, null, this.count]] : messages }
+    return { messages: messages.length === 0 ? [[type, null, this.subscriptionCount]] : messages }
   }
 
   close(): void {
@@ -167,25 +171,25 @@ export class Subscriptions implements FeedListener {
     this.#waitingMessages = []
   }
 
-  onChange({ type, key, name }: KeyChange): void {
+  onChange({ type, key, keyString }: KeyChange): void {
     const event = eventNames[type]
     this.#publish(
-      Buffer.concat([Buffer.from(this.#channelPrefixes.key), key]),
-      `${this.#channelPrefixes.key}${name}`,
+      Buffer.concat([Buffer.from(this.#channelPrefixes.keyspace), key]),
+      `${this.#channelPrefixes.keyspace}${keyString}`,
       event,
     )
     this.#publish(
-      Buffer.from(`${this.#channelPrefixes.event}${event}`),
-      `${this.#channelPrefixes.event}${event}`,
+      Buffer.from(`${this.#channelPrefixes.keyevent}${event}`),
+      `${this.#channelPrefixes.keyevent}${event}`,
       key,
     )
   }
 
   onChangesMissed(): void {
-    this.#options.end()
+    this.#options.endConnection()
   }
 
-  takeMessages(): Messages | undefined {
+  takeMessages(): PushMessages | undefined {
     if (this.#waitingMessages.length === 0) return undefined
     const messages = this.#waitingMessages
     this.#waitingMessages = []
@@ -196,8 +200,8 @@ export class Subscriptions implements FeedListener {
   #publish(channel: Buffer, name: string, message: string | Uint8Array): void {
     if (this.#channels.has(name))
       this.#enqueue(['message', channel, message], channel.length + message.length)
-    for (const { source, matches } of this.#patterns.values())
-      if (matches(name))
+    for (const { source, matchesChannel } of this.#patterns.values())
+      if (matchesChannel(name))
         this.#enqueue(['pmessage', source, channel, message], source.length + channel.length + message.length)
   }
 
@@ -205,30 +209,30 @@ export class Subscriptions implements FeedListener {
     this.#waitingMessages.push(message)
     // 200 bytes is an estimate of a message's memory overhead.
     this.#waitingBytes += bytes + 200
-    if (this.#waitingBytes > maxUnsentMessageBytes) this.#options.destroy()
+    if (this.#waitingBytes > maxUnsentMessageBytes) this.#options.destroyConnection()
     else this.#options.onMessagesWaiting(this.#waitingBytes)
   }
 
-  #retain(bytes: number): void {
+  #changeRetainedBytes(bytes: number): void {
     this.#options.memory.retain('subscriptions', this.#retainedBytes + bytes)
     this.#retainedBytes += bytes
   }
 
-  #listenToAllKeys(): void {
+  #updateAllKeysListener(): void {
     const needsAllKeys =
       this.#patterns.size > 0 ||
-      [...this.#channels.keys()].some((name) => name.startsWith(this.#channelPrefixes.event))
+      [...this.#channels.keys()].some((name) => name.startsWith(this.#channelPrefixes.keyevent))
     this.#feed?.listenToAllKeys(this, needsAllKeys)
   }
 }
 
 function memoryBytesOf(name: string, isPattern: boolean): number {
-  return nameOverheadBytes + (isPattern ? compiledPatternBytes(name.length) : 3 * name.length)
+  return mapEntryOverheadBytes + (isPattern ? compiledPatternBytes(name.length) : 3 * name.length)
 }
 
-function unknownChannelError(channel: Buffer, { key, event }: ChannelPrefixes): RedisError {
+function unknownChannelError(channel: Buffer, { keyspace, keyevent }: ChannelPrefixes): RedisError {
   return new RedisError(
-    `ERR There is no channel ${truncatedTextOf(channel)}: a channel must be ${key}KEY or ${event}EVENT`,
+    `ERR There is no channel ${truncatedTextOf(channel)}: a channel must be ${keyspace}KEY or ${keyevent}EVENT`,
   )
 }
 
@@ -238,9 +242,9 @@ function unknownChannelError(channel: Buffer, { key, event }: ChannelPrefixes): 
  */
 function keyOfChannel(channel: Buffer, channelPrefixes: ChannelPrefixes): Buffer | undefined {
   const name = toLatin1(channel)
-  if (name.startsWith(channelPrefixes.key)) return channel.subarray(channelPrefixes.key.length)
-  if (!name.startsWith(channelPrefixes.event)) throw unknownChannelError(channel, channelPrefixes)
-  if (knownEvents.includes(name.slice(channelPrefixes.event.length))) return undefined
+  if (name.startsWith(channelPrefixes.keyspace)) return channel.subarray(channelPrefixes.keyspace.length)
+  if (!name.startsWith(channelPrefixes.keyevent)) throw unknownChannelError(channel, channelPrefixes)
+  if (knownEvents.includes(name.slice(channelPrefixes.keyevent.length))) return undefined
   throw new RedisError(
     'ERR The event must be set, del or expired: INCR, EXPIRE, APPEND and the like are reported as set',
   )
@@ -252,7 +256,7 @@ function keyOfChannel(channel: Buffer, channelPrefixes: ChannelPrefixes): Buffer
  */
 function checkPattern(pattern: Buffer, channelPrefixes: ChannelPrefixes): void {
   const prefix = toLatin1(literalPrefix(pattern))
-  const isKeyspacePattern = [channelPrefixes.key, channelPrefixes.event].some(
+  const isKeyspacePattern = [channelPrefixes.keyspace, channelPrefixes.keyevent].some(
     (channelPrefix) => channelPrefix.startsWith(prefix) || prefix.startsWith(channelPrefix),
   )
   if (!isKeyspacePattern || prefix.length < '__key'.length)

@@ -6,12 +6,12 @@
 // drop its whole cache.
 
 import { toLatin1 } from '../../service/scripts/key-view.ts'
-import { type ClientMemory, nameOverheadBytes } from '../client-memory.ts'
+import { type ClientMemory, mapEntryOverheadBytes } from '../client-memory.ts'
 import { keywordOf, missingArgument } from '../commands/arguments.ts'
 import type { Args } from '../resp/command-reader.ts'
 import { RedisError, syntaxError } from '../resp/errors.ts'
-import type { Messages, RedisReply } from '../resp/reply.ts'
-import type { Feed, FeedListener, KeyChange } from './feed.ts'
+import type { PushMessages, RedisReply } from '../resp/reply.ts'
+import type { FeedListener, KeyChange, KeyChangeFeed } from './feed.ts'
 
 /**
  * The most memory that one connection uses to remember which keys it has read, in bytes. Above this limit, or
@@ -32,7 +32,7 @@ const maxOwnWriteRevisions = 1000
 export type TrackingOptions = {
   readonly memory: ClientMemory
   /** Aborted when the client has disconnected. */
-  readonly disconnected: AbortSignal
+  readonly disconnectSignal: AbortSignal
   /** Called when invalidation messages are waiting to be sent. */
   readonly onMessagesWaiting: () => void
 }
@@ -46,20 +46,20 @@ type TrackingMode = {
    * With `OPTIN`, only the keys that are read after `CLIENT CACHING YES` are tracked. With `OPTOUT`, all keys
    * are tracked except those that are read after `CLIENT CACHING NO`.
    */
-  readonly choice: 'OPTIN' | 'OPTOUT' | undefined
+  readonly optInOrOut: 'OPTIN' | 'OPTOUT' | undefined
   /** Do not report the connection's own writes. */
-  readonly noLoop: boolean
+  readonly skipsOwnWrites: boolean
 }
 
 export class Tracking implements FeedListener {
   readonly #options: TrackingOptions
   #mode: TrackingMode | undefined
-  #feed: Feed | undefined
+  #feed: KeyChangeFeed | undefined
   /** Whether `CLIENT CACHING` was sent for the next command. */
   #hasCachingChoice = false
   readonly #trackedKeys = new Set<string>()
   #trackedBytes = 0
-  #pendingChanges: { readonly name: string; readonly revision: number }[] = []
+  #pendingChanges: { readonly keyString: string; readonly revision: number }[] = []
   #mustInvalidateAll = false
   readonly #ownWriteRevisions = new Set<number>()
 
@@ -82,7 +82,7 @@ export class Tracking implements FeedListener {
   /** Executes `CLIENT TRACKING`. Resolves when changes are being reported. */
   async configure(
     [state, ...args]: Args,
-    { version, feed }: { readonly version: 2 | 3; readonly feed: () => Feed },
+    { version, feed }: { readonly version: 2 | 3; readonly feed: () => KeyChangeFeed },
   ): Promise<void> {
     const requestedState = keywordOf(state)
     if (requestedState === 'OFF') {
@@ -97,11 +97,11 @@ export class Tracking implements FeedListener {
       throw new RedisError('ERR Tracking must be turned off before BCAST is changed')
     this.#options.memory.retain(
       'tracking prefixes',
-      mode.prefixes.reduce((sum, { length }) => sum + nameOverheadBytes + length, 0),
+      mode.prefixes.reduce((sum, { length }) => sum + mapEntryOverheadBytes + length, 0),
     )
     this.#mode = mode
     try {
-      await this.attach(feed())
+      await this.attachToFeed(feed())
     } catch (error) {
       this.stop()
       throw error
@@ -110,13 +110,13 @@ export class Tracking implements FeedListener {
 
   /** Executes `CLIENT CACHING`. */
   setCachingChoice(arg: Buffer | undefined): void {
-    const choice = this.#mode?.choice
+    const optInOrOut = this.#mode?.optInOrOut
     const requestedState = keywordOf(arg)
-    if (choice === undefined)
+    if (optInOrOut === undefined)
       throw new RedisError('ERR CLIENT CACHING must come after CLIENT TRACKING ON with OPTIN or OPTOUT')
-    if (requestedState !== (choice === 'OPTIN' ? 'YES' : 'NO'))
+    if (requestedState !== (optInOrOut === 'OPTIN' ? 'YES' : 'NO'))
       throw new RedisError(
-        `ERR CLIENT CACHING must be ${choice === 'OPTIN' ? 'YES with OPTIN' : 'NO with OPTOUT'}`,
+        `ERR CLIENT CACHING must be ${optInOrOut === 'OPTIN' ? 'YES with OPTIN' : 'NO with OPTOUT'}`,
       )
     this.#hasCachingChoice = true
   }
@@ -126,14 +126,14 @@ export class Tracking implements FeedListener {
     this.#hasCachingChoice = false
   }
 
-  get info(): RedisReply {
+  get trackingInfoReply(): RedisReply {
     const mode = this.#mode
     const flags = [
       mode === undefined ? 'off' : 'on',
       ...(mode?.isBroadcast === true ? ['bcast'] : []),
-      ...(mode?.choice === undefined ? [] : [mode.choice.toLowerCase()]),
-      ...(this.#hasCachingChoice ? [mode?.choice === 'OPTIN' ? 'caching-yes' : 'caching-no'] : []),
-      ...(mode?.noLoop === true ? ['noloop'] : []),
+      ...(mode?.optInOrOut === undefined ? [] : [mode.optInOrOut.toLowerCase()]),
+      ...(this.#hasCachingChoice ? [mode?.optInOrOut === 'OPTIN' ? 'caching-yes' : 'caching-no'] : []),
+      ...(mode?.skipsOwnWrites === true ? ['noloop'] : []),
     ]
     return new Map<string, RedisReply>([
       ['flags', new Set(flags)],
@@ -144,7 +144,7 @@ export class Tracking implements FeedListener {
 
   stop(): void {
     this.#untrackAll()
-    this.#feed?.leave(this)
+    this.#feed?.removeListener(this)
     this.#feed = undefined
     this.#mode = undefined
     this.#options.memory.retain('tracking prefixes', 0)
@@ -154,21 +154,21 @@ export class Tracking implements FeedListener {
 
   /**
    * Starts to track these keys. Must be called before the keys are read. Rejects with the errors of
-   * `Feed.join`.
+   * `KeyChangeFeed.addListener`.
    */
-  async trackKeys(keys: Args, currentFeed: () => Feed): Promise<void> {
+  async trackKeys(keys: Args, currentFeed: () => KeyChangeFeed): Promise<void> {
     const mode = this.#mode
     if (mode === undefined || keys.length === 0) return
-    if (mode.choice !== undefined && this.#hasCachingChoice !== (mode.choice === 'OPTIN')) return
+    if (mode.optInOrOut !== undefined && this.#hasCachingChoice !== (mode.optInOrOut === 'OPTIN')) return
     const feed = currentFeed()
-    await this.attach(feed)
-    this.#options.disconnected.throwIfAborted()
+    await this.attachToFeed(feed)
+    this.#options.disconnectSignal.throwIfAborted()
     if (mode.isBroadcast) return
     for (const key of keys) {
       const keyString = toLatin1(key)
       if (this.#trackedKeys.has(keyString)) continue
       this.#trackedKeys.add(keyString)
-      this.#trackedBytes += nameOverheadBytes + keyString.length
+      this.#trackedBytes += mapEntryOverheadBytes + keyString.length
       feed.listenToKey(keyString, this)
       if (this.#trackedBytes > maxTrackedBytes) break
     }
@@ -184,16 +184,16 @@ export class Tracking implements FeedListener {
    * that revision cause no invalidation.
    */
   recordOwnWrite(revision: number): void {
-    if (this.#mode?.noLoop !== true) return
+    if (this.#mode?.skipsOwnWrites !== true) return
     this.#ownWriteRevisions.add(revision)
-    const [oldest = 0] = this.#ownWriteRevisions
-    if (this.#ownWriteRevisions.size > maxOwnWriteRevisions) this.#ownWriteRevisions.delete(oldest)
+    const [oldestRevision = 0] = this.#ownWriteRevisions
+    if (this.#ownWriteRevisions.size > maxOwnWriteRevisions) this.#ownWriteRevisions.delete(oldestRevision)
   }
 
-  onChange({ name: keyString, revision }: KeyChange): void {
+  onChange({ keyString, revision }: KeyChange): void {
     const { isBroadcast = false, prefixes = [] } = this.#mode ?? {}
     if (isBroadcast && prefixes.length > 0 && !prefixes.some((prefix) => keyString.startsWith(prefix))) return
-    this.#pendingChanges.push({ name: keyString, revision })
+    this.#pendingChanges.push({ keyString, revision })
     if (this.#pendingChanges.length > maxPendingChanges) this.onChangesMissed()
     else this.#options.onMessagesWaiting()
   }
@@ -209,7 +209,7 @@ export class Tracking implements FeedListener {
    * The revision of that command's write is not recorded yet, so `NOLOOP` could not filter out its
    * invalidation.
    */
-  takeMessages(): Messages | undefined {
+  takeMessages(): PushMessages | undefined {
     if (this.#mustInvalidateAll) {
       this.#mustInvalidateAll = false
       this.#pendingChanges = []
@@ -219,7 +219,7 @@ export class Tracking implements FeedListener {
     const keyStrings = new Set(
       this.#pendingChanges
         .filter(({ revision }) => !this.#ownWriteRevisions.has(revision))
-        .map(({ name: keyString }) => keyString),
+        .map(({ keyString }) => keyString),
     )
     this.#pendingChanges = []
     for (const keyString of keyStrings) this.#untrack(keyString)
@@ -234,21 +234,21 @@ export class Tracking implements FeedListener {
    * Starts to receive key changes from this feed. The client may have used another feed before, for another
    * token or store. Its cached keys are then no longer tracked, so it is told to drop its whole cache.
    */
-  async attach(feed: Feed): Promise<void> {
+  async attachToFeed(feed: KeyChangeFeed): Promise<void> {
     if (this.#feed !== feed) {
       if (this.#feed !== undefined) {
         this.onChangesMissed()
-        this.#feed.leave(this)
+        this.#feed.removeListener(this)
       }
       this.#feed = feed
     }
-    await feed.join(this)
+    await feed.addListener(this)
     feed.listenToAllKeys(this, this.#mode?.isBroadcast === true)
   }
 
   #untrack(keyString: string): void {
     if (!this.#trackedKeys.delete(keyString)) return
-    this.#trackedBytes -= nameOverheadBytes + keyString.length
+    this.#trackedBytes -= mapEntryOverheadBytes + keyString.length
     this.#feed?.stopListeningToKey(keyString, this)
   }
 
@@ -277,8 +277,8 @@ function parseMode(args: Args): TrackingMode {
     throw new RedisError('ERR PREFIX option requires BCAST mode to be enabled')
   if (flags.has('OPTIN') && flags.has('OPTOUT'))
     throw new RedisError("ERR You can't specify both OPTIN mode and OPTOUT mode")
-  const choice = flags.has('OPTIN') ? 'OPTIN' : flags.has('OPTOUT') ? 'OPTOUT' : undefined
-  if (choice !== undefined && isBroadcast)
+  const optInOrOut = flags.has('OPTIN') ? 'OPTIN' : flags.has('OPTOUT') ? 'OPTOUT' : undefined
+  if (optInOrOut !== undefined && isBroadcast)
     throw new RedisError('ERR OPTIN and OPTOUT are not compatible with BCAST')
-  return { isBroadcast, prefixes, choice, noLoop: flags.has('NOLOOP') }
+  return { isBroadcast, prefixes, optInOrOut, skipsOwnWrites: flags.has('NOLOOP') }
 }

@@ -23,12 +23,12 @@ const noBytes: Buffer = Buffer.alloc(0)
 export class CommandReader {
   readonly #maxBytes: number
   /**
-   * The unparsed bytes lie between `#start` and `#end`. Earlier bytes are never overwritten, because the
+   * The unparsed bytes lie between `#unparsedStart` and `#unparsedEnd`. Earlier bytes are never overwritten, because the
    * returned arguments are views of them.
    */
   #buffer = noBytes
-  #start = 0
-  #end = 0
+  #unparsedStart = 0
+  #unparsedEnd = 0
   /**
    * A lower bound for the size of the first buffered command, in bytes. Once that command is complete, this
    * is its exact size.
@@ -41,8 +41,8 @@ export class CommandReader {
    */
   #argCount = 0
   #scanOffset = 0
-  #argBounds: number[] = []
-  #isComplete = false
+  #argStartsAndEnds: number[] = []
+  #isFirstCommandComplete = false
 
   /** `maxBytes` is the size limit of one command. */
   constructor(maxBytes: number) {
@@ -51,7 +51,7 @@ export class CommandReader {
 
   /** The number of received bytes that have not been returned as a command yet. */
   get bufferedBytes(): number {
-    return this.#end - this.#start
+    return this.#unparsedEnd - this.#unparsedStart
   }
 
   /**
@@ -59,32 +59,35 @@ export class CommandReader {
    * the size and argument count that are known so far. The remaining bytes are assumed to be short commands,
    * which need eight more bytes of overhead for each byte.
    */
-  get cost(): number {
+  get memoryCostBytes(): number {
     if (this.bufferedBytes === 0) return 0
-    const size = Math.max(this.#minCommandBytes, this.bufferedBytes)
-    return size + this.#argCount * argOverheadBytes + 8 * (size - this.#minCommandBytes)
+    const totalBytes = Math.max(this.#minCommandBytes, this.bufferedBytes)
+    return totalBytes + this.#argCount * argOverheadBytes + 8 * (totalBytes - this.#minCommandBytes)
   }
 
   add(chunk: Buffer): void {
-    const size = this.bufferedBytes + chunk.length
+    const totalBytes = this.bufferedBytes + chunk.length
     if (this.bufferedBytes === 0) {
-      this.#setBuffer(chunk, size)
+      this.#setBuffer(chunk, totalBytes)
       return
     }
-    if (this.#end + chunk.length > this.#buffer.length) {
+    if (this.#unparsedEnd + chunk.length > this.#buffer.length) {
       // Allocate spare capacity, so that a command with many arguments is not copied again for each chunk.
       const spareCapacity = Math.min(this.#minCommandBytes, maxSocketReadBytes)
       const largerBuffer = Buffer.allocUnsafe(
-        Math.max(this.#minCommandBytes + spareCapacity, size + (this.bufferedBytes >> 1)),
+        Math.max(this.#minCommandBytes + spareCapacity, totalBytes + (this.bufferedBytes >> 1)),
       )
-      this.#setBuffer(largerBuffer, this.#buffer.copy(largerBuffer, 0, this.#start, this.#end))
+      this.#setBuffer(
+        largerBuffer,
+        this.#buffer.copy(largerBuffer, 0, this.#unparsedStart, this.#unparsedEnd),
+      )
     }
-    this.#end += chunk.copy(this.#buffer, this.#end)
+    this.#unparsedEnd += chunk.copy(this.#buffer, this.#unparsedEnd)
   }
 
   /** Drops everything that was received. */
   clear(): void {
-    this.#advance(this.bufferedBytes)
+    this.#consumeBytes(this.bufferedBytes)
   }
 
   /**
@@ -92,55 +95,58 @@ export class CommandReader {
    * previous call stopped, and allocates no arguments yet. Throws `RedisError` if the command is larger than
    * `maxBytes`.
    */
-  scan(maxBytes = this.#maxBytes): boolean {
-    if (!this.#isComplete && this.bufferedBytes >= this.#minCommandBytes) {
-      const unparsedBytes = this.#buffer.subarray(this.#start, this.#end)
+  hasCompleteCommand(maxBytes = this.#maxBytes): boolean {
+    if (!this.#isFirstCommandComplete && this.bufferedBytes >= this.#minCommandBytes) {
+      const unparsedBytes = this.#buffer.subarray(this.#unparsedStart, this.#unparsedEnd)
       this.#minCommandBytes =
         unparsedBytes[0] === 0x2a ? this.#scanArrayCommand(unparsedBytes) : inlineCommandSize(unparsedBytes)
       // The argument count of an inline command (a plain line of words) is not known yet. For the memory
       // estimate, assume the worst case: every second byte begins an argument.
       if (unparsedBytes[0] !== 0x2a) this.#argCount = this.#minCommandBytes >> 1
-      this.#isComplete = this.#minCommandBytes <= unparsedBytes.length
+      this.#isFirstCommandComplete = this.#minCommandBytes <= unparsedBytes.length
     }
-    if (this.#minCommandBytes <= maxBytes) return this.#isComplete
+    if (this.#minCommandBytes <= maxBytes) return this.#isFirstCommandComplete
     const messageSuffix = maxBytes < this.#maxBytes ? ' before AUTH' : ''
     throw new RedisError(`ERR Protocol error: a command must have at most ${maxBytes} bytes${messageSuffix}`)
   }
 
   /** The next complete command with its size in bytes; undefined when more bytes are needed. */
-  next(): { readonly args: Args; readonly bytes: number } | undefined {
-    if (!this.scan()) return undefined
+  nextCommand(): { readonly args: Args; readonly bytes: number } | undefined {
+    if (!this.hasCompleteCommand()) return undefined
     const buffer = this.#buffer
-    const start = this.#start
-    const argBounds = this.#argBounds
+    const start = this.#unparsedStart
+    const argBounds = this.#argStartsAndEnds
     const bytes = this.#minCommandBytes
     const args =
       buffer[start] === 0x2a ? [] : parseInlineCommand(buffer.toString('latin1', start, start + bytes - 1))
-    for (let at = 0; at < argBounds.length; at += 2)
-      args.push(buffer.subarray(start + (argBounds[at] ?? 0), start + (argBounds[at + 1] ?? 0)))
-    this.#advance(bytes)
+    for (let offset = 0; offset < argBounds.length; offset += 2)
+      args.push(buffer.subarray(start + (argBounds[offset] ?? 0), start + (argBounds[offset + 1] ?? 0)))
+    this.#consumeBytes(bytes)
     return { args, bytes }
   }
 
-  #advance(bytes: number): void {
-    this.#start += bytes
+  #consumeBytes(bytes: number): void {
+    this.#unparsedStart += bytes
     this.#minCommandBytes = 1
     this.#argCount = 0
     this.#scanOffset = 0
-    this.#argBounds = []
-    this.#isComplete = false
+    this.#argStartsAndEnds = []
+    this.#isFirstCommandComplete = false
     const { bufferedBytes } = this
     if (bufferedBytes === 0) this.#setBuffer(noBytes, 0)
     // Copy the unparsed bytes into a small buffer. Otherwise a few leftover bytes would keep the buffer of a
     // large command in memory.
     else if (this.#buffer.length > 2 * (bufferedBytes + maxSocketReadBytes))
-      this.#setBuffer(Buffer.from(this.#buffer.subarray(this.#start, this.#end)), bufferedBytes)
+      this.#setBuffer(
+        Buffer.from(this.#buffer.subarray(this.#unparsedStart, this.#unparsedEnd)),
+        bufferedBytes,
+      )
   }
 
   #setBuffer(buffer: Buffer, end: number): void {
     this.#buffer = buffer
-    this.#start = 0
-    this.#end = end
+    this.#unparsedStart = 0
+    this.#unparsedEnd = end
   }
 
   /**
@@ -155,20 +161,20 @@ export class CommandReader {
       this.#scanOffset = countLine.end
     }
     for (
-      let remainingArgs = this.#argCount - this.#argBounds.length / 2;
+      let remainingArgs = this.#argCount - this.#argStartsAndEnds.length / 2;
       remainingArgs > 0;
       remainingArgs--
     ) {
-      const at = this.#scanOffset
-      if (at >= unparsedBytes.length) return at + 4
-      if (unparsedBytes[at] !== 0x24) throw new RedisError("ERR Protocol error: expected '$'")
-      const lengthLine = parseLengthLine(unparsedBytes, at + 1)
+      const offset = this.#scanOffset
+      if (offset >= unparsedBytes.length) return offset + 4
+      if (unparsedBytes[offset] !== 0x24) throw new RedisError("ERR Protocol error: expected '$'")
+      const lengthLine = parseLengthLine(unparsedBytes, offset + 1)
       if (lengthLine === undefined) return unparsedBytes.length + 1
       const end = lengthLine.end + checkedLength(lengthLine.length, this.#maxBytes, 'bulk') + 2
       // This argument is incomplete. For the lower bound, assume that each later argument takes at least four
       // bytes.
       if (end > unparsedBytes.length) return end + (remainingArgs - 1) * 4
-      this.#argBounds.push(lengthLine.end, end - 2)
+      this.#argStartsAndEnds.push(lengthLine.end, end - 2)
       this.#scanOffset = end
     }
     return this.#scanOffset
@@ -184,15 +190,15 @@ function parseLengthLine(
   from: number,
 ): { readonly length: number; readonly end: number } | undefined {
   let length = 0
-  let at = from
+  let offset = from
   for (
-    let digit = (unparsedBytes[at] ?? 0) - 0x30;
-    digit >= 0 && digit <= 9 && at < from + 10;
-    digit = (unparsedBytes[++at] ?? 0) - 0x30
+    let digit = (unparsedBytes[offset] ?? 0) - 0x30;
+    digit >= 0 && digit <= 9 && offset < from + 10;
+    digit = (unparsedBytes[++offset] ?? 0) - 0x30
   )
     length = 10 * length + digit
-  if (at > from && unparsedBytes[at] === 0x0d && unparsedBytes[at + 1] === 0x0a)
-    return { length, end: at + 2 }
+  if (offset > from && unparsedBytes[offset] === 0x0d && unparsedBytes[offset + 1] === 0x0a)
+    return { length, end: offset + 2 }
   const end = unparsedBytes.indexOf('\r\n', from)
   if (end === -1 && unparsedBytes.length - from > maxLineBytes)
     throw new RedisError('ERR Protocol error: too big mbulk count string')
@@ -219,16 +225,20 @@ function inlineCommandSize(unparsedBytes: Buffer): number {
 
 function parseInlineCommand(line: string): Buffer[] {
   const args = [...line.replace(/\r$/, '').matchAll(/"((?:\\.|[^"\\])*)"|'((?:\\'|[^'])*)'|(\S+)/g)]
-  return args.map(([, double, single, bare]) => Buffer.from(unquote(double, single) ?? bare ?? '', 'latin1'))
+  return args.map(([, doubleQuoted, singleQuoted, unquoted]) =>
+    Buffer.from(unquote(doubleQuoted, singleQuoted) ?? unquoted ?? '', 'latin1'),
+  )
 }
 
-const escapes: Readonly<Record<string, string>> = { n: '\n', r: '\r', t: '\t', b: '\b', a: '\x07' }
+const characterByEscape: Readonly<Record<string, string>> = { n: '\n', r: '\r', t: '\t', b: '\b', a: '\x07' }
 
-function unquote(double: string | undefined, single: string | undefined): string | undefined {
-  if (single !== undefined) return single.replaceAll("\\'", "'")
-  return double?.replaceAll(
+function unquote(doubleQuoted: string | undefined, singleQuoted: string | undefined): string | undefined {
+  if (singleQuoted !== undefined) return singleQuoted.replaceAll("\\'", "'")
+  return doubleQuoted?.replaceAll(
     /\\(?:x([0-9a-fA-F]{2})|(.))/g,
     (_, hex: string | undefined, character: string) =>
-      hex === undefined ? (escapes[character] ?? character) : String.fromCharCode(Number.parseInt(hex, 16)),
+      hex === undefined
+        ? (characterByEscape[character] ?? character)
+        : String.fromCharCode(Number.parseInt(hex, 16)),
   )
 }

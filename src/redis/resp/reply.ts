@@ -21,15 +21,15 @@ export type RedisReply =
   | { readonly text: string }
   /** A reply that is already encoded in the client's RESP version. */
   | { readonly encoded: Uint8Array }
-  | Messages
+  | PushMessages
 
 /** One or more push messages. `SUBSCRIBE`, for example, sends one message for each channel. */
-export type Messages = { readonly messages: readonly (readonly RedisReply[])[] }
+export type PushMessages = { readonly messages: readonly (readonly RedisReply[])[] }
 
 /** A part of an encoded reply. A string has one character for each byte. */
 export type ReplyPart = string | Uint8Array
 
-export const ok: RedisReply = { status: 'OK' }
+export const okReply: RedisReply = { status: 'OK' }
 export const nullArray = { nullArray: true } as const
 
 export function encodeReply(reply: RedisReply, version: RespVersion): Buffer {
@@ -49,27 +49,35 @@ export function writeReply(reply: RedisReply, version: RespVersion, parts: Reply
   else if (typeof reply === 'number' || typeof reply === 'bigint') parts.push(`:${reply}\r\n`)
   else if (typeof reply === 'string') writeBulk(Buffer.from(reply), parts)
   else if (reply instanceof Uint8Array) writeBulk(reply, parts)
-  else if (reply instanceof RedisError) parts.push(line('-', Buffer.from(reply.message)))
+  else if (reply instanceof RedisError) parts.push(encodeLine('-', Buffer.from(reply.message)))
   else if ('status' in reply) parts.push(`+${reply.status}\r\n`)
   else if ('nullArray' in reply) parts.push(version === 3 ? '_\r\n' : '*-1\r\n')
   else if ('encoded' in reply) parts.push(reply.encoded)
   else if ('text' in reply) writeVerbatim(Buffer.from(`txt:${reply.text}`), version, parts)
   else if ('messages' in reply) {
     for (const message of reply.messages) {
-      parts.push(header('>', message.length, version))
+      parts.push(encodeAggregateHeader('>', message.length, version))
       for (const item of message) writeReply(item, version, parts)
     }
   } else if ('get' in reply) {
-    parts.push(header('%', reply.size, version))
+    parts.push(encodeAggregateHeader('%', reply.size, version))
     for (const pair of reply) for (const item of pair) writeReply(item, version, parts)
   } else {
-    parts.push('size' in reply ? header('~', reply.size, version) : header('*', reply.length, version))
+    parts.push(
+      'size' in reply
+        ? encodeAggregateHeader('~', reply.size, version)
+        : encodeAggregateHeader('*', reply.length, version),
+    )
     for (const item of reply) writeReply(item, version, parts)
   }
 }
 
 /** Encodes the header of an array, map, set or push message. In RESP2 all of them are arrays. */
-export function header(type: '*' | '%' | '~' | '>', count: number, version: RespVersion): string {
+export function encodeAggregateHeader(
+  type: '*' | '%' | '~' | '>',
+  count: number,
+  version: RespVersion,
+): string {
   return version === 3 ? `${type}${count}\r\n` : `*${type === '%' ? 2 * count : count}\r\n`
 }
 
@@ -77,7 +85,7 @@ export function header(type: '*' | '%' | '~' | '>', count: number, version: Resp
  * Encodes a reply of one line. Line breaks become spaces, because the client would read the rest of the text
  * as the next reply.
  */
-export function line(type: string, text: Buffer): string {
+export function encodeLine(type: string, text: Buffer): string {
   return `${type}${text.toString('latin1').replaceAll(/[\r\n]/g, ' ')}\r\n`
 }
 

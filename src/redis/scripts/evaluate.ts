@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { TrivetError } from '../../protocol/errors.ts'
 import { abortedJob, type KeyView, runJob } from '../../service/scripts/key-view.ts'
-import type { Batch, Job, JobResult } from '../../service/scripts/types.ts'
+import type { JobResult, ScriptBatch, ScriptJob } from '../../service/scripts/types.ts'
 import { splitEvalArgs } from '../commands/arguments.ts'
 import type { Command, RunContext } from '../commands/command.ts'
 import { lookUpCommand } from '../commands/table.ts'
@@ -24,7 +24,7 @@ const maxPrefetchBytes = 4 * 1024 * 1024
  */
 const maxCombinedScriptMs = 50
 
-type Evaluation = {
+type ScriptWithEngine = {
   readonly script: RedisScript
   /** Required if the commands include Lua scripts. */
   readonly engine?: LuaEngine | undefined
@@ -34,16 +34,20 @@ type Evaluation = {
  * Evaluates one script of a batch, and yields before each Redis command. The script's writes become visible
  * in `batch` only after its last command. Throws the errors of the Lua engine.
  */
-export function* evaluate(batch: Batch, job: Job, evaluation: Evaluation): Generator<void, JobResult> {
+export function* evaluateScript(
+  batch: ScriptBatch,
+  job: ScriptJob,
+  scriptWithEngine: ScriptWithEngine,
+): Generator<void, JobResult> {
   try {
-    return yield* runJob(batch, job, (view) => evaluateCommands(view, evaluation))
+    return yield* runJob(batch, job, (view) => evaluateCommands(view, scriptWithEngine))
   } catch (error) {
     return abortedJob(encodeAbort(errorReply(error).message))
   }
 }
 
-function* evaluateCommands(view: KeyView, evaluation: Evaluation): Generator<void, Uint8Array> {
-  const { commands, version, database, seed, isCombined } = evaluation.script
+function* evaluateCommands(view: KeyView, scriptWithEngine: ScriptWithEngine): Generator<void, Uint8Array> {
+  const { commands, version, database, seed, isCombined } = scriptWithEngine.script
   const startedAt = performance.now()
   const randomGenerator = new Random48(seed)
   const context = { database, random: () => Number(randomGenerator.next()) / 2 ** 31 }
@@ -59,7 +63,7 @@ function* evaluateCommands(view: KeyView, evaluation: Evaluation): Generator<voi
     const parts: ReplyPart[] = []
     try {
       if (command.name === 'MULTI' || command.name === 'EXEC') isInTransaction = command.name === 'MULTI'
-      else if (run === undefined) parts.push(runLuaScript(command, view, evaluation, context))
+      else if (run === undefined) parts.push(runLuaScript(command, view, scriptWithEngine, context))
       else
         writeReply(
           view.atomically(() => run(args, view, context)),
@@ -77,7 +81,7 @@ function* evaluateCommands(view: KeyView, evaluation: Evaluation): Generator<voi
       view.endStep()
       requestCount += 1
     }
-    view.reserve(parts.reduce((sum, { length }) => sum + length, 0))
+    view.countReplyBytes(parts.reduce((sum, { length }) => sum + length, 0))
     // `joinParts` copies the reply. A reply that is a slice of a value would keep the whole value in memory,
     // even after a later command has replaced the value.
     replies.push(joinParts(parts))
@@ -85,7 +89,7 @@ function* evaluateCommands(view: KeyView, evaluation: Evaluation): Generator<voi
   // Combining several requests into one script must not change their effect. It would for a key with a lease:
   // a plain `SET` detaches the key from the lease, but not if the same script has also read the key. In that
   // case the requests must run separately.
-  if (requestCount > 1 && view.keepsLease) throw runSeparatelyError()
+  if (requestCount > 1 && view.rewritesLeasedKey) throw runSeparatelyError()
   return encodeReplies(replies)
 }
 
@@ -104,7 +108,7 @@ function runSeparatelyError(): RedisError {
 function runLuaScript(
   { name, spec, args }: Command,
   view: KeyView,
-  { script, engine }: Evaluation,
+  { script, engine }: ScriptWithEngine,
   context: RunContext,
 ): Buffer {
   const isScriptLoad = name === 'SCRIPT|LOAD'
@@ -119,7 +123,7 @@ function runLuaScript(
     throw new RedisError('ERR Can not execute a script with write flag using *_ro command.')
   const mayWrite = (declaredAccess ?? spec.access) === 'write'
   let keyListingReply: RedisReply = null
-  const call = (calledArgs: Args): RedisReply => {
+  const callRedis = (calledArgs: Args): RedisReply => {
     const command = lookUpCommand(calledArgs)
     if (command instanceof RedisError) return withLuaErrorWording(command)
     const { run, access } = command.spec
@@ -133,16 +137,16 @@ function runLuaScript(
     if (command.name === 'KEYS' || command.name === 'SCAN') keyListingReply = reply
     return reply
   }
-  const input = isScriptLoad ? undefined : splitEvalArgs(args)
+  const keysAndArgv = isScriptLoad ? undefined : splitEvalArgs(args)
   const encodedReply = engine.run({
     sha,
     body,
-    input,
-    call,
+    keysAndArgv,
+    callRedis,
     seed: context.random() * 2 ** 31,
     version: script.version,
   })
-  if (errorText({ encoded: encodedReply }) !== undefined && view.interruption?.type === 'missing')
+  if (errorText({ encoded: encodedReply }) !== undefined && view.interruptionResult?.type === 'missing')
     prefetchListedKeys(view, keyListingReply)
   return encodedReply
 }
@@ -153,14 +157,14 @@ function runLuaScript(
  * Without this prefetch, each run would load only one more key.
  */
 function prefetchListedKeys(view: KeyView, keyListingReply: RedisReply): void {
-  let bytes = 0
+  let bytesToLoad = 0
   for (const key of Array.isArray(keyListingReply) ? keyListingReply.flat() : []) {
     const entry = key instanceof Uint8Array ? view.get(key) : undefined
     // Reading `entry.value` has a side effect: it marks the value to be loaded for the script's next run.
     // Until then the value looks empty. So the difference to `size` is the number of bytes that will be
     // loaded.
-    if (entry !== undefined) bytes += entry.size - entry.value.length
-    if (bytes > maxPrefetchBytes) return
+    if (entry !== undefined) bytesToLoad += entry.size - entry.value.length
+    if (bytesToLoad > maxPrefetchBytes) return
   }
 }
 

@@ -11,7 +11,7 @@ import type { RedisReply, RespVersion } from '../resp/reply.ts'
  * The name and version of this script format. The leader evaluates only scripts of its own version. Increase
  * the version when the format changes, when a command is added, or when the meaning of a command changes.
  */
-export const language = 'redis/1'
+export const scriptLanguage = 'redis/1'
 
 export type ScriptOptions = {
   readonly version: RespVersion
@@ -38,17 +38,17 @@ type ByteStringLists = readonly (readonly Uint8Array[])[]
 
 /** Encodes one type byte, followed by the lists. Each list and each item is prefixed with its length. */
 function pack(typeByte: number, lists: ByteStringLists): Buffer {
-  let size = 1
-  for (const list of lists) size = list.reduce((sum, { length }) => sum + 4 + length, size + 4)
+  let totalBytes = 1
+  for (const list of lists) totalBytes = list.reduce((sum, { length }) => sum + 4 + length, totalBytes + 4)
   // Use `alloc`, which gives the buffer its own memory. A small buffer from `allocUnsafe` is a slice of
   // Node's shared pool, and sending it to another thread would copy the whole pool.
-  const bytes = Buffer.alloc(size)
-  let at = bytes.writeUInt8(typeByte)
+  const bytes = Buffer.alloc(totalBytes)
+  let offset = bytes.writeUInt8(typeByte)
   for (const list of lists) {
-    at = bytes.writeUInt32LE(list.length, at)
+    offset = bytes.writeUInt32LE(list.length, offset)
     for (const item of list) {
-      bytes.set(item, bytes.writeUInt32LE(item.length, at))
-      at += 4 + item.length
+      bytes.set(item, bytes.writeUInt32LE(item.length, offset))
+      offset += 4 + item.length
     }
   }
   return bytes
@@ -57,14 +57,14 @@ function pack(typeByte: number, lists: ByteStringLists): Buffer {
 /** Decodes the lists lazily, so that the arguments of a long script are not all in memory at once. */
 function* unpack({ buffer, byteOffset, length }: Uint8Array): Generator<Buffer[], undefined> {
   const bytes = Buffer.from(buffer, byteOffset, length)
-  for (let at = 1; at < length; ) {
+  for (let offset = 1; offset < length; ) {
     const list: Buffer[] = []
-    const count = bytes.readUInt32LE(at)
-    at += 4
-    while (list.length < count) {
-      const end = at + 4 + bytes.readUInt32LE(at)
-      list.push(bytes.subarray(at + 4, end))
-      at = end
+    const itemCount = bytes.readUInt32LE(offset)
+    offset += 4
+    while (list.length < itemCount) {
+      const itemEnd = offset + 4 + bytes.readUInt32LE(offset)
+      list.push(bytes.subarray(offset + 4, itemEnd))
+      offset = itemEnd
     }
     yield list
   }
@@ -79,7 +79,7 @@ function hasFlag(code: Uint8Array, flag: number): boolean {
 export function encodeScript(commands: readonly Command[], options: ScriptOptions): Buffer {
   const { version, database, luaScripts, isCombined } = options
   const typeByte =
-    (commands.some(({ spec }) => spec.slow) ? scriptFlags.slow : 0) |
+    (commands.some(({ spec }) => spec.isSlow) ? scriptFlags.slow : 0) |
     (version === 3 ? scriptFlags.resp3 : 0) |
     (isCombined ? scriptFlags.combined : 0)
   const header: Buffer[] = [Buffer.from(`${database} ${randomInt(2 ** 32)}`)]
@@ -105,7 +105,7 @@ export function decodeScript(code: Uint8Array): RedisScript {
 }
 
 /** Whether an encoded script has a command that must run in a worker. */
-export function isSlow(code: Uint8Array): boolean {
+export function hasSlowCommand(code: Uint8Array): boolean {
   return hasFlag(code, scriptFlags.slow)
 }
 

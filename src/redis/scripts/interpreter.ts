@@ -2,9 +2,9 @@
 // scripts and slow commands run in a worker.
 
 import { realClock } from '../../runtime/clock.ts'
-import type { Batch, Interpreter, JobResult } from '../../service/scripts/types.ts'
-import { evaluate } from './evaluate.ts'
-import { decodeScript, isSlow, language } from './format.ts'
+import type { Interpreter, JobResult, ScriptBatch } from '../../service/scripts/types.ts'
+import { evaluateScript } from './evaluate.ts'
+import { decodeScript, hasSlowCommand, scriptLanguage } from './format.ts'
 import type { WorkerPool } from './worker-pool.ts'
 
 /**
@@ -25,7 +25,7 @@ const timeSliceMs = 20
 
 export function createInterpreter(workers: Pick<WorkerPool, 'run'>): Interpreter {
   return {
-    language,
+    language: scriptLanguage,
     run: async (batch) => {
       const results = await evaluateOnThisThread(batch)
       return results.length > 0 ? results : workers.run(batch)
@@ -33,13 +33,13 @@ export function createInterpreter(workers: Pick<WorkerPool, 'run'>): Interpreter
   }
 }
 
-async function evaluateOnThisThread(batch: Batch): Promise<readonly JobResult[]> {
+async function evaluateOnThisThread(batch: ScriptBatch): Promise<readonly JobResult[]> {
   const results: JobResult[] = []
-  let remainingMs = timeBudgetOnThisThreadMs.first + timeBudgetOnThisThreadMs.perKey * batch.entries.size
+  let remainingMs = timeBudgetOnThisThreadMs.first + timeBudgetOnThisThreadMs.perKey * batch.keyStates.size
   let sliceStart = realClock.monotonic()
   for (const job of batch.jobs) {
-    if (isSlow(job.code)) break
-    const evaluation = evaluate(batch, job, { script: decodeScript(job.code) })
+    if (hasSlowCommand(job.code)) break
+    const evaluation = evaluateScript(batch, job, { script: decodeScript(job.code) })
     let step = evaluation.next()
     for (; step.done !== true; step = evaluation.next()) {
       remainingMs += timeBudgetOnThisThreadMs.perCommand

@@ -10,8 +10,8 @@ import { Worker } from 'node:worker_threads'
 import { FairQueue } from '../../runtime/fair-queue.ts'
 import type { Logger } from '../../service/listening.ts'
 import { abortedJob } from '../../service/scripts/key-view.ts'
-import type { Batch, JobResult } from '../../service/scripts/types.ts'
-import { encodeAbort, isSlow } from './format.ts'
+import type { JobResult, ScriptBatch } from '../../service/scripts/types.ts'
+import { encodeAbort, hasSlowCommand } from './format.ts'
 import type { WorkerMessage } from './worker.ts'
 
 /**
@@ -41,11 +41,11 @@ const idleTimeoutMs = 300_000
 const shutdownMessage = 'LOADING This node is shutting down'
 
 /** A batch of one token's scripts that waits for a worker, or runs in one. */
-type Task = {
+type WorkerTask = {
   readonly tokenHash: string
   readonly team: string
   readonly consumer: string
-  readonly batch: Batch
+  readonly batch: ScriptBatch
   readonly queuedAt: number
   readonly results: JobResult[]
   readonly resolve: (results: readonly JobResult[]) => void
@@ -58,7 +58,7 @@ type Task = {
 type WorkerSlot = {
   readonly worker: Worker
   isReady: boolean
-  task?: Task | undefined
+  task?: WorkerTask | undefined
   timer?: NodeJS.Timeout
 }
 
@@ -69,7 +69,7 @@ export class WorkerPool {
    * The waiting tasks, in one queue for each client (consumer). A client is usually one secret of a token:
    * see `consumerOf`.
    */
-  readonly #queue = new FairQueue<Task>()
+  readonly #queue = new FairQueue<WorkerTask>()
   #dispatchTimer: NodeJS.Timeout | undefined
   #isClosed = false
 
@@ -81,7 +81,7 @@ export class WorkerPool {
    * Evaluates the first jobs of a batch, as `Interpreter.run` describes. An aborted job has an error as its
    * reply.
    */
-  run(batch: Batch): Promise<readonly JobResult[]> {
+  run(batch: ScriptBatch): Promise<readonly JobResult[]> {
     const { tokenHash = '', team = '', consumer = '' } = batch.jobs[0] ?? {}
     const firstJobIndexOfOtherToken = batch.jobs.findIndex((job) => job.tokenHash !== tokenHash)
     const batchOfOneToken =
@@ -99,27 +99,27 @@ export class WorkerPool {
         results: [],
         resolve,
       })
-      this.#dispatch()
+      this.#assignWaitingTasks()
     })
   }
 
   /** Aborts the running script of a token. Returns whether the token had a running script. */
   kill(tokenHash: string): boolean {
-    const slot = this.#slotOf(tokenHash)
-    if (slot !== undefined) void this.#terminate(slot, 'ERR Script killed by user with SCRIPT KILL')
+    const slot = this.#slotRunningToken(tokenHash)
+    if (slot !== undefined) void this.#terminateWorker(slot, 'ERR Script killed by user with SCRIPT KILL')
     return slot !== undefined
   }
 
   async close(): Promise<void> {
     this.#isClosed = true
-    await Promise.all([...this.#slots].map((slot) => this.#terminate(slot, shutdownMessage)))
+    await Promise.all([...this.#slots].map((slot) => this.#terminateWorker(slot, shutdownMessage)))
   }
 
-  #slotOf(tokenHash: string | undefined): WorkerSlot | undefined {
+  #slotRunningToken(tokenHash: string | undefined): WorkerSlot | undefined {
     return [...this.#slots].find(({ task }) => task?.tokenHash === tokenHash)
   }
 
-  #dispatch(): void {
+  #assignWaitingTasks(): void {
     for (const consumer of this.#queue.groups()) {
       this.#refuseOverdueTasks(consumer)
       const task = this.#queue.oldestOf(consumer)
@@ -135,7 +135,7 @@ export class WorkerPool {
     if (this.#queue.size === 0) return
     this.#dispatchTimer ??= setTimeout(() => {
       this.#dispatchTimer = undefined
-      this.#dispatch()
+      this.#assignWaitingTasks()
     }, secondWorkerDelayMs)
   }
 
@@ -154,7 +154,7 @@ export class WorkerPool {
    * Otherwise that client could run two slow scripts in a row, and another client's wait would exceed
    * `queueTimeoutMs`.
    */
-  #finishTask({ consumer, resolve }: Task, results: readonly JobResult[]): void {
+  #finishTask({ consumer, resolve }: WorkerTask, results: readonly JobResult[]): void {
     resolve(results)
     this.#queue.moveToBack(consumer)
   }
@@ -172,12 +172,12 @@ export class WorkerPool {
     }
   }
 
-  #findFreeSlot({ team, queuedAt }: Task): WorkerSlot | undefined {
+  #findFreeSlot({ team, queuedAt }: WorkerTask): WorkerSlot | undefined {
     if ([...this.#slots].some(({ task }) => task?.team === team)) return undefined
     const { size } = this.#slots
     const mayStartWorker =
       size === 0 || (size < maxWorkers && performance.now() - queuedAt >= secondWorkerDelayMs)
-    return this.#slotOf(undefined) ?? (mayStartWorker ? this.#startWorker() : undefined)
+    return this.#slotRunningToken(undefined) ?? (mayStartWorker ? this.#startWorker() : undefined)
   }
 
   #startWorker(): WorkerSlot {
@@ -186,7 +186,7 @@ export class WorkerPool {
     this.#slots.add(slot)
     worker.on('message', (message: WorkerMessage) => this.#onWorkerMessage(slot, message))
     worker.on('error', (error) => this.#logger.error({ err: error }, 'the worker for Redis scripts failed'))
-    worker.on('exit', () => void this.#terminate(slot, 'ERR Internal error: see the log of the node'))
+    worker.on('exit', () => void this.#terminateWorker(slot, 'ERR Internal error: see the log of the node'))
     return slot
   }
 
@@ -197,7 +197,7 @@ export class WorkerPool {
     if (message !== 'ready' && message.isLast) {
       if (slot.task !== undefined) this.#finishTask(slot.task, slot.task.results)
       slot.task = undefined
-      this.#dispatch()
+      this.#assignWaitingTasks()
     }
     this.#restartTimer(slot)
   }
@@ -207,10 +207,14 @@ export class WorkerPool {
     clearTimeout(slot.timer)
     const job = slot.task?.batch.jobs[slot.task.results.length]
     const timeoutMs =
-      job === undefined ? idleTimeoutMs : isSlow(job.code) ? scriptTimeouts.slowMs : scriptTimeouts.longMs
+      job === undefined
+        ? idleTimeoutMs
+        : hasSlowCommand(job.code)
+          ? scriptTimeouts.slowMs
+          : scriptTimeouts.longMs
     const onTimeout = (): void => {
       if (slot.timer !== timer) return
-      void this.#terminate(
+      void this.#terminateWorker(
         slot,
         `ERR A script or transaction must finish within ${timeoutMs} ms: it was stopped and changed nothing`,
       )
@@ -222,12 +226,12 @@ export class WorkerPool {
   }
 
   /** Terminates a worker. If a job is running, `message` becomes its error reply. */
-  async #terminate(slot: WorkerSlot, message: string): Promise<void> {
+  async #terminateWorker(slot: WorkerSlot, message: string): Promise<void> {
     if (!this.#slots.delete(slot)) return
     clearTimeout(slot.timer)
     const { task } = slot
     if (task !== undefined) this.#finishTask(task, [...task.results, abortedJob(encodeAbort(message))])
-    this.#dispatch()
+    this.#assignWaitingTasks()
     await slot.worker.terminate()
   }
 }

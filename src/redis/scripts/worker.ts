@@ -5,9 +5,9 @@ import { parentPort } from 'node:worker_threads'
 import { collectUnderPressure } from '../../budget/garbage.ts'
 import { runToCompletion } from '../../runtime/yielding.ts'
 import { abortedJob } from '../../service/scripts/key-view.ts'
-import type { Batch, Job, JobResult } from '../../service/scripts/types.ts'
+import type { JobResult, ScriptBatch, ScriptJob } from '../../service/scripts/types.ts'
 import { EngineFailure, LuaEngine, maxLuaMemoryBytes } from '../lua/engine.ts'
-import { evaluate } from './evaluate.ts'
+import { evaluateScript } from './evaluate.ts'
 import { decodeScript, encodeAbort } from './format.ts'
 
 /**
@@ -27,8 +27,16 @@ const batchTimeSliceMs = 25
  * never releases memory. So engines are small, and a script that outgrows its engine starts again in the
  * single large engine.
  */
-const smallEnginePool = { bytes: 2 * 1024 * 1024, max: 16, engines: new Map<string, LuaEngine>() }
-const largeEnginePool = { bytes: maxLuaMemoryBytes, max: 1, engines: new Map<string, LuaEngine>() }
+const smallEnginePool = {
+  memoryBytes: 2 * 1024 * 1024,
+  maxEngines: 16,
+  enginesByToken: new Map<string, LuaEngine>(),
+}
+const largeEnginePool = {
+  memoryBytes: maxLuaMemoryBytes,
+  maxEngines: 1,
+  enginesByToken: new Map<string, LuaEngine>(),
+}
 
 // The Lua library prints each failure to the console before it throws. Silence the console, so that clients
 // cannot flood the node's log with failing scripts.
@@ -38,46 +46,49 @@ console.error = () => {}
  * Creating the first Lua engine is slow, because it compiles the WebAssembly module. So one engine is created
  * before the worker reports `ready`, when no script's deadline is running yet.
  */
-const spareEngines = [await LuaEngine.create(smallEnginePool.bytes)]
+const spareEngines = [await LuaEngine.create(smallEnginePool.memoryBytes)]
 
-async function createEngine(bytes: number): Promise<LuaEngine> {
-  return (bytes === smallEnginePool.bytes && spareEngines.pop()) || (await LuaEngine.create(bytes))
+async function createEngine(memoryBytes: number): Promise<LuaEngine> {
+  return (
+    (memoryBytes === smallEnginePool.memoryBytes && spareEngines.pop()) ||
+    (await LuaEngine.create(memoryBytes))
+  )
 }
 
 async function engineOf(
   tokenHash: string,
-  { bytes, max, engines }: typeof smallEnginePool,
+  { memoryBytes, maxEngines, enginesByToken }: typeof smallEnginePool,
 ): Promise<LuaEngine> {
-  const existingEngine = engines.get(tokenHash)
-  engines.delete(tokenHash)
-  const [leastRecentToken = ''] = engines.keys()
-  if (engines.size >= max) engines.delete(leastRecentToken)
+  const existingEngine = enginesByToken.get(tokenHash)
+  enginesByToken.delete(tokenHash)
+  const [leastRecentToken = ''] = enginesByToken.keys()
+  if (enginesByToken.size >= maxEngines) enginesByToken.delete(leastRecentToken)
   // Before creating a large engine, free the memory of discarded ones. V8 would otherwise let several of them
   // pile up. The function `gc` exists only under `trivet start`.
-  if (!existingEngine?.isUsable && bytes === largeEnginePool.bytes) globalThis.gc?.()
-  const engine = existingEngine?.isUsable ? existingEngine : await createEngine(bytes)
-  engines.set(tokenHash, engine)
+  if (!existingEngine?.isUsable && memoryBytes === largeEnginePool.memoryBytes) globalThis.gc?.()
+  const engine = existingEngine?.isUsable ? existingEngine : await createEngine(memoryBytes)
+  enginesByToken.set(tokenHash, engine)
   return engine
 }
 
-async function evaluateJob(batch: Batch, job: Job): Promise<JobResult> {
+async function evaluateJob(batch: ScriptBatch, job: ScriptJob): Promise<JobResult> {
   const script = decodeScript(job.code)
-  if (script.luaScripts.size === 0) return runToCompletion(evaluate(batch, job, { script }))
+  if (script.luaScripts.size === 0) return runToCompletion(evaluateScript(batch, job, { script }))
   // Use the large Lua engine if this token has used it last, or if the token's small engine has run out of
   // memory. A failed small engine stays in its pool, marked as unusable, to record that failure. This record
   // is needed because the `catch` below can miss the failure. If the same run also used keys that were not
   // loaded, it reports only those keys, and does not throw.
   const needsLargeEngine =
-    largeEnginePool.engines.has(job.tokenHash) ||
-    smallEnginePool.engines.get(job.tokenHash)?.isUsable === false
-  if (needsLargeEngine) smallEnginePool.engines.delete(job.tokenHash)
+    largeEnginePool.enginesByToken.has(job.tokenHash) ||
+    smallEnginePool.enginesByToken.get(job.tokenHash)?.isUsable === false
+  if (needsLargeEngine) smallEnginePool.enginesByToken.delete(job.tokenHash)
   const engine = await engineOf(job.tokenHash, needsLargeEngine ? largeEnginePool : smallEnginePool)
   try {
-    return runToCompletion(evaluate(batch, job, { script, engine }))
+    return runToCompletion(evaluateScript(batch, job, { script, engine }))
   } catch (error) {
     if (!(error instanceof EngineFailure)) throw error
     if (!needsLargeEngine) return evaluateJob(batch, job)
-    largeEnginePool.engines.delete(job.tokenHash)
+    largeEnginePool.enginesByToken.delete(job.tokenHash)
     return abortedJob(encodeAbort(error.message))
   }
 }
@@ -86,7 +97,7 @@ function send(message: WorkerMessage): void {
   parentPort?.postMessage(message)
 }
 
-async function runBatch(batch: Batch): Promise<void> {
+async function runBatch(batch: ScriptBatch): Promise<void> {
   const sliceEndsAt = performance.now() + batchTimeSliceMs
   for (const [at, job] of batch.jobs.entries()) {
     const result = await evaluateJob(batch, job)
@@ -103,5 +114,5 @@ Buffer.poolSize = 1024
 // script in memory.
 if (globalThis.gc !== undefined) collectUnderPressure(globalThis.gc)
 // An unexpected error ends the thread, and the pool logs it.
-parentPort?.on('message', (batch: Batch) => void runBatch(batch))
+parentPort?.on('message', (batch: ScriptBatch) => void runBatch(batch))
 send('ready')

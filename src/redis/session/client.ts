@@ -5,19 +5,19 @@ import type { Socket } from 'node:net'
 import { TrivetError } from '../../protocol/errors.ts'
 import type { TracedSpan } from '../../runtime/tracing.ts'
 import type { Logger } from '../../service/listening.ts'
-import type { Call, Mode, Permit } from '../../service/permit.ts'
+import type { AuthorizationMode, Call, Permit } from '../../service/permit.ts'
 import type { Scripts } from '../../service/scripts/scripts.ts'
 import type { Service } from '../../service/service.ts'
 import { type ClientMemory, memoryTimeoutMs } from '../client-memory.ts'
-import { databaseNumber } from '../commands/arguments.ts'
+import { parseDatabaseNumber } from '../commands/arguments.ts'
 import type { CommandCounts } from '../info/statistics.ts'
-import type { Feed, Feeds } from '../notifications/feed.ts'
+import type { KeyChangeFeed, KeyChangeFeeds } from '../notifications/feed.ts'
 import { Subscriptions, type SubscriptionsOptions } from '../notifications/subscriptions.ts'
 import { Tracking, type TrackingOptions } from '../notifications/tracking.ts'
 import { errorReply, RedisError } from '../resp/errors.ts'
 import type { RespVersion } from '../resp/reply.ts'
 import type { ListedClient, Login, ThreadState } from '../thread-state.ts'
-import type { Combiner } from './combiner.ts'
+import type { RequestCombiner } from './combiner.ts'
 
 /** How long a command may take, in milliseconds. */
 const commandTimeoutMs = 10_000
@@ -32,10 +32,10 @@ const spinUserNameSuffix = '+spin'
 export type ServerContext = {
   readonly service: Service
   readonly scripts: Scripts
-  readonly combiner: Combiner
-  readonly feeds: Feeds
+  readonly combiner: RequestCombiner
+  readonly feeds: KeyChangeFeeds
   readonly logger: Logger
-  readonly thread: ThreadState
+  readonly threadState: ThreadState
   readonly metrics:
     | { took(command: string, milliseconds: number): void; failed(code: string): void }
     | undefined
@@ -78,26 +78,26 @@ export class Client implements ListedClient {
   readonly tracking: Tracking
   readonly labels = { name: '', 'lib-name': '', 'lib-ver': '' }
   readonly lastCommand = { name: 'NULL', at: performance.now() }
-  version: RespVersion = 2
+  respVersion: RespVersion = 2
   /** Whether the connection must end after the current reply. */
   isClosing = false
   /**
    * Whether the client has asked to be told when this node shuts down, so that it can move to another node
    * (`CLIENT MAINT_NOTIFICATIONS`).
    */
-  wantsMigration = false
+  wantsMigrationNotice = false
   /**
    * Whether the client has sent `READONLY`, which means that it is a cluster client and regards this node as
    * a replica.
    */
-  isForReplica = false
+  treatsNodeAsReplica = false
   /** The tracing span of the commands that are being executed. */
   span: TracedSpan | undefined
-  readonly #disconnected: AbortSignal
+  readonly #disconnectSignal: AbortSignal
   readonly #connectedAt = performance.now()
   #tokenName: string | undefined
   #login: Login | undefined
-  #counts: CommandCounts | undefined
+  #infoCounts: CommandCounts | undefined
   /**
    * The selected database. A new `AUTH` does not reset it, because a client that renews its token does not
    * send `SELECT` again.
@@ -119,7 +119,7 @@ export class Client implements ListedClient {
     this.server = options.server
     this.socket = options.socket
     this.memory = options.memory
-    this.#disconnected = options.disconnected
+    this.#disconnectSignal = options.disconnectSignal
     this.id = this.server.service.budget.nextClientId()
     this.subscriptions = new Subscriptions(options)
     this.tracking = new Tracking(options)
@@ -134,12 +134,12 @@ export class Client implements ListedClient {
   }
 
   /** The `INFO` counters of the client's user name. Undefined before `AUTH`. */
-  get counts(): CommandCounts | undefined {
-    return this.#counts
+  get infoCounts(): CommandCounts | undefined {
+    return this.#infoCounts
   }
 
   get isSubscribed(): boolean {
-    return this.subscriptions.count > 0
+    return this.subscriptions.subscriptionCount > 0
   }
 
   /**
@@ -147,7 +147,7 @@ export class Client implements ListedClient {
    * RESP2 client, because RESP2 cannot distinguish published messages from replies.
    */
   get isInSubscriberMode(): boolean {
-    return this.version === 2 && this.isSubscribed
+    return this.respVersion === 2 && this.isSubscribed
   }
 
   /** Returns the client's login. Throws `RedisError` if no `AUTH` has succeeded. */
@@ -170,7 +170,7 @@ export class Client implements ListedClient {
 
   waitOptions(timeoutMs = commandTimeoutMs): Pick<Call, 'deadline' | 'signal' | 'trace'> {
     const trace = this.span?.isRecorded ? this.span.traceparent : undefined
-    return { deadline: performance.now() + timeoutMs, signal: this.#disconnected, trace }
+    return { deadline: performance.now() + timeoutMs, signal: this.#disconnectSignal, trace }
   }
 
   /**
@@ -178,7 +178,7 @@ export class Client implements ListedClient {
    * key is used.
    */
   authorize(
-    mode: Mode,
+    mode: AuthorizationMode,
     { tokenHash, store }: Pick<Login, 'tokenHash' | 'store'> = this.requireDatabase(),
     timeoutMs = commandTimeoutMs,
   ): Promise<Permit> {
@@ -197,19 +197,19 @@ export class Client implements ListedClient {
    * Grows the input or output reservation by this many bytes, and waits for the memory if necessary. The
    * reservation shrinks again after the reply.
    */
-  reserve(name: 'input' | 'output', bytes: number): Promise<void> {
+  reserveMemory(name: 'input' | 'output', bytes: number): Promise<void> {
     const reservation = this.memory.reservations[name]
     return reservation.resize(reservation.size + bytes, this.waitOptions(memoryTimeoutMs))
   }
 
-  feed(): Feed {
+  currentFeed(): KeyChangeFeed {
     return this.server.feeds.feedOf(this.requireDatabase())
   }
 
   async authenticate(name: string, secret: Buffer): Promise<void> {
     const isSpin = name.endsWith(spinUserNameSuffix)
     const user = (isSpin ? name.slice(0, -spinUserNameSuffix.length) : name) || 'default'
-    const tokenHash = this.server.service.auth.hashOf(String(secret))
+    const tokenHash = this.server.service.auth.hashOfSecret(String(secret))
     this.#authError = undefined
     let permit: Permit
     try {
@@ -222,18 +222,18 @@ export class Client implements ListedClient {
       this.#authError = errorReply(error)
       throw error
     }
-    this.memory.authenticated(tokenHash)
+    this.memory.onAuthenticated(tokenHash)
     const database = this.#database
-    await this.#switchTo({ tokenHash, user, database, store: storeOf(user, database), isSpin })
+    await this.#switchToLogin({ tokenHash, user, database, store: storeOf(user, database), isSpin })
     this.#tokenName = permit.token.name
   }
 
   async select(number: Buffer | undefined): Promise<void> {
     try {
-      await this.#switchTo(await this.loginFor(databaseNumber(number)))
+      await this.#switchToLogin(await this.loginForDatabase(parseDatabaseNumber(number)))
       this.#selectError = undefined
     } catch (error) {
-      this.selectFailed(errorReply(error))
+      this.recordSelectError(errorReply(error))
       // `SELECT` has failed for a temporary reason, such as a missing leader. Clients send `SELECT` only when
       // they connect, and would not repeat it. So close the connection, which makes the client reconnect and
       // try again.
@@ -242,12 +242,12 @@ export class Client implements ListedClient {
     }
   }
 
-  selectFailed(error: RedisError): void {
+  recordSelectError(error: RedisError): void {
     this.#selectError = error
   }
 
   /** Checks that the token may open a database, without selecting it. */
-  async loginFor(database: number): Promise<Login> {
+  async loginForDatabase(database: number): Promise<Login> {
     const currentLogin = this.requireLogin()
     if (database === currentLogin.database) return currentLogin
     const login = { ...currentLogin, database, store: storeOf(currentLogin.user, database) }
@@ -263,8 +263,8 @@ export class Client implements ListedClient {
   }
 
   logOut(): void {
-    if (this.#counts !== undefined) this.#counts.totals.connected_clients -= 1
-    this.#counts = undefined
+    if (this.#infoCounts !== undefined) this.#infoCounts.totals.connected_clients -= 1
+    this.#infoCounts = undefined
     this.#login = undefined
   }
 
@@ -276,9 +276,9 @@ export class Client implements ListedClient {
     this.#database = 0
     this.#selectError = undefined
     this.labels.name = ''
-    this.version = 2
-    this.wantsMigration = false
-    this.isForReplica = false
+    this.respVersion = 2
+    this.wantsMigrationNotice = false
+    this.treatsNodeAsReplica = false
   }
 
   /** Logs a command at level `debug`. The arguments are omitted, because they may be values or secrets. */
@@ -305,12 +305,12 @@ export class Client implements ListedClient {
       idle: secondsSince(lastCommand.at),
       flags: `${this.isSubscribed ? 'P' : ''}${this.tracking.isOn ? 't' : ''}` || 'N',
       db: this.#database,
-      sub: this.subscriptions.count - this.subscriptions.patternCount,
+      sub: this.subscriptions.subscriptionCount - this.subscriptions.patternCount,
       psub: this.subscriptions.patternCount,
       omem: socket.writableLength,
       cmd: lastCommand.name.toLowerCase(),
       user: this.#login?.user ?? '',
-      resp: this.version,
+      resp: this.respVersion,
       'lib-name': labels['lib-name'],
       'lib-ver': labels['lib-ver'],
     }
@@ -318,8 +318,8 @@ export class Client implements ListedClient {
     return `${pairs.join(' ')}\n`
   }
 
-  async #switchTo(login: Login): Promise<void> {
-    this.#disconnected.throwIfAborted()
+  async #switchToLogin(login: Login): Promise<void> {
+    this.#disconnectSignal.throwIfAborted()
     const changesTokenOrStore =
       this.#login?.tokenHash !== login.tokenHash || this.#login.store !== login.store
     if (changesTokenOrStore && this.isSubscribed)
@@ -328,12 +328,13 @@ export class Client implements ListedClient {
       )
     if (this.#login?.user !== login.user) {
       this.logOut()
-      this.#counts = this.server.thread.statistics.countsOf(login.user)
-      this.#counts.totals.connected_clients += 1
-      this.#counts.totals.total_connections_received += 1
+      this.#infoCounts = this.server.threadState.statistics.countsOf(login.user)
+      this.#infoCounts.totals.connected_clients += 1
+      this.#infoCounts.totals.total_connections_received += 1
     }
     this.#login = login
     this.#database = login.database
-    if (changesTokenOrStore && this.tracking.isOn) await this.tracking.attach(this.server.feeds.feedOf(login))
+    if (changesTokenOrStore && this.tracking.isOn)
+      await this.tracking.attachToFeed(this.server.feeds.feedOf(login))
   }
 }

@@ -9,7 +9,7 @@ import { maxUnreservedBytes } from '../../budget/budget.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { toLatin1 } from '../../service/scripts/key-view.ts'
 import type { Scripts } from '../../service/scripts/scripts.ts'
-import type { Caller, Script } from '../../service/scripts/types.ts'
+import type { Script, ScriptCaller } from '../../service/scripts/types.ts'
 import type { Service } from '../../service/service.ts'
 import type { Command } from '../commands/command.ts'
 import { affectsWholeGroup, RedisError } from '../resp/errors.ts'
@@ -25,20 +25,24 @@ const maxCombinedRequests = 32
 /** Only requests up to this many bytes are combined. Each argument counts as its size plus 32 bytes. */
 const maxRequestBytes = 2048
 
-type Request = {
-  readonly caller: Caller
+type CombinableRequest = {
+  readonly caller: ScriptCaller
   readonly commands: readonly Command[]
-  readonly access: Pick<Script, 'keys' | 'valueKeys' | 'written'>
+  readonly keyAccess: Pick<Script, 'keys' | 'valueKeys' | 'writtenKeys'>
   readonly options: ScriptOptions
 }
 
 type Replies = readonly RedisReply[] | undefined
-type CombinedRequests = { readonly commands: Command[]; count: number; readonly replies: Promise<Replies> }
+type CombinedRequests = {
+  readonly commands: Command[]
+  requestCount: number
+  readonly replies: Promise<Replies>
+}
 
-export class Combiner {
+export class RequestCombiner {
   readonly #service: Service
   readonly #scripts: Scripts
-  readonly #unsentCombinations = new Map<string, CombinedRequests>()
+  readonly #openCombinationsByKey = new Map<string, CombinedRequests>()
 
   constructor(service: Service, scripts: Scripts) {
     this.#service = service
@@ -50,31 +54,31 @@ export class Combiner {
    * commands. Returns undefined if the request was not combined, or if the combined script was aborted.
    * Nothing has taken effect then, and the caller must run the request alone.
    */
-  async run(request: Request): Promise<Replies> {
+  async run(request: CombinableRequest): Promise<Replies> {
     const combinationKey = combinationKeyOf(request)
     if (combinationKey === undefined) return undefined
-    let combination = this.#unsentCombinations.get(combinationKey)
-    if (combination === undefined || combination.count === maxCombinedRequests)
+    let combination = this.#openCombinationsByKey.get(combinationKey)
+    if (combination === undefined || combination.requestCount === maxCombinedRequests)
       combination = this.#beginCombination(combinationKey, request)
-    combination.count += 1
+    combination.requestCount += 1
     const endIndex = combination.commands.push(...request.commands)
     return (await combination.replies)?.slice(endIndex - request.commands.length, endIndex)
   }
 
-  #beginCombination(combinationKey: string, firstRequest: Request): CombinedRequests {
+  #beginCombination(combinationKey: string, firstRequest: CombinableRequest): CombinedRequests {
     const replies = turn().then(() => {
-      if (this.#unsentCombinations.get(combinationKey) === combination)
-        this.#unsentCombinations.delete(combinationKey)
-      return combination.count === 1 ? undefined : this.#execute(firstRequest, combination)
+      if (this.#openCombinationsByKey.get(combinationKey) === combination)
+        this.#openCombinationsByKey.delete(combinationKey)
+      return combination.requestCount === 1 ? undefined : this.#execute(firstRequest, combination)
     })
-    const combination: CombinedRequests = { commands: [], count: 0, replies }
-    this.#unsentCombinations.set(combinationKey, combination)
+    const combination: CombinedRequests = { commands: [], requestCount: 0, replies }
+    this.#openCombinationsByKey.set(combinationKey, combination)
     return combination
   }
 
   async #execute(
-    { caller, access, options }: Request,
-    { commands, count }: CombinedRequests,
+    { caller, keyAccess, options }: CombinableRequest,
+    { commands, requestCount }: CombinedRequests,
   ): Promise<Replies> {
     const reservation = this.#service.budget.answers.reservation(caller.tokenHash)
     try {
@@ -83,12 +87,12 @@ export class Combiner {
       const result = await this.#scripts.run(
         { ...caller, signal: undefined, reservation },
         {
-          ...access,
+          ...keyAccess,
           code: encodeScript(commands, { ...options, isCombined: true }),
           // The replies are limited to the small size that needs no memory reservation, because none of the
           // connections has reserved memory for them.
           maxBytes: maxUnreservedBytes,
-          requests: count,
+          requestCount,
         },
       )
       return result.type === 'done' ? decodeReplies(result.reply) : undefined
@@ -106,16 +110,16 @@ export class Combiner {
  * Returns a string that is equal for requests that can be combined: same token, database, commands, Lua
  * scripts and keys. Returns undefined if the request must run alone.
  */
-function combinationKeyOf({ caller, commands, access, options }: Request): string | undefined {
-  if (access.keys.length === 0 || caller.trace !== undefined) return undefined
+function combinationKeyOf({ caller, commands, keyAccess, options }: CombinableRequest): string | undefined {
+  if (keyAccess.keys.length === 0 || caller.trace !== undefined) return undefined
   let combinationKey = `${caller.tokenHash} ${caller.store} ${options.database} ${options.version}`
-  let bytes = 0
+  let requestBytes = 0
   for (const command of commands) {
-    for (const { length } of command.args) bytes += 32 + length
-    if (bytes > maxRequestBytes) return undefined
+    for (const { length } of command.args) requestBytes += 32 + length
+    if (requestBytes > maxRequestBytes) return undefined
     combinationKey += ` ${command.name}`
   }
   for (const sha of options.luaScripts.keys()) combinationKey += ` ${sha}`
-  for (const key of access.keys) combinationKey += ` ${key.length}:${toLatin1(key)}`
+  for (const key of keyAccess.keys) combinationKey += ` ${key.length}:${toLatin1(key)}`
   return combinationKey
 }

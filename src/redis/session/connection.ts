@@ -17,7 +17,7 @@ import { Session } from './session.ts'
 export type ConnectionOptions = {
   readonly server: ServerContext
   /** The size limit of one command, in bytes. */
-  readonly commandBytes: number
+  readonly maxCommandBytes: number
   readonly authTimeoutMs: number
 }
 
@@ -55,7 +55,7 @@ export class RedisConnection {
   readonly #reader: CommandReader
   readonly #writer: ReplyWriter
   readonly #session: Session
-  readonly #disconnected = new AbortController()
+  readonly #disconnectController = new AbortController()
   #closeTimer: NodeJS.Timeout
   #isProcessingCommands = false
   #isEnding = false
@@ -71,20 +71,22 @@ export class RedisConnection {
       client,
       clientConnectionOf(socket, () => !this.#isProcessingCommands),
     )
-    this.#reader = new CommandReader(options.commandBytes)
+    this.#reader = new CommandReader(options.maxCommandBytes)
     this.#writer = new ReplyWriter(socket, this.#memory)
     this.#session = new Session({
       server,
       socket,
-      disconnected: this.#disconnected.signal,
+      disconnectSignal: this.#disconnectController.signal,
       memory: this.#memory,
       onMessagesWaiting: (bytes?: number) => this.#scheduleMessages(bytes),
-      end: () => this.end(),
-      destroy: () => socket.destroy(),
+      endConnection: () => this.end(),
+      destroyConnection: () => socket.destroy(),
     })
     this.#closeTimer = setTimeout(() => {
       if (!client.isAuthenticated)
-        this.#finish(new RedisError(`NOAUTH AUTH must succeed within ${authTimeoutMs} ms after connecting`))
+        this.#endSocket(
+          new RedisError(`NOAUTH AUTH must succeed within ${authTimeoutMs} ms after connecting`),
+        )
     }, authTimeoutMs)
     socket.setKeepAlive(true, keepAliveMs).setTimeout(stallTimeoutMs)
     socket.on('timeout', () => {
@@ -100,7 +102,7 @@ export class RedisConnection {
     socket.allowHalfOpen = true
     socket.on('end', () => this.end()).on('error', () => socket.destroy())
     socket.once('close', () => {
-      this.#stop()
+      this.#stopSession()
       this.#memory.close()
     })
   }
@@ -109,18 +111,18 @@ export class RedisConnection {
   end(): void {
     this.#isEnding = true
     if (this.#isProcessingCommands) return
-    this.#pushMessages()
-    this.#finish()
+    this.#sendPushMessages()
+    this.#endSocket()
   }
 
   /** Whether the client is able to follow a `migrationNotice` to another node. */
   get canMigrate(): boolean {
-    const { wantsMigration, isForReplica, version } = this.#session.client
-    return wantsMigration && !isForReplica && version === 3
+    const { wantsMigrationNotice, treatsNodeAsReplica, respVersion } = this.#session.client
+    return wantsMigrationNotice && !treatsNodeAsReplica && respVersion === 3
   }
 
   /** Sends a push message after the current replies. */
-  notify(notice: RedisReply): void {
+  sendNotice(notice: RedisReply): void {
     this.#pendingNotice = notice
     this.#scheduleMessages()
   }
@@ -132,30 +134,30 @@ export class RedisConnection {
   /** Sends the waiting messages at the end of this turn of the event loop, so that they go out together. */
   #scheduleMessages(waitingBytes = 0): void {
     if (waitingBytes > immediateSendThresholdBytes) {
-      if (!this.#isProcessingCommands) this.#pushMessages()
+      if (!this.#isProcessingCommands) this.#sendPushMessages()
       else if (!this.#memory.tryRetain('messages', waitingBytes)) this.destroy()
     }
     if (this.#isSendScheduled) return
     this.#isSendScheduled = true
     setImmediate(() => {
       this.#isSendScheduled = false
-      if (!this.#isProcessingCommands) this.#pushMessages()
+      if (!this.#isProcessingCommands) this.#sendPushMessages()
     })
   }
 
   /** Sends the waiting messages. Must not be called while a command is being executed. */
-  #pushMessages(): void {
+  #sendPushMessages(): void {
     if (this.#pendingNotice !== undefined)
-      this.#writer.push([this.#pendingNotice], this.#session.client.version)
+      this.#writer.sendPushMessages([this.#pendingNotice], this.#session.client.respVersion)
     this.#pendingNotice = undefined
     const messages = this.#session.takeMessages()
     if (messages.length === 0) return
     this.#memory.tryRetain('messages', 0)
-    this.#writer.push(messages, this.#session.client.version)
+    this.#writer.sendPushMessages(messages, this.#session.client.respVersion)
   }
 
   #onData(chunk: Buffer): void {
-    if (this.#disconnected.signal.aborted) return
+    if (this.#disconnectController.signal.aborted) return
     this.#acceptedClient.reserveInputMemory(this.#socket.bytesRead)
     this.#reader.add(chunk)
     this.#countBytes('total_net_input_bytes', chunk.length)
@@ -177,7 +179,7 @@ export class RedisConnection {
     )
       return false
     const { input } = this.#memory.reservations
-    return input.tryResize(Math.max(input.size, this.#session.queuedCost + readAheadBytes.max))
+    return input.tryResize(Math.max(input.size, this.#session.queuedMemoryBytes + readAheadBytes.max))
   }
 
   /**
@@ -192,68 +194,70 @@ export class RedisConnection {
       while (socket.writable && !this.#session.client.isClosing) {
         const { isAuthenticated } = this.#acceptedClient
         const { input } = this.#memory.reservations
-        const isComplete = this.#reader.scan(isAuthenticated ? undefined : maxBytesBeforeAuth)
-        const inputBytes = isAuthenticated ? this.#session.queuedCost + this.#reader.cost : 0
+        const isComplete = this.#reader.hasCompleteCommand(isAuthenticated ? undefined : maxBytesBeforeAuth)
+        const inputBytes = isAuthenticated
+          ? this.#session.queuedMemoryBytes + this.#reader.memoryCostBytes
+          : 0
         if (!input.tryResize(inputBytes)) {
           socket.pause()
           await input.resize(inputBytes, {
             deadline: performance.now() + memoryTimeoutMs,
-            signal: this.#disconnected.signal,
+            signal: this.#disconnectController.signal,
           })
         }
         if (!isComplete) break
         socket.pause()
-        const pendingReplies = this.#respond(isAuthenticated ? maxParsedCommands : 1)
+        const pendingReplies = this.#answerCommands(isAuthenticated ? maxParsedCommands : 1)
         await (input.size === 0 ? pendingReplies : input.keepReservedDuring(pendingReplies))
         // Release the memory of the answered commands. The next commands must reserve memory again, so that
         // one busy connection cannot keep memory for which other connections are waiting.
-        input.forceResize(this.#session.queuedCost)
+        input.forceResize(this.#session.queuedMemoryBytes)
       }
-      if (this.#session.client.isClosing || this.#isEnding) this.#finish()
+      if (this.#session.client.isClosing || this.#isEnding) this.#endSocket()
     } catch (error) {
-      this.#fail(error)
+      this.#endWithError(error)
     } finally {
       this.#isProcessingCommands = false
-      this.#pushMessages()
+      this.#sendPushMessages()
       socket.resume()
     }
   }
 
-  async #respond(count: number): Promise<void> {
-    await this.#session.execute(this.#parseCommands(count), this.#send)
+  async #answerCommands(maxCommands: number): Promise<void> {
+    await this.#session.execute(this.#parseCommands(maxCommands), this.#sendReplies)
     await this.#writer.flush()
-    this.#pushMessages()
+    this.#sendPushMessages()
   }
 
   /**
    * Sends replies. Small replies are buffered, so that they go out in one write. Large replies are written to
    * the socket now, so that their memory is released before the next command reserves more.
    */
-  readonly #send = async (replies: readonly RedisReply[]): Promise<void> => {
+  readonly #sendReplies = async (replies: readonly RedisReply[]): Promise<void> => {
     const { output } = this.#memory.reservations
-    const { version } = this.#session.client
+    const { respVersion } = this.#session.client
     let bytes = 0
     for (const reply of replies) {
       bytes += isLongReply(reply)
-        ? await this.#writer.addLong(reply, version)
-        : this.#writer.add(reply, version)
+        ? await this.#writer.addLongReply(reply, respVersion)
+        : this.#writer.add(reply, respVersion)
     }
     this.#countBytes('total_net_output_bytes', bytes)
-    if (output.size > 0 || this.#writer.bytes > maxUnreservedBytes) await this.#writer.flush()
+    if (output.size > 0 || this.#writer.bufferedBytes > maxUnreservedBytes) await this.#writer.flush()
     output.forceResize(0)
-    this.#disconnected.signal.throwIfAborted()
+    this.#disconnectController.signal.throwIfAborted()
   }
 
   /**
-   * Parses up to `count` complete commands. If malformed bytes follow valid commands, this method returns the
+   * Parses up to `maxCommands` complete commands. If malformed bytes follow valid commands, this method returns the
    * valid commands and does not throw. The next attempt to parse throws the error, after those commands have
    * been answered.
    */
-  #parseCommands(count: number): readonly Args[] {
+  #parseCommands(maxCommands: number): readonly Args[] {
     const commands: Args[] = []
     try {
-      for (let parsedCount = 0; parsedCount < count; parsedCount++) {
-        const parsedCommand = this.#reader.next()
+      for (let parsedCount = 0; parsedCount < maxCommands; parsedCount++) {
+        const parsedCommand = this.#reader.nextCommand()
         if (parsedCommand === undefined) break
         if (parsedCommand.args.length > 0) commands.push(parsedCommand.args)
       }
@@ -264,18 +268,18 @@ export class RedisConnection {
   }
 
   #countBytes(name: 'total_net_input_bytes' | 'total_net_output_bytes', bytes: number): void {
-    const { counts } = this.#session.client
-    if (counts !== undefined) counts.totals[name] += bytes
+    const { infoCounts } = this.#session.client
+    if (infoCounts !== undefined) infoCounts.totals[name] += bytes
   }
 
-  #fail(error: unknown): void {
-    if (this.#disconnected.signal.aborted) return
+  #endWithError(error: unknown): void {
+    if (this.#disconnectController.signal.aborted) return
     if (error instanceof RedisError || error instanceof TrivetError) {
-      this.#finish(errorReply(error))
+      this.#endSocket(errorReply(error))
       return
     }
     this.#session.client.server.logger.error({ err: error }, 'a command of a Redis client failed')
-    this.#finish(new RedisError('ERR Internal error: see the log of the node'))
+    this.#endSocket(new RedisError('ERR Internal error: see the log of the node'))
   }
 
   /**
@@ -283,11 +287,12 @@ export class RedisConnection {
    * keeps reading and discarding bytes, because otherwise it would not notice when the client closes its
    * side.
    */
-  #finish(error?: RedisError): void {
-    if (this.#disconnected.signal.aborted) return
+  #endSocket(error?: RedisError): void {
+    if (this.#disconnectController.signal.aborted) return
     const socket = this.#socket
-    this.#stop()
-    if (error !== undefined && socket.writable) socket.write(encodeReply(error, this.#session.client.version))
+    this.#stopSession()
+    if (error !== undefined && socket.writable)
+      socket.write(encodeReply(error, this.#session.client.respVersion))
     socket.end().resume()
     const hasUnsentReplies =
       socket.writableLength > 0 && error === undefined && this.#acceptedClient.isAuthenticated
@@ -297,9 +302,9 @@ export class RedisConnection {
     )
   }
 
-  #stop(): void {
+  #stopSession(): void {
     clearTimeout(this.#closeTimer)
-    this.#disconnected.abort(new Error('The connection has ended'))
+    this.#disconnectController.abort(new Error('The connection has ended'))
     this.#session.close()
     this.#reader.clear()
     this.#memory.reservations.input.close()

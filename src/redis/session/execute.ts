@@ -7,7 +7,7 @@ import { addWritePhaseSpans } from '../../node/writes/write-spans.ts'
 import { realClock } from '../../runtime/clock.ts'
 import { forEachYielding, itemsPerStep, TimeSlice } from '../../runtime/yielding.ts'
 import { toLatin1 } from '../../service/scripts/key-view.ts'
-import type { Caller, Script } from '../../service/scripts/types.ts'
+import type { Script, ScriptCaller } from '../../service/scripts/types.ts'
 import { memoryTimeoutMs } from '../client-memory.ts'
 import { missingArgument, splitEvalArgs, truncatedTextOf } from '../commands/arguments.ts'
 import { type BlindWrite, type Command, keysOf } from '../commands/command.ts'
@@ -28,11 +28,11 @@ const spinCompareAndSwapTimeoutMs = 60_000
 /** Thrown when a key of `WATCH` has changed. Nothing was written. */
 export class WatchFailedError extends Error {}
 
-type ExecuteOptions = Pick<Script, 'watched' | 'maxBytes'> & { readonly login: Login }
+type ExecuteOptions = Pick<Script, 'watchedRevisions' | 'maxBytes'> & { readonly login: Login }
 
 /** Whether a command is quick, and only reads the keys that it names. */
 export function isPlainRead({ spec }: Command): boolean {
-  return spec.access === 'read' && spec.keys !== undefined && spec.slow === undefined
+  return spec.access === 'read' && spec.keys !== undefined && spec.isSlow === undefined
 }
 
 async function executeBlindWrite(client: Client, write: BlindWrite): Promise<RedisReply> {
@@ -49,7 +49,7 @@ async function executeBlindWrite(client: Client, write: BlindWrite): Promise<Red
     (outcome.type === 'deleted' && outcome.deleted)
   )
     client.tracking.recordOwnWrite(outcome.revision)
-  const reply = write.reply(outcome)
+  const reply = write.replyForOutcome(outcome)
   return reply !== undefined
     ? reply
     : assert.fail(`${write.operation.type} resulted in ${result.unwrap().type}`)
@@ -71,25 +71,27 @@ export async function writeInOneTransaction(
       onSuccess: writes.map(({ operation }) => ({ store: permit.store, ...operation })),
       onFailure: [],
     },
-    { isDetached: true },
+    { waitsAfterDisconnect: true },
   )
   if (client.span?.isRecorded) addWritePhaseSpans(client.span, result.timing, performance.now())
   const { results, revision } = result.unwrap()
   client.tracking.recordOwnWrite(revision)
-  return writes.map(({ reply }, at) => reply(results[at] ?? assert.fail('Every write has a result')) ?? null)
+  return writes.map(
+    ({ replyForOutcome: reply }, at) => reply(results[at] ?? assert.fail('Every write has a result')) ?? null,
+  )
 }
 
 /**
  * Executes commands in order, without another write in between. A command that fails has its error as its
  * reply. If the promise rejects, no command took effect, unless the error is `outcome-unknown`.
  */
-export async function execute(
+export async function executeCommands(
   client: Client,
   commands: readonly Command[],
   options: Partial<ExecuteOptions> = {},
 ): Promise<readonly RedisReply[]> {
-  const { login = client.requireDatabase(), watched, maxBytes } = options
-  if (watched !== undefined || !commands.every(isPlainRead))
+  const { login = client.requireDatabase(), watchedRevisions, maxBytes } = options
+  if (watchedRevisions !== undefined || !commands.every(isPlainRead))
     return runScript(client, commands, { ...options, login })
   const { keys, valueKeys, beforeRead } = keyAccessOf(client, commands, login)
   const caller = callerOf(client, login)
@@ -99,7 +101,7 @@ export async function execute(
     beforeRead,
     maxBytes,
   })
-  const totals = client.counts?.totals
+  const totals = client.infoCounts?.totals
   const countHitOrMiss = (key: Buffer) => {
     if (totals !== undefined)
       totals[view.revisionOf(toLatin1(key)) === 0 ? 'keyspace_misses' : 'keyspace_hits'] += 1
@@ -117,7 +119,7 @@ export async function execute(
 async function runInSlices(
   commands: readonly Command[],
   run: (command: Command) => RedisReply,
-  caller: Caller,
+  caller: ScriptCaller,
 ): Promise<readonly RedisReply[]> {
   const replies: RedisReply[] = []
   const timeSlice = new TimeSlice(realClock, caller.signal)
@@ -157,11 +159,11 @@ function mergeReplies(reply: RedisReply, nextReply: RedisReply): RedisReply {
 export async function executeOne(client: Client, command: Command): Promise<RedisReply> {
   const blindWrite = command.spec.asBlindWrite?.(command.args)
   if (blindWrite !== undefined) return executeBlindWrite(client, blindWrite)
-  const [reply = null] = await execute(client, [command])
+  const [reply = null] = await executeCommands(client, [command])
   return reply
 }
 
-function callerOf(client: Client, { tokenHash, store }: Login, timeoutMs?: number): Caller {
+function callerOf(client: Client, { tokenHash, store }: Login, timeoutMs?: number): ScriptCaller {
   const { deadline, signal, trace } = client.waitOptions(timeoutMs)
   return {
     deadline,
@@ -177,7 +179,7 @@ function callerOf(client: Client, { tokenHash, store }: Login, timeoutMs?: numbe
 type KeyAccess = {
   readonly keys: readonly Buffer[]
   readonly valueKeys: readonly Buffer[]
-  readonly written: readonly Buffer[]
+  readonly writtenKeys: readonly Buffer[]
   readonly beforeRead: (() => Promise<void>) | undefined
 }
 
@@ -187,21 +189,22 @@ function keyAccessOf({ tracking, server }: Client, commands: readonly Command[],
   const writtenKeys: Buffer[] = []
   const trackedKeys: Buffer[] = []
   for (const command of commands) {
-    const { needsValues, access, lua, target } = command.spec
+    const { needsValues, access, luaScriptForm, destinationArgIndex } = command.spec
     const needsKeyValues = needsValues === true || needsValues?.(command.args) === true
     for (const key of keysOf(command)) {
       keys.push(key)
       if (needsKeyValues) valueKeys.push(key)
       // The keys of a Lua script are not listed as written, because it is unknown whether the script will
       // write them. The script needs a write grant only when it does.
-      if (access === 'read' || lua !== undefined) trackedKeys.push(key)
-      else if (target === undefined || key === command.args[target]) writtenKeys.push(key)
+      if (access === 'read' || luaScriptForm !== undefined) trackedKeys.push(key)
+      else if (destinationArgIndex === undefined || key === command.args[destinationArgIndex])
+        writtenKeys.push(key)
     }
   }
   const beforeRead = tracking.isOn
     ? () => tracking.trackKeys(trackedKeys, () => server.feeds.feedOf(login))
     : undefined
-  return { keys, valueKeys, written: writtenKeys, beforeRead }
+  return { keys, valueKeys, writtenKeys, beforeRead }
 }
 
 async function runScript(
@@ -227,7 +230,10 @@ async function runScript(
     const reply = replies.next().value ?? null
     const scriptArgIndex = luaScriptArgIndexOf(command)
     if (scriptArgIndex !== undefined && errorText(reply)?.startsWith('ERR Error compiling script'))
-      client.server.thread.luaScripts.delete(options.login.tokenHash, String(command.args[scriptArgIndex]))
+      client.server.threadState.luaScripts.delete(
+        options.login.tokenHash,
+        String(command.args[scriptArgIndex]),
+      )
     return reply
   })
 }
@@ -235,23 +241,23 @@ async function runScript(
 async function submitScript(
   client: Client,
   commands: readonly Command[],
-  { login, watched, maxBytes, luaScripts }: ExecuteOptions & Pick<ScriptOptions, 'luaScripts'>,
+  { login, watchedRevisions, maxBytes, luaScripts }: ExecuteOptions & Pick<ScriptOptions, 'luaScripts'>,
 ): Promise<readonly RedisReply[]> {
   const { scripts, combiner } = client.server
-  const isSpinCompareAndSwap = login.isSpin && watched !== undefined
+  const isSpinCompareAndSwap = login.isSpin && watchedRevisions !== undefined
   const caller = callerOf(client, login, isSpinCompareAndSwap ? spinCompareAndSwapTimeoutMs : undefined)
-  const access = keyAccessOf(client, commands, login)
-  const options = { version: client.version, database: login.database, luaScripts }
+  const keyAccess = keyAccessOf(client, commands, login)
+  const options = { version: client.respVersion, database: login.database, luaScripts }
   const isReadOnly = commands.every(({ spec }) => spec.access !== 'write')
-  if (!isReadOnly && watched === undefined && !client.tracking.isOn) {
-    const replies = await combiner.run({ caller, commands, access, options })
+  if (!isReadOnly && watchedRevisions === undefined && !client.tracking.isOn) {
+    const replies = await combiner.run({ caller, commands, keyAccess, options })
     if (replies !== undefined) return replies
   }
   const result = await scripts.run(caller, {
-    ...access,
+    ...keyAccess,
     code: encodeScript(commands, options),
     isReadOnly,
-    watched,
+    watchedRevisions,
     maxBytes,
   })
   if (result.type === 'watch-failed') throw new WatchFailedError()
@@ -261,7 +267,7 @@ async function submitScript(
 
 function luaScriptArgIndexOf({ name, spec }: Command): number | undefined {
   if (name === 'SCRIPT|LOAD') return 2
-  return spec.lua === undefined ? undefined : 1
+  return spec.luaScriptForm === undefined ? undefined : 1
 }
 
 /**
@@ -276,14 +282,14 @@ async function resolveLuaScript(
   const { spec, args } = command
   const scriptArgIndex = luaScriptArgIndexOf(command) ?? missingArgument()
   const sourceOrSha = args[scriptArgIndex] ?? missingArgument()
-  if (spec.lua === 'sha' && sourceOrSha.length !== 40) throw noScriptError()
-  if (spec.lua !== undefined) splitEvalArgs(args)
+  if (spec.luaScriptForm === 'sha' && sourceOrSha.length !== 40) throw noScriptError()
+  if (spec.luaScriptForm !== undefined) splitEvalArgs(args)
   const sha =
-    spec.lua === 'sha'
+    spec.luaScriptForm === 'sha'
       ? truncatedTextOf(sourceOrSha).toLowerCase()
-      : client.server.thread.luaScripts.add(client.requireLogin().tokenHash, sourceOrSha)
+      : client.server.threadState.luaScripts.add(client.requireLogin().tokenHash, sourceOrSha)
   if (!luaScripts.has(sha))
-    luaScripts.set(sha, spec.lua === 'sha' ? await cachedLuaScript(client, sha) : sourceOrSha)
+    luaScripts.set(sha, spec.luaScriptForm === 'sha' ? await cachedLuaScript(client, sha) : sourceOrSha)
   return { ...command, args: args.with(scriptArgIndex, Buffer.from(sha)) }
 }
 
@@ -293,19 +299,19 @@ async function resolveLuaScript(
  */
 async function cachedLuaScript(client: Client, sha: string): Promise<Buffer> {
   const { tokenHash } = client.requireLogin()
-  const { thread } = client.server
-  const localSource = thread.luaScripts.get(tokenHash, sha)
+  const { threadState } = client.server
+  const localSource = threadState.luaScripts.get(tokenHash, sha)
   if (
     localSource === undefined &&
-    !(await thread.queryAllThreads('hasScripts', { tokenHash, shas: [sha] })).flat().includes(true)
+    !(await threadState.queryAllThreads('hasScripts', { tokenHash, shas: [sha] })).flat().includes(true)
   )
     throw noScriptError()
-  await client.reserve('input', localSource?.length ?? maxLuaScriptBytes)
+  await client.reserveMemory('input', localSource?.length ?? maxLuaScriptBytes)
   if (localSource !== undefined) return localSource
-  const remoteSource = await thread.find('script', { tokenHash, sha })
+  const remoteSource = await threadState.findOnAnyThread('script', { tokenHash, sha })
   if (remoteSource === undefined) throw noScriptError()
   const source = Buffer.from(remoteSource)
-  thread.luaScripts.add(tokenHash, source)
+  threadState.luaScripts.add(tokenHash, source)
   return source
 }
 

@@ -6,18 +6,18 @@ import { TrivetError } from '../../protocol/errors.ts'
 import { forEachGroupYielding, forEachYielding } from '../../runtime/yielding.ts'
 import { keywordOf, missingArgument, parseInteger, truncatedTextOf } from '../commands/arguments.ts'
 import type { Command } from '../commands/command.ts'
-import { commandOf, type HandledCommand, ping, redisVersion, time } from '../commands/table.ts'
+import { commandOf, type HandledCommand, pingReply, redisVersion, timeReply } from '../commands/table.ts'
 import { clusterInfo, clusterNodes, clusterShards, clusterSlots, ownNodeId, slotOf } from '../info/cluster.ts'
 import { commandInfo, commandKeys, commandNames } from '../info/command-info.ts'
-import { configGet, configSet, info, type Usage } from '../info/info.ts'
+import { configGet, configSet, infoReply, type UsageStatistics } from '../info/info.ts'
 import { sumCounts } from '../info/statistics.ts'
 import type { Args } from '../resp/command-reader.ts'
 import { RedisError, syntaxError } from '../resp/errors.ts'
-import { ok, type RedisReply } from '../resp/reply.ts'
+import { okReply, type RedisReply } from '../resp/reply.ts'
 import { type ClientFilter, maxClientListBytes } from '../thread-state.ts'
 import { type Client, databaseOf } from './client.ts'
-import { execute, executeOne } from './execute.ts'
-import { countKeys, flush, listKeys, pickRandomKey, scan } from './listing.ts'
+import { executeCommands, executeOne } from './execute.ts'
+import { countKeys, flushDatabase, listKeys, pickRandomKey, scan } from './listing.ts'
 import type { Transaction } from './transaction.ts'
 
 type Handler = (client: Client, args: Args, transaction: Transaction) => RedisReply | Promise<RedisReply>
@@ -34,12 +34,12 @@ const handlers: Readonly<Record<HandledCommand, Handler>> = {
   AUTH: async (client, [, first = missingArgument(), second, extraArg]) => {
     if (extraArg !== undefined) throw syntaxError()
     await client.authenticate(second === undefined ? '' : truncatedTextOf(first), second ?? first)
-    return ok
+    return okReply
   },
   HELLO: hello,
   QUIT: (client) => {
     client.isClosing = true
-    return ok
+    return okReply
   },
   RESET: (client, _, transaction) => {
     transaction.reset()
@@ -47,16 +47,17 @@ const handlers: Readonly<Record<HandledCommand, Handler>> = {
     return { status: 'RESET' }
   },
   PING: (client, args) =>
-    client.isInSubscriberMode && args.length <= 2 ? ['pong', args[1] ?? ''] : ping(args),
+    client.isInSubscriberMode && args.length <= 2 ? ['pong', args[1] ?? ''] : pingReply(args),
   ECHO: (_, [, message = missingArgument()]) => message,
-  TIME: ({ server }) => time(server.service.status.time),
+  TIME: ({ server }) => timeReply(server.service.status.time),
   SELECT: async (client, [, number]) => {
     await client.select(number)
-    return ok
+    return okReply
   },
 
   MULTI: (_, __, transaction) => transaction.begin(),
-  EXEC: (client, _, transaction) => transaction.exec((command) => handle(client, command, transaction)),
+  EXEC: (client, _, transaction) =>
+    transaction.exec((command) => handleCommand(client, command, transaction)),
   DISCARD: (_, __, transaction) => transaction.discard(),
   WATCH: (_, args, transaction) => transaction.watch(args.slice(1)),
   UNWATCH: (_, args, transaction) => transaction.unwatch(args.slice(1)),
@@ -68,8 +69,8 @@ const handlers: Readonly<Record<HandledCommand, Handler>> = {
       : listKeys(client, args[1] ?? missingArgument()),
   DBSIZE: countKeys,
   RANDOMKEY: pickRandomKey,
-  FLUSHDB: flush,
-  FLUSHALL: flush,
+  FLUSHDB: flushDatabase,
+  FLUSHALL: flushDatabase,
 
   SUBSCRIBE: (client, args) => subscribe(client, args.slice(1), false),
   PSUBSCRIBE: (client, args) => subscribe(client, args.slice(1), true),
@@ -80,7 +81,7 @@ const handlers: Readonly<Record<HandledCommand, Handler>> = {
     if (args.length - 2 > maxScriptExistsArgs)
       throw new RedisError(`ERR SCRIPT EXISTS must name at most ${maxScriptExistsArgs} scripts`)
     const shas = args.slice(2).map((sha) => truncatedTextOf(sha).toLowerCase())
-    const resultsByThread = await client.server.thread.queryAllThreads('hasScripts', {
+    const resultsByThread = await client.server.threadState.queryAllThreads('hasScripts', {
       ...(await requireValidToken(client)),
       shas,
     })
@@ -89,16 +90,16 @@ const handlers: Readonly<Record<HandledCommand, Handler>> = {
   'SCRIPT|FLUSH': async (client, [, , mode, extraArg]) => {
     if (extraArg !== undefined || (mode !== undefined && !/^A?SYNC$/.test(keywordOf(mode))))
       throw new RedisError('ERR SCRIPT FLUSH only support SYNC|ASYNC option')
-    await client.server.thread.queryAllThreads('flushScripts', await requireValidToken(client))
-    return ok
+    await client.server.threadState.queryAllThreads('flushScripts', await requireValidToken(client))
+    return okReply
   },
   'SCRIPT|KILL': async (client) => {
     if (
-      (await client.server.thread.queryAllThreads('killScript', await requireValidToken(client))).includes(
-        true,
-      )
+      (
+        await client.server.threadState.queryAllThreads('killScript', await requireValidToken(client))
+      ).includes(true)
     )
-      return ok
+      return okReply
     throw new RedisError('NOTBUSY No scripts in execution right now.')
   },
 
@@ -108,38 +109,41 @@ const handlers: Readonly<Record<HandledCommand, Handler>> = {
   'CLIENT|GETNAME': ({ labels }) => labels.name || null,
   'CLIENT|SETNAME': ({ labels }, [, , name = missingArgument()]) => {
     labels.name = parseClientLabel(name, 'Client names')
-    return ok
+    return okReply
   },
   'CLIENT|SETINFO': ({ labels }, [, , attribute, value = missingArgument()]) => {
     const name = truncatedTextOf(attribute).toLowerCase()
     if (name !== 'lib-name' && name !== 'lib-ver')
       throw new RedisError(`ERR Unrecognized option '${truncatedTextOf(attribute)}'`)
     labels[name] = parseClientLabel(value, name)
-    return ok
+    return okReply
   },
   'CLIENT|NO-EVICT': acceptOnOffWithoutEffect,
   'CLIENT|NO-TOUCH': acceptOnOffWithoutEffect,
   'CLIENT|MAINT_NOTIFICATIONS': (client, [, , state]) => {
     // Accept this command only from the library node-redis, because the shutdown message (`migrationNotice`)
     // is tailored to it. Other libraries send this command too, and carry on if it is refused.
-    if (client.version !== 3 || !client.labels['lib-name'].startsWith('node-redis'))
+    if (client.respVersion !== 3 || !client.labels['lib-name'].startsWith('node-redis'))
       throw new RedisError("ERR unknown subcommand 'MAINT_NOTIFICATIONS' of CLIENT")
-    client.wantsMigration = parseOnOff(state)
-    return ok
+    client.wantsMigrationNotice = parseOnOff(state)
+    return okReply
   },
   'CLIENT|REPLY': (_, [, , mode]) => {
     if (keywordOf(mode) !== 'ON') throw new RedisError('ERR CLIENT REPLY must be ON')
-    return ok
+    return okReply
   },
   'CLIENT|TRACKING': async (client, args) => {
-    await client.tracking.configure(args.slice(2), { version: client.version, feed: () => client.feed() })
-    return ok
+    await client.tracking.configure(args.slice(2), {
+      version: client.respVersion,
+      feed: () => client.currentFeed(),
+    })
+    return okReply
   },
   'CLIENT|CACHING': ({ tracking }, [, , choice]) => {
     tracking.setCachingChoice(choice)
-    return ok
+    return okReply
   },
-  'CLIENT|TRACKINGINFO': ({ tracking }) => tracking.info,
+  'CLIENT|TRACKINGINFO': ({ tracking }) => tracking.trackingInfoReply,
   'CLIENT|GETREDIR': ({ tracking }) => (tracking.isOn ? 0 : -1),
 
   COMMAND: () => commandInfo([]),
@@ -151,10 +155,10 @@ const handlers: Readonly<Record<HandledCommand, Handler>> = {
   'CONFIG|GET': ({ server }, args) => configGet(args.slice(2), server.service),
   'CONFIG|SET': (_, args) => configSet(args.slice(2)),
   INFO: async (client, args) =>
-    info(args, {
+    infoReply(args, {
       service: client.server.service,
       port: client.socket.localPort ?? 0,
-      usage: await usageOf(client),
+      usage: await usageStatisticsOf(client),
     }),
 
   'CLUSTER|SLOTS': async (client) => clusterSlots(await clusterStatusOf(client)),
@@ -165,12 +169,12 @@ const handlers: Readonly<Record<HandledCommand, Handler>> = {
   'CLUSTER|KEYSLOT': (_, [, , key = missingArgument()]) => slotOf(key),
   // `READONLY` and `READWRITE` restrict nothing, because every node serves both reads and writes.
   READONLY: (client) => {
-    client.isForReplica = true
-    return ok
+    client.treatsNodeAsReplica = true
+    return okReply
   },
   READWRITE: (client) => {
-    client.isForReplica = false
-    return ok
+    client.treatsNodeAsReplica = false
+    return okReply
   },
   // `WAIT` returns at once, because every acknowledged write is already on the disks of a majority. The reply
   // is the number of followers in such a majority.
@@ -185,7 +189,7 @@ const handlers: Readonly<Record<HandledCommand, Handler>> = {
 
 const handlersByName: ReadonlyMap<string, Handler> = new Map(Object.entries(handlers))
 
-export async function handle(
+export async function handleCommand(
   client: Client,
   command: Command,
   transaction: Transaction,
@@ -199,7 +203,7 @@ export async function handle(
 async function hello(client: Client, [, requestedVersion, ...options]: Args): Promise<RedisReply> {
   const version =
     requestedVersion === undefined
-      ? client.version
+      ? client.respVersion
       : Number(parseInteger(requestedVersion, 'ERR Protocol version is not an integer or out of range'))
   if (version !== 2 && version !== 3) throw new RedisError('NOPROTO unsupported protocol version')
   let { name } = client.labels
@@ -219,7 +223,7 @@ async function hello(client: Client, [, requestedVersion, ...options]: Args): Pr
     )
   }
   client.labels.name = name
-  client.version = version
+  client.respVersion = version
   if (version === 2) client.tracking.stop()
   const fields = {
     server: 'redis',
@@ -246,7 +250,7 @@ function parseClientLabel(label: Buffer, labelKind: string): string {
  */
 function acceptOnOffWithoutEffect(_: Client, [, , state]: Args): RedisReply {
   parseOnOff(state)
-  return ok
+  return okReply
 }
 
 function parseOnOff(state: Buffer | undefined): boolean {
@@ -280,7 +284,7 @@ function isSpinGetMany(client: Client, args: Args): boolean {
 /** Spin sends `KEYS` with a list of keys to read their values, and expects pairs of key and value. */
 async function getManyForSpin(client: Client, keys: Args): Promise<RedisReply> {
   const mgetCommand = commandOf('MGET', keys[0] ?? missingArgument())
-  const [values = null] = await execute(client, [
+  const [values = null] = await executeCommands(client, [
     { ...mgetCommand, args: mgetCommand.args.slice(0, 1).concat(keys) },
   ])
   if (!Array.isArray(values)) return values
@@ -295,7 +299,7 @@ async function subscribe(client: Client, names: Args, isPattern: boolean): Promi
     isPattern,
     database: client.requireDatabase().database,
     authorize: (keys) => client.server.service.reads.getMetadata(permit, keys),
-    feed: () => client.feed(),
+    feed: () => client.currentFeed(),
   })
 }
 
@@ -322,10 +326,10 @@ async function listClients(client: Client, [, , option, ...values]: Args): Promi
     else if (['MASTER', 'REPLICA', 'SLAVE'].includes(type)) filter.ids = new Set()
     else throw new RedisError(`ERR Unknown client type '${truncatedTextOf(values[0])}'`)
   } else if (option !== undefined) throw syntaxError()
-  await client.reserve('output', 8 * maxClientListBytes)
+  await client.reserveMemory('output', 8 * maxClientListBytes)
   const { token } = await client.authorize('read', client.requireLogin())
   if (token.principal.type !== 'admin') filter.tokenHash = token.hash
-  const listsByThread = await client.server.thread.queryAllThreads('clients', filter)
+  const listsByThread = await client.server.threadState.queryAllThreads('clients', filter)
   if (listsByThread.includes(undefined))
     throw new RedisError(
       `ERR The list of one thread must have at most ${maxClientListBytes} bytes: filter by TYPE or ID`,
@@ -337,12 +341,12 @@ async function listClients(client: Client, [, , option, ...values]: Args): Promi
  * Collects the statistics for `INFO`. Clients send `INFO` to test their connection, so it should not fail. If
  * the statistics are unavailable, for example while the node has no state, they are left empty.
  */
-async function usageOf(client: Client): Promise<Usage> {
-  const { service, thread } = client.server
+async function usageStatisticsOf(client: Client): Promise<UsageStatistics> {
+  const { service, threadState } = client.server
   const login = client.requireLogin()
   const databases = new Map<number, { keys: number; bytes: number }>()
   try {
-    for (const { name, keys, bytes = 0 } of await service.admin.stores(
+    for (const { name, keys, bytes = 0 } of await service.admin.listStores(
       await client.authorize('local', login, maxElectionWaitMs),
     )) {
       const database = databaseOf(login.user, name)
@@ -353,6 +357,6 @@ async function usageOf(client: Client): Promise<Usage> {
   }
   return {
     databases,
-    counts: databases.has(0) ? sumCounts(await thread.queryAllThreads('statistics', login)) : undefined,
+    counts: databases.has(0) ? sumCounts(await threadState.queryAllThreads('statistics', login)) : undefined,
   }
 }

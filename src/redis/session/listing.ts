@@ -19,7 +19,7 @@ import { checkFlushOptions, matchingKeys, parseScan, randomKey } from '../comman
 import { literalPrefix } from '../commands/glob.ts'
 import type { Args } from '../resp/command-reader.ts'
 import { errorReply, RedisError } from '../resp/errors.ts'
-import { ok, type RedisReply } from '../resp/reply.ts'
+import { okReply, type RedisReply } from '../resp/reply.ts'
 import type { Client } from './client.ts'
 
 const pageSize = { limit: 1000 + maxExtraPageKeys, maxBytes: 4 * 1024 * 1024 } as const
@@ -39,7 +39,7 @@ type ListingOptions = {
    * If set, the caller needs only one key for each distinct key prefix of this length. Each new page then
    * begins after all keys that share the prefix of the previous page's last key.
    */
-  readonly distinctBytes?: number
+  readonly distinctPrefixLength?: number
   /** Returns how many bytes of earlier pages the caller still retains. */
   readonly retainedBytes?: () => number
 }
@@ -51,16 +51,16 @@ type ListingOptions = {
 async function* keyPages(
   client: Client,
   listing: ListingOptions,
-): AsyncGenerator<{ readonly keys: Buffer[]; readonly more: boolean }> {
+): AsyncGenerator<{ readonly keys: Buffer[]; readonly hasMorePages: boolean }> {
   const { auth, reads, limits } = client.server.service
   const permit = await client.authorize('read')
   const costOf = (bytes: number): number => (listing.retainedBytes?.() ?? 0) + bytes
   const options = { reservation: client.memory.reservations.output, values: false, costOf }
   // Truncate the pattern's prefix, because a pattern may be longer than the longest valid key.
-  for (const prefix of reads.prefixes(permit, listing.prefix?.subarray(0, limits.keyBytes))) {
+  for (const prefix of reads.readablePrefixes(permit, listing.prefix?.subarray(0, limits.keyBytes))) {
     let lastKey: Buffer | undefined
-    let more = true
-    while (more) {
+    let hasMorePages = true
+    while (hasMorePages) {
       const pagePermit = await auth.authorize({
         ...permit,
         ...client.waitOptions(memoryTimeoutMs),
@@ -73,13 +73,13 @@ async function* keyPages(
       )
       // Copy the keys, because a view of one key would retain its whole page.
       const keys = page.items.map(({ key }) => Buffer.from(key))
-      more = page.more
+      hasMorePages = page.more
       lastKey = keys.at(-1)
       // Start the next page after all keys with this prefix. The prefix plus the byte 0xff sorts after all of
       // them, because keys are UTF-8 and never contain 0xff.
-      if (lastKey !== undefined && lastKey.length > (listing.distinctBytes ?? lastKey.length))
-        lastKey = Buffer.concat([lastKey.subarray(0, listing.distinctBytes), Buffer.of(0xff)])
-      yield { keys, more }
+      if (lastKey !== undefined && lastKey.length > (listing.distinctPrefixLength ?? lastKey.length))
+        lastKey = Buffer.concat([lastKey.subarray(0, listing.distinctPrefixLength), Buffer.of(0xff)])
+      yield { keys, hasMorePages }
     }
   }
 }
@@ -99,24 +99,25 @@ async function findKeys(
     start,
     count,
   }: { readonly pattern: Buffer; readonly start?: Buffer | undefined; readonly count: number },
-): Promise<{ readonly found: readonly Buffer[]; readonly end?: Buffer }> {
+): Promise<{ readonly foundKeys: readonly Buffer[]; readonly nextBoundary?: Buffer }> {
   const foundKeys: Buffer[] = []
-  let bytes = 0
+  let foundBytes = 0
   let examinedCount = 0
-  for await (const { keys, more } of keyPages(client, {
+  for await (const { keys, hasMorePages } of keyPages(client, {
     prefix: literalPrefix(pattern),
     start,
-    retainedBytes: () => bytes,
+    retainedBytes: () => foundBytes,
   })) {
     // Copy the matching keys into new buffers. Otherwise a few matches would keep the shared buffer of all
     // examined keys in memory.
     const matches = matchingKeys(keys, pattern).map((key) => Buffer.from(key))
     foundKeys.push(...matches)
-    bytes += memoryBytesOf(matches)
+    foundBytes += memoryBytesOf(matches)
     examinedCount += keys.length
     const lastPageKey = keys.at(-1 - maxExtraPageKeys) ?? keys[0]
     const lookaheadKey = keys.at(-1)
-    const isPageFull = bytes > maxReplyKeyBytes || (more && examinedCount >= count + maxExtraPageKeys)
+    const isPageFull =
+      foundBytes > maxReplyKeyBytes || (hasMorePages && examinedCount >= count + maxExtraPageKeys)
     if (
       !isPageFull ||
       lastPageKey === undefined ||
@@ -124,19 +125,19 @@ async function findKeys(
       lastPageKey === lookaheadKey
     )
       continue
-    const end = boundaryBetween(lastPageKey, lookaheadKey)
-    return { found: foundKeys.filter((key) => key.compare(end) < 0), end }
+    const nextBoundary = boundaryBetween(lastPageKey, lookaheadKey)
+    return { foundKeys: foundKeys.filter((key) => key.compare(nextBoundary) < 0), nextBoundary }
   }
-  return { found: foundKeys }
+  return { foundKeys }
 }
 
 export async function scan(client: Client, args: Args): Promise<RedisReply> {
-  const { cursor, pattern, count, wantsStrings } = parseScan(args)
+  const { cursor, pattern, count, includesStringType } = parseScan(args)
   const { tokenHash, store, isSpin } = client.requireDatabase()
   // The Spin framework gets all keys in one page. If a later page failed, Spin would mistake the error for
   // the end of the listing, and silently miss keys.
-  if (isSpin && cursor === 0 && wantsStrings) return ['0', await listKeys(client, pattern)]
-  const { thread } = client.server
+  if (isSpin && cursor === 0 && includesStringType) return ['0', await listKeys(client, pattern)]
+  const { threadState } = client.server
   const prefix = literalPrefix(pattern)
   const cursorNameOf = (number: number) => `${tokenHash} ${store} ${number}`
   /**
@@ -146,21 +147,22 @@ export async function scan(client: Client, args: Args): Promise<RedisReply> {
   const latestCursorName = `${tokenHash} ${store} latest ${toLatin1(prefix)}`
   let start: Buffer | undefined
   if (cursor !== 0) {
-    const cachedBoundary = await thread.find('cursor', cursorNameOf(cursor))
+    const cachedBoundary = await threadState.findOnAnyThread('cursor', cursorNameOf(cursor))
     start =
       cachedBoundary === undefined
         ? await findCursorBoundary(client, {
             cursor,
             prefix,
-            nearBoundary: await thread.find('cursor', latestCursorName),
+            nearBoundary: await threadState.findOnAnyThread('cursor', latestCursorName),
           })
         : fromLatin1(cachedBoundary)
   }
-  const { found: foundKeys, end } = await findKeys(client, { pattern, start, count })
-  if (!wantsStrings) return ['0', []]
-  if (end === undefined) return ['0', foundKeys]
-  const nextCursor = cursorOf(end)
-  for (const name of [cursorNameOf(nextCursor), latestCursorName]) thread.rememberCursor(name, toLatin1(end))
+  const { foundKeys, nextBoundary } = await findKeys(client, { pattern, start, count })
+  if (!includesStringType) return ['0', []]
+  if (nextBoundary === undefined) return ['0', foundKeys]
+  const nextCursor = cursorOf(nextBoundary)
+  for (const name of [cursorNameOf(nextCursor), latestCursorName])
+    threadState.rememberCursor(name, toLatin1(nextBoundary))
   return [String(nextCursor), foundKeys]
 }
 
@@ -180,7 +182,11 @@ async function findCursorBoundary(
 ): Promise<Buffer> {
   const { deadline } = client.waitOptions()
   for (const start of nearBoundary === undefined ? [undefined] : [fromLatin1(nearBoundary), undefined]) {
-    for await (const { keys } of keyPages(client, { prefix, start, distinctBytes: boundaryLength(cursor) })) {
+    for await (const { keys } of keyPages(client, {
+      prefix,
+      start,
+      distinctPrefixLength: boundaryLength(cursor),
+    })) {
       const boundary = findBoundary(cursor, keys)
       if (boundary !== undefined) return boundary
       if (performance.now() > deadline) throw unknownCursorError()
@@ -190,8 +196,8 @@ async function findCursorBoundary(
 }
 
 export async function listKeys(client: Client, pattern: Buffer): Promise<RedisReply> {
-  const { found: foundKeys, end } = await findKeys(client, { pattern, count: Number.POSITIVE_INFINITY })
-  if (end === undefined) return foundKeys
+  const { foundKeys, nextBoundary } = await findKeys(client, { pattern, count: Number.POSITIVE_INFINITY })
+  if (nextBoundary === undefined) return foundKeys
   if (client.requireLogin().isSpin)
     throw new RedisError(
       `ERR A listing for Spin must take at most ${maxReplyKeyBytes} bytes of memory: without +spin in the URL, SCAN lists in pages`,
@@ -202,13 +208,13 @@ export async function listKeys(client: Client, pattern: Buffer): Promise<RedisRe
 }
 
 export async function pickRandomKey(client: Client): Promise<RedisReply> {
-  return randomKey((await findKeys(client, { pattern: Buffer.from('*'), count: 1 })).found)
+  return randomKey((await findKeys(client, { pattern: Buffer.from('*'), count: 1 })).foundKeys)
 }
 
 /** Answers `DBSIZE`. A token with grants for only part of the store gets the number of keys in that part. */
 export async function countKeys(client: Client): Promise<number> {
-  const { keys: total } = await client.server.service.admin.store(await client.authorize('read'))
-  if (total !== undefined) return total
+  const { keys: totalKeys } = await client.server.service.admin.getStore(await client.authorize('read'))
+  if (totalKeys !== undefined) return totalKeys
   let count = 0
   for await (const { keys } of keyPages(client, {})) count += keys.length
   return count
@@ -218,14 +224,14 @@ export async function countKeys(client: Client): Promise<number> {
  * Executes `FLUSHDB` or `FLUSHALL`. It is atomic if the store fits into one range delete. Otherwise it
  * deletes one range after another.
  */
-export async function flush(client: Client, args: Args): Promise<RedisReply> {
+export async function flushDatabase(client: Client, args: Args): Promise<RedisReply> {
   checkFlushOptions(args)
   const deleteRange = async (start?: Buffer, end?: Buffer) =>
     client.server.service.writes.deleteRange(await client.authorize('read'), { start, end })
   try {
     const wholeStoreDelete = await deleteRange()
     wholeStoreDelete.unwrap()
-    return ok
+    return okReply
   } catch (error) {
     if (!(error instanceof TrivetError) || error.code !== 'range-too-large') throw error
   }
@@ -245,7 +251,7 @@ export async function flush(client: Client, args: Args): Promise<RedisReply> {
       `ERR FLUSHDB deleted only a part of the keys, and must be sent again: ${errorReply(error).message}`,
     )
   }
-  return ok
+  return okReply
 }
 
 /**

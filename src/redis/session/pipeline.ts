@@ -5,9 +5,9 @@ import { TrivetError } from '../../protocol/errors.ts'
 import { toLatin1 } from '../../service/scripts/key-view.ts'
 import type { BlindWrite, Command } from '../commands/command.ts'
 import { affectsWholeGroup, errorReply, RedisError, resultOrErrorReply } from '../resp/errors.ts'
-import { ok, type RedisReply } from '../resp/reply.ts'
+import { okReply, type RedisReply } from '../resp/reply.ts'
 import type { Client } from './client.ts'
-import { execute, isPlainRead, writeInOneTransaction } from './execute.ts'
+import { executeCommands, isPlainRead, writeInOneTransaction } from './execute.ts'
 import { queuedReply } from './transaction.ts'
 
 /**
@@ -17,26 +17,29 @@ import { queuedReply } from './transaction.ts'
 const maxGroupReadBytes = 8 * 1024 * 1024
 
 /**
- * Consecutive commands that run together. `writes` is set if all of them are unconditional blind writes to
+ * Consecutive commands that run together. `blindWrites` is set if all of them are unconditional blind writes to
  * different keys.
  */
-export type Group = { readonly commands: readonly Command[]; readonly writes?: readonly BlindWrite[] }
+export type CommandGroup = {
+  readonly commands: readonly Command[]
+  readonly blindWrites?: readonly BlindWrite[]
+}
 
 /** Returns the leading commands that can be combined, or undefined if there are fewer than two. */
 export function nextGroup(
   waitingCommands: readonly (Command | RedisError)[],
   { isWatching }: { readonly isWatching: boolean },
-): Group | undefined {
+): CommandGroup | undefined {
   const commands = leadingKeyCommands(waitingCommands, !isWatching)
   if (commands.length < 2) return undefined
   // A mixed group must run as a script, which costs more than a group of only reads or only blind writes
   // (writes that need no earlier read). So if more than half of the commands, from the start, are of one of
   // these two kinds, they form their own group.
-  const writes = leadingBlindWrites(commands)
+  const blindWrites = leadingBlindWrites(commands)
   // The blind writes get no group of their own if another `SET` follows them, for example one that repeats a
   // key. That `SET` would need a second commit. One script for all commands needs only one.
-  if (2 * writes.length > commands.length && commands[writes.length]?.name !== 'SET')
-    return { commands: commands.slice(0, writes.length), writes }
+  if (2 * blindWrites.length > commands.length && commands[blindWrites.length]?.name !== 'SET')
+    return { commands: commands.slice(0, blindWrites.length), blindWrites }
   const leadingReadCount = commands.findIndex((command) => !isPlainRead(command))
   return { commands: 2 * leadingReadCount > commands.length ? commands.slice(0, leadingReadCount) : commands }
 }
@@ -57,7 +60,7 @@ function leadingKeyCommands(
     if (command instanceof RedisError) break
     const { name, spec } = command
     if (withTransactions && name === (isInTransaction ? 'EXEC' : 'MULTI')) isInTransaction = !isInTransaction
-    else if (spec.access === undefined || (spec.keys ?? spec.lua) === undefined) break
+    else if (spec.access === undefined || (spec.keys ?? spec.luaScriptForm) === undefined) break
     commands.push(command)
     if (!isInTransaction) {
       completeCommandCount = commands.length
@@ -68,15 +71,15 @@ function leadingKeyCommands(
 }
 
 function leadingBlindWrites(commands: readonly Command[]): readonly BlindWrite[] {
-  const writes = new Map<string, BlindWrite>()
+  const blindWrites = new Map<string, BlindWrite>()
   for (const { spec, args } of commands) {
     const write = resultOrErrorReply(() => spec.asBlindWrite?.(args))
     if (write === undefined || write instanceof RedisError || write.conditions.length > 0) break
     const name = toLatin1(write.operation.key)
-    if (writes.has(name)) break
-    writes.set(name, write)
+    if (blindWrites.has(name)) break
+    blindWrites.set(name, write)
   }
-  return [...writes.values()]
+  return [...blindWrites.values()]
 }
 
 /**
@@ -86,11 +89,14 @@ function leadingBlindWrites(commands: readonly Command[]): readonly BlindWrite[]
  */
 export async function executeGroup(
   client: Client,
-  { commands, writes }: Group,
+  { commands, blindWrites }: CommandGroup,
 ): Promise<readonly RedisReply[] | 'too large' | 'refused'> {
   try {
-    if (writes !== undefined) return await writeInOneTransaction(client, writes)
-    return moveRepliesIntoExec(commands, await execute(client, commands, { maxBytes: maxGroupReadBytes }))
+    if (blindWrites !== undefined) return await writeInOneTransaction(client, blindWrites)
+    return moveRepliesIntoExec(
+      commands,
+      await executeCommands(client, commands, { maxBytes: maxGroupReadBytes }),
+    )
   } catch (error) {
     const reply = errorReply(error)
     if (!(error instanceof TrivetError)) return 'refused'
@@ -110,7 +116,7 @@ function moveRepliesIntoExec(
   let multiIndex: number | undefined
   return commands.map(({ name }, at) => {
     if (name === 'MULTI') multiIndex = at
-    if (multiIndex !== undefined && name !== 'EXEC') return multiIndex === at ? ok : queuedReply
+    if (multiIndex !== undefined && name !== 'EXEC') return multiIndex === at ? okReply : queuedReply
     const transactionStart = multiIndex
     multiIndex = undefined
     if (results instanceof RedisError) return results

@@ -6,9 +6,9 @@ import { realClock } from '../../runtime/clock.ts'
 import { itemsPerStep, TimeSlice } from '../../runtime/yielding.ts'
 import type { ClientMemory } from '../client-memory.ts'
 import {
-  header,
+  encodeAggregateHeader,
   joinParts,
-  type Messages,
+  type PushMessages,
   type RedisReply,
   type ReplyPart,
   writeReply,
@@ -26,7 +26,7 @@ const maxUnreadMessageBytes = 8 * 1024 * 1024
 /** The memory overhead of one pending socket write, in bytes. */
 const writeOverheadBytes = 200
 
-type LongReply = readonly RedisReply[] | Messages
+type LongReply = readonly RedisReply[] | PushMessages
 
 /** Whether a reply has too many items to be encoded without yielding to the event loop. */
 export function isLongReply(reply: RedisReply): reply is LongReply {
@@ -51,7 +51,7 @@ export class ReplyWriter {
   }
 
   /** The number of bytes that were added since the last `flush`. */
-  get bytes(): number {
+  get bufferedBytes(): number {
     return this.#bufferedBytes
   }
 
@@ -68,11 +68,13 @@ export class ReplyWriter {
    * Like `add`, for a reply with very many items (see `isLongReply`). It yields to the event loop, and sends
    * the first items while it still encodes the later ones.
    */
-  async addLong(reply: LongReply, version: 2 | 3): Promise<number> {
+  async addLongReply(reply: LongReply, version: 2 | 3): Promise<number> {
     const timeSlice = new TimeSlice(realClock)
     const { length } = 'messages' in reply ? reply.messages : reply
     let bytes =
-      'messages' in reply ? 0 : this.add({ encoded: Buffer.from(header('*', length, version)) }, version)
+      'messages' in reply
+        ? 0
+        : this.add({ encoded: Buffer.from(encodeAggregateHeader('*', length, version)) }, version)
     for (let from = 0; from < length && this.#socket.writable; from += itemsPerStep) {
       const to = from + itemsPerStep
       const slicedItems =
@@ -114,7 +116,7 @@ export class ReplyWriter {
    * Sends push messages immediately. The writes that cause these messages cannot be slowed down for one
    * client. So a client that leaves too many messages unread is disconnected.
    */
-  push(messages: readonly RedisReply[], version: 2 | 3): void {
+  sendPushMessages(messages: readonly RedisReply[], version: 2 | 3): void {
     if (messages.length === 0 || !this.#socket.writable) return
     const parts: ReplyPart[] = []
     for (const message of messages) writeReply(message, version, parts)

@@ -11,7 +11,7 @@ import type { Args } from '../resp/command-reader.ts'
 import { errorReply, RedisError } from '../resp/errors.ts'
 import { errorText, type RedisReply } from '../resp/reply.ts'
 import { Client, type ClientOptions } from './client.ts'
-import { handle } from './handlers.ts'
+import { handleCommand } from './handlers.ts'
 import { executeGroup, nextGroup } from './pipeline.ts'
 import { Transaction } from './transaction.ts'
 
@@ -26,13 +26,13 @@ export class Session {
   constructor(options: ClientOptions) {
     this.client = new Client(options)
     this.#transaction = new Transaction(this.client)
-    this.#endConnection = options.end
-    options.server.thread.clients.add(this.client)
+    this.#endConnection = options.endConnection
+    options.server.threadState.clients.add(this.client)
   }
 
   /** The memory needed to execute the commands that `MULTI` has queued, in bytes. */
-  get queuedCost(): number {
-    return this.#transaction.cost
+  get queuedMemoryBytes(): number {
+    return this.#transaction.memoryCostBytes
   }
 
   /** Removes and returns the waiting push messages. Must not be called while a command is being executed. */
@@ -47,7 +47,7 @@ export class Session {
   close(): void {
     this.#transaction.reset()
     this.client.reset()
-    this.client.server.thread.clients.delete(this.client)
+    this.client.server.threadState.clients.delete(this.client)
     this.client.span?.fail('client-gone', 'The client has gone')
     this.client.span = undefined
   }
@@ -70,7 +70,7 @@ export class Session {
      */
     const executeStep = async (at: number, first: Command | RedisError): Promise<number> => {
       const startedAt = performance.now()
-      const mayGroup = at >= ungroupedUntilIndex && at + 1 < commands.length && this.#mayGroup
+      const mayGroup = at >= ungroupedUntilIndex && at + 1 < commands.length && this.#mayGroupCommands
       const group = mayGroup ? nextGroup(commands.slice(at, at + maxGroupSize), this.#transaction) : undefined
       if (group !== undefined) this.#beginSpan('PIPELINE', group.commands.length)
       const executedCommands = group?.commands ?? [first]
@@ -99,7 +99,7 @@ export class Session {
       at += await executeStep(at, nextCommand)
   }
 
-  get #mayGroup(): boolean {
+  get #mayGroupCommands(): boolean {
     const { login, isInSubscriberMode, tracking } = this.client
     return (
       login !== undefined && !this.#transaction.isOpen && !isInSubscriberMode && !tracking.hasCachingChoice
@@ -111,16 +111,17 @@ export class Session {
     const transaction = this.#transaction
     let command: Command
     try {
-      command = this.#validate(commandOrError)
-      if (transaction.isOpen && command.spec.inMulti !== 'immediate') return transaction.queue(command)
+      command = this.#requireAllowedCommand(commandOrError)
+      if (transaction.isOpen && command.spec.behaviorInMulti !== 'immediate')
+        return transaction.queue(command)
     } catch (error) {
-      return this.#reject(args, errorReply(error))
+      return this.#rejectCommand(args, errorReply(error))
     }
     client.lastCommand.name = command.name
     if (client.login !== undefined && command.name !== 'MULTI')
       this.#beginSpan(command.name.replace('|', ' '))
     try {
-      return await handle(client, command, transaction)
+      return await handleCommand(client, command, transaction)
     } catch (error) {
       return errorReply(error)
     } finally {
@@ -129,10 +130,10 @@ export class Session {
     }
   }
 
-  #validate(command: Command | RedisError): Command {
-    if (command instanceof RedisError || !command.spec.noAuth) this.client.requireLogin()
+  #requireAllowedCommand(command: Command | RedisError): Command {
+    if (command instanceof RedisError || !command.spec.isAllowedBeforeAuth) this.client.requireLogin()
     if (command instanceof RedisError) throw command
-    if (!this.client.isInSubscriberMode || command.spec.whileSubscribed) return command
+    if (!this.client.isInSubscriberMode || command.spec.isAllowedWhileSubscribed) return command
     throw new RedisError(
       `ERR Can't execute '${command.name.toLowerCase()}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context`,
     )
@@ -142,19 +143,19 @@ export class Session {
    * Handles a command that was neither executed nor queued, and aborts an open transaction. Returns the
    * command's error reply.
    */
-  #reject(args: Args, error: RedisError): RedisError {
+  #rejectCommand(args: Args, error: RedisError): RedisError {
     const name = keywordOf(args[0])
     this.#transaction.abort()
     // After a failed `SELECT`, commands on keys are refused, because they would use the wrong database. That
     // is unnecessary if the `SELECT` named the current database, such as `SELECT 0` before `AUTH`.
     if (name === 'SELECT' && keywordOf(args[1]) !== String(this.client.database))
-      this.client.selectFailed(error)
+      this.client.recordSelectError(error)
     if (name !== 'EXEC' || this.client.login === undefined) return error
     this.#transaction.reset()
     return new RedisError(`EXECABORT Transaction discarded because of: ${error.message.replace(/^ERR /, '')}`)
   }
 
-  #beginSpan(name: string, size?: number): void {
+  #beginSpan(name: string, commandCount?: number): void {
     const { login, server } = this.client
     this.client.span = Tracing.find('trivet')?.begin(name, {
       kind: spanKinds.server,
@@ -162,7 +163,7 @@ export class Session {
         'db.system.name': 'redis',
         'db.operation.name': name,
         'db.namespace': login?.store,
-        'db.operation.batch.size': size,
+        'db.operation.batch.size': commandCount,
         'trivet.node': server.service.status.id,
       },
     })
@@ -174,12 +175,12 @@ export class Session {
     startedAt: number,
   ): void {
     const { client } = this
-    const { counts, span, lastCommand } = client
+    const { infoCounts, span, lastCommand } = client
     const { metrics } = client.server
     lastCommand.at = performance.now()
     const usecPerCommand = (1000 * (lastCommand.at - startedAt)) / commands.length
     const shouldLogCommands = client.server.logger.isLevelEnabled?.('debug') === true
-    let failure: TrivetError | undefined
+    let serverError: TrivetError | undefined
     for (const [at, command] of commands.entries()) {
       const reply = replies[at] ?? null
       const cause =
@@ -190,23 +191,23 @@ export class Session {
       // either. The client's `AUTH` would fail after a reconnect, and some clients then wait for minutes.
       if (cause?.code === 'not-ready') this.#endConnection()
       // Only a server error marks the span as failed. A client's mistake does not.
-      if (cause !== undefined && cause.status >= 500) failure = cause
+      if (cause !== undefined && cause.status >= 500) serverError = cause
       const error = errorText(reply)
       if (error !== undefined) metrics?.failed(cause?.code ?? errorLabel(error))
       // Each command of a group is recorded with the latency of the whole group, because each waits that
       // long.
       if (!(command instanceof RedisError)) metrics?.took(command.name, lastCommand.at - startedAt)
-      if (counts === undefined) continue
+      if (infoCounts === undefined) continue
       const failureCount = Number(error !== undefined)
-      counts.totals.total_error_replies += failureCount
+      infoCounts.totals.total_error_replies += failureCount
       if (command instanceof RedisError) continue
       lastCommand.name = command.name
-      counts.totals.total_commands_processed += 1
-      countCalls(counts, command.name, { calls: 1, usec: usecPerCommand, failed: failureCount })
+      infoCounts.totals.total_commands_processed += 1
+      countCalls(infoCounts, command.name, { calls: 1, usec: usecPerCommand, failedCalls: failureCount })
       if (shouldLogCommands) client.logCommand(command.name, failureCount === 1)
     }
-    if (failure === undefined) span?.end()
-    else span?.fail(failure.code, failure.detail)
+    if (serverError === undefined) span?.end()
+    else span?.fail(serverError.code, serverError.detail)
     client.span = undefined
   }
 }

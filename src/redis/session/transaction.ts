@@ -4,15 +4,15 @@
 // run on this thread after the script has succeeded.
 
 import { maxScriptKeys } from '../../store/model/bounds.ts'
-import { databaseNumber } from '../commands/arguments.ts'
+import { parseDatabaseNumber } from '../commands/arguments.ts'
 import type { Command } from '../commands/command.ts'
 import { commandOf } from '../commands/table.ts'
 import { type Args, argOverheadBytes } from '../resp/command-reader.ts'
 import { errorReply, RedisError } from '../resp/errors.ts'
-import { encodeReply, nullArray, ok, type RedisReply } from '../resp/reply.ts'
+import { encodeReply, nullArray, okReply, type RedisReply } from '../resp/reply.ts'
 import type { Login } from '../thread-state.ts'
 import type { Client } from './client.ts'
-import { execute, isPlainRead, WatchFailedError } from './execute.ts'
+import { executeCommands, isPlainRead, WatchFailedError } from './execute.ts'
 import { WatchedKeys } from './watched-keys.ts'
 
 export const queuedReply: RedisReply = { status: 'QUEUED' }
@@ -57,19 +57,19 @@ export class Transaction {
   }
 
   /** The memory needed to execute the queued commands, in bytes. */
-  get cost(): number {
+  get memoryCostBytes(): number {
     return copiesPerQueuedByte * this.#queuedBytes
   }
 
   begin(): RedisReply {
     if (this.isOpen) throw new RedisError('ERR MULTI calls can not be nested')
     this.#queuedCommands = []
-    return ok
+    return okReply
   }
 
   /** Queues a command for `EXEC`. If it throws `RedisError`, the caller must call `abort`. */
   queue(command: Command): RedisReply {
-    if (command.spec.inMulti === 'refused')
+    if (command.spec.behaviorInMulti === 'refused')
       throw new RedisError('ERR Command not allowed inside a transaction')
     if (this.#isAborted) return queuedReply
     this.#queuedBytes += command.args.reduce((sum, arg) => sum + argOverheadBytes + arg.length, 0)
@@ -93,7 +93,7 @@ export class Transaction {
   discard(): RedisReply {
     if (!this.isOpen) throw new RedisError('ERR DISCARD without MULTI')
     this.reset()
-    return ok
+    return okReply
   }
 
   reset(): void {
@@ -108,7 +108,7 @@ export class Transaction {
     if (this.isOpen) throw new RedisError('ERR WATCH inside MULTI is not allowed')
     this.#watchedKeys ??= new WatchedKeys(this.#client)
     await this.#watchedKeys.add(keys)
-    return ok
+    return okReply
   }
 
   /**
@@ -120,11 +120,11 @@ export class Transaction {
     this.reset()
     if (key !== undefined && this.#hadWatchConflict)
       throw new RedisError('ERR The key has changed: nothing was written')
-    return ok
+    return okReply
   }
 
-  /** Executes `EXEC`. The callback `handle` executes each queued command that needs the connection. */
-  async exec(handle: (command: Command) => Promise<RedisReply>): Promise<RedisReply> {
+  /** Executes `EXEC`. The callback `handleCommand` executes each queued command that needs the connection. */
+  async exec(handleCommand: (command: Command) => Promise<RedisReply>): Promise<RedisReply> {
     const queuedCommands = this.#queuedCommands
     const isAborted = this.#isAborted
     const watchedKeys = this.#watchedKeys
@@ -150,7 +150,10 @@ export class Transaction {
       else if (keylessReplyBytes > maxKeylessReplyBytes && command.name !== 'SELECT')
         replies.push(replyTooLargeError)
       else {
-        const encodedReply = encodeReply(await handle(command).catch(errorReply), this.#client.version)
+        const encodedReply = encodeReply(
+          await handleCommand(command).catch(errorReply),
+          this.#client.respVersion,
+        )
         keylessReplyBytes += encodedReply.length
         // The transaction is already committed, so `EXEC` must not fail or wait for memory now. If memory
         // runs out, this pushes the count over its limit. The remaining commands without keys then get an
@@ -172,11 +175,11 @@ export class Transaction {
     if (login === undefined) return []
     const commands = queuedCommands.filter(runsInTransactionScript)
     if (watchedKeys === undefined && commands.every(isPlainRead))
-      return execute(this.#client, commands, { login })
+      return executeCommands(this.#client, commands, { login })
     return (
-      await execute(this.#client, [multiCommand, ...commands, execCommand], {
+      await executeCommands(this.#client, [multiCommand, ...commands, execCommand], {
         login,
-        watched: watchedKeys?.revisions,
+        watchedRevisions: watchedKeys?.revisionsByKey,
       })
     ).slice(1)
   }
@@ -205,10 +208,10 @@ export class Transaction {
 
   async #checkSelect({ args }: Command): Promise<Login> {
     try {
-      return await this.#client.loginFor(databaseNumber(args[1]))
+      return await this.#client.loginForDatabase(parseDatabaseNumber(args[1]))
     } catch (error) {
       const reply = errorReply(error)
-      this.#client.selectFailed(reply)
+      this.#client.recordSelectError(reply)
       throw new RedisError(`EXECABORT Transaction discarded because of: ${reply.message}`)
     }
   }

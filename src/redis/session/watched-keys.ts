@@ -5,7 +5,7 @@ import { maxWatchRanges } from '../../protocol/rest.ts'
 import { forEachYielding } from '../../runtime/yielding.ts'
 import type { Permit } from '../../service/permit.ts'
 import { fromLatin1, toLatin1 } from '../../service/scripts/key-view.ts'
-import { nameOverheadBytes } from '../client-memory.ts'
+import { mapEntryOverheadBytes } from '../client-memory.ts'
 import type { Args } from '../resp/command-reader.ts'
 import { RedisError } from '../resp/errors.ts'
 import type { Login } from '../thread-state.ts'
@@ -13,7 +13,7 @@ import type { Client } from './client.ts'
 
 export class WatchedKeys {
   /** The revision of each key at `WATCH`; 0 if it was missing. */
-  readonly revisions = new Map<string, number>()
+  readonly revisionsByKey = new Map<string, number>()
   readonly #client: Client
   /**
    * For each key that did not exist at `WATCH`: the node's revision at that moment. `mustFailExec` searches
@@ -44,22 +44,22 @@ export class WatchedKeys {
         throw new RedisError('ERR All watched keys must be in one database')
       const newKeyStrings = new Set<string>()
       const newKeys: Buffer[] = []
-      let bytes = this.#retainedBytes
+      let retainedBytes = this.#retainedBytes
       const addKey = (key: Buffer) => {
         const keyString = toLatin1(key)
-        if (this.revisions.has(keyString) || newKeyStrings.add(keyString).size === newKeys.length) return
+        if (this.revisionsByKey.has(keyString) || newKeyStrings.add(keyString).size === newKeys.length) return
         newKeys.push(key)
-        bytes += nameOverheadBytes + keyString.length
+        retainedBytes += mapEntryOverheadBytes + keyString.length
       }
       await forEachYielding(keys, addKey, client.waitOptions())
-      client.memory.retain('watched keys', bytes)
-      this.#retainedBytes = bytes
+      client.memory.retain('watched keys', retainedBytes)
+      this.#retainedBytes = retainedBytes
       const permit = await client.authorize('read')
       const { revision } = status
       const items = await reads.getMetadata(permit, newKeys)
       const recordRevision = (key: Buffer, at: number) => {
         const keyString = toLatin1(key)
-        this.revisions.set(keyString, items[at]?.revision ?? 0)
+        this.revisionsByKey.set(keyString, items[at]?.revision ?? 0)
         if (items[at] === undefined) this.#watchRevisionByMissingKey.set(keyString, revision)
       }
       await forEachYielding(newKeys, recordRevision, permit)
@@ -87,7 +87,7 @@ export class WatchedKeys {
         prefixes: [],
         keys: [...this.#watchRevisionByMissingKey.keys()].map(fromLatin1),
       })
-    for (const prefixes = reads.prefixes(permit); prefixes.length > 0; )
+    for (const prefixes = reads.readablePrefixes(permit); prefixes.length > 0; )
       if (
         await this.#wasMissingKeyCreated(permit, oldestRevision, {
           prefixes: prefixes.splice(0, maxWatchRanges),

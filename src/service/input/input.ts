@@ -7,14 +7,14 @@ import type { ExpiryInput } from './expiry.ts'
 import { storedContentType } from './media-type.ts'
 
 /** How one protocol encodes the fields of an operation, and which values it accepts. */
-export type Dialect = {
+export type InputDialect = {
   /** If true, byte strings arrive as base64 text, as they do in JSON. */
   readonly base64: boolean
   /**
    * If true, any content type is accepted, even if it is not a valid media type. Embedded nodes have always
    * allowed that, and applications may rely on it.
    */
-  readonly anyContentType?: true
+  readonly allowsAnyContentType?: true
 }
 
 type Fields = Readonly<Record<string, unknown>>
@@ -24,11 +24,11 @@ export function isObject(raw: unknown): raw is Fields {
 }
 
 /** Reads typed fields from one untrusted object. The methods throw `invalid-request` or `invalid-key`. */
-export class Input {
+export class InputReader {
   readonly #fields: Fields
-  readonly #dialect: Dialect
+  readonly #dialect: InputDialect
 
-  constructor(fields: Fields, dialect: Dialect) {
+  constructor(fields: Fields, dialect: InputDialect) {
     this.#fields = fields
     this.#dialect = dialect
   }
@@ -49,7 +49,7 @@ export class Input {
   }
 
   /** Returns the name of the one field among `names` that is given. Throws if none or several are given. */
-  oneOf<Name extends string>(names: readonly Name[]): Name {
+  exactlyOneOf<Name extends string>(names: readonly Name[]): Name {
     let presentName: Name | undefined
     for (const name of names) {
       if (!this.has(name)) continue
@@ -84,8 +84,9 @@ export class Input {
    */
   integer(name: string, min: number): number {
     const value = this.#fields[name]
-    const number = typeof value === 'bigint' ? Number(value) : value
-    if (typeof number === 'number' && Number.isSafeInteger(number) && number >= min) return number
+    const numericValue = typeof value === 'bigint' ? Number(value) : value
+    if (typeof numericValue === 'number' && Number.isSafeInteger(numericValue) && numericValue >= min)
+      return numericValue
     throw invalid(name, `${name} must be an integer of at least ${min}`)
   }
 
@@ -123,13 +124,16 @@ export class Input {
   }
 
   /** Reads a value and its content type from one of the fields `value`, `text` and `json`. */
-  content(): { readonly value: Uint8Array; readonly contentType: string } {
-    const name = this.oneOf(contentFields)
+  valueAndContentType(): { readonly value: Uint8Array; readonly contentType: string } {
+    const name = this.exactlyOneOf(contentFields)
     const contentType = this.#optionalString('contentType') ?? defaultContentTypes[name]
-    const value = name === 'value' ? this.bytes(name) : name === 'text' ? this.utf8(name) : this.#json()
+    const value =
+      name === 'value' ? this.bytes(name) : name === 'text' ? this.utf8(name) : this.#jsonTextBytes()
     return {
       value,
-      contentType: this.#dialect.anyContentType ? contentType : storedContentType(contentType, 'contentType'),
+      contentType: this.#dialect.allowsAnyContentType
+        ? contentType
+        : storedContentType(contentType, 'contentType'),
     }
   }
 
@@ -137,7 +141,7 @@ export class Input {
    * Returns the JSON text of the field `json`. The body's decoder has already converted the field to that
    * text, or to an error if JSON cannot represent the value.
    */
-  #json(): Uint8Array {
+  #jsonTextBytes(): Uint8Array {
     const { json } = this.#fields
     if (json instanceof Uint8Array) return json
     throw json instanceof Error ? json : invalid('json', 'json must be encoded: use op.setJson')

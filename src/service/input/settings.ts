@@ -41,10 +41,10 @@ export function parseChanges(request: SettingsPatch): SettingChanges {
 }
 
 export function describeSettings(settings: StoreSettings): SettingsDescription {
-  const { ttl, history, ...counts } = pickSettings(settings)
+  const { ttl, history, ...numericSettings } = pickSettings(settings)
   return {
     ...(ttl === undefined ? {} : { ttl: formatDuration(ttl) }),
     ...(history === undefined ? {} : { history: formatDuration(history) }),
-    ...counts,
+    ...numericSettings,
   }
 }

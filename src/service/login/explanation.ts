@@ -4,9 +4,9 @@ import type { LoginRule } from '../../node/config/config-logins.ts'
 import type { LoginExplanation } from '../../protocol/login.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import { IssuerKeys } from './issuer-keys.ts'
-import { type Verification, Verifier } from './verifier.ts'
+import { type JwtVerification, JwtVerifier } from './verifier.ts'
 
-export function explanationOf(verification: Verification): LoginExplanation {
+export function explanationOf(verification: JwtVerification): LoginExplanation {
   if (verification.type !== 'admitted') return { verdict: verification.type, reason: verification.reason }
   const { subject, name, grants } = verification.token
   return { verdict: 'admitted', subject, token: name, grants }
@@ -19,8 +19,12 @@ export function explanationOf(verification: Verification): LoginExplanation {
  * A real login also checks that the rule's service token may create the subject's token. This test skips that
  * check.
  */
-export async function tryRule(rule: LoginRule, jwt: string, clock: Clock): Promise<LoginExplanation> {
+export async function testRuleAgainstJwt(
+  rule: LoginRule,
+  jwt: string,
+  clock: Clock,
+): Promise<LoginExplanation> {
   const time = clock.wall()
-  const verifier = new Verifier({ time, realTime: async () => ({ earliest: time, latest: time }) }, clock)
+  const verifier = new JwtVerifier({ time, realTime: async () => ({ earliest: time, latest: time }) }, clock)
   return explanationOf(await verifier.verify(jwt, rule, new IssuerKeys(rule.issuer, clock)))
 }

@@ -38,13 +38,13 @@ const maxWaitingJwts = 100
 export type KeySet = {
   /** The `iss` claim of the issuer's JWTs. */
   readonly issuer: string
-  readonly ids: ReadonlySet<unknown>
-  readonly find: ReturnType<typeof createLocalJWKSet>
+  readonly keyIds: ReadonlySet<unknown>
+  readonly findKey: ReturnType<typeof createLocalJWKSet>
   /**
    * The number of the fetch that returned these signing keys: 1 for the first fetch from this issuer, and so
    * on. A comparison with `IssuerKeys.fetchCount` shows whether the keys were fetched after a JWT arrived.
    */
-  readonly fetch: number
+  readonly fetchNumber: number
   /**
    * The number of milliseconds to add to this node's `sinceBoot` clock to get the issuer's time. It comes
    * from the `Date` header of the issuer's response, and is undefined without a valid header.
@@ -60,7 +60,7 @@ type PublishedKeys = JsonDocument & { readonly issuer: string }
 export class IssuerKeys {
   readonly #issuer: Issuer
   readonly #clock: Clock
-  #keys: KeySet | undefined
+  #cachedKeySet: KeySet | undefined
   #fetchedAt = Number.NEGATIVE_INFINITY
   #lastFetchEndedAt = Number.NEGATIVE_INFINITY
   #lastFetchError: Error | undefined
@@ -74,12 +74,12 @@ export class IssuerKeys {
   }
 
   /** The number of fetches that have begun. */
-  get fetches(): number {
+  get fetchCount(): number {
     return this.#fetchCount
   }
 
   /** Why the last fetch failed; undefined if it succeeded. */
-  get failure(): Error | undefined {
+  get lastFetchError(): Error | undefined {
     return this.#lastFetchError
   }
 
@@ -87,7 +87,7 @@ export class IssuerKeys {
    * Returns the issuer's keys, and fetches them first if the cached keys are too old. If there are no usable
    * keys, it rejects with the error of the last fetch.
    */
-  async current(): Promise<KeySet> {
+  async currentKeys(): Promise<KeySet> {
     const cachedKeys = this.#keysYoungerThan(maxKeyAgeMs)
     if (cachedKeys !== undefined) return cachedKeys
     const pendingFetch = this.#fetchUnlessJustFetched()
@@ -113,27 +113,27 @@ export class IssuerKeys {
       await this.#fetchUnlessJustFetched()
       this.#waitingJwtCount -= 1
     }
-    return this.#keys ?? cachedKeys
+    return this.#cachedKeySet ?? cachedKeys
   }
 
   #keysYoungerThan(ms: number): KeySet | undefined {
-    return this.#clock.sinceBoot() - this.#fetchedAt < ms ? this.#keys : undefined
+    return this.#clock.sinceBoot() - this.#fetchedAt < ms ? this.#cachedKeySet : undefined
   }
 
   /** Starts a fetch unless the last fetch has just ended. Returns the running fetch, which never rejects. */
   #fetchUnlessJustFetched(): Promise<void> | undefined {
     if (this.#clock.sinceBoot() - this.#lastFetchEndedAt >= minFetchIntervalMs)
-      this.#pendingFetch ??= this.#fetch()
+      this.#pendingFetch ??= this.#fetchNumber()
     return this.#pendingFetch
   }
 
-  async #fetch(): Promise<void> {
+  async #fetchNumber(): Promise<void> {
     this.#fetchCount += 1
     const signal = this.#clock.timeout(fetchTimeoutMs)
     try {
       const publishedKeys = await fetchPublishedKeys(this.#issuer, signal)
       const now = this.#clock.sinceBoot()
-      this.#keys = keySetOf(publishedKeys, { fetch: this.#fetchCount, now })
+      this.#cachedKeySet = keySetOf(publishedKeys, { fetchNumber: this.#fetchCount, now })
       this.#fetchedAt = now
       this.#lastFetchError = undefined
     } catch (error) {
@@ -192,14 +192,14 @@ async function fetchFromKubernetes(
 
 function keySetOf(
   { issuer, fields: { keys }, date = '' }: PublishedKeys,
-  { fetch, now }: { readonly fetch: number; readonly now: number },
+  { fetchNumber, now }: { readonly fetchNumber: number; readonly now: number },
 ): KeySet {
   if (!Array.isArray(keys) || keys.length > maxKeys)
     throw new Error(`${issuer} must publish a list of at most ${maxKeys} keys`)
-  const find = createLocalJWKSet({ keys } satisfies JSONWebKeySet)
+  const findKey = createLocalJWKSet({ keys } satisfies JSONWebKeySet)
   const issuerTime = Date.parse(date)
   const clockOffsetMs = Number.isNaN(issuerTime) ? undefined : issuerTime - now
-  return { issuer, find, ids: new Set(keys.map(({ kid }) => kid)), fetch, clockOffsetMs }
+  return { issuer, findKey, keyIds: new Set(keys.map(({ kid }) => kid)), fetchNumber, clockOffsetMs }
 }
 
 /**

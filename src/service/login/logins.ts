@@ -14,7 +14,7 @@ import { explanationOf } from './explanation.ts'
 import { IssuerKeys } from './issuer-keys.ts'
 import { printableJson } from './printable-json.ts'
 import type { SubjectToken } from './subject.ts'
-import { type Verification, Verifier } from './verifier.ts'
+import { type JwtVerification, JwtVerifier } from './verifier.ts'
 
 const noSuchRuleReason = 'this node has no such rule'
 
@@ -37,18 +37,18 @@ export class LoginRefusal extends TrivetError {
 
 type ActiveRule = {
   readonly rule: LoginRule
-  readonly keys: IssuerKeys
-  waiting: number
+  readonly issuerKeys: IssuerKeys
+  waitingLoginCount: number
   /**
    * The rate limit's current one-second window: when it ends, and the names of the tokens that have logged in
    * during it.
    */
-  window?: { readonly until: number; readonly names: Set<string> }
+  rateLimitWindow?: { readonly endsAt: number; readonly tokenNames: Set<string> }
 }
 
 export class JwtLogins extends ServicePart {
   readonly #admin: Admin
-  readonly #verifier = new Verifier(this.node, this.clock)
+  readonly #verifier = new JwtVerifier(this.node, this.clock)
   #rules = new Map<string, ActiveRule>()
 
   constructor(context: ServiceContext, admin: Admin, rules: readonly LoginRule[]) {
@@ -64,13 +64,13 @@ export class JwtLogins extends ServicePart {
   setRules(rules: readonly LoginRule[]): void {
     const issuerIdOf = ({ issuer }: LoginRule) => JSON.stringify(issuer)
     const keysByIssuer = new Map(
-      Array.from(this.#rules.values(), ({ rule, keys }) => [issuerIdOf(rule), keys]),
+      Array.from(this.#rules.values(), ({ rule, issuerKeys }) => [issuerIdOf(rule), issuerKeys]),
     )
     this.#rules = new Map()
     for (const rule of rules) {
-      const keys = keysByIssuer.get(issuerIdOf(rule)) ?? new IssuerKeys(rule.issuer, this.clock)
-      keysByIssuer.set(issuerIdOf(rule), keys)
-      this.#rules.set(rule.name, { rule, keys, waiting: 0 })
+      const issuerKeys = keysByIssuer.get(issuerIdOf(rule)) ?? new IssuerKeys(rule.issuer, this.clock)
+      keysByIssuer.set(issuerIdOf(rule), issuerKeys)
+      this.#rules.set(rule.name, { rule, issuerKeys, waitingLoginCount: 0 })
     }
   }
 
@@ -128,16 +128,16 @@ export class JwtLogins extends ServicePart {
   #enforceRateLimit(activeRule: ActiveRule, { name }: SubjectToken): void {
     const limit = loginLimits.perSecond
     const now = this.clock.monotonic()
-    if (activeRule.window === undefined || now >= activeRule.window.until)
-      activeRule.window = { until: now + 1000, names: new Set() }
-    const { names } = activeRule.window
-    if (names.size === limit && !names.has(name))
+    if (activeRule.rateLimitWindow === undefined || now >= activeRule.rateLimitWindow.endsAt)
+      activeRule.rateLimitWindow = { endsAt: now + 1000, tokenNames: new Set() }
+    const { tokenNames } = activeRule.rateLimitWindow
+    if (tokenNames.size === limit && !tokenNames.has(name))
       throw new TrivetError(
         'overloaded',
         `At most ${limit} subjects of a rule may log in per second: try again later`,
         { limit },
       )
-    names.add(name)
+    tokenNames.add(name)
   }
 
   async #logIn(
@@ -167,15 +167,15 @@ export class JwtLogins extends ServicePart {
    * Verifies a JWT. Rejects with `overloaded` while too many JWTs of the rule wait, and with
    * `deadline-exceeded` when the caller's time is up.
    */
-  async #verify(activeRule: ActiveRule, jwt: string, wait: WaitOptions): Promise<Verification> {
+  async #verify(activeRule: ActiveRule, jwt: string, wait: WaitOptions): Promise<JwtVerification> {
     const limit = loginLimits.waiting
-    if (activeRule.waiting >= limit)
+    if (activeRule.waitingLoginCount >= limit)
       throw new TrivetError('overloaded', `At most ${limit} logins of a rule may wait: try again later`, {
         limit,
       })
-    activeRule.waiting += 1
-    const verification = this.#verifier.verify(jwt, activeRule.rule, activeRule.keys).finally(() => {
-      activeRule.waiting -= 1
+    activeRule.waitingLoginCount += 1
+    const verification = this.#verifier.verify(jwt, activeRule.rule, activeRule.issuerKeys).finally(() => {
+      activeRule.waitingLoginCount -= 1
     })
     return withDeadline(verification, wait, this.clock, timeoutError)
   }

@@ -25,7 +25,7 @@ export type SubjectToken = {
  * Returns the name and grants of the token that the rule gives to the JWT's subject. Throws if the claim
  * `sub` is not acceptable; the message is meant for the operator.
  */
-export function tokenOf(rule: LoginRule, claims: Claims): SubjectToken {
+export function subjectTokenOf(rule: LoginRule, claims: Claims): SubjectToken {
   const subject = subjectOf(claims, rule.grants)
   const grants = rule.grants.map((grant) =>
     grant.prefix === undefined ? grant : { ...grant, prefix: fillInSubject(grant.prefix, subject) },

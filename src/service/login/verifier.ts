@@ -11,7 +11,7 @@ import { Semaphore } from '../../runtime/semaphore.ts'
 import { checkConditions, checkValidityPeriod } from './claims.ts'
 import type { IssuerKeys, KeySet } from './issuer-keys.ts'
 import { printableJson } from './printable-json.ts'
-import { type SubjectToken, tokenOf } from './subject.ts'
+import { type SubjectToken, subjectTokenOf } from './subject.ts'
 
 /**
  * Only public-key algorithms are allowed, because with HMAC anybody who can verify a signature can also forge
@@ -35,7 +35,7 @@ const maxCandidateKeys = 5
  * The result of verifying a JWT. `undecided` means that the same JWT may be accepted in a moment. Only
  * operators may see `reason`.
  */
-export type Verification =
+export type JwtVerification =
   | { readonly type: 'admitted'; readonly token: SubjectToken }
   | { readonly type: 'refused' | 'undecided'; readonly reason: string }
 
@@ -49,13 +49,13 @@ type UnverifiedJwt = { readonly jwt: string; readonly kid: string | undefined; r
 
 class UndecidedError extends Error {}
 
-export class Verifier {
+export class JwtVerifier {
   readonly #timeSource: TimeSource
   readonly #clock: Clock
-  readonly #signatureChecks = new Semaphore(maxConcurrentSignatureChecks)
+  readonly #signatureCheckSemaphore = new Semaphore(maxConcurrentSignatureChecks)
 
-  constructor(times: TimeSource, clock: Clock) {
-    this.#timeSource = times
+  constructor(timeSource: TimeSource, clock: Clock) {
+    this.#timeSource = timeSource
     this.#clock = clock
   }
 
@@ -63,7 +63,7 @@ export class Verifier {
    * Verifies the signature and the claims of a JWT. `keys` are the keys of the rule's issuer. This method
    * never rejects.
    */
-  async verify(jwt: string, rule: LoginRule, keys: IssuerKeys): Promise<Verification> {
+  async verify(jwt: string, rule: LoginRule, keys: IssuerKeys): Promise<JwtVerification> {
     try {
       const signingKeySet = await this.#signingKeySetOf(parseUnverified(jwt), keys)
       // The rule must not use the audience of the Kubernetes API server. Every pod has a token with that
@@ -74,7 +74,7 @@ export class Verifier {
       const claims = decodeJwt(jwt)
       checkValidityPeriod(claims, now)
       checkConditions(rule, claims)
-      return { type: 'admitted', token: tokenOf(rule, claims) }
+      return { type: 'admitted', token: subjectTokenOf(rule, claims) }
     } catch (error) {
       return { type: error instanceof UndecidedError ? 'undecided' : 'refused', reason: reasonOf(error) }
     }
@@ -85,19 +85,20 @@ export class Verifier {
    * key fits, the method fetches the keys again, because an issuer may begin to use a new key at any time.
    */
   async #signingKeySetOf(unverifiedJwt: UnverifiedJwt, keys: IssuerKeys): Promise<KeySet> {
-    const fetchCountAtArrival = keys.fetches
-    const cachedKeys = await keys.current().catch(throwUndecided)
+    const fetchCountAtArrival = keys.fetchCount
+    const cachedKeys = await keys.currentKeys().catch(throwUndecided)
     if (await this.#isSignedBy(unverifiedJwt, cachedKeys)) return cachedKeys
-    const latestKeys = cachedKeys.fetch > fetchCountAtArrival ? cachedKeys : await keys.refetch(cachedKeys)
+    const latestKeys =
+      cachedKeys.fetchNumber > fetchCountAtArrival ? cachedKeys : await keys.refetch(cachedKeys)
     if (latestKeys !== cachedKeys && (await this.#isSignedBy(unverifiedJwt, latestKeys))) return latestKeys
 
     const { kid } = unverifiedJwt
-    const hasKeyId = kid !== undefined && latestKeys.ids.has(kid)
+    const hasKeyId = kid !== undefined && latestKeys.keyIds.has(kid)
     // The JWT's signing key is unknown, and no fetch has begun and succeeded since the JWT arrived. The
     // issuer may have added the key after the last fetch. So the result is `undecided`, and the client may
     // try again.
-    if (!hasKeyId && latestKeys.fetch <= fetchCountAtArrival) {
-      const reason = keys.failure?.message ?? 'it will look for new keys within 10 s'
+    if (!hasKeyId && latestKeys.fetchNumber <= fetchCountAtArrival) {
+      const reason = keys.lastFetchError?.message ?? 'it will look for new keys within 10 s'
       throw new UndecidedError(
         `this node has no key for the JWT, whose key id is ${printableJson(kid)}: ${reason}`,
       )
@@ -113,8 +114,8 @@ export class Verifier {
       throw new Error(
         `the claim iss is ${printableJson(iss)}, but the rule's issuer is ${printableJson(keys.issuer)}`,
       )
-    if (kid !== undefined && !keys.ids.has(kid)) return false
-    return this.#signatureChecks.run(() => isSignedByKeySet(jwt, keys))
+    if (kid !== undefined && !keys.keyIds.has(kid)) return false
+    return this.#signatureCheckSemaphore.run(() => isSignedByKeySet(jwt, keys))
   }
 
   /**
@@ -157,9 +158,9 @@ function parseUnverified(jwt: string): UnverifiedJwt {
   return { jwt, kid, iss }
 }
 
-async function isSignedByKeySet(jwt: string, { find }: KeySet): Promise<boolean> {
+async function isSignedByKeySet(jwt: string, { findKey }: KeySet): Promise<boolean> {
   try {
-    await compactVerify(jwt, find, { algorithms: allowedAlgorithms })
+    await compactVerify(jwt, findKey, { algorithms: allowedAlgorithms })
     return true
   } catch (error) {
     if (error instanceof errors.JWKSMultipleMatchingKeys) return isSignedByAnyCandidate(jwt, error)
@@ -181,8 +182,10 @@ async function isSignedByAnyCandidate(
   let triedKeyCount = 0
   for await (const key of candidates) {
     // An unusable candidate, such as a short RSA key, must not prevent the check of the next candidate.
-    const [check] = await Promise.allSettled([compactVerify(jwt, key, { algorithms: allowedAlgorithms })])
-    if (check.status === 'fulfilled') return true
+    const [signatureCheck] = await Promise.allSettled([
+      compactVerify(jwt, key, { algorithms: allowedAlgorithms }),
+    ])
+    if (signatureCheck.status === 'fulfilled') return true
     triedKeyCount += 1
     if (triedKeyCount === maxCandidateKeys) break
   }

@@ -31,7 +31,7 @@ const ownerClaimsByPublicIssuer: ReadonlyMap<string, string> = new Map([
  * Returns a warning for each risky login rule, and for each pair of key prefixes that may overlap. It fetches
  * nothing from the network.
  */
-export async function warningsOf(rules: readonly LoginRule[]): Promise<readonly string[]> {
+export async function warningsAboutLoginRules(rules: readonly LoginRule[]): Promise<readonly string[]> {
   const audienceWarnings = await Promise.all(rules.map(warnOfApiServerAudience))
   const overlapWarnings = describePrefixOverlaps(rules).map(
     (overlap) => `The prefixes ${overlap}: let them differ before the placeholder`,

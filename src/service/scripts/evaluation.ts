@@ -16,11 +16,11 @@ import type { Permit } from '../permit.ts'
 import type { ScriptDependencies } from './dependencies.ts'
 import { fromLatin1, toLatin1, tooManyKeysError } from './key-view.ts'
 import { errorResponse, type ScriptRequest, type ScriptResponse } from './messages.ts'
-import type { Job, JobResult, Writes } from './types.ts'
+import type { JobResult, ScriptJob, StepWrites } from './types.ts'
 import { valuesTooLargeError, WorkingSet } from './working-set.ts'
 
 /** One script to evaluate, with its permit and the keys that it has declared. */
-export type Task = {
+export type ScriptTask = {
   readonly permit: Permit
   readonly keys: readonly Uint8Array[]
   readonly request: ScriptRequest
@@ -33,7 +33,7 @@ export type Task = {
 export type EvaluatedScript = { readonly response: ScriptResponse; readonly writeSet: WriteSetCommand }
 
 /** The result of one attempt to run a script. The response is valid only if the outcome is `committed`. */
-export type Attempt = {
+export type ScriptAttempt = {
   readonly outcome: Outcome
   readonly response: ScriptResponse | undefined
   /** Whether the leader locked the script's keys against other writes during this attempt. */
@@ -46,7 +46,9 @@ export type Attempt = {
  */
 export type CommitPlan = {
   readonly commands: readonly Command[]
-  readonly settle: (results: readonly SettledResult<CommandResult>[]) => readonly SettledResult<Attempt>[]
+  readonly toAttempts: (
+    results: readonly SettledResult<CommandResult>[],
+  ) => readonly SettledResult<ScriptAttempt>[]
 }
 
 type EvaluationOptions = ScriptDependencies & {
@@ -89,33 +91,33 @@ export const yieldThreshold = { keys: 4096 }
 const noReply = new Uint8Array()
 
 /** Evaluates a group of scripts. All scripts must use the same store. */
-export class Evaluation {
+export class ScriptGroupEvaluator {
   readonly #options: EvaluationOptions
-  readonly #tasks: readonly [Task, ...Task[]]
+  readonly #tasks: readonly [ScriptTask, ...ScriptTask[]]
   readonly #workingSet: WorkingSet
-  readonly #deadline: number
+  readonly #undeclaredKeysDeadline: number
   readonly #results: EvaluatedScript[] = []
   /** The size of the working set when the current task began. */
   #sizeBeforeTask = { keys: 0, valueBytes: 0 }
 
-  constructor(tasks: readonly [Task, ...Task[]], options: EvaluationOptions) {
+  constructor(tasks: readonly [ScriptTask, ...ScriptTask[]], options: EvaluationOptions) {
     const { node, reservation, time, isLogTime, clock } = options
     this.#options = options
     this.#tasks = tasks
-    this.#deadline = clock.monotonic() + undeclaredKeysTimeoutMs
+    this.#undeclaredKeysDeadline = clock.monotonic() + undeclaredKeysTimeoutMs
     this.#workingSet = new WorkingSet({
       state: node.state,
       namespace: tasks[0].permit.namespace,
       reservation,
-      wait: () => ({ deadline: clock.monotonic() + maxMemoryWaitMs }),
+      memoryWaitOptions: () => ({ deadline: clock.monotonic() + maxMemoryWaitMs }),
       expiryCutoff: isLogTime ? time : 0,
       freeBytes: tasks.reduce((sum, { request }) => sum + 1024 + request.code.length, 0),
     })
   }
 
   /** Whether everything that the scripts have read came from one revision. */
-  get isAtomic(): boolean {
-    return this.#workingSet.reads <= 1 && this.#workingSet.listings.size === 0
+  get areReadsFromOneRevision(): boolean {
+    return this.#workingSet.loadCount <= 1 && this.#workingSet.keysByPrefix.size === 0
   }
 
   /**
@@ -152,7 +154,7 @@ export class Evaluation {
    * the write sets then take tens of milliseconds each. The thread must serve its other clients in between.
    */
   #yieldIfManyKeys(): Promise<void> | undefined {
-    return this.#workingSet.entries.size > yieldThreshold.keys ? this.#options.clock.turn() : undefined
+    return this.#workingSet.keyStates.size > yieldThreshold.keys ? this.#options.clock.turn() : undefined
   }
 
   async #loadDeclaredKeys(): Promise<void> {
@@ -169,7 +171,10 @@ export class Evaluation {
       tasks.length === 1 ? tasks[0].request.maxBytes : evaluationLimits.bytes,
     )
     if (tasks.length > 1)
-      this.#sizeBeforeTask = { keys: this.#workingSet.entries.size, valueBytes: this.#workingSet.valueBytes }
+      this.#sizeBeforeTask = {
+        keys: this.#workingSet.keyStates.size,
+        valueBytes: this.#workingSet.valueBytes,
+      }
   }
 
   async #runNextTasks(): Promise<void> {
@@ -177,13 +182,15 @@ export class Evaluation {
     if (firstTask === undefined || this.#finishIfWatchFailed(firstTask)) return
     // Pass the scripts to the interpreter in one call, but stop before the next script that has keys from a
     // Redis `WATCH`. Its watched keys can be checked only after all earlier scripts have made their writes.
-    const indexOfNextTaskWithWatch = laterTasks.findIndex(({ request }) => request.watched.length > 0)
+    const indexOfNextTaskWithWatch = laterTasks.findIndex(
+      ({ request }) => request.watchedRevisions.length > 0,
+    )
     const tasks = [
       firstTask,
       ...(indexOfNextTaskWithWatch < 0 ? laterTasks : laterTasks.slice(0, indexOfNextTaskWithWatch)),
     ]
     await this.#yieldIfManyKeys()
-    const results = await this.#interpret(tasks)
+    const results = await this.#runInterpreter(tasks)
     await this.#yieldIfManyKeys()
     for (const [at, task] of tasks.entries()) {
       const result = results[at]
@@ -195,16 +202,16 @@ export class Evaluation {
     }
   }
 
-  async #interpret(tasks: readonly Task[]): Promise<readonly JobResult[]> {
+  async #runInterpreter(tasks: readonly ScriptTask[]): Promise<readonly JobResult[]> {
     const { interpreter, limits, time } = this.#options
-    const { entries, listings, freeBytes } = this.#workingSet
+    const { keyStates, keysByPrefix, freeBytes } = this.#workingSet
     try {
       const results = await interpreter.run({
         jobs: tasks.map(({ permit, request }) => jobOf(permit, request)),
-        entries: new Map(entries),
-        listings,
+        keyStates: new Map(keyStates),
+        keysByPrefix,
         now: time,
-        limits: { keyBytes: limits.keyBytes, valueBytes: this.#tasks[0].permit.valueBytes },
+        limits: { keyBytes: limits.keyBytes, valueBytes: this.#tasks[0].permit.maxValueBytes },
         freeBytes,
       })
       if (results.length === 0) throw new Error('The interpreter returned no result')
@@ -213,26 +220,29 @@ export class Evaluation {
       // The interpreter has failed on a group of scripts, and it is unknown which script is at fault. Run the
       // first script again alone, so that only a script that fails by itself gets the error.
       if (tasks.length === 1) throw error
-      return this.#interpret(tasks.slice(0, 1))
+      return this.#runInterpreter(tasks.slice(0, 1))
     }
   }
 
-  #finishIfWatchFailed({ permit, request }: Task): boolean {
-    const changedWatchedKey = request.watched.find(([keyString, revision]) => {
-      const keyState = this.#workingSet.entries.get(keyString)
+  #finishIfWatchFailed({ permit, request }: ScriptTask): boolean {
+    const changedWatchedKey = request.watchedRevisions.find(([keyString, revision]) => {
+      const keyState = this.#workingSet.keyStates.get(keyString)
       return (keyState === undefined ? 0 : keyState.revision) !== revision
     })
     if (changedWatchedKey === undefined) return false
     const { response, writeSet } = withEmptyWriteSet(permit, { type: 'watch-failed' })
     this.#finishTask({
       response,
-      writeSet: { ...writeSet, expected: [this.#workingSet.expect(changedWatchedKey[0], 'content')] },
+      writeSet: {
+        ...writeSet,
+        expected: [this.#workingSet.expectationForKey(changedWatchedKey[0], 'content')],
+      },
     })
     return true
   }
 
   /** Loads the keys, or reserves the memory, that an interrupted task needs in order to run again. */
-  async #prepareRerun({ request }: Task, result: Exclude<JobResult, { type: 'done' }>): Promise<void> {
+  async #prepareRerun({ request }: ScriptTask, result: Exclude<JobResult, { type: 'done' }>): Promise<void> {
     const { maxBytes, isReadOnly } = request
     const workingSet = this.#workingSet
     if (result.type === 'too-many-keys') throw tooManyKeysError()
@@ -245,16 +255,18 @@ export class Evaluation {
         evaluationLimits.bytes,
         result.bytes * (this.#tasks.length - this.#results.length),
       )
-      return workingSet.grow(Math.max(Math.min(limitBytes, 2 * result.bytes), 2 * bytesForRemainingTasks))
+      return workingSet.growFreeBytes(
+        Math.max(Math.min(limitBytes, 2 * result.bytes), 2 * bytesForRemainingTasks),
+      )
     }
-    if (this.#options.clock.monotonic() > this.#deadline)
+    if (this.#options.clock.monotonic() > this.#undeclaredKeysDeadline)
       throw new TrivetError(
         'deadline-exceeded',
         'The request used too many keys that it did not declare, and had no effect',
       )
-    if (workingSet.entries.size - this.#sizeBeforeTask.keys + result.keys.length > maxScriptKeys)
+    if (workingSet.keyStates.size - this.#sizeBeforeTask.keys + result.keys.length > maxScriptKeys)
       throw tooManyKeysError()
-    for (const prefix of result.prefixes) await workingSet.list(prefix)
+    for (const prefix of result.prefixes) await workingSet.loadKeysWithPrefix(prefix)
     const needsValues = result.values.length > 0
     const keysNeedingValues = new Set(needsValues ? result.values : result.keys)
     const remainingBytes = maxBytes - (workingSet.valueBytes - this.#sizeBeforeTask.valueBytes)
@@ -269,52 +281,54 @@ export class Evaluation {
    * Builds the write set of a finished task. Returns false, and drops the writes, if the reply exceeds the
    * memory reserved for it.
    */
-  #acceptResult({ permit, request }: Task, result: Extract<JobResult, { type: 'done' }>): boolean {
-    const { reply, steps, listed } = result
+  #acceptResult({ permit, request }: ScriptTask, result: Extract<JobResult, { type: 'done' }>): boolean {
+    const { reply, writesByStep, listedPrefixes } = result
     const workingSet = this.#workingSet
     if (reply.length > request.replyBytes) {
       this.#finishTask(withEmptyWriteSet(permit, { type: 'reserve', bytes: reply.length }))
       return false
     }
-    const watchedReads = request.watched.map(([keyString]) => [keyString, 'content'] as const)
-    const reads = watchedReads.length === 0 ? result.reads : new Map([...result.reads, ...watchedReads])
-    if (reads.size > maxScriptKeys) throw tooManyKeysError()
-    const writtenKeyCount = steps.reduce((sum, step) => sum + step.size, 0)
-    const listedKeyCount = listed.reduce(
-      (sum, prefix) => sum + (workingSet.listings.get(prefix)?.length ?? 0),
+    const watchedReads = request.watchedRevisions.map(([keyString]) => [keyString, 'content'] as const)
+    const readKeys =
+      watchedReads.length === 0 ? result.readKeys : new Map([...result.readKeys, ...watchedReads])
+    if (readKeys.size > maxScriptKeys) throw tooManyKeysError()
+    const writtenKeyCount = writesByStep.reduce((sum, step) => sum + step.size, 0)
+    const listedKeyCount = listedPrefixes.reduce(
+      (sum, prefix) => sum + (workingSet.keysByPrefix.get(prefix)?.length ?? 0),
       0,
     )
-    checkAtomicKeys(Math.max(reads.size, writtenKeyCount, listedKeyCount), this.#options.limits)
-    const expectations = listed.map((prefix) => workingSet.expectListing(prefix))
-    for (const [keyString, dependency] of reads) expectations.push(workingSet.expect(keyString, dependency))
+    checkAtomicKeys(Math.max(readKeys.size, writtenKeyCount, listedKeyCount), this.#options.limits)
+    const expectations = listedPrefixes.map((prefix) => workingSet.expectationForListing(prefix))
+    for (const [keyString, dependency] of readKeys)
+      expectations.push(workingSet.expectationForKey(keyString, dependency))
     const { tokenHash: token, store } = permit
     const writeSet: WriteSetCommand = {
       type: 'writeSet',
       token,
       store,
       expected: expectations,
-      steps: steps.map(scriptWritesOf),
+      steps: writesByStep.map(scriptWritesOf),
       reply: noReply,
     }
     if (scriptBytesOf(writeSet) > maxCommandBytes - valueOverheadBytes) {
       const message = `A write must have at most ${maxBodyBytes} bytes: split it into smaller ones`
       throw new TrivetError('request-too-large', message, { limit: maxBodyBytes })
     }
-    workingSet.write(steps, reply.length)
+    workingSet.addWrites(writesByStep, reply.length)
     this.#finishTask({ response: { type: 'reply', reply }, writeSet })
     return true
   }
 
   #finishTask(evaluated: EvaluatedScript): void {
     this.#results.push(evaluated)
-    this.#sizeBeforeTask = { keys: this.#workingSet.entries.size, valueBytes: this.#workingSet.valueBytes }
+    this.#sizeBeforeTask = { keys: this.#workingSet.keyStates.size, valueBytes: this.#workingSet.valueBytes }
   }
 }
 
 export function jobOf(
   { token, store }: Permit,
   { code, isReadOnly }: Pick<ScriptRequest, 'code' | 'isReadOnly'>,
-): Job {
+): ScriptJob {
   return {
     code,
     tokenHash: token.hash,
@@ -334,7 +348,7 @@ export function withEmptyWriteSet(
   return { response, writeSet: { type: 'writeSet', token, store, expected: [], steps: [], reply: noReply } }
 }
 
-function scriptWritesOf(step: Writes): ScriptWrite[] {
+function scriptWritesOf(step: StepWrites): ScriptWrite[] {
   return Array.from(step, ([keyString, writtenState]): ScriptWrite => {
     if (writtenState === undefined) return { type: 'delete', key: fromLatin1(keyString) }
     const { value, contentType, expires } = writtenState

@@ -11,11 +11,11 @@ import {
 } from '../../store/model/key-locks.ts'
 import { requireTrivetError } from '../refusals.ts'
 import type { ScriptDependencies } from './dependencies.ts'
-import type { Task } from './evaluation.ts'
+import type { ScriptTask } from './evaluation.ts'
 import { toLatin1 } from './key-view.ts'
 
 export type LockClaim = Pick<KeyClaim, 'holdMs' | 'isExclusive'>
-export type TaskWithLockClaim = Task & { readonly claim: LockClaim }
+export type TaskWithLockClaim = ScriptTask & { readonly lockClaim: LockClaim }
 
 /**
  * Builds the command that releases a key lock. The caller must propose the commands that commit the scripts'
@@ -46,7 +46,7 @@ export class KeyLocker {
   }
 
   /** Whether the leader has recently ignored a lock request, which means that it runs an earlier version. */
-  get isUnavailable(): boolean {
+  get isUnsupportedByLeader(): boolean {
     const { node, clock } = this.#dependencies
     const ignoredRequest = this.#ignoredLockRequest
     return (
@@ -56,12 +56,12 @@ export class KeyLocker {
     )
   }
 
-  recordConflict(task: Task): void {
+  recordConflict(task: ScriptTask): void {
     if (this.#conflictTimes.size >= maxContendedQueues) this.#conflictTimes.clear()
     this.#conflictTimes.set(queueNameOf(task), this.#dependencies.clock.monotonic())
   }
 
-  isContended(task: Task): boolean {
+  isContended(task: ScriptTask): boolean {
     const conflictTime = this.#conflictTimes.get(queueNameOf(task))
     return (
       conflictTime !== undefined && this.#dependencies.clock.monotonic() < conflictTime + contentionWindowMs
@@ -75,7 +75,7 @@ export class KeyLocker {
   async lock(
     tasks: readonly [TaskWithLockClaim, ...TaskWithLockClaim[]],
   ): Promise<ReleaseCommandBuilder | undefined> {
-    if (this.isUnavailable) return undefined
+    if (this.isUnsupportedByLeader) return undefined
     const { node, clock } = this.#dependencies
     const { store, deadline } = tasks[0].permit
     const lockId = String(this.#dependencies.random())
@@ -98,7 +98,7 @@ export class KeyLocker {
  * Returns the name of a task's queue: its token, store and first key. Scripts in one queue are evaluated
  * together.
  */
-export function queueNameOf({ permit, keys: [key] }: Task): string {
+export function queueNameOf({ permit, keys: [key] }: ScriptTask): string {
   return `${permit.tokenHash} ${permit.store} ${key === undefined ? '' : toLatin1(key)}`
 }
 
@@ -108,12 +108,14 @@ export function queueNameOf({ permit, keys: [key] }: Task): string {
  * may write them.
  */
 function mergeLockClaims(tasks: readonly [TaskWithLockClaim, ...TaskWithLockClaim[]]): KeyClaim {
-  const taskWithLongestLock = tasks.reduce((max, task) => (task.claim.holdMs > max.claim.holdMs ? task : max))
-  const { permit, claim } = taskWithLongestLock
+  const taskWithLongestLock = tasks.reduce((max, task) =>
+    task.lockClaim.holdMs > max.lockClaim.holdMs ? task : max,
+  )
+  const { permit, lockClaim } = taskWithLongestLock
   const keys = new Map<string, Uint8Array>()
   for (const task of [taskWithLongestLock, ...tasks]) {
     for (const key of task.keys.slice(0, maxLockedKeys - keys.size))
-      if (task === taskWithLongestLock || permit.allows('read-write', key)) keys.set(toLatin1(key), key)
+      if (task === taskWithLongestLock || permit.hasGrant('read-write', key)) keys.set(toLatin1(key), key)
   }
-  return { token: permit.tokenHash, store: permit.store, keys: [...keys.values()], ...claim }
+  return { token: permit.tokenHash, store: permit.store, keys: [...keys.values()], ...lockClaim }
 }

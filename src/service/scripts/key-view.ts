@@ -12,7 +12,7 @@ import { maxExpiryTime, maxScriptKeys } from '../../store/model/bounds.ts'
 import { permits } from '../../store/model/grants.ts'
 import { checkKey, checkValueSize } from '../limits.ts'
 import { accessDeniedError } from '../refusals.ts'
-import type { Batch, Job, JobResult, KeyState } from './types.ts'
+import type { JobResult, KeyState, ScriptBatch, ScriptJob } from './types.ts'
 
 export type ValueEntry = Pick<KeyState, 'size' | 'expires' | 'contentType'> & { readonly value: Uint8Array }
 
@@ -30,17 +30,17 @@ const emptyValue = new Uint8Array(0)
  * error.
  */
 export function* runJob(
-  batch: Batch,
-  job: Job,
+  batch: ScriptBatch,
+  job: ScriptJob,
   evaluate: (view: KeyView) => Generator<void, Uint8Array>,
 ): Generator<void, JobResult> {
   const view = new KeyView(batch, job)
   try {
     return view.finish(yield* evaluate(view))
   } catch (error) {
-    const { interruption } = view
-    if (interruption === undefined) throw error
-    return interruption
+    const { interruptionResult } = view
+    if (interruptionResult === undefined) throw error
+    return interruptionResult
   }
 }
 
@@ -48,7 +48,7 @@ export function* runJob(
  * Returns the result for a script that was aborted. The result has only this reply, and no reads or writes.
  */
 export function abortedJob(reply: Uint8Array): JobResult {
-  return { type: 'done', reply, reads: new Map(), listed: [], steps: [] }
+  return { type: 'done', reply, readKeys: new Map(), listedPrefixes: [], writesByStep: [] }
 }
 
 type UnloadedData = {
@@ -64,10 +64,10 @@ type UnloadedData = {
 export class KeyView {
   /** The current time, in milliseconds since the epoch. It does not advance while the script runs. */
   readonly now: number
-  readonly #batch: Omit<Batch, 'jobs'>
-  readonly #job: Omit<Job, 'code'>
+  readonly #batch: Omit<ScriptBatch, 'jobs'>
+  readonly #job: Omit<ScriptJob, 'code'>
   readonly #isPlainRead: boolean
-  readonly #reads = new Map<string, 'existence' | 'content'>()
+  readonly #readKeys = new Map<string, 'existence' | 'content'>()
   readonly #listedPrefixes: string[] = []
   /**
    * The writes of the finished steps, one map for each revision that they will get (see `endStep`). The next
@@ -94,7 +94,7 @@ export class KeyView {
    * request must use only keys that were loaded. The view does not record its reads, because nothing is
    * committed.
    */
-  constructor(batch: Omit<Batch, 'jobs'>, job: Omit<Job, 'code'>, { isPlainRead = false } = {}) {
+  constructor(batch: Omit<ScriptBatch, 'jobs'>, job: Omit<ScriptJob, 'code'>, { isPlainRead = false } = {}) {
     this.#isPlainRead = isPlainRead
     this.now = batch.now
     this.#batch = batch
@@ -147,7 +147,7 @@ export class KeyView {
         expires: expires && Math.min(expires, maxExpiryTime),
         contentType,
         revision: undefined,
-        leased: this.#batch.entries.get(keyString)?.leased,
+        leased: this.#batch.keyStates.get(keyString)?.leased,
       })
   }
 
@@ -163,11 +163,11 @@ export class KeyView {
   keys(prefix: Uint8Array): Buffer[] {
     this.#requireGrant(prefix, 'read')
     const keyString = toLatin1(prefix)
-    const storedKeys = this.#batch.listings.get(keyString)
+    const storedKeys = this.#batch.keysByPrefix.get(keyString)
     if (storedKeys === undefined) this.#recordUnloadedAccess('prefixes', keyString)
     else if (!this.#listedPrefixes.includes(keyString)) this.#listedPrefixes.push(keyString)
     return keysWithPrefix(keyString, storedKeys ?? [], [
-      this.#batch.entries,
+      this.#batch.keyStates,
       this.#finishedWrites,
       this.#currentWrites,
     ]).map(fromLatin1)
@@ -178,7 +178,7 @@ export class KeyView {
    * `Scripts.read` support this.
    */
   revisionOf(keyString: string): number {
-    return this.#batch.entries.get(keyString)?.revision ?? 0
+    return this.#batch.keyStates.get(keyString)?.revision ?? 0
   }
 
   /** Calls `run`, and rolls its writes back if it throws. Calls may be nested. */
@@ -216,7 +216,7 @@ export class KeyView {
    * this before adding the part, because a short script can build a huge reply by returning one value many
    * times.
    */
-  reserve(bytes: number): void {
+  countReplyBytes(bytes: number): void {
     this.#replyBytes += bytes
     this.#checkWriteAndReplyLimits()
   }
@@ -226,9 +226,9 @@ export class KeyView {
    * attached, whereas a write without a read would detach it. This matters if the read and the write come
    * from two different client requests that were combined into one script.
    */
-  get keepsLease(): boolean {
+  get rewritesLeasedKey(): boolean {
     for (const [keyString, writtenEntry] of this.#finishedWrites)
-      if (writtenEntry?.leased && this.#reads.get(keyString) === 'content') return true
+      if (writtenEntry?.leased && this.#readKeys.get(keyString) === 'content') return true
     return false
   }
 
@@ -237,7 +237,7 @@ export class KeyView {
    * has exceeded a limit. Undefined if neither has happened. Once it is set, an interpreter may stop the
    * script early.
    */
-  get interruption(): JobResult | undefined {
+  get interruptionResult(): JobResult | undefined {
     if (this.#unloadedData === undefined) return this.#overLimitResult
     const { keys, values, prefixes } = this.#unloadedData
     return { type: 'missing', keys: [...keys], values: [...values], prefixes: [...prefixes] }
@@ -245,31 +245,33 @@ export class KeyView {
 
   /** Ends the job, and lets later jobs of the batch see its writes. */
   finish(reply: Uint8Array): JobResult {
-    const bytes = this.#writtenBytes + reply.length
-    const { interruption } = this
-    if (interruption !== undefined) return interruption
-    if (bytes > this.#batch.freeBytes) return { type: 'out-of-memory', bytes }
+    const writtenAndReplyBytes = this.#writtenBytes + reply.length
+    const { interruptionResult } = this
+    if (interruptionResult !== undefined) return interruptionResult
+    if (writtenAndReplyBytes > this.#batch.freeBytes)
+      return { type: 'out-of-memory', bytes: writtenAndReplyBytes }
     this.endStep()
-    this.#batch.freeBytes -= bytes
+    this.#batch.freeBytes -= writtenAndReplyBytes
     for (const [keyString, writtenEntry] of this.#finishedWrites)
-      this.#batch.entries.set(keyString, writtenEntry)
+      this.#batch.keyStates.set(keyString, writtenEntry)
     return {
       type: 'done',
       reply,
-      reads: this.#reads,
-      listed: this.#listedPrefixes,
-      steps: this.#writesByStep,
+      readKeys: this.#readKeys,
+      listedPrefixes: this.#listedPrefixes,
+      writesByStep: this.#writesByStep,
     }
   }
 
   #lookUp(keyString: string, dependency: 'existence' | 'content'): KeyState | undefined {
     if (this.#currentWrites.has(keyString)) return this.#currentWrites.get(keyString)
     if (this.#finishedWrites.has(keyString)) return this.#finishedWrites.get(keyString)
-    const keyState = this.#batch.entries.get(keyString)
-    if (keyState === undefined && !this.#batch.entries.has(keyString))
+    const keyState = this.#batch.keyStates.get(keyString)
+    if (keyState === undefined && !this.#batch.keyStates.has(keyString))
       this.#recordUnloadedAccess('keys', keyString)
     else if (this.#isPlainRead) return keyState
-    else if (dependency === 'content' || !this.#reads.has(keyString)) this.#reads.set(keyString, dependency)
+    else if (dependency === 'content' || !this.#readKeys.has(keyString))
+      this.#readKeys.set(keyString, dependency)
     return keyState
   }
 
@@ -311,9 +313,10 @@ export class KeyView {
   }
 
   #checkWriteAndReplyLimits(): void {
-    const bytes = this.#writtenBytes + this.#replyBytes
+    const writtenAndReplyBytes = this.#writtenBytes + this.#replyBytes
     if (this.#writeCount > maxScriptKeys) this.#overLimitResult ??= { type: 'too-many-keys' }
-    if (bytes > this.#batch.freeBytes) this.#overLimitResult ??= { type: 'out-of-memory', bytes }
+    if (writtenAndReplyBytes > this.#batch.freeBytes)
+      this.#overLimitResult ??= { type: 'out-of-memory', bytes: writtenAndReplyBytes }
     if (this.#overLimitResult !== undefined)
       throw new TrivetError('request-too-large', 'The request must write or return less')
   }

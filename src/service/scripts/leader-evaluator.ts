@@ -7,7 +7,12 @@ import type { ErrorCode } from '../../protocol/errors.ts'
 import type { EvaluateCommand, WriteSetCommand } from '../../store/model/scripts.ts'
 import type { Permit } from '../permit.ts'
 import type { ScriptDependencies } from './dependencies.ts'
-import { type EvaluatedScript, Evaluation, type Task, withEmptyWriteSet } from './evaluation.ts'
+import {
+  type EvaluatedScript,
+  ScriptGroupEvaluator,
+  type ScriptTask,
+  withEmptyWriteSet,
+} from './evaluation.ts'
 import { decodeRequest, encodeResponse, errorResponse } from './messages.ts'
 
 const authorizeTimeoutMs = 2000
@@ -42,7 +47,7 @@ async function evaluate(
   dependencies: ScriptDependencies,
 ): Promise<readonly (EvaluatedScript | undefined)[]> {
   const permits = new Map<string, Permit>()
-  const tasks: Task[] = []
+  const tasks: ScriptTask[] = []
   /** The results of the commands that are not evaluated, because they failed authorization or decoding. */
   const resultsOfSkippedCommands = new Map<EvaluateCommand, EvaluatedScript | undefined>()
   for (const command of commands) {
@@ -52,7 +57,7 @@ async function evaluate(
       const permit = permits.get(tokenHash) ?? (await authorize(command, dependencies))
       permits.set(tokenHash, permit)
       if (request === undefined) resultsOfSkippedCommands.set(command, undefined)
-      else tasks.push({ permit, keys: keys.concat(request.moreKeys), request })
+      else tasks.push({ permit, keys: keys.concat(request.unlockedKeys), request })
     } catch (error) {
       resultsOfSkippedCommands.set(command, withEmptyWriteSet({ tokenHash, store }, errorResponse(error)))
     }
@@ -60,7 +65,7 @@ async function evaluate(
   const [firstTask, ...otherTasks] = tasks
   const options = { ...dependencies, reservation, time, isLogTime: true }
   const evaluatedScripts =
-    firstTask === undefined ? [] : await new Evaluation([firstTask, ...otherTasks], options).run()
+    firstTask === undefined ? [] : await new ScriptGroupEvaluator([firstTask, ...otherTasks], options).run()
   const results: (EvaluatedScript | undefined)[] = []
   let nextIndex = 0
   for (const command of commands) {

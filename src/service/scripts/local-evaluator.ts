@@ -11,13 +11,20 @@ import { TrivetError } from '../../protocol/errors.ts'
 import { supports } from '../../store/model/features.ts'
 import type { Outcome } from '../../store/model/outcomes.ts'
 import type { ScriptDependencies } from './dependencies.ts'
-import { type Attempt, type CommitPlan, type EvaluatedScript, Evaluation, type Task } from './evaluation.ts'
+import {
+  type CommitPlan,
+  type EvaluatedScript,
+  type ScriptAttempt,
+  ScriptGroupEvaluator,
+  type ScriptTask,
+} from './evaluation.ts'
 import { KeyLocker, queueNameOf, type ReleaseCommandBuilder, type TaskWithLockClaim } from './key-locker.ts'
-import { asTransaction } from './legacy/as-transaction.ts'
+import { planCommitAsTransaction } from './legacy/as-transaction.ts'
 
-type WaitingTask = TaskWithLockClaim & PromiseWithResolvers<Attempt> & { readonly needsKeyLock: boolean }
+type WaitingTask = TaskWithLockClaim &
+  PromiseWithResolvers<ScriptAttempt> & { readonly needsKeyLock: boolean }
 /** The scripts of one queue that are evaluated and committed together. */
-type Round = readonly [WaitingTask, ...WaitingTask[]]
+type RoundTasks = readonly [WaitingTask, ...WaitingTask[]]
 
 /**
  * A commit gets at least this many milliseconds, even beyond the script's deadline. Otherwise a commit that
@@ -38,7 +45,7 @@ const maxPauseMs = 500
 export class LocalEvaluator {
   readonly #dependencies: ScriptDependencies
   readonly #locker: KeyLocker
-  readonly #queues = new Map<string, WaitingTask[]>()
+  readonly #queuesByName = new Map<string, WaitingTask[]>()
 
   constructor(dependencies: ScriptDependencies) {
     this.#dependencies = dependencies
@@ -49,14 +56,17 @@ export class LocalEvaluator {
    * Makes one attempt to evaluate and commit a script. Rejects with the errors of `Authorizer.authorize` and
    * `NodeApi.execute`.
    */
-  attempt(task: TaskWithLockClaim, { hadConflict }: { readonly hadConflict: boolean }): Promise<Attempt> {
+  attempt(
+    task: TaskWithLockClaim,
+    { hadConflict }: { readonly hadConflict: boolean },
+  ): Promise<ScriptAttempt> {
     const { isReadOnly } = task.request
     const needsKeyLock = hadConflict || (!isReadOnly && this.#locker.isContended(task))
-    const waitingTask = { ...task, ...Promise.withResolvers<Attempt>(), needsKeyLock }
+    const waitingTask = { ...task, ...Promise.withResolvers<ScriptAttempt>(), needsKeyLock }
     if (isReadOnly || task.keys.length === 0) void this.#runRound(() => [waitingTask])
     else {
       const queueName = queueNameOf(task)
-      const queue = this.#queues.get(queueName)
+      const queue = this.#queuesByName.get(queueName)
       if (queue === undefined) void this.#drainQueue(queueName, [waitingTask])
       else queue.push(waitingTask)
     }
@@ -65,7 +75,7 @@ export class LocalEvaluator {
 
   async #drainQueue(queueName: string, queue: WaitingTask[]): Promise<void> {
     const { clock, random } = this.#dependencies
-    this.#queues.set(queueName, queue)
+    this.#queuesByName.set(queueName, queue)
     for (let firstTask = queue[0]; firstTask !== undefined; firstTask = queue[0]) {
       const startedAt = clock.monotonic()
       const settledAttempts = await this.#runRound(() => [firstTask, ...queue.slice(1, maxTasksPerRound)])
@@ -74,7 +84,7 @@ export class LocalEvaluator {
       )
       const shouldPause =
         hasCommitted &&
-        this.#locker.isUnavailable &&
+        this.#locker.isUnsupportedByLeader &&
         (queue.length > 1 || firstTask.needsKeyLock) &&
         random() * roundsPerPause < 1
       queue.splice(0, settledAttempts.length)
@@ -83,29 +93,29 @@ export class LocalEvaluator {
       const pauseMs = shouldPause ? Math.min(maxPauseMs, 3 * (clock.monotonic() - startedAt)) : 0
       await (pauseMs === 0 ? clock.turn() : clock.sleep(pauseMs))
     }
-    this.#queues.delete(queueName)
+    this.#queuesByName.delete(queueName)
   }
 
   /**
    * Evaluates and commits the scripts at the front of a queue, and settles their promises. At least one
    * script is settled. Never rejects.
    */
-  async #runRound(getWaitingTasks: () => Round): Promise<readonly SettledResult<Attempt>[]> {
+  async #runRound(getWaitingTasks: () => RoundTasks): Promise<readonly SettledResult<ScriptAttempt>[]> {
     const { node, budget, clock } = this.#dependencies
     let tasks = getWaitingTasks()
     const reservation = budget.scripts.reservation(tasks[0].permit.tokenHash)
     let releaseCommandOf: ReleaseCommandBuilder | undefined
-    let commit: CommitPlan
+    let commitPlan: CommitPlan
     try {
       throwIfAbortedOrTimedOut(tasks[0], clock.monotonic())
       if (tasks.some(({ needsKeyLock }) => needsKeyLock)) releaseCommandOf = await this.#locker.lock(tasks)
       tasks = getWaitingTasks()
       throwIfAbortedOrTimedOut(tasks[0], clock.monotonic())
-      commit = await this.#evaluate(tasks, reservation)
+      commitPlan = await this.#evaluate(tasks, reservation)
     } catch (error) {
-      commit = { commands: [], settle: () => [{ error }] }
+      commitPlan = { commands: [], toAttempts: () => [{ error }] }
     }
-    const { commands, settle } = commit
+    const { commands, toAttempts } = commitPlan
     const commandsToSend =
       releaseCommandOf === undefined ? commands : [...commands, releaseCommandOf(commands.length)]
     const deadline = Math.max(
@@ -119,7 +129,7 @@ export class LocalEvaluator {
             .executeMany(commandsToSend, { deadline })
             .catch((error: unknown) => commandsToSend.map(() => ({ error })))
     reservation.close()
-    const settledAttempts = settle(results.slice(0, commands.length))
+    const settledAttempts = toAttempts(results.slice(0, commands.length))
     if (settledAttempts.some((result) => 'value' in result && result.value.outcome.type === 'conflict'))
       this.#locker.recordConflict(tasks[0])
     for (const [at, result] of settledAttempts.entries()) {
@@ -130,40 +140,49 @@ export class LocalEvaluator {
     return settledAttempts
   }
 
-  async #evaluate(tasks: Round, reservation: Reservation): Promise<CommitPlan> {
+  async #evaluate(tasks: RoundTasks, reservation: Reservation): Promise<CommitPlan> {
     const { node, auth } = this.#dependencies
     const [{ permit }] = tasks
-    const { token } = await auth.confirm(permit)
+    const { token } = await auth.reauthorizeAfterBarrier(permit)
     // Authorize each script again with the current grants. If a script only reads, no command may be sent for
     // it. The state machine then never checks its token, so this is the last check.
-    const reauthorize = (task: Task): Task => ({ ...task, permit: auth.recheck(task.permit) })
+    const reauthorize = (task: ScriptTask): ScriptTask => ({
+      ...task,
+      permit: auth.reauthorizeNow(task.permit),
+    })
     const options = { ...this.#dependencies, reservation, time: node.time, isLogTime: false }
-    const evaluation = new Evaluation([reauthorize(tasks[0]), ...tasks.slice(1).map(reauthorize)], options)
+    const evaluation = new ScriptGroupEvaluator(
+      [reauthorize(tasks[0]), ...tasks.slice(1).map(reauthorize)],
+      options,
+    )
     const evaluatedScripts = await evaluation.run()
-    if (!evaluation.isAtomic || evaluatedScripts.some(({ writeSet }) => writeSet.steps.length > 0))
+    if (
+      !evaluation.areReadsFromOneRevision ||
+      evaluatedScripts.some(({ writeSet }) => writeSet.steps.length > 0)
+    )
       return supports(node.commandVersion, 'scripts')
-        ? asWriteSets(evaluatedScripts)
-        : asTransaction(evaluatedScripts, tasks)
-    const havePermissionsChanged = auth.recheck(permit).token.principal !== token.principal
+        ? planCommitAsWriteSets(evaluatedScripts)
+        : planCommitAsTransaction(evaluatedScripts, tasks)
+    const havePermissionsChanged = auth.reauthorizeNow(permit).token.principal !== token.principal
     const outcome: Outcome = havePermissionsChanged
       ? { type: 'conflict' }
       : { type: 'committed', revision: 0 }
     return {
       commands: [],
-      settle: () => evaluatedScripts.map(({ response }) => ({ value: { outcome, response } })),
+      toAttempts: () => evaluatedScripts.map(({ response }) => ({ value: { outcome, response } })),
     }
   }
 }
 
-function throwIfAbortedOrTimedOut({ permit }: Task, now: number): void {
+function throwIfAbortedOrTimedOut({ permit }: ScriptTask, now: number): void {
   permit.signal?.throwIfAborted()
   if (now >= permit.deadline) throw contentionError()
 }
 
-function asWriteSets(evaluatedScripts: readonly EvaluatedScript[]): CommitPlan {
+function planCommitAsWriteSets(evaluatedScripts: readonly EvaluatedScript[]): CommitPlan {
   return {
     commands: evaluatedScripts.map(({ writeSet }) => writeSet),
-    settle: (results) =>
+    toAttempts: (results) =>
       results.map((result, at) =>
         'error' in result
           ? result

@@ -8,7 +8,7 @@ export type ScriptRequest = {
   readonly code: Uint8Array
   /** The script needs the values of its first `valueCount` keys, and only the metadata of the other keys. */
   readonly valueCount: number
-  readonly watched: readonly (readonly [name: string, revision: number])[]
+  readonly watchedRevisions: readonly (readonly [name: string, revision: number])[]
   readonly isReadOnly: boolean
   /** The most bytes of values that the script may read, and the most bytes of its reply. */
   readonly maxBytes: number
@@ -43,17 +43,17 @@ const responseTags = { reply: 1, json: 2 } as const
 export function encodeRequest(
   language: string,
   request: ScriptRequest,
-  moreKeys: readonly Uint8Array[],
+  unlockedKeys: readonly Uint8Array[],
 ): Uint8Array {
-  const { code, valueCount, watched, isReadOnly, maxBytes, replyBytes } = request
+  const { code, valueCount, watchedRevisions, isReadOnly, maxBytes, replyBytes } = request
   const header = JSON.stringify([
     language,
     valueCount,
-    watched,
+    watchedRevisions,
     isReadOnly,
     maxBytes,
     replyBytes,
-    moreKeys.map(toLatin1),
+    unlockedKeys.map(toLatin1),
   ])
   const headerBytes = Buffer.byteLength(header)
   const bytes = Buffer.allocUnsafe(5 + headerBytes + code.length)
@@ -69,22 +69,28 @@ export function encodeRequest(
 export function decodeRequest(
   language: string,
   encoded: Uint8Array,
-): (ScriptRequest & { readonly moreKeys: readonly Uint8Array[] }) | undefined {
+): (ScriptRequest & { readonly unlockedKeys: readonly Uint8Array[] }) | undefined {
   if (encoded[0] !== requestFormat) return undefined
   const bytes = Buffer.from(encoded.buffer, encoded.byteOffset, encoded.length)
   const headerEnd = 5 + bytes.readUInt32BE(1)
-  const [requestLanguage, valueCount, watched, isReadOnly, maxBytes, replyBytes, moreKeyStrings] = JSON.parse(
-    bytes.toString('utf8', 5, headerEnd),
-  )
+  const [
+    requestLanguage,
+    valueCount,
+    watchedRevisions,
+    isReadOnly,
+    maxBytes,
+    replyBytes,
+    unlockedKeyStrings,
+  ] = JSON.parse(bytes.toString('utf8', 5, headerEnd))
   if (requestLanguage !== language) return undefined
   return {
     code: bytes.subarray(headerEnd),
     valueCount,
-    watched,
+    watchedRevisions,
     isReadOnly,
     maxBytes,
     replyBytes,
-    moreKeys: moreKeyStrings.map(fromLatin1),
+    unlockedKeys: unlockedKeyStrings.map(fromLatin1),
   }
 }
 

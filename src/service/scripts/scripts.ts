@@ -11,16 +11,16 @@ import { supports } from '../../store/model/features.ts'
 import { usageNameOf } from '../../store/model/identity.ts'
 import { maxLockedKeys } from '../../store/model/key-locks.ts'
 import { checkAtomicKeys, checkKey } from '../limits.ts'
-import type { Call, Mode, Permit } from '../permit.ts'
-import { refusalOf, requireTrivetError } from '../refusals.ts'
+import type { AuthorizationMode, Call, Permit } from '../permit.ts'
+import { errorForRefusal, requireTrivetError } from '../refusals.ts'
 import type { ScriptDependencies } from './dependencies.ts'
-import { type Attempt, jobOf, type Task } from './evaluation.ts'
+import { jobOf, type ScriptAttempt, type ScriptTask } from './evaluation.ts'
 import type { LockClaim } from './key-locker.ts'
 import { fromLatin1, KeyView, toLatin1, tooManyKeysError } from './key-view.ts'
 import { evaluateAsLeader } from './leader-evaluator.ts'
 import { contentionError, LocalEvaluator, minCommitTimeoutMs } from './local-evaluator.ts'
 import { decodeResponse, encodeRequest } from './messages.ts'
-import type { Caller, KeyRequest, KeyState, Script, ScriptResult } from './types.ts'
+import type { KeyRequest, KeyState, Script, ScriptCaller, ScriptResult } from './types.ts'
 import { keyStateOf, measureValues, valuesTooLargeError } from './working-set.ts'
 
 /**
@@ -66,11 +66,11 @@ export class Scripts {
   }
 
   /** Returns a read-only view of these keys at one revision, which includes every acknowledged write. */
-  async read(caller: Caller, request: KeyRequest): Promise<KeyView> {
+  async read(caller: ScriptCaller, request: KeyRequest): Promise<KeyView> {
     const { node, auth, limits, clock } = this.#dependencies
     const { beforeRead, maxBytes = maxResponseBytes } = request
-    const entries = new Map<string, KeyState | undefined>()
-    const { keys, valueCount } = await distinctKeys(request, [], entries, caller)
+    const keyStates = new Map<string, KeyState | undefined>()
+    const { keys, valueCount } = await distinctKeys(request, [], keyStates, caller)
     // If there is only one key, the read barrier also fetches its value, which saves a message to the node's
     // thread. A `beforeRead` hook rules this shortcut out, because the hook must run before the key is read.
     const key = keys.length === 1 && beforeRead === undefined ? keys[0] : undefined
@@ -79,7 +79,7 @@ export class Scripts {
     if (beforeRead !== undefined) await beforeRead()
     // The token is authorized again, because checking many keys has yielded to the event loop, and the token
     // may have lost a grant meanwhile (`safety.md`, rule 20).
-    if (keys.length > itemsPerStep) await auth.refreshKeys(permit, keys)
+    if (keys.length > itemsPerStep) await auth.reauthorizeKeys(permit, keys)
     const items = await readWithReservedMemory({
       state: node.state,
       namespace: permit.namespace,
@@ -89,21 +89,21 @@ export class Scripts {
       needsAllValuesOrNone: true,
       reservation: caller.reservation,
       wait: { deadline: clock.monotonic() + caller.memoryTimeoutMs, signal: caller.signal },
-      authorize: () => auth.refreshKeys(permit, keys),
+      authorize: () => auth.reauthorizeKeys(permit, keys),
     })
-    if (measureValues(items, valueCount).wanted > maxBytes) throw valuesTooLargeError(maxBytes)
-    auth.load.countReadItems(permit, items)
+    if (measureValues(items, valueCount).totalBytes > maxBytes) throw valuesTooLargeError(maxBytes)
+    auth.tokenLoad.countReadItems(permit, items)
     await forEachYielding(
       keys,
-      (key, at) => {
-        const item = items[at]
-        if (item !== undefined) entries.set(toLatin1(key), keyStateOf(item))
+      (key, keyIndex) => {
+        const item = items[keyIndex]
+        if (item !== undefined) keyStates.set(toLatin1(key), keyStateOf(item))
       },
       caller,
     )
     const batch = {
-      entries,
-      listings: noListings,
+      keyStates,
+      keysByPrefix: noListings,
       now: node.time,
       limits,
       freeBytes: Number.POSITIVE_INFINITY,
@@ -112,7 +112,7 @@ export class Scripts {
   }
 
   /** Runs a script atomically and at most once. */
-  async run(caller: Caller, script: Script): Promise<ScriptResult> {
+  async run(caller: ScriptCaller, script: Script): Promise<ScriptResult> {
     const { clock } = this.#dependencies
     let task = await this.#prepareTask(caller, script)
     let lockClaim = initialLockClaim
@@ -125,10 +125,10 @@ export class Scripts {
         prefersLocalEvaluation || !this.#canLeaderEvaluate || task.request.replyBytes > maxReplyBytesInLog
       const { outcome, response, wasLocked } = await caller.reservation.keepReservedDuring(
         evaluatesLocally
-          ? this.#localEvaluator.attempt({ ...task, claim: lockClaim }, { hadConflict })
+          ? this.#localEvaluator.attempt({ ...task, lockClaim }, { hadConflict })
           : this.#attemptAtLeader(task, lockClaim),
       )
-      if (outcome.type === 'refused') throw refusalOf(outcome, task.permit)
+      if (outcome.type === 'refused') throw errorForRefusal(outcome, task.permit)
       if (
         response?.type === 'error' &&
         response.code === 'overloaded' &&
@@ -144,7 +144,7 @@ export class Scripts {
         if (response.type === 'error') throw new TrivetError(response.code, response.message, response)
         if (response.type === 'watch-failed') return response
         if (response.type === 'reply') {
-          this.#dependencies.auth.load.countReads(task.permit, 0, response.reply.length)
+          this.#dependencies.auth.tokenLoad.countReads(task.permit, 0, response.reply.length)
           return { type: 'done', reply: response.reply, revision: outcome.revision || undefined }
         }
         task = await this.#reserveReply(caller, task, response.bytes)
@@ -163,59 +163,61 @@ export class Scripts {
     }
   }
 
-  async #prepareTask(caller: Caller, script: Script): Promise<Task> {
+  async #prepareTask(caller: ScriptCaller, script: Script): Promise<ScriptTask> {
     const { auth, limits } = this.#dependencies
-    const { code, written = [], isReadOnly = false, maxBytes = maxResponseBytes, beforeRead } = script
-    checkAtomicKeys(script.watched?.size ?? 0, limits)
-    if ((script.watched?.size ?? 0) > maxScriptKeys) throw tooManyKeysError()
-    const watched = [...(script.watched ?? [])]
+    const { code, writtenKeys = [], isReadOnly = false, maxBytes = maxResponseBytes, beforeRead } = script
+    checkAtomicKeys(script.watchedRevisions?.size ?? 0, limits)
+    if ((script.watchedRevisions?.size ?? 0) > maxScriptKeys) throw tooManyKeysError()
+    const watchedRevisions = [...(script.watchedRevisions ?? [])]
     const { keys, valueCount } = await distinctKeys(
       script,
-      watched.map(([name]) => fromLatin1(name)),
+      watchedRevisions.map(([name]) => fromLatin1(name)),
       new Map(),
       caller,
     )
     checkAtomicKeys(keys.length, limits)
     if (keys.length > maxScriptKeys) throw tooManyKeysError()
     let permit = await auth.authorize(callOf(caller, 'write', undefined))
-    const { requests = 1 } = script
-    for (let n = requests; n > 1; n--) auth.usage.add(usageNameOf(permit.token), permit.store)
+    const { requestCount = 1 } = script
+    for (let n = requestCount; n > 1; n--) auth.accessCounter.add(usageNameOf(permit.token), permit.store)
     // The token seems to have no write grant in this store, but this node may not have applied a new grant
     // yet. So check again after a read barrier (`safety.md`, rule 20).
-    if (!isReadOnly && !permit.allows('read-write', undefined)) permit = await auth.confirm(permit)
+    if (!isReadOnly && !permit.hasGrant('read-write', undefined))
+      permit = await auth.reauthorizeAfterBarrier(permit)
     try {
-      await this.#checkKeys(permit, keys, written)
+      await this.#checkKeys(permit, keys, writtenKeys)
     } catch (error) {
       if (requireTrivetError(error).code !== 'access-denied') throw error
-      permit = await auth.confirm(permit)
-      await this.#checkKeys(permit, keys, written)
+      permit = await auth.reauthorizeAfterBarrier(permit)
+      await this.#checkKeys(permit, keys, writtenKeys)
     }
     if (beforeRead !== undefined) await beforeRead()
     // The scripts of a token that cannot write are treated as read-only, so they stay out of the log.
-    const cannotWrite = isReadOnly || !permit.allows('read-write', undefined)
+    const cannotWrite = isReadOnly || !permit.hasGrant('read-write', undefined)
     // Count the token's reads and writes for the usage statistics. They are estimated from the declared keys,
     // because this node does not see the script's real accesses if the leader evaluates it.
     const declaredKeyCount = Math.max(1, script.keys.length)
-    const writtenKeyCount = cannotWrite ? 0 : written.length || declaredKeyCount
-    auth.load.countReads(permit, requests * Math.max(0, declaredKeyCount - writtenKeyCount), 0)
-    if (writtenKeyCount > 0) auth.load.countWrites(permit, requests * writtenKeyCount, code.length)
+    const writtenKeyCount = cannotWrite ? 0 : writtenKeys.length || declaredKeyCount
+    auth.tokenLoad.countReads(permit, requestCount * Math.max(0, declaredKeyCount - writtenKeyCount), 0)
+    if (writtenKeyCount > 0) auth.tokenLoad.countWrites(permit, requestCount * writtenKeyCount, code.length)
     // Allow a reply as large as the script itself without a new reservation, because the caller has already
     // reserved that much memory for the script.
     const replyBytes = Math.min(maxReplyBytesInLog, Math.max(maxUnreservedBytes, code.length))
     return {
       permit,
       keys,
-      request: { code, valueCount, watched, isReadOnly: cannotWrite, maxBytes, replyBytes },
+      request: { code, valueCount, watchedRevisions, isReadOnly: cannotWrite, maxBytes, replyBytes },
     }
   }
 
   async #checkKeys(
     permit: Permit,
     keys: readonly Uint8Array[],
-    written: readonly Uint8Array[],
+    writtenKeys: readonly Uint8Array[],
   ): Promise<void> {
-    if (written.length > 0) await forEachYielding(written, (key) => permit.require('read-write', key), permit)
-    await forEachYielding(keys, (key) => permit.require('read', key), permit)
+    if (writtenKeys.length > 0)
+      await forEachYielding(writtenKeys, (key) => permit.requireGrant('read-write', key), permit)
+    await forEachYielding(keys, (key) => permit.requireGrant('read', key), permit)
     await forEachYielding(keys, (key) => checkKey(key, this.#dependencies.limits), permit)
   }
 
@@ -229,9 +231,9 @@ export class Scripts {
   }
 
   async #attemptAtLeader(
-    { permit, keys, request }: Task,
+    { permit, keys, request }: ScriptTask,
     { holdMs, isExclusive }: LockClaim,
-  ): Promise<Attempt> {
+  ): Promise<ScriptAttempt> {
     const { node, interpreter, clock } = this.#dependencies
     const { tokenHash: token, store, deadline, trace } = permit
     const encodedRequest = encodeRequest(interpreter.language, request, keys.slice(maxLockedKeys))
@@ -255,7 +257,7 @@ export class Scripts {
     return { outcome, response: reply && decodeResponse(reply), wasLocked: true }
   }
 
-  async #reserveReply(caller: Caller, task: Task, bytes: number): Promise<Task> {
+  async #reserveReply(caller: ScriptCaller, task: ScriptTask, bytes: number): Promise<ScriptTask> {
     const { clock } = this.#dependencies
     const { reservation, signal, memoryTimeoutMs } = caller
     const { maxBytes, code } = task.request
@@ -270,7 +272,7 @@ export class Scripts {
   }
 
   /** Extends the task's deadline by the time that the task has waited for memory. */
-  async #extendDeadline(task: Task, waitingSince: number): Promise<Task> {
+  async #extendDeadline(task: ScriptTask, waitingSince: number): Promise<ScriptTask> {
     const { auth, clock } = this.#dependencies
     const deadline = task.permit.deadline + clock.monotonic() - waitingSince
     return { ...task, permit: await auth.authorize({ ...task.permit, deadline }) }
@@ -278,8 +280,8 @@ export class Scripts {
 }
 
 function callOf(
-  { tokenHash, store, deadline, signal, trace }: Caller,
-  mode: Mode,
+  { tokenHash, store, deadline, signal, trace }: ScriptCaller,
+  mode: AuthorizationMode,
   key: Uint8Array | undefined,
 ): Call {
   return { tokenHash, mode, target: { store, access: 'read', within: key }, key, deadline, signal, trace }
@@ -293,12 +295,12 @@ function callOf(
 async function distinctKeys(
   { keys, valueKeys = keys }: KeyRequest,
   extraKeys: readonly Uint8Array[],
-  entries: Map<string, KeyState | undefined>,
-  caller: Caller,
+  keyStates: Map<string, KeyState | undefined>,
+  caller: ScriptCaller,
 ): Promise<{ readonly keys: readonly Uint8Array[]; readonly valueCount: number }> {
   const uniqueKeys: Uint8Array[] = []
   const addKey = (key: Uint8Array) => {
-    if (entries.set(toLatin1(key), undefined).size > uniqueKeys.length) uniqueKeys.push(key)
+    if (keyStates.set(toLatin1(key), undefined).size > uniqueKeys.length) uniqueKeys.push(key)
   }
   if (keys.length === 1 && extraKeys.length === 0) {
     keys.forEach(addKey)
@@ -321,17 +323,17 @@ async function distinctKeys(
  */
 function escalateLockClaim(
   lockClaim: LockClaim,
-  { permit, keys }: Task,
+  { permit, keys }: ScriptTask,
   key: Uint8Array | undefined,
 ): LockClaim {
-  if (!keys.every((taskKey) => permit.allows('read-write', taskKey))) return initialLockClaim
+  if (!keys.every((taskKey) => permit.hasGrant('read-write', taskKey))) return initialLockClaim
   const needsStoreLock =
     lockClaim.isExclusive ||
     key === undefined ||
     (keys.length > maxLockedKeys && lockClaim !== initialLockClaim)
   return {
     holdMs: Math.min(lockDurations.maxMs, lockDurations.factor * lockClaim.holdMs),
-    isExclusive: needsStoreLock && permit.allows('read-write', new Uint8Array()),
+    isExclusive: needsStoreLock && permit.hasGrant('read-write', new Uint8Array()),
   }
 }
 
@@ -339,11 +341,16 @@ function escalateLockClaim(
  * Moves the key that caused a conflict to the front of the task's keys. The leader locks only the first
  * `maxLockedKeys` keys, so the next attempt then locks this key.
  */
-function withConflictingKeyFirst(task: Task, key: Uint8Array | undefined): Task {
+function withConflictingKeyFirst(task: ScriptTask, key: Uint8Array | undefined): ScriptTask {
   if (key === undefined) return task
   const { permit, keys, request } = task
-  const at = keys.findIndex((taskKey) => Buffer.compare(taskKey, key) === 0)
-  if (at >= 0 && at < maxLockedKeys) return task
-  const valueCount = at >= 0 && at < request.valueCount ? request.valueCount : request.valueCount + 1
-  return { permit, keys: [key, ...keys.filter((_, n) => n !== at)], request: { ...request, valueCount } }
+  const keyIndex = keys.findIndex((taskKey) => Buffer.compare(taskKey, key) === 0)
+  if (keyIndex >= 0 && keyIndex < maxLockedKeys) return task
+  const valueCount =
+    keyIndex >= 0 && keyIndex < request.valueCount ? request.valueCount : request.valueCount + 1
+  return {
+    permit,
+    keys: [key, ...keys.filter((_, n) => n !== keyIndex)],
+    request: { ...request, valueCount },
+  }
 }

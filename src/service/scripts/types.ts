@@ -9,7 +9,7 @@ import type { Reservation } from '../../budget/reservation.ts'
 import type { WaitOptions } from '../../node/node-api.ts'
 import type { Principal } from '../../store/model/tokens.ts'
 
-export type Caller = WaitOptions & {
+export type ScriptCaller = WaitOptions & {
   readonly tokenHash: string
   readonly store: string
   /**
@@ -40,19 +40,19 @@ export type Script = KeyRequest & {
    * The keys among `keys` that the script is known to write. The request is refused before the script runs
    * unless the token may write all of them.
    */
-  readonly written?: readonly Uint8Array[] | undefined
+  readonly writtenKeys?: readonly Uint8Array[] | undefined
   /**
    * The keys from a Redis `WATCH`, each with the revision that it must still have (0 for a missing key). The
    * script runs only if all revisions match. The map's keys are strings from `toLatin1`.
    */
-  readonly watched?: ReadonlyMap<string, number> | undefined
+  readonly watchedRevisions?: ReadonlyMap<string, number> | undefined
   /** If true, the script runs on this node, and its view refuses writes. */
   readonly isReadOnly?: boolean | undefined
   /**
    * The number of client requests that were combined into this script, for the token's usage metrics.
    * Default: 1.
    */
-  readonly requests?: number | undefined
+  readonly requestCount?: number | undefined
 }
 
 export type ScriptResult =
@@ -74,25 +74,25 @@ export type Interpreter = {
    * must return a result for at least the first script. It must stop after a result whose type is not `done`.
    * The caller passes the remaining scripts again in a later call. Several calls may be in flight.
    */
-  readonly run: (batch: Batch) => Promise<readonly JobResult[]> | readonly JobResult[]
+  readonly run: (batch: ScriptBatch) => Promise<readonly JobResult[]> | readonly JobResult[]
 }
 
 /**
  * A group of scripts on one store, possibly from several tokens. Like `JobResult`, a batch is plain data that
  * can be sent to another thread.
  */
-export type Batch = {
-  readonly jobs: readonly Job[]
+export type ScriptBatch = {
+  readonly jobs: readonly ScriptJob[]
   /**
    * The loaded keys and their states, by the key as a string (`toLatin1`). `runJob` adds the writes of each
    * job.
    */
-  readonly entries: Map<string, KeyState | undefined>
+  readonly keyStates: Map<string, KeyState | undefined>
   /**
    * For each prefix that was listed: all stored keys with that prefix. Prefixes and keys are strings
    * (`toLatin1`).
    */
-  readonly listings: ReadonlyMap<string, readonly string[]>
+  readonly keysByPrefix: ReadonlyMap<string, readonly string[]>
   /** The current time as the scripts see it, in milliseconds since the epoch. */
   readonly now: number
   readonly limits: { readonly keyBytes: number; readonly valueBytes: number }
@@ -101,7 +101,7 @@ export type Batch = {
 }
 
 /** One script as the interpreter gets it: its code, and the token and store that it runs with. */
-export type Job = {
+export type ScriptJob = {
   readonly code: Uint8Array
   readonly tokenHash: string
   readonly tokenName: string
@@ -140,7 +140,7 @@ export type KeyState = {
  * Writes that share one revision: the new state of each key, by the key as a string (`toLatin1`). The state
  * undefined means that the key is deleted.
  */
-export type Writes = ReadonlyMap<string, (KeyState & { readonly value: Uint8Array }) | undefined>
+export type StepWrites = ReadonlyMap<string, (KeyState & { readonly value: Uint8Array }) | undefined>
 
 export type JobResult =
   | {
@@ -150,10 +150,10 @@ export type JobResult =
        * The keys that the script has read. Each entry says whether the script depends only on the key's
        * existence, or also on its content.
        */
-      readonly reads: ReadonlyMap<string, 'existence' | 'content'>
+      readonly readKeys: ReadonlyMap<string, 'existence' | 'content'>
       /** The prefixes that the job has listed. */
-      readonly listed: readonly string[]
-      readonly steps: readonly Writes[]
+      readonly listedPrefixes: readonly string[]
+      readonly writesByStep: readonly StepWrites[]
     }
   /**
    * The script has used data that was not loaded. It must run again after these `keys`, the `values` of these

@@ -10,13 +10,13 @@ import type { Namespace } from '../../store/model/namespaces.ts'
 import type { StateReader } from '../../store/model/reads.ts'
 import { type Expectation, fingerprintOf, ListingDigest } from '../../store/model/scripts.ts'
 import { fromLatin1, keysWithPrefix, toLatin1, tooManyKeysError } from './key-view.ts'
-import type { KeyState, Writes } from './types.ts'
+import type { KeyState, StepWrites } from './types.ts'
 
 type WorkingSetOptions = {
   readonly state: StateReader
   readonly namespace: Namespace
   readonly reservation: Reservation
-  readonly wait: () => WaitOptions
+  readonly memoryWaitOptions: () => WaitOptions
   /**
    * Keys that expire at or before this time are loaded as missing. They may still exist in the node's state,
    * but will have expired when the scripts' writes are applied.
@@ -38,8 +38,8 @@ const initialValueBudgetBytes = 32 * 1024
 const listingPageLimits = { limit: 5000, maxBytes: 256 * 1024, valueBytes: 0 } as const
 
 export class WorkingSet {
-  readonly entries = new Map<string, KeyState | undefined>()
-  readonly listings = new Map<string, readonly string[]>()
+  readonly keyStates = new Map<string, KeyState | undefined>()
+  readonly keysByPrefix = new Map<string, readonly string[]>()
   /** The reserved memory that is left for writes and replies, in bytes. */
   freeBytes: number
   /** The total size of the values that were loaded, in bytes. */
@@ -50,9 +50,9 @@ export class WorkingSet {
    * How many times keys were loaded from the state. If there was only one load, all loaded keys come from the
    * same revision.
    */
-  reads = 0
+  loadCount = 0
   readonly #options: WorkingSetOptions
-  readonly #fingerprints = new Map<Uint8Array, Uint8Array>()
+  readonly #fingerprintByValue = new Map<Uint8Array, Uint8Array>()
   #keyBytes = 0
 
   constructor(options: WorkingSetOptions) {
@@ -75,35 +75,35 @@ export class WorkingSet {
     if (keyStrings.length === 0) return true
     const keys = keyStrings.map(fromLatin1)
     for (const keyString of keyStrings)
-      if (!this.entries.has(keyString)) this.#keyBytes += entryOverheadBytes + keyString.length
+      if (!this.keyStates.has(keyString)) this.#keyBytes += entryOverheadBytes + keyString.length
     let limitBytes = keysNeedingValues.size === 0 ? 0 : Math.min(initialValueBudgetBytes, maxBytes)
     for (let round = 0; ; round++) {
       // Memory for the expected writes is reserved together with the memory for the reads, because most
       // scripts write about as much as they read. That saves a second wait for memory.
-      await this.#reserve((1 + copiesPerWrittenByte) * limitBytes)
+      await this.#resizeReservation((1 + copiesPerWrittenByte) * limitBytes)
       const items = await state.getAll(namespace, keys, {
         maxBytes: limitBytes,
         valueCount: keysNeedingValues.size,
       })
-      const { wanted: wantedBytes, read: loadedBytes } = measureValues(items, keysNeedingValues.size)
+      const { totalBytes: wantedBytes, loadedBytes } = measureValues(items, keysNeedingValues.size)
       if (loadedBytes < wantedBytes && wantedBytes <= maxBytes) {
         items.length = 0
         // The values need more memory than is reserved. If nothing is loaded yet, release the whole
         // reservation first. The evaluation then waits for the larger amount like a new request, and blocks
         // no memory while it waits.
-        if (this.entries.size === 0 && this.writtenBytes === 0) this.#options.reservation.forceResize(0)
+        if (this.keyStates.size === 0 && this.writtenBytes === 0) this.#options.reservation.forceResize(0)
         limitBytes = Math.min(maxBytes, wantedBytes * 2 ** round)
         continue
       }
       for (const [at, keyString] of keyStrings.entries()) {
         const item = items[at]
         const isExpired = item?.expires !== undefined && item.expires <= expiryCutoff
-        this.entries.set(keyString, isExpired ? undefined : keyStateOf(item))
+        this.keyStates.set(keyString, isExpired ? undefined : keyStateOf(item))
       }
-      this.reads += 1
+      this.loadCount += 1
       this.valueBytes += loadedBytes
       this.freeBytes += loadedBytes
-      await this.#reserve(0)
+      await this.#resizeReservation(0)
       return loadedBytes === wantedBytes
     }
   }
@@ -113,12 +113,14 @@ export class WorkingSet {
    * must be called only before any script has written.
    */
   reload(keysNeedingValues: ReadonlySet<string>, maxBytes: number): Promise<boolean> {
-    const keyStrings = [...this.entries.keys()]
-    const keysWithValues = keyStrings.filter((keyString) => this.entries.get(keyString)?.value !== undefined)
-    for (const keyString of keyStrings) this.entries.set(keyString, undefined)
+    const keyStrings = [...this.keyStates.keys()]
+    const keysWithValues = keyStrings.filter(
+      (keyString) => this.keyStates.get(keyString)?.value !== undefined,
+    )
+    for (const keyString of keyStrings) this.keyStates.set(keyString, undefined)
     this.freeBytes = Math.max(0, this.freeBytes - this.valueBytes)
     this.valueBytes = 0
-    this.reads = 0
+    this.loadCount = 0
     return this.load(new Set([...keysNeedingValues, ...keysWithValues]), keyStrings, maxBytes)
   }
 
@@ -127,19 +129,19 @@ export class WorkingSet {
    * revisions. That is safe, because the state machine checks the whole list before it applies the script's
    * writes.
    */
-  async list(prefix: string): Promise<void> {
+  async loadKeysWithPrefix(prefix: string): Promise<void> {
     const { state, namespace: store, expiryCutoff } = this.#options
-    if (this.listings.size >= maxScriptListings) {
+    if (this.keysByPrefix.size >= maxScriptListings) {
       const limit = maxScriptListings
       throw new TrivetError('request-too-large', `One atomic request must list at most ${limit} prefixes`, {
         limit,
       })
     }
-    const alreadyListedCount = [...this.listings.values()].reduce((sum, { length }) => sum + length, 0)
+    const alreadyListedCount = [...this.keysByPrefix.values()].reduce((sum, { length }) => sum + length, 0)
     const keyStrings: string[] = []
     let lastKey: Uint8Array | undefined
     do {
-      await this.#reserve(listingPageLimits.maxBytes + listingPageLimits.limit * entryOverheadBytes)
+      await this.#resizeReservation(listingPageLimits.maxBytes + listingPageLimits.limit * entryOverheadBytes)
       const { items, more } = await state.list({
         store,
         prefix: fromLatin1(prefix),
@@ -153,21 +155,21 @@ export class WorkingSet {
       if (alreadyListedCount + keyStrings.length > maxScriptKeys) throw tooManyKeysError()
       lastKey = more ? items.at(-1)?.key : undefined
     } while (lastKey !== undefined)
-    this.listings.set(prefix, keyStrings)
+    this.keysByPrefix.set(prefix, keyStrings)
   }
 
   /** Reserves more memory for writes and replies, and raises `freeBytes` to the given size. */
-  async grow(freeBytes: number): Promise<void> {
-    await this.#reserve(copiesPerWrittenByte * (freeBytes - this.freeBytes))
+  async growFreeBytes(freeBytes: number): Promise<void> {
+    await this.#resizeReservation(copiesPerWrittenByte * (freeBytes - this.freeBytes))
     this.freeBytes = freeBytes
   }
 
   /** Adds the writes of a script to the working set, so that later scripts see them. */
-  write(steps: readonly Writes[], replyBytes: number): void {
+  addWrites(steps: readonly StepWrites[], replyBytes: number): void {
     let bytes = replyBytes
     for (const step of steps) {
       for (const [keyString, writtenState] of step) {
-        this.entries.set(keyString, writtenState)
+        this.keyStates.set(keyString, writtenState)
         bytes += keyString.length + (writtenState?.size ?? 0)
       }
     }
@@ -180,30 +182,30 @@ export class WorkingSet {
    * `existence`, the condition checks only whether the key exists. With `content`, it also checks that the
    * key was not rewritten.
    */
-  expect(keyString: string, dependency: 'existence' | 'content'): Expectation {
+  expectationForKey(keyString: string, dependency: 'existence' | 'content'): Expectation {
     const key = fromLatin1(keyString)
-    const state = this.entries.get(keyString)
-    if (state === undefined || dependency === 'existence')
-      return { type: 'exists', key, exists: state !== undefined }
-    const { revision, expires, size, contentType, value = new Uint8Array() } = state
+    const keyState = this.keyStates.get(keyString)
+    if (keyState === undefined || dependency === 'existence')
+      return { type: 'exists', key, exists: keyState !== undefined }
+    const { revision, expires, size, contentType, value = new Uint8Array() } = keyState
     if (revision !== undefined) return { type: 'revision', key, revision, expires }
-    const fingerprint = this.#fingerprints.get(value) ?? fingerprintOf(value)
-    this.#fingerprints.set(value, fingerprint)
+    const fingerprint = this.#fingerprintByValue.get(value) ?? fingerprintOf(value)
+    this.#fingerprintByValue.set(value, fingerprint)
     return { type: 'content', key, size, fingerprint, contentType, expires }
   }
 
-  expectListing(prefix: string): Expectation {
+  expectationForListing(prefix: string): Expectation {
     const digest = new ListingDigest()
-    for (const keyString of keysWithPrefix(prefix, this.listings.get(prefix) ?? [], [this.entries]))
+    for (const keyString of keysWithPrefix(prefix, this.keysByPrefix.get(prefix) ?? [], [this.keyStates]))
       digest.add(fromLatin1(keyString))
     return { type: 'listing', key: fromLatin1(prefix), digest: digest.finish() }
   }
 
-  #reserve(extraBytes: number): Promise<void> {
-    const { reservation, wait } = this.#options
+  #resizeReservation(extraBytes: number): Promise<void> {
+    const { reservation, memoryWaitOptions } = this.#options
     const usedBytes =
       this.#keyBytes + this.valueBytes + copiesPerWrittenByte * (this.writtenBytes + this.freeBytes)
-    return reservation.resize(usedBytes + extraBytes, wait())
+    return reservation.resize(usedBytes + extraBytes, memoryWaitOptions())
   }
 }
 
@@ -221,12 +223,12 @@ export function keyStateOf(item: LimitedItem | undefined): KeyState | undefined 
 export function measureValues(
   items: readonly (LimitedItem | undefined)[],
   valueCount: number,
-): { readonly wanted: number; readonly read: number } {
-  const bytes = { wanted: 0, read: 0 }
+): { readonly totalBytes: number; readonly loadedBytes: number } {
+  const bytes = { totalBytes: 0, loadedBytes: 0 }
   for (let at = 0; at < valueCount; at++) {
     const item = items[at]
-    bytes.wanted += item === undefined ? 0 : valueSize(item)
-    bytes.read += item?.value?.length ?? 0
+    bytes.totalBytes += item === undefined ? 0 : valueSize(item)
+    bytes.loadedBytes += item?.value?.length ?? 0
   }
   return bytes
 }

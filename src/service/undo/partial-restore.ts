@@ -9,7 +9,7 @@ import { asBuffer } from '../../runtime/bytes.ts'
 import { isName } from '../../store/model/names.ts'
 import { isContentType } from '../../store/model/operations.ts'
 import { parseExpiry } from '../input/expiry.ts'
-import { type Dialect, Input, isObject } from '../input/input.ts'
+import { type InputDialect, InputReader, isObject } from '../input/input.ts'
 import { checkBounds, checkKey } from '../limits.ts'
 import { parseList } from '../parse.ts'
 import type { Permit } from '../permit.ts'
@@ -52,15 +52,15 @@ export async function restoreKeys(
   context: UndoContext,
   initialPermit: Permit,
   request: RestoreRequest,
-  { dialect, reservation }: { readonly dialect: Dialect; readonly reservation: Reservation },
+  { dialect, reservation }: { readonly dialect: InputDialect; readonly reservation: Reservation },
 ): Promise<UndoPage> {
   const { auth, audit, limits } = context
   const { from, backupRevision, ifAbsent = false, includeExpired = false } = request
   // Authorize the token again. The request's body may have taken long to arrive, and the token may have lost
   // a grant meanwhile.
-  const permit = await auth.confirm(initialPermit)
+  const permit = await auth.reauthorizeAfterBarrier(initialPermit)
   const prefix = Buffer.from(request.prefix ?? '')
-  permit.require('read-write', prefix)
+  permit.requireGrant('read-write', prefix)
   checkBounds({ prefix }, limits)
   if (from !== undefined && !isName(from)) throw invalid('from', 'from must be the name of a store')
   if (request.keys === undefined) throw invalid('keys', 'keys must be a list')
@@ -76,12 +76,12 @@ export async function restoreKeys(
     }
   })
   const steps = (await compareKeys(context, permit, wantedKeys, { includeExpired, reservation }))
-    .filter(({ isSame }) => !isSame)
+    .filter(({ hasWantedContent }) => !hasWantedContent)
     .map((comparedKey) =>
       planRewriteStep(
         permit,
         comparedKey,
-        ifAbsent && comparedKey.current !== undefined ? 'exists' : undefined,
+        ifAbsent && comparedKey.currentItem !== undefined ? 'exists' : undefined,
       ),
     )
   const unchangedCount = wantedKeys.length - steps.length
@@ -111,9 +111,9 @@ function parseCursor(cursor: string | undefined): Growth {
   })
 }
 
-function parseKey(rawKey: unknown, dialect: Dialect): WantedKey {
+function parseKey(rawKey: unknown, dialect: InputDialect): WantedKey {
   if (!isObject(rawKey)) throw invalid(undefined, 'Each of keys must be an object')
-  const input = new Input(rawKey, dialect)
+  const input = new InputReader(rawKey, dialect)
   input.allowOnly(allowedKeyFields)
   // The content type need not be a valid media type here. An embedded node accepts other strings too, so a
   // backup can contain them.

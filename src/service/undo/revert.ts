@@ -73,7 +73,7 @@ export async function revertPage(
   const { dryRun = false, includeExpired = false } = request
   const { by, includeMinted } = parseAuthor(request)
   const keyOrPrefix = Buffer.from(request.key ?? request.prefix ?? '')
-  permit.require(dryRun ? 'read' : 'read-write', keyOrPrefix)
+  permit.requireGrant(dryRun ? 'read' : 'read-write', keyOrPrefix)
   // An empty prefix counts as absent, so that an unset shell variable cannot revert a whole store.
   if ([request.key !== undefined, request.prefix, request.all].filter(Boolean).length !== 1)
     throw invalid('prefix', 'A revert must have exactly one of key, a prefix that is not empty, and all')
@@ -100,11 +100,14 @@ export async function revertPage(
   const asOf = position?.asOf ?? request.asOf ?? Math.max(to, revisionBeforeRead)
   if (asOf < to || asOf > page.revision)
     throw invalid('asOf', `asOf must be a revision from ${to} to ${page.revision}`)
-  const wantedKeys = page.keys.map((row) => ({
-    key: row.key,
-    content: contentOf(row),
-    detaches: row.before?.value !== undefined && row.before.leased !== true && !isLockKey(row.key),
-    row,
+  const wantedKeys = page.keys.map((historyRow) => ({
+    key: historyRow.key,
+    content: contentOf(historyRow),
+    mayDetachLease:
+      historyRow.before?.value !== undefined &&
+      historyRow.before.leased !== true &&
+      !isLockKey(historyRow.key),
+    historyRow,
   }))
   const comparedKeys = await compareKeys(context, permit, wantedKeys, { includeExpired, reservation })
   const steps = comparedKeys.flatMap(
@@ -119,7 +122,7 @@ export async function revertPage(
     })
   // A whole revert gets only one audit entry, and the cursor remembers that it exists. A page that reports
   // reverted keys but writes nothing is a retry. Its first attempt has made the entry, so that counts too.
-  isAudited ||= steps.some(({ report }) => report.action !== 'skip')
+  isAudited ||= steps.some(({ reportedAction }) => reportedAction.action !== 'skip')
   const { keys, growth } = dryRun
     ? await simulateSteps(context, permit, steps, position?.growth ?? noGrowth)
     : { keys: await executeSteps(context, permit, steps, reservation), growth: noGrowth }
@@ -141,29 +144,30 @@ function contentOf({ before }: ChangedKeyRow): KeyContent | undefined {
 /** Decides how to revert one key. Returns undefined if the key needs no change. */
 function planRevertStep(
   permit: Permit,
-  comparedKey: ComparedKey & { readonly row: ChangedKeyRow },
+  comparedKey: ComparedKey & { readonly historyRow: ChangedKeyRow },
   { asOf, dryRun }: { readonly asOf: number; readonly dryRun: boolean },
 ): RewriteStep | undefined {
-  const { row, current } = comparedKey
-  const { before, last } = row
+  const { historyRow, currentItem } = comparedKey
+  const { before, last } = historyRow
   const isPurged = before !== undefined && comparedKey.content === undefined
   const wasLeased = before?.leased === true
   // Delete the key if its earlier value cannot be restored, because that value has expired by now or belonged
   // to a lease. Without the unwanted write, the key would be gone by now too. Skipping the key instead would
   // keep the unwanted value forever.
   const shouldDelete =
-    current !== undefined &&
+    currentItem !== undefined &&
     (comparedKey.skipReason === 'expired' || (wasLeased && comparedKey.skipReason !== 'leased'))
   const keyToRewrite = shouldDelete
-    ? { ...comparedKey, content: undefined, isSame: false, skipReason: undefined }
+    ? { ...comparedKey, content: undefined, hasWantedContent: false, skipReason: undefined }
     : comparedKey
-  if (keyToRewrite.isSame && !isPurged) {
+  if (keyToRewrite.hasWantedContent && !isPurged) {
     if (dryRun || last.revision <= asOf || last.by !== permit.token.name) return undefined
     // The key already has its earlier value, and this same token wrote it after the revert began. So this
     // request is a retry whose first response was lost. Report the key as reverted again, so that the
     // client's counts are right.
-    const action = current === undefined ? 'delete' : current.createdRevision > asOf ? 'create' : 'overwrite'
-    return { report: { key: asBuffer(row.key).toString(), action } }
+    const action =
+      currentItem === undefined ? 'delete' : currentItem.createdRevision > asOf ? 'create' : 'overwrite'
+    return { reportedAction: { key: asBuffer(historyRow.key).toString(), action } }
   }
   let reason: SkipReason | undefined = isPurged
     ? 'purged'
@@ -172,15 +176,15 @@ function planRevertStep(
       : keyToRewrite.skipReason
   // The key is attached to a lease, so only the lease's owner may restore its value. Report the key as
   // `changed`, which asks a person to check it. Lock keys keep the reason `leased`.
-  if (reason === 'leased' && before !== undefined && current !== undefined && !isLockKey(row.key))
+  if (reason === 'leased' && before !== undefined && currentItem !== undefined && !isLockKey(historyRow.key))
     reason = 'changed'
   // The key has changed between the read of its history and the read of its value. Skip it as `changed`. The
   // report names no author, because the history that was read does not have this change yet.
-  if (reason === undefined && current?.revision !== row.current?.revision)
+  if (reason === undefined && currentItem?.revision !== historyRow.current?.revision)
     return planRewriteStep(permit, keyToRewrite, 'changed')
-  if (last.revision > asOf || row.changedByOthers === true) reason ??= 'changed'
+  if (last.revision > asOf || historyRow.changedByOthers === true) reason ??= 'changed'
   const step = planRewriteStep(permit, keyToRewrite, reason)
-  return last.by === undefined ? step : { ...step, report: { ...step.report, by: last.by } }
+  return last.by === undefined ? step : { ...step, reportedAction: { ...step.reportedAction, by: last.by } }
 }
 
 /**

@@ -27,14 +27,14 @@ export type WantedKey = {
    * Whether the write may detach the key from its current lease. A revert sets this if the key had no lease
    * at the target revision, because attaching the lease is then one of the changes to undo.
    */
-  readonly detaches?: boolean
+  readonly mayDetachLease?: boolean
 }
 
 export type ComparedKey = {
   readonly key: Uint8Array
   readonly content: KeyContent | undefined
-  readonly current: LimitedItem | undefined
-  readonly isSame: boolean
+  readonly currentItem: LimitedItem | undefined
+  readonly hasWantedContent: boolean
   /** The reason why neither a revert nor a restore may write the key; undefined if they may. */
   readonly skipReason: SkipReason | undefined
   /**
@@ -48,7 +48,7 @@ export type ComparedKey = {
  * The plan for one key: the action to report to the client, and the write that performs the action, if any.
  */
 export type RewriteStep = {
-  readonly report: KeyAction
+  readonly reportedAction: KeyAction
   readonly write?: PermittedWrite & WantedKey & { readonly growth: Growth }
 }
 
@@ -102,20 +102,20 @@ export async function compareKeys<Key extends WantedKey>(
   const now = node.time
   return wantedKeys.map((wantedKey, at) => {
     const { key, content } = wantedKey
-    const current = itemsByWantedKey.has(wantedKey) ? itemsByWantedKey.get(wantedKey) : allMetadata[at]
+    const currentItem = itemsByWantedKey.has(wantedKey) ? itemsByWantedKey.get(wantedKey) : allMetadata[at]
     const isExpired = content?.expires !== undefined && content.expires <= now
     let skipReason: SkipReason | undefined
-    const isLeased = current?.leased === true
-    const shouldDetachLease = isLeased && wantedKey.detaches === true && (includeExpired || !isExpired)
+    const isLeased = currentItem?.leased === true
+    const shouldDetachLease = isLeased && wantedKey.mayDetachLease === true && (includeExpired || !isExpired)
     if ((isLeased && !shouldDetachLease) || isLockKey(key)) skipReason = 'leased'
     else if (isExpired && !includeExpired) skipReason = 'expired'
-    else if ((content?.value.length ?? 0) > permit.valueBytes) skipReason = 'value-too-large'
+    else if ((content?.value.length ?? 0) > permit.maxValueBytes) skipReason = 'value-too-large'
     return {
       ...wantedKey,
-      current,
+      currentItem,
       isExpired,
       skipReason,
-      isSame: !shouldDetachLease && hasContent(current, content, isExpired),
+      hasWantedContent: !shouldDetachLease && hasContent(currentItem, content, isExpired),
     }
   })
 }
@@ -132,7 +132,7 @@ export async function simulateSteps(
 ): Promise<{ keys: KeyAction[]; growth: Growth }> {
   const { maxKeys, maxBytes } = node.state.store(permit.namespace) ?? {}
   if ((maxKeys ?? maxBytes) === undefined)
-    return { keys: steps.map(({ report }) => report), growth: earlierGrowth }
+    return { keys: steps.map(({ reportedAction }) => reportedAction), growth: earlierGrowth }
   await node.clearExpired(permit)
   const store = node.state.store(permit.namespace)
   if (store === undefined) throw noSuchStore(permit.store)
@@ -143,8 +143,10 @@ export async function simulateSteps(
     else refusedWrites.add(write)
   }
   const keys = steps.map(
-    ({ report, write }): KeyAction =>
-      refusedWrites.has(write) ? { key: report.key, action: 'skip', reason: 'quota-exceeded' } : report,
+    ({ reportedAction, write }): KeyAction =>
+      refusedWrites.has(write)
+        ? { key: reportedAction.key, action: 'skip', reason: 'quota-exceeded' }
+        : reportedAction,
   )
   return { keys, growth }
 }
@@ -176,10 +178,12 @@ export async function executeSteps(
   const refusedWrites = writes.filter((write) => outcomesByWrite.get(write) === 'changed')
   for (const write of await keysAlreadyRestored(context, permit, refusedWrites, reservation))
     outcomesByWrite.set(write, 'written')
-  return steps.map(({ report, write }) => {
+  return steps.map(({ reportedAction, write }) => {
     const outcome = write === undefined ? 'written' : outcomesByWrite.get(write)
     assert(typeof outcome === 'string', 'every write has an outcome')
-    return outcome === 'written' ? report : { key: report.key, action: 'skip', reason: outcome }
+    return outcome === 'written'
+      ? reportedAction
+      : { key: reportedAction.key, action: 'skip', reason: outcome }
   })
 }
 
@@ -191,12 +195,12 @@ async function keysAlreadyRestored<Key extends WantedKey>(
 ): Promise<Key[]> {
   if (wantedKeys.length === 0) return []
   try {
-    const refreshedPermit = await context.auth.refresh(permit)
+    const refreshedPermit = await context.auth.reauthorize(permit)
     const comparedKeys = await compareKeys(context, refreshedPermit, wantedKeys, {
       includeExpired: true,
       reservation,
     })
-    return wantedKeys.filter((_, at) => comparedKeys[at]?.isSame)
+    return wantedKeys.filter((_, at) => comparedKeys[at]?.hasWantedContent)
   } catch (error) {
     throw partlyWrittenError(requireTrivetError(error))
   }
@@ -235,18 +239,21 @@ export function planRewriteStep(
   compared: ComparedKey,
   reason = compared.skipReason,
 ): RewriteStep {
-  const { key, content, current, isExpired } = compared
+  const { key, content, currentItem, isExpired } = compared
   const keyText = asBuffer(key).toString()
-  if (reason !== undefined) return { report: { key: keyText, action: 'skip', reason } }
+  if (reason !== undefined) return { reportedAction: { key: keyText, action: 'skip', reason } }
   const { store } = permit
   const conditions: Condition[] = [
-    current === undefined ? { type: 'absent' } : { type: 'revision', revisions: [current.revision] },
+    currentItem === undefined ? { type: 'absent' } : { type: 'revision', revisions: [currentItem.revision] },
   ]
-  const growth = growthOf(key.length, { before: current && valueSize(current), after: content?.value.length })
+  const growth = growthOf(key.length, {
+    before: currentItem && valueSize(currentItem),
+    after: content?.value.length,
+  })
   if (content === undefined) {
     const operation = { type: 'delete', store, key } as const
     return {
-      report: { key: keyText, action: 'delete' },
+      reportedAction: { key: keyText, action: 'delete' },
       write: { permit, operation, conditions, key, content, growth },
     }
   }
@@ -254,21 +261,21 @@ export function planRewriteStep(
   const ttl: Ttl | FixedExpiry = expires === undefined ? 'none' : { until: expires }
   const operation = { type: 'set', store, key, value, contentType, ...(isExpired ? {} : { ttl }) } as const
   return {
-    report: { key: keyText, action: current === undefined ? 'create' : 'overwrite' },
+    reportedAction: { key: keyText, action: currentItem === undefined ? 'create' : 'overwrite' },
     write: { permit, operation, conditions, key, content, growth },
   }
 }
 
 function hasContent(
-  current: LimitedItem | undefined,
+  currentItem: LimitedItem | undefined,
   content: KeyContent | undefined,
   isExpired: boolean,
 ): boolean {
-  if (current === undefined || content === undefined) return current === content
+  if (currentItem === undefined || content === undefined) return currentItem === content
   return (
-    current.contentType === content.contentType &&
-    (isExpired || current.expires === content.expires) &&
-    (content.value.length === 0 ? valueSize(current) === 0 : sameBytes(current.value, content.value))
+    currentItem.contentType === content.contentType &&
+    (isExpired || currentItem.expires === content.expires) &&
+    (content.value.length === 0 ? valueSize(currentItem) === 0 : sameBytes(currentItem.value, content.value))
   )
 }
 

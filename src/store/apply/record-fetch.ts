@@ -100,7 +100,7 @@ export type FetchedRows = {
 }
 
 /** The limits of a range scan. `bytes` limits the total size of the values. */
-export type RangeLimit = { readonly keys: number; readonly keyBytes?: number; readonly bytes?: number }
+export type RangeDeleteLimit = { readonly keys: number; readonly keyBytes?: number; readonly bytes?: number }
 
 /**
  * Called for each record of a scan, and returns whether to continue. `row` is the record or its pointer, and
@@ -292,7 +292,7 @@ export class RecordFetch {
    */
   async scan(
     ranges: readonly (readonly [owner: object, bounds: RecordRange | undefined])[],
-    limit: RangeLimit,
+    limit: RangeDeleteLimit,
     needsMetadata: (name: string) => boolean = () => false,
   ): Promise<void> {
     const { expiryCutoff, thresholds } = this.#source.readContext

@@ -136,15 +136,15 @@ function* headerParts(header: BackupHeader): Generator<void, Buffer[]> {
  * in several entries. `decodeTokens` reads one part.
  */
 export function* encodeTokens(tokens: readonly Token[], partBytes: number): Generator<Buffer, void> {
-  let texts: string[] = []
+  let tokenTexts: string[] = []
   let size = 0
-  for (const [at, token] of tokens.entries()) {
+  for (const [index, token] of tokens.entries()) {
     const text = JSON.stringify(token)
-    texts.push(text)
+    tokenTexts.push(text)
     size += text.length
-    if (size < partBytes && at < tokens.length - 1) continue
-    yield Buffer.from(`{"tokens":[${texts.join(',')}]}`)
-    texts = []
+    if (size < partBytes && index < tokens.length - 1) continue
+    yield Buffer.from(`{"tokens":[${tokenTexts.join(',')}]}`)
+    tokenTexts = []
     size = 0
   }
 }
@@ -154,17 +154,17 @@ function sizeOfRow({ key, contentType, value }: BackupRow): number {
 }
 
 /** Encodes a row into `bytes`, which must have exactly the row's size. */
-function putRow(bytes: Buffer, row: BackupRow): Buffer {
+function writeRowInto(bytes: Buffer, row: BackupRow): Buffer {
   const { key, contentType, value } = row
-  let at = bytes.writeUInt32BE(row.store, 0)
-  at = bytes.writeUIntBE(row.revision, at, 6)
-  at = bytes.writeUIntBE(row.createdRevision, at, 6)
-  at = bytes.writeUIntBE(row.expires ?? 0, at, 6)
-  at = bytes.writeUInt16BE(key.length, at)
-  at = bytes.writeUInt8(contentType.length, at)
-  at = bytes.writeUInt32BE(value.length, at)
-  bytes.set(key, at)
-  bytes.set(value, putLatin1(bytes, at + key.length, contentType))
+  let offset = bytes.writeUInt32BE(row.store, 0)
+  offset = bytes.writeUIntBE(row.revision, offset, 6)
+  offset = bytes.writeUIntBE(row.createdRevision, offset, 6)
+  offset = bytes.writeUIntBE(row.expires ?? 0, offset, 6)
+  offset = bytes.writeUInt16BE(key.length, offset)
+  offset = bytes.writeUInt8(contentType.length, offset)
+  offset = bytes.writeUInt32BE(value.length, offset)
+  bytes.set(key, offset)
+  bytes.set(value, putLatin1(bytes, offset + key.length, contentType))
   return bytes
 }
 
@@ -187,9 +187,9 @@ export type HeaderSource = Omit<BackupHeader, 'tokens'> & {
 /** Yields the opening bytes and the header frame of a backup. Returns a digest that covers the header. */
 async function* encodeOpening(
   { tokens, ...fields }: HeaderSource,
-  slice: TimeSlice,
+  timeSlice: TimeSlice,
 ): AsyncGenerator<Uint8Array, BackupDigest> {
-  const parts = await slice.runSteps(headerParts({ ...fields, tokens: [] }))
+  const parts = await timeSlice.runSteps(headerParts({ ...fields, tokens: [] }))
   const closingBrackets = parts.splice(-2)
   let separator = ''
   let text = ''
@@ -200,16 +200,16 @@ async function* encodeOpening(
     if (text.length < chunkBytes / 16) continue
     parts.push(Buffer.from(text))
     text = ''
-    if (slice.isOver) await slice.yield()
+    if (timeSlice.isOver) await timeSlice.yield()
   }
   const headerBytes = Buffer.concat([...parts.splice(0), Buffer.from(text), ...closingBrackets])
-  await slice.yield()
+  await timeSlice.yield()
   const digest = BackupDigest.begin(headerBytes)
-  await slice.yield()
+  await timeSlice.yield()
   yield backupFirstLineBytes
   yield frameHeader(frameTypes.header, headerBytes)
-  for (let at = 0; at < headerBytes.length; at += chunkBytes)
-    yield Buffer.from(headerBytes.subarray(at, at + chunkBytes))
+  for (let offset = 0; offset < headerBytes.length; offset += chunkBytes)
+    yield Buffer.from(headerBytes.subarray(offset, offset + chunkBytes))
   return digest
 }
 
@@ -230,23 +230,23 @@ export async function* encodeBackup(
     for (const row of rows) {
       const size = sizeOfRow(row)
       if (chunkSize > 0 && chunkSize + size > chunkBytes) {
-        yield frame(frameTypes.rows, chunk.subarray(0, chunkSize))
+        yield encodeFrame(frameTypes.rows, chunk.subarray(0, chunkSize))
         chunkSize = 0
       }
       if (chunkSize + size > chunk.length)
         chunk = Buffer.concat([chunk], Math.max(size, Math.min(2 * (chunkSize + size), chunkBytes)))
-      digest.add(locationOfRow(row), putRow(chunk.subarray(chunkSize, chunkSize + size), row))
+      digest.add(locationOfRow(row), writeRowInto(chunk.subarray(chunkSize, chunkSize + size), row))
       chunkSize += size
     }
     rowCount += rows.length
   }
-  if (chunkSize > 0) yield frame(frameTypes.rows, chunk.subarray(0, chunkSize))
-  const end: BackupEnd = { rows: rowCount, digest: digest.hex }
-  yield frame(frameTypes.end, Buffer.from(JSON.stringify(end)))
+  if (chunkSize > 0) yield encodeFrame(frameTypes.rows, chunk.subarray(0, chunkSize))
+  const endSummary: BackupEnd = { rows: rowCount, digest: digest.hex }
+  yield encodeFrame(frameTypes.end, Buffer.from(JSON.stringify(endSummary)))
 }
 
 /** Returns a frame with a copy of `content`, so that the caller may reuse that buffer. */
-function frame(type: number, content: Buffer): Buffer {
+function encodeFrame(type: number, content: Buffer): Buffer {
   return Buffer.concat([frameHeader(type, content), content])
 }
 
@@ -274,10 +274,10 @@ export function decodeBackup(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<
  */
 export function hasEmptyKey(chunk: Uint8Array): boolean {
   const source = asBuffer(chunk)
-  for (let at = 0; at + rowHeaderSize <= source.length; ) {
-    const keyLength = source.readUInt16BE(at + 22)
+  for (let offset = 0; offset + rowHeaderSize <= source.length; ) {
+    const keyLength = source.readUInt16BE(offset + 22)
     if (keyLength === 0) return true
-    at += rowHeaderSize + keyLength + source.readUInt8(at + 24) + source.readUInt32BE(at + 25)
+    offset += rowHeaderSize + keyLength + source.readUInt8(offset + 24) + source.readUInt32BE(offset + 25)
   }
   return false
 }
@@ -328,9 +328,9 @@ function* convertItemsInSteps<Item>(
   read: (item: unknown) => Item,
 ): Generator<void, Item[]> {
   const convertedItems: Item[] = []
-  for (let at = 0; at < items.length; at++) {
-    convertedItems.push(read(items[at]))
-    items[at] = undefined
+  for (let index = 0; index < items.length; index++) {
+    convertedItems.push(read(items[index]))
+    items[index] = undefined
     if (convertedItems.length % itemsPerStep === 0) yield
   }
   return convertedItems
@@ -339,7 +339,7 @@ function* convertItemsInSteps<Item>(
 type JsonFields = Readonly<Record<string, unknown>>
 
 function readStore(from: unknown): BackupHeader['stores'][number] {
-  const { name, ttl, maxValueBytes, keys, bytes, ...extended } = fieldsOf(from, 'a store')
+  const { name, ttl, maxValueBytes, keys, bytes, ...otherSettings } = fieldsOf(from, 'a store')
   const isValid = isText(name) && isCount(keys) && isCount(bytes) && isOptional(ttl, isCount)
   if (!isValid || !isOptional(maxValueBytes, isCount))
     throw corruptBackupError('a store in its header is invalid')
@@ -349,7 +349,7 @@ function readStore(from: unknown): BackupHeader['stores'][number] {
     bytes,
     ...(ttl === undefined ? {} : { ttl }),
     ...(maxValueBytes === undefined ? {} : { maxValueBytes }),
-    ...pickSettings(extended),
+    ...pickSettings(otherSettings),
   }
 }
 
@@ -394,8 +394,8 @@ function readHolder({ type, id }: JsonFields): TokenHolder {
   return { type, id }
 }
 
-function fieldsOf(value: unknown, what: string): JsonFields {
-  if (typeof value !== 'object' || value === null) throw corruptBackupError(`${what} is not an object`)
+function fieldsOf(value: unknown, description: string): JsonFields {
+  if (typeof value !== 'object' || value === null) throw corruptBackupError(`${description} is not an object`)
   return { ...value }
 }
 

@@ -34,13 +34,13 @@ type BackupSource = {
   /** The rows of a checkpoint, which do not change. */
   readonly rows: Rows
   readonly clock: Clock
-  readonly reading: GuardedRead
+  readonly guardRead: GuardedRead
 }
 
 const emptyPrefix = new Uint8Array(0)
 
 export async function* backupOf(source: BackupSource): AsyncGenerator<Uint8Array, void> {
-  const tables = await source.reading(() => readTables(source.rows))
+  const tables = await source.guardRead(() => readTables(source.rows))
   const { stores, meta } = tables
   const { cluster, clusterId, revision, time } = meta
   const header: HeaderSource = {
@@ -54,14 +54,14 @@ export async function* backupOf(source: BackupSource): AsyncGenerator<Uint8Array
   yield* encodeBackup(header, readRows(source, tables), source.clock)
 }
 
-type Tables = {
+type BackupTables = {
   /** The stores that are neither dropped nor being restored, in the order of their numbers. */
   readonly stores: readonly StoreRow[]
   readonly meta: Meta
   readonly tombstones: readonly Tombstone[]
 }
 
-async function readTables(rows: Rows): Promise<Tables> {
+async function readTables(rows: Rows): Promise<BackupTables> {
   const stores = new Map<number, StoreRow>()
   for await (const [key, value] of rows.iterator(tableRange('stores'))) {
     const store = decodeStore(key, value)
@@ -69,10 +69,10 @@ async function readTables(rows: Rows): Promise<Tables> {
   }
   for await (const [rowKey, value] of rows.iterator(tableRange('leasedKeys'))) {
     const { name, size } = decodeLeasedKey(rowKey, value)
-    const { store: number, key } = splitRowName(name)
-    const store = stores.get(number)
+    const { store: storeNumber, key } = splitRowName(name)
+    const store = stores.get(storeNumber)
     if (store !== undefined)
-      stores.set(number, { ...store, keys: store.keys - 1, bytes: store.bytes - key.length - size })
+      stores.set(storeNumber, { ...store, keys: store.keys - 1, bytes: store.bytes - key.length - size })
   }
   const meta = await readMeta(rows)
   return { stores: [...stores.values()], meta, tombstones: await readTombstones(rows, meta) }
@@ -92,10 +92,10 @@ async function* readTokens(source: BackupSource): AsyncGenerator<Token, void> {
 
 async function* readRows(
   source: BackupSource,
-  { stores, tombstones }: Tables,
+  { stores, tombstones }: BackupTables,
 ): AsyncGenerator<readonly BackupRow[], void> {
-  for (const [store, { number }] of stores.entries()) {
-    const range = recordsWithPrefix(number, emptyPrefix)
+  for (const [store, { number: storeNumber }] of stores.entries()) {
+    const range = recordsWithPrefix(storeNumber, emptyPrefix)
     const storeTombstones = overlappingTombstones(tombstones, range)
     yield* decodedPages(source, range, (rowKey, row) => {
       const record = decodeRecord(rowKey, row)
@@ -116,12 +116,12 @@ async function* readRows(
  * prefetches the next page, because a large state is not in memory.
  */
 async function* decodedPages<Item>(
-  { rows, reading }: BackupSource,
+  { rows, guardRead }: BackupSource,
   range: RowRange,
   decode: (key: Uint8Array, value: Uint8Array) => Item | undefined,
 ): AsyncGenerator<readonly Item[], void> {
-  for await (const page of guarded(readAhead(pages(rows, range)), reading))
-    yield await reading(async () =>
+  for await (const page of guarded(readAhead(pages(rows, range)), guardRead))
+    yield await guardRead(async () =>
       page.map(([key, value]) => decode(key, value)).filter((item) => item !== undefined),
     )
 }

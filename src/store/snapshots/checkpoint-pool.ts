@@ -11,10 +11,10 @@ import { corrupt, StateCorruptError } from '../rows/record.ts'
 /** The rows of a checkpoint. The checkpoint is pinned: it stays on disk until `close` is called. */
 export type PinnedRows = { readonly rows: Rows; readonly close: () => Promise<void> }
 
-type TrackedCheckpoint = { readonly checkpoint: Promise<Checkpoint>; closed?: Promise<void> }
+type TrackedCheckpoint = { readonly checkpoint: Promise<Checkpoint>; closePromise?: Promise<void> }
 
 /** A shared checkpoint, and the number of callers that have pinned it. */
-type SharedCheckpoint = TrackedCheckpoint & { users: number; readonly rows: Promise<Rows> }
+type SharedCheckpoint = TrackedCheckpoint & { pinCount: number; readonly rows: Promise<Rows> }
 
 /**
  * Shares checkpoints between readers. Checkpoints are created one at a time, and all readers that are waiting
@@ -22,7 +22,7 @@ type SharedCheckpoint = TrackedCheckpoint & { users: number; readonly rows: Prom
  * checkpoints, not a thousand.
  */
 export class CheckpointPool {
-  readonly #level: StateLevel
+  readonly #database: StateLevel
   /**
    * The checkpoint that has been requested, but whose creation has not begun yet. All new readers share it.
    * Its creation begins when the previous checkpoint has been opened.
@@ -33,12 +33,12 @@ export class CheckpointPool {
   readonly #openCheckpoints = new Set<TrackedCheckpoint>()
   #isClosed = false
 
-  constructor(level: StateLevel) {
-    this.#level = level
+  constructor(database: StateLevel) {
+    this.#database = database
   }
 
   /** The number of open checkpoints. */
-  get size(): number {
+  get openCount(): number {
     return this.#openCheckpoints.size
   }
 
@@ -49,15 +49,15 @@ export class CheckpointPool {
    */
   async pin(): Promise<PinnedRows> {
     this.#checkOpen()
-    this.#nextCheckpoint ??= this.#createShared()
+    this.#nextCheckpoint ??= this.#createSharedCheckpoint()
     const sharedCheckpoint = this.#nextCheckpoint
-    sharedCheckpoint.users += 1
+    sharedCheckpoint.pinCount += 1
     let isPinned = true
     const close = async () => {
       if (!isPinned) return
       isPinned = false
-      sharedCheckpoint.users -= 1
-      if (sharedCheckpoint.users === 0) await this.#release(sharedCheckpoint)
+      sharedCheckpoint.pinCount -= 1
+      if (sharedCheckpoint.pinCount === 0) await this.#closeCheckpoint(sharedCheckpoint)
     }
     try {
       return { rows: await sharedCheckpoint.rows, close }
@@ -71,11 +71,16 @@ export class CheckpointPool {
   async createExclusive(): Promise<Checkpoint> {
     this.#checkOpen()
     const trackedCheckpoint = {
-      checkpoint: this.#mutex.idle.then(() => this.#level.lock.read(() => this.#level.createCheckpoint())),
+      checkpoint: this.#mutex.idle.then(() =>
+        this.#database.lock.read(() => this.#database.createCheckpoint()),
+      ),
     }
     this.#openCheckpoints.add(trackedCheckpoint)
     try {
-      return { ...(await trackedCheckpoint.checkpoint), close: () => this.#release(trackedCheckpoint) }
+      return {
+        ...(await trackedCheckpoint.checkpoint),
+        close: () => this.#closeCheckpoint(trackedCheckpoint),
+      }
     } catch (error) {
       this.#openCheckpoints.delete(trackedCheckpoint)
       throw checkpointError(error)
@@ -86,35 +91,37 @@ export class CheckpointPool {
   async close(): Promise<void> {
     this.#isClosed = true
     await this.#mutex.idle
-    await Promise.all([...this.#openCheckpoints].map((trackedCheckpoint) => this.#release(trackedCheckpoint)))
+    await Promise.all(
+      [...this.#openCheckpoints].map((trackedCheckpoint) => this.#closeCheckpoint(trackedCheckpoint)),
+    )
   }
 
   #checkOpen(): void {
     if (this.#isClosed) throw new TrivetError('shutting-down', 'The state is being closed.')
   }
 
-  #createShared(): SharedCheckpoint {
+  #createSharedCheckpoint(): SharedCheckpoint {
     const checkpoint = this.#mutex.run(() =>
-      this.#level.lock.read(() => {
+      this.#database.lock.read(() => {
         // The checkpoint's content is fixed from here on. A later reader must see later writes too, so it
         // must not share this checkpoint.
         this.#nextCheckpoint = undefined
-        return this.#level.createCheckpoint()
+        return this.#database.createCheckpoint()
       }),
     )
     const rows = this.#mutex.run(() => checkpoint.then(({ open }) => open()))
-    const sharedCheckpoint = { users: 0, checkpoint, rows }
+    const sharedCheckpoint = { pinCount: 0, checkpoint, rows }
     this.#openCheckpoints.add(sharedCheckpoint)
     return sharedCheckpoint
   }
 
-  #release(trackedCheckpoint: TrackedCheckpoint): Promise<void> {
-    if (trackedCheckpoint.closed !== undefined)
-      return trackedCheckpoint.closed.catch(() => void 'the first caller gets the error')
-    trackedCheckpoint.closed = trackedCheckpoint.checkpoint
+  #closeCheckpoint(trackedCheckpoint: TrackedCheckpoint): Promise<void> {
+    if (trackedCheckpoint.closePromise !== undefined)
+      return trackedCheckpoint.closePromise.catch(() => void 'the first caller gets the error')
+    trackedCheckpoint.closePromise = trackedCheckpoint.checkpoint
       .catch(() => undefined)
       .then((checkpoint) => checkpoint?.close())
-    return trackedCheckpoint.closed.finally(() => this.#openCheckpoints.delete(trackedCheckpoint))
+    return trackedCheckpoint.closePromise.finally(() => this.#openCheckpoints.delete(trackedCheckpoint))
   }
 }
 

@@ -8,7 +8,7 @@ import { asBuffer } from '../../runtime/bytes.ts'
 import { bytes, encode, type Layout, storedAs, struct, u16, u32, u48 } from '../rows/layout.ts'
 
 /** An encoded position in a snapshot (`SnapshotPosition`), after which the next chunk begins. */
-export type Cursor = Uint8Array
+export type SnapshotCursor = Uint8Array
 
 export type Chunk = {
   readonly bytes: Uint8Array
@@ -25,7 +25,7 @@ export class ChunkRefusedError extends Error {
 export type RowFragment = {
   readonly key: Uint8Array
   /** The size of the whole value in bytes. */
-  readonly size: number
+  readonly valueSize: number
   /** The offset of the fragment within the value. */
   readonly offset: number
   readonly bytes: Uint8Array
@@ -35,7 +35,7 @@ export type RowFragment = {
  * How far a snapshot has been sent: up to the row with this key. `sentBytes` says how much of that row's
  * value was sent, and is undefined if the whole row was sent.
  */
-export type SnapshotPosition = { readonly key: Uint8Array; readonly sent: number | undefined }
+export type SnapshotPosition = { readonly key: Uint8Array; readonly sentBytes: number | undefined }
 
 /**
  * A decoded chunk. It begins at the cursor `after`, and ends at `next`. `after` is undefined in the first
@@ -44,8 +44,8 @@ export type SnapshotPosition = { readonly key: Uint8Array; readonly sent: number
 export type ChunkContent = {
   /** The log index of the snapshot. */
   readonly index: number
-  readonly after: Cursor | undefined
-  readonly next: Cursor | undefined
+  readonly after: SnapshotCursor | undefined
+  readonly next: SnapshotCursor | undefined
   readonly fragments: readonly RowFragment[]
 }
 
@@ -53,14 +53,14 @@ export type ChunkContent = {
 // row), followed by the row's key.
 const cursorSize = 4
 
-export function encodeCursor({ key, sent }: SnapshotPosition): Cursor {
-  return encode(bytes(), key, encode(u32, sent ?? 0))
+export function encodeCursor({ key, sentBytes }: SnapshotPosition): SnapshotCursor {
+  return encode(bytes(), key, encode(u32, sentBytes ?? 0))
 }
 
-export function decodeCursor(cursor: Cursor): SnapshotPosition {
+export function decodeCursor(cursor: SnapshotCursor): SnapshotPosition {
   if (cursor.length <= cursorSize) throw new ChunkRefusedError('The cursor of the snapshot is invalid.')
   const sentBytes = asBuffer(cursor).readUInt32BE(0)
-  return { key: cursor.subarray(cursorSize), sent: sentBytes === 0 ? undefined : sentBytes }
+  return { key: cursor.subarray(cursorSize), sentBytes: sentBytes === 0 ? undefined : sentBytes }
 }
 
 /** Whether two keys or two cursors are equal. Two undefined values are equal. */
@@ -79,7 +79,7 @@ const fragmentOverhead = 2 + 4 + 4 + 4
  * The size of a chunk's header in bytes, including the start cursor `after`. The end cursor is not included,
  * because it is not known until the chunk is full.
  */
-export function headerSizeAfter(after: Cursor | undefined): number {
+export function chunkHeaderSizeWithCursor(after: SnapshotCursor | undefined): number {
   return chunkHeaderSize + (after?.length ?? 0)
 }
 
@@ -87,13 +87,16 @@ export function headerSizeAfter(after: Cursor | undefined): number {
  * The bytes that a row fragment needs in a chunk, besides its part of the value. The chunk's last fragment
  * needs `extraBytesIfLast` more, because the chunk's end cursor repeats its key.
  */
-export function sizeOfFragment(key: Uint8Array): { readonly overhead: number; readonly asLast: number } {
-  return { overhead: fragmentOverhead + key.length, asLast: cursorSize + key.length }
+export function overheadOfFragment(key: Uint8Array): {
+  readonly overheadBytes: number
+  readonly extraBytesIfLast: number
+} {
+  return { overheadBytes: fragmentOverhead + key.length, extraBytesIfLast: cursorSize + key.length }
 }
 
 const cursorLayout = storedAs(
   bytes(u16),
-  (cursor: Cursor | undefined) => cursor ?? new Uint8Array(),
+  (cursor: SnapshotCursor | undefined) => cursor ?? new Uint8Array(),
   (stored) => (stored.length === 0 ? undefined : stored),
 )
 
@@ -102,8 +105,8 @@ const fragmentsLayout: Layout<readonly RowFragment[]> = {
     fragments.reduce((size, { key, bytes }) => size + fragmentOverhead + key.length + bytes.length, 0),
   write(target, start, fragments) {
     let at = start
-    for (const { key, size, offset, bytes } of fragments) {
-      at = target.writeUInt32BE(size, target.writeUInt16BE(key.length, at))
+    for (const { key, valueSize, offset, bytes } of fragments) {
+      at = target.writeUInt32BE(valueSize, target.writeUInt16BE(key.length, at))
       at = target.writeUInt32BE(bytes.length, target.writeUInt32BE(offset, at))
       at = putBytes(target, putBytes(target, at, key), bytes)
     }
@@ -113,10 +116,10 @@ const fragmentsLayout: Layout<readonly RowFragment[]> = {
     const fragments: RowFragment[] = []
     while (source.remainingBytes > 0) {
       const keyLength = source.uint(2)
-      const size = source.uint(4)
+      const valueSize = source.uint(4)
       const offset = source.uint(4)
       const length = source.uint(4)
-      fragments.push({ key: source.take(keyLength), size, offset, bytes: source.take(length) })
+      fragments.push({ key: source.take(keyLength), valueSize, offset, bytes: source.take(length) })
     }
     return fragments
   },
@@ -139,7 +142,7 @@ export function encodeChunk(content: ChunkContent): Chunk {
  * while it still processes this one. A wrong cursor is harmless, because the loader checks the order of the
  * chunks later. Returns undefined for the last chunk, and for a malformed chunk.
  */
-export function peekNext({ bytes }: Chunk): Cursor | undefined {
+export function peekNextCursor({ bytes }: Chunk): SnapshotCursor | undefined {
   const buffer = asBuffer(bytes)
   if (buffer.length < chunkHeaderSize) return undefined
   const at = 9 + buffer.readUInt16BE(7)

@@ -24,7 +24,7 @@ export function salvagedStoreName(number: number): string {
  */
 export async function* consistentRows(rows: AsyncIterable<SealedRow>): AsyncGenerator<SealedRow, void> {
   const stores = new Map<number, StoreRow>()
-  const incarnations = new Map<string, number>()
+  const incarnationByPeer = new Map<string, number>()
   const restoreRows: SealedRow[] = []
   const leaseIds = new Set<string>()
   const attachmentsByRowName = new Map<string, LeasedKeyRow>()
@@ -37,13 +37,13 @@ export async function* consistentRows(rows: AsyncIterable<SealedRow>): AsyncGene
       }
       case 'origins': {
         const { peer, incarnation } = originRows.decode(row.key, row.value)
-        incarnations.set(peer, incarnation)
+        incarnationByPeer.set(peer, incarnation)
         yield row
         break
       }
       case 'outcomes': {
         const { peer, incarnation } = outcomeRows.readKey(row.key)
-        if (incarnations.get(peer) === incarnation) yield row
+        if (incarnationByPeer.get(peer) === incarnation) yield row
         break
       }
       case 'restore':

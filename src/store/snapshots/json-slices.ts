@@ -91,8 +91,8 @@ function* splitIntoOutlineAndLists(
 ): Generator<void, { outline: string; lists: readonly JsonListSlices[] }> {
   const lists: JsonListSlices[] = []
   let outline = ''
-  let list: JsonListSlices | undefined
-  let from = 0
+  let currentListSlices: JsonListSlices | undefined
+  let sliceStart = 0
   let depth = 0
   let nextYieldOffset = sliceBytes
   for (let at = 0; at < bytes.length; at++) {
@@ -101,25 +101,30 @@ function* splitIntoOutlineAndLists(
     else if (byte === openList || byte === openObject) {
       depth += 1
       if (depth !== 2 || byte !== openList) continue
-      outline += decoder.decode(bytes.subarray(from, at + 1)) + lists.length
-      list = []
-      from = at + 1
+      outline += decoder.decode(bytes.subarray(sliceStart, at + 1)) + lists.length
+      currentListSlices = []
+      sliceStart = at + 1
     } else if (byte === closeList || byte === closeObject) {
       depth -= 1
-      if (depth !== 1 || list === undefined) continue
-      lists.push([...list, bytes.subarray(from, at)])
-      list = undefined
-      from = at
-    } else if (byte === comma && depth === 2 && list !== undefined && at - from >= sliceBytes) {
-      list.push(bytes.subarray(from, at))
-      from = at + 1
+      if (depth !== 1 || currentListSlices === undefined) continue
+      lists.push([...currentListSlices, bytes.subarray(sliceStart, at)])
+      currentListSlices = undefined
+      sliceStart = at
+    } else if (
+      byte === comma &&
+      depth === 2 &&
+      currentListSlices !== undefined &&
+      at - sliceStart >= sliceBytes
+    ) {
+      currentListSlices.push(bytes.subarray(sliceStart, at))
+      sliceStart = at + 1
     }
     if (at < nextYieldOffset) continue
     nextYieldOffset = at + sliceBytes
     yield
   }
-  if (list !== undefined) throw new SyntaxError('A list has no end')
-  return { outline: outline + decoder.decode(bytes.subarray(from)), lists }
+  if (currentListSlices !== undefined) throw new SyntaxError('A list has no end')
+  return { outline: outline + decoder.decode(bytes.subarray(sliceStart)), lists }
 }
 
 /** Returns the offset of the closing quote of the string that begins at `start`. */

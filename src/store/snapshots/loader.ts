@@ -23,20 +23,20 @@ import {
   type Chunk,
   type ChunkContent,
   ChunkRefusedError,
-  type Cursor,
   decodeChunk,
   decodeCursor,
   encodeCursor,
   isSameOrAbsent,
   type RowFragment,
+  type SnapshotCursor,
 } from './chunk.ts'
 import {
   checkRow,
   readMeta,
   type VerifiedState,
   type VerifyOptions,
-  verify,
   verifyCheckpoint,
+  verifyThroughLevelDb,
 } from './verify.ts'
 
 /** The snapshot that the sender has announced. */
@@ -57,7 +57,7 @@ export type StateLoaderOptions = {
 type PartialRow = {
   readonly key: Uint8Array
   /** The size of the whole value in bytes. */
-  readonly size: number
+  readonly valueSize: number
   readonly length: number
   readonly fragments: readonly Uint8Array[]
 }
@@ -78,14 +78,14 @@ type ReassembledRows = {
  */
 export class StateLoader {
   readonly #options: Required<StateLoaderOptions>
-  #lastBatch: number
+  #lastBatchNumber: number
   /** The cursor after the last accepted chunk. */
-  #resumeCursor: Cursor | undefined
+  #resumeCursor: SnapshotCursor | undefined
   #isComplete: boolean
   /** The key of the last complete row. */
   #lastKey: Uint8Array | undefined
   #partialRow: PartialRow | undefined
-  #isBusy = false
+  #isAddingChunk = false
   /** The write of the last accepted chunk. */
   #lastWrite: Promise<void> = Promise.resolve()
 
@@ -118,24 +118,27 @@ export class StateLoader {
 
   private constructor(
     { level, expected, clock = realClock }: StateLoaderOptions,
-    { lastBatch: number, after }: { readonly lastBatch: number; readonly after: Cursor | undefined },
+    {
+      lastBatch: batchNumber,
+      after,
+    }: { readonly lastBatch: number; readonly after: SnapshotCursor | undefined },
   ) {
     this.#options = { level, expected, clock }
-    this.#lastBatch = number
+    this.#lastBatchNumber = batchNumber
     this.#resumeCursor = after
     this.#lastKey = after === undefined ? undefined : decodeCursor(after).key
     // A missing cursor can mean that no chunk has arrived, or that the last chunk has arrived. It means the
     // latter if a batch has been written.
-    this.#isComplete = number > 0 && after === undefined
+    this.#isComplete = batchNumber > 0 && after === undefined
   }
 
   /** The cursor at which the next chunk must begin. Undefined for the first chunk. */
-  get after(): Cursor | undefined {
+  get resumeCursor(): SnapshotCursor | undefined {
     return this.#resumeCursor
   }
 
   /** Whether all chunks have been accepted, so that the caller should call `finish`. */
-  get complete(): boolean {
+  get isComplete(): boolean {
     return this.#isComplete
   }
 
@@ -149,8 +152,8 @@ export class StateLoader {
    * LevelDB. A new loader on the reopened LevelDB resumes from its content.
    */
   async add(chunk: Chunk): Promise<void> {
-    assert(!this.#isBusy, 'Calls of add must not overlap')
-    this.#isBusy = true
+    assert(!this.#isAddingChunk, 'Calls of add must not overlap')
+    this.#isAddingChunk = true
     try {
       const content = decodeChunk(chunk)
       const { rows, lastKey, partial } = this.#joinFragments(content)
@@ -164,7 +167,7 @@ export class StateLoader {
       this.#lastWrite = this.#write(rows, this.#isComplete ? undefined : lastKey)
       this.#lastWrite.catch(() => 'the next caller gets the error')
     } finally {
-      this.#isBusy = false
+      this.#isAddingChunk = false
     }
   }
 
@@ -179,7 +182,7 @@ export class StateLoader {
   async finish(options: VerifyOptions = {}): Promise<VerifiedState> {
     assert(this.#isComplete, 'The last chunk must be added before finish')
     await this.flush()
-    return verifyAndMarkComplete({ ...this.#options, lastBatch: this.#lastBatch }, options)
+    return verifyAndMarkComplete({ ...this.#options, lastBatch: this.#lastBatchNumber }, options)
   }
 
   /**
@@ -205,18 +208,18 @@ export class StateLoader {
       }
       // Almost every row arrives in one fragment, and is written to LevelDB without a copy.
       const isWholeRow =
-        partialRow === undefined && fragment.offset === 0 && fragment.bytes.length === fragment.size
+        partialRow === undefined && fragment.offset === 0 && fragment.bytes.length === fragment.valueSize
       const row = isWholeRow ? undefined : appendFragment(partialRow, fragment)
-      partialRow = row !== undefined && row.length < row.size ? row : undefined
+      partialRow = row !== undefined && row.length < row.valueSize ? row : undefined
       if (partialRow !== undefined) continue
       rows.push(verifiedRow(key, row === undefined ? fragment.bytes : Buffer.concat(row.fragments)))
       lastKey = key
     }
-    const end =
+    const endCursor =
       partialRow === undefined
         ? lastKey && cursorAfter(lastKey)
-        : encodeCursor({ key: partialRow.key, sent: partialRow.length })
-    if (next === undefined ? partialRow !== undefined : !isSameOrAbsent(next, end)) {
+        : encodeCursor({ key: partialRow.key, sentBytes: partialRow.length })
+    if (next === undefined ? partialRow !== undefined : !isSameOrAbsent(next, endCursor)) {
       throw new ChunkRefusedError('A chunk of the snapshot does not end at its cursor.')
     }
     return { rows, lastKey, partial: partialRow }
@@ -227,16 +230,16 @@ export class StateLoader {
    * last batch.
    */
   async #write(rows: readonly SealedRow[], lastKey: Uint8Array | undefined): Promise<void> {
-    const number = this.#lastBatch + 1
+    const batchNumber = this.#lastBatchNumber + 1
     const after = lastKey === undefined ? undefined : cursorAfter(lastKey)
     const loadingProgress = encodeLoading({ ...this.#options.expected, after })
-    const batch = { number, lastApplied: 0 }
+    const batch = { number: batchNumber, lastApplied: 0 }
     await writeBatch(
       this.#options.level,
       [...rows, loadingProgress, singleVersionRow(batch), slotRowOf(batch)],
       this.#options.clock,
     )
-    this.#lastBatch = number
+    this.#lastBatchNumber = batchNumber
   }
 }
 
@@ -247,12 +250,12 @@ export class StateLoader {
  * write batch in LevelDB.
  */
 export async function verifyAndMarkComplete(
-  { lastBatch: number, ...target }: Required<StateLoaderOptions> & { readonly lastBatch: number },
+  { lastBatch: batchNumber, ...target }: Required<StateLoaderOptions> & { readonly lastBatch: number },
   options: VerifyOptions,
 ): Promise<VerifiedState> {
   const { level, expected, clock } = target
   const verifiedState = await verifyMatchesExpectedSnapshot(target, options)
-  const batch = { number: number + 1, lastApplied: expected.index }
+  const batch = { number: batchNumber + 1, lastApplied: expected.index }
   const rows = [
     { key: loadingKey, value: undefined },
     encodeBatchMarker(cleanCloseKey, batch),
@@ -270,14 +273,14 @@ async function verifyMatchesExpectedSnapshot(
   try {
     const verifiedState = await verifyLevel(level, clock, options)
     const { lastAppliedTerm } = await readMeta(level)
-    for (const [field, found, expected] of [
+    for (const [field, loadedValue, expected] of [
       ['index', verifiedState.index, index],
       ['term', lastAppliedTerm, term],
       ['digest', verifiedState.digest, digest],
     ] as const) {
-      if (found === expected) continue
+      if (loadedValue === expected) continue
       throw new StateCorruptError(
-        `The loaded snapshot has ${field} ${found}, but the sender announced ${expected}.`,
+        `The loaded snapshot has ${field} ${loadedValue}, but the sender announced ${expected}.`,
       )
     }
     return verifiedState
@@ -294,7 +297,7 @@ async function verifyLevel(level: StateLevel, clock: Clock, options: VerifyOptio
     // A checkpoint allows a fast scan of the table files, but needs disk space. If the disk is full, read the
     // rows through LevelDB instead, which is slower.
     if (!isDiskFull(error)) throw error
-    return verify({ rows: level, clock }, options)
+    return verifyThroughLevelDb({ rows: level, clock }, options)
   }
   try {
     return await verifyCheckpoint({ checkpoint, clock }, options)
@@ -303,8 +306,8 @@ async function verifyLevel(level: StateLevel, clock: Clock, options: VerifyOptio
   }
 }
 
-function cursorAfter(key: Uint8Array): Cursor {
-  return encodeCursor({ key, sent: undefined })
+function cursorAfter(key: Uint8Array): SnapshotCursor {
+  return encodeCursor({ key, sentBytes: undefined })
 }
 
 /**
@@ -312,13 +315,13 @@ function cursorAfter(key: Uint8Array): Cursor {
  */
 function appendFragment(
   partial: PartialRow | undefined,
-  { key, size, offset, bytes }: RowFragment,
+  { key, valueSize, offset, bytes }: RowFragment,
 ): PartialRow {
-  const rowSoFar = partial ?? { key: Buffer.from(key), size, length: 0, fragments: [] }
+  const rowSoFar = partial ?? { key: Buffer.from(key), valueSize, length: 0, fragments: [] }
   const length = rowSoFar.length + bytes.length
   const isNextFragmentOfRow =
-    isSameOrAbsent(key, rowSoFar.key) && size === rowSoFar.size && offset === rowSoFar.length
-  if (!isNextFragmentOfRow || bytes.length === 0 || length > size || size > maxRowBytes) {
+    isSameOrAbsent(key, rowSoFar.key) && valueSize === rowSoFar.valueSize && offset === rowSoFar.length
+  if (!isNextFragmentOfRow || bytes.length === 0 || length > valueSize || valueSize > maxRowBytes) {
     throw new ChunkRefusedError(
       'A fragment of a row in a chunk of the snapshot does not fit the fragments before it.',
     )

@@ -48,11 +48,11 @@ export type SalvageSource = {
 }
 
 /** Something that could not be read: a known row, or a part of a file whose rows are unknown. */
-export type Loss =
+export type SalvageLoss =
   { readonly type: 'row'; readonly key: Buffer } | ({ readonly type: 'range' } & CorruptFileRange)
 
 /** A summary of the rows that can still be read from a corrupt state. */
-export type Survey = {
+export type SalvageSurvey = {
   readonly meta: Meta
   /** Whether the readable rows match the digest, so that nothing is lost. */
   readonly isComplete: boolean
@@ -71,8 +71,8 @@ const batchBytes = 1024 * 1024
  */
 export async function surveyState(
   source: SalvageSource,
-  onLoss: (loss: Loss) => void,
-): Promise<Survey | undefined> {
+  onLoss: (loss: SalvageLoss) => void,
+): Promise<SalvageSurvey | undefined> {
   const sum = new RowSum()
   const stores = new Map<number, string>()
   let meta: Meta | undefined
@@ -93,15 +93,19 @@ export async function surveyState(
  * Copies the readable rows into an empty LevelDB, and verifies the copy. The watch log is not copied. A state
  * machine cannot open an unfinished copy.
  */
-export async function copyState(source: SalvageSource, survey: Survey, level: StateLevel): Promise<void> {
+export async function copyState(
+  source: SalvageSource,
+  survey: SalvageSurvey,
+  level: StateLevel,
+): Promise<void> {
   const { clock, signal } = source
   const term = survey.meta.lastAppliedTerm
   // Losses are ignored here, because `surveyState` has already reported them.
   const survivingRows = readableRows(source, () => {})
   const sum = new RowSum()
   let { nextStore } = survey.meta
-  let batch = [encodeLoading({ ...digestOf(survey.meta), term, after: undefined })]
-  let bytes = 0
+  let rowsToWrite = [encodeLoading({ ...digestOf(survey.meta), term, after: undefined })]
+  let unwrittenBytes = 0
   for await (const row of survey.isComplete
     ? survivingRows
     : consistentRows(withoutRangeDeletedRows(survivingRows, survey.meta))) {
@@ -109,12 +113,12 @@ export async function copyState(source: SalvageSource, survey: Survey, level: St
     if (metaKey.equals(key)) continue
     if (tableOf(key) === 'stores') nextStore = Math.max(nextStore, decodeStore(key, value).number + 1)
     sum.add(hashRow(keyCoveredByChecksum(key), value))
-    batch.push(row)
-    bytes += key.length + value.length
-    if (bytes < batchBytes) continue
-    await writeBatch(level, batch, clock)
-    batch = []
-    bytes = 0
+    rowsToWrite.push(row)
+    unwrittenBytes += key.length + value.length
+    if (unwrittenBytes < batchBytes) continue
+    await writeBatch(level, rowsToWrite, clock)
+    rowsToWrite = []
+    unwrittenBytes = 0
   }
   const meta = survey.isComplete
     ? survey.meta
@@ -126,7 +130,7 @@ export async function copyState(source: SalvageSource, survey: Survey, level: St
         tombstones: undefined,
         collectedTo: undefined,
       }
-  await writeBatch(level, [...batch, encodeMeta(meta)], clock)
+  await writeBatch(level, [...rowsToWrite, encodeMeta(meta)], clock)
   await verifyAndMarkComplete(
     { level, expected: { ...digestOf(meta), term }, clock, lastBatch: 0 },
     { signal },
@@ -157,18 +161,18 @@ async function* withoutRangeDeletedRows(
 /** The replicated rows that pass their checksums, in the order of their keys. */
 async function* readableRows(
   { disk, directory, clock, signal }: SalvageSource,
-  onLoss: (loss: Loss) => void,
+  onLoss: (loss: SalvageLoss) => void,
 ): AsyncGenerator<SealedRow, void> {
-  const files = await ValueFiles.openAll(disk, directory)
-  const slice = new TimeSlice(clock)
+  const valueFiles = await ValueFiles.openAll(disk, directory)
+  const timeSlice = new TimeSlice(clock)
   const onCorruption = (range: CorruptFileRange) => onLoss({ type: 'range', ...range })
   try {
     for await (const { key, values } of salvageLevel({ disk, directory, onCorruption })) {
       signal?.throwIfAborted()
-      const [newest, previous] = values
-      if (slice.isOverAfter(key.length + (newest?.length ?? 0))) await slice.yield()
-      if (newest === undefined || (key[0] ?? localTable) === localTable) continue
-      const value = await readVerifiedRow(key, newest, files)
+      const [newestVersion, previousVersion] = values
+      if (timeSlice.isOverAfter(key.length + (newestVersion?.length ?? 0))) await timeSlice.yield()
+      if (newestVersion === undefined || (key[0] ?? localTable) === localTable) continue
+      const value = await readVerifiedRow(key, newestVersion, valueFiles)
       if (value !== undefined) {
         yield { key, value }
         continue
@@ -177,12 +181,12 @@ async function* readableRows(
       // The row's newest version is corrupt, but LevelDB may still have the previous one. Use that version
       // only for the metadata row and for the definitions of stores, because without them all keys would be
       // lost. For a key or a token, it would bring back stale data.
-      const olderValue = previous && (await readVerifiedRow(key, previous, files))
+      const olderValue = previousVersion && (await readVerifiedRow(key, previousVersion, valueFiles))
       if (olderValue !== undefined && ['meta', 'stores'].includes(tableOf(key)))
         yield { key, value: olderValue }
     }
   } finally {
-    await files.close()
+    await valueFiles.close()
   }
 }
 
@@ -190,9 +194,13 @@ async function* readableRows(
  * Verifies a row and returns its value. A large row is stored in a separate value file, and LevelDB has only
  * a pointer to it. Returns undefined if the row is corrupt.
  */
-async function readVerifiedRow(key: Buffer, stored: Buffer, files: ValueFiles): Promise<Buffer | undefined> {
+async function readVerifiedRow(
+  key: Buffer,
+  stored: Buffer,
+  valueFiles: ValueFiles,
+): Promise<Buffer | undefined> {
   try {
-    const row = isPointer(stored) ? await files.read(decodePointer(key, stored)) : stored
+    const row = isPointer(stored) ? await valueFiles.read(decodePointer(key, stored)) : stored
     return isHistoryValue(key) ? checkHistoryValue(key, row) : unseal(key, row[0] ?? 0, row)
   } catch (error) {
     if (error instanceof StateCorruptError) return undefined

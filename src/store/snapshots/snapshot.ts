@@ -10,20 +10,26 @@ import { digestOf, type Meta, replicatedRange } from '../rows/rows.ts'
 import {
   type Chunk,
   ChunkRefusedError,
-  type Cursor,
+  chunkHeaderSizeWithCursor,
   decodeCursor,
   encodeChunk,
   encodeCursor,
-  headerSizeAfter,
   isSameOrAbsent,
+  overheadOfFragment,
   type RowFragment,
+  type SnapshotCursor,
   type SnapshotPosition,
-  sizeOfFragment,
 } from './chunk.ts'
-import { checkRow, RowHashAccumulator, type VerifiedState, type VerifyOptions, verify } from './verify.ts'
+import {
+  checkRow,
+  RowHashAccumulator,
+  type VerifiedState,
+  type VerifyOptions,
+  verifyThroughLevelDb,
+} from './verify.ts'
 
 /** A chunk with the cursor for the next chunk. `next` is undefined for the last chunk. */
-export type ChunkAndCursor = Chunk & { readonly next: Cursor | undefined }
+export type ChunkAndCursor = Chunk & { readonly next: SnapshotCursor | undefined }
 
 type StateSnapshotOptions = {
   /** The rows of a checkpoint, which do not change. */
@@ -31,7 +37,7 @@ type StateSnapshotOptions = {
   /** The checkpoint's metadata row. */
   readonly meta: Meta
   readonly clock: Clock
-  readonly reading: GuardedRead
+  readonly guardRead: GuardedRead
   /** Unpins the checkpoint. */
   readonly close: () => Promise<void>
 }
@@ -51,7 +57,7 @@ export class StateSnapshot {
    * The rows are hashed while they are sent, so that `verify` need not read them again. This is the cursor up
    * to which they have been hashed. It advances only while the chunks are requested in order.
    */
-  #hashedUpToCursor: Cursor | undefined | 'the end'
+  #hashedUpToCursor: SnapshotCursor | undefined | 'the end'
 
   constructor(options: StateSnapshotOptions) {
     const { meta } = options
@@ -69,11 +75,11 @@ export class StateSnapshot {
    * are already summed, and no row is read again.
    */
   verify(options: VerifyOptions = {}): Promise<VerifiedState> {
-    const { reading, meta } = this.#options
-    return reading(async () =>
+    const { guardRead, meta } = this.#options
+    return guardRead(async () =>
       this.#hashedUpToCursor === 'the end'
         ? this.#rowHashSum.checkAgainst(meta)
-        : verify(this.#options, options),
+        : verifyThroughLevelDb(this.#options, options),
     )
   }
 
@@ -82,8 +88,8 @@ export class StateSnapshot {
    * `maxBytes`, which must be 64 KiB or more. A larger row is split into fragments. The same arguments always
    * return the same bytes. Rejects with `ChunkRefusedError` for a cursor that cannot belong to this snapshot.
    */
-  chunk(after: Cursor | undefined, maxBytes: number): Promise<ChunkAndCursor> {
-    return this.#options.reading(() => this.#readChunk(after, maxBytes))
+  chunk(after: SnapshotCursor | undefined, maxBytes: number): Promise<ChunkAndCursor> {
+    return this.#options.guardRead(() => this.#readChunk(after, maxBytes))
   }
 
   /** Frees the disk space that only this snapshot still needs. */
@@ -91,12 +97,14 @@ export class StateSnapshot {
     return this.#options.close()
   }
 
-  async #readChunk(after: Cursor | undefined, maxBytes: number): Promise<ChunkAndCursor> {
+  async #readChunk(after: SnapshotCursor | undefined, maxBytes: number): Promise<ChunkAndCursor> {
     const { rows } = this.#options
     const position = after === undefined ? undefined : decodeCursor(after)
-    const builder = new ChunkBuilder(maxBytes - headerSizeAfter(after))
+    const builder = new ChunkBuilder(maxBytes - chunkHeaderSizeWithCursor(after))
     const partlySentRow =
-      position?.sent === undefined ? undefined : await this.#partlySentRow(position.key, position.sent)
+      position?.sentBytes === undefined
+        ? undefined
+        : await this.#partlySentRow(position.key, position.sentBytes)
     if (
       partlySentRow === undefined ||
       builder.addRow(partlySentRow.key, partlySentRow.value, partlySentRow.offset)
@@ -104,12 +112,12 @@ export class StateSnapshot {
       const range = position === undefined ? replicatedRange : { gt: position.key }
       await this.#fillChunk(
         builder,
-        pages(rows, range, maxBytes, () => builder.rowsNeeded),
+        pages(rows, range, maxBytes, () => builder.estimatedRowsToFill),
       )
     }
     this.#splitRow = builder.splitRow
     const { fragments, next } = builder
-    this.#addToRowHashSum(after, { fragments, next, rest: partlySentRow })
+    this.#addToRowHashSum(after, { fragments, next, continuedRow: partlySentRow })
     return { ...encodeChunk({ index: this.index, after, next, fragments }), next }
   }
 
@@ -138,14 +146,15 @@ export class StateSnapshot {
    * Adds the hashes of the rows that end in this chunk to the sum that `verify` checks. A chunk that is
    * repeated or out of order is skipped, because each row must be added exactly once.
    */
-  #addToRowHashSum(after: Cursor | undefined, chunk: FilledChunk): void {
-    const { fragments, next, rest } = chunk
+  #addToRowHashSum(after: SnapshotCursor | undefined, chunk: FilledChunk): void {
+    const { fragments, next, continuedRow } = chunk
     const isNextInOrder =
       this.#hashedUpToCursor !== 'the end' && isSameOrAbsent(after, this.#hashedUpToCursor)
     if (!isNextInOrder) return
-    for (const { key, size, offset, bytes } of fragments) {
-      if (bytes.length === size) this.#rowHashSum.add(key, bytes)
-      else if (rest !== undefined && offset + bytes.length === size) this.#rowHashSum.add(key, rest.value)
+    for (const { key, valueSize, offset, bytes } of fragments) {
+      if (bytes.length === valueSize) this.#rowHashSum.add(key, bytes)
+      else if (continuedRow !== undefined && offset + bytes.length === valueSize)
+        this.#rowHashSum.add(key, continuedRow.value)
     }
     this.#hashedUpToCursor = next ?? 'the end'
   }
@@ -155,9 +164,9 @@ type SnapshotRow = { readonly key: Uint8Array; readonly value: Uint8Array }
 
 type FilledChunk = {
   readonly fragments: readonly RowFragment[]
-  readonly next: Cursor | undefined
+  readonly next: SnapshotCursor | undefined
   /** The large row that an earlier chunk began and that this chunk continues, if any. */
-  readonly rest: SnapshotRow | undefined
+  readonly continuedRow: SnapshotRow | undefined
 }
 
 /** A chunk that is being filled. */
@@ -167,25 +176,25 @@ class ChunkBuilder {
   #bytesLeft: number
   /** The position after the last fragment. */
   #endPosition: SnapshotPosition | undefined
-  #hasMore = false
+  #hasMoreRows = false
   /** The row that did not fit into the chunk completely, if any. */
   splitRow: SnapshotRow | undefined
 
-  constructor(space: number) {
-    this.#capacityBytes = space
-    this.#bytesLeft = space
+  constructor(capacityBytes: number) {
+    this.#capacityBytes = capacityBytes
+    this.#bytesLeft = capacityBytes
   }
 
   /** The cursor of the next chunk; undefined if there is none. */
-  get next(): Cursor | undefined {
-    return this.#hasMore && this.#endPosition !== undefined ? encodeCursor(this.#endPosition) : undefined
+  get next(): SnapshotCursor | undefined {
+    return this.#hasMoreRows && this.#endPosition !== undefined ? encodeCursor(this.#endPosition) : undefined
   }
 
   /**
    * Estimates how many more rows to read for this chunk, from the average size of its rows so far. The
    * estimate includes one extra row, which shows whether another chunk follows.
    */
-  get rowsNeeded(): number {
+  get estimatedRowsToFill(): number {
     const { length } = this.fragments
     return length === 0
       ? Infinity
@@ -197,23 +206,23 @@ class ChunkBuilder {
    * must then stop adding.
    */
   addRow(key: Uint8Array, value: Uint8Array, offset: number): boolean {
-    const { overhead, asLast } = sizeOfFragment(key)
+    const { overheadBytes, extraBytesIfLast } = overheadOfFragment(key)
     const remainingValueBytes = value.length - offset
-    const fitsCompletely = overhead + remainingValueBytes + asLast <= this.#bytesLeft
-    this.#hasMore = !fitsCompletely
+    const fitsCompletely = overheadBytes + remainingValueBytes + extraBytesIfLast <= this.#bytesLeft
+    this.#hasMoreRows = !fitsCompletely
     // A row is split only if it does not even fit into an empty chunk.
     if (!fitsCompletely && this.fragments.length > 0) return false
     assert(
-      fitsCompletely || overhead + asLast < this.#bytesLeft,
+      fitsCompletely || overheadBytes + extraBytesIfLast < this.#bytesLeft,
       'A chunk must have space for a key and both cursors',
     )
     const bytes = value.subarray(
       offset,
-      offset + (fitsCompletely ? remainingValueBytes : this.#bytesLeft - overhead - asLast),
+      offset + (fitsCompletely ? remainingValueBytes : this.#bytesLeft - overheadBytes - extraBytesIfLast),
     )
-    this.fragments.push({ key, size: value.length, offset, bytes })
-    this.#bytesLeft -= overhead + bytes.length
-    this.#endPosition = { key, sent: fitsCompletely ? undefined : offset + bytes.length }
+    this.fragments.push({ key, valueSize: value.length, offset, bytes })
+    this.#bytesLeft -= overheadBytes + bytes.length
+    this.#endPosition = { key, sentBytes: fitsCompletely ? undefined : offset + bytes.length }
     this.splitRow = fitsCompletely ? undefined : { key, value }
     return fitsCompletely
   }

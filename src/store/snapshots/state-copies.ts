@@ -10,7 +10,13 @@ import { backupOf } from './backup.ts'
 import type { CheckpointPool, PinnedRows } from './checkpoint-pool.ts'
 import { type StateFiles, stateFilesOf } from './files.ts'
 import { StateSnapshot } from './snapshot.ts'
-import { readMeta, type VerifiedState, type VerifyOptions, verify, verifyCheckpoint } from './verify.ts'
+import {
+  readMeta,
+  type VerifiedState,
+  type VerifyOptions,
+  verifyCheckpoint,
+  verifyThroughLevelDb,
+} from './verify.ts'
 
 type StateCopiesOptions = {
   readonly level: StateLevel
@@ -21,30 +27,30 @@ type StateCopiesOptions = {
 }
 
 export class StateCopies {
-  readonly #level: StateLevel
+  readonly #database: StateLevel
   readonly #guard: StateGuard
   readonly #clock: Clock
   readonly #checkpoints: CheckpointPool
-  readonly #flush: () => Promise<void>
+  readonly #flushToDatabase: () => Promise<void>
 
   constructor(options: StateCopiesOptions) {
-    this.#level = options.level
+    this.#database = options.level
     this.#guard = options.guard
     this.#clock = options.clock
     this.#checkpoints = options.checkpoints
-    this.#flush = options.flush
+    this.#flushToDatabase = options.flush
   }
 
   /** The number of checkpoints that readers have open. */
   get openCheckpoints(): number {
-    return this.#checkpoints.size
+    return this.#checkpoints.openCount
   }
 
   /**
    * Whether the state is stored in files on disk, which `snapshotInFiles` needs. It is false only in tests.
    */
   get hasFiles(): boolean {
-    return this.#level.hasFiles === true
+    return this.#database.hasFiles === true
   }
 
   /** Verifies all rows against the digest. See `StateMachine.verifyRows`. */
@@ -58,7 +64,7 @@ export class StateCopies {
       // A checkpoint needs disk space, and the disk is full. So verify the live database instead. That is
       // only a fallback, because it blocks all writes to LevelDB until the verification is done.
       return this.#guard.readIfUsable(() =>
-        this.#level.lock.read(() => verify({ rows: this.#level, clock }, options)),
+        this.#database.lock.read(() => verifyThroughLevelDb({ rows: this.#database, clock }, options)),
       )
     }
     try {
@@ -73,11 +79,11 @@ export class StateCopies {
    * The caller closes the snapshot, and closing the state machine closes it too.
    */
   async snapshot(): Promise<StateSnapshot> {
-    await this.#flush()
+    await this.#flushToDatabase()
     const { rows, close } = await this.acquireCheckpoint()
     try {
       const meta = await this.#guard.readIfUsable(() => readMeta(rows))
-      return new StateSnapshot({ rows, meta, clock: this.#clock, reading: this.#guard.readIfUsable, close })
+      return new StateSnapshot({ rows, meta, clock: this.#clock, guardRead: this.#guard.readIfUsable, close })
     } catch (error) {
       await close()
       throw error
@@ -89,10 +95,10 @@ export class StateCopies {
    * possible while this process still has such a file open. So call this method periodically, and before
    * closing the state.
    */
-  async restoreFiles(): Promise<readonly string[]> {
+  async recreateDeletedFiles(): Promise<readonly string[]> {
     if (this.#guard.isClosed) return []
     try {
-      return (await this.#level.restoreFiles?.()) ?? []
+      return (await this.#database.restoreFiles?.()) ?? []
     } catch (cause) {
       if (this.#guard.isClosed) return []
       if (!hasCode(cause, 'ENOENT'))
@@ -102,12 +108,12 @@ export class StateCopies {
   }
 
   /** Returns a snapshot of the current state in the form of LevelDB's files. */
-  async files(): Promise<StateFiles> {
-    await this.#flush()
+  async snapshotInFiles(): Promise<StateFiles> {
+    await this.#flushToDatabase()
     this.#guard.checkUsable()
-    const { meta, checkpoint } = await this.#level.lock.read(async () => ({
-      meta: await this.#guard.reading(() => readMeta(this.#level)),
-      checkpoint: await this.#level.createCheckpoint(),
+    const { meta, checkpoint } = await this.#database.lock.read(async () => ({
+      meta: await this.#guard.reading(() => readMeta(this.#database)),
+      checkpoint: await this.#database.createCheckpoint(),
     }))
     return stateFilesOf(meta, checkpoint)
   }
@@ -117,10 +123,10 @@ export class StateCopies {
    * state machine is closed.
    */
   async *backup(): AsyncGenerator<Uint8Array, void> {
-    await this.#flush()
+    await this.#flushToDatabase()
     const { rows, close } = await this.acquireCheckpoint()
     try {
-      yield* backupOf({ rows, clock: this.#clock, reading: this.#guard.readIfUsable })
+      yield* backupOf({ rows, clock: this.#clock, guardRead: this.#guard.readIfUsable })
     } finally {
       await close()
     }

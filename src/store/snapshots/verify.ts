@@ -48,7 +48,7 @@ export type VerifyOptions = {
    * check finds a corrupt Bloom filter. Such a filter hides rows from lookups, while a scan of all rows still
    * sees them.
    */
-  readonly withTables?: boolean
+  readonly checksTableFiles?: boolean
 }
 
 /** The result of a successful verification: no row is corrupt, missing or stale. */
@@ -59,7 +59,7 @@ export type VerifiedState = Digest & {
 }
 
 /** The decoder for the rows of each table. Each decoder verifies the row's checksum. */
-const decoders: Record<ReplicatedTable, (key: Uint8Array, value: Uint8Array) => unknown> = {
+const decoderByTable: Record<ReplicatedTable, (key: Uint8Array, value: Uint8Array) => unknown> = {
   meta: (_, value) => decodeMeta(value),
   stores: decodeStore,
   tokens: decodeToken,
@@ -85,14 +85,14 @@ const decoders: Record<ReplicatedTable, (key: Uint8Array, value: Uint8Array) => 
  * version of Trivet wrote it.
  */
 export function checkRow(key: Uint8Array, value: Uint8Array): void {
-  decoders[tableOf(key)](key, value)
+  decoderByTable[tableOf(key)](key, value)
 }
 
 type RowsSource = { readonly rows: Rows; readonly clock: Clock }
 type CheckpointSource = { readonly checkpoint: Checkpoint; readonly clock: Clock }
 
 /**
- * Like `verify`, for a checkpoint that is not open. It scans the table files directly if there are any, which
+ * Like `verifyThroughLevelDb`, for a checkpoint that is not open. It scans the table files directly if there are any, which
  * takes a fifth of the time. Only if that scan fails does LevelDB read the rows again, to identify the
  * corrupt row. The caller closes the checkpoint.
  */
@@ -100,7 +100,11 @@ export async function verifyCheckpoint(
   { checkpoint, clock }: CheckpointSource,
   options: VerifyOptions,
 ): Promise<VerifiedState> {
-  if (options.withTables === true && checkpoint.scan !== undefined && checkpoint.directory !== undefined) {
+  if (
+    options.checksTableFiles === true &&
+    checkpoint.scan !== undefined &&
+    checkpoint.directory !== undefined
+  ) {
     const throttle = new ReadThrottle(clock, options)
     const fileCheck = await checkLevelFiles(realDisk, checkpoint.directory, {
       throttle: (bytes) => throttle.afterReading(bytes),
@@ -108,7 +112,7 @@ export async function verifyCheckpoint(
     if (fileCheck.type === 'corrupt') throw corrupt(fileCheck.why)
   }
   const scanResult = await verifyByScan({ checkpoint, clock }, options)
-  return scanResult ?? verify({ rows: await checkpoint.open(), clock }, options)
+  return scanResult ?? verifyThroughLevelDb({ rows: await checkpoint.open(), clock }, options)
 }
 
 /**
@@ -122,7 +126,7 @@ async function verifyByScan(
   const { scan, directory } = checkpoint
   if (scan === undefined) return undefined
   const throttle = new ReadThrottle(clock, options)
-  const rowSummer = new RowHashAccumulator()
+  const rowHashSum = new RowHashAccumulator()
   let meta: Meta | undefined
   try {
     const rows = scan(replicatedRange.gte, (key, value) => {
@@ -130,10 +134,10 @@ async function verifyByScan(
       // sum covers every byte of the record anyway.
       if (!isRecord(key) || !isRecordRow(value)) checkRow(key, value)
       if (meta === undefined && metaKey.equals(key)) meta = decodeMeta(value)
-      rowSummer.add(key, value)
+      rowHashSum.add(key, value)
     })
-    for await (const _ of rows) await throttle.afterReading(rowSummer.bytes)
-    return meta && rowSummer.checkAgainst(meta)
+    for await (const _ of rows) await throttle.afterReading(rowHashSum.bytes)
+    return meta && rowHashSum.checkAgainst(meta)
   } catch (error) {
     if (isUnreadable(error) && directory !== undefined) await checkFilesReadable(realDisk, directory)
     else if (!(error instanceof StateCorruptError || error instanceof LevelFormatError)) throw error
@@ -155,13 +159,13 @@ class ReadThrottle {
   readonly #clock: Clock
   readonly #options: VerifyOptions
   readonly #startedAt: number
-  readonly slice: TimeSlice
+  readonly timeSlice: TimeSlice
 
   constructor(clock: Clock, options: VerifyOptions) {
     this.#clock = clock
     this.#options = options
     this.#startedAt = clock.monotonic()
-    this.slice = new TimeSlice(clock)
+    this.timeSlice = new TimeSlice(clock)
   }
 
   /**
@@ -171,7 +175,7 @@ class ReadThrottle {
   async afterReading(bytes: number): Promise<void> {
     const { signal, bytesPerSecond } = this.#options
     signal?.throwIfAborted()
-    if (this.slice.isOver) await this.slice.yield()
+    if (this.timeSlice.isOver) await this.timeSlice.yield()
     if (bytesPerSecond === undefined) return
     const msAheadOfRateLimit = this.#startedAt + (bytes / bytesPerSecond) * 1000 - this.#clock.monotonic()
     if (msAheadOfRateLimit > minThrottleSleepMs) await abortableSleep(msAheadOfRateLimit, this.#clock, signal)
@@ -182,19 +186,22 @@ class ReadThrottle {
  * Verifies all rows through LevelDB. Rejects with `StateCorruptError` if a row is corrupt, missing or stale,
  * and with the reason of `signal` if it is aborted. The rows must not change meanwhile.
  */
-export async function verify({ rows, clock }: RowsSource, options: VerifyOptions): Promise<VerifiedState> {
+export async function verifyThroughLevelDb(
+  { rows, clock }: RowsSource,
+  options: VerifyOptions,
+): Promise<VerifiedState> {
   const meta = await readMeta(rows)
-  const rowSummer = new RowHashAccumulator()
+  const rowHashSum = new RowHashAccumulator()
   const throttle = new ReadThrottle(clock, options)
   for await (const page of readAhead(pages(rows, replicatedRange))) {
     for (const [key, value] of page) {
       checkRow(key, value)
-      rowSummer.add(key, value)
-      if (throttle.slice.isOverAfter(key.length + value.length)) await throttle.slice.yield()
+      rowHashSum.add(key, value)
+      if (throttle.timeSlice.isOverAfter(key.length + value.length)) await throttle.timeSlice.yield()
     }
-    await throttle.afterReading(rowSummer.bytes)
+    await throttle.afterReading(rowHashSum.bytes)
   }
-  return rowSummer.checkAgainst(meta)
+  return rowHashSum.checkAgainst(meta)
 }
 
 /**

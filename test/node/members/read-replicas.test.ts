@@ -66,7 +66,7 @@ describe('a read replica', () => {
         const target = { store: 'default', access: 'read' } as const
         await auth.authorize({
           ...soon(),
-          tokenHash: auth.hashOf('the secret of the cluster'),
+          tokenHash: auth.hashOfSecret('the secret of the cluster'),
           mode: 'stale',
           target,
         })

@@ -5,7 +5,7 @@ import type { SnapshotSender } from '../../../src/node/snapshots/snapshot-sender
 import type { PeerResponse } from '../../../src/node/transport.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
 import { recordKey } from '../../../src/store/rows/rows.ts'
-import { decodeChunk, encodeCursor, peekNext } from '../../../src/store/snapshots/chunk.ts'
+import { decodeChunk, encodeCursor, peekNextCursor } from '../../../src/store/snapshots/chunk.ts'
 import { batch, bytes, entry, iterators, set, TestStates } from '../../support/state-fixtures.ts'
 import { createReceiver, createSender, respondWith } from './transfer-fixtures.ts'
 
@@ -82,7 +82,9 @@ describe('the snapshot sender', () => {
     await lacking.open()
     const { sender, state } = await createSender(testStates, lacking)
     await pinSnapshot(sender)
-    const after = Buffer.from(encodeCursor({ key: Buffer.from([0xff]), sent: undefined })).toString('base64')
+    const after = Buffer.from(encodeCursor({ key: Buffer.from([0xff]), sentBytes: undefined })).toString(
+      'base64',
+    )
     const request = { type: 'sendChunk', index: 20, after } as const
     expect(await sender.respond(request)).toMatchObject({
       type: 'refused',
@@ -101,10 +103,10 @@ describe('the snapshot sender', () => {
     if (first.type !== 'chunk') throw new Error(`the answer was ${first.type}`)
     for (let n = 0; n < 20; n++) await new Promise(setImmediate)
     expect(reads()).toBe(2)
-    const after = Buffer.from(peekNext(first) ?? []).toString('base64')
+    const after = Buffer.from(peekNextCursor(first) ?? []).toString('base64')
     const second = await sender.respond({ type: 'sendChunk', index: 20, after })
     if (second.type !== 'chunk') throw new Error(`the answer was ${second.type}`)
-    expect(decodeChunk(second).after).toEqual(peekNext(first))
+    expect(decodeChunk(second).after).toEqual(peekNextCursor(first))
     expect(reads()).toBe(3)
     // A receiver that has lost the first chunk gets it again.
     expect(await sender.respond({ type: 'sendChunk', index: 20 })).toEqual(first)

@@ -5,7 +5,7 @@ import { afterEach, expect, it, vi } from 'vitest'
 import { commandOf } from '../../../src/redis/commands/table.ts'
 import { decodeReplies, encodeScript } from '../../../src/redis/scripts/format.ts'
 import { createInterpreter } from '../../../src/redis/scripts/interpreter.ts'
-import type { Batch, KeyState } from '../../../src/service/scripts/types.ts'
+import type { KeyState, ScriptBatch } from '../../../src/service/scripts/types.ts'
 
 afterEach(() => void vi.restoreAllMocks())
 
@@ -21,10 +21,10 @@ async function append(commandMs: number) {
     consumer: 'hash',
     principal: { type: 'admin' },
   } as const
-  const batch: Batch = {
+  const batch: ScriptBatch = {
     jobs: [{ ...who, code, store: 'default', isReadOnly: false }],
-    entries: new Map<string, KeyState | undefined>([['key', undefined]]),
-    listings: new Map(),
+    keyStates: new Map<string, KeyState | undefined>([['key', undefined]]),
+    keysByPrefix: new Map(),
     now: 0,
     limits: { keyBytes: 100, valueBytes: count },
     freeBytes: Number.POSITIVE_INFINITY,
@@ -42,7 +42,7 @@ async function append(commandMs: number) {
   }
   const [result] = await createInterpreter({ run }).run(batch)
   const replies = result?.type === 'done' ? decodeReplies(result.reply).length : 0
-  return { hasPaused, isInWorker, replies, size: batch.entries.get('key')?.size }
+  return { hasPaused, isInWorker, replies, size: batch.keyStates.get('key')?.size }
 }
 
 it('evaluates many quick commands on the calling thread, and yields to the event loop', async () => {

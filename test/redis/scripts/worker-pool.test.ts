@@ -3,7 +3,7 @@
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { decodeReplies } from '../../../src/redis/scripts/format.ts'
 import { WorkerPool } from '../../../src/redis/scripts/worker-pool.ts'
-import type { Batch } from '../../../src/service/scripts/types.ts'
+import type { ScriptBatch } from '../../../src/service/scripts/types.ts'
 import { listeningLogger } from '../../support/http-client.ts'
 
 it('a tenant with many tokens gets no more worker time than a tenant with one token', async () => {
@@ -12,7 +12,9 @@ it('a tenant with many tokens gets no more worker time than a tenant with one to
   const pool = new WorkerPool(listeningLogger())
   // The test never yields to the event loop, so each job keeps its worker until it is killed.
   for (const tokenHash of ['a1', 'a2', 'a3', 'b1', 'c1'])
-    void pool.run({ jobs: [{ tokenHash, team: tokenHash[0], consumer: tokenHash }] } as unknown as Batch)
+    void pool.run({
+      jobs: [{ tokenHash, team: tokenHash[0], consumer: tokenHash }],
+    } as unknown as ScriptBatch)
   vi.advanceTimersByTime(100)
   const wereRunning = ['a2', 'a1', 'a2', 'a3', 'b1', 'c1'].filter((token) => pool.kill(token))
   await pool.close()
@@ -22,7 +24,7 @@ it('a tenant with many tokens gets no more worker time than a tenant with one to
 it('alternates between the scripts of two logged-in users, even if one user has many secrets', async () => {
   const pool = new WorkerPool(listeningLogger())
   for (const tokenHash of ['a1', 'a2', 'a3', 'b1'])
-    void pool.run({ jobs: [{ tokenHash, team: 'users', consumer: tokenHash[0] }] } as unknown as Batch)
+    void pool.run({ jobs: [{ tokenHash, team: 'users', consumer: tokenHash[0] }] } as unknown as ScriptBatch)
   const wereRunning = ['a1', 'a2', 'a3', 'b1', 'a2'].filter((token) => pool.kill(token))
   await pool.close()
   expect(wereRunning).toEqual(['a1', 'b1', 'a2'])

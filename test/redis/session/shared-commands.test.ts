@@ -4,7 +4,7 @@
 import { Readable } from 'node:stream'
 import { createCluster } from 'redis'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { Feed } from '../../../src/redis/notifications/feed.ts'
+import { KeyChangeFeed } from '../../../src/redis/notifications/feed.ts'
 import { RedisServer } from '../../../src/redis/server.ts'
 import { createService } from '../../../src/service/service.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
@@ -18,7 +18,7 @@ const range = (length: number) => Array.from({ length }, (_, at) => at)
 async function serve(shared?: FakeNode) {
   const node = shared ?? (await startNode())
   const service = createService({ node, limits: { keyBytes: 4096, valueBytes: bootstrapRecord.valueBytes } })
-  const server = await RedisServer.create({ service, logger: listeningLogger(), migrationMs: 60_000 })
+  const server = await RedisServer.create({ service, logger: listeningLogger(), migrationGraceMs: 60_000 })
   await server.listen({ host: '127.0.0.1', port: 0 })
   const { port } = server
   onTestFinished(async () => {
@@ -98,7 +98,7 @@ it('a subscriber that disconnects while SUBSCRIBE is still running leaves no lis
   const { service, open } = await serve()
   const gone = await open()
   const staying = await open()
-  const follow = vi.spyOn(Feed.prototype, 'listenToKey')
+  const follow = vi.spyOn(KeyChangeFeed.prototype, 'listenToKey')
   onTestFinished(() => follow.mockRestore())
   const opening = Promise.withResolvers<AsyncIterable<[]> & { close(): void }>()
   const watch = vi.spyOn(service.reads, 'watch').mockReturnValueOnce(opening.promise)

@@ -3,7 +3,7 @@
 import { expect, it } from 'vitest'
 import { systemClock } from '../../../src/runtime/clock.ts'
 import { IssuerKeys } from '../../../src/service/login/issuer-keys.ts'
-import { Verifier } from '../../../src/service/login/verifier.ts'
+import { JwtVerifier } from '../../../src/service/login/verifier.ts'
 import { inSeconds, keysPath, TestIssuer } from '../../support/jwt-issuer.ts'
 
 /**
@@ -29,7 +29,7 @@ async function resultsAt({ voters, cluster, issuer: ahead }: Clocks): Promise<re
   }
   const range = voters && { earliest: timeOf(voters[0]), latest: timeOf(voters[1]) }
   const clock = systemClock()
-  const verifier = new Verifier({ time: timeOf(cluster), realTime: async () => range }, clock)
+  const verifier = new JwtVerifier({ time: timeOf(cluster), realTime: async () => range }, clock)
   const rule = issuer.rule('web')
   const keys = new IssuerKeys(rule.issuer, clock)
   return await Promise.all(

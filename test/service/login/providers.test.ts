@@ -5,8 +5,8 @@ import { describe, expect, it } from 'vitest'
 import { readLogins } from '../../../src/node/config/config-logins.ts'
 import { ConfigReader } from '../../../src/node/config/config-reader.ts'
 import { systemClock } from '../../../src/runtime/clock.ts'
-import { tryRule } from '../../../src/service/login/explanation.ts'
-import { warningsOf } from '../../../src/service/login/warnings.ts'
+import { testRuleAgainstJwt } from '../../../src/service/login/explanation.ts'
+import { warningsAboutLoginRules } from '../../../src/service/login/warnings.ts'
 import { keysPath, TestIssuer } from '../../support/jwt-issuer.ts'
 import { printedRules } from './printed-rules.ts'
 
@@ -168,9 +168,9 @@ describe.each(Object.entries(providers))('the rule for %s', (name, { admitted, r
     const iss = rule.issuer.type === 'openid' ? rule.issuer.url : admitted.iss
     using issuer = await TestIssuer.start()
     const local = { ...rule, issuer: { type: 'keys', iss, keys: issuer.url + keysPath } } as const
-    expect(await warningsOf([local])).toEqual([])
+    expect(await warningsAboutLoginRules([local])).toEqual([])
     const explain = async (changes: object) =>
-      tryRule(local, await issuer.sign({ ...admitted, ...changes }), systemClock())
+      testRuleAgainstJwt(local, await issuer.sign({ ...admitted, ...changes }), systemClock())
     expect(await explain({})).toMatchObject({ verdict: 'admitted', subject: admitted.sub })
     for (const [claim, changes] of refused)
       expect(await explain(changes)).toEqual({

@@ -7,7 +7,7 @@ import { UnsecuredJWT } from 'jose'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { readLogins } from '../../../src/node/config/config-logins.ts'
 import { ConfigReader } from '../../../src/node/config/config-reader.ts'
-import { warningsOf } from '../../../src/service/login/warnings.ts'
+import { warningsAboutLoginRules } from '../../../src/service/login/warnings.ts'
 
 function read(text: string, env = {}) {
   const reader = new ConfigReader('cluster.yml', text, env)
@@ -121,7 +121,7 @@ describe('the warnings about login rules', () => {
       JSON.stringify(all.map((fields, at) => ({ ...web, name: `r${at}`, ...fields }))),
     )
     expect(errors).toEqual([])
-    return warningsOf(rules)
+    return warningsAboutLoginRules(rules)
   }
 
   it.each<[object, number]>([
@@ -161,13 +161,13 @@ describe('the warnings about login rules', () => {
     onTestFinished(() => rm(account, { recursive: true }))
     const issuer = { type: 'kubernetes', apiServer: undefined, account } as const
     const rules = read(JSON.stringify([web])).rules.map((rule) => ({ ...rule, issuer }))
-    expect(await warningsOf(rules)).toEqual([])
+    expect(await warningsAboutLoginRules(rules)).toEqual([])
     for (const [aud, count] of [
       ['k3s', 0],
       ['shop', 1],
     ] as const) {
       await writeFile(join(account, 'token'), new UnsecuredJWT({ aud: ['api', aud] }).encode())
-      expect(await warningsOf(rules)).toHaveLength(count)
+      expect(await warningsAboutLoginRules(rules)).toHaveLength(count)
     }
   })
 })

@@ -5,7 +5,7 @@ import { expect, it } from 'vitest'
 import { readLogins } from '../../../src/node/config/config-logins.ts'
 import { ConfigReader } from '../../../src/node/config/config-reader.ts'
 import { checkConditions } from '../../../src/service/login/claims.ts'
-import { tokenOf } from '../../../src/service/login/subject.ts'
+import { subjectTokenOf } from '../../../src/service/login/subject.ts'
 
 const iss = 'https://id.example.com'
 const text = `
@@ -29,6 +29,6 @@ it.each([
     if (rule === undefined) throw new Error('The rule is missing')
     const claims = { iss, sub, aud: 'trivet', '/role': 'writer', id: 7 }
     checkConditions(rule, claims)
-    expect(tokenOf(rule, claims).name).toBe(name)
+    expect(subjectTokenOf(rule, claims).name).toBe(name)
   },
 )

@@ -4,10 +4,10 @@
 import { runToCompletion } from '../../../src/runtime/yielding.ts'
 import { type KeyView, runJob } from '../../../src/service/scripts/key-view.ts'
 import type {
-  Batch,
   Interpreter,
   JobResult,
   Script,
+  ScriptBatch,
   ScriptResult,
 } from '../../../src/service/scripts/types.ts'
 
@@ -31,7 +31,7 @@ export function repliesOf(result: ScriptResult): readonly unknown[] {
  * Returns an interpreter for this language. `before` runs after the keys were loaded, and may delay the
  * evaluation.
  */
-export function interpreterOf(before: (batch: Batch) => unknown = () => undefined): Interpreter {
+export function interpreterOf(before: (batch: ScriptBatch) => unknown = () => undefined): Interpreter {
   return {
     language: 'test',
     async run(batch) {

@@ -3,7 +3,7 @@ import { describe, expect, it, onTestFinished } from 'vitest'
 import { Budget } from '../../../src/budget/budget.ts'
 import type { NodeApi } from '../../../src/node/node-api.ts'
 import { itemsPerStep } from '../../../src/runtime/yielding.ts'
-import type { Batch, Script } from '../../../src/service/scripts/types.ts'
+import type { Script, ScriptBatch } from '../../../src/service/scripts/types.ts'
 import { createService } from '../../../src/service/service.ts'
 import { maxScriptKeys } from '../../../src/store/model/bounds.ts'
 import type { Command } from '../../../src/store/model/commands.ts'
@@ -51,7 +51,7 @@ async function setUp(mode: Mode = 'the leader', nodes = 3) {
   const leader = await cluster.leader()
   const followers = cluster.ids.filter((id) => id !== leader)
   /** `hooks.next` runs once, at the start of the next evaluation. */
-  const hooks: { next?: (() => unknown) | undefined; readonly batches: Batch[] } = { batches: [] }
+  const hooks: { next?: (() => unknown) | undefined; readonly batches: ScriptBatch[] } = { batches: [] }
   const interpreter = interpreterOf((batch) => {
     const { next } = hooks
     hooks.next = undefined
@@ -68,9 +68,11 @@ async function setUp(mode: Mode = 'the leader', nodes = 3) {
       onTestFinished(thread.close)
       node = thread.node
     }
-    const scripts = createService({ node, budget, limits: { keyBytes: 4096, valueBytes: MiB } }).scripts(
-      interpreter,
-    )
+    const scripts = createService({
+      node,
+      budget,
+      limits: { keyBytes: 4096, valueBytes: MiB },
+    }).createScripts(interpreter)
     if (mode === 'a follower whose leader has no interpreter') scripts.close()
     await node.report('health')
     return scripts
@@ -197,7 +199,9 @@ describe.each<Mode>([
   it('lets exactly one of several scripts that watch the same key succeed', async () => {
     const { run, set } = await setUp(mode)
     const watched = new Map([['n', (await set('n', '1')).revision]])
-    const replies = await Promise.all(range(9).map((at) => run([['set', 'n', '1']], { at, watched })))
+    const replies = await Promise.all(
+      range(9).map((at) => run([['set', 'n', '1']], { at, watchedRevisions: watched })),
+    )
     expect(replies.filter(([reply]) => reply === 'watch-failed')).toHaveLength(8)
   })
 

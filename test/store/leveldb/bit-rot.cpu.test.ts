@@ -115,7 +115,7 @@ describe.each([
     try {
       // Tables of pointers consist mostly of keys, and LevelDB aborts if it compacts a corrupt key. So the
       // tables are checked first, as in a scrub.
-      await state.verifyRows({ withTables: max.kind === '.values' })
+      await state.verifyRows({ checksTableFiles: max.kind === '.values' })
       await state.apply(entries.slice(before))
       await state.flush()
       expect(await dump(level)).toEqual(expected)

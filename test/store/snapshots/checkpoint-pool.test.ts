@@ -75,7 +75,7 @@ it('closing the pool waits until a checkpoint that a reader is still closing has
   const { copies, onDisk } = await openCopies(testStates)
   const closing = (await copies.pin()).close()
   await copies.close()
-  expect([copies.size, onDisk()]).toEqual([0, []])
+  expect([copies.openCount, onDisk()]).toEqual([0, []])
   await closing
 })
 
@@ -98,7 +98,7 @@ it('removes a checkpoint only once, and drops it from the pool even if the remov
   // Closing the pool must succeed, so that the state can write its last batch.
   const ends = await Promise.allSettled([copy.close(), copy.close(), copies.close()])
   expect(ends.map(({ status }) => status)).toEqual(['rejected', 'fulfilled', 'fulfilled'])
-  expect([removals, copies.size]).toEqual([1, 0])
+  expect([removals, copies.openCount]).toEqual([1, 0])
 })
 
 it('keeps a shared checkpoint open for one reader when another reader closes it twice', async () => {
@@ -107,12 +107,12 @@ it('keeps a shared checkpoint open for one reader when another reader closes it 
   await testStates.open(level)
   const copies = new CheckpointPool(level)
   const [first, second] = await Promise.all([copies.pin(), copies.pin()])
-  expect(copies.size).toBe(1)
+  expect(copies.openCount).toBe(1)
   await first.close()
   await first.close()
   expect(await second.rows.get(metaKey)).toBeDefined()
   await second.close()
-  expect(copies.size).toBe(0)
+  expect(copies.openCount).toBe(0)
 })
 
 it('does not create a second checkpoint while the first checkpoint is still being opened', async () => {

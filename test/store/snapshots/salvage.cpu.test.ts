@@ -9,7 +9,7 @@ import { openLevel } from '../../../src/store/apply/open.ts'
 import { realDisk } from '../../../src/store/disk/real-disk.ts'
 import { findCorruptLog } from '../../../src/store/leveldb/level-files.ts'
 import { recordKey } from '../../../src/store/rows/rows.ts'
-import { copyState, type Loss, surveyState } from '../../../src/store/snapshots/salvage.ts'
+import { copyState, type SalvageLoss, surveyState } from '../../../src/store/snapshots/salvage.ts'
 import { seeded } from '../../../src/testing/simulator/storage/memory-disk.ts'
 import { bootstrapRecord, set, TestStates } from '../../support/state-fixtures.ts'
 
@@ -62,7 +62,7 @@ async function salvaged(name: string, injectFault: (path: string) => Promise<voi
   await cp(original, directory, { recursive: true })
   await injectFault(join(directory, name))
   const source = { disk: realDisk, directory, clock: realClock }
-  const losses: Loss[] = []
+  const losses: SalvageLoss[] = []
   const survey = await surveyState(source, (loss) => losses.push(loss))
   if (survey === undefined) throw new Error(`Nothing is left without ${name}.`)
   const level = await openLevel(await caseStates.directory(), limits)
@@ -76,7 +76,7 @@ async function salvaged(name: string, injectFault: (path: string) => Promise<voi
     if (found === value) continue
     wrong++
     const row = recordKey(1, Buffer.from(key)).toString('latin1')
-    const covers = (loss: Loss) =>
+    const covers = (loss: SalvageLoss) =>
       loss.type === 'row'
         ? loss.key.toString('latin1') === row
         : row >= (loss.from ?? row) && row <= (loss.to ?? row)

@@ -212,8 +212,8 @@ describe('a chunk of a snapshot', () => {
       [[first, first, second, ...rest], 'out of order'],
       [[first, second], 'does not end at'],
       [[first, { ...second, offset: 3 }, ...rest], 'does not fit'],
-      [[first, { ...second, size: second.size - 1 }, ...rest], 'does not fit'],
-      [[first, { ...second, size: 2 ** 32 - 1 }, ...rest], 'does not fit'],
+      [[first, { ...second, valueSize: second.valueSize - 1 }, ...rest], 'does not fit'],
+      [[first, { ...second, valueSize: 2 ** 32 - 1 }, ...rest], 'does not fit'],
       [[first, { ...second, bytes: Buffer.alloc(0) }, ...rest], 'does not fit'],
       [[first, { ...second, bytes: corruptBytes }, ...rest], 'is corrupt'],
     ] as const) {
@@ -246,8 +246,8 @@ describe('the receiver of a snapshot', () => {
       await addAll(loader, chunks.slice(0, stop))
       const survivor = await level.afterPowerLoss(stop)
       const second = await load(survivor, snapshot)
-      expect(second.complete).toBe(stop === chunks.length)
-      expect(second.after).toEqual(loader.after)
+      expect(second.isComplete).toBe(stop === chunks.length)
+      expect(second.resumeCursor).toEqual(loader.resumeCursor)
       await transfer(snapshot, second, maxBytes)
       await second.finish()
       expect(await dump(survivor)).toEqual(expected)
@@ -262,8 +262,8 @@ describe('the receiver of a snapshot', () => {
       encodeChunk({
         index,
         after: undefined,
-        next: encodeCursor({ key, sent: 1 }),
-        fragments: [{ key, size, offset: 0, bytes: bytes('a') }],
+        next: encodeCursor({ key, sentBytes: 1 }),
+        fragments: [{ key, valueSize: size, offset: 0, bytes: bytes('a') }],
       })
     const loader = await StateLoader.open({ level: await memory(), expected: snapshot })
     await expect(loader.add(first(maxRowBytes + 1))).rejects.toThrow(ChunkRefusedError)
@@ -277,7 +277,7 @@ describe('the receiver of a snapshot', () => {
     const [first, second] = chunks as [Chunk, Chunk]
     let release = level.hang()
     await loader.add(first)
-    expect(loader.after).toEqual(decodeChunk(first).next)
+    expect(loader.resumeCursor).toEqual(decodeChunk(first).next)
     const adding = loader.add(second).then(() => 'taken')
     expect(await Promise.race([adding, turns(20)])).toBe('not yet')
     expect(level.writtenBatchCount).toBe(1)
@@ -289,7 +289,7 @@ describe('the receiver of a snapshot', () => {
     for (let seed = 1; seed <= 12; seed++) {
       const survivor = await level.afterPowerLoss(seed)
       const resumed = await load(survivor, snapshot)
-      cursors.add(`${resumed.after}`)
+      cursors.add(`${resumed.resumeCursor}`)
       await transfer(snapshot, resumed, maxBytes)
       await resumed.finish()
       expect(await dump(survivor)).toEqual(await dump(origin))
@@ -315,13 +315,16 @@ describe('the receiver of a snapshot', () => {
     const level = await memory()
     const loader = await load(level, snapshot)
     let large = 0
-    while (!loader.complete) {
+    while (!loader.isComplete) {
       const second = await load(await level.restart(), snapshot)
-      if (second.after !== undefined && Buffer.compare(second.after, loader.after ?? bytes('')) !== 0)
+      if (
+        second.resumeCursor !== undefined &&
+        Buffer.compare(second.resumeCursor, loader.resumeCursor ?? bytes('')) !== 0
+      )
         large += 1
       await transfer(snapshot, second, 500)
       await second.finish()
-      await addAll(loader, [await snapshot.chunk(loader.after, 500)])
+      await addAll(loader, [await snapshot.chunk(loader.resumeCursor, 500)])
     }
     expect(large).toBeGreaterThan(1)
   })
@@ -363,7 +366,7 @@ describe('the receiver of a snapshot', () => {
       await level.restartWithBatches((index) => index !== chunks.length - 1),
       snapshot,
     )
-    expect(shorter.complete).toBe(false)
+    expect(shorter.isComplete).toBe(false)
     await transfer(snapshot, shorter, maxBytes)
     await shorter.finish()
   })
@@ -385,7 +388,7 @@ describe('the receiver of a snapshot', () => {
       const survivor = await level.restartAfterFailedWrite(seed)
       const second = await load(survivor, snapshot)
       // The failed batch may have reached the disk.
-      seen.add(`${second.after}`)
+      seen.add(`${second.resumeCursor}`)
       await transfer(snapshot, second, maxBytes)
       await second.finish()
       expect(await dump(survivor)).toEqual(await dump(origin))
@@ -414,8 +417,8 @@ describe('the receiver of a snapshot', () => {
     for (const one of [snapshot, small]) {
       const level = await memory()
       const loader = await load(level, one)
-      while (!loader.complete) {
-        await addAll(loader, [await one.chunk(loader.after, maxBytes)])
+      while (!loader.isComplete) {
+        await addAll(loader, [await one.chunk(loader.resumeCursor, maxBytes)])
         await expect(testStates.open(await level.restart())).rejects.toThrow(StateCorruptError)
       }
       await loader.finish()
@@ -564,7 +567,7 @@ describe('on real LevelDB', () => {
     await first.close()
     const second = await openLevel(directory)
     const resumed = await load(second, snapshot)
-    expect(resumed.after).toEqual(loader.after)
+    expect(resumed.resumeCursor).toEqual(loader.resumeCursor)
     await transfer(snapshot, resumed, maxBytes)
     await resumed.finish()
     await second.close()

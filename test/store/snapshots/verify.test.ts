@@ -6,7 +6,7 @@ import { setTimeout } from 'node:timers/promises'
 import { expect, it } from 'vitest'
 import { realClock } from '../../../src/runtime/clock.ts'
 import { openLevel } from '../../../src/store/apply/open.ts'
-import { verify, verifyCheckpoint } from '../../../src/store/snapshots/verify.ts'
+import { verifyCheckpoint, verifyThroughLevelDb } from '../../../src/store/snapshots/verify.ts'
 import { batch, bootstrapRecord, entry, set, TestStates } from '../../support/state-fixtures.ts'
 
 const limits = { largeBytes: 200, fullBytes: 20_000 }
@@ -34,7 +34,7 @@ it('verifies an intact state from its files without opening LevelDB, with the sa
   const open = () => Promise.reject(new Error('LevelDB is not needed'))
   const found = await verifyCheckpoint({ checkpoint: { ...checkpoint, open }, clock: realClock }, {})
   await checkpoint.close()
-  expect(found).toEqual(await verify({ rows: level, clock: realClock }, {}))
+  expect(found).toEqual(await verifyThroughLevelDb({ rows: level, clock: realClock }, {}))
   expect(found.rows).toBeGreaterThan(200)
 })
 

@@ -14,7 +14,7 @@ import type { Store } from '../../../src/sdk/index.ts'
 import { openLevel } from '../../../src/store/apply/open.ts'
 import { realDisk } from '../../../src/store/disk/real-disk.ts'
 import { readSmallFile } from '../../../src/store/disk/small-file.ts'
-import { readMeta, verify } from '../../../src/store/snapshots/verify.ts'
+import { readMeta, verifyThroughLevelDb } from '../../../src/store/snapshots/verify.ts'
 import { Wal } from '../../../src/store/wal/wal.ts'
 import { eventually } from '../../../src/testing/eventually.ts'
 import { seeded } from '../../../src/testing/simulator/storage/memory-disk.ts'
@@ -242,7 +242,7 @@ async function scrub(data: string): Promise<readonly string[]> {
     await cp(join(data, base.directory), join(copy, base.directory), { recursive: true })
     const level = await openLevel(join(copy, base.directory))
     try {
-      const { index } = await verify({ rows: level, clock: realClock }, {})
+      const { index } = await verifyThroughLevelDb({ rows: level, clock: realClock }, {})
       const { lastAppliedTerm: term } = await readMeta(level)
       const wal = await Wal.open({
         ...place,

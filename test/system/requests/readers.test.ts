@@ -25,7 +25,7 @@ function commandsIn(chunks: readonly Buffer[]): string[][] {
   try {
     for (const chunk of chunks) {
       reader.add(chunk)
-      for (let next = reader.next(); next !== undefined; next = reader.next())
+      for (let next = reader.nextCommand(); next !== undefined; next = reader.nextCommand())
         commands.push(next.args.map((word) => word.toString('latin1')))
       expect(reader.bufferedBytes).toBeLessThanOrEqual(maxBytes)
     }

@@ -7,13 +7,16 @@ import type { Command, Operation, TransactionCondition } from '../../../store/mo
 import { maxLockedKeys } from '../../../store/model/key-locks.ts'
 import type { Outcome } from '../../../store/model/outcomes.ts'
 import { countOfType, type ScriptWrite, type WriteSetCommand } from '../../../store/model/scripts.ts'
-import type { CommitPlan, EvaluatedScript, Task } from '../evaluation.ts'
+import type { CommitPlan, EvaluatedScript, ScriptTask } from '../evaluation.ts'
 import { toLatin1 } from '../key-view.ts'
 
 const maxKeysToGuessAmong = 8
 
-export function asTransaction(evaluated: readonly EvaluatedScript[], tasks: readonly Task[]): CommitPlan {
-  const { transaction, count: mergedCount } = mergeWriteSets(evaluated.map(({ writeSet }) => writeSet))
+export function planCommitAsTransaction(
+  evaluatedScripts: readonly EvaluatedScript[],
+  tasks: readonly ScriptTask[],
+): CommitPlan {
+  const { transaction, mergedCount } = mergeWriteSets(evaluatedScripts.map(({ writeSet }) => writeSet))
   const outcomeOf = (outcome: Outcome, writeSet: WriteSetCommand, at: number): Outcome => {
     if (outcome.type !== 'transaction') return outcome
     if (!outcome.succeeded) return guessConflict(writeSet, tasks[at]?.keys ?? [])
@@ -24,9 +27,9 @@ export function asTransaction(evaluated: readonly EvaluatedScript[], tasks: read
   }
   return {
     commands: [transaction],
-    settle: (results) =>
+    toAttempts: (results) =>
       results.flatMap((result) =>
-        evaluated
+        evaluatedScripts
           .slice(0, mergedCount)
           .map(({ writeSet, response }, at) =>
             'error' in result
@@ -62,14 +65,14 @@ function guessConflict({ expected }: WriteSetCommand, declaredKeys: readonly Uin
  */
 function mergeWriteSets(writeSets: readonly WriteSetCommand[]): {
   readonly transaction: Command
-  readonly count: number
+  readonly mergedCount: number
 } {
   const { token = '', store = '' } = writeSets[0] ?? {}
   const conditions: TransactionCondition[] = []
   const writes = new Map<string, ScriptWrite>()
   let mergedCount = 0
   for (const writeSet of writeSets) {
-    const refusal = mergeRefusalOf(writeSet, conditions.length, writes)
+    const refusal = reasonNotToMerge(writeSet, conditions.length, writes)
     if (refusal !== undefined && mergedCount === 0) throw refusal
     if (refusal !== undefined) break
     for (const expectation of writeSet.expected) {
@@ -84,13 +87,16 @@ function mergeWriteSets(writeSets: readonly WriteSetCommand[]): {
   }
   const then = Array.from(writes.values(), (write): Operation => {
     if (write.type === 'delete') return { ...write, store }
-    const { expires, ...set } = write
-    return { ...set, store, ttl: expires === undefined ? 'none' : { until: expires } }
+    const { expires, ...setWrite } = write
+    return { ...setWrite, store, ttl: expires === undefined ? 'none' : { until: expires } }
   })
-  return { transaction: { type: 'transaction', token, if: conditions, then, else: [] }, count: mergedCount }
+  return {
+    transaction: { type: 'transaction', token, if: conditions, then, else: [] },
+    mergedCount,
+  }
 }
 
-function mergeRefusalOf(
+function reasonNotToMerge(
   { expected, steps }: WriteSetCommand,
   conditions: number,
   writes: ReadonlyMap<string, ScriptWrite>,

@@ -91,7 +91,7 @@ export const commands: readonly Mutant[] = [
   mutantOf(
     'trusts the queue of programs instead of conditions',
     'service/scripts/evaluation.ts',
-    'for (const [keyString, dependency] of reads) expectations.push(workingSet.expect(keyString, dependency))',
+    'for (const [keyString, dependency] of readKeys)\n      expectations.push(workingSet.expectationForKey(keyString, dependency))',
     '',
     withScripts,
   ),
@@ -105,7 +105,7 @@ export const commands: readonly Mutant[] = [
   mutantOf(
     'answers a read-only program from two revisions',
     'service/scripts/working-set.ts',
-    'const keyStrings = [...this.entries.keys()]',
+    'const keyStrings = [...this.keyStates.keys()]',
     'const keyStrings = []',
     withScripts,
   ),

@@ -123,10 +123,10 @@ export class ScriptClients {
       sleep: (ms) => process.sleep(ms),
       turn: () => process.sleep(0),
     }
-    const load = new TokenLoad(node, () => 'nobody reads the load')
+    const tokenLoad = new TokenLoad(node, () => 'nobody reads the load')
     const scripts = new Scripts({
       node,
-      auth: new Authorizer(node, { limits, initialTokens: [], clock, load }),
+      auth: new Authorizer(node, { limits, initialTokens: [], clock, tokenLoad }),
       limits,
       budget: { scripts: this.#pool },
       // Some evaluations take longer than the leader's key locks last.
