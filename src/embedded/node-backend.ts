@@ -59,7 +59,7 @@ import { embeddedDialect, NodeWrites } from './node-writes.ts'
 
 type BackendOptions = {
   /** The name of the token that the application acts as. */
-  readonly as: string
+  readonly tokenName: string
   /** How long a call may take, in milliseconds. */
   readonly timeoutMs: number
 }
@@ -376,7 +376,7 @@ export class NodeBackend implements Backend {
   }
 
   #serviceCallOf({ signal, consistency, maxStale, at }: ReadOptions): Call {
-    const { as: tokenName, timeoutMs } = this.#options
+    const { tokenName, timeoutMs } = this.#options
     const mode = consistency === 'stale' ? 'stale' : 'read'
     return {
       tokenHash: '',

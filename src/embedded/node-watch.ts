@@ -65,9 +65,9 @@ class NodeWatch {
     this.#service = service
     this.#request = request
     const { from, snapshot } = request.options
-    const position = from ?? (snapshot === true ? undefined : request.defaultStartRevision)
-    if (position !== undefined)
-      this.#resumePoint = { type: 'after', position: parsePosition(String(position)) }
+    const startPosition = from ?? (snapshot === true ? undefined : request.defaultStartRevision)
+    if (startPosition !== undefined)
+      this.#resumePoint = { type: 'after', position: parsePosition(String(startPosition)) }
     else this.#resumePoint = { type: snapshot === true ? 'snapshot' : 'now' }
   }
 

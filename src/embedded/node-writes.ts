@@ -44,7 +44,7 @@ type KeyCall = Call & { readonly idempotency: Idempotency | undefined }
 type WaitingWrite = {
   readonly operation: SingleOperation
   readonly call: KeyCall
-  readonly place: Place
+  readonly queuePosition: Place
   readonly orderWait: OrderWait
   readonly resolveResponse: (response: Promise<Response>) => void
 }
@@ -61,19 +61,21 @@ export class NodeWrites {
   /** Executes a write of one key. */
   async write(operation: SingleOperation, call: KeyCall, options: OrderOptions): Promise<Response> {
     call.signal?.throwIfAborted()
-    const place = (options[orderOption] ?? this.writeOrder).enter([claimOf(operation, { isAlone: false })])
+    const queuePosition = (options[orderOption] ?? this.writeOrder).enter([
+      claimOf(operation, { isAlone: false }),
+    ])
     try {
-      if (place.isFirst) return await executeSingle(this.#service, call, operation, embeddedDialect)
+      if (queuePosition.isFirst) return await executeSingle(this.#service, call, operation, embeddedDialect)
       return await new Promise<Response>((resolveResponse, onFailure) => {
-        const orderWait = this.#waitUntilFirst(place, call, {
+        const orderWait = this.#waitUntilFirst(queuePosition, call, {
           onFirst: () => this.#executeGroup(write),
           onFailure,
         })
-        const write: WaitingWrite = { operation, call, place, orderWait, resolveResponse }
-        place.carrier = write
+        const write: WaitingWrite = { operation, call, queuePosition, orderWait, resolveResponse }
+        queuePosition.carrier = write
       })
     } finally {
-      place.leave()
+      queuePosition.leave()
     }
   }
 
@@ -83,24 +85,24 @@ export class NodeWrites {
     execute: () => Promise<Result>,
   ): Promise<Result> {
     call.signal?.throwIfAborted()
-    const place = (options[orderOption] ?? this.writeOrder).enter(claims)
+    const queuePosition = (options[orderOption] ?? this.writeOrder).enter(claims)
     try {
-      if (!place.isFirst)
+      if (!queuePosition.isFirst)
         await new Promise<void>((onFirst, onFailure) =>
-          this.#waitUntilFirst(place, call, { onFirst, onFailure }),
+          this.#waitUntilFirst(queuePosition, call, { onFirst, onFailure }),
         )
       return await execute()
     } finally {
-      place.leave()
+      queuePosition.leave()
     }
   }
 
   #waitUntilFirst(
-    place: Place,
+    queuePosition: Place,
     { deadline, signal }: Call,
     callbacks: { readonly onFirst: () => void; readonly onFailure: (error: unknown) => void },
   ): OrderWait {
-    return new OrderWait(place, {
+    return new OrderWait(queuePosition, {
       deadline: { at: deadline, timeouts: this.#timeouts },
       signal,
       ...callbacks,
@@ -125,9 +127,7 @@ export class NodeWrites {
     group: readonly WaitingWrite[],
     deadline: number,
   ): ReturnType<Service['writes']['writeEach']> {
-    const writes = await Promise.all(
-      group.map((write) => this.#authorize(write).catch(requireTrivetError)),
-    )
+    const writes = await Promise.all(group.map((write) => this.#authorize(write).catch(requireTrivetError)))
     return this.#service.writes.writeEach(writes, { deadline })
   }
 
@@ -176,8 +176,8 @@ function groupOf(first: WaitingWrite): WaitingWrite[] {
  * Returns the next write in the queue of the same key. Returns undefined if there is none, or if that write
  * has already failed or been proposed.
  */
-function nextQueuedWrite({ place }: WaitingWrite): WaitingWrite | undefined {
-  const { follower } = place
+function nextQueuedWrite({ queuePosition }: WaitingWrite): WaitingWrite | undefined {
+  const { follower } = queuePosition
   return follower?.onFirst === undefined ? undefined : (follower.carrier as WaitingWrite | undefined)
 }
 

@@ -263,7 +263,7 @@ export class Node implements AsyncDisposable {
 
   #backend(as: string): NodeBackend {
     this.#scope.throwIfClosed()
-    return new NodeBackend(this.#service, { as, timeoutMs: this.#timeoutMs })
+    return new NodeBackend(this.#service, { tokenName: as, timeoutMs: this.#timeoutMs })
   }
 }
 

@@ -26,7 +26,7 @@ type Reservations = {
   readonly input: Reservation
   /** Memory for the values in the replies that are being built or sent. */
   readonly output: Reservation
-  readonly tracking: Reservation
+  readonly trackedKeys: Reservation
   readonly retainedData: Reservation
 }
 
@@ -91,7 +91,7 @@ export class ClientMemory {
     return {
       input: bodies.reservation(owner, this.#connection),
       output: answers.reservation(owner, this.#connection),
-      tracking: tracking.reservation(owner),
+      trackedKeys: tracking.reservation(owner),
       retainedData: sessions.reservation(owner),
     }
   }

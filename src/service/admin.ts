@@ -289,16 +289,16 @@ export class Admin extends ServicePart {
    */
   async transferLeadership(permit: Permit, to: string): Promise<void> {
     const adminPermit = await this.#confirmAdmin(permit)
-    const from = this.node.leader
-    const transfer = (wait: WaitOptions) => this.node.transferLeadership(to, wait)
+    const previousLeader = this.node.leader
+    const runTransfer = (wait: WaitOptions) => this.node.transferLeadership(to, wait)
     // If `to` is already the leader, for example after a retry, nothing changes. The audit log then gets no
     // entry.
-    if (from === to) await transfer(adminPermit)
+    if (previousLeader === to) await runTransfer(adminPermit)
     else
       await this.#audit.recordChange(
         adminPermit,
-        { action: 'leader-transfer', details: { from, to } },
-        transfer,
+        { action: 'leader-transfer', details: { from: previousLeader, to } },
+        runTransfer,
       )
   }
 

@@ -323,11 +323,11 @@ function splitIntoSteps(items: readonly BatchItem[]): readonly (readonly BatchIt
 function assignStep({ operation }: StandaloneOperation, latestByKey: Map<string, LatestOperation>): number {
   const { store, key } = operation
   const storeAndKey = `${store}/${Buffer.from(key.buffer, key.byteOffset, key.byteLength).toString('latin1')}`
-  const writes = isWrite(operation)
+  const isWriteOperation = isWrite(operation)
   const previousOperation = latestByKey.get(storeAndKey)
-  if (previousOperation?.isWriteOperation === writes) return previousOperation.step
+  if (previousOperation?.isWriteOperation === isWriteOperation) return previousOperation.step
   const step = previousOperation === undefined ? 0 : previousOperation.step + 1
-  latestByKey.set(storeAndKey, { isWriteOperation: writes, step })
+  latestByKey.set(storeAndKey, { isWriteOperation, step })
   return step
 }
 

@@ -80,21 +80,21 @@ export function keyCommandOf(
  * another version.
  */
 function digestOf(command: DataCommand): Uint8Array {
-  const digest = createHash('sha256')
+  const hasher = createHash('sha256')
   switch (command.type) {
     case 'deleteRange':
-      hashFields(digest, [command.type, command.store, toBase64(command.prefix), ...boundsToHash(command)])
+      hashFields(hasher, [command.type, command.store, toBase64(command.prefix), ...boundsToHash(command)])
       break
     case 'transaction':
-      hashFields(digest, [command.type, command.if.length, command.then.length, command.else.length])
-      for (const condition of command.if) hashCondition(digest, condition)
-      for (const operation of command.then) hashOperation(digest, operation, [])
-      for (const operation of command.else) hashOperation(digest, operation, [])
+      hashFields(hasher, [command.type, command.if.length, command.then.length, command.else.length])
+      for (const condition of command.if) hashCondition(hasher, condition)
+      for (const operation of command.then) hashOperation(hasher, operation, [])
+      for (const operation of command.else) hashOperation(hasher, operation, [])
       break
     default:
-      hashOperation(digest, command, command.conditions)
+      hashOperation(hasher, command, command.conditions)
   }
-  return digest.digest()
+  return hasher.digest()
 }
 
 /**
@@ -107,14 +107,14 @@ function boundsToHash({ start, end }: Extract<DataCommand, { type: 'deleteRange'
   return [start, end].map((bound) => (bound === undefined ? '' : toBase64(bound)))
 }
 
-function hashCondition(digest: Hash, condition: TransactionCondition): void {
+function hashCondition(hasher: Hash, condition: TransactionCondition): void {
   const { type, store, key } = condition
   const fields = [type, store, toBase64(key)]
-  if (condition.type === 'value') hashFields(digest, [...fields, condition.value.length], condition.value)
-  else hashFields(digest, [...fields, condition.type === 'revision' ? condition.revision : condition.exists])
+  if (condition.type === 'value') hashFields(hasher, [...fields, condition.value.length], condition.value)
+  else hashFields(hasher, [...fields, condition.type === 'revision' ? condition.revision : condition.exists])
 }
 
-function hashOperation(digest: Hash, operation: Operation, conditions: readonly Condition[]): void {
+function hashOperation(hasher: Hash, operation: Operation, conditions: readonly Condition[]): void {
   const { type, store } = operation
   const conditionTexts = conditions.map((condition) =>
     condition.type === 'revision' ? condition.revisions.join() : condition.type,
@@ -122,7 +122,7 @@ function hashOperation(digest: Hash, operation: Operation, conditions: readonly 
   const keyFields = 'key' in operation ? [toBase64(operation.key), conditionTexts] : []
   const fields = definitionOf(type).hashedFields(operation)
   hashFields(
-    digest,
+    hasher,
     [type, store, ...keyFields, ...fields],
     'value' in operation ? operation.value : undefined,
   )
@@ -132,9 +132,9 @@ function hashOperation(digest: Hash, operation: Operation, conditions: readonly 
  * Feeds the fields and an optional value into the hash. `fields` must include the value's length, so that two
  * different requests never feed the same bytes.
  */
-function hashFields(digest: Hash, fields: readonly unknown[], value?: Uint8Array): void {
-  digest.update(JSON.stringify(fields))
-  if (value !== undefined) digest.update(value)
+function hashFields(hasher: Hash, fields: readonly unknown[], value?: Uint8Array): void {
+  hasher.update(JSON.stringify(fields))
+  if (value !== undefined) hasher.update(value)
 }
 
 function toBase64(bytes: Uint8Array): string {

@@ -86,9 +86,9 @@ export function parseWrite(
 }
 
 /** Parses one condition of a transaction. */
-export function parseCondition(rawOperation: unknown, dialect: InputDialect): TransactionCondition {
-  if (!isObject(rawOperation)) throw invalid(undefined, 'A condition must be an object')
-  const input = new InputReader(rawOperation, dialect)
+export function parseCondition(rawCondition: unknown, dialect: InputDialect): TransactionCondition {
+  if (!isObject(rawCondition)) throw invalid(undefined, 'A condition must be an object')
+  const input = new InputReader(rawCondition, dialect)
   input.allowOnly(conditionFields)
   const target = { store: input.string('store'), key: input.utf8('key') }
   const type = input.exactlyOneOf(['revision', 'exists', 'value'])

@@ -128,10 +128,10 @@ export class PastState implements KeyReader {
     size: Size,
   ): AsyncGenerator<ItemTypeForQuery<Size>[], void> {
     for (const range of ranges) {
-      let after: Uint8Array | undefined
+      let lastKey: Uint8Array | undefined
       for (let hasMore = true; hasMore; ) {
-        const page: ListPage<LimitedItem> = await this.list({ ...range, ...size, after })
-        after = page.items.at(-1)?.key
+        const page: ListPage<LimitedItem> = await this.list({ ...range, ...size, after: lastKey })
+        lastKey = page.items.at(-1)?.key
         hasMore = page.more
         if (page.items.length > 0) yield page.items as ItemTypeForQuery<Size>[]
       }

@@ -61,7 +61,7 @@ export type Call = WaitOptions & {
   readonly at?: HistoryPoint | undefined
 }
 
-const roles = {
+const checksByRole = {
   any: { has: () => true, refusal: '' },
   data: {
     has: (principal) => principal.type !== 'monitor' && !isBackupPrincipal(principal),
@@ -84,11 +84,11 @@ const roles = {
   app: { has: ({ type }) => type === 'app', refusal: 'is not an app token' },
 } satisfies Record<string, { has: (principal: Principal) => boolean; refusal: string }>
 
-export type Role = keyof typeof roles
+export type Role = keyof typeof checksByRole
 
 /** Throws `access-denied` unless the token has the role. */
 export function requireRole({ name, principal }: Token, role: Role): void {
-  const { has, refusal } = roles[role]
+  const { has, refusal } = checksByRole[role]
   if (!has(principal)) throw new TrivetError('access-denied', `The token ${name} ${refusal}`)
 }
 

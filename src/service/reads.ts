@@ -72,12 +72,12 @@ export class Reads extends ServicePart {
   ): Promise<LimitedItem | undefined> {
     const keys = [key]
     this.#checkKeys(permit, keys)
-    const state = this.#keyReaderOf(permit)
-    let item = (await readWithoutReserving(state, permit.namespace, keys, maxUnreservedBytes)).pop()
+    const keyReader = this.#keyReaderOf(permit)
+    let item = (await readWithoutReserving(keyReader, permit.namespace, keys, maxUnreservedBytes)).pop()
     const expectedBytes = item === undefined || needsValue?.(item) === false ? 0 : valueSize(item)
     this.auth.tokenLoad.countReads(permit, 1, expectedBytes)
     if (item === undefined || expectedBytes <= maxUnreservedBytes) return item
-    if (openReservation === undefined) return state.get(permit.namespace, key)
+    if (openReservation === undefined) return keyReader.get(permit.namespace, key)
     const reservation = openReservation()
     if (item.value !== undefined && reservation.tryResize(expectedBytes)) return item
     // The memory budget has no space for this value now. Drop the value before waiting for memory, because it

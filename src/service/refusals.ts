@@ -115,20 +115,21 @@ function describeSubjectOrTeamLimit(
   const [, resource, scope] = /^(.+) of a (subject|team|token)$/.exec(field ?? '') ?? []
   if (scope === undefined) return undefined
   if (scope === 'subject') {
-    const subject = token.login === true ? `The subject ${token.name}` : 'The subject that owns the lease'
-    return `${subject} can have at most ${limit} ${resource}, by the "share" of its login rule`
+    const subjectText = token.login === true ? `The subject ${token.name}` : 'The subject that owns the lease'
+    return `${subjectText} can have at most ${limit} ${resource}, by the "share" of its login rule`
   }
   const { principal } = token
-  const team = principal.type === 'app' ? `app ${principal.app}` : `team ${nameOfIdentity(teamOf(token))}`
-  return `All tokens of the ${team} together can have at most ${limit} ${resource}`
+  const teamText = principal.type === 'app' ? `app ${principal.app}` : `team ${nameOfIdentity(teamOf(token))}`
+  return `All tokens of the ${teamText} together can have at most ${limit} ${resource}`
 }
 
 function leaseQuotaMessage(field: string | undefined, limit: number | undefined, token: Token): string {
   if (field === 'keys of a lease') return `A lease can have at most ${limit} keys: use a further lease`
-  const cause = describeSubjectOrTeamLimit(field, limit, token) ?? `There must be at most ${limit} ${field}`
+  const limitText =
+    describeSubjectOrTeamLimit(field, limit, token) ?? `There must be at most ${limit} ${field}`
   const advice =
     field?.startsWith('leases ') === true ? 'revoke leases' : 'revoke leases or delete leased keys'
-  return `${cause}: ${advice} (an admin can list and revoke the leases of every token)`
+  return `${limitText}: ${advice} (an admin can list and revoke the leases of every token)`
 }
 
 function quotaMessage(
@@ -137,8 +138,8 @@ function quotaMessage(
   { token, store }: CommandSender,
 ): string {
   if (field !== 'maxKeys' && field !== 'maxBytes') return leaseQuotaMessage(field, limit, token)
-  const subject = store === '' ? 'A store of this request' : `The store ${store}`
-  return `${subject} must stay within its quota of ${limit} ${field === 'maxKeys' ? 'keys' : 'bytes'}: delete keys, or raise ${field}`
+  const subjectText = store === '' ? 'A store of this request' : `The store ${store}`
+  return `${subjectText} must stay within its quota of ${limit} ${field === 'maxKeys' ? 'keys' : 'bytes'}: delete keys, or raise ${field}`
 }
 
 export function valueTooLarge(details: ErrorDetails): TrivetError {
@@ -207,8 +208,10 @@ export function errorForRefusal(
     case 'idempotency-key-reused':
       return errorWithMessage('This idempotency key was used for another request in the last ten minutes')
     case 'overloaded': {
-      const cause = `The cluster remembers at most ${limit} ${field ?? 'outcomes'}`
-      return errorWithMessage(`${describeSubjectOrTeamLimit(field, limit, token) ?? cause}: try again later`)
+      const limitText = `The cluster remembers at most ${limit} ${field ?? 'outcomes'}`
+      return errorWithMessage(
+        `${describeSubjectOrTeamLimit(field, limit, token) ?? limitText}: try again later`,
+      )
     }
     default:
       if (field === 'trivet-session')

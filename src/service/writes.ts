@@ -78,7 +78,11 @@ export class Writes extends ServicePart {
       const result = results[nextResultIndex++]
       assert(result !== undefined, 'every command has a result')
       if ('error' in result) return requireTrivetError(result.error)
-      return new Reply(result.value, operations[write.operation.type].resultType, senderOf(write.permit, write))
+      return new Reply(
+        result.value,
+        operations[write.operation.type].resultType,
+        senderOf(write.permit, write),
+      )
     })
   }
 

@@ -56,7 +56,7 @@ const maxRetainedMessageBytes = 256 * 1024
 type Stream = {
   readonly next: () => Promise<StreamPart | undefined>
   readonly end: () => Promise<unknown>
-  readonly closing?: () => void
+  readonly endWithClosingEvent?: () => void
 }
 
 type Deadline = { readonly until: EpochTime }
@@ -125,8 +125,9 @@ export class NodeHost {
         if (request.method === 'barrier') barrierRequests.push(request)
         else void this.#execute(request)
       }
-      const groups = Map.groupBy(barrierRequests, stalenessKey)
-      for (const group of groups.values()) void this.#serveReads(group, maxMessageBytes / groups.size)
+      const requestGroups = Map.groupBy(barrierRequests, stalenessKey)
+      for (const group of requestGroups.values())
+        void this.#serveReads(group, maxMessageBytes / requestGroups.size)
     })
   }
 
@@ -171,17 +172,17 @@ export class NodeHost {
    */
   async #sendAllButLastPart<Item>(id: number, parts: Iterable<readonly Item[]>): Promise<LongList<Item>> {
     let items: readonly Item[] = []
-    let count = 0
+    let itemCount = 0
     for (const nextPart of parts) {
-      if (count > 0) {
+      if (itemCount > 0) {
         this.#responseBatcher.add({ id, items }, valueBytesIn(items))
         await turn()
         if (this.#isClosed) break
       }
       items = nextPart
-      count += nextPart.length
+      itemCount += nextPart.length
     }
-    return { items, count }
+    return { items, count: itemCount }
   }
 
   /**
@@ -299,12 +300,15 @@ export class NodeHost {
         const openedRead = await state.openRead(ranges, size)
         const pages = openedRead.pages()
         // Close the read only after `pages.return()`, which waits for a page that is still being read.
-        const end = () => pages.return().finally(() => openedRead.close())
+        const endStream = () => pages.return().finally(() => openedRead.close())
         if (this.#isClosed) {
-          await end()
+          await endStream()
           throw new TrivetError('shutting-down', 'The client thread has ended')
         }
-        const streamId = this.#addStream({ next: async () => (await nextPartOf(pages))?.splice(0), end })
+        const streamId = this.#addStream({
+          next: async () => (await nextPartOf(pages))?.splice(0),
+          end: endStream,
+        })
         return { stream: streamId, revision: openedRead.revision }
       },
       watch: (query: WatchQuery) => {
@@ -319,7 +323,7 @@ export class NodeHost {
             // watch would keep its snapshot open.
             await events.return?.()
           },
-          closing: () => stream.close(),
+          endWithClosingEvent: () => stream.close(),
         })
       },
       backup: () => {
@@ -334,7 +338,7 @@ export class NodeHost {
         await stream?.end()
       },
       /** Ends a watch with the event `closing`, after the events that are already queued. */
-      closing: (id: StreamId) => this.#streams.get(id)?.closing?.(),
+      closing: (id: StreamId) => this.#streams.get(id)?.endWithClosingEvent?.(),
       /**
        * Restores a backup that the client thread is receiving. The node's thread asks for one chunk at a time
        * with a `wanted` message, and the client thread answers by calling `chunk`.
@@ -397,10 +401,10 @@ export class NodeHost {
       if (requestsWithTimeLeft.length > 0) await this.#serveReads(requestsWithTimeLeft, extraValueBytes)
       return
     }
-    const groups = Map.groupBy(requests, ({ params: { tokenHash, store } }) => `${tokenHash} ${store}`)
+    const requestGroups = Map.groupBy(requests, ({ params: { tokenHash, store } }) => `${tokenHash} ${store}`)
     await Promise.all(
-      [...groups.values()].map((barrierRequests) =>
-        this.#readKeysAfterBarrier(barrierRequests, extraValueBytes / groups.size),
+      [...requestGroups.values()].map((barrierRequests) =>
+        this.#readKeysAfterBarrier(barrierRequests, extraValueBytes / requestGroups.size),
       ),
     )
   }
@@ -465,10 +469,10 @@ export class NodeHost {
 function copyCommandsOutOfMessage(
   commands: readonly (Uint8Array | ErrorMessage)[],
 ): (Uint8Array | TrivetError)[] {
-  let bytes = 0
-  for (const command of commands) if (command instanceof Uint8Array) bytes += command.length
+  let commandBytes = 0
+  for (const command of commands) if (command instanceof Uint8Array) commandBytes += command.length
   return commands.map((one) =>
-    one instanceof Uint8Array ? copyIfMessageIsLarger(one, bytes) : requireTrivetError(errorOf(one)),
+    one instanceof Uint8Array ? copyIfMessageIsLarger(one, commandBytes) : requireTrivetError(errorOf(one)),
   )
 }
 

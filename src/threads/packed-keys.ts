@@ -12,11 +12,11 @@ export type PackedKeys = { readonly bytes: Uint8Array; readonly ends: Uint32Arra
 export async function packKeys(keys: readonly Uint8Array[]): Promise<PackedKeys> {
   const bytes = Buffer.allocUnsafe(keys.reduce((sum, key) => sum + key.length, 0))
   const ends = new Uint32Array(keys.length)
-  let end = 0
+  let endOffset = 0
   const appendKey = (key: Uint8Array, at: number) => {
-    bytes.set(key, end)
-    end += key.length
-    ends[at] = end
+    bytes.set(key, endOffset)
+    endOffset += key.length
+    ends[at] = endOffset
   }
   await forEachYielding(keys, appendKey, {})
   return { bytes, ends }

@@ -72,8 +72,8 @@ function requireAllItems<Item>({ items = [], count = 0 }: Partial<LongList<Item>
 class RemoteState implements StateReader {
   readonly #nodeThread: NodeThreadClient
 
-  constructor(thread: NodeThreadClient) {
-    this.#nodeThread = thread
+  constructor(nodeThread: NodeThreadClient) {
+    this.#nodeThread = nodeThread
   }
 
   get revision(): number {
@@ -139,12 +139,12 @@ class RemoteState implements StateReader {
     ranges: readonly KeyRange[],
     size: Size,
   ): Promise<ConsistentRead<ItemTypeForQuery<Size>>> {
-    const thread = this.#nodeThread
-    const { stream: streamId, revision } = await thread.call('openRead', { ranges, size })
+    const nodeThread = this.#nodeThread
+    const { stream: streamId, revision } = await nodeThread.call('openRead', { ranges, size })
     return {
       revision,
-      pages: ({ signal } = {}) => streamParts<ItemTypeForQuery<Size>[]>(thread, streamId, { signal }),
-      close: async () => thread.call('end', streamId),
+      pages: ({ signal } = {}) => streamParts<ItemTypeForQuery<Size>[]>(nodeThread, streamId, { signal }),
+      close: async () => nodeThread.call('end', streamId),
     }
   }
 
@@ -163,7 +163,7 @@ class RemoteState implements StateReader {
 }
 
 async function* streamParts<Of extends StreamPart>(
-  thread: NodeThreadClient,
+  nodeThread: NodeThreadClient,
   streamId: StreamId,
   {
     signal,
@@ -171,7 +171,7 @@ async function* streamParts<Of extends StreamPart>(
   }: { readonly signal?: AbortSignal | undefined; readonly clearsConsumedParts?: boolean } = {},
 ): AsyncGenerator<Of, void> {
   for (;;) {
-    const part = await thread.call('next', streamId, signal)
+    const part = await nodeThread.call('next', streamId, signal)
     if (part === undefined) return
     yield part as Of
     // Empty the array once the consumer has asked for the next part. The paused generator still refers to the
@@ -324,29 +324,29 @@ export class RemoteNode implements NodeApi {
     query: WatchQuery,
     { signal }: { readonly signal?: AbortSignal | undefined },
   ): Promise<WatchStream> {
-    const thread = this.#nodeThread
+    const nodeThread = this.#nodeThread
     // This call gets no abort signal. If it were aborted, the node's thread would still open the stream, but
     // this thread would never learn the stream's id, and could not close it.
-    const streamId = await thread.call('watch', query)
+    const streamId = await nodeThread.call('watch', query)
     let pendingEnd: Promise<void> | undefined
-    const end = (): void => {
-      pendingEnd ??= thread.call('end', streamId)
+    const endWatch = (): void => {
+      pendingEnd ??= nodeThread.call('end', streamId)
       pendingEnd.catch(() => 'the reader of the events gets the error')
     }
-    if (signal?.aborted === true) end()
-    else signal?.addEventListener('abort', end, { once: true })
+    if (signal?.aborted === true) endWatch()
+    else signal?.addEventListener('abort', endWatch, { once: true })
     async function* events(): AsyncGenerator<readonly WatchEvent[], void> {
       try {
-        yield* streamParts<readonly WatchEvent[]>(thread, streamId, {
+        yield* streamParts<readonly WatchEvent[]>(nodeThread, streamId, {
           clearsConsumedParts: query.isFlowControlled === true,
         })
       } finally {
-        signal?.removeEventListener('abort', end)
-        end()
+        signal?.removeEventListener('abort', endWatch)
+        endWatch()
         await pendingEnd
       }
     }
-    return Object.assign(events(), { close: () => void thread.call('closing', streamId) })
+    return Object.assign(events(), { close: () => void nodeThread.call('closing', streamId) })
   }
 
   #forwardedMethodOf<Name extends ForwardedMethodName>(name: Name): NodeApi[Name] {

@@ -43,7 +43,7 @@ export type ClientThreadsOptions = {
 
 /** The callbacks through which one client thread reaches all client threads. */
 type CrossThreadCallbacks = {
-  readonly scrape: () => Promise<ProcessMetrics>
+  readonly gatherMetrics: () => Promise<ProcessMetrics>
   readonly onCatalogChange: () => void
   readonly queryRedis: (askingThread: ClientThread, query: ThreadQuery) => Promise<readonly unknown[]>
 }
@@ -60,7 +60,7 @@ class ClientThread {
   constructor(
     { node, serverOptions, logger }: ClientThreadsOptions,
     threadOptions: Omit<ThreadOptions, 'port' | 'node' | 'serverOptions'>,
-    { scrape, onCatalogChange, queryRedis }: CrossThreadCallbacks,
+    { gatherMetrics, onCatalogChange, queryRedis }: CrossThreadCallbacks,
   ) {
     const { port1, port2 } = new MessageChannel()
     this.host = new NodeHost(node, port1, onCatalogChange)
@@ -72,7 +72,7 @@ class ClientThread {
     })
     this.controlPort = new ControlPort(this.#worker, {
       log: ({ level, fields, message }) => logger[level](fields, message),
-      scrape,
+      scrape: gatherMetrics,
       queryRedis: (query) => queryRedis(this, query),
     } satisfies MainThreadMethods)
     this.#worker.on('error', (error) => logger.error({ err: error }, 'a client thread has failed'))
@@ -120,11 +120,11 @@ export class ClientThreads {
   }
 
   /**
-   * Starts listening on all threads, and with `redis` also for Redis clients. Port 0 picks a free port. If an
+   * Starts listening on all threads, and with `redisAddress` also for Redis clients. Port 0 picks a free port. If an
    * address is not available, it rejects with a one-sentence message for operators.
    */
-  async listen({ host, port }: Address, redis?: Address): Promise<void> {
-    this.#redisAddress = redis
+  async listen({ host, port }: Address, redisAddress?: Address): Promise<void> {
+    this.#redisAddress = redisAddress
     try {
       const address = { host, port: await this.#listenOn(this.#startThread(0), { host, port }) }
       this.#address = address
@@ -192,9 +192,9 @@ export class ClientThreads {
       this.#options.threadCount > 1 && !this.#threads.some(({ isListening }) => isListening)
     const claimPortIfNeeded: typeof claimPort = mustClaimPort ? claimPort : (_, listen) => listen()
     const port = await claimPortIfNeeded(address, () => thread.controlPort.call('listen', address))
-    const redis = this.#redisAddress
-    if (redis !== undefined)
-      await claimPortIfNeeded(redis, () => thread.controlPort.call('listenRedis', redis))
+    const redisAddress = this.#redisAddress
+    if (redisAddress !== undefined)
+      await claimPortIfNeeded(redisAddress, () => thread.controlPort.call('listenRedis', redisAddress))
     thread.isListening = true
     return port
   }
@@ -229,7 +229,11 @@ export class ClientThreads {
     const thread = new ClientThread(
       this.#options,
       { budget: this.#budgetMemory, threadIndex, threadCount, debug },
-      { scrape: this.#gatherMetrics, onCatalogChange: this.#onCatalogChange, queryRedis: this.#queryRedis },
+      {
+        gatherMetrics: this.#gatherMetrics,
+        onCatalogChange: this.#onCatalogChange,
+        queryRedis: this.#queryRedis,
+      },
     )
     this.#threads[threadIndex] = thread
     void thread.exited.then(() => this.#replaceThread(threadIndex))

@@ -36,7 +36,12 @@ it('a partitioned node serves a stale read only if its data is as recent as the 
 
   const service = createService({ node, limits: { keyBytes: 4096, valueBytes: 1024 } })
   const open = (timeoutMs: number) =>
-    new StoreHandle('default', new NodeBackend(service, { as: 'admin', timeoutMs }), new Scope(), hourMs)
+    new StoreHandle(
+      'default',
+      new NodeBackend(service, { tokenName: 'admin', timeoutMs }),
+      new Scope(),
+      hourMs,
+    )
   const store = open(30_000)
   expect(await store.getText('k')).toBe('value')
   expect(await store.getMany(['none', 'k'])).toEqual([undefined, new TextEncoder().encode('value')])

@@ -20,8 +20,8 @@ function getBit(value: Uint8Array, offset: number): number {
 }
 
 function setBit(value: Uint8Array, offset: number, bit: number): void {
-  const at = Math.floor(offset / 8)
-  if (getBit(value, offset) !== bit) value[at] = (value[at] ?? 0) ^ (0x80 >> (offset % 8))
+  const byteIndex = Math.floor(offset / 8)
+  if (getBit(value, offset) !== bit) value[byteIndex] = (value[byteIndex] ?? 0) ^ (0x80 >> (offset % 8))
 }
 
 /**
@@ -49,15 +49,15 @@ function countSetBits([, key = missingArgument(), ...range]: Args, view: KeyView
   const value = view.get(key)?.value
   if (value === undefined) return 0
   if (range.length === 1 || range.length > 3) throw syntaxError()
-  const [start = 0n, end = -1n] = range.slice(0, 2).map((arg) => parseInteger(arg))
-  if (start < 0n && end < start) return 0
+  const [start = 0n, endBitOffset = -1n] = range.slice(0, 2).map((arg) => parseInteger(arg))
+  if (start < 0n && endBitOffset < start) return 0
   const bitsPerIndex = parseUnit(range[2])
-  const { from, to } = toOffsetRange(start, end, (value.length * 8) / bitsPerIndex)
+  const { from, to } = toOffsetRange(start, endBitOffset, (value.length * 8) / bitsPerIndex)
   let setBitCount = 0
-  for (let at = from * bitsPerIndex; at < to * bitsPerIndex; ) {
-    const isWholeByte = at % 8 === 0 && at + 8 <= to * bitsPerIndex
-    setBitCount += isWholeByte ? (setBitsPerByte[value[at / 8] ?? 0] ?? 0) : getBit(value, at)
-    at += isWholeByte ? 8 : 1
+  for (let bitOffset = from * bitsPerIndex; bitOffset < to * bitsPerIndex; ) {
+    const isWholeByte = bitOffset % 8 === 0 && bitOffset + 8 <= to * bitsPerIndex
+    setBitCount += isWholeByte ? (setBitsPerByte[value[bitOffset / 8] ?? 0] ?? 0) : getBit(value, bitOffset)
+    bitOffset += isWholeByte ? 8 : 1
   }
   return setBitCount
 }
@@ -80,11 +80,11 @@ function findBitPosition(
   )
   const byteWithoutMatch = bit === 1 ? 0 : 0xff
   for (
-    let at = from * bitsPerIndex;
-    at < to * bitsPerIndex;
-    at += at % 8 === 0 && value[at / 8] === byteWithoutMatch ? 8 : 1
+    let bitOffset = from * bitsPerIndex;
+    bitOffset < to * bitsPerIndex;
+    bitOffset += bitOffset % 8 === 0 && value[bitOffset / 8] === byteWithoutMatch ? 8 : 1
   )
-    if (getBit(value, at) === bit) return at
+    if (getBit(value, bitOffset) === bit) return bitOffset
   return bit === 0 && last === undefined && from < to ? to * bitsPerIndex : -1
 }
 
@@ -104,7 +104,8 @@ function runBitOperation([, operator, target = missingArgument(), ...sources]: A
   const resultBytes = values.reduce((max, { length }) => Math.max(max, length), 0)
   const result = Buffer.alloc(resultBytes, name === 'AND' ? 0xff : 0)
   for (const value of values)
-    for (let at = 0; at < resultBytes; at++) result[at] = combineBytes(result[at] ?? 0, value[at] ?? 0)
+    for (let byteIndex = 0; byteIndex < resultBytes; byteIndex++)
+      result[byteIndex] = combineBytes(result[byteIndex] ?? 0, value[byteIndex] ?? 0)
   if (resultBytes === 0) view.delete(target)
   else view.set(target, result)
   return resultBytes
@@ -124,15 +125,15 @@ const arityByFieldOperation: ReadonlyMap<string, number> = new Map(
   Object.entries({ OVERFLOW: 2, GET: 3, SET: 4, INCRBY: 4 }),
 )
 
-function parseFields(args: Args): readonly BitFieldOperation[] {
-  const fields: BitFieldOperation[] = []
+function parseBitFieldOperations(args: Args): readonly BitFieldOperation[] {
+  const fieldOperations: BitFieldOperation[] = []
   let overflowMode = 'WRAP'
-  for (let at = 2; at < args.length; ) {
-    const operation = keywordOf(args[at])
+  for (let argIndex = 2; argIndex < args.length; ) {
+    const operation = keywordOf(args[argIndex])
     const arity = arityByFieldOperation.get(operation) ?? missingArgument()
-    const [, type, position, amount] = args.slice(at, at + arity)
-    at += arity
-    if (at > args.length) throw syntaxError()
+    const [, type, position, amount] = args.slice(argIndex, argIndex + arity)
+    argIndex += arity
+    if (argIndex > args.length) throw syntaxError()
     if (operation === 'OVERFLOW') {
       overflowMode = keywordOf(type)
       if (!['WRAP', 'SAT', 'FAIL'].includes(overflowMode))
@@ -147,7 +148,7 @@ function parseFields(args: Args): readonly BitFieldOperation[] {
         'ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is.',
       )
     const offset = parseOffset(position, widthBits)
-    fields.push({
+    fieldOperations.push({
       operation,
       isSigned,
       widthBits,
@@ -156,7 +157,7 @@ function parseFields(args: Args): readonly BitFieldOperation[] {
       operand: amount === undefined ? 0n : parseInteger(amount),
     })
   }
-  return fields
+  return fieldOperations
 }
 
 function applyBitFieldOperation(
@@ -164,34 +165,38 @@ function applyBitFieldOperation(
   { operation, isSigned, widthBits, offset, operand, overflowMode }: BitFieldOperation,
 ): bigint | null {
   const wrapToWidth = isSigned ? BigInt.asIntN : BigInt.asUintN
-  let bits = 0n
-  for (let at = 0; at < widthBits; at++) bits = (bits << 1n) | BigInt(getBit(value, offset + at))
-  const oldValue = wrapToWidth(widthBits, bits)
+  let fieldBits = 0n
+  for (let bitIndex = 0; bitIndex < widthBits; bitIndex++)
+    fieldBits = (fieldBits << 1n) | BigInt(getBit(value, offset + bitIndex))
+  const oldValue = wrapToWidth(widthBits, fieldBits)
   if (operation === 'GET') return oldValue
   const resultBeforeOverflow = operation === 'SET' ? wrapToWidth(64, operand) : oldValue + operand
   let result = wrapToWidth(widthBits, resultBeforeOverflow)
   if (result !== resultBeforeOverflow && overflowMode === 'FAIL') return null
   if (result !== resultBeforeOverflow && overflowMode === 'SAT') {
-    const max = (1n << BigInt(isSigned ? widthBits - 1 : widthBits)) - 1n
-    result = resultBeforeOverflow > max ? max : wrapToWidth(widthBits, max + 1n)
+    const maxFieldValue = (1n << BigInt(isSigned ? widthBits - 1 : widthBits)) - 1n
+    result = resultBeforeOverflow > maxFieldValue ? maxFieldValue : wrapToWidth(widthBits, maxFieldValue + 1n)
   }
-  for (let at = 0; at < widthBits; at++)
-    setBit(value, offset + at, Number((result >> BigInt(widthBits - 1 - at)) & 1n))
+  for (let bitIndex = 0; bitIndex < widthBits; bitIndex++)
+    setBit(value, offset + bitIndex, Number((result >> BigInt(widthBits - 1 - bitIndex)) & 1n))
   return operation === 'SET' ? oldValue : result
 }
 
 function runBitField(args: Args, view: KeyView): RedisReply {
   const [name, key = missingArgument()] = args
-  const fields = parseFields(args)
-  const writeOperations = fields.filter(({ operation }) => operation !== 'GET')
+  const fieldOperations = parseBitFieldOperations(args)
+  const writeOperations = fieldOperations.filter(({ operation }) => operation !== 'GET')
   const entry = view.get(key)
   if (writeOperations.length === 0)
-    return fields.map((field) => applyBitFieldOperation(entry?.value ?? emptyValue, field))
+    return fieldOperations.map((field) => applyBitFieldOperation(entry?.value ?? emptyValue, field))
   if (keywordOf(name) === 'BITFIELD_RO')
     throw new RedisError('ERR BITFIELD_RO only supports the GET subcommand')
-  const end = writeOperations.reduce((max, { offset, widthBits }) => Math.max(max, offset + widthBits), 0)
-  const value = paddedCopy(entry, Math.ceil(end / 8), view)
-  const replies = fields.map((field) => applyBitFieldOperation(value, field))
+  const endBitOffset = writeOperations.reduce(
+    (max, { offset, widthBits }) => Math.max(max, offset + widthBits),
+    0,
+  )
+  const value = paddedCopy(entry, Math.ceil(endBitOffset / 8), view)
+  const replies = fieldOperations.map((field) => applyBitFieldOperation(value, field))
   if (entry === undefined || !value.equals(entry.value)) view.set(key, value, entry)
   return replies
 }

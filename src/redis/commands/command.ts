@@ -97,6 +97,6 @@ export function keysOf({ spec, args }: Command): Args {
   if (spec.luaScriptForm !== undefined) return args.slice(3, 3 + Number(String(args[2])))
   if (spec.keys === undefined) return []
   const [first, last, step] = spec.keys
-  const range = args.slice(first, last === -1 ? undefined : last + 1)
-  return step === 1 ? range : range.filter((_, at) => at % step === 0)
+  const keyArgs = args.slice(first, last === -1 ? undefined : last + 1)
+  return step === 1 ? keyArgs : keyArgs.filter((_, at) => at % step === 0)
 }

@@ -17,7 +17,7 @@ const replyForOutcome: BlindWrite['replyForOutcome'] = (outcome) => {
   return outcome.code === 'overflow' ? new RedisError(overflowMessage) : undefined
 }
 
-function incrementCommand(sign: bigint, arity: 2 | 3): CommandSpec {
+function defineIncrementCommand(sign: bigint, arity: 2 | 3): CommandSpec {
   const parseKeyAndDelta = ([, key = missingArgument(), amount]: Args) => {
     const delta = amount === undefined ? sign : sign * parseInteger(amount)
     if (!isInt64(delta)) throw new RedisError('ERR decrement would overflow')
@@ -43,10 +43,10 @@ function incrementCommand(sign: bigint, arity: 2 | 3): CommandSpec {
 }
 
 export const counterCommands: CommandSpecs = {
-  INCR: incrementCommand(1n, 2),
-  DECR: incrementCommand(-1n, 2),
-  INCRBY: incrementCommand(1n, 3),
-  DECRBY: incrementCommand(-1n, 3),
+  INCR: defineIncrementCommand(1n, 2),
+  DECR: defineIncrementCommand(-1n, 2),
+  INCRBY: defineIncrementCommand(1n, 3),
+  DECRBY: defineIncrementCommand(-1n, 3),
   INCRBYFLOAT: {
     ...valueUpdateSpec,
     arity: 3,

@@ -22,13 +22,13 @@ export const maxExtraPageKeys = 200
 /** The longest key prefix that a cursor can encode, in bytes. */
 const maxBoundaryBytes = 4096
 
-export function cursorOf(boundary: Uint8Array): number {
+export function cursorForBoundary(boundary: Uint8Array): number {
   // The cursor must never be 0, because 0 tells the client that the scan is complete.
   const digest = 1 + (hash('sha1', boundary, 'buffer').readUIntBE(0, 6) % (2 ** 41 - 1))
   return digest * maxBoundaryBytes + boundary.length - 1
 }
 
-export function boundaryLength(cursor: number): number {
+export function boundaryLengthOf(cursor: number): number {
   return (cursor % maxBoundaryBytes) + 1
 }
 
@@ -37,12 +37,12 @@ export function boundaryLength(cursor: number): number {
  * prefix.
  */
 export function findBoundary(cursor: number, keys: readonly Buffer[]): Buffer | undefined {
-  const length = boundaryLength(cursor)
+  const prefixLength = boundaryLengthOf(cursor)
   let previousPrefix: Buffer | undefined
   for (const key of keys) {
-    const prefix = key.subarray(0, length)
-    if (prefix.length < length || previousPrefix?.equals(prefix)) continue
-    if (cursorOf(prefix) === cursor) return prefix
+    const prefix = key.subarray(0, prefixLength)
+    if (prefix.length < prefixLength || previousPrefix?.equals(prefix)) continue
+    if (cursorForBoundary(prefix) === cursor) return prefix
     previousPrefix = prefix
   }
   return undefined

@@ -7,7 +7,13 @@ import { arityError, RedisError, syntaxError } from '../resp/errors.ts'
 import { okReply, type RedisReply } from '../resp/reply.ts'
 import { keywordOf, missingArgument, parseInteger, truncatedTextOf } from './arguments.ts'
 import type { CommandSpec, CommandSpecs } from './command.ts'
-import { boundaryBetween, cursorOf, findBoundary, maxExtraPageKeys, unknownCursorError } from './cursor.ts'
+import {
+  boundaryBetween,
+  cursorForBoundary,
+  findBoundary,
+  maxExtraPageKeys,
+  unknownCursorError,
+} from './cursor.ts'
 import { compileGlob, literalPrefix } from './glob.ts'
 
 /**
@@ -22,7 +28,7 @@ const emptyPrefix = Buffer.alloc(0)
 export type ScanRequest = {
   readonly cursor: number
   readonly pattern: Buffer
-  readonly count: number
+  readonly keysToExamine: number
   /**
    * False if the `TYPE` option names a type other than `string`. No key matches then, because all values are
    * strings.
@@ -35,18 +41,23 @@ export function parseScan([, cursorArg, ...options]: Args): ScanRequest {
   if (!/^\d*$/.test(truncatedTextOf(cursorArg)) || !Number.isSafeInteger(cursor))
     throw new RedisError('ERR invalid cursor')
   let pattern: Buffer = Buffer.from('*')
-  let count = 1
+  let keysToExamine = 1
   let includesStringType = true
-  for (let at = 0; at < options.length; at += 2) {
-    const name = keywordOf(options[at])
-    const value = options[at + 1] ?? missingArgument()
+  for (let argIndex = 0; argIndex < options.length; argIndex += 2) {
+    const name = keywordOf(options[argIndex])
+    const value = options[argIndex + 1] ?? missingArgument()
     if (name === 'MATCH') pattern = value
-    else if (name === 'COUNT') count = Number(parseInteger(value))
+    else if (name === 'COUNT') keysToExamine = Number(parseInteger(value))
     else if (name === 'TYPE') includesStringType = keywordOf(value) === 'STRING'
     else throw syntaxError()
-    if (count < 1) throw syntaxError()
+    if (keysToExamine < 1) throw syntaxError()
   }
-  return { cursor, pattern, includesStringType, count: Math.min(Math.max(count, minScanCount), maxScanCount) }
+  return {
+    cursor,
+    pattern,
+    includesStringType,
+    keysToExamine: Math.min(Math.max(keysToExamine, minScanCount), maxScanCount),
+  }
 }
 
 export function checkFlushOptions([, mode, extraArg]: Args): void {
@@ -63,19 +74,21 @@ export function randomKey(keys: readonly Buffer[], random = Math.random): RedisR
 }
 
 function scan(args: Args, view: KeyView): RedisReply {
-  const { cursor, pattern, count, includesStringType } = parseScan(args)
+  const { cursor, pattern, keysToExamine, includesStringType } = parseScan(args)
   if (!includesStringType) return ['0', []]
   const prefixKeys = view.keys(literalPrefix(pattern))
   const startBoundary = cursor === 0 ? emptyPrefix : findBoundary(cursor, prefixKeys)
   if (startBoundary === undefined) throw unknownCursorError()
   const remainingKeys = prefixKeys.filter((key) => key.compare(startBoundary) >= 0)
-  const lastPageKey = remainingKeys[count - 1]
-  const lookaheadKey = remainingKeys[count + maxExtraPageKeys - 1]
+  const lastPageKey = remainingKeys[keysToExamine - 1]
+  const lookaheadKey = remainingKeys[keysToExamine + maxExtraPageKeys - 1]
   if (lastPageKey === undefined || lookaheadKey === undefined)
     return ['0', matchingKeys(remainingKeys, pattern)]
   const endBoundary = boundaryBetween(lastPageKey, lookaheadKey)
-  const page = remainingKeys.slice(0, count + maxExtraPageKeys).filter((key) => key.compare(endBoundary) < 0)
-  return [String(cursorOf(endBoundary)), matchingKeys(page, pattern)]
+  const page = remainingKeys
+    .slice(0, keysToExamine + maxExtraPageKeys)
+    .filter((key) => key.compare(endBoundary) < 0)
+  return [String(cursorForBoundary(endBoundary)), matchingKeys(page, pattern)]
 }
 
 const flushCommand: CommandSpec = {

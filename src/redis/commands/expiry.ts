@@ -6,14 +6,14 @@ import { RedisError } from '../resp/errors.ts'
 import { isInt64, keywordOf, missingArgument, parseInteger, truncatedTextOf } from './arguments.ts'
 import { type CommandSpec, type CommandSpecs, keyReadSpec, valueUpdateSpec } from './command.ts'
 
-export type TimeUnit = { readonly ms: number; readonly isAbsolute: boolean }
+export type TimeUnit = { readonly unitMs: number; readonly isAbsolute: boolean }
 
 /** The units of an expiry argument, by the name of their option in `SET`. */
 export const timeUnits = {
-  EX: { ms: 1000, isAbsolute: false },
-  PX: { ms: 1, isAbsolute: false },
-  EXAT: { ms: 1000, isAbsolute: true },
-  PXAT: { ms: 1, isAbsolute: true },
+  EX: { unitMs: 1000, isAbsolute: false },
+  PX: { unitMs: 1, isAbsolute: false },
+  EXAT: { unitMs: 1000, isAbsolute: true },
+  PXAT: { unitMs: 1, isAbsolute: true },
 } as const satisfies Record<string, TimeUnit>
 
 export type ExpiryArgument = { readonly amount: Buffer | undefined; readonly unit: TimeUnit }
@@ -27,9 +27,9 @@ function invalidExpiryError([name]: Args): RedisError {
  * error.
  */
 function expiryOf({ amount, unit }: ExpiryArgument, now: number, args: Args): number {
-  const ms = parseInteger(amount) * BigInt(unit.ms)
-  const expires = unit.isAbsolute ? ms : ms + BigInt(now)
-  if (!isInt64(ms) || !isInt64(expires)) throw invalidExpiryError(args)
+  const amountMs = parseInteger(amount) * BigInt(unit.unitMs)
+  const expires = unit.isAbsolute ? amountMs : amountMs + BigInt(now)
+  if (!isInt64(amountMs) || !isInt64(expires)) throw invalidExpiryError(args)
   return Math.min(Number(expires), maxExpiryTime)
 }
 
@@ -51,7 +51,7 @@ function parseConditions(args: Args): ReadonlySet<string> {
   return options
 }
 
-function expireCommand(unit: TimeUnit): CommandSpec {
+function defineExpireCommand(unit: TimeUnit): CommandSpec {
   return {
     ...valueUpdateSpec,
     arity: -3,
@@ -70,7 +70,7 @@ function expireCommand(unit: TimeUnit): CommandSpec {
   }
 }
 
-function ttlCommand({ ms, isAbsolute }: TimeUnit): CommandSpec {
+function defineTtlCommand({ unitMs, isAbsolute }: TimeUnit): CommandSpec {
   return {
     ...keyReadSpec,
     arity: 2,
@@ -78,20 +78,20 @@ function ttlCommand({ ms, isAbsolute }: TimeUnit): CommandSpec {
       const entry = view.get(key)
       if (entry === undefined) return -2
       if (entry.expires === undefined) return -1
-      return Math.round(Math.max(0, entry.expires - (isAbsolute ? 0 : view.now)) / ms)
+      return Math.round(Math.max(0, entry.expires - (isAbsolute ? 0 : view.now)) / unitMs)
     },
   }
 }
 
 export const expiryCommands: CommandSpecs = {
-  EXPIRE: expireCommand(timeUnits.EX),
-  PEXPIRE: expireCommand(timeUnits.PX),
-  EXPIREAT: expireCommand(timeUnits.EXAT),
-  PEXPIREAT: expireCommand(timeUnits.PXAT),
-  TTL: ttlCommand(timeUnits.EX),
-  PTTL: ttlCommand(timeUnits.PX),
-  EXPIRETIME: ttlCommand(timeUnits.EXAT),
-  PEXPIRETIME: ttlCommand(timeUnits.PXAT),
+  EXPIRE: defineExpireCommand(timeUnits.EX),
+  PEXPIRE: defineExpireCommand(timeUnits.PX),
+  EXPIREAT: defineExpireCommand(timeUnits.EXAT),
+  PEXPIREAT: defineExpireCommand(timeUnits.PXAT),
+  TTL: defineTtlCommand(timeUnits.EX),
+  PTTL: defineTtlCommand(timeUnits.PX),
+  EXPIRETIME: defineTtlCommand(timeUnits.EXAT),
+  PEXPIRETIME: defineTtlCommand(timeUnits.PXAT),
   PERSIST: {
     ...valueUpdateSpec,
     arity: 2,

@@ -30,7 +30,7 @@ export function literalPrefix(pattern: Buffer): Buffer {
  * characters of the pattern have matched, not counting stars.
  */
 type Automaton = {
-  readonly length: number
+  readonly finalState: number
   /** A bit mask of the states at which the pattern has a `*`. Such a state stays active on any byte. */
   readonly starStates: Int32Array
   /** One mask for each of the 256 byte values, with the states that the byte can lead to. */
@@ -43,23 +43,23 @@ type Automaton = {
  * pattern could block a thread for minutes.
  */
 export function compileGlob(pattern: Buffer): (text: string) => boolean {
-  const { length, starStates, statesByByte } = automatonOf(patternText(pattern))
+  const { finalState, starStates, statesByByte } = automatonOf(patternText(pattern))
   // Fast path: every full listing uses the pattern `*`, which matches without reading the text.
-  if (length === 0 && starStates[0] === 1) return () => true
+  if (finalState === 0 && starStates[0] === 1) return () => true
   const states = new Int32Array(starStates.length)
   return (text) => {
-    const bytesMatchedByStars = text.length - length
+    const bytesMatchedByStars = text.length - finalState
     if (bytesMatchedByStars < 0) return false
     states.fill(0)[0] = 1
-    for (let at = 0; at < text.length; at++) {
-      const rowOffset = text.charCodeAt(at) * states.length
+    for (let charIndex = 0; charIndex < text.length; charIndex++) {
+      const rowOffset = text.charCodeAt(charIndex) * states.length
       let carryBit = 0
       let activeStates = 0
       // Visit only the states that can still lead to a match. A lower state has too few bytes of text left to
       // finish the pattern. A higher state needs more bytes than have been read so far.
       for (
-        let wordIndex = Math.max(0, at - bytesMatchedByStars) >> 5,
-          lastWordIndex = Math.min(length, at + 1) >> 5;
+        let wordIndex = Math.max(0, charIndex - bytesMatchedByStars) >> 5,
+          lastWordIndex = Math.min(finalState, charIndex + 1) >> 5;
         wordIndex <= lastWordIndex;
         wordIndex++
       ) {
@@ -73,7 +73,7 @@ export function compileGlob(pattern: Buffer): (text: string) => boolean {
       }
       if (activeStates === 0) return false
     }
-    return ((states[length >> 5] ?? 0) & (1 << length)) !== 0
+    return ((states[finalState >> 5] ?? 0) & (1 << finalState)) !== 0
   }
 }
 
@@ -81,29 +81,29 @@ function automatonOf(pattern: string): Automaton {
   const wordCount = (pattern.length >> 5) + 1
   const starStates = new Int32Array(wordCount)
   const statesByByte = new Int32Array(256 * wordCount)
-  let length = 0
+  let finalState = 0
   const setBit = (masks: Int32Array, rowOffset: number): void => {
-    const wordIndex = rowOffset * wordCount + (length >> 5)
-    masks[wordIndex] = (masks[wordIndex] ?? 0) | (1 << length)
+    const wordIndex = rowOffset * wordCount + (finalState >> 5)
+    masks[wordIndex] = (masks[wordIndex] ?? 0) | (1 << finalState)
   }
-  for (let at = 0; at < pattern.length; at++) {
-    const character = pattern[at]
+  for (let charIndex = 0; charIndex < pattern.length; charIndex++) {
+    const character = pattern[charIndex]
     if (character === '*') {
       setBit(starStates, 0)
       continue
     }
-    length += 1
+    finalState += 1
     if (character === '?' || character === '[') {
-      const characterClass = character === '[' ? parseCharacterClass(pattern, at + 1) : undefined
+      const characterClass = character === '[' ? parseCharacterClass(pattern, charIndex + 1) : undefined
       for (let byte = 0; byte < 256; byte++)
         if (characterClass?.isMemberByByte[byte] !== 0) setBit(statesByByte, byte)
-      at = characterClass?.end ?? at
+      charIndex = characterClass?.end ?? charIndex
     } else {
-      if (character === '\\' && at + 1 < pattern.length) at += 1
-      setBit(statesByByte, pattern.charCodeAt(at))
+      if (character === '\\' && charIndex + 1 < pattern.length) charIndex += 1
+      setBit(statesByByte, pattern.charCodeAt(charIndex))
     }
   }
-  return { length, starStates, statesByByte }
+  return { finalState, starStates, statesByByte }
 }
 
 /**
@@ -116,14 +116,14 @@ function parseCharacterClass(
 ): { readonly isMemberByByte: Uint8Array; readonly end: number } {
   const isNegated = pattern[from] === '^'
   const isMemberByByte = new Uint8Array(256).fill(Number(isNegated))
-  let at = isNegated ? from + 1 : from
-  for (; at < pattern.length && pattern[at] !== ']'; at++) {
-    const isEscaped = pattern[at] === '\\' && at + 1 < pattern.length
-    if (isEscaped) at += 1
-    const firstByte = pattern.charCodeAt(at)
-    if (!isEscaped && pattern[at + 1] === '-' && at + 2 < pattern.length) at += 2
-    const lastByte = pattern.charCodeAt(at)
+  let charIndex = isNegated ? from + 1 : from
+  for (; charIndex < pattern.length && pattern[charIndex] !== ']'; charIndex++) {
+    const isEscaped = pattern[charIndex] === '\\' && charIndex + 1 < pattern.length
+    if (isEscaped) charIndex += 1
+    const firstByte = pattern.charCodeAt(charIndex)
+    if (!isEscaped && pattern[charIndex + 1] === '-' && charIndex + 2 < pattern.length) charIndex += 2
+    const lastByte = pattern.charCodeAt(charIndex)
     isMemberByByte.fill(Number(!isNegated), Math.min(firstByte, lastByte), Math.max(firstByte, lastByte) + 1)
   }
-  return { isMemberByByte, end: at }
+  return { isMemberByByte, end: charIndex }
 }

@@ -27,7 +27,7 @@ const deleteCommand: CommandSpec = {
   },
 }
 
-function renameCommand({ onlyIfAbsent }: { readonly onlyIfAbsent: boolean }): CommandSpec {
+function defineRenameCommand({ onlyIfAbsent }: { readonly onlyIfAbsent: boolean }): CommandSpec {
   return {
     ...valueUpdateSpec,
     arity: 3,
@@ -54,8 +54,8 @@ export const keyCommands: CommandSpecs = {
   },
   DEL: deleteCommand,
   UNLINK: deleteCommand,
-  RENAME: renameCommand({ onlyIfAbsent: false }),
-  RENAMENX: renameCommand({ onlyIfAbsent: true }),
+  RENAME: defineRenameCommand({ onlyIfAbsent: false }),
+  RENAMENX: defineRenameCommand({ onlyIfAbsent: true }),
   COPY: {
     ...valueUpdateSpec,
     arity: -3,
@@ -63,11 +63,11 @@ export const keyCommands: CommandSpecs = {
     destinationArgIndex: 2,
     run: ([, from = missingArgument(), to = missingArgument(), ...options], view, { database }) => {
       let shouldReplace = false
-      for (let at = 0; at < options.length; at++) {
-        const name = keywordOf(options[at])
+      for (let argIndex = 0; argIndex < options.length; argIndex++) {
+        const name = keywordOf(options[argIndex])
         if (name === 'REPLACE') shouldReplace = true
         else if (name !== 'DB') throw syntaxError()
-        else if (parseDatabaseNumber(options[++at] ?? missingArgument()) !== database)
+        else if (parseDatabaseNumber(options[++argIndex] ?? missingArgument()) !== database)
           throw new RedisError('ERR The DB of COPY must be the selected database')
       }
       if (from.equals(to)) throw new RedisError('ERR source and destination objects are the same')

@@ -13,13 +13,13 @@ import { type CommandSpec, valueReadSpec } from './command.ts'
 const maxCells = 16 * 1024 * 1024
 
 /** A run of consecutive bytes that both values share, with its start position in each value. */
-type Match = { left: number; right: number; length: number }
+type CommonRun = { left: number; right: number; length: number }
 
 /**
  * Returns the runs of the longest common subsequence, last run first. Among subsequences of equal length, it
  * chooses the same one as Redis.
  */
-function findMatches(left: Uint8Array, right: Uint8Array): readonly Match[] {
+function findCommonRuns(left: Uint8Array, right: Uint8Array): readonly CommonRun[] {
   const tableWidth = right.length + 1
   if ((left.length + 1) * tableWidth > maxCells)
     throw new RedisError(`ERR The product of the sizes of both values must be below ${maxCells}`)
@@ -31,7 +31,7 @@ function findMatches(left: Uint8Array, right: Uint8Array): readonly Match[] {
         left[i - 1] === right[j - 1]
           ? lcsLength(i - 1, j - 1) + 1
           : Math.max(lcsLength(i - 1, j), lcsLength(i, j - 1))
-  const matches: Match[] = []
+  const commonRuns: CommonRun[] = []
   let i = left.length
   let j = right.length
   while (i > 0 && j > 0) {
@@ -40,19 +40,19 @@ function findMatches(left: Uint8Array, right: Uint8Array): readonly Match[] {
       i -= 1
       j -= 1
     }
-    if (i < matchEnd) matches.push({ left: i, right: j, length: matchEnd - i })
+    if (i < matchEnd) commonRuns.push({ left: i, right: j, length: matchEnd - i })
     else if (lcsLength(i - 1, j) > lcsLength(i, j - 1)) i -= 1
     else j -= 1
   }
-  return matches
+  return commonRuns
 }
 
 function parseOptions(args: Args): { readonly flags: ReadonlySet<string>; readonly minLength: bigint } {
   const flags = new Set<string>()
   let minLength = 0n
-  for (let at = 0; at < args.length; at++) {
-    const name = keywordOf(args[at])
-    if (name === 'MINMATCHLEN') minLength = parseInteger(args[++at] ?? missingArgument())
+  for (let argIndex = 0; argIndex < args.length; argIndex++) {
+    const name = keywordOf(args[argIndex])
+    if (name === 'MINMATCHLEN') minLength = parseInteger(args[++argIndex] ?? missingArgument())
     else if (['IDX', 'LEN', 'WITHMATCHLEN'].includes(name)) flags.add(name)
     else throw syntaxError()
   }
@@ -69,12 +69,12 @@ export const lcsCommand: CommandSpec = {
   run: ([, first = missingArgument(), second = missingArgument(), ...options], view) => {
     const { flags, minLength } = parseOptions(options)
     const value = view.get(first)?.value ?? Buffer.alloc(0)
-    const matches = findMatches(value, view.get(second)?.value ?? Buffer.alloc(0))
+    const commonRuns = findCommonRuns(value, view.get(second)?.value ?? Buffer.alloc(0))
     const commonSubsequence = Buffer.concat(
-      matches.toReversed().map(({ left, length }) => value.subarray(left, left + length)),
+      commonRuns.toReversed().map(({ left, length }) => value.subarray(left, left + length)),
     )
     if (!flags.has('IDX')) return flags.has('LEN') ? commonSubsequence.length : commonSubsequence
-    const ranges = matches
+    const ranges = commonRuns
       .filter(({ length }) => length >= minLength)
       .map(({ left, right, length }) => [
         [left, left + length - 1],

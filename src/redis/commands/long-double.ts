@@ -23,27 +23,30 @@ const bitLength = (number: bigint): number => abs(number).toString(2).length
 
 /** Divides by a power of two, and rounds half to even. */
 function shiftRight(number: bigint, bits: number): bigint {
-  const shift = BigInt(bits)
-  if (bits <= 0) return number << -shift
-  return (number + (1n << (shift - 1n)) - 1n + ((number >> shift) & 1n)) >> shift
+  const shiftBits = BigInt(bits)
+  if (bits <= 0) return number << -shiftBits
+  return (number + (1n << (shiftBits - 1n)) - 1n + ((number >> shiftBits) & 1n)) >> shiftBits
 }
 
 /** Rounds `exact` × 2 ^ `power` to a `long double`. Returns undefined on overflow. */
-function round(exact: bigint, power: number): LongDouble | undefined {
+function roundToLongDouble(exact: bigint, power: number): LongDouble | undefined {
   const exponent = Math.max(power + bitLength(exact) - 64, minExponent)
   const mantissa = shiftRight(exact, exponent - power)
   return bitLength(mantissa) + exponent > maxExponent ? undefined : { mantissa, exponent }
 }
 
 function fromDecimal(digits: bigint, power: number): LongDouble | undefined {
-  const scale = 10n ** BigInt(Math.abs(power))
-  if (power >= 0) return round(digits * scale, 0)
-  const extraBits = bitLength(scale) + 70
+  const powerOfTen = 10n ** BigInt(Math.abs(power))
+  if (power >= 0) return roundToLongDouble(digits * powerOfTen, 0)
+  const extraBits = bitLength(powerOfTen) + 70
   const shiftedDigits = digits << BigInt(extraBits)
   // If the division has a remainder, set the quotient's lowest bit (a sticky bit) to record that the result
   // is inexact. Otherwise a number just above the midpoint between two floats would be rounded as if it were
   // exactly the midpoint.
-  return round((shiftedDigits / scale) | (shiftedDigits % scale === 0n ? 0n : 1n), -extraBits)
+  return roundToLongDouble(
+    (shiftedDigits / powerOfTen) | (shiftedDigits % powerOfTen === 0n ? 0n : 1n),
+    -extraBits,
+  )
 }
 
 /** Parses a decimal or hexadecimal number. Returns undefined for infinity. */
@@ -63,15 +66,15 @@ function parseLongDouble(bytes: Uint8Array): LongDouble | undefined {
   const parsedNumber =
     hexMatch === null
       ? fromDecimal(digits, Number(power) - fractionDigits.length)
-      : round(digits, Number(power) - 4 * fractionDigits.length)
+      : roundToLongDouble(digits, Number(power) - 4 * fractionDigits.length)
   if (parsedNumber === undefined || parsedNumber.mantissa === 0n) throw invalidFloatError()
   return sign === '-' ? { ...parsedNumber, mantissa: -parsedNumber.mantissa } : parsedNumber
 }
 
-function add(left: LongDouble, right: LongDouble): LongDouble | undefined {
+function addLongDoubles(left: LongDouble, right: LongDouble): LongDouble | undefined {
   const power = Math.min(left.exponent, right.exponent)
   const alignMantissa = ({ mantissa, exponent }: LongDouble) => mantissa << BigInt(exponent - power)
-  return round(alignMantissa(left) + alignMantissa(right), power)
+  return roundToLongDouble(alignMantissa(left) + alignMantissa(right), power)
 }
 
 /**
@@ -81,7 +84,7 @@ function add(left: LongDouble, right: LongDouble): LongDouble | undefined {
 export function addFloats(first: Uint8Array, second: Uint8Array): string {
   const left = parseLongDouble(first)
   const right = parseLongDouble(second)
-  const sum = left && right && add(left, right)
+  const sum = left && right && addLongDoubles(left, right)
   if (sum === undefined) throw new RedisError('ERR increment would produce NaN or Infinity')
   const scaledSum = shiftRight(sum.mantissa * 10n ** BigInt(decimalPlaces), -sum.exponent)
   const digits = String(abs(scaledSum)).padStart(decimalPlaces + 1, '0')

@@ -38,15 +38,15 @@ const timeUnitsByOption: ReadonlyMap<string, TimeUnit> = new Map(Object.entries(
 function parseOptions(args: Args, command: 'SET' | 'GETEX'): SetOptions {
   const options: SetOptions = {}
   const seenOptions = { condition: '', expiry: '' }
-  for (let at = command === 'SET' ? 3 : 2; at < args.length; at++) {
-    const name = keywordOf(args[at])
+  for (let argIndex = command === 'SET' ? 3 : 2; argIndex < args.length; argIndex++) {
+    const name = keywordOf(args[argIndex])
     const unit = timeUnitsByOption.get(name)
-    if (unit !== undefined) options.expiry = { amount: args[++at] ?? missingArgument(), unit }
+    if (unit !== undefined) options.expiry = { amount: args[++argIndex] ?? missingArgument(), unit }
     else if (name === 'PERSIST' && command === 'GETEX') options.expiry = name
     else if (command === 'GETEX') throw syntaxError()
     else if (name === 'KEEPTTL') options.expiry = name
     else if (name === 'NX' || name === 'XX') options.condition = name
-    else if (name === 'IFEQ') options.condition = args[++at] ?? missingArgument()
+    else if (name === 'IFEQ') options.condition = args[++argIndex] ?? missingArgument()
     else if (name === 'GET') options.returnsOldValue = true
     else throw syntaxError()
     if (name === 'GET') continue
@@ -68,7 +68,7 @@ function isConditionMet({ key, condition }: SetRequest, view: KeyView): boolean 
  * Defines `SET`, or an older form such as `SETNX`. `writtenReply` is the reply if the key was written, and
  * `skippedReply` is the reply if the condition failed.
  */
-function setCommand(
+function defineSetCommand(
   arity: number,
   parse: (args: Args) => SetRequest,
   [writtenReply, skippedReply]: readonly [RedisReply, RedisReply] = [okReply, null],
@@ -112,24 +112,24 @@ function keyAndValue([, key = missingArgument(), value = missingArgument()]: Arg
   return { key, value }
 }
 
-function setWithTtlCommand(unit: TimeUnit): CommandSpec {
-  return setCommand(4, ([, key = missingArgument(), amount, value = missingArgument()]) => ({
+function defineSetWithTtlCommand(unit: TimeUnit): CommandSpec {
+  return defineSetCommand(4, ([, key = missingArgument(), amount, value = missingArgument()]) => ({
     key,
     value,
     expiry: { amount, unit },
   }))
 }
 
-function setManyCommand({ onlyIfAbsent }: { readonly onlyIfAbsent: boolean }): CommandSpec {
+function defineSetManyCommand({ onlyIfAbsent }: { readonly onlyIfAbsent: boolean }): CommandSpec {
   return {
     arity: -3,
     keys: [1, -1, 2],
     access: 'write',
     run: (args, view) => {
       if (args.length % 2 === 0) throw arityError(keywordOf(args[0]))
-      if (onlyIfAbsent && args.some((key, at) => at % 2 === 1 && view.has(key))) return 0
-      for (let at = 1; at < args.length; at += 2)
-        view.set(args[at] ?? missingArgument(), args[at + 1] ?? missingArgument())
+      if (onlyIfAbsent && args.some((key, argIndex) => argIndex % 2 === 1 && view.has(key))) return 0
+      for (let argIndex = 1; argIndex < args.length; argIndex += 2)
+        view.set(args[argIndex] ?? missingArgument(), args[argIndex + 1] ?? missingArgument())
       return onlyIfAbsent ? 1 : okReply
     },
   }
@@ -176,18 +176,18 @@ export const stringCommands: CommandSpecs = {
   GETRANGE: getRangeCommand,
   SUBSTR: getRangeCommand,
   SET: {
-    ...setCommand(-3, (args) => Object.assign(keyAndValue(args), parseOptions(args, 'SET'))),
+    ...defineSetCommand(-3, (args) => Object.assign(keyAndValue(args), parseOptions(args, 'SET'))),
     needsValues: (args) => args.slice(3).some((arg) => /^(GET|IFEQ)$/.test(keywordOf(arg))),
   },
-  SETEX: setWithTtlCommand(timeUnits.EX),
-  PSETEX: setWithTtlCommand(timeUnits.PX),
-  SETNX: setCommand(3, (args) => ({ ...keyAndValue(args), condition: 'NX' }), [1, 0]),
+  SETEX: defineSetWithTtlCommand(timeUnits.EX),
+  PSETEX: defineSetWithTtlCommand(timeUnits.PX),
+  SETNX: defineSetCommand(3, (args) => ({ ...keyAndValue(args), condition: 'NX' }), [1, 0]),
   GETSET: {
-    ...setCommand(3, (args) => ({ ...keyAndValue(args), returnsOldValue: true })),
+    ...defineSetCommand(3, (args) => ({ ...keyAndValue(args), returnsOldValue: true })),
     needsValues: true,
   },
-  MSET: setManyCommand({ onlyIfAbsent: false }),
-  MSETNX: setManyCommand({ onlyIfAbsent: true }),
+  MSET: defineSetManyCommand({ onlyIfAbsent: false }),
+  MSETNX: defineSetManyCommand({ onlyIfAbsent: true }),
   GETDEL: {
     ...valueUpdateSpec,
     arity: 2,

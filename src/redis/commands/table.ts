@@ -163,8 +163,8 @@ function unknownCommandError(args: Args): RedisError {
   const reason = unsupportedCommands.find(([pattern]) => pattern.test(name))?.[1]
   if (reason !== undefined) return new RedisError(`ERR ${name} ${reason}`)
   let quotedArgs = ''
-  for (let at = 1; at < args.length && quotedArgs.length < 128; at++)
-    quotedArgs += `'${truncatedTextOf(args[at]).slice(0, 128 - quotedArgs.length)}' `
+  for (let argIndex = 1; argIndex < args.length && quotedArgs.length < 128; argIndex++)
+    quotedArgs += `'${truncatedTextOf(args[argIndex]).slice(0, 128 - quotedArgs.length)}' `
   return new RedisError(
     `ERR unknown command '${truncatedTextOf(args[0])}', with args beginning with: ${quotedArgs}`,
   )

@@ -108,14 +108,17 @@ export function migrationNotice(status: ClusterStatus): RedisReply | undefined {
   if (!status.members.some(({ self, redis }) => self && redis !== undefined)) return undefined
   // node-redis cannot parse an IPv6 address in this message.
   const members = redisMembers(status).filter(({ host }) => !host.includes(':'))
-  const self = members.find(({ isSelf }) => isSelf)
+  const thisMember = members.find(({ isSelf }) => isSelf)
   const otherMember = members.find(({ isSelf }) => !isSelf)
-  if (self === undefined || otherMember === undefined) return undefined
-  const ownAddress = `${self.host}:${self.port}`
+  if (thisMember === undefined || otherMember === undefined) return undefined
+  const ownAddress = `${thisMember.host}:${thisMember.port}`
   const targetAddress = `${otherMember.host}:${otherMember.port}`
   // The message's id depends only on the node and the process, so every thread sends the same id. A client
   // with several connections then recognizes the duplicates, and moves only once.
-  const id = hash('sha1', `${self.id} ${process.pid} ${performance.timeOrigin}`, 'buffer').readUIntBE(0, 6)
+  const id = hash('sha1', `${thisMember.id} ${process.pid} ${performance.timeOrigin}`, 'buffer').readUIntBE(
+    0,
+    6,
+  )
   // The goal is to move all hash slots to the target node. But node-redis ignores a move to a node that it
   // knows as a replica. So a dummy move from the target to this node comes first, which makes node-redis
   // forget that the target is a replica. If node-redis does not know the target as a replica, it skips the

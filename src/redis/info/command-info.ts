@@ -44,10 +44,10 @@ export function commandInfo(names: Args): RedisReply {
 export function commandKeys(args: Args): RedisReply {
   const command = lookUpCommand(args)
   if (command instanceof RedisError) {
-    const problem = commandTable.has(keywordOf(args[0]))
+    const invalidPart = commandTable.has(keywordOf(args[0]))
       ? 'number of arguments specified for command'
       : 'command specified'
-    throw new RedisError(`ERR Invalid ${problem}`)
+    throw new RedisError(`ERR Invalid ${invalidPart}`)
   }
   if (command.spec.luaScriptForm !== undefined) return splitEvalArgs(args).keys
   if (command.spec.keys === undefined) throw new RedisError('ERR The command has no key arguments')

@@ -19,7 +19,7 @@ import {
   writeVerbatim,
 } from '../resp/reply.ts'
 import { formatInteger, packInteger, Random48, unpackInteger } from './integers.ts'
-import { prelude, tags } from './prelude.ts'
+import { prelude, replyTags } from './prelude.ts'
 import { stackAddresses, withStackCheck } from './stack-check.ts'
 
 let patchedModule: Buffer | undefined
@@ -75,14 +75,14 @@ type EngineInternals = {
 }
 
 export class LuaEngine {
-  readonly #state: HostState
-  #memory: Uint8Array | undefined
-  #wasm: WasmEngine | undefined
+  readonly #hostState: HostState
+  #wasmMemory: Uint8Array | undefined
+  #wasmEngine: WasmEngine | undefined
 
   private constructor(wasm: WasmEngine, memory: Uint8Array, state: HostState) {
-    this.#memory = memory
-    this.#wasm = wasm
-    this.#state = state
+    this.#wasmMemory = memory
+    this.#wasmEngine = wasm
+    this.#hostState = state
   }
 
   static async create(memoryBytes: number): Promise<LuaEngine> {
@@ -138,7 +138,7 @@ export class LuaEngine {
   }
 
   get isUsable(): boolean {
-    return this.#wasm !== undefined
+    return this.#wasmEngine !== undefined
   }
 
   /**
@@ -146,22 +146,22 @@ export class LuaEngine {
    */
   run(script: LuaScriptRun): Buffer {
     const { sha, keysAndArgv, version } = script
-    const state = this.#state
+    const state = this.#hostState
     Object.assign(state, { script, random: undefined, failure: undefined })
     let reply: Buffer
     try {
-      const code = `return redis.__run('${sha}', ${keysAndArgv === undefined})`
-      const flatReply = this.#wasm?.evalWithArgs(
-        code,
+      const callScriptLua = `return redis.__run('${sha}', ${keysAndArgv === undefined})`
+      const flatReply = this.#wasmEngine?.evalWithArgs(
+        callScriptLua,
         [...(keysAndArgv?.keys ?? [])],
         [...(keysAndArgv?.argv ?? [])],
       )
       assert(Array.isArray(flatReply) && !(state.failure instanceof EngineFailure))
-      assert.equal(this.#memory?.[stackAddresses.overflowFlag], 0)
+      assert.equal(this.#wasmMemory?.[stackAddresses.overflowFlag], 0)
       reply = encodeFlatReply(flatReply, version)
     } catch (cause) {
-      this.#wasm = undefined
-      this.#memory = undefined
+      this.#wasmEngine = undefined
+      this.#wasmMemory = undefined
       throw new EngineFailure(cause)
     } finally {
       state.script = undefined
@@ -218,7 +218,7 @@ function toLua(reply: RedisReply): ReplyValue {
 
 /**
  * Encodes a Lua script's reply in RESP. Lua returns a nested reply as a flat list of tags and values: see
- * `tags` in `prelude.ts`.
+ * `replyTags` in `prelude.ts`.
  */
 function encodeFlatReply(flatReply: readonly ReplyValue[], version: RespVersion): Buffer {
   const parts: ReplyPart[] = []
@@ -226,17 +226,17 @@ function encodeFlatReply(flatReply: readonly ReplyValue[], version: RespVersion)
     const tag = flatReply[at]
     const value = Buffer.isBuffer(tag) ? tag : flatReply[++at]
     if (Buffer.isBuffer(value)) {
-      if (tag === tags.status) parts.push(encodeLine('+', value))
-      else if (tag === tags.error) parts.push(encodeLine('-', value))
-      else if (tag === tags.verbatim) writeVerbatim(value, version, parts)
-      else if (tag === tags.double && version === 3) parts.push(encodeLine(',', value))
-      else if (tag === tags.bigNumber && version === 3) parts.push(encodeLine('(', value))
+      if (tag === replyTags.status) parts.push(encodeLine('+', value))
+      else if (tag === replyTags.error) parts.push(encodeLine('-', value))
+      else if (tag === replyTags.verbatim) writeVerbatim(value, version, parts)
+      else if (tag === replyTags.double && version === 3) parts.push(encodeLine(',', value))
+      else if (tag === replyTags.bigNumber && version === 3) parts.push(encodeLine('(', value))
       else writeReply(value, version, parts)
-    } else if (tag === tags.array) parts.push(encodeAggregateHeader('*', Number(value), version))
-    else if (tag === tags.map) parts.push(encodeAggregateHeader('%', Number(value), version))
-    else if (tag === tags.set) parts.push(encodeAggregateHeader('~', Number(value), version))
-    else if (tag === tags.boolean && version === 3) parts.push(value === 1 ? '#t\r\n' : '#f\r\n')
-    else if (tag === tags.null) writeReply(null, version, parts)
+    } else if (tag === replyTags.array) parts.push(encodeAggregateHeader('*', Number(value), version))
+    else if (tag === replyTags.map) parts.push(encodeAggregateHeader('%', Number(value), version))
+    else if (tag === replyTags.set) parts.push(encodeAggregateHeader('~', Number(value), version))
+    else if (tag === replyTags.boolean && version === 3) parts.push(value === 1 ? '#t\r\n' : '#f\r\n')
+    else if (tag === replyTags.null) writeReply(null, version, parts)
     else parts.push(`:${value}\r\n`)
   }
   return joinParts(parts)

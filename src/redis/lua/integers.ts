@@ -13,7 +13,7 @@ function toInt64(number: number, isSigned: boolean): bigint {
   return isSigned ? integer : BigInt.asUintN(64, integer)
 }
 
-const radixes: Readonly<Record<string, number>> = { o: 8, x: 16, X: 16 }
+const radixByConversion: Readonly<Record<string, number>> = { o: 8, x: 16, X: 16 }
 
 /**
  * Formats one integer placeholder of Lua's `string.format`. The placeholder is passed in its parts: for
@@ -25,7 +25,7 @@ export function formatInteger(
 ): string {
   const isSigned = 'di'.includes(conversion)
   const integer = toInt64(number, isSigned)
-  const radix = radixes[conversion] ?? 10
+  const radix = radixByConversion[conversion] ?? 10
   const digits = (integer < 0n ? -integer : integer).toString(radix).padStart(Number(precision.slice(1)), '0')
   let prefix = ''
   if (isSigned) prefix = integer < 0n ? '-' : (['+', ' '].find((flag) => flags.includes(flag)) ?? '')

@@ -10,7 +10,7 @@
  * list. In that list a string is a single item. Any other value is two items: one of these tags, and its
  * payload.
  */
-export const tags = {
+export const replyTags = {
   null: 0,
   integer: 1,
   boolean: 2,
@@ -275,21 +275,21 @@ local function flatten(list, value, depth)
   -- Each item takes far more memory outside of Lua. The error escapes the script, and so counts as a lack of memory.
   if #list > 500000 then error('the reply is too long') end
   if kind == 'string' then list[#list + 1] = value return end
-  if kind == 'number' then return put(list, ${tags.integer}, value < 2^63 and value or -2^63) end
-  if kind == 'boolean' and protocol == 3 then return put(list, ${tags.boolean}, value and 1 or 0) end
-  if value == true then return put(list, ${tags.integer}, 1) end
-  if kind ~= 'table' then return put(list, ${tags.null}, 0) end
-  if depth > 1000 then return put(list, ${tags.error}, 'ERR reached lua stack limit') end
-  if field(value, 'err', 'string') then return put(list, ${tags.error}, value.err) end
-  if field(value, 'ok', 'string') then return put(list, ${tags.status}, value.ok) end
-  if field(value, 'double', 'number') then return put(list, ${tags.double}, exact(value.double)) end
-  if field(value, 'big_number', 'string') then return put(list, ${tags.bigNumber}, value.big_number) end
+  if kind == 'number' then return put(list, ${replyTags.integer}, value < 2^63 and value or -2^63) end
+  if kind == 'boolean' and protocol == 3 then return put(list, ${replyTags.boolean}, value and 1 or 0) end
+  if value == true then return put(list, ${replyTags.integer}, 1) end
+  if kind ~= 'table' then return put(list, ${replyTags.null}, 0) end
+  if depth > 1000 then return put(list, ${replyTags.error}, 'ERR reached lua stack limit') end
+  if field(value, 'err', 'string') then return put(list, ${replyTags.error}, value.err) end
+  if field(value, 'ok', 'string') then return put(list, ${replyTags.status}, value.ok) end
+  if field(value, 'double', 'number') then return put(list, ${replyTags.double}, exact(value.double)) end
+  if field(value, 'big_number', 'string') then return put(list, ${replyTags.bigNumber}, value.big_number) end
   local text = field(value, 'verbatim_string', 'table')
   if text and field(text, 'format', 'string') and field(text, 'string', 'string') then
-    return put(list, ${tags.verbatim}, format('%-3.3s:', text.format) .. text.string)
+    return put(list, ${replyTags.verbatim}, format('%-3.3s:', text.format) .. text.string)
   end
   local map, set = field(value, 'map', 'table'), field(value, 'set', 'table')
-  local count = put(list, map and ${tags.map} or set and ${tags.set} or ${tags.array}, 0)
+  local count = put(list, map and ${replyTags.map} or set and ${replyTags.set} or ${replyTags.array}, 0)
   for key, item in ((map or set) and pairs or ipairs)(map or set or value) do
     list[count] = list[count] + 1
     if map or set then flatten(list, key, depth + 1) end
@@ -323,7 +323,7 @@ function redis.__run(sha, compileOnly)
   if running then raise('A script must not run another script') end
   local script, failure = compiled[sha]
   if not script then script, failure = loadstring(host('source'), '@user_script') end
-  if not script then return {${tags.error}, 'ERR Error compiling script (new function): ' .. failure} end
+  if not script then return {${replyTags.error}, 'ERR Error compiling script (new function): ' .. failure} end
   compiled[sha] = script
   if compileOnly then return {sha} end
   running, protocol = sha, 2

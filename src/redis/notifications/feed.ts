@@ -89,9 +89,9 @@ export class KeyChangeFeed {
     try {
       const { tokenHash, store } = this.#login
       const { auth, reads } = this.#service
-      const wait = { deadline: performance.now() + authorizeTimeoutMs, signal: abortController.signal }
+      const waitOptions = { deadline: performance.now() + authorizeTimeoutMs, signal: abortController.signal }
       const permit = await auth.authorize({
-        ...wait,
+        ...waitOptions,
         tokenHash,
         mode: 'stale',
         target: { store, access: 'read' },

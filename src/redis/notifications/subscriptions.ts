@@ -51,7 +51,7 @@ type SubscribeOptions = {
   readonly database: number
   /** Rejects unless the token may read these keys. */
   readonly authorize: (keys: Args) => Promise<unknown>
-  readonly feed: () => KeyChangeFeed
+  readonly getFeed: () => KeyChangeFeed
 }
 
 /**
@@ -121,7 +121,7 @@ export class Subscriptions implements FeedListener {
       await options.authorize(
         channelsOrPatterns.flatMap((channel) => keyOfChannel(channel, channelPrefixes) ?? []),
       )
-    const feed = options.feed()
+    const feed = options.getFeed()
     // Leave the previous feed of key changes if it is a different one. That happens if an earlier `SUBSCRIBE`
     // joined a feed and then failed, and the client has since switched to another database.
     if (this.#feed !== feed) this.#feed?.removeListener(this)

@@ -174,7 +174,7 @@ export class Tracking implements FeedListener {
     }
     if (
       this.#trackedBytes > maxTrackedBytes ||
-      !this.#options.memory.reservations.tracking.tryResize(this.#trackedBytes)
+      !this.#options.memory.reservations.trackedKeys.tryResize(this.#trackedBytes)
     )
       this.onChangesMissed()
   }
@@ -223,7 +223,7 @@ export class Tracking implements FeedListener {
     )
     this.#pendingChanges = []
     for (const keyString of keyStrings) this.#untrack(keyString)
-    this.#options.memory.reservations.tracking.forceResize(this.#trackedBytes)
+    this.#options.memory.reservations.trackedKeys.forceResize(this.#trackedBytes)
     if (keyStrings.size === 0) return undefined
     return {
       messages: [['invalidate', [...keyStrings].map((keyString) => Buffer.from(keyString, 'latin1'))]],
@@ -254,7 +254,7 @@ export class Tracking implements FeedListener {
 
   #untrackAll(): void {
     for (const keyString of [...this.#trackedKeys]) this.#untrack(keyString)
-    this.#options.memory.reservations.tracking.forceResize(this.#trackedBytes)
+    this.#options.memory.reservations.trackedKeys.forceResize(this.#trackedBytes)
     this.#pendingChanges = []
   }
 }
@@ -262,9 +262,9 @@ export class Tracking implements FeedListener {
 function parseMode(args: Args): TrackingMode {
   const prefixes: string[] = []
   const flags = new Set<string>()
-  for (let at = 0; at < args.length; at++) {
-    const option = keywordOf(args[at])
-    if (option === 'PREFIX') prefixes.push(toLatin1(args[++at] ?? missingArgument()))
+  for (let argIndex = 0; argIndex < args.length; argIndex++) {
+    const option = keywordOf(args[argIndex])
+    if (option === 'PREFIX') prefixes.push(toLatin1(args[++argIndex] ?? missingArgument()))
     else if (['BCAST', 'OPTIN', 'OPTOUT', 'NOLOOP'].includes(option)) flags.add(option)
     else if (option === 'REDIRECT')
       throw new RedisError(

@@ -116,13 +116,15 @@ export class CommandReader {
     const buffer = this.#buffer
     const start = this.#unparsedStart
     const argBounds = this.#argStartsAndEnds
-    const bytes = this.#minCommandBytes
+    const commandBytes = this.#minCommandBytes
     const args =
-      buffer[start] === 0x2a ? [] : parseInlineCommand(buffer.toString('latin1', start, start + bytes - 1))
+      buffer[start] === 0x2a
+        ? []
+        : parseInlineCommand(buffer.toString('latin1', start, start + commandBytes - 1))
     for (let offset = 0; offset < argBounds.length; offset += 2)
       args.push(buffer.subarray(start + (argBounds[offset] ?? 0), start + (argBounds[offset + 1] ?? 0)))
-    this.#consumeBytes(bytes)
-    return { args, bytes }
+    this.#consumeBytes(commandBytes)
+    return { args, bytes: commandBytes }
   }
 
   #consumeBytes(bytes: number): void {
@@ -192,11 +194,11 @@ function parseLengthLine(
   let length = 0
   let offset = from
   for (
-    let digit = (unparsedBytes[offset] ?? 0) - 0x30;
-    digit >= 0 && digit <= 9 && offset < from + 10;
-    digit = (unparsedBytes[++offset] ?? 0) - 0x30
+    let digitValue = (unparsedBytes[offset] ?? 0) - 0x30;
+    digitValue >= 0 && digitValue <= 9 && offset < from + 10;
+    digitValue = (unparsedBytes[++offset] ?? 0) - 0x30
   )
-    length = 10 * length + digit
+    length = 10 * length + digitValue
   if (offset > from && unparsedBytes[offset] === 0x0d && unparsedBytes[offset + 1] === 0x0a)
     return { length, end: offset + 2 }
   const end = unparsedBytes.indexOf('\r\n', from)

@@ -39,9 +39,9 @@ async function evaluateOnThisThread(batch: ScriptBatch): Promise<readonly JobRes
   let sliceStart = realClock.monotonic()
   for (const job of batch.jobs) {
     if (hasSlowCommand(job.code)) break
-    const evaluation = evaluateScript(batch, job, { script: decodeScript(job.code) })
-    let step = evaluation.next()
-    for (; step.done !== true; step = evaluation.next()) {
+    const scriptSteps = evaluateScript(batch, job, { script: decodeScript(job.code) })
+    let step = scriptSteps.next()
+    for (; step.done !== true; step = scriptSteps.next()) {
       remainingMs += timeBudgetOnThisThreadMs.perCommand
       const sliceDurationMs = realClock.monotonic() - sliceStart
       if (sliceDurationMs < timeSliceMs) continue

@@ -236,13 +236,13 @@ export class RedisConnection {
   readonly #sendReplies = async (replies: readonly RedisReply[]): Promise<void> => {
     const { output } = this.#memory.reservations
     const { respVersion } = this.#session.client
-    let bytes = 0
+    let encodedBytes = 0
     for (const reply of replies) {
-      bytes += isLongReply(reply)
+      encodedBytes += isLongReply(reply)
         ? await this.#writer.addLongReply(reply, respVersion)
         : this.#writer.add(reply, respVersion)
     }
-    this.#countBytes('total_net_output_bytes', bytes)
+    this.#countBytes('total_net_output_bytes', encodedBytes)
     if (output.size > 0 || this.#writer.bufferedBytes > maxUnreservedBytes) await this.#writer.flush()
     output.forceResize(0)
     this.#disconnectController.signal.throwIfAborted()

@@ -108,8 +108,9 @@ export async function executeCommands(
   }
   await forEachYielding(keys, countHitOrMiss, caller)
   const context = { database: login.database, random: Math.random }
-  const run = ({ spec, args }: Command) => resultOrErrorReply(() => spec.run?.(args, view, context) ?? null)
-  return keys.length > itemsPerStep ? runInSlices(commands, run, caller) : commands.map(run)
+  const runRead = ({ spec, args }: Command) =>
+    resultOrErrorReply(() => spec.run?.(args, view, context) ?? null)
+  return keys.length > itemsPerStep ? runInSlices(commands, runRead, caller) : commands.map(runRead)
 }
 
 /**
@@ -118,7 +119,7 @@ export async function executeCommands(
  */
 async function runInSlices(
   commands: readonly Command[],
-  run: (command: Command) => RedisReply,
+  runRead: (command: Command) => RedisReply,
   caller: ScriptCaller,
 ): Promise<readonly RedisReply[]> {
   const replies: RedisReply[] = []
@@ -126,12 +127,19 @@ async function runInSlices(
   for (const command of commands) {
     const { spec, args } = command
     const shouldSplitKeys = spec.keys?.[1] === -1
-    let reply = run(shouldSplitKeys ? { ...command, args: args.slice(0, 1 + itemsPerStep) } : command)
-    for (let from = 1 + itemsPerStep; shouldSplitKeys && from < args.length; from += itemsPerStep) {
+    let reply = runRead(shouldSplitKeys ? { ...command, args: args.slice(0, 1 + itemsPerStep) } : command)
+    for (
+      let sliceStart = 1 + itemsPerStep;
+      shouldSplitKeys && sliceStart < args.length;
+      sliceStart += itemsPerStep
+    ) {
       if (timeSlice.isOver) await timeSlice.yield()
       reply = mergeReplies(
         reply,
-        run({ ...command, args: [args[0] ?? missingArgument(), ...args.slice(from, from + itemsPerStep)] }),
+        runRead({
+          ...command,
+          args: [args[0] ?? missingArgument(), ...args.slice(sliceStart, sliceStart + itemsPerStep)],
+        }),
       )
     }
     replies.push(reply)

@@ -36,7 +36,7 @@ const handlers: Readonly<Record<HandledCommand, Handler>> = {
     await client.authenticate(second === undefined ? '' : truncatedTextOf(first), second ?? first)
     return okReply
   },
-  HELLO: hello,
+  HELLO: handleHello,
   QUIT: (client) => {
     client.isClosing = true
     return okReply
@@ -200,7 +200,7 @@ export async function handleCommand(
     : await handler(client, command.args, transaction)
 }
 
-async function hello(client: Client, [, requestedVersion, ...options]: Args): Promise<RedisReply> {
+async function handleHello(client: Client, [, requestedVersion, ...options]: Args): Promise<RedisReply> {
   const version =
     requestedVersion === undefined
       ? client.respVersion
@@ -208,12 +208,12 @@ async function hello(client: Client, [, requestedVersion, ...options]: Args): Pr
   if (version !== 2 && version !== 3) throw new RedisError('NOPROTO unsupported protocol version')
   let { name } = client.labels
   let credentials: readonly [string, Buffer] | undefined
-  for (let at = 0; at < options.length; at += 2) {
-    const [option, first, second] = options.slice(at, at + 3)
+  for (let argIndex = 0; argIndex < options.length; argIndex += 2) {
+    const [option, first, second] = options.slice(argIndex, argIndex + 3)
     if (keywordOf(option) === 'SETNAME' && first !== undefined) name = parseClientLabel(first, 'Client names')
     else if (keywordOf(option) === 'AUTH' && second !== undefined) {
       credentials = [truncatedTextOf(first), second]
-      at += 1
+      argIndex += 1
     } else throw new RedisError(`ERR Syntax error in HELLO option '${truncatedTextOf(option)}'`)
   }
   if (credentials !== undefined) await client.authenticate(...credentials)
@@ -288,9 +288,9 @@ async function getManyForSpin(client: Client, keys: Args): Promise<RedisReply> {
     { ...mgetCommand, args: mgetCommand.args.slice(0, 1).concat(keys) },
   ])
   if (!Array.isArray(values)) return values
-  const pairs: RedisReply[] = []
-  await forEachYielding(keys, (key, at) => pairs.push(key, values[at] ?? null), client.waitOptions())
-  return pairs
+  const keysAndValues: RedisReply[] = []
+  await forEachYielding(keys, (key, at) => keysAndValues.push(key, values[at] ?? null), client.waitOptions())
+  return keysAndValues
 }
 
 async function subscribe(client: Client, names: Args, isPattern: boolean): Promise<RedisReply> {
@@ -299,7 +299,7 @@ async function subscribe(client: Client, names: Args, isPattern: boolean): Promi
     isPattern,
     database: client.requireDatabase().database,
     authorize: (keys) => client.server.service.reads.getMetadata(permit, keys),
-    feed: () => client.currentFeed(),
+    getFeed: () => client.currentFeed(),
   })
 }
 

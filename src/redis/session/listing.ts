@@ -9,8 +9,8 @@ import { formatLimits } from '../../store/model/limits.ts'
 import { memoryTimeoutMs } from '../client-memory.ts'
 import {
   boundaryBetween,
-  boundaryLength,
-  cursorOf,
+  boundaryLengthOf,
+  cursorForBoundary,
   findBoundary,
   maxExtraPageKeys,
   unknownCursorError,
@@ -89,7 +89,7 @@ function memoryBytesOf(keys: readonly Buffer[]): number {
 }
 
 /**
- * Examines about `count` keys, and returns those that match the pattern. If keys remain, `nextBoundary` is
+ * Examines about `keysToExamine` keys, and returns those that match the pattern. If keys remain, `nextBoundary` is
  * the key prefix at which the next page begins.
  */
 async function findKeys(
@@ -97,8 +97,8 @@ async function findKeys(
   {
     pattern,
     start,
-    count,
-  }: { readonly pattern: Buffer; readonly start?: Buffer | undefined; readonly count: number },
+    keysToExamine,
+  }: { readonly pattern: Buffer; readonly start?: Buffer | undefined; readonly keysToExamine: number },
 ): Promise<{ readonly foundKeys: readonly Buffer[]; readonly nextBoundary?: Buffer }> {
   const foundKeys: Buffer[] = []
   let foundBytes = 0
@@ -117,7 +117,7 @@ async function findKeys(
     const lastPageKey = keys.at(-1 - maxExtraPageKeys) ?? keys[0]
     const lookaheadKey = keys.at(-1)
     const isPageFull =
-      foundBytes > maxReplyKeyBytes || (hasMorePages && examinedCount >= count + maxExtraPageKeys)
+      foundBytes > maxReplyKeyBytes || (hasMorePages && examinedCount >= keysToExamine + maxExtraPageKeys)
     if (
       !isPageFull ||
       lastPageKey === undefined ||
@@ -132,7 +132,7 @@ async function findKeys(
 }
 
 export async function scan(client: Client, args: Args): Promise<RedisReply> {
-  const { cursor, pattern, count, includesStringType } = parseScan(args)
+  const { cursor, pattern, keysToExamine, includesStringType } = parseScan(args)
   const { tokenHash, store, isSpin } = client.requireDatabase()
   // The Spin framework gets all keys in one page. If a later page failed, Spin would mistake the error for
   // the end of the listing, and silently miss keys.
@@ -157,10 +157,10 @@ export async function scan(client: Client, args: Args): Promise<RedisReply> {
           })
         : fromLatin1(cachedBoundary)
   }
-  const { foundKeys, nextBoundary } = await findKeys(client, { pattern, start, count })
+  const { foundKeys, nextBoundary } = await findKeys(client, { pattern, start, keysToExamine })
   if (!includesStringType) return ['0', []]
   if (nextBoundary === undefined) return ['0', foundKeys]
-  const nextCursor = cursorOf(nextBoundary)
+  const nextCursor = cursorForBoundary(nextBoundary)
   for (const name of [cursorNameOf(nextCursor), latestCursorName])
     threadState.rememberCursor(name, toLatin1(nextBoundary))
   return [String(nextCursor), foundKeys]
@@ -185,7 +185,7 @@ async function findCursorBoundary(
     for await (const { keys } of keyPages(client, {
       prefix,
       start,
-      distinctPrefixLength: boundaryLength(cursor),
+      distinctPrefixLength: boundaryLengthOf(cursor),
     })) {
       const boundary = findBoundary(cursor, keys)
       if (boundary !== undefined) return boundary
@@ -196,7 +196,10 @@ async function findCursorBoundary(
 }
 
 export async function listKeys(client: Client, pattern: Buffer): Promise<RedisReply> {
-  const { foundKeys, nextBoundary } = await findKeys(client, { pattern, count: Number.POSITIVE_INFINITY })
+  const { foundKeys, nextBoundary } = await findKeys(client, {
+    pattern,
+    keysToExamine: Number.POSITIVE_INFINITY,
+  })
   if (nextBoundary === undefined) return foundKeys
   if (client.requireLogin().isSpin)
     throw new RedisError(
@@ -208,16 +211,16 @@ export async function listKeys(client: Client, pattern: Buffer): Promise<RedisRe
 }
 
 export async function pickRandomKey(client: Client): Promise<RedisReply> {
-  return randomKey((await findKeys(client, { pattern: Buffer.from('*'), count: 1 })).foundKeys)
+  return randomKey((await findKeys(client, { pattern: Buffer.from('*'), keysToExamine: 1 })).foundKeys)
 }
 
 /** Answers `DBSIZE`. A token with grants for only part of the store gets the number of keys in that part. */
 export async function countKeys(client: Client): Promise<number> {
   const { keys: totalKeys } = await client.server.service.admin.getStore(await client.authorize('read'))
   if (totalKeys !== undefined) return totalKeys
-  let count = 0
-  for await (const { keys } of keyPages(client, {})) count += keys.length
-  return count
+  let keyCount = 0
+  for await (const { keys } of keyPages(client, {})) keyCount += keys.length
+  return keyCount
 }
 
 /**
@@ -226,8 +229,8 @@ export async function countKeys(client: Client): Promise<number> {
  */
 export async function flushDatabase(client: Client, args: Args): Promise<RedisReply> {
   checkFlushOptions(args)
-  const deleteRange = async (start?: Buffer, end?: Buffer) =>
-    client.server.service.writes.deleteRange(await client.authorize('read'), { start, end })
+  const deleteRange = async (start?: Buffer, endKey?: Buffer) =>
+    client.server.service.writes.deleteRange(await client.authorize('read'), { start, end: endKey })
   try {
     const wholeStoreDelete = await deleteRange()
     wholeStoreDelete.unwrap()
@@ -238,10 +241,10 @@ export async function flushDatabase(client: Client, args: Args): Promise<RedisRe
   let start: Buffer | undefined
   try {
     do {
-      const end = await endKeyOfFlushStep(client, start)
-      const reply = await deleteRange(start, end)
+      const endKey = await endKeyOfFlushStep(client, start)
+      const reply = await deleteRange(start, endKey)
       reply.unwrap()
-      start = end
+      start = endKey
     } while (start !== undefined)
   } catch (error) {
     // If an earlier step has already deleted keys, reply with the plain code `ERR` and say so. Most other
@@ -263,12 +266,12 @@ async function endKeyOfFlushStep(client: Client, start: Buffer | undefined): Pro
   // Put only half as many keys into a step as one range delete allows. The step then still fits if clients
   // add keys to its range meanwhile.
   let keysLeft = Math.floor(atomicKeys / 2)
-  let bytes = 0
+  let keyBytes = 0
   for await (const { keys } of keyPages(client, { start })) {
     if (keys.length > keysLeft) return keys[keysLeft]
     keysLeft -= keys.length
-    bytes += memoryBytesOf(keys)
-    if (bytes >= maxKeyBytesPerFlushStep) return keys.at(-1)
+    keyBytes += memoryBytesOf(keys)
+    if (keyBytes >= maxKeyBytesPerFlushStep) return keys.at(-1)
   }
   return undefined
 }

@@ -57,10 +57,11 @@ export class ReplyWriter {
 
   /** Buffers a reply until the next `flush`, and returns its encoded size in bytes. */
   add(reply: RedisReply, version: 2 | 3): number {
-    const from = this.#parts.length
+    const firstNewPartIndex = this.#parts.length
     const bytesBefore = this.#bufferedBytes
     writeReply(reply, version, this.#parts)
-    for (let at = from; at < this.#parts.length; at++) this.#bufferedBytes += this.#parts[at]?.length ?? 0
+    for (let partIndex = firstNewPartIndex; partIndex < this.#parts.length; partIndex++)
+      this.#bufferedBytes += this.#parts[partIndex]?.length ?? 0
     return this.#bufferedBytes - bytesBefore
   }
 
@@ -71,19 +72,21 @@ export class ReplyWriter {
   async addLongReply(reply: LongReply, version: 2 | 3): Promise<number> {
     const timeSlice = new TimeSlice(realClock)
     const { length } = 'messages' in reply ? reply.messages : reply
-    let bytes =
+    let encodedBytes =
       'messages' in reply
         ? 0
         : this.add({ encoded: Buffer.from(encodeAggregateHeader('*', length, version)) }, version)
-    for (let from = 0; from < length && this.#socket.writable; from += itemsPerStep) {
-      const to = from + itemsPerStep
+    for (let sliceStart = 0; sliceStart < length && this.#socket.writable; sliceStart += itemsPerStep) {
+      const sliceEnd = sliceStart + itemsPerStep
       const slicedItems =
-        'messages' in reply ? [{ messages: reply.messages.slice(from, to) }] : reply.slice(from, to)
-      for (const item of slicedItems) bytes += this.add(item, version)
+        'messages' in reply
+          ? [{ messages: reply.messages.slice(sliceStart, sliceEnd) }]
+          : reply.slice(sliceStart, sliceEnd)
+      for (const item of slicedItems) encodedBytes += this.add(item, version)
       if (this.#bufferedBytes > maxJoinedWriteBytes) await this.flush()
       if (timeSlice.isOver) await timeSlice.yield()
     }
-    return bytes
+    return encodedBytes
   }
 
   /**
@@ -95,12 +98,12 @@ export class ReplyWriter {
     const parts = this.#parts
     this.#parts = []
     this.#bufferedBytes = 0
-    for (let at = 0; at < parts.length && this.#socket.writable; ) {
-      const firstPart = parts[at] ?? ''
+    for (let partIndex = 0; partIndex < parts.length && this.#socket.writable; ) {
+      const firstPart = parts[partIndex] ?? ''
       const isLargeValue = typeof firstPart !== 'string' && firstPart.length > maxJoinedWriteBytes
-      const end = chunkEnd(parts, at)
-      this.#write(isLargeValue ? firstPart : joinParts(parts.slice(at, end)))
-      at = end
+      const endIndex = endIndexOfChunk(parts, partIndex)
+      this.#write(isLargeValue ? firstPart : joinParts(parts.slice(partIndex, endIndex)))
+      partIndex = endIndex
       if (
         this.#socket.writableLength === 0 ||
         (!isLargeValue && this.#tryReserveForUnreadReplies(maxUnreadReplyBytes))
@@ -157,11 +160,11 @@ export class ReplyWriter {
  * Decides which reply parts go into the next socket write, starting at index `from`. Returns the index after
  * the last of them. A write has at least one part.
  */
-function chunkEnd(parts: readonly ReplyPart[], from: number): number {
-  let bytes = 0
-  for (let at = from; at < parts.length; at++) {
-    bytes += parts[at]?.length ?? 0
-    if (bytes > maxJoinedWriteBytes) return Math.max(at, from + 1)
+function endIndexOfChunk(parts: readonly ReplyPart[], from: number): number {
+  let chunkBytes = 0
+  for (let partIndex = from; partIndex < parts.length; partIndex++) {
+    chunkBytes += parts[partIndex]?.length ?? 0
+    if (chunkBytes > maxJoinedWriteBytes) return Math.max(partIndex, from + 1)
   }
   return parts.length
 }

@@ -68,19 +68,22 @@ export class Session {
      * returns 0 if a group must be split up and tried again. The step is a separate function, so that its
      * replies can be garbage-collected before the next step.
      */
-    const executeStep = async (at: number, first: Command | RedisError): Promise<number> => {
+    const executeStep = async (commandIndex: number, first: Command | RedisError): Promise<number> => {
       const startedAt = performance.now()
-      const mayGroup = at >= ungroupedUntilIndex && at + 1 < commands.length && this.#mayGroupCommands
-      const group = mayGroup ? nextGroup(commands.slice(at, at + maxGroupSize), this.#transaction) : undefined
+      const mayGroup =
+        commandIndex >= ungroupedUntilIndex && commandIndex + 1 < commands.length && this.#mayGroupCommands
+      const group = mayGroup
+        ? nextGroup(commands.slice(commandIndex, commandIndex + maxGroupSize), this.#transaction)
+        : undefined
       if (group !== undefined) this.#beginSpan('PIPELINE', group.commands.length)
       const executedCommands = group?.commands ?? [first]
       const replies =
         group === undefined
-          ? [await this.#executeAlone(first, requests[at] ?? [])]
+          ? [await this.#executeAlone(first, requests[commandIndex] ?? [])]
           : await executeGroup(this.client, group)
       if (typeof replies === 'string') {
         if (replies === 'too large') maxGroupSize = executedCommands.length >> 1
-        else ungroupedUntilIndex = at + executedCommands.length
+        else ungroupedUntilIndex = commandIndex + executedCommands.length
         this.#recordMetrics([], [], startedAt)
         await send([])
         return 0
@@ -90,13 +93,13 @@ export class Session {
       maxGroupSize = Math.min(maxGroupCommands, maxGroupSize + 1)
       return replies.length
     }
-    let at = 0
+    let commandIndex = 0
     for (
       let nextCommand = commands[0];
       nextCommand !== undefined && !this.client.isClosing;
-      nextCommand = commands[at]
+      nextCommand = commands[commandIndex]
     )
-      at += await executeStep(at, nextCommand)
+      commandIndex += await executeStep(commandIndex, nextCommand)
   }
 
   get #mayGroupCommands(): boolean {
@@ -181,19 +184,19 @@ export class Session {
     const usecPerCommand = (1000 * (lastCommand.at - startedAt)) / commands.length
     const shouldLogCommands = client.server.logger.isLevelEnabled?.('debug') === true
     let serverError: TrivetError | undefined
-    for (const [at, command] of commands.entries()) {
-      const reply = replies[at] ?? null
-      const cause =
+    for (const [commandIndex, command] of commands.entries()) {
+      const reply = replies[commandIndex] ?? null
+      const serviceError =
         reply instanceof RedisError && reply.cause instanceof TrivetError ? reply.cause : undefined
-      if (cause?.code === 'unauthenticated') client.logOut()
+      if (serviceError?.code === 'unauthenticated') client.logOut()
       // If this node is not ready, close the connection, so that a load balancer can send the client to
       // another node. The error `no-leader` does not close it, because the other nodes usually have no leader
       // either. The client's `AUTH` would fail after a reconnect, and some clients then wait for minutes.
-      if (cause?.code === 'not-ready') this.#endConnection()
+      if (serviceError?.code === 'not-ready') this.#endConnection()
       // Only a server error marks the span as failed. A client's mistake does not.
-      if (cause !== undefined && cause.status >= 500) serverError = cause
+      if (serviceError !== undefined && serviceError.status >= 500) serverError = serviceError
       const error = errorText(reply)
-      if (error !== undefined) metrics?.failed(cause?.code ?? errorLabel(error))
+      if (error !== undefined) metrics?.failed(serviceError?.code ?? errorLabel(error))
       // Each command of a group is recorded with the latency of the whole group, because each waits that
       // long.
       if (!(command instanceof RedisError)) metrics?.took(command.name, lastCommand.at - startedAt)

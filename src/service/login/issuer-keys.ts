@@ -123,11 +123,11 @@ export class IssuerKeys {
   /** Starts a fetch unless the last fetch has just ended. Returns the running fetch, which never rejects. */
   #fetchUnlessJustFetched(): Promise<void> | undefined {
     if (this.#clock.sinceBoot() - this.#lastFetchEndedAt >= minFetchIntervalMs)
-      this.#pendingFetch ??= this.#fetchNumber()
+      this.#pendingFetch ??= this.#fetchKeys()
     return this.#pendingFetch
   }
 
-  async #fetchNumber(): Promise<void> {
+  async #fetchKeys(): Promise<void> {
     this.#fetchCount += 1
     const signal = this.#clock.timeout(fetchTimeoutMs)
     try {

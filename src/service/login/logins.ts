@@ -49,7 +49,7 @@ type ActiveRule = {
 export class JwtLogins extends ServicePart {
   readonly #admin: Admin
   readonly #verifier = new JwtVerifier(this.node, this.clock)
-  #rules = new Map<string, ActiveRule>()
+  #rulesByName = new Map<string, ActiveRule>()
 
   constructor(context: ServiceContext, admin: Admin, rules: readonly LoginRule[]) {
     super(context)
@@ -64,13 +64,13 @@ export class JwtLogins extends ServicePart {
   setRules(rules: readonly LoginRule[]): void {
     const issuerIdOf = ({ issuer }: LoginRule) => JSON.stringify(issuer)
     const keysByIssuer = new Map(
-      Array.from(this.#rules.values(), ({ rule, issuerKeys }) => [issuerIdOf(rule), issuerKeys]),
+      Array.from(this.#rulesByName.values(), ({ rule, issuerKeys }) => [issuerIdOf(rule), issuerKeys]),
     )
-    this.#rules = new Map()
+    this.#rulesByName = new Map()
     for (const rule of rules) {
       const issuerKeys = keysByIssuer.get(issuerIdOf(rule)) ?? new IssuerKeys(rule.issuer, this.clock)
       keysByIssuer.set(issuerIdOf(rule), issuerKeys)
-      this.#rules.set(rule.name, { rule, issuerKeys, waitingLoginCount: 0 })
+      this.#rulesByName.set(rule.name, { rule, issuerKeys, waitingLoginCount: 0 })
     }
   }
 
@@ -81,12 +81,12 @@ export class JwtLogins extends ServicePart {
    * `Admin.logIn`.
    */
   async login(name: string, jwt: string, wait: WaitOptions): Promise<LoginResult & SubjectToken> {
-    const activeRule = this.#rules.get(name)
+    const activeRule = this.#rulesByName.get(name)
     if (activeRule === undefined) throw loginRefusedError(noSuchRuleReason)
     const verification = await this.#verify(activeRule, jwt, wait)
     // The rules may have been reloaded during the verification. The login then starts again, because the new
     // rule may refuse this JWT.
-    if (this.#rules.get(name) !== activeRule) return this.login(name, jwt, wait)
+    if (this.#rulesByName.get(name) !== activeRule) return this.login(name, jwt, wait)
     if (verification.type !== 'admitted')
       throw verification.type === 'refused'
         ? loginRefusedError(verification.reason)
@@ -102,7 +102,7 @@ export class JwtLogins extends ServicePart {
    */
   async explain(permit: Permit, name: string, jwt: string): Promise<LoginExplanation> {
     requireRole(permit.token, 'admin')
-    const activeRule = this.#rules.get(name)
+    const activeRule = this.#rulesByName.get(name)
     if (activeRule === undefined) return explanationOf({ type: 'refused', reason: noSuchRuleReason })
     const verification = await this.#verify(activeRule, jwt, permit)
     if (verification.type !== 'admitted') return explanationOf(verification)

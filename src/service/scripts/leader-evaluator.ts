@@ -46,7 +46,7 @@ async function evaluate(
   reservation: Reservation,
   dependencies: ScriptDependencies,
 ): Promise<readonly (EvaluatedScript | undefined)[]> {
-  const permits = new Map<string, Permit>()
+  const permitByTokenHash = new Map<string, Permit>()
   const tasks: ScriptTask[] = []
   /** The results of the commands that are not evaluated, because they failed authorization or decoding. */
   const resultsOfSkippedCommands = new Map<EvaluateCommand, EvaluatedScript | undefined>()
@@ -54,8 +54,8 @@ async function evaluate(
     const { token: tokenHash, store, keys } = command
     try {
       const request = decodeRequest(dependencies.interpreter.language, command.request)
-      const permit = permits.get(tokenHash) ?? (await authorize(command, dependencies))
-      permits.set(tokenHash, permit)
+      const permit = permitByTokenHash.get(tokenHash) ?? (await authorize(command, dependencies))
+      permitByTokenHash.set(tokenHash, permit)
       if (request === undefined) resultsOfSkippedCommands.set(command, undefined)
       else tasks.push({ permit, keys: keys.concat(request.unlockedKeys), request })
     } catch (error) {

@@ -151,13 +151,13 @@ export class LocalEvaluator {
       permit: auth.reauthorizeNow(task.permit),
     })
     const options = { ...this.#dependencies, reservation, time: node.time, isLogTime: false }
-    const evaluation = new ScriptGroupEvaluator(
+    const evaluator = new ScriptGroupEvaluator(
       [reauthorize(tasks[0]), ...tasks.slice(1).map(reauthorize)],
       options,
     )
-    const evaluatedScripts = await evaluation.run()
+    const evaluatedScripts = await evaluator.run()
     if (
-      !evaluation.areReadsFromOneRevision ||
+      !evaluator.areReadsFromOneRevision ||
       evaluatedScripts.some(({ writeSet }) => writeSet.steps.length > 0)
     )
       return supports(node.commandVersion, 'scripts')

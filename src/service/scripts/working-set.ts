@@ -166,15 +166,15 @@ export class WorkingSet {
 
   /** Adds the writes of a script to the working set, so that later scripts see them. */
   addWrites(steps: readonly StepWrites[], replyBytes: number): void {
-    let bytes = replyBytes
+    let addedBytes = replyBytes
     for (const step of steps) {
       for (const [keyString, writtenState] of step) {
         this.keyStates.set(keyString, writtenState)
-        bytes += keyString.length + (writtenState?.size ?? 0)
+        addedBytes += keyString.length + (writtenState?.size ?? 0)
       }
     }
-    this.writtenBytes += bytes
-    this.freeBytes = Math.max(0, this.freeBytes - bytes)
+    this.writtenBytes += addedBytes
+    this.freeBytes = Math.max(0, this.freeBytes - addedBytes)
   }
 
   /**
@@ -224,13 +224,13 @@ export function measureValues(
   items: readonly (LimitedItem | undefined)[],
   valueCount: number,
 ): { readonly totalBytes: number; readonly loadedBytes: number } {
-  const bytes = { totalBytes: 0, loadedBytes: 0 }
+  const valueSizes = { totalBytes: 0, loadedBytes: 0 }
   for (let at = 0; at < valueCount; at++) {
     const item = items[at]
-    bytes.totalBytes += item === undefined ? 0 : valueSize(item)
-    bytes.loadedBytes += item?.value?.length ?? 0
+    valueSizes.totalBytes += item === undefined ? 0 : valueSize(item)
+    valueSizes.loadedBytes += item?.value?.length ?? 0
   }
-  return bytes
+  return valueSizes
 }
 
 export function valuesTooLargeError(limit: number): TrivetError {

@@ -78,7 +78,8 @@ export async function revertPage(
   if ([request.key !== undefined, request.prefix, request.all].filter(Boolean).length !== 1)
     throw invalid('prefix', 'A revert must have exactly one of key, a prefix that is not empty, and all')
   if (by === '') throw invalid('by', 'by must be the name of a token')
-  const position = request.cursor === undefined ? undefined : decodeCursor(permit, request, request.cursor)
+  const cursorPosition =
+    request.cursor === undefined ? undefined : decodeCursor(permit, request, request.cursor)
   // Note the current revision before reading the page, as the default for `asOf`. The page is certain to
   // contain all changes up to this revision. It may miss changes that are made during the read.
   const revisionBeforeRead = context.node.state.revision
@@ -86,18 +87,18 @@ export async function revertPage(
     permit,
     {
       ...(request.key === undefined ? { prefix: keyOrPrefix } : { key: keyOrPrefix }),
-      from: position === undefined ? parsePoint('to', request.to) : { revision: position.to },
+      from: cursorPosition === undefined ? parsePoint('to', request.to) : { revision: cursorPosition.to },
       fromField: 'to',
       by,
       includeMinted,
-      after: position?.after,
+      after: cursorPosition?.after,
       limit: operationLimits.operations,
       values: true,
     },
     { reservation },
   )
   const to = page.from
-  const asOf = position?.asOf ?? request.asOf ?? Math.max(to, revisionBeforeRead)
+  const asOf = cursorPosition?.asOf ?? request.asOf ?? Math.max(to, revisionBeforeRead)
   if (asOf < to || asOf > page.revision)
     throw invalid('asOf', `asOf must be a revision from ${to} to ${page.revision}`)
   const wantedKeys = page.keys.map((historyRow) => ({
@@ -113,7 +114,7 @@ export async function revertPage(
   const steps = comparedKeys.flatMap(
     (comparedKey) => planRevertStep(permit, comparedKey, { asOf, dryRun }) ?? [],
   )
-  let isAudited = position?.isAudited === true
+  let isAudited = cursorPosition?.isAudited === true
   if (!dryRun && !isAudited && steps.some(({ write }) => write !== undefined))
     await context.audit.record(permit, {
       action: 'revert',
@@ -124,7 +125,7 @@ export async function revertPage(
   // reverted keys but writes nothing is a retry. Its first attempt has made the entry, so that counts too.
   isAudited ||= steps.some(({ reportedAction }) => reportedAction.action !== 'skip')
   const { keys, growth } = dryRun
-    ? await simulateSteps(context, permit, steps, position?.growth ?? noGrowth)
+    ? await simulateSteps(context, permit, steps, cursorPosition?.growth ?? noGrowth)
     : { keys: await executeSteps(context, permit, steps, reservation), growth: noGrowth }
   return {
     to,
@@ -192,16 +193,16 @@ function planRevertStep(
  * mistakes such as continuing a dry run as a real revert. The checksum is not a signature: a forged cursor
  * gains nothing, because the token is authorized for every page.
  */
-function encodeCursor(permit: Permit, request: RevertRequest, position: CursorPosition): string {
+function encodeCursor(permit: Permit, request: RevertRequest, cursorPosition: CursorPosition): string {
   const { key, prefix, to, by, asOf, includeExpired = false, dryRun = false } = request
   const positionText = [
-    position.to,
-    position.asOf,
-    Number(position.isAudited),
-    asBuffer(position.after).toString('base64url'),
+    cursorPosition.to,
+    cursorPosition.asOf,
+    Number(cursorPosition.isAudited),
+    asBuffer(cursorPosition.after).toString('base64url'),
     // Nodes of an earlier version do not accept a cursor with the growth of a dry run. So the growth is
     // included only if there is any.
-    ...(position.growth === noGrowth ? [] : [position.growth.keys, position.growth.bytes]),
+    ...(cursorPosition.growth === noGrowth ? [] : [cursorPosition.growth.keys, cursorPosition.growth.bytes]),
   ].join('.')
   const author = request.includeMinted === true ? [by] : by
   const hashedFields = JSON.stringify([
@@ -222,14 +223,14 @@ function decodeCursor(permit: Permit, request: RevertRequest, cursor: string): C
   const [, to, asOf, isAudited, after, keys, bytes] =
     /^(\d{1,15})\.(\d{1,15})\.([01])\.([\w-]*)\.(?:(-?\d{1,15})\.(-?\d{1,15})\.)?/.exec(cursor) ?? []
   if (after !== undefined) {
-    const position = {
+    const cursorPosition = {
       to: Number(to),
       asOf: Number(asOf),
       isAudited: isAudited === '1',
       after: Buffer.from(after, 'base64url'),
       growth: keys === undefined ? noGrowth : { keys: Number(keys), bytes: Number(bytes) },
     }
-    if (encodeCursor(permit, request, position) === cursor) return position
+    if (encodeCursor(permit, request, cursorPosition) === cursor) return cursorPosition
   }
   throw new TrivetError(
     'invalid-cursor',

@@ -136,10 +136,11 @@ export async function simulateSteps(
   await node.clearExpired(permit)
   const store = node.state.store(permit.namespace)
   if (store === undefined) throw noSuchStore(permit.store)
-  let growth = earlierGrowth
+  let addedUsage = earlierGrowth
   const refusedWrites = new Set<RewriteStep['write']>()
   for (const write of writesOf(steps)) {
-    if (exceededQuota(store, growth, write.growth) === undefined) growth = addGrowth(growth, write.growth)
+    if (exceededQuota(store, addedUsage, write.growth) === undefined)
+      addedUsage = addGrowth(addedUsage, write.growth)
     else refusedWrites.add(write)
   }
   const keys = steps.map(
@@ -148,7 +149,7 @@ export async function simulateSteps(
         ? { key: reportedAction.key, action: 'skip', reason: 'quota-exceeded' }
         : reportedAction,
   )
-  return { keys, growth }
+  return { keys, growth: addedUsage }
 }
 
 /**
@@ -165,8 +166,8 @@ export async function executeSteps(
   const writes = writesOf(steps)
   // Wait for the writes even if the client disconnects (no abort signal). Their values stay in memory until
   // they are applied, so that memory must stay reserved.
-  const wait = { deadline: permit.deadline, trace: permit.trace }
-  const replies = await reservation.keepReservedDuring(context.writes.writeEach(writes, wait))
+  const waitOptions = { deadline: permit.deadline, trace: permit.trace }
+  const replies = await reservation.keepReservedDuring(context.writes.writeEach(writes, waitOptions))
   const outcomes = replies.map(outcomeOf)
   const errors = outcomes.filter((outcome) => outcome instanceof TrivetError)
   const error = errors.find(({ code }) => code === 'outcome-unknown') ?? errors[0]

@@ -137,15 +137,15 @@ function* headerParts(header: BackupHeader): Generator<void, Buffer[]> {
  */
 export function* encodeTokens(tokens: readonly Token[], partBytes: number): Generator<Buffer, void> {
   let tokenTexts: string[] = []
-  let size = 0
+  let partSize = 0
   for (const [index, token] of tokens.entries()) {
     const text = JSON.stringify(token)
     tokenTexts.push(text)
-    size += text.length
-    if (size < partBytes && index < tokens.length - 1) continue
+    partSize += text.length
+    if (partSize < partBytes && index < tokens.length - 1) continue
     yield Buffer.from(`{"tokens":[${tokenTexts.join(',')}]}`)
     tokenTexts = []
-    size = 0
+    partSize = 0
   }
 }
 
@@ -192,17 +192,17 @@ async function* encodeOpening(
   const parts = await timeSlice.runSteps(headerParts({ ...fields, tokens: [] }))
   const closingBrackets = parts.splice(-2)
   let separator = ''
-  let text = ''
+  let pendingJson = ''
   for await (const token of tokens) {
     const json = separator + JSON.stringify(token)
     separator = ','
-    text += json
-    if (text.length < chunkBytes / 16) continue
-    parts.push(Buffer.from(text))
-    text = ''
+    pendingJson += json
+    if (pendingJson.length < chunkBytes / 16) continue
+    parts.push(Buffer.from(pendingJson))
+    pendingJson = ''
     if (timeSlice.isOver) await timeSlice.yield()
   }
-  const headerBytes = Buffer.concat([...parts.splice(0), Buffer.from(text), ...closingBrackets])
+  const headerBytes = Buffer.concat([...parts.splice(0), Buffer.from(pendingJson), ...closingBrackets])
   await timeSlice.yield()
   const digest = BackupDigest.begin(headerBytes)
   await timeSlice.yield()
@@ -228,15 +228,15 @@ export async function* encodeBackup(
   let rowCount = 0
   for await (const rows of pages) {
     for (const row of rows) {
-      const size = sizeOfRow(row)
-      if (chunkSize > 0 && chunkSize + size > chunkBytes) {
+      const rowBytes = sizeOfRow(row)
+      if (chunkSize > 0 && chunkSize + rowBytes > chunkBytes) {
         yield encodeFrame(frameTypes.rows, chunk.subarray(0, chunkSize))
         chunkSize = 0
       }
-      if (chunkSize + size > chunk.length)
-        chunk = Buffer.concat([chunk], Math.max(size, Math.min(2 * (chunkSize + size), chunkBytes)))
-      digest.add(locationOfRow(row), writeRowInto(chunk.subarray(chunkSize, chunkSize + size), row))
-      chunkSize += size
+      if (chunkSize + rowBytes > chunk.length)
+        chunk = Buffer.concat([chunk], Math.max(rowBytes, Math.min(2 * (chunkSize + rowBytes), chunkBytes)))
+      digest.add(locationOfRow(row), writeRowInto(chunk.subarray(chunkSize, chunkSize + rowBytes), row))
+      chunkSize += rowBytes
     }
     rowCount += rows.length
   }

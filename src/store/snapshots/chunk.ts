@@ -104,13 +104,13 @@ const fragmentsLayout: Layout<readonly RowFragment[]> = {
   size: (fragments) =>
     fragments.reduce((size, { key, bytes }) => size + fragmentOverhead + key.length + bytes.length, 0),
   write(target, start, fragments) {
-    let at = start
+    let writeOffset = start
     for (const { key, valueSize, offset, bytes } of fragments) {
-      at = target.writeUInt32BE(valueSize, target.writeUInt16BE(key.length, at))
-      at = target.writeUInt32BE(bytes.length, target.writeUInt32BE(offset, at))
-      at = putBytes(target, putBytes(target, at, key), bytes)
+      writeOffset = target.writeUInt32BE(valueSize, target.writeUInt16BE(key.length, writeOffset))
+      writeOffset = target.writeUInt32BE(bytes.length, target.writeUInt32BE(offset, writeOffset))
+      writeOffset = putBytes(target, putBytes(target, writeOffset, key), bytes)
     }
-    return at
+    return writeOffset
   },
   read(source) {
     const fragments: RowFragment[] = []
@@ -145,9 +145,12 @@ export function encodeChunk(content: ChunkContent): Chunk {
 export function peekNextCursor({ bytes }: Chunk): SnapshotCursor | undefined {
   const buffer = asBuffer(bytes)
   if (buffer.length < chunkHeaderSize) return undefined
-  const at = 9 + buffer.readUInt16BE(7)
-  if (buffer.length < at + 2) return undefined
-  const nextCursor = buffer.subarray(at + 2, at + 2 + buffer.readUInt16BE(at))
+  const nextCursorOffset = 9 + buffer.readUInt16BE(7)
+  if (buffer.length < nextCursorOffset + 2) return undefined
+  const nextCursor = buffer.subarray(
+    nextCursorOffset + 2,
+    nextCursorOffset + 2 + buffer.readUInt16BE(nextCursorOffset),
+  )
   return nextCursor.length === 0 ? undefined : nextCursor
 }
 

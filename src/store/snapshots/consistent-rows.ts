@@ -23,7 +23,7 @@ export function salvagedStoreName(number: number): string {
  * counts and the expiry index from the records. It drops rows that depend on a lost row.
  */
 export async function* consistentRows(rows: AsyncIterable<SealedRow>): AsyncGenerator<SealedRow, void> {
-  const stores = new Map<number, StoreRow>()
+  const storeByNumber = new Map<number, StoreRow>()
   const incarnationByPeer = new Map<string, number>()
   const restoreRows: SealedRow[] = []
   const leaseIds = new Set<string>()
@@ -32,7 +32,7 @@ export async function* consistentRows(rows: AsyncIterable<SealedRow>): AsyncGene
     switch (tableOf(row.key)) {
       case 'stores': {
         const store = decodeStore(row.key, row.value)
-        stores.set(store.number, { ...store, keys: 0, bytes: 0 })
+        storeByNumber.set(store.number, { ...store, keys: 0, bytes: 0 })
         break
       }
       case 'origins': {
@@ -56,8 +56,8 @@ export async function* consistentRows(rows: AsyncIterable<SealedRow>): AsyncGene
         yield row
         break
       case 'leasedKeys': {
-        const attachment = decodeLeasedKey(row.key, row.value)
-        attachmentsByRowName.set(attachment.name, attachment)
+        const leaseAttachment = decodeLeasedKey(row.key, row.value)
+        attachmentsByRowName.set(leaseAttachment.name, leaseAttachment)
         break
       }
       // Drop all rows of the stores' histories. One of them may be among the lost rows, and an incomplete
@@ -71,11 +71,11 @@ export async function* consistentRows(rows: AsyncIterable<SealedRow>): AsyncGene
         const record = readRecord(row.value)
         if (record.leased) {
           // Drop a key whose lease is lost, because the key would never expire.
-          const attachment = attachmentsByRowName.get(rowName(row.key))
-          if (attachment?.revision !== record.revision || !leaseIds.has(attachment.lease)) break
-          yield encodeLeasedKey(attachment)
+          const leaseAttachment = attachmentsByRowName.get(rowName(row.key))
+          if (leaseAttachment?.revision !== record.revision || !leaseIds.has(leaseAttachment.lease)) break
+          yield encodeLeasedKey(leaseAttachment)
         }
-        yield* countRecord(row, stores)
+        yield* countRecord(row, storeByNumber)
         break
       }
       default:
@@ -86,23 +86,27 @@ export async function* consistentRows(rows: AsyncIterable<SealedRow>): AsyncGene
   // have survived. Otherwise its rows are left out, and the hidden stores that it was filling are dropped.
   const isRestoring = restoreRows.length === 2
   if (isRestoring) yield* restoreRows
-  for (const store of stores.values()) {
+  for (const store of storeByNumber.values()) {
     yield encodeStore(store.hidden && !isRestoring ? { ...store, hidden: undefined, dropped: true } : store)
   }
 }
 
 /** Adds a record to its store's counts. Yields the record, and its row in the expiry index. */
-function* countRecord(row: SealedRow, stores: Map<number, StoreRow>): Generator<SealedRow, void> {
+function* countRecord(row: SealedRow, storeByNumber: Map<number, StoreRow>): Generator<SealedRow, void> {
   const storeNumber = row.key.readUInt32BE(1)
   const key = keyOfRecord(row.key)
   const { value, expires, revision } = readRecord(row.value)
-  const store = stores.get(storeNumber) ?? {
+  const store = storeByNumber.get(storeNumber) ?? {
     number: storeNumber,
     definition: { name: salvagedStoreName(storeNumber) },
     keys: 0,
     bytes: 0,
   }
-  stores.set(storeNumber, { ...store, keys: store.keys + 1, bytes: store.bytes + key.length + value.length })
+  storeByNumber.set(storeNumber, {
+    ...store,
+    keys: store.keys + 1,
+    bytes: store.bytes + key.length + value.length,
+  })
   yield row
   if (expires !== undefined) yield encodeExpiry(row.key, expires, revision)
 }

@@ -92,19 +92,19 @@ export async function adoptReceivedFiles(
   { level, expected, clock = realClock }: StateLoaderOptions,
   options: VerifyOptions = {},
 ): Promise<VerifiedState> {
-  const batch = await lastBatch(level)
+  const lastWriteBatch = await lastBatch(level)
   const singleVersionMarker = await level.get(singleVersionKey)
   // Refuse files that may contain two versions of one key, because a later compaction could bring the older
   // version back. The single-version marker rules that out, but only if it has the number of the last write
   // batch (see `singleVersionKey`).
   if (
-    batch === undefined ||
+    lastWriteBatch === undefined ||
     singleVersionMarker === undefined ||
-    decodeBatchMarker(singleVersionKey, singleVersionMarker).number !== batch.number
+    decodeBatchMarker(singleVersionKey, singleVersionMarker).number !== lastWriteBatch.number
   ) {
     throw new StateCorruptError(
       'The files of the snapshot were written while a snapshot of LevelDB was open.',
     )
   }
-  return verifyAndMarkComplete({ level, expected, clock, lastBatch: batch.number }, options)
+  return verifyAndMarkComplete({ level, expected, clock, lastBatch: lastWriteBatch.number }, options)
 }

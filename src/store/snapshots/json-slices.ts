@@ -58,9 +58,9 @@ export function* countJsonParts(bytes: Uint8Array): Generator<void, JsonParts> {
   let nextYieldOffset = sliceBytes
   /** The count for the current list item so far. Undefined outside the top-level lists. */
   let currentItemCount: number | undefined
-  for (let at = 0; at < bytes.length; at++) {
-    const byte = bytes[at]
-    if (byte === quote) at = endOfString(bytes, at)
+  for (let offset = 0; offset < bytes.length; offset++) {
+    const byte = bytes[offset]
+    if (byte === quote) offset = endOfString(bytes, offset)
     else if (byte === closeList || byte === closeObject) {
       if (depth === 2) currentItemCount = undefined
       depth -= 1
@@ -74,8 +74,8 @@ export function* countJsonParts(bytes: Uint8Array): Generator<void, JsonParts> {
       if (byte !== comma) depth += 1
       if (depth === 2 && (byte === openList || currentItemCount !== undefined)) currentItemCount = 0
     }
-    if (at < nextYieldOffset) continue
-    nextYieldOffset = at + sliceBytes
+    if (offset < nextYieldOffset) continue
+    nextYieldOffset = offset + sliceBytes
     yield
   }
   return counts
@@ -95,32 +95,32 @@ function* splitIntoOutlineAndLists(
   let sliceStart = 0
   let depth = 0
   let nextYieldOffset = sliceBytes
-  for (let at = 0; at < bytes.length; at++) {
-    const byte = bytes[at]
-    if (byte === quote) at = endOfString(bytes, at)
+  for (let offset = 0; offset < bytes.length; offset++) {
+    const byte = bytes[offset]
+    if (byte === quote) offset = endOfString(bytes, offset)
     else if (byte === openList || byte === openObject) {
       depth += 1
       if (depth !== 2 || byte !== openList) continue
-      outline += decoder.decode(bytes.subarray(sliceStart, at + 1)) + lists.length
+      outline += decoder.decode(bytes.subarray(sliceStart, offset + 1)) + lists.length
       currentListSlices = []
-      sliceStart = at + 1
+      sliceStart = offset + 1
     } else if (byte === closeList || byte === closeObject) {
       depth -= 1
       if (depth !== 1 || currentListSlices === undefined) continue
-      lists.push([...currentListSlices, bytes.subarray(sliceStart, at)])
+      lists.push([...currentListSlices, bytes.subarray(sliceStart, offset)])
       currentListSlices = undefined
-      sliceStart = at
+      sliceStart = offset
     } else if (
       byte === comma &&
       depth === 2 &&
       currentListSlices !== undefined &&
-      at - sliceStart >= sliceBytes
+      offset - sliceStart >= sliceBytes
     ) {
-      currentListSlices.push(bytes.subarray(sliceStart, at))
-      sliceStart = at + 1
+      currentListSlices.push(bytes.subarray(sliceStart, offset))
+      sliceStart = offset + 1
     }
-    if (at < nextYieldOffset) continue
-    nextYieldOffset = at + sliceBytes
+    if (offset < nextYieldOffset) continue
+    nextYieldOffset = offset + sliceBytes
     yield
   }
   if (currentListSlices !== undefined) throw new SyntaxError('A list has no end')
@@ -129,7 +129,7 @@ function* splitIntoOutlineAndLists(
 
 /** Returns the offset of the closing quote of the string that begins at `start`. */
 function endOfString(bytes: Uint8Array, start: number): number {
-  let at = start + 1
-  while (at < bytes.length && bytes[at] !== quote) at += bytes[at] === backslash ? 2 : 1
-  return at
+  let offset = start + 1
+  while (offset < bytes.length && bytes[offset] !== quote) offset += bytes[offset] === backslash ? 2 : 1
+  return offset
 }

@@ -58,7 +58,7 @@ type PartialRow = {
   readonly key: Uint8Array
   /** The size of the whole value in bytes. */
   readonly valueSize: number
-  readonly length: number
+  readonly receivedBytes: number
   readonly fragments: readonly Uint8Array[]
 }
 
@@ -66,7 +66,7 @@ type ReassembledRows = {
   readonly rows: SealedRow[]
   /** The key of the last complete row so far. */
   readonly lastKey: Uint8Array | undefined
-  readonly partial: PartialRow | undefined
+  readonly partialRow: PartialRow | undefined
 }
 
 /**
@@ -97,20 +97,20 @@ export class StateLoader {
   static async open(options: StateLoaderOptions): Promise<StateLoader> {
     const { level, expected } = options
     try {
-      const batch = await lastBatch(level)
-      if (batch === undefined) {
+      const lastWriteBatch = await lastBatch(level)
+      if (lastWriteBatch === undefined) {
         for await (const _ of level.keys({ limit: 1 })) {
           throw new StateCorruptError('A snapshot must be loaded into an empty database.')
         }
         return new StateLoader(options, { lastBatch: 0, after: undefined })
       }
-      const row = await level.get(loadingKey)
-      const loadingProgress = row === undefined ? undefined : decodeLoading(row)
+      const loadingRow = await level.get(loadingKey)
+      const loadingProgress = loadingRow === undefined ? undefined : decodeLoading(loadingRow)
       const { index, term, digest } = loadingProgress ?? {}
       if (index !== expected.index || term !== expected.term || digest !== expected.digest) {
         throw new StateCorruptError('The database holds rows that do not belong to this snapshot.')
       }
-      return new StateLoader(options, { lastBatch: batch.number, after: loadingProgress?.after })
+      return new StateLoader(options, { lastBatch: lastWriteBatch.number, after: loadingProgress?.after })
     } catch (error) {
       throw classifyLevelError(error, 'read')
     }
@@ -156,10 +156,10 @@ export class StateLoader {
     this.#isAddingChunk = true
     try {
       const content = decodeChunk(chunk)
-      const { rows, lastKey, partial } = this.#joinFragments(content)
+      const { rows, lastKey, partialRow } = this.#joinFragments(content)
       const { next } = content
       await this.#lastWrite
-      this.#partialRow = partial
+      this.#partialRow = partialRow
       this.#lastKey = lastKey && Buffer.from(lastKey)
       this.#isComplete = next === undefined
       this.#resumeCursor = next && Buffer.from(next)
@@ -209,20 +209,28 @@ export class StateLoader {
       // Almost every row arrives in one fragment, and is written to LevelDB without a copy.
       const isWholeRow =
         partialRow === undefined && fragment.offset === 0 && fragment.bytes.length === fragment.valueSize
-      const row = isWholeRow ? undefined : appendFragment(partialRow, fragment)
-      partialRow = row !== undefined && row.length < row.valueSize ? row : undefined
+      const fragmentedRow = isWholeRow ? undefined : appendFragment(partialRow, fragment)
+      partialRow =
+        fragmentedRow !== undefined && fragmentedRow.receivedBytes < fragmentedRow.valueSize
+          ? fragmentedRow
+          : undefined
       if (partialRow !== undefined) continue
-      rows.push(verifiedRow(key, row === undefined ? fragment.bytes : Buffer.concat(row.fragments)))
+      rows.push(
+        verifiedRow(
+          key,
+          fragmentedRow === undefined ? fragment.bytes : Buffer.concat(fragmentedRow.fragments),
+        ),
+      )
       lastKey = key
     }
     const endCursor =
       partialRow === undefined
         ? lastKey && cursorAfter(lastKey)
-        : encodeCursor({ key: partialRow.key, sentBytes: partialRow.length })
+        : encodeCursor({ key: partialRow.key, sentBytes: partialRow.receivedBytes })
     if (next === undefined ? partialRow !== undefined : !isSameOrAbsent(next, endCursor)) {
       throw new ChunkRefusedError('A chunk of the snapshot does not end at its cursor.')
     }
-    return { rows, lastKey, partial: partialRow }
+    return { rows, lastKey, partialRow }
   }
 
   /**
@@ -233,10 +241,10 @@ export class StateLoader {
     const batchNumber = this.#lastBatchNumber + 1
     const after = lastKey === undefined ? undefined : cursorAfter(lastKey)
     const loadingProgress = encodeLoading({ ...this.#options.expected, after })
-    const batch = { number: batchNumber, lastApplied: 0 }
+    const batchInfo = { number: batchNumber, lastApplied: 0 }
     await writeBatch(
       this.#options.level,
-      [...rows, loadingProgress, singleVersionRow(batch), slotRowOf(batch)],
+      [...rows, loadingProgress, singleVersionRow(batchInfo), slotRowOf(batchInfo)],
       this.#options.clock,
     )
     this.#lastBatchNumber = batchNumber
@@ -255,12 +263,12 @@ export async function verifyAndMarkComplete(
 ): Promise<VerifiedState> {
   const { level, expected, clock } = target
   const verifiedState = await verifyMatchesExpectedSnapshot(target, options)
-  const batch = { number: batchNumber + 1, lastApplied: expected.index }
+  const batchInfo = { number: batchNumber + 1, lastApplied: expected.index }
   const rows = [
     { key: loadingKey, value: undefined },
-    encodeBatchMarker(cleanCloseKey, batch),
-    singleVersionRow(batch),
-    slotRowOf(batch),
+    encodeBatchMarker(cleanCloseKey, batchInfo),
+    singleVersionRow(batchInfo),
+    slotRowOf(batchInfo),
   ]
   await writeBatch(level, rows, clock)
   return verifiedState
@@ -317,16 +325,16 @@ function appendFragment(
   partial: PartialRow | undefined,
   { key, valueSize, offset, bytes }: RowFragment,
 ): PartialRow {
-  const rowSoFar = partial ?? { key: Buffer.from(key), valueSize, length: 0, fragments: [] }
-  const length = rowSoFar.length + bytes.length
+  const rowSoFar = partial ?? { key: Buffer.from(key), valueSize, receivedBytes: 0, fragments: [] }
+  const receivedBytes = rowSoFar.receivedBytes + bytes.length
   const isNextFragmentOfRow =
-    isSameOrAbsent(key, rowSoFar.key) && valueSize === rowSoFar.valueSize && offset === rowSoFar.length
-  if (!isNextFragmentOfRow || bytes.length === 0 || length > valueSize || valueSize > maxRowBytes) {
+    isSameOrAbsent(key, rowSoFar.key) && valueSize === rowSoFar.valueSize && offset === rowSoFar.receivedBytes
+  if (!isNextFragmentOfRow || bytes.length === 0 || receivedBytes > valueSize || valueSize > maxRowBytes) {
     throw new ChunkRefusedError(
       'A fragment of a row in a chunk of the snapshot does not fit the fragments before it.',
     )
   }
-  return { ...rowSoFar, length, fragments: [...rowSoFar.fragments, Buffer.from(bytes)] }
+  return { ...rowSoFar, receivedBytes, fragments: [...rowSoFar.fragments, Buffer.from(bytes)] }
 }
 
 function verifiedRow(key: Uint8Array, value: Uint8Array): SealedRow {

@@ -39,15 +39,15 @@ export async function reassignCluster(
   clock: Clock,
 ): Promise<void> {
   const rejectAsReadFailure = (error: unknown) => Promise.reject(classifyLevelError(error, 'read'))
-  const batch = await lastBatch(level).catch(rejectAsReadFailure)
-  if (batch === undefined) throw corrupt('its metadata row is missing')
+  const lastWriteBatch = await lastBatch(level).catch(rejectAsReadFailure)
+  if (lastWriteBatch === undefined) throw corrupt('its metadata row is missing')
   const meta = await readMeta(level).catch(rejectAsReadFailure)
   if (meta.clusterId === clusterId) return
-  const nextBatch = { number: batch.number + 1, lastApplied: batch.lastApplied }
+  const nextBatch = { number: lastWriteBatch.number + 1, lastApplied: lastWriteBatch.lastApplied }
   // The single-version marker (see `singleVersionKey`) is valid only if it has the number of the last write
   // batch. This function writes a new batch, so it renews a valid marker. An outdated marker must stay
   // outdated: it tells the next start that an earlier version of Trivet has written to this database.
-  const singleVersionRows = (await hasSingleVersionMarker(level, batch).catch(rejectAsReadFailure))
+  const singleVersionRows = (await hasSingleVersionMarker(level, lastWriteBatch).catch(rejectAsReadFailure))
     ? [singleVersionRow(nextBatch)]
     : []
   const revision = revisionAfterLoss({ known: meta.revision, time: bootstrappedAt })

@@ -73,20 +73,20 @@ export async function surveyState(
   source: SalvageSource,
   onLoss: (loss: SalvageLoss) => void,
 ): Promise<SalvageSurvey | undefined> {
-  const sum = new RowSum()
-  const stores = new Map<number, string>()
+  const rowHashSum = new RowSum()
+  const storeNameByNumber = new Map<number, string>()
   let meta: Meta | undefined
   let keyCount = 0
   for await (const { key, value } of readableRows(source, onLoss)) {
     if (metaKey.equals(key)) meta = decodeMeta(value)
-    else sum.add(hashRow(keyCoveredByChecksum(key), value))
+    else rowHashSum.add(hashRow(keyCoveredByChecksum(key), value))
     if (isRecord(key)) keyCount += 1
     else if (tableOf(key) === 'stores') {
       const { number, definition } = decodeStore(key, value)
-      stores.set(number, definition.name)
+      storeNameByNumber.set(number, definition.name)
     }
   }
-  return meta && { meta, isComplete: sum.hex === meta.sum, keys: keyCount, stores }
+  return meta && { meta, isComplete: rowHashSum.hex === meta.sum, keys: keyCount, stores: storeNameByNumber }
 }
 
 /**
@@ -102,7 +102,7 @@ export async function copyState(
   const term = survey.meta.lastAppliedTerm
   // Losses are ignored here, because `surveyState` has already reported them.
   const survivingRows = readableRows(source, () => {})
-  const sum = new RowSum()
+  const rowHashSum = new RowSum()
   let { nextStore } = survey.meta
   let rowsToWrite = [encodeLoading({ ...digestOf(survey.meta), term, after: undefined })]
   let unwrittenBytes = 0
@@ -112,7 +112,7 @@ export async function copyState(
     const { key, value } = row
     if (metaKey.equals(key)) continue
     if (tableOf(key) === 'stores') nextStore = Math.max(nextStore, decodeStore(key, value).number + 1)
-    sum.add(hashRow(keyCoveredByChecksum(key), value))
+    rowHashSum.add(hashRow(keyCoveredByChecksum(key), value))
     rowsToWrite.push(row)
     unwrittenBytes += key.length + value.length
     if (unwrittenBytes < batchBytes) continue
@@ -125,7 +125,7 @@ export async function copyState(
     : {
         ...survey.meta,
         nextStore,
-        sum: sum.hex,
+        sum: rowHashSum.hex,
         unfinished: undefined,
         tombstones: undefined,
         collectedTo: undefined,

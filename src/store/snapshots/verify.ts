@@ -242,11 +242,11 @@ export async function readMeta(rows: Rows): Promise<Meta> {
 
 function abortableSleep(ms: number, clock: Clock, signal: AbortSignal | undefined): Promise<void> {
   const { promise, resolve, reject } = Promise.withResolvers<void>()
-  const cancel = clock.after(ms, resolve)
-  const abort = () => {
-    cancel()
+  const cancelTimer = clock.after(ms, resolve)
+  const onAbort = () => {
+    cancelTimer()
     reject(signal?.reason)
   }
-  signal?.addEventListener('abort', abort, { once: true })
-  return promise.finally(() => signal?.removeEventListener('abort', abort))
+  signal?.addEventListener('abort', onAbort, { once: true })
+  return promise.finally(() => signal?.removeEventListener('abort', onAbort))
 }

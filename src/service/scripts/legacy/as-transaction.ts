@@ -69,23 +69,24 @@ function mergeWriteSets(writeSets: readonly WriteSetCommand[]): {
 } {
   const { token = '', store = '' } = writeSets[0] ?? {}
   const conditions: TransactionCondition[] = []
-  const writes = new Map<string, ScriptWrite>()
+  const lastWriteByKey = new Map<string, ScriptWrite>()
   let mergedCount = 0
   for (const writeSet of writeSets) {
-    const refusal = reasonNotToMerge(writeSet, conditions.length, writes)
+    const refusal = reasonNotToMerge(writeSet, conditions.length, lastWriteByKey)
     if (refusal !== undefined && mergedCount === 0) throw refusal
     if (refusal !== undefined) break
     for (const expectation of writeSet.expected) {
       if (
         (expectation.type === 'exists' || expectation.type === 'revision') &&
-        !writes.has(toLatin1(expectation.key))
+        !lastWriteByKey.has(toLatin1(expectation.key))
       )
         conditions.push({ ...expectation, store })
     }
-    for (const step of writeSet.steps) for (const write of step) writes.set(toLatin1(write.key), write)
+    for (const step of writeSet.steps)
+      for (const write of step) lastWriteByKey.set(toLatin1(write.key), write)
     mergedCount += 1
   }
-  const then = Array.from(writes.values(), (write): Operation => {
+  const then = Array.from(lastWriteByKey.values(), (write): Operation => {
     if (write.type === 'delete') return { ...write, store }
     const { expires, ...setWrite } = write
     return { ...setWrite, store, ttl: expires === undefined ? 'none' : { until: expires } }
@@ -99,20 +100,21 @@ function mergeWriteSets(writeSets: readonly WriteSetCommand[]): {
 function reasonNotToMerge(
   { expected, steps }: WriteSetCommand,
   conditions: number,
-  writes: ReadonlyMap<string, ScriptWrite>,
+  lastWriteByKey: ReadonlyMap<string, ScriptWrite>,
 ): TrivetError | undefined {
   const limit = operationLimits.operations
   const scriptWrites = new Map<string, ScriptWrite>()
   let mixesSetAndDelete = false
   for (const write of steps.flatMap((step) => [...step])) {
     const keyString = toLatin1(write.key)
-    mixesSetAndDelete ||= (scriptWrites.get(keyString) ?? writes.get(keyString) ?? write).type !== write.type
+    mixesSetAndDelete ||=
+      (scriptWrites.get(keyString) ?? lastWriteByKey.get(keyString) ?? write).type !== write.type
     scriptWrites.set(keyString, write)
   }
   const untilUpgradedText = 'until every member of the cluster is upgraded'
   if (countOfType(expected, 'listing') > 0)
     return new TrivetError('invalid-request', `An atomic request must not list keys ${untilUpgradedText}`)
-  if (conditions + expected.length > limit || writes.size + scriptWrites.size > limit)
+  if (conditions + expected.length > limit || lastWriteByKey.size + scriptWrites.size > limit)
     return new TrivetError(
       'request-too-large',
       `One atomic request must use at most ${limit} keys ${untilUpgradedText}`,
