@@ -84,7 +84,7 @@ it("every limit in the docs' tables equals the constant in the source", () => {
     'body of a request': [operationLimits.bodyBytes],
     'fields in a body': [bodyLimit('maxFieldsAndItems')],
     'nesting in a body': [bodyLimit('maxDepth')],
-    'values in a MessagePack body': [bodyLimit('maxValues')],
+    'values in a MessagePack body': [bodyLimit('maxMsgpackValues')],
     'values in one response': [operationLimits.answerBytes],
     'page of a listing': [pageLimits.keys, pageLimits.bytes],
     'atomic range delete': [limits.rangeKeys, limits.rangeKeyBytes],
