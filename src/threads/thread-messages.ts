@@ -2,7 +2,13 @@
 // handlers in `node-host.ts`.
 
 import assert from 'node:assert/strict'
-import type { CommandResult, ScriptBatch, SettledResult, WatchEvent, WriteTiming } from '../node/node-api.ts'
+import type {
+  CommandResult,
+  EvaluationRequest,
+  SettledResult,
+  WatchEvent,
+  WriteTiming,
+} from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import type { ClockJump } from '../protocol/time-ago.ts'
 import type { LimitedItem } from '../store/model/items.ts'
@@ -46,7 +52,7 @@ export type RpcResponse =
   | { readonly id: number; readonly items: readonly unknown[] }
   /** Asks the client thread for the next chunk of a restore. */
   | { readonly wanted: StreamId }
-  | { readonly evaluation: ScriptBatch }
+  | { readonly evaluation: EvaluationRequest }
 
 /**
  * One message from the node's thread to a client thread. All its responses come from the same revision. The

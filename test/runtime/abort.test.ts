@@ -6,11 +6,11 @@ import { raceWithAbort } from '../../src/runtime/abort.ts'
 
 const reason = new Error('the caller has gone')
 
-it('orAborted rejects if the signal is already aborted, even if the awaited promise has resolved', async () => {
+it('raceWithAbort rejects if the signal is already aborted, even if the awaited promise has resolved', async () => {
   await expect(raceWithAbort(Promise.resolve(1), AbortSignal.abort(reason))).rejects.toBe(reason)
 })
 
-it('orAborted rejects when the signal is aborted, and causes no unhandled rejection if the awaited promise rejects later', async () => {
+it('raceWithAbort rejects when the signal is aborted, and causes no unhandled rejection if the awaited promise rejects later', async () => {
   const caller = new AbortController()
   const work = Promise.withResolvers<void>()
   const waiting = raceWithAbort(work.promise, caller.signal)
@@ -19,7 +19,7 @@ it('orAborted rejects when the signal is aborted, and causes no unhandled reject
   work.reject(new Error('too late'))
 })
 
-it('orAborted removes its listener from the signal once the awaited promise has settled', async () => {
+it('raceWithAbort removes its listener from the signal once the awaited promise has settled', async () => {
   const { signal } = new AbortController()
   expect(await raceWithAbort(Promise.resolve(1), signal)).toBe(1)
   expect(getEventListeners(signal, 'abort')).toEqual([])

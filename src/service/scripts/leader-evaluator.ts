@@ -2,7 +2,7 @@
 // which scripts run, and when.
 
 import type { Reservation } from '../../budget/reservation.ts'
-import type { ScriptBatch as Assignment } from '../../node/node-api.ts'
+import type { EvaluationRequest as Assignment } from '../../node/node-api.ts'
 import type { ErrorCode } from '../../protocol/errors.ts'
 import type { EvaluateCommand, WriteSetCommand } from '../../store/model/scripts.ts'
 import type { Permit } from '../permit.ts'

@@ -307,10 +307,10 @@ describe('a learner', () => {
   it('needs every tick while it measures the progress of a learner, but not after it has lost the leadership', async () => {
     const controlled = new TestController(four)
     await controlled.advanceTime(10)
-    expect(controlled.controller.isAwaited).toBe(true)
+    expect(controlled.controller.needsEveryTick).toBe(true)
     controlled.raft.role = 'follower'
     await controlled.advanceTime(10)
-    expect(controlled.controller.isAwaited).toBe(false)
+    expect(controlled.controller.needsEveryTick).toBe(false)
   })
 })
 

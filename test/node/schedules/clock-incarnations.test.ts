@@ -47,7 +47,7 @@ it.each([
     await cluster.crash('n3')
     cluster.partition(['n3'], ['n1', 'n2'])
     await cluster.start('n3')
-    const replica = await eventually('n3 to open its log', () => cluster.node('n3').inside?.replica)
+    const replica = await eventually('n3 to open its log', () => cluster.node('n3').internals?.replica)
     const term = cluster.node('n1').status?.term ?? 0
     replica.step(
       { ...message, from: 'peer-n1', to: 'peer-n3', term, commitIndex: 0 },

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import type { ScriptBatch, ScriptEvaluator } from '../../../src/node/node-api.ts'
+import type { EvaluationRequest, ScriptEvaluator } from '../../../src/node/node-api.ts'
 import { encodeWriteSet, ScriptQueue } from '../../../src/node/scripts/script-queue.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
 import { decodeCommand } from '../../../src/store/commands/commands.ts'
@@ -30,7 +30,7 @@ function script(name: string, options: Partial<EvaluateCommand> = {}): Command {
 function setUp() {
   const log = { lastIndex: 0, appliedIndex: 0 }
   const events: string[] = []
-  const running: ScriptBatch[] = []
+  const running: EvaluationRequest[] = []
   const evaluators = new Set<ScriptEvaluator>([
     (evaluation) => {
       running.push(evaluation)

@@ -37,7 +37,7 @@ it.each([
   vi.useFakeTimers()
   onTestFinished(() => void vi.useRealTimers())
   const pool = new WorkerPool(listeningLogger())
-  const batch = { jobs: [{ tokenHash: 'a', team: 'a', consumer: 'a' }] } as unknown as Batch
+  const batch = { jobs: [{ tokenHash: 'a', team: 'a', consumer: 'a' }] } as unknown as ScriptBatch
   void pool.run(batch)
   const waiting = pool.run(batch)
   vi.advanceTimersByTime(waitMs)
