@@ -22,7 +22,7 @@ const { api, client, store } = await fakeStore()
 const yearMs = 365 * 86_400_000
 
 it.each([100 * yearMs, Number.MAX_SAFE_INTEGER, Number.POSITIVE_INFINITY])(
-  'every adapter accepts a TTL of any length, in milliseconds: %d',
+  'the Keyv, unstorage, rate limiter and session adapters accept a huge or infinite TTL: %d ms',
   async (ms) => {
     await new Keyv5({ store: new Keyv5Trivet(store) }).set('five', 1, ms)
     await new Keyv({ store: new KeyvTrivet(store) }).set('six', 1, ms)

@@ -93,7 +93,7 @@ describe('Keyv 6', () => {
     expect(await keyvOf('app').keyv.get('a')).toEqual({ pears: 2 })
   })
 
-  it('the Keyv 6 adapter rejects use with Keyv 5, and values that are not serialized', async () => {
+  it('the Keyv 6 adapter reports an error if Keyv 5 uses it, or if it gets a value that is not serialized', async () => {
     const keyv = new Keyv5({ store: new KeyvTrivet(store()), throwOnErrors: true })
     keyv.on('error', () => {})
     await expect(keyv.set('a', 'v', 60_000)).rejects.toThrow('Keyv5Trivet')

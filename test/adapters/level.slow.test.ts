@@ -16,7 +16,7 @@ const suite: Suite = createRequire(import.meta.url)('abstract-level/test')
 
 const client = await clientForAll()
 
-describe('the abstract-level suite', () => {
+describe('TrivetLevel passes the conformance suite of abstract-level', () => {
   let count = 0
   // The suite expects a new, empty database each time.
   const factory = (options: object = {}) =>
@@ -25,7 +25,7 @@ describe('the abstract-level suite', () => {
 })
 
 describe('a Level database in a store', () => {
-  it('shares one database between all TrivetLevel instances that open it', async () => {
+  it('a TrivetLevel instance reads the keys that another instance has written to the same store', async () => {
     await using one = new TrivetLevel<string, object>({ client, valueEncoding: 'json' })
     await using other = new TrivetLevel<string, object>({ client, valueEncoding: 'json' })
     await one.batch([

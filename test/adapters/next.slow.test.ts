@@ -28,7 +28,7 @@ function servers<Cache>(make: (options: NextCacheOptions) => Cache): readonly [C
 /** Resolves once `Date.now()` is later than `now`. */
 const tick = (now = Date.now()) => eventually(() => expect(Date.now()).toBeGreaterThan(now), { pauseMs: 1 })
 
-describe('the page cache', () => {
+describe('the Next.js page cache', () => {
   const [One, Other] = servers(pageCache)
   let one = new One()
   let other = new Other()
@@ -75,7 +75,7 @@ describe('the page cache', () => {
     expect(await one.get('/page')).not.toBeNull()
   })
 
-  it('serves a revalidated page as stale until it expires, so that Next.js can regenerate it in the background', async () => {
+  it('serves a page as stale after its tag is revalidated, until the expiry that the revalidation sets', async () => {
     await one.set('/page', page, { cacheControl })
     await one.set('fetch', { kind: 'FETCH' }, { tags: ['a'] })
     await new Promise((resolve) => setTimeout(resolve, 2))
@@ -111,7 +111,7 @@ describe('the page cache', () => {
     expect(errors).toEqual([])
   })
 
-  it('evicts cached pages from a full store to record that a tag was revalidated, but evicts no other keys', async () => {
+  it("evicts cached pages, and no other keys, when a full store has no space to record a tag's revalidation", async () => {
     await clients[0]?.createStore({ name: 'full', maxKeys: 5 })
     const [first, second] = clients.map(
       (client) => new (pageCache({ store: client.store('full'), timeout: '1m', onError: () => {} }))(),
@@ -133,7 +133,7 @@ describe('the page cache', () => {
     }
   })
 
-  it('replaces a cached page with a larger page in a full store', async () => {
+  it('can replace a cached page with a larger page although the store is at its size quota', async () => {
     await clients[0]?.createStore({ name: 'tight', maxBytes: 5000 })
     const [first, second] = clients.map(
       (client) => new (pageCache({ store: client.store('tight'), timeout: '1m', onError: () => {} }))(),
@@ -153,7 +153,7 @@ describe('the page cache', () => {
     expect((await one.get('/large'))?.value?.kind).toBe('APP_PAGE')
   })
 
-  it('the page cache keeps working in bounded memory during an outage, and sends its revalidations afterwards', async () => {
+  it('works from bounded local memory during an outage, and sends its tag revalidations to the store afterwards', async () => {
     const { api, store, first } = await fakeCluster(1)
     const cutOff = new (pageCache({ store, memoryBytes: 2000, onError: (error) => errors.push(error) }))()
     const connected = new (pageCache({ store: api.store, timeout: '1m' }))()
@@ -172,7 +172,8 @@ describe('the page cache', () => {
     await eventually(async () => expect(await connected.get('/page')).toBeNull(), { seconds: 60 })
   })
 
-  it('after an outage, the cache discards tagged pages that were rendered during it, and shares untagged pages again', async () => {
+  // An untagged page from the outage is kept, and is shared with the other servers.
+  it('discards a tagged page that was rendered during an outage once the store is reachable again', async () => {
     const { api, store, first } = await fakeCluster(1)
     const cutOff = new (pageCache({ store, onError: () => {} }))()
     const connected = new (pageCache({ store: api.store, timeout: '1m' }))()
@@ -201,7 +202,7 @@ describe('the page cache', () => {
   })
 })
 
-describe('the cache of `use cache`', () => {
+describe('the Next.js cache handler for the directive `use cache`', () => {
   const [one, other] = servers(directiveCache)
   const entry = (more: object = {}) => ({
     value: new Blob(['some ', 'text']).stream(),

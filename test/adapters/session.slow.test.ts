@@ -92,7 +92,7 @@ for (const [name, start] of [
   ['@fastify/session', fastifyApp],
 ] as const) {
   describe(name, () => {
-    it('continues a session on another server, until it is destroyed', async () => {
+    it("a second web server continues a user's session, until the session is destroyed", async () => {
       const one = await start()
       const other = await start()
       const visit = browser()
@@ -108,8 +108,8 @@ for (const [name, start] of [
   })
 }
 
-describe('an unmodified session', () => {
-  it('extends the TTL of an unmodified session without rewriting it', async () => {
+describe('a web session that a request does not modify', () => {
+  it('gets a longer TTL without being written again', async () => {
     const url = await expressApp()
     const visit = browser()
     await visit(url)
@@ -123,7 +123,7 @@ describe('an unmodified session', () => {
   })
 })
 
-describe('the session store', () => {
+describe('the store for web sessions', () => {
   const sessions = fastifySessions({ store, ttl: 600_000 })
   const call = <Result>(ask: (done: (error: unknown, result?: Result) => void) => void) =>
     new Promise<Result | undefined>((resolve, reject) => {
@@ -152,7 +152,7 @@ describe('the session store', () => {
     expect(await store.exists('session/a')).toBe(false)
   })
 
-  it('passes the errors of the store to the callback', async () => {
+  it("passes an error from Trivet to the caller's callback", async () => {
     const closed = client.store('default')
     await closed.close()
     const broken = fastifySessions({ store: closed })

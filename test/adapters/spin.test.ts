@@ -77,7 +77,7 @@ describe('a Spin component whose stores are served by a Trivet client', () => {
     await expect(component.count('undefined')).rejects.toMatchObject({ payload: 'Error::NoSuchStore' })
   })
 
-  it('a Spin component gets a quota error, and can increment once space is free', async () => {
+  it("a Spin component's increment gets a quota error in a full store, and succeeds once a key is deleted", async () => {
     const component = await started()
     const store = await client.open('full')
     await store.set('only', '')
@@ -88,7 +88,7 @@ describe('a Spin component whose stores are served by a Trivet client', () => {
     expect(await component.count('full')).toBe(1)
   })
 
-  it('maps the store label of a component to a store with another name', async () => {
+  it("a Spin component's store label can be mapped to a Trivet store with another name", async () => {
     const component = await started({ stores: { default: 'carts' } })
     expect(await component.count('default')).toBe(1)
     expect(await (await client.open('carts')).getText('count')).toBe('1')

@@ -51,7 +51,7 @@ describe('the unstorage driver', () => {
     expect(got).toEqual([...items, { key: 'nothing', value: null }])
   })
 
-  it('expires items by the TTL of the item, the call or the driver', async () => {
+  it("takes an item's TTL from the item's options, else from the call's options, else from the driver's", async () => {
     const storage = storageOf({ ttl: 3600 })
     const began = Date.now()
     await storage.setItem('driver', 'v')

@@ -15,7 +15,7 @@ function mintNewToken(node: FakeNode): Promise<void> {
   return mint(node, { name: 'newcomer', hash: hashOf(newSecret), principal: { type: 'admin' } })
 }
 
-test('a linearizable read checks the token against the state after the barrier (rule 20)', async () => {
+test('a linearizable read checks its token only after the node has caught up with the leader (rule 20)', async () => {
   const { node, as } = await startApiFixture()
   expect((await as('GET', path)).status).toBe(404)
   expect(node.barriers).toBe(1)
@@ -25,14 +25,14 @@ test('a linearizable read checks the token against the state after the barrier (
   expect((await as('GET', path, { token: newSecret })).status).toBe(404)
 })
 
-test('a write with a token that the node knows is proposed without a read barrier', async () => {
+test('a write with a token that the node knows is proposed without first catching up with the leader', async () => {
   const { node, as } = await startApiFixture()
   expect((await as('PUT', path, { body: 'x' })).status).toBe(201)
   expect((await as('DELETE', path)).status).toBe(200)
   expect(node.barriers).toBe(0)
 })
 
-test('a node catches up through a read barrier before it refuses a write for an unknown token, grant or store (rule 20)', async () => {
+test('a node catches up with the leader before it refuses a write for an unknown token, grant or store (rule 20)', async () => {
   const { node, as } = await startApiFixture()
   node.behind = () => mintNewToken(node)
   expect((await as('PUT', path, { token: newSecret, body: 'x' })).status).toBe(201)
@@ -54,7 +54,7 @@ test('a write whose token is revoked before the write is applied is refused by t
   expect(answer.headers['server-timing']).toBeDefined()
 })
 
-test('a stale read is authorized locally, and marked as stale', async () => {
+test("a stale read is authorized from the node's local state, and its response is marked as stale", async () => {
   const { node, as } = await startApiFixture()
   await as('PUT', path, { body: 'old' })
   node.faults = { noLeader: true }
@@ -66,7 +66,7 @@ test('a stale read is authorized locally, and marked as stale', async () => {
   expect((await as('GET', `${path}x?consistency=stale`)).headers['trivet-stale']).toBe('true')
 })
 
-test('a stale read with an unknown token is refused only after a read barrier', async () => {
+test('a node catches up with the leader before it refuses a stale read for an unknown token', async () => {
   const { node, as } = await startApiFixture()
   node.behind = () => mintNewToken(node)
   expect((await as('GET', `${path}?consistency=stale`, { token: newSecret })).status).toBe(404)
@@ -76,7 +76,7 @@ test('a stale read with an unknown token is refused only after a read barrier', 
   expect(answer).toMatchObject({ status: 503, headers: { 'trivet-error': 'no-leader' } })
 })
 
-test("a request for the cluster status is authorized without a leader, by the node's local grants", async () => {
+test('a node without a leader still authorizes a request for the cluster status, from its local state', async () => {
   const { node, as } = await startApiFixture()
   node.faults = { noLeader: true }
   expect((await as('GET', '/v1/cluster')).status).toBe(200)
@@ -88,7 +88,7 @@ test("a request for the cluster status is authorized without a leader, by the no
   expect((await as('GET', '/v1/cluster', { token: newSecret })).status).toBe(200)
 })
 
-test('a request without a token is refused without a barrier', async () => {
+test('a request without a token gets 401 at once, without the node catching up with the leader', async () => {
   const { node, as } = await startApiFixture()
   expect((await as('GET', path, { token: undefined })).status).toBe(401)
   expect((await as('PUT', path, { token: undefined, body: 'x' })).status).toBe(401)
@@ -132,7 +132,7 @@ test('the token is never logged', async () => {
   }
 })
 
-test('a token that reuses the secret of an earlier token has only its own grants', async () => {
+test("a new token that reuses a revoked token's secret does not inherit the revoked token's grants", async () => {
   const { node, as } = await startApiFixture()
   const carts = '/v1/stores/carts/keys/x'
   expect((await as('PUT', carts, { token: secrets.cart, body: 'x' })).status).toBe(201)

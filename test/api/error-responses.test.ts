@@ -49,7 +49,7 @@ test('a write without a leader fails at its deadline, with an error that says it
   expect(waits).toEqual([expect.toSatisfy((ms: number) => ms <= 60)])
 })
 
-test('a write that may have taken effect is not reported as failed', async () => {
+test('a write that may have taken effect gets 504 with the code outcome-unknown', async () => {
   const { node, as } = await startApiFixture()
   node.faults = { outcomeUnknown: true }
   const answer = await as('PUT', path, { body: 'x' })
@@ -58,7 +58,7 @@ test('a write that may have taken effect is not reported as failed', async () =>
   expect(await as('GET', path)).toMatchObject({ text: 'x' })
 })
 
-test('a node that is not ready reports not-ready, not an invalid token', async () => {
+test('a node that is not ready answers 503 not-ready, instead of rejecting the token as invalid', async () => {
   const { node, as } = await startApiFixture()
   node.state.setMachine(undefined)
   node.faults = { refuse: new TrivetError('not-ready', 'n1 waits for n3') }

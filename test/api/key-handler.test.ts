@@ -41,7 +41,7 @@ function shared({ status, headers, body }: Answered): object {
   return { status, same, has, body: body.toString('latin1') }
 }
 
-test('the key handler responds the same with and without request logging', async () => {
+test('requests for a key get the same responses whether request logging is on or off', async () => {
   const origins = ['https://app.example.com']
   const quiet = await startApiFixture({ origins })
   const logger = listeningLogger('debug')

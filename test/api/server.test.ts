@@ -46,7 +46,7 @@ test('listening on an address of another machine fails with a one-sentence error
   await api.close()
 })
 
-test('inject serves a request without a socket', async () => {
+test('api.inject() serves a request in process, without a network socket', async () => {
   const api = await createApi({
     service: createService({ node: await fakeNode(), limits }),
     logger: listeningLogger(),

@@ -25,7 +25,7 @@ function everyKind(type: Builder): readonly object[] {
   ]
 }
 
-it('builds the same schemas as typebox', () => {
+it("the project's own schema builder produces the same JSON Schemas as the typebox library", () => {
   expect(everyKind(Type).map((schema) => JSON.stringify(schema))).toEqual(
     everyKind(typebox as unknown as Builder).map((schema) => JSON.stringify(schema)),
   )

@@ -45,7 +45,7 @@ tokens: [{ name: admin, admin: true, secret: "\${SECRET}" }]
   })
 
   it.each(['\n', '\r\n'])(
-    'ignores a trailing line ending when it hashes a secret from an environment variable: %j',
+    "a token's secret from an environment variable is hashed without its trailing line ending: %j",
     (end) => {
       const { tokens, foundingErrors } = loadConfig(path, { SECRET: `${secret}${end}` })
       expect(tokens[0]?.hash).toBe(createHash('sha256').update(secret).digest('base64url'))
@@ -53,7 +53,7 @@ tokens: [{ name: admin, admin: true, secret: "\${SECRET}" }]
     },
   )
 
-  it('a node refuses a secret with blanks at its first start without printing it, but ignores it on a restart', async () => {
+  it("a secret with spaces in cluster.yml stops a node's first start, but not a restart", async () => {
     const start = (chosen: string | undefined, onFatal?: (error: Error) => void) =>
       Node.start({ config: path, node: 'n1', environment: { SECRET: chosen }, onFatal })
     const passphrase = 'correct horse battery staple and more words'
@@ -95,14 +95,14 @@ describe('the command line', () => {
     }
   })
 
-  it('refuses a TRIVET_TOKEN with a blank, and does not print it', async () => {
+  it('refuses a TRIVET_TOKEN that contains a space, with an error that says which characters are allowed', async () => {
     await expect(find({ TRIVET_TOKEN: 'two words' })).rejects.toThrow(
       'TRIVET_TOKEN must contain only a token, made of visible ASCII characters without blanks.',
     )
   })
 })
 
-it('the Mattermost client rejects a token with a line break, and does not quote it', () => {
+it('the Mattermost client rejects a token with a line break, with an error that says which characters are allowed', () => {
   const context = { mattermost_site_url: 'http://kv.internal', bot_access_token: 'two\nlines' }
   expect(() => AppClient.asBot(context)).toThrow(
     'The bot_access_token must be visible ASCII characters without blanks, at least one',

@@ -42,7 +42,7 @@ it('mintToken creates one token and returns its secret, even if the first respon
   expect((await me(secret)).principal.name).toBe('cart')
 })
 
-it('mints admin, monitor and app tokens with a given secret', async () => {
+it('mintToken sends a secret that the caller has chosen, for admin, monitor and app tokens', async () => {
   const secret = 'a-secret-of-twenty-characters-and-more'
   await client.mintToken({ name: 'a', admin: true, secret: `a${secret}` })
   await client.mintToken({ name: 'm', monitor: true, secret: `m${secret}`, ttl: 'none' })

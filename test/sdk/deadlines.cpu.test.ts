@@ -78,7 +78,7 @@ describe('a call', () => {
     ['refuses', async () => refusal('deadline-exceeded'), 'because deadline-exceeded'],
     ['is silent', silence, 'http://up did not respond'],
   ])(
-    'a failed call reports the error of the only reachable node, not of the unreachable nodes: the node %s',
+    "if only one node is reachable, a failed call reports that node's error: the node %s",
     async (_, respond, detail) => {
       await simulate({ seed: 1, nodes: 1 }, async () => {
         const store = connect({
@@ -134,7 +134,7 @@ describe('a call', () => {
       }
     }))
 
-  it('sends no write while its session cannot be opened', () =>
+  it('a client sends no write until it has opened the session that deduplicates its retries', () =>
     simulate({ seed: 1, nodes: 1 }, async ({ endpoints, token }) => {
       let hasLeader = false
       const methods: unknown[] = []
@@ -166,7 +166,7 @@ describe('a call', () => {
 describe('a lock', () => {
   const isRenewal = ({ url }: Attempt) => url.includes('touch')
 
-  it("a lock's signal aborts before the lock can expire in the cluster", () =>
+  it("a lock that cannot be renewed aborts its holder's signal before the lock expires in the cluster", () =>
     withClient('1100ms', async ({ store, intercept }) => {
       await using lock = await store.lock('job', { ttl: '3s' })
       // The response to the first renewal is late, and no further renewal is confirmed.
@@ -189,7 +189,7 @@ describe('a lock', () => {
       expect(await lock.release()).toBe(false)
     }))
 
-  it("deleting a lock's keys frees the lock, and the old holder's fenced writes then fail", () =>
+  it("deleting a lock's keys frees the lock, and the old holder's writes that require the lock then fail", () =>
     withClient('1s', async ({ store, direct }) => {
       await using inside = await store.lock('cart/7')
       await using _outside = await store.lock('locks/cart/7')
@@ -223,7 +223,7 @@ describe('a lock', () => {
       expect(lock.signal.aborted).toBe(false)
     }))
 
-  it('a release wakes only the next waiter, and waiters send no requests while they wait', () =>
+  it('releasing a lock wakes only the next waiter, and waiters do not poll', () =>
     withClient('3s', async ({ store, direct, intercept }) => {
       const seen: string[] = []
       intercept(({ url, pass }) => {
@@ -255,7 +255,7 @@ describe('a lock', () => {
       expect(order).toEqual([0, 1, 2, 3, 4, 5, 6, 7])
     }))
 
-  it('a client that waits for a lock joins the queue again after its key expired during an outage', () =>
+  it('a client that waits for a lock queues again if its place in the queue expired during an outage', () =>
     withClient('200ms', async ({ store, direct, intercept }) => {
       const keys = async () => {
         const entries = await Array.fromAsync(direct.entries())

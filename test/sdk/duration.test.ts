@@ -9,7 +9,7 @@ import { toMilliseconds } from '../../src/sdk/duration.ts'
 import type { DurationText } from '../../src/sdk/index.ts'
 import { ttlText } from '../../src/sdk/operations.ts'
 
-it('adds up a duration with several units, and sends it to the server with one unit', () => {
+it('a duration with several units, such as 1h30m, is sent to the server with one unit, as 90m', () => {
   expect(toMilliseconds('1m1s1ms', 'ttl')).toBe(61_001)
   expect([ttlText('1h30m' satisfies DurationText), durationArgument('1h30m'), sinceText('1h30m')]).toEqual([
     '90m',

@@ -5,7 +5,7 @@ import { TrivetError } from '../../src/protocol/errors.ts'
 import type { Backend } from '../../src/sdk/backend.ts'
 import { deleteRangeNonAtomic } from '../../src/sdk/many-keys.ts'
 
-it('deletes more than 100,000 keys by several range deletes, which the audit log records', async () => {
+it('a non-atomic deleteRange of more than 100,000 keys is split into several smaller range deletes', async () => {
   const keys = Array.from({ length: 100_001 }, (_, n) => `a/${100_000 + n}`)
   const parts: string[] = []
   const backend: Pick<Backend, 'list' | 'deleteRange'> = {

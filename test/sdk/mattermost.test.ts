@@ -38,8 +38,8 @@ async function errorOf(call: Promise<unknown>): Promise<TrivetError> {
 
 const kv = 'https://site.example/plugins/com.mattermost.apps/api/v1/kv'
 
-describe('the driver', () => {
-  it('sends requests below the site URL, with the token of the bot or the acting user', async () => {
+describe('the key-value client for Mattermost apps', () => {
+  it("sends requests to the Mattermost site's URL, with the token of the bot or of the acting user", async () => {
     const { client, seen } = clientResponding(() => new Response('{}'))
     await client.kvGet('', 'key')
     await client.kvGet('pre', 'a b?%')
@@ -134,14 +134,14 @@ describe('the driver', () => {
     expect(await errorOf(other.kvSet('', 'key', 1))).toMatchObject({ code: 'outcome-unknown' })
   })
 
-  it('reports an unanswered write as an unknown outcome', async () => {
+  it('reports outcome-unknown for a write whose connection closes before the response', async () => {
     const { client } = clientResponding(() => Promise.reject(new TypeError('socket closed')))
     expect(await errorOf(client.kvSet('', 'key', 1))).toMatchObject({ code: 'outcome-unknown' })
     expect(await errorOf(client.kvDelete('', 'key'))).toMatchObject({ outcome: 'unknown' })
     expect(await errorOf(client.kvGet('', 'key'))).toMatchObject({ code: 'deadline-exceeded' })
   })
 
-  it('reports an unsent write as not applied', async () => {
+  it('reports that a write had no effect if the connection was refused', async () => {
     const cause = Object.assign(new Error('connect ECONNREFUSED'), {
       code: 'ECONNREFUSED',
       syscall: 'connect',

@@ -63,7 +63,7 @@ const reads: readonly ((store: Store) => Promise<boolean>)[] = [
   async (store) => (await store.count()).count === 1,
 ]
 
-describe('a read with maxStale', () => {
+describe('a read that accepts data up to maxStale old', () => {
   it('a cut-off node serves reads until maxStale has passed, and then refuses them (rule 36)', () =>
     simulate({}, async (cluster) => {
       const { store, writer, cutOff } = await setUp(cluster, { maxStale: '1s' })
@@ -74,7 +74,7 @@ describe('a read with maxStale', () => {
       for (const read of reads) await expect(read(store)).rejects.toMatchObject(unavailable)
     }))
 
-  it('takes maxStale from the call, the store or the client, in this order', () =>
+  it("a call's maxStale overrides the store handle's maxStale, which overrides the client's", () =>
     simulate({}, async (cluster) => {
       const { client, store, route } = await setUp(cluster, { maxStale: '3s' })
       const own = await client.open('default', { maxStale: 2000.5 })
@@ -124,7 +124,7 @@ describe('a read with maxStale', () => {
     },
   )
 
-  it('the adapters for Keyv and unstorage take maxStale', () =>
+  it('with the option maxStale, the Keyv and unstorage adapters still read from a node that is cut off', () =>
     simulate({}, async (cluster) => {
       const { store, cutOff } = await setUp(cluster)
       const maxStale = '1h'
@@ -136,7 +136,7 @@ describe('a read with maxStale', () => {
       expect(() => trivetDriver({ store, maxStale: 'soon' })).toThrow('maxStale must be')
     }))
 
-  it('the Next.js cache expires a page that was rendered from a stale read, made just after its tag was revalidated', () =>
+  it('the Next.js cache treats a page as expired if it was rendered from stale data just after its tag was revalidated', () =>
     simulate({}, async (cluster) => {
       const { store, writer, cutOff } = await setUp(cluster)
       const cache = new SharedCache({ store, maxStale: '1s' })
@@ -223,7 +223,7 @@ describe('a read with maxStale', () => {
       expect(await status('100ms')).toBe(401)
     }))
 
-  it("the REST API rejects an invalid maxStale, and a valid maxStale skips neither a transaction's grant checks nor its writes", () =>
+  it('the REST API rejects an invalid maxStale, and a transaction with maxStale still checks grants and applies writes', () =>
     simulate(
       { tokens: [{ name: 'narrow', stores: [{ store: 'default', prefix: 'in/' }] }] },
       async (cluster) => {

@@ -54,7 +54,7 @@ describe('the expiry of a key', () => {
     expect(await store.getEntry('k')).toMatchObject({ revision, ...in7h })
   })
 
-  it('touch of a missing key resolves with undefined, unless it has a condition', async () => {
+  it('touch() of a missing key returns undefined, but fails with condition-failed if it has ifRevision', async () => {
     expect(await store.touch('k', { ttl: '7h' })).toBeUndefined()
     await expect(store.touch('k', { ttl: '7h', ifRevision: 3 })).rejects.toMatchObject({
       code: 'condition-failed',
@@ -117,7 +117,7 @@ describe('many keys', () => {
     })
   })
 
-  it('rejects an atomic call with more than 1,000 keys', async () => {
+  it('getMany and deleteMany reject more than 1,000 keys by default, before they send anything', async () => {
     const keys = Array.from({ length: 1001 }, (_, index) => String(index))
     await expect(store.getMany(keys)).rejects.toMatchObject({
       code: 'invalid-request',
@@ -129,7 +129,7 @@ describe('many keys', () => {
     expect(await store.getMany(keys.slice(1))).toHaveLength(1000)
   })
 
-  it('accepts more than 1,000 keys with atomic: false', async () => {
+  it('operations on many keys accept more than 1,000 keys with atomic: false', async () => {
     const keys = Array.from({ length: 2500 }, (_, index) => String(index))
     const nonAtomic = { atomic: false }
     const { revision } = await store.setMany(
@@ -180,7 +180,7 @@ describe('a range that is too large to be deleted at once', () => {
 })
 
 describe('compare and swap', () => {
-  it('swaps an unchanged key, and otherwise returns a new Cas for the retry', async () => {
+  it('swap() fails if the key has changed since it was read, and returns a new handle with which a retry succeeds', async () => {
     await store.set('k', 'a')
     const cas = store.cas('k')
     expect((await cas.current())?.value).toEqual(new TextEncoder().encode('a'))
@@ -196,7 +196,7 @@ describe('compare and swap', () => {
     expect(await store.getText('k')).toBe('c')
   })
 
-  it('if current() found no key, swap succeeds only while the key is still missing', async () => {
+  it('if the key was missing when it was read, swap() succeeds only if the key is still missing', async () => {
     const cas = store.cas('k')
     expect(await cas.current()).toBeUndefined()
     await store.set('k', 'other')
@@ -206,7 +206,7 @@ describe('compare and swap', () => {
     expect((await store.cas('k').swap('mine')).swapped).toBe(true)
   })
 
-  it('repeated calls of current() on one Cas return the same entry', async () => {
+  it('a compare-and-swap handle keeps returning the entry that it read first, even after the key changes', async () => {
     await store.set('k', 'a')
     const cas = store.cas('k')
     const first = await cas.current()
@@ -215,7 +215,7 @@ describe('compare and swap', () => {
     expect((await cas.swap('c')).swapped).toBe(false)
   })
 
-  it('swap passes on all errors except a failed condition', async () => {
+  it('swap() throws an error such as value-too-large, instead of reporting a conflict', async () => {
     server.faults.push({
       type: 'refuse',
       status: 413,

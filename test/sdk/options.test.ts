@@ -63,7 +63,7 @@ describe('an unsupported option', () => {
     await expect(store.setJson('k', '', untyped('EX'))).rejects.toThrow('must be an object')
   })
 
-  it('accepts an unsupported option that is turned off, such as dryRun: false, and warns once about an unknown option', async () => {
+  it('an unsupported option is accepted if it is false or undefined, and an unknown option causes one warning', async () => {
     const warn = vi.spyOn(console, 'warn').mockImplementation(() => {})
     await store.set('k', '', untyped({ dryRun: false, limit: undefined, maxStale: '1s' }))
     await store.setMany((await store.list()).entries)
@@ -91,7 +91,7 @@ it('setMany uses its ttl and contentType for the entries that have none of their
   ])
 })
 
-it('list returns fewer entries than its limit when values are large, but entries() reads on until the limit', async () => {
+it('with large values, list() returns a page shorter than its limit, while entries() fetches pages until the limit', async () => {
   const keys = ['a', 'b', 'c', 'd', 'e', 'f']
   await store.setMany(keys.map((key) => [key, new Uint8Array(1024 * 1024)]))
   const { entries, cursor } = await store.list({ limit: 5 })
@@ -106,7 +106,7 @@ it('returns the expiry of a token as an ISO 8601 string, as existing application
   expect(expires).toMatch(/Z$/)
 })
 
-it("explains why update fails on a node that does not support ttl: 'keep'", async () => {
+it("update() tells the caller to upgrade the cluster if an older node rejects ttl: 'keep'", async () => {
   await store.set('k', '')
   const refusal = { code: 'invalid-request', detail: 'ttl must be a duration', field: 'ttl' }
   await using old = connect({
@@ -119,7 +119,7 @@ it("explains why update fails on a node that does not support ttl: 'keep'", asyn
 })
 
 describe('connect', () => {
-  it('takes endpoints and token from the environment, but sends that token to no other endpoints', async () => {
+  it('reads TRIVET_ENDPOINTS and TRIVET_TOKEN, but does not use TRIVET_TOKEN if the caller passes endpoints', async () => {
     vi.stubEnv('TRIVET_ENDPOINTS', ` ${server.url}, `)
     vi.stubEnv('TRIVET_TOKEN', 'secret\n')
     vi.stubEnv('TRIVET_CA', '')

@@ -21,7 +21,7 @@ it.concurrent.for([
   { newCluster: 'knows', tokens: [token], code: 'condition-failed' },
   { newCluster: 'does not know', tokens: [], code: 'unauthenticated' },
 ])(
-  'register and campaign write nothing to an empty replacement cluster before its restore: it $newCluster their token',
+  'register() and campaign() write nothing to an empty cluster that awaits a restore: the cluster $newCluster the token',
   { timeout: 90_000 },
   async ({ tokens, code }, { expect }) => {
     await using lost = await startCluster({ nodes: 1, tokens: [token] })

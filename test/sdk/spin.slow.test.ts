@@ -219,7 +219,7 @@ describe('wasi:keyvalue on the same stores', () => {
     expect(await store.getText('once')).toBe('2')
   })
 
-  it('swap fails after any change of the key, even back to the same bytes, and returns a new cas', async () => {
+  it('a compare-and-swap fails if the key was changed and changed back, and returns a new handle for the retry', async () => {
     await store.set('cas', 'same')
     const cas = store.cas('cas')
     expect((await cas.current())?.value).toEqual(Uint8Array.from(Buffer.from('same')))
@@ -232,7 +232,7 @@ describe('wasi:keyvalue on the same stores', () => {
     expect(await store.getText('cas')).toBe('mine')
   })
 
-  it('if current() found no value, swap succeeds only while the key is still missing', async () => {
+  it('if the key was missing when it was read, a compare-and-swap succeeds only if the key is still missing', async () => {
     const one = store.cas('new')
     const other = store.cas('new')
     expect([await one.current(), await other.current()]).toEqual([undefined, undefined])

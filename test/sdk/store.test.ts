@@ -132,7 +132,7 @@ describe('keys', () => {
     expect(paths).toContain('/v1/stores/default/keys/a/b')
   })
 
-  it('sends a key that proxies would refuse in a URL inside a batch request, unless that request is too large', async () => {
+  it('sends a key that proxies refuse in URLs in a batch body, and falls back to the URL if the batch gets 413', async () => {
     await store.set('a\0b', 'small')
     expect(await store.getText('a\0b')).toBe('small')
     server.faults.push({ type: 'refuse', status: 413, code: 'request-too-large' })
@@ -143,7 +143,7 @@ describe('keys', () => {
     ])
   })
 
-  it('uses a batch request for a key that cannot be part of a URL', async () => {
+  it('sends a key that a URL cannot carry, such as "..", in the body of a batch request', async () => {
     const rewritten = ['.', '..', 'a/../b', './a', 'a/.', 'a//b', 'http://a/b', '/a', 'a/', '/']
     for (const key of [...rewritten, 'ü'.repeat(2000)]) {
       expect(await store.set(key, key, { ifAbsent: true })).toMatchObject({ created: true })
@@ -306,8 +306,8 @@ describe('reads', () => {
   })
 })
 
-describe('opening', () => {
-  it('open checks the grant before it reveals whether the store exists', async () => {
+describe('connecting and opening a store', () => {
+  it('open() rejects with access-denied for a store without a grant, and with no-such-store for a granted but missing store', async () => {
     const narrow = connect({ endpoints: [server.url], token: 'narrow' })
     await expect(narrow.open('forbidden')).rejects.toMatchObject({ code: 'access-denied', status: 403 })
     await expect(narrow.open('gone')).rejects.toMatchObject({ code: 'no-such-store', status: 404 })
@@ -321,7 +321,7 @@ describe('opening', () => {
     })
   })
 
-  it('calls the token function before every request', async () => {
+  it('a client whose token option is a function calls that function before every request', async () => {
     const tokens = ['secret', 'revoked', 'secret']
     const rotating = connect({ endpoints: [server.url], token: () => tokens.shift() ?? '' })
     const opened = await rotating.open('default')

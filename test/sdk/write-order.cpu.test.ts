@@ -89,7 +89,7 @@ const deletesOfKey: Record<string, (fixture: Fixture) => Promise<unknown>> = {
 describe.each([
   ['slow', slow(300)],
   ['refused', refused(429, 'overloaded')],
-])('behind a write whose request is %s (rule 18)', (_, fault) => {
+])("a client's writes keep their order when an earlier write's request is %s (rule 18)", (_, fault) => {
   it('every kind of write waits for every kind of earlier write of its key', () =>
     withClient(async (fixture) => {
       let count = 0
@@ -118,7 +118,7 @@ describe.each([
       }
     }))
 
-  it('increments, a touch and a conditional write see the earlier writes', () =>
+  it("an increment, a touch and a conditional set each see the result of the client's earlier set of the key", () =>
     withClient(async ({ store, faults }) => {
       faults.push(fault)
       const [, detailed, plain, touched] = await Promise.all([
@@ -142,7 +142,7 @@ describe('the writes of one key (rule 18)', () => {
     ['sent in an expired session', refused(410, 'session-expired')],
     ['left without a response', (pass) => pass().then(() => Promise.reject(new TypeError('fetch failed')))],
   ] satisfies [string, Fault][])(
-    'writes of one key keep their order, and are still batched, when their first batch is: %s',
+    '1,100 concurrent sets of one key apply in order, in few requests, even if the first batch fails: it is %s',
     (_, fault) =>
       withClient(async ({ store, faults, requests }) => {
         faults.push(fault, slow(300))
@@ -160,7 +160,7 @@ describe('the writes of one key (rule 18)', () => {
       expect(await Promise.all(times(3, () => store.increment('n')))).toEqual([1n, 2n, 3n])
     }))
 
-  it("a later set waits for a write in a transaction's failure branch", () =>
+  it('a set waits for an earlier transaction that writes the same key only in its else branch', () =>
     withClient(async ({ client, store, faults }) => {
       faults.push(slow(300))
       const failing = client
@@ -171,7 +171,7 @@ describe('the writes of one key (rule 18)', () => {
       expect(await store.getText('k')).toBe('later')
     }))
 
-  it('concurrent writes of one key share one request, also from a typed store', () =>
+  it('concurrent writes of one key are sent in a single batch request, also from a typed store', () =>
     withClient(async ({ store, requests }) => {
       const sums = await Promise.all(times(1000, () => store.increment('n')))
       expect(sums).toEqual(times(1000, (n) => BigInt(n + 1)))
@@ -180,7 +180,7 @@ describe('the writes of one key (rule 18)', () => {
       expect(requests).toHaveLength(2)
     }))
 
-  it('a later set does not overtake a setMany that is sent in several groups', () =>
+  it('a set does not overtake an earlier setMany of the same key that is split into several requests', () =>
     withClient(async ({ store }) => {
       const rows = times(1001, (n) => [`${n}`, 'earlier'] as const)
       await Promise.all([store.setMany(rows, { atomic: false }), store.set('1000', 'later')])
@@ -195,7 +195,7 @@ describe('the writes of one key (rule 18)', () => {
       await Promise.all([failing, store.set('2', 'later')])
     }))
 
-  it('does not retry a refused write if a node of an older release has executed a later write of that key', () =>
+  it('a refused write in a batch is not retried if an older node has applied a later write of the same key', () =>
     withClient(async ({ store, faults, requests }) => {
       const refusal = { status: 429, code: 'overloaded' }
       const results = [refusal, refusal, { status: 200, revision: 9, created: true, changed: true }]
@@ -215,7 +215,7 @@ describe('the writes of one key (rule 18)', () => {
       expect(requests).toHaveLength(2)
     }))
 
-  it("an adapter's calls keep their order while they wait for the circuit breaker to test the connection", () =>
+  it('calls that wait for a circuit breaker to probe the connection start in the order in which they were made', () =>
     simulate({ nodes: 1 }, async () => {
       const breaker = new CircuitBreaker(() => delay(12))
       await breaker.run(() => Promise.reject(new TrivetError('no-leader', ''))).catch(() => 'open')
@@ -240,7 +240,7 @@ describe('a write that waits for an earlier write (rule 18)', () => {
       expect([await store.getText('k'), requests.length]).toEqual(['last', 3])
     }))
 
-  it('a write that waits until its deadline fails without effect', () =>
+  it('a write that is still queued at its deadline fails with deadline-exceeded, and is never sent', () =>
     withClient(async ({ store, requests }) => {
       const never = z.string().refine(() => new Promise(() => {}))
       void store.typed(never).set('k', '')
@@ -248,7 +248,7 @@ describe('a write that waits for an earlier write (rule 18)', () => {
       expect(requests).toEqual([])
     }))
 
-  it('a typed setMany counts its wait for earlier writes toward its timeout', () =>
+  it("the time that a typed store's setMany spends queued behind earlier writes counts toward its timeout", () =>
     withClient(async ({ cluster, store }) => {
       await cluster.kill('n1')
       const start = cluster.now()
@@ -295,7 +295,7 @@ describe('a write that waits for an earlier write (rule 18)', () => {
 })
 
 describe('transactions that compete for a key (rule 18)', () => {
-  it("transactions that check a key's revision run in parallel with each other, but plain writes wait for them", () =>
+  it('a client sends compare-and-swap transactions on one key in parallel, but a plain write of that key waits for them', () =>
     withClient(async ({ client, store, faults }) => {
       const swap = (revision: number, value: string) =>
         client
@@ -312,7 +312,7 @@ describe('transactions that compete for a key (rule 18)', () => {
       expect(sum).toBe(31n)
     }))
 
-  it('transactions that create a key only if it is absent run in parallel', () =>
+  it('a client sends two transactions in parallel if both create the same key only if it is absent', () =>
     withClient(async ({ client, store, faults }) => {
       const create = (value: string) =>
         client
@@ -326,7 +326,7 @@ describe('transactions that compete for a key (rule 18)', () => {
       expect(rivals).toMatchObject([{ succeeded: false }, { succeeded: true }])
     }))
 
-  it("a transaction that checks a key's revision and one that checks its absence keep their order", () =>
+  it('a conditional delete and a conditional create of the same key apply in the order in which they were called', () =>
     withClient(async ({ client, store, faults }) => {
       const remove = (revision: number) =>
         client
@@ -349,7 +349,7 @@ describe('transactions that compete for a key (rule 18)', () => {
       expect(await store.getText('k')).toBeUndefined()
     }))
 
-  it('calls of transact wait for an earlier set, but not for each other', () =>
+  it("a transact() call waits for the client's earlier set of the key, but not for another transact() call", () =>
     withClient(async ({ client, store, faults }) => {
       const write = (value: string) => client.transact((tx) => tx.set(store, 'k', value))
       faults.push(slow(300))
@@ -370,7 +370,7 @@ describe('under random faults (rule 18)', () => {
     },
   )
 
-  it('the simulator catches a client that retries a write after a later one', async () => {
+  it('the random-fault test detects a planted bug that lets a later write overtake a retried write', async () => {
     const bug = mutantOf(
       'gives up its place at a retry',
       'sdk/transport/requester.ts',

@@ -67,13 +67,13 @@ describe('a key in a URL', () => {
     ['*', undefined],
     ['', undefined],
   ])(
-    "finds the key in a request target only if its path is below a store's /keys/: %j gives %j",
+    'a key is extracted only from a URL whose path is below /v1/stores/NAME/keys/: %j gives %j',
     (target, key) => {
       expect(encodedKeyOf('GET', target)).toBe(key)
     },
   )
 
-  test('a request target without a key reaches the router with its path unchanged', () => {
+  test('the path of a URL that names no key is passed to the router unchanged', () => {
     expect(urlForRouter('GET', '/v1/me?x=1')).toBe('/v1/me?x=1')
     expect(urlForRouter('GET', 'http://host/v1/me')).toBe('/v1/me')
   })
@@ -88,10 +88,13 @@ describe("an action such as /touch at the end of a POST's path", () => {
     ['/v1/stores/s/keys/atouch', '/v1/stores/s/keys/-', 'atouch'],
     ['/v1/stores/s/keys/a/Touch', '/v1/stores/s/keys/-', 'a/Touch'],
     ['/v1/stores/s/keys/a?x=/touch', '/v1/stores/s/keys/-?x=/touch', 'a'],
-  ])('splits the action from the key in the POST path %s', (target, routed, key) => {
-    expect(urlForRouter('POST', target)).toBe(routed)
-    expect(encodedKeyOf('POST', target)).toBe(key)
-  })
+  ])(
+    "a trailing /touch or /increment in a POST's path is read as the action, and not as part of the key: %s",
+    (target, routed, key) => {
+      expect(urlForRouter('POST', target)).toBe(routed)
+      expect(encodedKeyOf('POST', target)).toBe(key)
+    },
+  )
 
   test('a trailing /touch is part of the key for a method other than POST', () => {
     expect(urlForRouter('GET', '/v1/stores/s/keys/a/touch')).toBe('/v1/stores/s/keys/-')
@@ -99,7 +102,7 @@ describe("an action such as /touch at the end of a POST's path", () => {
   })
 })
 
-describe('a body of operations', () => {
+describe('the request body of a batch or transaction', () => {
   const forms = fc.constantFrom('json' as const, 'msgpack' as const)
 
   test('a body of arbitrary bytes either decodes or throws invalid-request', async () => {
@@ -139,7 +142,7 @@ describe('a body of operations', () => {
     )
   })
 
-  test('the body decoder converts the field `json` of each operation from MessagePack to JSON text', async () => {
+  test("decoding a MessagePack body turns the value in each operation's `json` field into JSON text", async () => {
     const packr = new Packr({ useRecords: false, variableMapSize: true })
     await fc.assert(
       fc.property(fc.jsonValue({ stringUnit: 'binary' }), async (value) => {
@@ -170,7 +173,7 @@ test('a MessagePack response encodes revisions as integers, however large they a
   }
 })
 
-test('parses every query that URLSearchParams writes, and never throws', async () => {
+test('the query parser reads back any query string that URLSearchParams writes, and never throws', async () => {
   const pairs = fc.dictionary(fc.string({ unit: 'grapheme', minLength: 1 }), fc.string({ unit: 'grapheme' }))
   await fc.assert(
     fc.property(pairs, (given) => {
@@ -204,7 +207,7 @@ test('parsing If-Match and If-None-Match throws only invalid-request, for any in
   ])
 })
 
-test('an accepted content type is a valid header value, and is validated in linear time', async () => {
+test('the Content-Type check accepts only valid header values, and stays fast on pathological input', async () => {
   await fc.assert(
     fc.property(fc.oneof(anyText, fc.stringMatching(/^[a/;= "\\]*$/)), (text) => {
       if (codeOf(() => storedContentType(text)) === undefined) {
@@ -237,7 +240,7 @@ test('a duration round-trips through formatting and parsing', async () => {
     expect(parseDuration(wrong)).toBeUndefined()
 })
 
-test('a cursor is valid only for its own query, and a forged cursor is rejected', async () => {
+test("a listing's cursor is rejected if it is altered, or used with another query", async () => {
   const query = { clusterId: 'c', storeNumber: 1, prefix: 'p', start: '', end: 'e', reverse: false }
   const others = [
     { ...query, clusterId: 'd' },

@@ -100,7 +100,7 @@ describe('the JSON scanner', () => {
     )
   })
 
-  it("the JSON scanner's limit on fields and items ignores those inside an extracted value", () => {
+  it('the JSON scanner does not count the items of a value that it extracts as raw text toward its item limit', () => {
     const source = `[{"json":[${'1,'.repeat(100)}1]}]`
     const texts = { name: 'json', depth: 2 }
     expect(scanned(source, 64, { extractedField: texts, maxFieldsAndItems: 2 })).toBeDefined()

@@ -34,7 +34,7 @@ test('a large JSON body is decoded in slices, each in its own event loop turn', 
   expect(await turnsDuring(three)).toBeGreaterThanOrEqual(3 * slices)
 })
 
-test('a MessagePack body is converted to JSON in slices', async () => {
+test('decoding a large MessagePack body yields to the event loop several times', async () => {
   const slices = 4
   const value = Array.from({ length: (slices * bodySliceBytes) / 5 }, () => 1_000_000)
   const small = Array.from({ length: 4 }, () => ({ json: 'x'.repeat(bodySliceBytes - 100) }))
@@ -51,7 +51,7 @@ test('a large response is encoded in slices, with event loop turns between them'
   ).toBeGreaterThanOrEqual(7)
 })
 
-test('a query that repeats one parameter a million times is parsed without a timeout', () => {
+test("the query parser handles a parameter that is repeated a million times, within the test's timeout", () => {
   const query = parseQuery('a=1&'.repeat(1_000_000))
   expect(queryValues(query, 'a')).toHaveLength(1_000_000)
 })

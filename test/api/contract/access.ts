@@ -13,7 +13,7 @@ export function describeAccess({ as, expectProblem }: ContractFixture): void {
       ['a hash instead of the secret', hashOf(secrets.admin), {}],
       ['another authorization scheme', undefined, { authorization: `Basic ${secrets.admin}` }],
       ['an empty token', undefined, { authorization: 'Bearer ' }],
-    ])('a request with %s gets 401', async (_case, given, headers) => {
+    ])('a request without a valid bearer token gets 401: %s', async (_case, given, headers) => {
       for (const path of [
         '/v1/stores/default/keys/x',
         '/v1/stores/default',
@@ -112,7 +112,7 @@ export function describeAccess({ as, expectProblem }: ContractFixture): void {
       })
     })
 
-    test('a token lists only the stores that it may open, and sees key counts only with a grant for the whole store', async () => {
+    test('the list of stores shows a token only the stores that it may open, without key counts for a prefix grant', async () => {
       const all = (await as('GET', '/v1/stores')).json['stores'] as { name: string }[]
       expect(all.map(({ name }) => name).sort()).toEqual(['carts', 'default', 'pages', 'small'])
       expect((await as('GET', '/v1/stores', { token: secrets.tenant })).json).toEqual({
@@ -134,7 +134,7 @@ export function describeAccess({ as, expectProblem }: ContractFixture): void {
       headers: { 'if-match': 'nonsense', 'trivet-timeout': 'soon' },
     }
 
-    test('a request with several errors gets the first of 401, 403, 404, 400, 413 and 412', async () => {
+    test('a request with several errors gets the status that comes first in the order 401, 403, 404, 400, 413, 412', async () => {
       const wrong = { ...everythingWrong, token: undefined }
       expect((await as('PUT', '/v1/stores/gone/keys/%FF?x', wrong)).status).toBe(401)
       expect(

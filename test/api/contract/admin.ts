@@ -246,7 +246,7 @@ export function describeAdministration({ as, expectProblem }: AdminTools): void 
       expect(misspelt.json['detail']).toContain('A whole number and a unit')
     })
 
-    test('a service token with the mint permission manages only tokens that it has minted, and cannot grant more than it has', async () => {
+    test('a token that may mint tokens cannot grant more access than it has, and manages only the tokens that it minted', async () => {
       const name = uniqueName('minter')
       const minter = await mint({
         name,
@@ -294,7 +294,7 @@ export function describeAdministration({ as, expectProblem }: AdminTools): void 
       expectProblem(await as('GET', '/v1/me', { token: secret }), 401, 'unauthenticated')
     })
 
-    test('a token is revoked together with the token that minted it', async () => {
+    test('revoking a token also revokes the tokens that it has minted', async () => {
       const name = uniqueName('minter')
       const minter = await mint({ name, stores: ['carts'], mint: true })
       const secret = await mint({ name: uniqueName('child'), stores: ['carts'] }, minter)
@@ -315,7 +315,7 @@ export function describeAdministration({ as, expectProblem }: AdminTools): void 
       expectProblem(other, 422, 'idempotency-key-reused')
     })
 
-    test('a plain service token cannot manage tokens, apps or stores', async () => {
+    test('a service token without the permission to mint tokens cannot manage tokens, apps or stores', async () => {
       const plain = await mint({ name: uniqueName('plain'), stores: ['carts'] })
       for (const [method, path] of [
         ['GET', '/v1/tokens'],

@@ -16,7 +16,7 @@ export function describeBatch(fixture: ContractFixture): void {
   const at = (key: string) => ({ store: 'default', key })
 
   describe('a batch', () => {
-    test('a batch returns a result for each operation in order, with the status that it would get alone', async () => {
+    test('a batch returns one result for each operation, in order, each with its own HTTP status', async () => {
       await put(`${keys}/batch-there`, 'hello', { 'content-type': 'text/plain' })
       const results = await batch([
         { op: 'get', ...at('batch-there') },
@@ -152,7 +152,7 @@ export function describeBatch(fixture: ContractFixture): void {
       })
     })
 
-    test('a batch in a session deduplicates each write by its sequence number', async () => {
+    test('a batch that is retried with the same session and sequence numbers applies each write only once', async () => {
       const { json } = await as('POST', '/v1/sessions')
       const headers = { 'trivet-session': `${json['session']}; acked=0` }
       const operations = [
@@ -204,7 +204,7 @@ export function describeBatch(fixture: ContractFixture): void {
       expect(other).toMatchObject([{ status: 422, code: 'idempotency-key-reused' }])
     })
 
-    test('a batch reads at the requested consistency and minRevision', async () => {
+    test('a batch honours the query parameters consistency and minRevision for its reads', async () => {
       const written = await put(`${keys}/batch-stale`, 'x')
       const operations = [{ op: 'get', ...at('batch-stale') }]
       const stale = await post(`/v1/batch?consistency=stale&minRevision=${written}`, { operations })
@@ -219,7 +219,7 @@ export function describeBatch(fixture: ContractFixture): void {
       expectProblem(late, 504, 'deadline-exceeded')
     })
 
-    test('a batch has at most 1,000 operations, and reports its timing', async () => {
+    test('a batch of 1,000 operations succeeds with a Server-Timing header, and a batch of 1,001 gets 400', async () => {
       const many = Array.from({ length: 1000 }, (_, n) => ({
         op: 'set',
         ...at(`many/${n}`),

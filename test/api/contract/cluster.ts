@@ -27,7 +27,7 @@ export function describeCluster({ as, expectProblem }: ContractFixture): void {
       ['{"to":"nobody"}', 'application/json', 400],
       ['to=n1', 'application/x-www-form-urlencoded', 415],
     ])(
-      'a leader transfer is rejected unless its JSON body names only an existing member: body %j, type %s, status %i',
+      'a leader transfer with a malformed body or an unknown member is rejected: body %j, type %s, status %i',
       async (body, type, status) => {
         const headers: Record<string, string> = type === undefined ? {} : { 'content-type': type }
         const answer = await as('POST', '/v1/cluster/leader', { body, headers })
@@ -68,7 +68,7 @@ export function describeCluster({ as, expectProblem }: ContractFixture): void {
       expectProblem(await add({ ...renewed, replaces: 'n9' }), 404, 'not-found', 'id')
     })
 
-    test('a read replica stays a read replica when it is replaced, and can be promoted', async () => {
+    test('a node that replaces a read replica is a read replica too, until an admin promotes it', async () => {
       // A read replica is refused until all members have reported their version.
       await eventually(async () => expect((await add({ ...newMember, readOnly: true })).status).toBe(202))
       expect(await add({ ...renewed, replaces: 'n9' })).toMatchObject({ status: 202 })

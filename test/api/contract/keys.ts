@@ -270,7 +270,7 @@ export function describeKeys({ as, expectProblem, put, url }: ContractFixture): 
       `text/${'x'.repeat(255)}`,
       'text/plain; a="b',
       'text/pläin',
-    ])('a PUT with the invalid content type %s is refused', async (type) => {
+    ])('a PUT with an invalid Content-Type gets 400: %s', async (type) => {
       const answer = await as('PUT', '/v1/stores/default/keys/typed', {
         body: 'x',
         headers: { 'content-type': type },
@@ -283,7 +283,7 @@ export function describeKeys({ as, expectProblem, put, url }: ContractFixture): 
       'application/json',
       'multipart/form-data; boundary=x',
       'text/plain;',
-    ])('a value of type %s is stored without being parsed', async (type) => {
+    ])('a PUT stores its body without parsing it, whatever the Content-Type: %s', async (type) => {
       const set = await as('PUT', '/v1/stores/default/keys/any', {
         body: '{]',
         headers: { 'content-type': type },
@@ -365,7 +365,7 @@ export function describeKeys({ as, expectProblem, put, url }: ContractFixture): 
       ['null', 'body'],
       ['[]', 'body'],
       ['{', 'body'],
-    ])('an increment rejects the body %s', async (body, field) => {
+    ])('an increment with an invalid body gets 400 that names the invalid field: %s', async (body, field) => {
       const answer = await as('POST', `${counter}/increment`, { body, headers: json })
       expectProblem(answer, 400, 'invalid-request', field)
     })
@@ -403,7 +403,7 @@ export function describeKeys({ as, expectProblem, put, url }: ContractFixture): 
       ['counter-twice/increment/increment', 'counter-twice/increment'],
       ['--/increment', '--'],
     ])(
-      'an increment takes the path before the last /increment as its key: %s gives %s',
+      'a POST to KEY/increment increments KEY, even if KEY contains slashes or ends in /increment: %s gives %s',
       async (path, key) => {
         expect((await as('POST', `/v1/stores/default/keys/${path}`)).json).toMatchObject({ value: '1' })
         expect((await as('GET', `/v1/stores/default/keys/${encodeURIComponent(key)}`)).text).toBe('1')
@@ -461,7 +461,7 @@ export function describeKeys({ as, expectProblem, put, url }: ContractFixture): 
     })
 
     test.each(['', '0s', '-1s', '1.5s', '5', '5 s', '3651d', '1w', 'NONE', '9999999999999ms'])(
-      'a PUT and a touch reject the TTL %j',
+      'a PUT or a touch with a malformed or out-of-range TTL gets 400: %j',
       async (ttl) => {
         const query = `ttl=${encodeURIComponent(ttl)}`
         expectProblem(await as('PUT', `${path}?${query}`, { body: 'x' }), 400, 'invalid-request', 'ttl')

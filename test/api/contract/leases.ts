@@ -98,7 +98,7 @@ export function describeLeases({ as, put, expectProblem }: ContractFixture): voi
   })
 
   describe('a lease', () => {
-    test('revoking a lease deletes its keys at one revision, whichever kind of write attached them (rule 34)', async () => {
+    test('revoking a lease deletes all of its keys in one revision, whichever kind of write attached each key (rule 34)', async () => {
       await create({ ttl: '1h' })
       const lease = await grant()
       await put(`${path}/keys/a?lease=${lease}`, new Uint8Array(1024 * 1024))

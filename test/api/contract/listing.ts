@@ -49,7 +49,7 @@ export function describeListing({ as, expectProblem, put }: ContractFixture): vo
     })
 
     test.each(['', '&reverse=true', '&prefix=a', '&start=a/1&end=%F0%90%80%80'])(
-      'a listing paginates without gaps or duplicates (%s)',
+      'paging through a listing returns every key exactly once, with the query: %s',
       async (query) => {
         const whole = await list(`?limit=1000${query}`)
         const collected: string[] = []

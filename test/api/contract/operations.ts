@@ -100,7 +100,7 @@ export function describeOperations(fixture: ContractFixture): void {
 
   describe('an operation', () => {
     test.each(invalidOperations)(
-      'a batch and a transaction reject the invalid operation %j',
+      'a batch and a transaction reject an invalid operation with 400, and report its index: %j',
       async (operation, field, code) => {
         expect(await batch([operation])).toMatchObject([{ status: 400, code, index: 0 }])
         const results = await batch([operation])
@@ -113,7 +113,7 @@ export function describeOperations(fixture: ContractFixture): void {
       },
     )
 
-    test('an operation gets 400 if its condition is malformed, or if its batch or transaction does not support one of its fields', async () => {
+    test('an operation gets 400 for a malformed condition, for ifAbsent in a transaction, or for deletePrefix in a batch', async () => {
       const set = { op: 'set', store: 'default', key: 'k', text: 'x' }
       for (const [name, wrong] of [
         ['ifRevision', 0],
@@ -163,7 +163,7 @@ export function describeOperations(fixture: ContractFixture): void {
       ['a MessagePack extension', packr.pack({ operations: [new Date()] }), packed, 400, 'body'],
       ['a field called __proto__', Buffer.from('\x81\xa9__proto__\x80', 'latin1'), packed, 400, 'body'],
       ['a string that is not UTF-8', Buffer.from('\x81\xa1\xff\x80', 'latin1'), packed, 400, 'body'],
-    ])('a batch and a transaction refuse a body with %s', async (_, body, headers, status, field) => {
+    ])('a batch and a transaction refuse a malformed body: %s', async (_, body, headers, status, field) => {
       for (const path of ['/v1/batch', '/v1/transactions']) {
         const code = status === 415 ? 'unsupported-media-type' : 'invalid-request'
         const expectedField = path === '/v1/transactions' && field === 'operations' ? 'operations' : field
@@ -185,7 +185,7 @@ export function describeOperations(fixture: ContractFixture): void {
       expect(answer.json).toMatchObject({ limit: 8 * 1024 * 1024 })
     })
 
-    test('the field json is stored as it was sent, except for whitespace between tokens', async () => {
+    test('a set operation stores its `json` value exactly as it was sent, except for whitespace between tokens', async () => {
       const texts = [
         '{"id":1234567890123456789,"price":0.10,"far":1e400,"none":-0}',
         '{"b":1,"2":1,"1":1,"b":2,"__proto__":{"json":3}}',
@@ -208,7 +208,7 @@ export function describeOperations(fixture: ContractFixture): void {
       expect((await as('GET', `${keys}/exact`)).text).toBe('{"a b":[1,"x  y\\" ",{}],"c":""}')
     })
 
-    test('the field json of a MessagePack body is stored with its numbers unchanged', async () => {
+    test('a set operation in a MessagePack body stores its `json` value without rounding any number', async () => {
       const value = [
         2n ** 64n - 1n,
         -(2n ** 63n),
@@ -248,7 +248,7 @@ export function describeOperations(fixture: ContractFixture): void {
       expect(answer.json).toMatchObject({ limit: 65_536 })
     })
 
-    test('rejects a field json with MessagePack values that JSON cannot represent', async () => {
+    test('a set operation gets 400 if its `json` value contains NaN or binary data, which JSON cannot represent', async () => {
       const set = { op: 'set', store: 'default', key: 'k' }
       for (const value of [Number.NaN, Buffer.of(1)]) {
         const body = packr.pack({ operations: [{ ...set, json: [value] }] })

@@ -27,7 +27,7 @@ export function describeRetries({ as, expectProblem }: ContractFixture): void {
     expect(again.headers['etag']).toBe(first.headers['etag'])
   }
 
-  describe('a session', () => {
+  describe('a client session, which deduplicates retried writes', () => {
     test('a session replays the first response to a retried write, without applying the write again', async () => {
       const id = await openSession()
       const headers = session(id, 1)
@@ -41,7 +41,7 @@ export function describeRetries({ as, expectProblem }: ContractFixture): void {
       expectReplay(await as('DELETE', `${keys}/session-1`, { headers: session(id, 2, 1) }), gone)
     })
 
-    test('a session replays a failed condition, even if the condition is met by now', async () => {
+    test('a retry of a write whose condition failed gets the same 412, even if the condition is now met', async () => {
       const headers = { ...session(await openSession(), 1), 'if-match': '*' }
       const first = await as('PUT', `${keys}/session-2`, { body: 'x', headers })
       expectProblem(first, 412, 'condition-failed')
@@ -71,7 +71,7 @@ export function describeRetries({ as, expectProblem }: ContractFixture): void {
       expect((await as('GET', `${keys}/session-4`)).status).toBe(404)
     })
 
-    test('a session rejects a sequence number that is already acknowledged or too far ahead', async () => {
+    test('a write is rejected if its sequence number is already acknowledged, or is too far ahead', async () => {
       const id = await openSession()
       const put = (headers: Record<string, string>) => as('PUT', `${keys}/session-5`, { body: 'x', headers })
       expect((await put(session(id, 1))).status).toBe(201)
@@ -108,7 +108,7 @@ export function describeRetries({ as, expectProblem }: ContractFixture): void {
       'id; seq=9999999999999999; acked=0',
       'id; seq=1; acked=0, id; seq=1; acked=0',
       'an id; seq=1; acked=0',
-    ])('rejects the malformed Trivet-Session header %j', async (header) => {
+    ])('a malformed Trivet-Session header is rejected: %j', async (header) => {
       const headers = { 'trivet-session': header }
       const answer = await as('DELETE', `${keys}/session-6`, { headers })
       expectProblem(answer, 400, 'invalid-request', 'trivet-session')
@@ -179,7 +179,7 @@ export function describeRetries({ as, expectProblem }: ContractFixture): void {
     })
 
     test.each(['', '""', '"two words"', 'two words', 'ü', 'x'.repeat(129)])(
-      'rejects the idempotency key %j, which is not 1 to 128 visible ASCII characters',
+      'an idempotency key is rejected unless it has 1 to 128 visible ASCII characters: %j',
       async (key) => {
         const headers = { 'idempotency-key': key }
         const answer = await as('DELETE', `${keys}/once-6`, { headers })

@@ -147,7 +147,7 @@ export function describeTransactions(fixture: ContractFixture): void {
       })
     })
 
-    test('a retried transaction runs once under an idempotency key, and in a session', async () => {
+    test("a retried transaction runs only once, whether it carries an idempotency key or a session's sequence number", async () => {
       const { json } = await as('POST', '/v1/sessions')
       for (const headers of [
         { 'idempotency-key': 'tx-1' },
@@ -184,10 +184,13 @@ export function describeTransactions(fixture: ContractFixture): void {
       [{ ...at('k'), value: 'A' }, 'if.0.value'],
       [{ ...at('k'), text: 'A' }, 'if.0.text'],
       [{ key: 'k', exists: true }, 'if.0.store'],
-    ])('a transaction rejects the condition %j', async (condition, field) => {
-      const answer = await post('/v1/transactions', { if: [condition] })
-      expectProblem(answer, 400, 'invalid-request', field)
-      expect(answer.json).not.toHaveProperty('index')
-    })
+    ])(
+      'a transaction with a malformed condition gets 400 that names the invalid field: %j',
+      async (condition, field) => {
+        const answer = await post('/v1/transactions', { if: [condition] })
+        expectProblem(answer, 400, 'invalid-request', field)
+        expect(answer.json).not.toHaveProperty('index')
+      },
+    )
   })
 }

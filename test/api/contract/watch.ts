@@ -89,7 +89,7 @@ export function describeWatch({ as, expectProblem, url }: ContractFixture): void
       ])
     })
 
-    test('a watch prefers the header Last-Event-ID to the parameters from and snapshot', async () => {
+    test('a watch with a Last-Event-ID header resumes from that id, and ignores the parameters `from` and `snapshot`', async () => {
       const first = await put('watch/last', 'one')
       const second = await put('watch/last', 'two')
       const headers = { 'last-event-id': `${first}` }
@@ -155,7 +155,7 @@ export function describeWatch({ as, expectProblem, url }: ContractFixture): void
       expect([head.status, head.headers['allow']]).toEqual([405, 'GET'])
     })
 
-    test('a watch is refused with 403 before its parameters are validated, if any key or prefix lacks a grant', async () => {
+    test('a watch gets 403 if its token lacks a grant for any watched key, even if its parameters are also invalid', async () => {
       const store = '/v1/stores/carts/watch'
       const tenant = { token: secrets.tenant }
       expectProblem(await as('GET', store, { token: secrets.nobody }), 401, 'unauthenticated')

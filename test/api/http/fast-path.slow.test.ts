@@ -90,7 +90,7 @@ async function expectSameResponse(
   expect(one, JSON.stringify(request.slice(0, 500))).toBe(other)
 }
 
-test('a GET and a PUT of one key take the fast path, with the same response bytes as node:http', async () => {
+test('the fast path, which bypasses node:http, answers a GET and a PUT with the same bytes as node:http', async () => {
   const origins = ['https://app.example.com']
   const fastServer = await startApiFixture({ origins })
   const nodeHttpServer = await startApiFixture({ origins })
@@ -128,7 +128,7 @@ function batch(operations: readonly object[], { query = '', lines = simpleHeader
 const getK = { op: 'get', store: 'default', key: 'k' }
 const setK = { ...getK, op: 'set', text: 'x'.repeat(30_000) }
 
-test('a batch takes the fast path, with the same response bytes as node:http', async () => {
+test('the fast path, which bypasses node:http, answers a batch with the same bytes as node:http', async () => {
   const fastServer = await startApiFixture()
   const nodeHttpServer = await startApiFixture()
   const requests = [
@@ -143,7 +143,7 @@ test('a batch takes the fast path, with the same response bytes as node:http', a
   expect(parsed()).toBe(2 * requests.length)
 })
 
-test('a large response to a batch on the fast path comes in chunks, and the connection serves the next request', async () => {
+test('the fast path sends a large batch response with chunked encoding, and keeps the connection usable', async () => {
   const fixture = await startApiFixture()
   await exchange(fixture, batch([setK]), 'either way')
   const parsed = countParsed()
@@ -255,7 +255,7 @@ test('pipelined requests are answered in order', async () => {
   expect(client.answers.map(({ status }) => status)).toEqual([404, 201, 200, 200])
 })
 
-test('simple requests take the fast path even after node:http has served the same connection', async () => {
+test('a simple GET or PUT bypasses node:http, even after node:http has served a request on the same connection', async () => {
   const parsed = countParsed()
   const { raw } = await startApiFixture()
   const client = await raw()
@@ -268,7 +268,7 @@ test('simple requests take the fast path even after node:http has served the sam
   expect(parsed()).toBe(2)
 })
 
-test('a fast path response waits for an earlier response from node:http', async () => {
+test('pipelined responses stay in order when node:http serves the first request and the fast path serves the second', async () => {
   const { raw, node } = await startApiFixture()
   const client = await raw()
   const { promise, resolve } = Promise.withResolvers<void>()
@@ -314,7 +314,7 @@ test('the body of a refused request is not parsed as a request', async () => {
   expect(await as('GET', `${path}-within`)).toMatchObject({ status: 404 })
 })
 
-test('a closing server still sends a pending fast path response, even if node:http has served the same connection before', async () => {
+test('a closing server finishes a pending fast path request on a connection that node:http has served before', async () => {
   const { raw, node, api } = await startApiFixture({ closeTimeout: 10_000 })
   const client = await raw()
   client.say(get('/livez'))
@@ -393,7 +393,7 @@ test('a large value reaches a client that reads slowly', async () => {
   expect(client.answers[0]?.text).toBe(value)
 })
 
-test('a silent new client gets 408, and an idle client is disconnected', async () => {
+test('a new connection that sends nothing gets 408, and an idle keep-alive connection is closed', async () => {
   const silent = await (await startApiFixture({ times: { headers: 100 } })).raw()
   await silent.until(({ socket }) => socket.readableEnded)
   expect(silent.heard).toMatch(/^HTTP\/1\.1 408 /)
@@ -414,7 +414,8 @@ test('a request is aborted when its client disconnects', async () => {
   expect(logger.lines).toEqual([])
 })
 
-test("the server turns the fast path off, and still limits pipelining, if Node's internals have changed", async () => {
+// The server must still limit the number of pipelined requests.
+test('the server falls back to plain node:http if the Node.js internals that the fast path needs have changed', async () => {
   expect(findChangedInternals()).toBeUndefined()
   const fast = await startApiFixture()
   // This mock imitates a Node whose parser reads only from the socket's native handle, without a data

@@ -142,7 +142,7 @@ test('a streamed listing gets 429 while too many are open', async () => {
   expect((await fixture.as('GET', '/v1/stores/carts/keys', { headers })).status).toBe(200)
 })
 
-test('a batch of reads returns values until its response reaches 128 MiB, and answers further reads of values with 413', {
+test("once a batch's response would exceed 128 MiB, each further get in the batch is answered with 413", {
   // Sending 128 MiB takes long on a busy machine.
   timeout: 60_000,
 }, async () => {
@@ -164,7 +164,7 @@ test('a batch of reads returns values until its response reaches 128 MiB, and an
   expect(results.at(-1)).toMatchObject({ status: 200, exists: true })
 })
 
-test('concurrent responses share a memory limit, and release their memory', async () => {
+test('the memory budget for responses refuses a reservation beyond its limit, and frees a closed reservation', async () => {
   const { answers } = new Budget({ limits: { answers: { capacity: 100, share: 100, free: 0 } } })
   const reservation = answers.reservation('one')
   expect(reservation.tryResize(60)).toBe(true)

@@ -87,44 +87,50 @@ test.each([
     431,
     'headers-too-large',
   ],
-])('refuses a request with %s, and closes the connection', async (_case, bytes, status, code) => {
-  const { raw, as } = await startApiFixture()
-  const client = await raw()
-  client.say(bytes)
-  await client.until(({ answers }) => answers.length === 1)
-  expectRefusal(client, status, code)
-  expect(client.answers[0]?.headers.connection).toBe('close')
-  client.socket.end()
-  await client.until(({ closed }) => closed)
-  expect((await as('GET', '/livez')).status).toBe(200)
-})
+])(
+  'the server refuses a malformed HTTP request, and closes the connection: %s',
+  async (_case, bytes, status, code) => {
+    const { raw, as } = await startApiFixture()
+    const client = await raw()
+    client.say(bytes)
+    await client.until(({ answers }) => answers.length === 1)
+    expectRefusal(client, status, code)
+    expect(client.answers[0]?.headers.connection).toBe('close')
+    client.socket.end()
+    await client.until(({ closed }) => closed)
+    expect((await as('GET', '/livez')).status).toBe(200)
+  },
+)
 
 test.each([
   ['head', `PUT ${path} HTTP/1.1\r\nHost: x\r\n`],
   ['body', `${head('PUT', path, 'Content-Length: 10\r\n')}half`],
   ['chunk', `${head('PUT', path, 'Transfer-Encoding: chunked\r\n')}5\r\nab`],
-])('a PUT changes nothing if its client disconnects in the middle of this part: %s', async (_case, bytes) => {
-  const { raw, node, logger } = await startApiFixture()
-  const client = await raw()
-  client.say(bytes)
-  client.socket.end()
-  await client.until(({ closed }) => closed)
-  expectRefusal(client, 400, 'invalid-request')
-  expect(client.answers).toHaveLength(1)
-  const resetting = await raw()
-  resetting.say(bytes)
-  resetting.socket.resetAndDestroy()
-  await resetting.until(({ closed }) => closed)
-  expect(node.executed).toEqual([])
-  expect(logger.lines.filter(({ level }) => level === 'error')).toEqual([])
-})
+])(
+  'a PUT changes nothing if its client disconnects before the request is complete: in the middle of the %s',
+  async (_case, bytes) => {
+    const { raw, node, logger } = await startApiFixture()
+    const client = await raw()
+    client.say(bytes)
+    client.socket.end()
+    await client.until(({ closed }) => closed)
+    expectRefusal(client, 400, 'invalid-request')
+    expect(client.answers).toHaveLength(1)
+    const resetting = await raw()
+    resetting.say(bytes)
+    resetting.socket.resetAndDestroy()
+    await resetting.until(({ closed }) => closed)
+    expect(node.executed).toEqual([])
+    expect(logger.lines.filter(({ level }) => level === 'error')).toEqual([])
+  },
+)
 
 test.each([
   ['nothing', ''],
   ['half a head', `PUT ${path} HTTP/1.1\r\nHost`],
   ['half a body', `${head('PUT', path, 'Content-Length: 10\r\n')}half`],
 ])(
-  'a client that stalls before its request is complete gets 408, after it has sent: %s',
+  'a client that stops sending before its request is complete gets 408: it has sent %s',
   async (_case, bytes) => {
     const { raw, node } = await startApiFixture({ times: { headers: 150, request: 150 } })
     const client = await raw()
@@ -178,7 +184,7 @@ test('the upload of a backup may outlast the request timeout, as long as data ke
   expect((await as('GET', '/v1/stores/default')).json).toMatchObject({ keys: 20 })
 })
 
-test('a stalled restore is cut off, and leaves no data', async () => {
+test('the server disconnects a client whose upload of a backup stalls, and restores no keys', async () => {
   const source = await startApiFixture()
   await source.as('PUT', path, { body: 'x' })
   const { body } = await source.as('GET', '/v1/backup')
@@ -205,7 +211,7 @@ test('a request without Content-Length is served as having an empty body', async
   }
 })
 
-test('a body over the limit is refused before it is sent', async () => {
+test('a PUT that announces too large a body gets 413 instead of 100 Continue', async () => {
   const { raw } = await startApiFixture()
   const client = await raw()
   client.say(head('PUT', '/v1/stores/small/keys/x', 'Content-Length: 11\r\nExpect: 100-continue\r\n'))
@@ -243,7 +249,7 @@ test('a chunked body is read, and refused as soon as it exceeds the limit', asyn
   expect(node.executed).toHaveLength(1)
 })
 
-test('a refused large upload receives the complete error response', async () => {
+test('a client that uploads a large body still receives the error response when its request is refused', async () => {
   const { as, node } = await startApiFixture()
   const body = new Uint8Array(6 * 1024 * 1024)
   for (const [target, asked, status] of [
@@ -257,7 +263,7 @@ test('a refused large upload receives the complete error response', async () => 
   expect(node.executed).toEqual([])
 })
 
-test('an endless refused upload is cut off', async () => {
+test('the server closes the connection if a client keeps sending a huge body that was refused', async () => {
   const { raw } = await startApiFixture()
   const client = await raw()
   client.say(head('PUT', path, 'Content-Length: 1000000000\r\n'))
@@ -267,7 +273,7 @@ test('an endless refused upload is cut off', async () => {
   expectRefusal(client, 413, 'value-too-large')
 })
 
-test('a small refused body leaves the connection usable', async () => {
+test('the connection serves the next request after a request with a small body was refused', async () => {
   const { raw } = await startApiFixture()
   const client = await raw()
   client.say(
@@ -277,7 +283,7 @@ test('a small refused body leaves the connection usable', async () => {
   expect(client.answers.map(({ status }) => status)).toEqual([413, 200])
 })
 
-test('concurrent bodies share a memory limit, and release their memory (rule 25)', async () => {
+test('a PUT gets 429 while other uploads fill the memory limit for bodies, and succeeds once they end (rule 25)', async () => {
   const budget = new Budget({ limits: { bodies: { capacity: 1000, share: 1000, overdraft: 0, free: 0 } } })
   const { raw, as } = await startApiFixture({ budget })
   // The timeout is short, because a request waits for memory until its deadline.
@@ -312,7 +318,7 @@ test('pipelined requests are answered in order', async () => {
   expect(client.answers.map(({ status }) => status)).toEqual([201, 404, 405, 200])
 })
 
-test("invalid bytes after a pending write get their 400 only after the write's response", async () => {
+test('if garbage follows a write on one connection, the server answers the write before it sends the 400', async () => {
   const { raw, node } = await startApiFixture()
   const { promise, resolve } = Promise.withResolvers<void>()
   const { execute } = node
@@ -379,7 +385,7 @@ test('pipelined requests are processed one at a time, in order', async () => {
   expect(node.executed).toHaveLength(100)
 })
 
-test('only one response is built for a client that keeps sending and never reads (rule 25)', async () => {
+test('the server buffers only one response for a client that keeps sending requests and never reads (rule 25)', async () => {
   const { raw, as, node } = await startApiFixture()
   // The test uses the largest value, because Linux may accept 4 MB into the buffers of a socket.
   const size = 4 * 1024 * 1024

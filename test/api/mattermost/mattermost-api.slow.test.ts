@@ -154,7 +154,7 @@ function modes(): [string, MattermostSettings | undefined, number?][] {
   ]
 }
 
-describe.each(modes())('the store of Mattermost apps, %s,', (_, settings, threads) => {
+describe.each(modes())('the key-value API for Mattermost apps (%s)', (_, settings, threads) => {
   let site: Site
 
   beforeAll(async () => {
@@ -362,7 +362,7 @@ describe.each(modes())('the store of Mattermost apps, %s,', (_, settings, thread
     expect(await site.get('/whose', 'bot')).toBe('"bot"')
   })
 
-  it('keeps keys with different prefixes apart, ignoring padding spaces but not letter case', async () => {
+  it('key prefixes are case-sensitive, and a prefix with trailing spaces equals the prefix without them', async () => {
     await site.set('/k', '"none"')
     await site.set('/A/k', '"A"')
     await site.set('/a/k', '"a"')
@@ -441,7 +441,7 @@ describe.each(modes())('the store of Mattermost apps, %s,', (_, settings, thread
   })
 })
 
-describe("following Mattermost's documentation", () => {
+describe("the Mattermost API in its default mode, which follows Mattermost's documentation", () => {
   let site: Site
 
   beforeAll(async () => {
@@ -449,7 +449,7 @@ describe("following Mattermost's documentation", () => {
   })
   afterAll(() => site.nodes[Symbol.asyncDispose]())
 
-  it('a set of identical bytes reports no change', async () => {
+  it('a set reports changed: false if the key already has exactly the same bytes', async () => {
     expect(await site.set('/same', '{"a":1}')).toBe('{"changed":true}\n')
     expect(await site.set('/same', '{"a":1}')).toBe('{"changed":false}\n')
     expect(await site.set('/same', '{"a": 1}')).toBe('{"changed":true}\n')
@@ -457,7 +457,7 @@ describe("following Mattermost's documentation", () => {
     expect(await site.set('/same', '{"a": 1}')).toBe('{"changed":true}\n')
   })
 
-  it('setting the same bytes over a value of another content type reports no change, and changes the type to JSON', async () => {
+  it('a set of the same bytes over a text/plain value reports no change, but makes the content type JSON', async () => {
     await site.self('PUT', '/keys/retyped', { body: '[1]', headers: { 'content-type': 'text/plain' } })
     expect(await site.set('/retyped', '[1]')).toBe('{"changed":false}\n')
     const read = await site.self('GET', '/keys/retyped')
@@ -521,7 +521,7 @@ describe("following Mattermost's documentation", () => {
   })
 })
 
-describe("following Mattermost's code", () => {
+describe("the Mattermost API in strict mode, which imitates Mattermost's server", () => {
   let site: Site
 
   beforeAll(async () => {

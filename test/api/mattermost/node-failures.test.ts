@@ -58,20 +58,23 @@ it.each([
   ['overloaded', 429],
   ['storage-full', 507],
   ['outcome-unknown', 504],
-] as const)('the error %s is sent as status %i, with a message and its code', async (code, status) => {
-  const fixture = await startWithAppToken()
-  fixture.node.faults = { refuse: new TrivetError(code, 'It did not work out') }
-  const answer = await as(fixture, 'POST', { body: '1' })
-  expect(answer).toMatchObject({
-    status,
-    text: 'It did not work out\n',
-    headers: {
-      'content-type': 'text/plain; charset=utf-8',
-      'x-content-type-options': 'nosniff',
-      'trivet-error': code,
-    },
-  })
-})
+] as const)(
+  "the Mattermost API sends a node's error as plain text, with the code in a header: %s gives %i",
+  async (code, status) => {
+    const fixture = await startWithAppToken()
+    fixture.node.faults = { refuse: new TrivetError(code, 'It did not work out') }
+    const answer = await as(fixture, 'POST', { body: '1' })
+    expect(answer).toMatchObject({
+      status,
+      text: 'It did not work out\n',
+      headers: {
+        'content-type': 'text/plain; charset=utf-8',
+        'x-content-type-options': 'nosniff',
+        'trivet-error': code,
+      },
+    })
+  },
+)
 
 it('a request without a leader waits until its deadline, and then gets 503', async () => {
   const fixture = await startWithAppToken()
@@ -101,7 +104,7 @@ it('an unexpected error gets 500, and its cause is only logged', async () => {
   expect(line?.fields).toMatchObject({ request: answer.headers['trivet-request'], method: 'DELETE' })
 })
 
-it('a client that disconnects while waiting gets no response, and leaks nothing', async () => {
+it('when a client disconnects while its read waits, the server drops the connection and logs the disconnect', async () => {
   const logger = listeningLogger('debug')
   const fixture = await startWithAppToken({ logger })
   const { promise, resolve } = Promise.withResolvers<void>()

@@ -68,7 +68,7 @@ describe('a path', () => {
     },
   )
 
-  it('matches the base path after percent-decoding, and in an absolute URL as proxies send it', () => {
+  it('the Mattermost API recognizes its base path when it is percent-encoded, or part of an absolute URL', () => {
     expect(keyOfPath(base.replace('kv', '%6Bv').concat('/key'))).toBe('key')
     expect(keyOfPath(`http://site.example${base}/key`)).toBe('key')
   })
@@ -81,7 +81,7 @@ describe('a path', () => {
   )
 })
 
-describe("a prefix, following Mattermost's code,", () => {
+describe('a key prefix of the Mattermost API', () => {
   it.each([
     ['/key', undefined],
     ['/AB/key', undefined],
@@ -109,7 +109,7 @@ describe('the token', () => {
   }
 
   it.each([['Bearer'], ['BEARER'], ['bearer'], ['token'], ['Token']])(
-    'reads the token from an Authorization header with the scheme %s',
+    'is read from an Authorization header with the scheme Bearer or token, in any letter case: %s',
     (scheme) => {
       expect(secretOf(request({ authorization: `${scheme} abc` }))).toBe('abc')
     },
@@ -124,7 +124,7 @@ describe('the token', () => {
     expect(secretOf(request({}, query))).toBe('of-the-query')
   })
 
-  it('finds no token in empty fields, or in headers that only claim an identity', () => {
+  it('a request has no token if its token fields are empty, or if it has only headers such as Mattermost-User-Id', () => {
     const cookie = 'XMMAUTHTOKEN=a; MMAUTHTOKEN=; MMAUTHTOKEN'
     expect(secretOf(request({ authorization: 'Bearer ', cookie }, '?access_token='))).toBeUndefined()
     expect(secretOf(request({ 'mattermost-user-id': 'u1', 'mattermost-session-id': 's' }))).toBeUndefined()

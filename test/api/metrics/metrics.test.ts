@@ -24,7 +24,7 @@ test('metrics are open only to admins and monitors', async () => {
   expect(await as('GET', '/metrics')).toMatchObject({ status: 200 })
 })
 
-test('the API page opens without a token, because a browser cannot send one', async () => {
+test('the API documentation at /docs opens without a token, because a browser cannot send one', async () => {
   const { as } = await startApiFixture()
   for (const file of ['/docs', '/docs/static/index.css', '/docs/json', '/docs/yaml'])
     for (const token of [undefined, secrets.monitor])
@@ -32,7 +32,7 @@ test('the API page opens without a token, because a browser cannot send one', as
   expect((await as('GET', '/docs', { token: undefined })).headers['content-type']).toMatch(/^text\/html/)
 })
 
-test('a loopback client needs a token for the metrics if its request is proxied or names another host', async () => {
+test('a request from localhost needs a token for /metrics if it came through a proxy or has a foreign Host header', async () => {
   const { api } = await startApiFixture({ openToLoopback: true })
   const get = (path: string, headers: Record<string, string>, token?: string) =>
     ask(api.address.url, 'GET', path, { headers, token })
@@ -58,7 +58,7 @@ test('metrics are served without a leader', async () => {
   expect(await as('GET', '/metrics', { token: secrets.monitor })).toMatchObject({ status: 200 })
 })
 
-test('a node that has lost its state still serves metrics to a monitor token that it has accepted before (rule 20)', async () => {
+test('a node that has lost its data still serves metrics to a monitor token that it has accepted before (rule 20)', async () => {
   const { node, as } = await startApiFixture()
   expect(await as('GET', '/metrics', { token: secrets.monitor })).toMatchObject({ status: 200 })
   expect(await as('GET', '/metrics', { token: secrets.cart })).toMatchObject({ status: 403 })
@@ -73,7 +73,7 @@ test('a node that has lost its state still serves metrics to a monitor token tha
   expect(await as('GET', '/v1/stores/carts/keys/a', { token: secrets.admin })).toMatchObject({ status: 503 })
 })
 
-test("metrics are served to the cluster's initial tokens before the node has a state", async () => {
+test("a new node that has no data yet serves metrics to a token from the cluster's initial configuration", async () => {
   const seeded: Token = { name: 'seeded', hash: hashOf('seeded'), principal: { type: 'monitor' } }
   const expired: Token = { ...seeded, hash: hashOf('expired'), expires: 1 }
   for (const { hadState, status } of [
@@ -184,7 +184,7 @@ test('malformed requests are counted by error code', async () => {
   expect((await as('GET', '/metrics')).text).toContain('trivet_http_errors_total{code="invalid-request"} 1')
 })
 
-test('the API page loads nothing from other origins, and its security policy forbids that', async () => {
+test('the API documentation page loads nothing from other origins, and its Content-Security-Policy allows none', async () => {
   const { as } = await startApiFixture()
   const page = await as('GET', '/docs')
   expect(page.headers['content-security-policy']).toContain("default-src 'none'")
@@ -201,7 +201,7 @@ test('the API page loads nothing from other origins, and its security policy for
   expect(initializer.text).toContain('"validatorUrl":null')
 })
 
-test('a file of the API page is served in ranges, and a range beyond its end gets 416', async () => {
+test('a static file under /docs supports Range requests, and a range beyond its end gets 416', async () => {
   const { as, logger } = await startApiFixture()
   const path = '/docs/static/index.css'
   const { body } = await as('GET', path)
@@ -226,7 +226,7 @@ test.each([
   ['x'.repeat(300), '', 400],
   ['index.css', 'If-Match: "other"\r\n', 400],
   ['index.css', 'If-Unmodified-Since: Thu, 01 Jan 1970 00:00:00 GMT\r\n', 400],
-])('a bad request for a file of the API page gets a 4xx status (case %#)', async (name, lines, status) => {
+])('a bad request for a static file under /docs gets a 4xx status: case %#', async (name, lines, status) => {
   const { raw } = await startApiFixture()
   const client = await raw()
   client.say(

@@ -137,7 +137,8 @@ describe('backup and restore', () => {
   })
 })
 
-it('a backup token, which only an admin can mint, may only download backups, even after a restore', async () => {
+// The test also checks that only an admin can mint a backup token.
+it('a backup token may download backups and do nothing else, and still works after a restore', async () => {
   await using source = await startRestCluster({
     seed: 6,
     nodes: 1,

@@ -71,7 +71,7 @@ const openers: Record<string, (as: Name, store?: string) => Store> = {
     ),
 }
 
-describe.each(Object.entries(openers))('a store with history, %s', (kind, open) => {
+describe.each(Object.entries(openers))('a store that keeps history (client: %s)', (kind, open) => {
   test('reads keys, listings, grouped listings and counts at a past revision', async () => {
     const store = open('admin')
     const prefix = `${kind}/at/`
@@ -133,7 +133,7 @@ describe.each(Object.entries(openers))('a store with history, %s', (kind, open) 
     ])
   })
 
-  test("a history read needs a current grant, and an app's user sees only their own history", async () => {
+  test("a token reads the history of only the keys that its grants cover, and an app's user only of their own keys", async () => {
     const tenant = open('tenant')
     const { revision: at } = await tenant.set('tenant/ä1', '')
     for (const read of [
@@ -183,7 +183,7 @@ describe('a purge in an app', () => {
     ['x/history?key=k&user=ann&cursor=AAAA', 'admin', 400],
     ['y/history?key=k&user=ann', 'admin', 404],
   ] as const)(
-    "a purge of an app's key history is refused if the request is invalid or not from an admin: %s by %s",
+    "purging a key's history in a Mattermost app needs an admin token and a valid request: %s by %s",
     async (path, name, status) => {
       expect(await ask(url, 'DELETE', `/v1/apps/${path}`, { token: secretOf(name) })).toMatchObject({
         status,
@@ -205,7 +205,7 @@ describe('history over REST', () => {
     ['carts/keys/a?at=2001-01-01T10:00+01:00', 404, 'no such key'],
     ['default/keys/a?at=1', 410, 'keeps no history'],
   ])(
-    'a read of past data fails with an explanation if it is invalid or finds no data: %s',
+    'a read of past data gets an explanatory error if the request is invalid or the data does not exist: %s',
     async (path, status, words) => {
       expect(await rest('GET', path)).toMatchObject({
         status,
@@ -223,7 +223,7 @@ describe('history over REST', () => {
     expect((await rest('GET', 'carts/keys/never')).status).toBe(404)
   })
 
-  test('continues a listing at the revision of its first page', async () => {
+  test("a listing's second page shows the keys as they were at the first page, if `at` names that page's revision", async () => {
     const store = client('admin').store('carts')
     await store.setMany([
       ['page/1', ''],
@@ -235,7 +235,7 @@ describe('history over REST', () => {
     expect(json).toMatchObject({ keys: [{ key: 'page/2' }], revision })
   })
 
-  test("the leader trims a store's history, and the store's description says where the history begins", async () => {
+  test("after the leader has trimmed a store's history, the store reports the oldest revision that can be read", async () => {
     const { revision } = await client('admin').store('small').set('a', '')
     await eventually(async () =>
       expect((await rest('GET', 'small')).json).toMatchObject({
@@ -274,7 +274,7 @@ describe('a time before the history of a store', () => {
     return store
   }
 
-  test("a read at a time before a store's creation finds no keys, if the store has its whole history", async () => {
+  test("a read at a time before a store was created finds no keys, if none of the store's history was trimmed", async () => {
     const store = await created('young', { history: '1h' })
     const deleted = await Array.fromAsync(store.changedKeys({ from: yesterday, deleted: true }))
     expect(deleted).toMatchObject([{ key: 'gone' }])
@@ -288,7 +288,7 @@ describe('a time before the history of a store', () => {
     await expect(store.get('kept', { at: 0 })).rejects.toMatchObject({ code: 'compacted' })
   })
 
-  test("a revert to a time before a store's creation is refused unless it is limited to one token's changes", async () => {
+  test("reverting a store to a time before it was created is refused, unless only one token's changes are reverted", async () => {
     const store = await created('reverted', { history: '1h' })
     const refusal = await store.revert({ all: true, to: yesterday }).catch((error) => error)
     expect(refusal).toMatchObject({

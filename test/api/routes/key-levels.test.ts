@@ -18,7 +18,8 @@ async function put(
     expect((await as('PUT', `${store}/keys/${encodeURIComponent(key)}`, { token, body })).status).toBe(201)
 }
 
-test('a listing with a delimiter counts both keys and prefixes towards its limit, and rejects a cursor from other delimiters', async () => {
+// The test also checks that a cursor is rejected if the delimiters have changed.
+test('a listing with a delimiter counts both keys and common prefixes toward its page limit', async () => {
   const fixture = await startApiFixture()
   await put(fixture, ['a', 'a/1', 'a/2', 'b:1', 'c'])
   const path = `${carts}/keys?limit=2&values=true&delimiter=/`
@@ -100,7 +101,7 @@ function afterFirstPage(
   }
 }
 
-test('a count of keys sees a single revision despite concurrent writes', async () => {
+test('a key count reflects one consistent revision, even if the keys are deleted while they are counted', async () => {
   const fixture = await startApiFixture()
   await fillPages(fixture)
   afterFirstPage(fixture, async () => {
@@ -117,7 +118,7 @@ test('a count of keys sees a single revision despite concurrent writes', async (
 })
 
 test.each(['application/json', 'application/x-ndjson'])(
-  'a count of keys stops scanning when its client disconnects, in either response format: %s',
+  'a key count stops scanning when its client disconnects: Accept %s',
   async (accept) => {
     const fixture = await startApiFixture()
     await fillPages(fixture)

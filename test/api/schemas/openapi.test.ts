@@ -123,7 +123,7 @@ test('every documented query parameter accepts its documented values', async () 
   }
 })
 
-test('every operation answers a request without a token as the document says', async () => {
+test('a request without a token gets a response that matches the OpenAPI document, for every operation', async () => {
   const { operations, send } = fixture
   for (const operation of operations) {
     const answer = await send({
@@ -151,7 +151,7 @@ test('the OpenAPI document lists every operation once, with its responses and pa
   }
 })
 
-test('the OpenAPI document gives every operation its own id, and a name to every object and enum in a body', async () => {
+test('the OpenAPI document has a unique id for every operation, and no unnamed inline object or enum', async () => {
   const { paths, components } = (await fixture.send({ method: 'GET', path: '/openapi.json' })).json
   const operations = Object.values(Object(paths)).flatMap((path) => Object.values(Object(path)))
   const ids = operations.map((operation) => Object(operation).operationId)

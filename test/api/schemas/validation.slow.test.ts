@@ -210,7 +210,7 @@ test('a cursor that was forged, cut or altered is refused', async () => {
   }
 })
 
-test('a from parameter in the future is refused by every route that has that parameter', () =>
+test('every route with a `from` parameter refuses a revision that is in the future', () =>
   sendAttacks((operation) =>
     queryOf(operation).some(({ name }) => name === 'from')
       ? [{ sent: withQuery(operation, 'from=9007199254740991'), field: 'from' }]

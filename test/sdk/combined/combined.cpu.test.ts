@@ -26,7 +26,7 @@ it.each(seeds.map((seed) => [seed, Number(process.env['TRIVET_DELAY_MS'] ?? dela
   },
 )
 
-it('the seeds test every pair of SDK features on every network route and with every disruption', () => {
+it('the seeds together cover every combination of two SDK features, a network route and a disruption', () => {
   const drawn = Array.from({ length: seedsPerRound * rounds }, (_, n) => drawOf(n + 1))
   const all = drawn.flatMap(({ event, draws }) => draws.map((draw) => JSON.stringify({ ...draw, event })))
   expect(new Set(all).size).toBe(45 * 3 * 5)

@@ -5,7 +5,7 @@ import { describe, expect, it, onTestFinished } from 'vitest'
 import { simulate, startCluster } from '../../../src/testing/index.ts'
 
 describe('a lease', () => {
-  it('a lease survives a leader change, and a cut-off client is told of its loss before its keys expire (rule 34)', () =>
+  it('a lease survives a leader change, and a partitioned holder is told of the loss before its keys expire (rule 34)', () =>
     simulate({ seed: 1 }, async (cluster) => {
       const owner = cluster.client('owner')
       const store = cluster.client().store('default')
@@ -44,7 +44,7 @@ describe('a lease', () => {
       }
     }))
 
-  it('a lease ends when its using block ends, its client closes, or it is revoked', () =>
+  it('a lease ends when its `await using` block exits, its client closes, or an admin revokes it', () =>
     simulate({ seed: 1, nodes: 1 }, async (cluster) => {
       const owner = cluster.client('owner')
       const admin = cluster.client()
@@ -68,7 +68,7 @@ describe('a lease', () => {
     }))
 })
 
-it('a key keeps its lease when Redis APPEND or INCR changes it, and Redis commands obey quotas', async () => {
+it("Redis APPEND and INCR keep a key's lease, and Redis writes that exceed the store's quota get an OOM error", async () => {
   await using cluster = await startCluster({
     nodes: 1,
     stores: [{ name: 'default', maxKeys: 2, maxBytes: 20 }],
@@ -97,7 +97,7 @@ it('a key keeps its lease when Redis APPEND or INCR changes it, and Redis comman
   ])
 })
 
-describe.each([undefined, '60s'])("a frozen node, with the client's timeout: %s", (timeout) => {
+describe.each([undefined, '60s'])('a cluster with a frozen node (client timeout: %s)', (timeout) => {
   it('a lease and a lock stay alive while each node freezes in turn (rule 34)', () =>
     simulate({ seed: 1 }, async (cluster) => {
       const owner = cluster.client('owner', timeout === undefined ? {} : { timeout })

@@ -13,7 +13,7 @@ function deleteLockKey(store: Store, { check }: Lock): Promise<unknown> {
   return store.delete(check.key)
 }
 
-it('writes that use a lock as their fence succeed while the lock is held, and fail once it is lost', () =>
+it('a write that is fenced by a lock succeeds while the lock is held, and fails once the lock is lost', () =>
   simulate(single, async (cluster) => {
     const client = cluster.client()
     const store = client.store('default')
@@ -57,7 +57,7 @@ it('writes that use a lock as their fence succeed while the lock is held, and fa
     await expect(typed.update('n', () => 0, unawaited)).rejects.toMatchObject({ code: 'invalid-request' })
   }))
 
-it("a transaction's fence counts toward its limit of 1,000 conditions", () =>
+it('a transaction that is fenced by a lock may read only 999 keys, because the fence uses one of its 1,000 conditions', () =>
   simulate(single, async (cluster) => {
     const client = cluster.client()
     const fence = await client.store('default').lock('job')
@@ -69,7 +69,7 @@ it("a transaction's fence counts toward its limit of 1,000 conditions", () =>
     expect(await read(999)).toHaveLength(999)
   }))
 
-it('campaign competes for leadership again after losing it to an outage, a deleted lock key or a revoked token', () =>
+it('election.campaign() runs for leader again after an outage, a deleted lock key or a revoked token ends its term', () =>
   simulate(single, async (cluster) => {
     const admin = cluster.client('admin')
     const mint = async (name: string) => (await admin.mintToken({ name, stores: ['default'] })).secret
@@ -101,7 +101,7 @@ it('campaign competes for leadership again after losing it to an outage, a delet
     expect(errors).toEqual(['deadline-exceeded', 'condition-failed', 'unauthenticated', 'unauthenticated'])
   }))
 
-it('campaign rejects if its callback throws, and when aborted it stays leader until the callback returns', () =>
+it('an aborted election.campaign() stays leader until its callback returns, and a callback that throws rejects it', () =>
   simulate(single, async (cluster) => {
     const election = cluster.client().store('default').elect('job')
     await expect(election.campaign(() => Promise.reject(new Error('a bug')))).rejects.toThrow('a bug')

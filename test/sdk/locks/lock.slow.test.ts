@@ -6,7 +6,7 @@ import { eventually } from '../../../src/testing/eventually.ts'
 import { fakeCluster } from '../../support/fake-cluster.ts'
 
 describe('a lock that is held', () => {
-  it("after a pause of the process, an expired lock's signal is aborted before any timer has run", async () => {
+  it("if the process is paused for the lock's whole TTL, the lock's signal is aborted as soon as the process resumes", async () => {
     const { store } = await fakeCluster(1)
     await using lock = await store.lock('job', { ttl: '1s' })
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1000)
@@ -23,8 +23,8 @@ describe('a lock that is held', () => {
   })
 })
 
-describe.each(['store', 'client'] as const)('closing the %s', (what) => {
-  it("close releases the client's locks and cancels its waits for other locks before it resolves", async () => {
+describe.each(['store', 'client'] as const)('closing a store handle or a client: %s', (what) => {
+  it('close() releases held locks and cancels pending lock() calls before it resolves', async () => {
     const cluster = await fakeCluster(1)
     const { api, store } = cluster
     const lock = await store.lock('job', { ttl: '10m' })
@@ -47,7 +47,7 @@ describe.each(['store', 'client'] as const)('closing the %s', (what) => {
 })
 
 describe('a waiter for a lock', () => {
-  it('an aborted lock call leaves no key in the queue, even if its first write got no response', async () => {
+  it("an aborted lock() call removes its key from the lock's queue, even if the write of that key got no response", async () => {
     const { store, first, api } = await fakeCluster(1)
     await using held = await store.lock('job')
     const aborter = new AbortController()
@@ -67,7 +67,7 @@ describe('a waiter for a lock', () => {
     expect(held.signal.aborted).toBe(false)
   })
 
-  it('a lock call queues again if the response to its write arrives so late that its key may have expired', async () => {
+  it("lock() joins the queue again if the response to its first attempt takes almost the lock's whole TTL", async () => {
     const { store, first } = await fakeCluster(1)
     const warnings: string[] = []
     const note = ({ message }: Error): number => warnings.push(message)

@@ -37,7 +37,7 @@ function criticalSection(api: FakeApi) {
 }
 
 it.each(['one client', 'one client for each caller'])(
-  'a lock costs each caller about the same traffic in a long queue as in a short queue: %s',
+  'the network traffic per waiter for a lock grows far more slowly than the length of the queue: %s',
   async (kind) => {
     const { api, first, store } = await fakeCluster(1)
     const bytesOfEach = async (callers: number) => {
@@ -63,7 +63,7 @@ it.each(['one client', 'one client for each caller'])(
   },
 )
 
-it('grants a lock in order while waiters give up, lose their keys, or lose responses', async () => {
+it('waiters get a lock in arrival order, even if some abort, have their queue keys deleted, or lose responses', async () => {
   const { api, first, store } = await fakeCluster(1)
   const held = await api.store.lock('job', { ttl })
   const use = criticalSection(api)
@@ -102,7 +102,7 @@ it('grants a lock in order while waiters give up, lose their keys, or lose respo
   expect(await tickets(api)).toEqual([])
 })
 
-it('grants a lock to exactly one of 30 callers that do not wait', async () => {
+it('when 30 callers try to take a lock at once without waiting, exactly one gets it', async () => {
   const { api, first } = await fakeCluster(1)
   const results = await Promise.allSettled(
     Array.from({ length: 30 }, () => storeAt(first.url).lock('job', { ttl, wait: '0s' })),

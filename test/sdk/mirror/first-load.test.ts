@@ -5,7 +5,7 @@ import { TrivetError } from '../../../src/sdk/index.ts'
 import { FirstLoad } from '../../../src/sdk/mirror/first-load.ts'
 import { Reporter } from '../../../src/sdk/recovery.ts'
 
-it('retries the first load after a timeout only if the process was too busy to read the response', () => {
+it('a mirror retries its initial load after a timeout only if its own process was too busy to read the response', () => {
   vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
   const clock = vi.spyOn(performance, 'now').mockReturnValue(0)
   onTestFinished(() => {

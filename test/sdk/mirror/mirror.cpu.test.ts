@@ -30,8 +30,8 @@ async function openRecordedMirror(
   return { mirror, errors, shown }
 }
 
-describe('the age of a mirror', () => {
-  it("a mirror's age stays low in an idle cluster, but includes time for which the machine was suspended", () =>
+describe("the age of a mirror, which says how stale the client's local copy of keys may be", () => {
+  it("a mirror's age stays low in an idle cluster, but counts the time that the client's machine was suspended", () =>
     simulate(single, async (cluster) => {
       const { mirror } = await openRecordedMirror(cluster)
       for (let round = 0; round < 40; round += 1) {
@@ -62,7 +62,7 @@ describe('the age of a mirror', () => {
       await mirror.close()
     }))
 
-  it("a mirror's age grows while its stream lags, until the mirror opens a new stream", () =>
+  it("a mirror's age grows while its watch stream is stuck at an old revision, until the mirror reconnects", () =>
     simulate(single, async (cluster) => {
       let streams = 0
       // The first stream stays alive, but stops at its first revision.
@@ -85,7 +85,7 @@ describe('the age of a mirror', () => {
     }))
 })
 
-describe('a mirror', () => {
+describe("a mirror, which is a client's local copy of keys", () => {
   it('a mirror shows all changes of a transaction together, even if the transaction also writes outside its prefix', () =>
     simulate({ ...single, stores: ['more'] }, async (cluster) => {
       const client = cluster.client()
@@ -108,7 +108,7 @@ describe('a mirror', () => {
       expect(shown.slice(1)).toEqual([{ a: '2', b: '2' }])
     }))
 
-  it("waitFor resolves promptly for the revision of a write outside the mirror's prefix", () =>
+  it('mirror.waitFor(revision) resolves promptly even if that revision changed no mirrored key', () =>
     simulate(single, async (cluster) => {
       const { mirror } = await openRecordedMirror(cluster)
       const { revision } = await cluster.client().store('default').set('other', '')
@@ -232,7 +232,7 @@ describe('a mirror', () => {
       expect(textsOf(mirror)).toEqual({ new: '' })
     }))
 
-  it('a mirror keeps its keys while an empty replacement cluster awaits its restore, and then updates them all at once', () =>
+  it('a mirror keeps its keys when the cluster is replaced by an empty one, and updates them once a backup is restored', () =>
     simulate(single, async (cluster) => {
       const store = cluster.client().store('default')
       const headers = { authorization: `Bearer ${cluster.token}`, 'content-type': 'application/octet-stream' }
@@ -304,7 +304,7 @@ describe('a mirror', () => {
       expect(errors).toEqual(['the reload failed'])
     }))
 
-  it('rejectInvalid rejects an invalid value in the first load, but not in later changes', () =>
+  it('with rejectInvalid, a value that fails the schema fails the initial load, but does not stop a running mirror', () =>
     simulate(single, async (cluster) => {
       const store = cluster.client().store('default')
       const start = () => store.mirror({ schema: z.number(), rejectInvalid: true, onError() {} })
@@ -319,7 +319,7 @@ describe('a mirror', () => {
     { proxy: 'buffers', events: 0, ends: false },
     { proxy: 'cuts', events: 2, ends: true },
   ])(
-    "a mirror's first load times out if a proxy does not pass the whole stream on: the proxy $proxy it",
+    "a mirror's initial load times out if a proxy withholds part of the stream: the proxy $proxy the stream",
     async ({ events, ends }) => {
       await simulate(single, async (cluster) => {
         const body = () =>
@@ -347,7 +347,7 @@ describe('a mirror', () => {
     },
   )
 
-  it('continues a slow first load for as long as keys keep arriving', () =>
+  it('the initial load does not time out as long as keys keep arriving', () =>
     simulate(single, async (cluster) => {
       async function* slowly() {
         for (let at = 0; at < 8; at++) yield await sleep(10_000, setEvent(at))
@@ -358,7 +358,7 @@ describe('a mirror', () => {
       expect((await client.store('default').mirror()).size).toBe(8)
     }))
 
-  it('with the option wait, the first load outlasts an outage, and reports it to onError', () =>
+  it('with the option `wait`, the initial load keeps retrying through an outage, and reports the outage to onError', () =>
     simulate(single, async (cluster) => {
       const store = cluster.client().store('default')
       await store.set('a', '1')
@@ -370,7 +370,7 @@ describe('a mirror', () => {
       expect([textsOf(await opening), errors.length]).toEqual([{ a: '1' }, 1])
     }))
 
-  it('rejects the first load for a missing store, invalid options, an abort or a frozen node', () =>
+  it('opening a mirror fails for a missing store, invalid options, an aborted signal or a frozen node', () =>
     simulate(single, async (cluster) => {
       const client = cluster.client()
       await expect(client.store('missing').mirror()).rejects.toMatchObject({ code: 'no-such-store' })
@@ -390,7 +390,7 @@ describe('a watch', () => {
     { reason: 'another watch has lost its grant', prefix: 'site/news/', drafts: ['access-denied'] },
     { reason: 'a proxy refuses its longer URL', prefix: 'site/', drafts: ['site/drafts/1'] },
   ])(
-    'a watch opens its own stream when a stream shared with other watches is refused because $reason',
+    'watches fall back to separate streams when the request for their shared stream is refused: $reason',
     async ({ prefix, drafts }) => {
       await simulate(single, async (cluster) => {
         const admin = cluster.client()
@@ -424,7 +424,7 @@ describe('a watch', () => {
     },
   )
 
-  it("a watch outlives its token's expiry only if the token function then returns a new secret", () =>
+  it("a watch continues after its token expires only if the client's token function returns a new secret", () =>
     simulate(single, async (cluster) => {
       const admin = cluster.client()
       const mint = async (name: string) =>

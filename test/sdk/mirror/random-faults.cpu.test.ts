@@ -24,7 +24,7 @@ type Sample = {
 type Ack = { readonly time: number; readonly revision: number }
 
 it.for(seeds)(
-  'under random faults, a mirror shows only states that the store had, and never reports too low an age: seed %i',
+  'under random faults, a mirror shows only states that the store really had, and never understates its staleness: seed %i',
   async (seed) => {
     await simulate({ seed, faults: true, stores: [{ name: 'app', history: '1h' }] }, async (cluster) => {
       const admin = cluster.client('admin', { timeout: '2m' })

@@ -11,7 +11,7 @@ const secret = 'the-secret-of-the-admin-0123456789'
 describe.each([
   ['with', {}],
   ['without', { threads: 0 }],
-])('a store over REST, %s client threads,', (_, api) => {
+])('a store over REST, on nodes %s worker threads for client requests,', (_, api) => {
   let nodes: RestCluster
   let clients: readonly Client[]
 
@@ -53,7 +53,7 @@ describe.each([
     })
   }
 
-  it('incrementDetailed counts once and still returns the expiry when its first response is lost', async () => {
+  it("incrementDetailed() increments only once, and still returns the key's expiry, when its first response is lost", async () => {
     let asked = 0
     const losing = async (url: string, init?: RequestInit): Promise<Response> => {
       const response = await fetch(url, init)

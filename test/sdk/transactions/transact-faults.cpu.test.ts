@@ -31,7 +31,7 @@ async function add(tx: Transaction, account: Account, amount: number): Promise<v
   else tx.setJson(...account, balance)
 }
 
-it(`concurrent transfers keep the total balance, and each commits at most once: ${seeds} seeds`, async () => {
+it(`under random faults, concurrent bank transfers keep the total balance, and none commits twice: ${seeds} seeds`, async () => {
   const totals = { transfers: 0, attempts: 0, unknown: 0, audits: 0 }
   await simulate({ seed, seeds, faults: true, stores: ['left', 'right'] }, async (cluster) => {
     const admin = cluster.client('admin', { timeout: '2m' })

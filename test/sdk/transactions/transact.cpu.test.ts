@@ -63,7 +63,7 @@ describe.each([
   ],
 ])('a read-modify-write with the method: %s', (_, count) => {
   it(
-    '50 concurrent callers on one key all succeed with few retries, from one client or from 50',
+    '50 concurrent updates of one key all succeed with few retries, whether they come from one client or from 50',
     onOneNode(async ({ cluster, client, store }) => {
       for (const [clientOf, maxAttempts] of [
         [() => client, 100],
@@ -78,7 +78,7 @@ describe.each([
   )
 
   it(
-    'writes once if a response is lost, and does not rerun the function after an unknown outcome',
+    "a lost response neither applies the write twice nor runs the caller's function again",
     onOneNode(async ({ cluster, client, store, rival }) => {
       await store.set('n', '0')
       let attempts = 0
@@ -122,7 +122,7 @@ describe.each([
 
 describe('update', () => {
   it(
-    'update keeps a TTL that was renewed meanwhile, and replaces it if the options have a ttl',
+    'update() keeps a TTL that another client renews during the update, unless update() gets its own ttl option',
     onOneNode(async ({ store, rival }) => {
       await store.set('n', '0', { ttl: '1m', contentType: 'text/x-count' })
       let renewed: Date | undefined
@@ -139,7 +139,7 @@ describe('update', () => {
 
 describe('transact', () => {
   it(
-    'runs the function again if a key that it found missing was created',
+    'runs its function again if another transaction creates a key that the function found missing',
     onOneNode(async ({ client, store }) => {
       const claim = (own: string, other: string) =>
         client.transact(async (tx) => {
@@ -150,8 +150,9 @@ describe('transact', () => {
     }),
   )
 
+  // The result of the first run is discarded, even if it is an error.
   it(
-    "transact reruns its function, instead of returning its result or error, if the function's reads were inconsistent",
+    "transact() runs its function again if a concurrent write made the function's reads inconsistent",
     onOneNode(async ({ client, store, rival }) => {
       for (const throws of [false, true]) {
         await store.setMany([
@@ -173,7 +174,7 @@ describe('transact', () => {
   )
 
   it(
-    'reads its own writes, merges them, and writes nothing if its function throws',
+    "a transaction's reads see its own uncommitted writes, and nothing is written if its function throws",
     onOneNode(async ({ client, store }) => {
       await store.set('old', 'v', { ttl: '1h' })
       const write = async (tx: Transaction) => {
@@ -197,7 +198,7 @@ describe('transact', () => {
   )
 
   it(
-    'rejects before the commit if its function returns while a read is in flight',
+    'rejects, and commits nothing, if its function returns without awaiting one of its reads',
     onOneNode(async ({ client, store }) => {
       const late: Promise<unknown>[] = []
       const transfer = client.transact(async (tx) => {
@@ -236,7 +237,7 @@ describe('transact', () => {
   )
 
   it(
-    'tx.increment causes no conflict, and later reads in the transaction see it',
+    'tx.increment() does not conflict with a concurrent increment, and later reads in the transaction see the sum',
     onOneNode(async ({ client, store, rival }) => {
       let attempts = 0
       await client.transact(async (tx) => {
@@ -274,7 +275,7 @@ describe('transact', () => {
   )
 
   it(
-    'transactDetailed returns a revision that a mirror can wait for',
+    "transactDetailed() returns the commit's revision, so that the caller can wait until a mirror shows the write",
     onOneNode(async ({ client, store }) => {
       const mirror = await store.mirror()
       await mirror.waitFor((await client.transactDetailed(() => {})).revision)
@@ -286,7 +287,7 @@ describe('transact', () => {
   )
 
   it(
-    'takes 1,000 reads and 1,000 writes, and refuses more',
+    'a transaction may have 1,000 reads and 1,000 writes, but no more',
     onOneNode(async ({ client, store }) => {
       const run = (reads: number, writes: number) =>
         client.transact(async (tx) => {
@@ -325,8 +326,9 @@ describe('transact', () => {
 })
 
 describe('a typed store', () => {
+  // The test also checks that no value that fails the schema is written.
   it(
-    'a typed store hides its prefix in updates, listings, counts and history, and writes no invalid value',
+    'a typed store with a key prefix returns keys without that prefix from updates, listings, counts and history',
     onOneNode(
       async ({ cluster, client, store }) => {
         const positive = z.number().refine(async (value) => value > 0)
@@ -377,9 +379,9 @@ describe('a typed store', () => {
   )
 })
 
-describe('register', () => {
+describe('register(), which keeps a key alive under a lease', () => {
   it(
-    'register writes its key again after an outage or a revoked lease, and deletes the key when the client closes',
+    'register() writes its key again after an outage or a revoked lease, and deletes the key when the client closes',
     onOneNode(async ({ cluster, client, store, rival }) => {
       const me = await store.register('me', 'here', { ttl: '3s' })
       cluster.isolate('client')
@@ -398,7 +400,7 @@ describe('register', () => {
   )
 
   it(
-    'a registered key returns once the token function replaces a revoked secret',
+    'a key that expired because its token was revoked is registered again once the client has a valid token',
     onOneNode(async ({ cluster, client, store }) => {
       const mint = async (name: string) => (await client.mintToken({ name, stores: ['default'] })).secret
       let secret = await mint('first')
@@ -414,8 +416,9 @@ describe('register', () => {
     }),
   )
 
+  // The test also checks that revoking the token ends a registration.
   it(
-    'closing a registration keeps a key that a newer registration has overwritten, and revoking the token ends a registration',
+    'closing an old registration does not delete the key if a newer registration has overwritten it',
     onOneNode(
       async ({ cluster, client, store }) => {
         const own = cluster.client('api', { token: cluster.tokens['api'] }).store('default')

@@ -141,7 +141,7 @@ describe('concurrent operations', () => {
 })
 
 describe('a batch', () => {
-  it('splits a batch that is refused as a whole until the node accepts the parts', async () => {
+  it('the client splits a batch that the node refuses as too large, until the parts are small enough', async () => {
     const { store, first } = await clusterWithSession(1)
     first.maxBatch = 6
     const values = await Promise.all(names.map((key) => store.set(key, key)))
@@ -160,7 +160,7 @@ describe('a batch', () => {
   })
 
   for (const fault of ['cutBefore', 'cutAfter', 'cutBody', 'garbage'] as const) {
-    it(`retries a batch at another endpoint after ${fault}, and each write takes effect once`, async () => {
+    it(`a batch is retried at another endpoint after a broken response or connection, and each write applies once: ${fault}`, async () => {
       const { store, api, first } = await clusterWithSession(2)
       const on = ({ path }: { readonly path: string }): boolean => path === '/v1/batch'
       first.faults.push({ type: fault, on })
@@ -198,7 +198,7 @@ describe('a batch', () => {
     expect(api.numbers.at(-1)).toMatch(/acked=4$/)
   })
 
-  it('aborting one write of a batch in flight gives it an unknown outcome, and the other writes complete', async () => {
+  it('aborting one write of a batch in flight fails only that write, with outcome-unknown', async () => {
     const { store, first } = await clusterWithSession(1)
     const on = ({ path }: { readonly path: string }): boolean => path === '/v1/batch'
     first.faults.push({ type: 'slow', milliseconds: 200, on })

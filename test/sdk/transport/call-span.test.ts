@@ -49,7 +49,7 @@ describe('a call in an application with OpenTelemetry', () => {
     expect(first.seen.at(-1)?.path).toContain('secret')
   })
 
-  it("a batch request carries the first call's trace context, and the other calls' spans link to that call's span", async () => {
+  it("calls that share a batch request send the first call's trace context, and the other calls' spans link to its span", async () => {
     const { store, first } = await fakeCluster(1)
     const take = recordClientSpans()
     await Promise.all(['a', 'b', 'c'].map((key) => store.get(key)))
@@ -87,7 +87,7 @@ describe('a call in an application with OpenTelemetry', () => {
     ])
   })
 
-  it('suppresses the span of an instrumented fetch', async () => {
+  it('a call records no second span for its HTTP request when fetch is instrumented too', async () => {
     const spans: unknown[] = []
     const { store } = await fakeCluster(1, {
       fetch: (url, init) => {

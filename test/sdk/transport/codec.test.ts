@@ -23,7 +23,7 @@ function expectRoundTrip(operations: Operations, seqs: readonly (number | undefi
 /** The sizes on both sides of each boundary at which MessagePack changes its type byte. */
 const edges = [0, 1, 15, 16, 31, 32, 127, 128, 255, 256, 65_535, 65_536]
 
-it('writes a batch with every operation and all its fields', () => {
+it("a batch with every kind of operation and field round-trips through the SDK's MessagePack encoder", () => {
   const operations = [
     op.get('s', 'k'),
     op.exists('s', 'k'),
@@ -36,18 +36,18 @@ it('writes a batch with every operation and all its fields', () => {
   expectRoundTrip(operations, [undefined, undefined, 1, 2, 3, 4, 5])
 })
 
-it('writes a batch with keys of any length and any characters', () => {
+it("keys of any length and with any characters round-trip through the SDK's MessagePack encoder", () => {
   for (const letter of ['a', '\x7f', '\x80', 'ä', 'Ā', '€', '😀'])
     for (const length of [...edges, 10, 11, 85, 86])
       expectRoundTrip([op.get('s', letter.repeat(length)), op.get('s', `${'a'.repeat(length)}${letter}`)])
 })
 
-it('writes a batch with values of any length', () => {
+it("values of any length round-trip through the SDK's MessagePack encoder", () => {
   const valueOfLength = (length: number) => Uint8Array.from({ length }, (_, at) => at + 1)
   expectRoundTrip(edges.map((length) => op.set('s', 'k', valueOfLength(length))))
 })
 
-it('writes a batch with numbers up to 2^53', () => {
+it("integers up to 2^53 round-trip through the SDK's MessagePack encoder", () => {
   const numbers = [...edges.slice(1), 2 ** 31, 2 ** 32 - 1, 2 ** 32, Number.MAX_SAFE_INTEGER]
   expectRoundTrip(
     numbers.map((ifRevision) => withConditions(op.delete('s', 'k'), { ifRevision })),
@@ -55,12 +55,12 @@ it('writes a batch with numbers up to 2^53', () => {
   )
 })
 
-it('writes a batch with any number of operations', () => {
+it("batches of 1 to 1,000 operations round-trip through the SDK's MessagePack encoder", () => {
   for (const length of [1, 15, 16, 256, 1000])
     expectRoundTrip(Array.from({ length }, (_, at) => op.get('s', `${at}`)))
 })
 
-it('writes nested data with the same bytes as msgpackr', () => {
+it("the SDK's MessagePack encoder produces the same bytes as the msgpackr library for nested data", () => {
   const packr = new Packr({ useRecords: false, variableMapSize: true })
   const mapOf = (length: number) => Object.fromEntries(Array.from({ length }, (_, at) => [`f${at}`, at % 50]))
   const lists = edges.map((length) => Array<boolean>(length).fill(length % 2 === 0))
@@ -72,7 +72,7 @@ it('writes nested data with the same bytes as msgpackr', () => {
   expect(Buffer.from(pack(data)).equals(packr.pack(data))).toBe(true)
 })
 
-it('leaves out undefined and inherited fields, and throws for functions, symbols and oversized bigints', () => {
+it('the MessagePack encoder omits undefined and inherited fields, and throws for functions, symbols and oversized bigints', () => {
   expect(
     Object.keys(unpack(pack({ __proto__: { inherited: 1 }, none: undefined, own: -1 })) as object),
   ).toEqual(['own'])

@@ -35,96 +35,102 @@ async function occupy(
   }
 }
 
-describe.concurrent.each(Object.entries(transportOptions))('a client that sends by %s', (name, transport) => {
-  it('retries a write on a new connection when all open connections have fallen silent', async ({
-    expect,
-  }) => {
-    using balancer = await LoadBalancer.inFrontOf(api.url, transport)
-    await using client = clientAt(balancer, transport)
-    const store = client.store('default')
-    await store.set(`${name}/large`, '')
-    await (await occupy(balancer, client, 8))()
-    balancer.fallSilent()
-    const value = 'x'.repeat(1024 * 1024)
-    await store.set(`${name}/large`, value)
-    expect((await store.getText(`${name}/large`)) === value).toBe(true)
-    expect(balancer.lost).toBe(1)
-  })
-
-  it('close ends all connections of the client, and lets calls in flight finish', async ({ expect }) => {
-    using balancer = await LoadBalancer.inFrontOf(api.url, transport)
-    const client = clientAt(balancer, transport)
-    const events = client.store('default').watch({ key: name })
-    await events[Symbol.asyncIterator]().next()
-    await (await occupy(balancer, client, 6))()
-    const finish = await occupy(balancer, client, 2)
-    await client.close()
-    await eventually(() => expect(balancer.open.size).toBe(2))
-    expect(await finish()).toHaveLength(2)
-    await eventually(() => expect(balancer.open.size).toBe(0))
-  })
-
-  it('close does not disturb the calls and watches of another client', async ({ expect }) => {
-    using balancer = await LoadBalancer.inFrontOf(api.url, transport)
-    await using other = clientAt(balancer, transport)
-    const events = other.store('default').watch({ key: `${name}/other` })
-    await events[Symbol.asyncIterator]().next()
-    const finish = await occupy(balancer, other, 1)
-    await clientAt(balancer, transport).close()
-    await finish()
-    await api.store.set(`${name}/other`, 'new')
-    expect(await firstChange(events)).toMatchObject({ type: 'set' })
-    expect(balancer.forwarded).toHaveLength(2)
-  })
-
-  it('sends its User-Agent and forbids compression in every request', async ({ expect }) => {
-    using balancer = await LoadBalancer.inFrontOf(api.url, transport)
-    await using client = clientAt(balancer, transport)
-    const store = client.store('default')
-    await store.set(`${name}/named`, 'v')
-    await Promise.all([store.get('a'), store.get('b'), store.count()])
-    const seen = balancer.forwarded.map(
-      ({ headers }) => `${headers['user-agent']}, ${headers['accept-encoding']}`,
-    )
-    expect(new Set(seen)).toEqual(new Set(['trivet-sdk, identity']))
-  })
-
-  it.for([
-    ['gzip', () => createGzip({ flush: constants.Z_SYNC_FLUSH })],
-    ['br', () => createBrotliCompress({ flush: constants.BROTLI_OPERATION_FLUSH })],
-  ] as const)(
-    'decodes values and streams that a proxy compresses with %s despite Accept-Encoding',
-    async ([coding, encoder], { expect }) => {
+describe.concurrent.each(Object.entries(transportOptions))(
+  'a client that sends its requests with: %s',
+  (name, transport) => {
+    it('retries a write on a new connection when all open connections have stopped responding', async ({
+      expect,
+    }) => {
       using balancer = await LoadBalancer.inFrontOf(api.url, transport)
       await using client = clientAt(balancer, transport)
-      balancer.coding = { name: coding, encoder }
       const store = client.store('default')
-      const key = `${name}/${coding}`
-      const value = 'pear '.repeat(10_000)
-      await store.set(key, value)
-      expect([await store.getText(key), await store.exists(key)]).toEqual([value, true])
-      expect(await firstChange(store.watch({ key, snapshot: true }))).toMatchObject({ key })
-    },
-  )
+      await store.set(`${name}/large`, '')
+      await (await occupy(balancer, client, 8))()
+      balancer.fallSilent()
+      const value = 'x'.repeat(1024 * 1024)
+      await store.set(`${name}/large`, value)
+      expect((await store.getText(`${name}/large`)) === value).toBe(true)
+      expect(balancer.lost).toBe(1)
+    })
 
-  it('refuses a content coding that it cannot decode, and reports an unknown outcome for a write', async ({
-    expect,
-  }) => {
-    using balancer = await LoadBalancer.inFrontOf(api.url, transport)
-    await using client = clientAt(balancer, transport)
-    const store = client.store('default')
-    await store.set(`${name}/packed`, 'v')
-    balancer.coding = { name: 'compress', encoder: () => new PassThrough() }
-    const detail = expect.stringContaining('Content-Encoding compress, which the SDK cannot decode')
-    await expect(store.get(`${name}/packed`)).rejects.toMatchObject({ code: 'invalid-request', detail })
-    await expect(store.count()).rejects.toMatchObject({ code: 'invalid-request', detail })
-    await expect(store.set(`${name}/packed`, 'w')).rejects.toMatchObject({ code: 'outcome-unknown', detail })
-    await expect(firstChange(store.watch())).rejects.toMatchObject({ code: 'invalid-request', detail })
-    // Retrying until the timeout would have sent dozens of requests.
-    expect(balancer.forwarded.length).toBeLessThan(15)
-    await eventually(() => expect(balancer.forwarded.at(-1)?.socket.destroyed).toBe(true))
-  })
-})
+    it('close ends all connections of the client, and lets calls in flight finish', async ({ expect }) => {
+      using balancer = await LoadBalancer.inFrontOf(api.url, transport)
+      const client = clientAt(balancer, transport)
+      const events = client.store('default').watch({ key: name })
+      await events[Symbol.asyncIterator]().next()
+      await (await occupy(balancer, client, 6))()
+      const finish = await occupy(balancer, client, 2)
+      await client.close()
+      await eventually(() => expect(balancer.open.size).toBe(2))
+      expect(await finish()).toHaveLength(2)
+      await eventually(() => expect(balancer.open.size).toBe(0))
+    })
+
+    it('close does not disturb the calls and watches of another client', async ({ expect }) => {
+      using balancer = await LoadBalancer.inFrontOf(api.url, transport)
+      await using other = clientAt(balancer, transport)
+      const events = other.store('default').watch({ key: `${name}/other` })
+      await events[Symbol.asyncIterator]().next()
+      const finish = await occupy(balancer, other, 1)
+      await clientAt(balancer, transport).close()
+      await finish()
+      await api.store.set(`${name}/other`, 'new')
+      expect(await firstChange(events)).toMatchObject({ type: 'set' })
+      expect(balancer.forwarded).toHaveLength(2)
+    })
+
+    it('sends its User-Agent and forbids compression in every request', async ({ expect }) => {
+      using balancer = await LoadBalancer.inFrontOf(api.url, transport)
+      await using client = clientAt(balancer, transport)
+      const store = client.store('default')
+      await store.set(`${name}/named`, 'v')
+      await Promise.all([store.get('a'), store.get('b'), store.count()])
+      const seen = balancer.forwarded.map(
+        ({ headers }) => `${headers['user-agent']}, ${headers['accept-encoding']}`,
+      )
+      expect(new Set(seen)).toEqual(new Set(['trivet-sdk, identity']))
+    })
+
+    it.for([
+      ['gzip', () => createGzip({ flush: constants.Z_SYNC_FLUSH })],
+      ['br', () => createBrotliCompress({ flush: constants.BROTLI_OPERATION_FLUSH })],
+    ] as const)(
+      'decompresses responses that a proxy has compressed despite Accept-Encoding: %s',
+      async ([coding, encoder], { expect }) => {
+        using balancer = await LoadBalancer.inFrontOf(api.url, transport)
+        await using client = clientAt(balancer, transport)
+        balancer.coding = { name: coding, encoder }
+        const store = client.store('default')
+        const key = `${name}/${coding}`
+        const value = 'pear '.repeat(10_000)
+        await store.set(key, value)
+        expect([await store.getText(key), await store.exists(key)]).toEqual([value, true])
+        expect(await firstChange(store.watch({ key, snapshot: true }))).toMatchObject({ key })
+      },
+    )
+
+    it('refuses a content coding that it cannot decode, and reports an unknown outcome for a write', async ({
+      expect,
+    }) => {
+      using balancer = await LoadBalancer.inFrontOf(api.url, transport)
+      await using client = clientAt(balancer, transport)
+      const store = client.store('default')
+      await store.set(`${name}/packed`, 'v')
+      balancer.coding = { name: 'compress', encoder: () => new PassThrough() }
+      const detail = expect.stringContaining('Content-Encoding compress, which the SDK cannot decode')
+      await expect(store.get(`${name}/packed`)).rejects.toMatchObject({ code: 'invalid-request', detail })
+      await expect(store.count()).rejects.toMatchObject({ code: 'invalid-request', detail })
+      await expect(store.set(`${name}/packed`, 'w')).rejects.toMatchObject({
+        code: 'outcome-unknown',
+        detail,
+      })
+      await expect(firstChange(store.watch())).rejects.toMatchObject({ code: 'invalid-request', detail })
+      // Retrying until the timeout would have sent dozens of requests.
+      expect(balancer.forwarded.length).toBeLessThan(15)
+      await eventually(() => expect(balancer.forwarded.at(-1)?.socket.destroyed).toBe(true))
+    })
+  },
+)
 
 it('reuses its connection after a HEAD request', async ({ expect }) => {
   using balancer = await LoadBalancer.inFrontOf(api.url, {})

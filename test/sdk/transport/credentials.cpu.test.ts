@@ -57,8 +57,8 @@ const outcomeOf = (call: Promise<unknown>) =>
 describe.each([
   ['returns', ofUser],
   ['resolves with', () => delay(1).then(ofUser)],
-])('a token function that %s the secret of the current user', (_, token) => {
-  it("sends each call with its own user's secret, also on a retry", () =>
+])("a client shared by several users, whose token function %s the current user's secret", (_, token) => {
+  it('sends each call, and each retry, with the secret of the user who made the call', () =>
     withTokens(async ({ mint, clientOf, paths, losses }) => {
       const ann = await mint('ann', 'ann/')
       const bob = await mint('bob', 'bob/')
@@ -105,7 +105,7 @@ describe('an increment whose response is lost', () => {
   const kinds = [{}, { idempotencyKey: 'order-17' }]
 
   it.each(kinds)(
-    "an increment counts once if the client's token changes between a lost response and the retry: options %o",
+    'an increment counts once if the client switches to another token before the retry: options %o',
     (options) =>
       withTokens(async ({ admin, mint, clientOf, losses }) => {
         let secret = await mint('first')
@@ -123,7 +123,7 @@ describe('an increment whose response is lost', () => {
       }),
   )
 
-  it("retries an increment and a read with the token's new secret after a rotation", () =>
+  it('the retry uses the new secret if the token was rotated after the first attempt', () =>
     withTokens(async ({ admin, mint, clientOf, losses }) => {
       const secrets = new Map([['ann', await mint('ann')]])
       const store = clientOf(() => secrets.get(ofUser()) ?? 'nobody').store('default')

@@ -47,7 +47,7 @@ function requestCount(servers: readonly (FaultProxy | undefined)[]): number {
   return servers.reduce((sum, server) => sum + (server?.seen.length ?? 0), 0)
 }
 
-describe('a client with discovery', () => {
+describe("a client that discovers the cluster's members", () => {
   it('uses a discovered member when the configured endpoint is gone', async () => {
     const { servers, respondedOrigins, options } = await cluster(3)
     const [first, ...others] = servers
@@ -60,7 +60,7 @@ describe('a client with discovery', () => {
     expect(requestCount(others)).toBeGreaterThan(0)
   })
 
-  it("learns new members from the application's own call of cluster()", async () => {
+  it('learns about new members when the application calls client.cluster()', async () => {
     const { servers, setMembers, respondedOrigins, options } = await cluster(2)
     const [first, second] = servers
     if (!first || !second) throw new Error('two were started')
@@ -115,7 +115,7 @@ describe('a client with discovery', () => {
     expect(requestCount([second])).toBe(0)
   })
 
-  it('asks for the members only with discover: true, and not before the first request', async () => {
+  it('sends no discovery request when it connects, and none at all without discover: true', async () => {
     const { servers } = await cluster(1)
     const [only] = servers
     await using quiet = connect({ endpoints: [only?.url ?? ''], token: 'secret', discover: true })

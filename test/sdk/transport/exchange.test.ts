@@ -87,7 +87,7 @@ describe.each(Object.entries(exchanges))('an HTTP request that is sent %s', (_, 
     ).toBe(true)
   })
 
-  it("rejects with the signal's reason, both before and after the response begins", async () => {
+  it("rejects with the abort signal's reason when it is aborted, before or after the response begins", async () => {
     const url = await serve((incoming, response) => {
       if (incoming.url === '/begun') response.write('some')
     })

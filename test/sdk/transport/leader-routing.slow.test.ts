@@ -57,7 +57,7 @@ async function client(threeNodes: ThreeNodes) {
 }
 
 describe('a client of three endpoints', () => {
-  it('finds the leader, sends writes there, and keeps reading from the same node', async () => {
+  it('sends writes to the leader once it knows the leader, and keeps sending reads to its first endpoint', async () => {
     const threeNodes = new ThreeNodes()
     await using connection = await client(threeNodes)
     await connection.store.set('key', 'value')
@@ -70,7 +70,7 @@ describe('a client of three endpoints', () => {
     expect(threeNodes.takeRequests()).toEqual(['n3 PUT', 'n1 GET', 'n3 PUT'])
   })
 
-  it('probes each endpoint for its node id once, and only after a response has named a leader', async () => {
+  it('asks each endpoint for its node id only once, and only after a response has named a leader', async () => {
     const threeNodes = new ThreeNodes()
     threeNodes.leader = undefined
     await using connection = await client(threeNodes)
@@ -126,7 +126,7 @@ describe('a client of three endpoints', () => {
   )
 
   it(
-    'retries at another node well before half of the timeout if the leader hangs',
+    "retries a write at another node if the leader hangs, long before half of the call's timeout has passed",
     inVirtualTime(async () => {
       const threeNodes = new ThreeNodes()
       await using connection = await client(threeNodes)
@@ -142,7 +142,7 @@ describe('a client of three endpoints', () => {
   )
 
   it(
-    'retries at another node before half of the timeout if a follower hangs',
+    "retries at another node if a follower hangs, before half of the call's timeout has passed",
     inVirtualTime(async () => {
       const ask = async (method: string, run: (store: Store) => Promise<unknown>) => {
         const threeNodes = new ThreeNodes()

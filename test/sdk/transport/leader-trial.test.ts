@@ -38,11 +38,14 @@ describe('a client that measures whether reading from the leader is faster', () 
   it.each([
     ['slower', slower],
     ['faster by less than a tenth', { leader: 1.9, usual: 2 }],
-  ])('keeps reading from the current endpoint if the leader is %s', (_, ms) => {
-    const reader = new Reader()
-    reader.read(1000, ms)
-    expect(reader.read(1000, ms)).toBeLessThanOrEqual(9)
-  })
+  ])(
+    'keeps reading from its current endpoint unless the leader is clearly faster: the leader is %s',
+    (_, ms) => {
+      const reader = new Reader()
+      reader.read(1000, ms)
+      expect(reader.read(1000, ms)).toBeLessThanOrEqual(9)
+    },
+  )
 
   it('stops reading from a leader that becomes slow', () => {
     const reader = new Reader()
@@ -51,7 +54,7 @@ describe('a client that measures whether reading from the leader is faster', () 
     expect(reader.read(1000, slower)).toBeLessThanOrEqual(9)
   })
 
-  it('ignores one slow first read at the leader, as from opening a connection', () => {
+  it('still switches to a faster leader whose first read was slow, as on a new connection', () => {
     const reader = new Reader()
     reader.read(500, faster)
     reader.read(2, { leader: 300, usual: 2 })

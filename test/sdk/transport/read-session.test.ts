@@ -17,8 +17,8 @@ function setUp() {
   return { clock, respond, sent: () => session.prepare(path).path }
 }
 
-describe('a read session', () => {
-  it('after a write whose response has no log index, the client reads without maxStale until that time has passed', () => {
+describe('a client that allows stale reads with maxStale', () => {
+  it('sends only linearizable reads for one maxStale period after a write to an older node that reports no log index', () => {
     const { clock, respond, sent } = setUp()
     respond('/write', 5)
     clock.now = 60_000
@@ -27,7 +27,7 @@ describe('a read session', () => {
     expect(sent()).toContain(path)
   })
 
-  it('a client sends the newest revision it has seen with its reads, and forgets it if the cluster was replaced', () => {
+  it('sends the newest revision that it has seen with each read, and forgets that revision if the cluster was replaced', () => {
     const { clock, respond, sent } = setUp()
     respond('/write', 50, 90)
     respond('/keys?consistency=stale', 4, 7)

@@ -18,16 +18,16 @@ const Page = Type.Object({
 
 const page = { name: 'one', count: 1, rate: 0.5, isDone: false, names: ['n1'], rows: [{ kind: 'a' }] }
 
-it("accepts response fields that are outside the ranges and patterns of today's schemas", () => {
+it("the response parser accepts values outside the schema's ranges and patterns, as a newer server may send them", () => {
   expect(readBySchema(Page, page)).toStrictEqual(page)
 })
 
-it('leaves out unknown fields at any depth, and optional fields that are null', () => {
+it('the response parser drops unknown fields at any depth, and optional fields that are null', () => {
   const later = { ...page, added: 1, rows: [{ kind: 'a', added: 2, time: null }], last: null }
   expect(readBySchema(Page, later)).toStrictEqual(page)
 })
 
-it('applies a custom parser to every field of that name, at any depth', () => {
+it('the response parser applies a converter, such as text to Date, to every field of a given name at any depth', () => {
   const row = { kind: 'b', time: '2027-01-31T12:00:00.000Z' }
   const converted = { kind: 'b', time: new Date(row.time) }
   expect(readBySchema(Page, { ...page, rows: [row], last: row }, { time: date })).toStrictEqual({
@@ -48,7 +48,7 @@ it.each([
   [{ rows: [{ kind: 'c' }] }, 'kind must be one of a, b'],
   [{ last: 'a' }, 'an object was expected'],
 ])(
-  'rejects a response with a missing or wrongly typed field, and says what was expected: %o, "%s"',
+  'the response parser rejects a missing or wrongly typed field, and says what it expected: %o, "%s"',
   (change, message) => {
     expect(() => readBySchema(Page, { ...page, ...change })).toThrow(new Error(message))
   },

@@ -65,7 +65,7 @@ describe('a write that may have taken effect', () => {
     ['gets a 408 from a proxy', { type: 'foreign', status: 408 }],
   ]
   for (const [what, fault] of ambiguous) {
-    it(`retries a possibly applied write at another endpoint, and applies it once: the first attempt ${what}`, async () => {
+    it(`is retried at another endpoint, and applied only once: the first attempt ${what}`, async () => {
       const { store, api, first, others, endHang } = await timedCluster()
       first.faults.push(fault)
       const write = store.set('k', 'v', { ifAbsent: true })
@@ -80,7 +80,7 @@ describe('a write that may have taken effect', () => {
       expect(new Set(api.numbers)).toEqual(new Set(['session-1; seq=2; acked=1']))
     })
 
-    it(`reports outcome-unknown when a write ${what}, and no retry succeeds before the deadline`, async () => {
+    it(`fails with outcome-unknown if no retry succeeds before the deadline: the first attempt ${what}`, async () => {
       const { store, api, first, others, clock, endHang } = await timedCluster()
       first.faults.push(fault)
       const refuse: Fault = { type: 'refuse', status: 503, code: 'no-leader' }
@@ -122,7 +122,7 @@ describe('a write that may have taken effect', () => {
     expect(error).toMatchObject({ code: 'outcome-unknown', cause: { code: 'access-denied' } })
   })
 
-  it('does not retry a write that may have taken effect after its session has expired', async () => {
+  it('fails with outcome-unknown, without another retry, if the session that deduplicates it has expired', async () => {
     const { store, api, first, others } = await fakeCluster(2)
     await store.set('other', 'v')
     first.faults.push({ type: 'cutAfter' })
@@ -148,7 +148,7 @@ describe('a write that may have taken effect', () => {
     expect(puts(first, ...others)).toBe(1)
   })
 
-  it('never sends a write that is aborted right after the call, even if an endpoint has recently failed', async () => {
+  it('a write that is aborted right after the call is never sent, even if an endpoint has recently failed', async () => {
     const { store, first, others } = await fakeCluster(2)
     first.faults.push({ type: 'foreign', status: 502 })
     await store.set('k', 'first')
@@ -178,7 +178,7 @@ describe('a write that may have taken effect', () => {
   })
 })
 
-describe('the session of a client', () => {
+describe('a client that deduplicates its retried writes with a session', () => {
   it('opens a session at the first write, and not for a read', async () => {
     const { store, api } = await fakeCluster(1)
     await store.get('k')
@@ -194,7 +194,7 @@ describe('the session of a client', () => {
     ])
   })
 
-  it('lets the server forget the outcomes of writes only up to the oldest unanswered write', async () => {
+  it("does not let the server discard a write's result while that write is still unanswered", async () => {
     const { store, api, first } = await fakeCluster(1)
     await store.set('a', '')
     first.faults.push({ type: 'hang', on: ({ path }) => path.endsWith('/slow') })
@@ -221,7 +221,7 @@ describe('the session of a client', () => {
   })
 })
 
-describe('a write that entered no log', () => {
+describe('a write that a node refuses temporarily', () => {
   for (const [status, code] of [
     [503, 'no-leader'],
     [503, 'not-ready'],
@@ -229,7 +229,7 @@ describe('a write that entered no log', () => {
     [429, 'overloaded'],
     [507, 'storage-full'],
   ] as const) {
-    it(`retries a write after ${status} ${code}, and applies it once`, async () => {
+    it(`is retried at another endpoint, and applied once: ${status} ${code}`, async () => {
       const { store, api, first, others } = await fakeCluster(2)
       first.faults.push({ type: 'refuse', status, code })
       expect(await store.set('k', 'v')).toEqual({ revision: 1, created: true, changed: true })
@@ -238,7 +238,7 @@ describe('a write that entered no log', () => {
     })
   }
 
-  it('sends a write to another endpoint when the connection is refused', async () => {
+  it('is sent to another endpoint if the connection is refused', async () => {
     const { store, api, first, others } = await fakeCluster(2)
     await first.stop()
     await store.set('k', 'v')
@@ -246,7 +246,7 @@ describe('a write that entered no log', () => {
     expect(puts(...others)).toBe(1)
   })
 
-  it('retries a write until a stopped endpoint comes back', async () => {
+  it('is retried until a stopped endpoint comes back', async () => {
     const { store, api, first } = await fakeCluster(1)
     await first.stop()
     const write = store.set('k', 'v')
@@ -256,7 +256,7 @@ describe('a write that entered no log', () => {
   })
 })
 
-describe('a refusal', () => {
+describe('a request that gets a final error response', () => {
   for (const [status, code] of [
     [400, 'invalid-request'],
     [403, 'access-denied'],
@@ -264,7 +264,7 @@ describe('a refusal', () => {
     [412, 'condition-failed'],
     [413, 'value-too-large'],
   ] as const) {
-    it(`does not retry a write that is refused with ${status}`, async () => {
+    it(`the client does not retry a write that gets a permanent error: status ${status}`, async () => {
       const { store, first, others } = await fakeCluster(2)
       first.faults.push({ type: 'refuse', status, code })
       expect(await failure(store.set('k', 'v'))).toMatchObject({ code, status, outcome: 'none' })
@@ -272,14 +272,14 @@ describe('a refusal', () => {
     })
   }
 
-  it('does not retry a read after an internal error', async () => {
+  it('the client does not retry a read that gets an internal error', async () => {
     const { store, first, others } = await fakeCluster(2)
     first.faults.push({ type: 'refuse', status: 500, code: 'internal' })
     expect((await failure(store.get('k'))).code).toBe('internal')
     expect(first.seen.length + (others[0]?.seen.length ?? 0)).toBe(1)
   })
 
-  it('distinguishes the errors and redirects of a proxy from the responses of a node', async () => {
+  it("the client does not mistake a proxy's 404, 200 or redirect for the response of a node", async () => {
     const { store, first } = await fakeCluster(1)
     await store.set('k', 'v')
     first.faults.push({ type: 'foreign', status: 404 })
@@ -301,7 +301,7 @@ describe('a read', () => {
     { type: 'foreign', status: 502 },
   ]
   for (const fault of transient) {
-    it(`retries a read at another endpoint after ${JSON.stringify(fault)}`, async () => {
+    it(`is retried at another endpoint if the first endpoint fails: ${JSON.stringify(fault)}`, async () => {
       const { store, first, others } = await fakeCluster(2)
       await store.set('k', 'value')
       first.faults.push(fault)
@@ -364,7 +364,7 @@ describe('a read', () => {
   })
 })
 
-describe('waiting', () => {
+describe('the deadline of a call', () => {
   it('fails a call at its deadline even if fetch or the token function never returns', async () => {
     const { first } = await fakeCluster(1)
     const never = (): Promise<never> => new Promise(() => {})
@@ -403,7 +403,7 @@ describe('the choice of endpoint', () => {
   })
 })
 
-describe('a rejection by fetch', () => {
+describe('a network error from fetch', () => {
   const refused = (): Error =>
     Object.assign(new Error('connect ECONNREFUSED'), { code: 'ECONNREFUSED', syscall: 'connect' })
   const reset = (): Error =>
@@ -422,7 +422,7 @@ describe('a rejection by fetch', () => {
     ['an error without a cause, as in a browser', undefined, false],
   ]
   for (const [what, cause, again] of cases) {
-    it(`${again ? 'allows' : 'forbids'} a retry of a request without a sequence number: ${what}`, async () => {
+    it(`a non-idempotent request is retried only if the error proves that nothing was sent: the client ${again ? 'allows' : 'forbids'} a retry after ${what}`, async () => {
       const { api, first } = await fakeCluster(1)
       let calls = 0
       const client = connect({

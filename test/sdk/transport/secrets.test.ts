@@ -57,43 +57,46 @@ function setUp(kind: 'login' | 'token') {
   return { state, calls }
 }
 
-describe.each(['login', 'token'] as const)('a client that gets its secrets from the option: %s', (kind) => {
-  it('renews a secret once for all calls, before it expires, without delaying any call', async () => {
-    const { state, calls } = setUp(kind)
-    state.before = () => new Promise((resolve) => setTimeout(resolve, 500))
-    expect([await calls(), await calls(5), state.renewals]).toEqual([['s1'], ['s1'], 1])
-    expect([await calls(1), await calls(), state.renewals]).toEqual([['s1'], ['s2'], 2])
-    expect([await calls(9), state.renewals]).toEqual([['s3'], 3])
-  })
+describe.each(['login', 'token'] as const)(
+  'a client that fetches short-lived secrets (option: %s)',
+  (kind) => {
+    it('renews its secret in the background before the secret expires, with one renewal for all concurrent calls', async () => {
+      const { state, calls } = setUp(kind)
+      state.before = () => new Promise((resolve) => setTimeout(resolve, 500))
+      expect([await calls(), await calls(5), state.renewals]).toEqual([['s1'], ['s1'], 1])
+      expect([await calls(1), await calls(), state.renewals]).toEqual([['s1'], ['s2'], 2])
+      expect([await calls(9), state.renewals]).toEqual([['s3'], 3])
+    })
 
-  it('fetches one new secret for all calls when the cluster refuses the old secret', async () => {
-    const { state, calls } = setUp(kind)
-    await calls()
-    state.refused = new Set(['s1'])
-    expect(await calls()).toEqual(['s1', 's2'])
-    state.refused = new Set(['s2', 's3'])
-    expect([await calls(), state.renewals]).toEqual([['s2', 's3', 'unauthenticated'], 3])
-  })
+    it('fetches one new secret for all calls when the cluster refuses the old secret', async () => {
+      const { state, calls } = setUp(kind)
+      await calls()
+      state.refused = new Set(['s1'])
+      expect(await calls()).toEqual(['s1', 's2'])
+      state.refused = new Set(['s2', 's3'])
+      expect([await calls(), state.renewals]).toEqual([['s2', 's3', 'unauthenticated'], 3])
+    })
 
-  it('calls keep using a valid secret while its renewal fails, and do not each retry the renewal', async () => {
-    const { state, calls } = setUp(kind)
-    await calls()
-    state.before = () => Promise.reject(new Error('no provider'))
-    expect([await calls(6), await calls(), state.renewals]).toEqual([['s1'], ['s1'], 2])
-    expect([await calls(4), state.renewals]).toEqual([['no provider'], 3])
-    state.before = async () => {}
-    expect(await calls()).toEqual(['s4'])
-  })
+    it('keeps using its unexpired secret after a renewal fails, without retrying the renewal on every call', async () => {
+      const { state, calls } = setUp(kind)
+      await calls()
+      state.before = () => Promise.reject(new Error('no provider'))
+      expect([await calls(6), await calls(), state.renewals]).toEqual([['s1'], ['s1'], 2])
+      expect([await calls(4), state.renewals]).toEqual([['no provider'], 3])
+      state.before = async () => {}
+      expect(await calls()).toEqual(['s4'])
+    })
 
-  it('abandons a renewal that never ends, and starts a new one', async () => {
-    const { state, calls } = setUp(kind)
-    await calls()
-    state.before = () => new Promise(() => {})
-    expect(await calls(10)).toEqual(['deadline-exceeded'])
-    state.before = async () => {}
-    expect(await calls()).toEqual(['s3'])
-  })
-})
+    it('abandons a renewal that hangs, and starts a new renewal for the next call', async () => {
+      const { state, calls } = setUp(kind)
+      await calls()
+      state.before = () => new Promise(() => {})
+      expect(await calls(10)).toEqual(['deadline-exceeded'])
+      state.before = async () => {}
+      expect(await calls()).toEqual(['s3'])
+    })
+  },
+)
 
 it('a token function that hangs for its first caller does not block the second caller', async () => {
   const secrets = [new Promise<string>(() => {}), Promise.resolve('bob')]

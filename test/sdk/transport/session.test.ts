@@ -34,7 +34,7 @@ it('opens one session, however many writes begin at once', async () => {
   ])
 })
 
-it('each attempt tells the server up to which sequence number all writes have been answered', async () => {
+it("a write's session header acknowledges the highest sequence number up to which all writes have finished", async () => {
   const { session } = sessions()
   const [first, second, third] = await take(session, 3)
   second?.end()
@@ -69,7 +69,7 @@ it('allows 1,024 writes in flight, and starts further writes in order as earlier
   )
 })
 
-it('ending a write twice does not end the later write that reuses its slot', async () => {
+it('finishing a write twice does not mark the write 1,024 sequence numbers later as finished', async () => {
   const { session } = sessions()
   const earlier = await take(session, 1024)
   for (const write of earlier) write.end()
@@ -78,7 +78,7 @@ it('ending a write twice does not end the later write that reuses its slot', asy
   expect(later.header()[1]).toBe('s1; seq=1025; acked=1024')
 })
 
-it('a write that is aborted while it waits for a sequence number leaves that number to the next write', async () => {
+it('a write that is aborted while it waits for a sequence number does not use up a number', async () => {
   const { session } = sessions()
   const [lowest] = await take(session, 1024)
   const aborter = new AbortController()
@@ -102,7 +102,7 @@ it('opens exactly one new session when the old session has expired', async () =>
   expect(opened()).toBe(2)
 })
 
-it('retries opening a session for writes that have time left', async () => {
+it('the client retries opening its session after a no-leader error, while the waiting write has time left', async () => {
   const refusals = [new TrivetError('no-leader', 'none yet'), new TrivetError('no-leader', 'none yet')]
   const session = new WriteSession(async () => {
     const refusal = refusals.pop()
@@ -125,7 +125,7 @@ it('a write fails with the error that kept the session from opening', async () =
   }
 })
 
-it('KeyPerWrite gives each write its own idempotency key, which stays the same for each attempt', async () => {
+it('a client that uses idempotency keys instead of a session gives each write its own key, the same for every attempt', async () => {
   const keys = new KeyPerWrite()
   const one = await keys.take()
   const other = await keys.take()

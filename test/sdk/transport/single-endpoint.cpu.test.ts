@@ -71,8 +71,8 @@ async function withOneAddress(test: (fixture: Fixture) => Promise<void>, timeout
   })
 }
 
-describe('a call to the only address', () => {
-  it('repeats a request that gets no response, and then aborts the first request', () =>
+describe('a client with a single endpoint', () => {
+  it('sends a request again if it gets no response, and aborts the unanswered attempts once a retry succeeds', () =>
     withOneAddress(async ({ client, store, route }) => {
       for (const call of [
         () => store.get('k'),
@@ -119,7 +119,8 @@ describe('a call to the only address', () => {
       expect(signals.map(({ aborted }) => aborted)).toEqual([true, true, true, true])
     }, 60_000))
 
-  it("when a write's retry is refused, the call reports the refusal only if the first attempt was refused too", () =>
+  // The call reports the refusal itself only if the first attempt is refused too.
+  it("reports outcome-unknown if a write's retry is refused while the first attempt remains unanswered", () =>
     withOneAddress(async ({ store, route }) => {
       for (const code of ['access-denied', 'session-expired'] as const) {
         route([slow(3000, direct)], refusing(code))
@@ -131,7 +132,7 @@ describe('a call to the only address', () => {
       await expect(store.set('k', 'w')).rejects.toMatchObject({ code: 'access-denied' })
     }))
 
-  it('opens a new session if a slow attempt reports that the old session has expired', () =>
+  it('retries a write in a new session if a delayed response says that the old session has expired', () =>
     withOneAddress(async ({ store, route }) => {
       // The first refusal comes in the pause before the second request.
       for (const ms of [2020, 3000]) {
@@ -153,7 +154,7 @@ describe('a call to the only address', () => {
       expect(signals.map(({ aborted }) => aborted)).toEqual([true, true, true, true])
     }))
 
-  it('never retries a token rotation or a revert whose first attempt has got no response', () =>
+  it('never retries a non-idempotent call, such as a token rotation or a revert, that gets no response', () =>
     withOneAddress(async ({ client, store, route }) => {
       for (const call of [() => client.rotateToken('any'), () => store.revert({ to: 1, prefix: 'k' })]) {
         const signals = route([], silent)

@@ -9,7 +9,7 @@ function newHandler(): TimeoutHandler & { readonly ended: Promise<number> } {
   return { ended: promise, timerIndex: -1, onTimeout: () => resolve(performance.now()) }
 }
 
-describe('timeouts', () => {
+describe('the timer that the timeouts of all calls share', () => {
   it('calls each timeout handler, and never early', async () => {
     const timeouts = new Timeouts()
     const now = performance.now()
@@ -23,7 +23,7 @@ describe('timeouts', () => {
       expect(time).toBeGreaterThanOrEqual(now + (waits[at] ?? 0))
   })
 
-  it('does not call a cleared handler, but calls another handler with the same time', async () => {
+  it('does not call a cancelled handler, but still calls another handler that is due at the same time', async () => {
     const timeouts = new Timeouts()
     const now = performance.now()
     const stays = newHandler()

@@ -33,7 +33,7 @@ const Item = z.object({ sku: z.string(), count: z.number() })
 const Cart = z.object({ items: z.array(Item) })
 const [apple, pear, plum] = ['apple', 'pear', 'plum'].map((sku) => ({ sku, count: 1, note: `of ${sku}` }))
 
-describe.each(Object.entries(ways))('changing a typed value with the method: %s', (_, rewrite) => {
+describe.each(Object.entries(ways))('updating a JSON value that has a schema (method: %s)', (_, rewrite) => {
   async function rewritten<Input, Output>(
     stored: unknown,
     schema: StandardSchema<Input, Output>,
@@ -44,7 +44,7 @@ describe.each(Object.entries(ways))('changing a typed value with the method: %s'
     return store.getJson('k')
   }
 
-  it('keeps the fields that the schema does not name, at any depth and with any library', async () => {
+  it('preserves stored fields that the schema does not declare, at any depth, with Zod, Valibot and ArkType', async () => {
     const schemas: StandardSchema<{ n: number; home: { city: string } }>[] = [
       z.object({ n: z.number(), home: z.object({ city: z.string() }) }),
       v.object({ n: v.number(), home: v.object({ city: v.string() }) }),
@@ -62,7 +62,7 @@ describe.each(Object.entries(ways))('changing a typed value with the method: %s'
     }
   })
 
-  it("an update does not apply the schema's transform twice to a field that it has not changed", async () => {
+  it("does not apply the schema's transform a second time to a field that the update leaves unchanged", async () => {
     const schema = z.object({ price: cents, old: z.array(cents), fee: cents.prefault(2), n: z.number() })
     const stored = { price: 1, old: [1, 100], n: 0 }
     expect(await rewritten(stored, schema, (item) => ({ ...item, n: 1 }))).toEqual({ ...stored, n: 1 })
@@ -75,7 +75,8 @@ describe.each(Object.entries(ways))('changing a typed value with the method: %s'
     )
   })
 
-  it("an update removes deleted fields, and stores a field's default value only if the schema generates it randomly", async () => {
+  // The test also checks that a field that the update deletes is removed.
+  it('stores a default value that the schema generates randomly, such as an id, but not a constant default', async () => {
     const schema = z.object({
       nick: z.string().optional(),
       role: z.string().default('user'),
@@ -109,7 +110,7 @@ describe.each(Object.entries(ways))('changing a typed value with the method: %s'
       [{ ...plum, sku: 'fig', count: 9 }],
     ],
   ])(
-    'fields that the schema does not know stay with their array item when items are %s',
+    'an array item keeps its undeclared fields when the update edits the array: items are %s',
     async (_how, change, items) => {
       const stored = await rewritten({ items: [apple, pear, plum] }, Cart, (cart) => ({
         items: change(cart.items),
@@ -118,12 +119,12 @@ describe.each(Object.entries(ways))('changing a typed value with the method: %s'
     },
   )
 
-  it('removes the right item of a list that the schema sorts', async () => {
+  it('removes the intended array item even if the schema sorts the array when it is read', async () => {
     const sorted = z.array(z.string()).transform((tags) => tags.toSorted())
     expect(await rewritten(['b', 'a'], sorted, (tags) => tags.filter((tag) => tag !== 'a'))).toEqual(['b'])
   })
 
-  it('keeps a change to a field that the schema renames', async () => {
+  it("stores a change to a field even if the schema's transform gives that field another name", async () => {
     const Old = z.object({ name: z.string() }).transform(({ name }) => ({ title: name }))
     const either = z.union([Old, z.object({ title: z.string() })])
     expect(await rewritten({ name: 'a', more: 1 }, either, () => ({ title: 'b' }))).toEqual({
@@ -148,7 +149,7 @@ describe.each(Object.entries(ways))('changing a typed value with the method: %s'
   })
 })
 
-it('a typed set replaces the whole value if the key was not read, or was deleted first', async () => {
+it("a set in a transaction drops the stored value's undeclared fields if the key was not read, or was deleted first", async () => {
   const typed = store.typed(z.object({ n: z.number() }))
   await store.setMany(['a', 'b'].map((key) => [key, '{"n":0,"more":1}']))
   const own = await client.transact(async (tx) => {

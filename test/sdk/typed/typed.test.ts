@@ -90,7 +90,7 @@ it('a typed store sees only the keys under its prefix, and removes the prefix fr
   expect(await store.exists('other')).toBe(true)
 })
 
-it('refuses a value that would fail its schema after it has become JSON', async () => {
+it('refuses to write a value, such as a Date, that would no longer match its schema after a JSON round trip', async () => {
   const orders = store.typed(z.object({ placed: z.date(), items: z.set(z.string()) }))
   const value = { placed: new Date(0), items: new Set(['pear']) }
   for (const write of [
@@ -104,7 +104,7 @@ it('refuses a value that would fail its schema after it has become JSON', async 
   expect(await store.exists('k')).toBe(false)
 })
 
-it('a typed store hides the keys of locks from listings, counts, watches and mirrors, and deletes none', async () => {
+it('a typed store neither shows nor deletes the internal keys of locks under its prefix', async () => {
   const jobs = store.typed(z.number(), { prefix: 'jobs/' })
   await jobs.setMany(['7', '8', 'eu/9'].map((key) => [key, 1]))
   const sizes = () =>
@@ -134,7 +134,8 @@ it('a typed store hides the keys of locks from listings, counts, watches and mir
   expect((await store.count()).count).toBe(3)
 })
 
-it('a typed store counts 1,001 keys without counting their locks, and deletes that many only with atomic: false', async () => {
+// The keys of locks lie between the store's keys, and are neither counted nor reported as deleted.
+it('deleteRange on a typed store needs atomic: false to delete more than 1,000 keys', async () => {
   const jobs = store.typed(z.number(), { prefix: 'jobs/' })
   const keys = Array.from({ length: 1001 }, (_, at) => [`jobs/${at}`, `jobs/${at}/.lock/a`]).flat()
   for (const part of [keys.slice(0, 1000), keys.slice(1000, 2000), keys.slice(2000)])
@@ -144,7 +145,7 @@ it('a typed store counts 1,001 keys without counting their locks, and deletes th
   expect(await jobs.deleteRange({ all: true }, { atomic: false })).toMatchObject({ deleted: 1001 })
 })
 
-it("register on a typed store writes a leased JSON value under the store's prefix, and close deletes it", async () => {
+it('register() on a typed store writes a JSON value with a lease, and closing the registration deletes the key', async () => {
   const services = store.typed(z.object({ port: z.number() }), { prefix: 'services/' })
   const registration = await services.register('a', { port: 80 }, { ttl: '5m' })
   expect([registration.key, await services.getEntry('a')]).toMatchObject([
@@ -157,7 +158,7 @@ it("register on a typed store writes a leased JSON value under the store's prefi
 
 describe('an update whose function changes its argument and writes nothing', () => {
   it.each(Object.entries(schemas))(
-    'update returns the stored value if its function mutates the argument but returns nothing: %s',
+    'a typed update() returns the stored value, not the mutated copy, if its function returns undefined: %s',
     async (_, schema) => {
       const carts: TypedStore<Cart> = store.typed(schema)
       await carts.set('c1', { owner: 'ann', items: 10 })
@@ -169,7 +170,7 @@ describe('an update whose function changes its argument and writes nothing', () 
     },
   )
 
-  it('if the function mutates its argument but returns nothing, an untyped update returns the stored entry', async () => {
+  it('an untyped update() returns the stored entry, not the mutated copy, if its function returns undefined', async () => {
     const { revision } = await store.set('k', 'stored')
     const updated = await store.update('k', (entry) => {
       entry?.value.fill(0)
@@ -181,7 +182,7 @@ describe('an update whose function changes its argument and writes nothing', () 
   })
 })
 
-it("a transaction's conditions and operations add a typed store's prefix to the key, and tx.increment refuses a typed store", async () => {
+it("a transaction adds a typed store's key prefix to the keys of its conditions and operations", async () => {
   const counters = store.typed(z.number(), { prefix: 'counter/' })
   const { revision } = await counters.set('a', 1)
   const done = await client
@@ -194,7 +195,7 @@ it("a transaction's conditions and operations add a typed store's prefix to the 
   await expect(client.transact((tx) => tx.increment(counters, 'a'))).rejects.toThrow('use get and set')
 })
 
-it('reads counters as numbers, and stores the bigint from an increment as JSON', async () => {
+it('a typed store reads a counter as a number, and setJson() stores the bigint that increment() returns', async () => {
   const visits = await store.increment('visits', 3)
   expect(await store.typed(z.number()).getMany(['visits', 'none'])).toEqual([3, undefined])
   await store.setJson('report', { visits, most: 2n ** 53n - 1n })

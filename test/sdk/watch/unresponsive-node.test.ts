@@ -40,7 +40,7 @@ async function watching(timeout: '2s' | '60s'): Promise<AsyncIterator<WatchEvent
 }
 
 test.each(['2s', '60s'] as const)(
-  'a watch leaves a frozen node within 15 s, whatever the timeout: %s',
+  "a watch moves from a frozen node to another node within 15 s, whatever the client's timeout: %s",
   async (timeout) => {
     const events = await watching(timeout)
     expect((await events.next()).value).toMatchObject({ revision: 1 })

@@ -105,7 +105,7 @@ describe('a watch', () => {
     )
   })
 
-  it('a watch begins after the revision or event id that the option from names', async () => {
+  it('a watch with the option `from` begins after the given revision or event id', async () => {
     await store.setMany(['a', 'b', 'c'].map((key) => [key, '1']))
     await store.set('d', '2')
     const whole = new WatchReader({ from: 0 })
@@ -161,7 +161,7 @@ describe('a watch', () => {
     await watch.expectReceived('k=v')
   })
 
-  it('a watch fails with the cause if it is denied or no node responds at its start', async () => {
+  it('a watch fails at its start with access-denied without a grant, and with deadline-exceeded if no node responds', async () => {
     const narrow = connect({ endpoints: [api.url], token: 'narrow' })
     expect(await new WatchReader({}, narrow.store('forbidden')).end).toMatchObject({ code: 'access-denied' })
     await Promise.all(servers.map((server) => server.stop()))
@@ -182,7 +182,7 @@ describe('a watch', () => {
     expect(() => store.watch()).toThrow(expect.objectContaining({ code: 'invalid-store' }))
   })
 
-  it('a watch reports exactly those writes of its client that were called after the watch was created', async () => {
+  it('a watch sees a write that its client makes right after watch(), even if the write reaches the node first', async () => {
     await store.set('k', 'before')
     const writes: readonly (() => Promise<unknown>)[] = [
       () => store.set('k', ''),
@@ -208,7 +208,7 @@ describe('a watch', () => {
     await eventually(() => expect(streams().length).toBe(0), fastPolling)
   })
 
-  it('closes the stream of a watch that is left or aborted before it was ever read', async () => {
+  it('closes its stream if the caller closes the iterator or aborts the watch before reading any event', async () => {
     const open = (size: number): Promise<void> =>
       eventually(() => expect(streams().length).toBe(size), fastPolling)
     const left = store.watch()[Symbol.asyncIterator]()
@@ -223,7 +223,7 @@ describe('a watch', () => {
     await expect(aborted[Symbol.asyncIterator]().next()).rejects.toBe('enough')
   })
 
-  it('yields a reset and a new snapshot when the server no longer has the next changes', async () => {
+  it('yields a reset event and a new snapshot if the changes that it missed have been compacted', async () => {
     await store.set('a', '1')
     await store.set('b', '1')
     const watch = await new WatchReader({ snapshot: true }).caughtUp()
@@ -239,7 +239,7 @@ describe('a watch', () => {
     await watch.expectReceived('a=1', 'b=1', 'reset', 'b=2', 'c=3')
   })
 
-  it('yields a reset and restarts a snapshot that was interrupted', async () => {
+  it('yields a reset event and starts its initial snapshot again if the stream breaks during the snapshot', async () => {
     await store.setMany(['a', 'b', 'c'].map((key) => [key, '1']))
     servers[0]?.faults.push({ type: 'endWatch', after: 2 })
     const watch = await new WatchReader({ snapshot: true }).caughtUp()
@@ -257,7 +257,7 @@ describe('a watch', () => {
     }
   })
 
-  it("closes a watch's stream when the loop is left, the signal aborts, or the handle or client is closed", async () => {
+  it('closes its stream when the caller exits the loop, the signal aborts, or the store handle or client is closed', async () => {
     const idle = (): Promise<void> => eventually(() => expect(streams().length).toBe(0), fastPolling)
     for await (const event of store.watch()) {
       expect(event.type).toBe('progress')

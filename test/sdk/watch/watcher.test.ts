@@ -88,7 +88,7 @@ it('a watch resumes from its starting revision when the stream breaks before the
   watch.leave()
 })
 
-it('a new watch restarts from an earlier revision if its stream began after a write that its client made later', async () => {
+it('a new watch reconnects from an earlier revision if it would miss a write that its client made after watch()', async () => {
   const { streams, watcher } = fakeServer(17)
   const early = Promise.resolve({ revision: 12 })
   watcher.trackWrite(early)
@@ -108,7 +108,7 @@ it('a new watch restarts from an earlier revision if its stream began after a wr
   watch.leave()
 })
 
-it('resumes in the middle of a revision that has several events', async () => {
+it('a watch whose stream breaks between two events of one revision resumes without gaps or duplicates', async () => {
   const { streams, watcher } = fakeServer(4)
   const watch = readWatch(watcher)
   await eventually(() => expect(streams.length).toBe(1), fastPolling)
@@ -124,7 +124,7 @@ it('resumes in the middle of a revision that has several events', async () => {
   watch.leave()
 })
 
-it('restarts a shared stream for a watch that needs earlier events, without duplicates for the others', async () => {
+it('a shared stream restarts from an earlier revision when a lagging watch joins it, and no watch sees duplicates', async () => {
   const { streams, watcher } = fakeServer(4)
   const watch = readWatch(watcher)
   const other = readWatch(watcher)
@@ -147,7 +147,7 @@ it('restarts a shared stream for a watch that needs earlier events, without dupl
   await eventually(() => expect(streams[2]?.cancelled).toBe(true), fastPolling)
 })
 
-it('a watch joins a shared stream without a restart if the stream covers its keys and position', async () => {
+it("a watch joins another watch's stream without reconnecting if that stream already covers its keys and revision", async () => {
   const { streams, watcher } = fakeServer(4)
   const watch = readWatch(watcher)
   const other = readWatch(watcher, { prefix: 'b' })
@@ -192,7 +192,7 @@ it('suspends an unread watch once 4 MiB are buffered, and resumes it where it st
   await eventually(() => expect(streams.every(({ cancelled }) => cancelled)).toBe(true), fastPolling)
 })
 
-it('gives each watch its own stream when the server cannot resume their shared stream', async () => {
+it('watches that share a stream each reconnect separately when the server reports their revision as compacted', async () => {
   const { streams, watcher } = fakeServer(4)
   const watch = readWatch(watcher)
   const other = readWatch(watcher)
@@ -212,7 +212,7 @@ it('gives each watch its own stream when the server cannot resume their shared s
   other.leave()
 })
 
-it('a watch delivers a change at once, but reports progress only after the last change of that revision has arrived', async () => {
+it("a watch reports a revision as complete, with a progress event, only after that revision's last change has arrived", async () => {
   const { streams, watcher } = fakeServer(4)
   const all = readWatch(watcher)
   const some = readWatch(watcher, { prefix: 'a' })
