@@ -28,15 +28,18 @@ import {
 } from './rows/tombstone.ts'
 import { isPointer, pointedRowSize } from './values/value-pointer.ts'
 
-/** The unit of cost: a command that reads `admittedRows` rows or `admittedBytes` bytes has this much work. */
+/**
+ * The scale of all costs. A command has this much work if it reads `admittedRows` rows or `admittedBytes`
+ * bytes, which is the most that admission control lets one node have in the log.
+ */
 export const admissionWorkLimit = 1000
 
 export type Cost = {
   /** The estimated work of apply, as an integer. Counting stops soon after `admissionWorkLimit`. */
   readonly work: number
   /**
-   * The command's ranges if they have at least `admittedRows` rows, so that members can read them ahead.
-   * Otherwise the list is empty.
+   * The key ranges that the command deletes, if they have at least `admittedRows` rows. Otherwise the list is
+   * empty. Members read such large ranges into a cache before the command is proposed.
    */
   readonly largeRanges: readonly RowNameRange[]
 }
@@ -71,8 +74,8 @@ export function mayBeExpensive(type: Command['type'] | undefined): boolean {
 }
 
 /**
- * A command with at most this much work counts as cheap. An ordinary write can cost as much, for example a
- * change of the TTL of one large value.
+ * A command with at most this much work counts as cheap, and is not delayed by admission control. The limit
+ * is about the work of an ordinary write, such as changing the TTL of one large value.
  */
 const maxWorkOfCheapCommand = admissionWorkLimit / 15
 
@@ -80,17 +83,21 @@ const maxWorkOfCheapCommand = admissionWorkLimit / 15
 const seekCostInRows = 20
 
 /**
- * Purging one row of a history's index costs as much as reading this many rows. An index row stands for about
- * eight changes, and a purge seeks each of them.
+ * The work of a history purge for each row of the key's index, expressed in plain row reads. The index lists
+ * only about one in eight changes of a key, and the purge needs a seek for each change.
  */
 const purgedIndexRowCostInRows = 80
 
 /**
- * Converts the size of the in-memory token table into work: this many bytes cost as much as reading one row.
+ * A command that may visit the whole token table is charged by the table's size in memory. This many bytes of
+ * the table cost as much as reading one row.
  */
 const tokenBytesPerRowOfCost = 512
 
-/** A token change is cheap if it visits at most this many minters or old secrets. */
+/**
+ * A command that changes a token counts as cheap if it has to visit at most this many minters, or old secrets
+ * of the token.
+ */
 const maxTokenVisitsOfCheapCommand = 64
 
 export class CommandCosts {
@@ -101,12 +108,13 @@ export class CommandCosts {
   }
 
   /**
-   * Whether the number of tombstones is close to its limit. At the limit a range delete removes all its rows
-   * itself, which takes long.
+   * Whether the number of range tombstones is close to its limit. A large range delete normally only adds a
+   * tombstone. At the limit it must remove all its rows itself, which takes long.
    */
   get isShortOfTombstones(): boolean {
     const { tombstones, limits } = this.#options.applied
-    // The last quarter of the limit is reserved for range deletes that other nodes admit at the same time.
+    // The last quarter of the limit is left free, because other nodes may admit range deletes at the same
+    // time.
     return tombstones.all.length > Math.floor((limits.tombstones * 3) / 4)
   }
 
@@ -133,8 +141,8 @@ export class CommandCosts {
     try {
       return await guard.readIfUsable(() => this.#measure(command))
     } catch (error) {
-      // The error is not passed on, because the node already knows that its state machine has stopped. Other
-      // members can still apply the command.
+      // The state machine has stopped, and the node already knows that. The command need not fail for that
+      // reason, because other members can still apply it.
       if (guard.isStopped) return unknownCost
       throw error
     }
@@ -158,8 +166,8 @@ export class CommandCosts {
     const { admittedRows } = applied.thresholds
     const ranges = rangesOf(command, applied)
     const distinctRanges = unionOfRanges(ranges.map(nameRangeOf))
-    // Deleted rows under a tombstone count as work too, unless a scan can skip them. This set ensures that
-    // each tombstone is examined once, however many ranges overlap it.
+    // Rows that an earlier range delete has hidden are still on disk, so they count as work unless a scan can
+    // skip them. This set ensures that each tombstone is examined only once, however many ranges overlap it.
     const visitedTombstones = new Set<object>()
     const rangesToRead = subtractRanges(
       distinctRanges,
@@ -211,8 +219,8 @@ export class CommandCosts {
    * Whether a command that changes a token may have to visit many tokens. It may visit the minters between
    * the changed token and the sender, the tokens that the changed token has minted, and its old secrets.
    *
-   * For a revocation only the minters count. The minted tokens and the secrets are removed, so a client
-   * cannot cause that work twice.
+   * For a revocation only the minters count. The revocation removes the minted tokens and the secrets, so a
+   * client cannot repeat that work to overload the node.
    */
   #mayVisitManyTokens(command: TokenChange): boolean {
     const { tokens } = this.#options.applied
@@ -228,8 +236,8 @@ export class CommandCosts {
   }
 
   /**
-   * Returns the records whose values a transaction may return or rewrite. Its other operations cost no more
-   * than plain writes.
+   * Returns the locations of the records whose values a transaction may read with `get` or `touch`. Only
+   * these operations can handle far more bytes than the command contains.
    */
   #valuesReadBy(command: Command): readonly RowLocation[] {
     if (command.type !== 'transaction') return []
@@ -242,7 +250,10 @@ export class CommandCosts {
     return [...locationsByName.values()]
   }
 
-  /** Returns the work of reading these values, or infinity if their sizes cannot be read synchronously. */
+  /**
+   * Returns the work of reading the values of these records. Returns infinity if their sizes cannot be found
+   * without waiting for the disk.
+   */
   #workOfValuesSync(values: readonly RowLocation[]): number {
     const { level, applied: readContext, slowReads, guard } = this.#options
     const { bytes, stored } = this.#splitByFlushState(values)
@@ -251,8 +262,8 @@ export class CommandCosts {
       if (rows.length < stored.length) return Number.POSITIVE_INFINITY
       return this.#workOf({ bytes: bytes + sizeOfRows(rows) })
     } catch (error) {
-      // The guard stops the state machine if the error is corruption. `measure` reads again, and reports any
-      // other error.
+      // If the error is corruption, the guard stops the state machine. Any other error is not reported here:
+      // the command counts as expensive, so `measure` repeats the read and reports the error.
       guard.readError(error)
       return Number.POSITIVE_INFINITY
     }
@@ -299,8 +310,8 @@ export class CommandCosts {
   }
 
   /**
-   * Counts the rows and stored bytes in sorted ranges, and stops at `maxRows`. An unflushed row may count
-   * twice.
+   * Counts the rows and stored bytes in sorted ranges, and stops at `maxRows`. A row that is both in the
+   * overlay and in LevelDB counts twice, which is acceptable for an estimate.
    */
   async #countRows(
     ranges: readonly RowNameRange[],
@@ -325,8 +336,8 @@ export class CommandCosts {
     const lastRange = ranges.at(-1)
     if (firstRange === undefined || lastRange === undefined) return 0
     let count = 0
-    // The callback counts each row and returns false. So the overlay collects no rows, and has nothing to
-    // sort.
+    // The filter is used only to count the rows, and rejects them all. So the overlay builds no list of rows,
+    // and has nothing to sort.
     this.#options.overlay.within(firstRange.from, lastRange.to, (name) => {
       if (contains(ranges, name)) count += 1
       return false

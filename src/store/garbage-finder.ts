@@ -20,7 +20,10 @@ type GarbageFinderOptions = RowSource & {
   readonly flush: () => Promise<void>
 }
 
-/** The fraction of the overlay's limit that the removal of a garbage backlog may fill. */
+/**
+ * The commands that remove garbage may fill at most this fraction of the overlay (the write buffer) before
+ * the leader waits for a flush.
+ */
 const maxOverlayFractionForGarbage = 1 / 8
 
 export class GarbageFinder {
@@ -79,8 +82,9 @@ export class GarbageFinder {
   }
 
   /**
-   * Waits for a flush if the overlay is too full. Call it between the commands that remove a backlog, which
-   * would otherwise fill the overlay and make every write wait for a large batch.
+   * Waits for a flush if the overlay (the write buffer) is too full. Call it between the commands that remove
+   * a large amount of garbage. These commands would otherwise fill the overlay, and every write would then
+   * wait for one large batch.
    */
   async awaitBacklogCapacity(): Promise<void> {
     const { overlayUsage, guard, flush } = this.#options

@@ -1,8 +1,9 @@
 // Reclaims disk space while there are no writes (`safety.md`, rule 27).
 //
-// Under load, LevelDB batches trigger this work: they age the watch log, wake the sweeper of the value files,
-// and make LevelDB compact. But a full disk refuses the writes that would cause batches. Nothing here changes
-// a replicated row, so it needs neither a log entry nor a quorum.
+// Normally each LevelDB batch drops old events from the watch log, starts the garbage collection of value
+// files, and lets LevelDB compact. But a node with a full disk refuses writes, so no batch would ever free
+// its space. This file starts the same work on a timer. Nothing here changes a replicated row, so it needs
+// neither a log entry nor a quorum.
 
 import type { Clock } from '../runtime/clock.ts'
 import type { DeadRows } from './engine/dead-rows.ts'
@@ -43,8 +44,8 @@ const MiB = 1024 * 1024
 const quietNodeThreshold = { revisions: 1000, ms: 10_000 } as const
 
 /**
- * The watch log stays small for this many milliseconds after a low-space alarm. Otherwise it would keep the
- * values that the operator deletes to free space.
+ * For this many milliseconds after a low-space alarm, the watch log keeps few events. The watch log stores
+ * replaced and deleted values, so it would otherwise keep the data that the operator deletes to free space.
  */
 const lowSpaceModeDurationMs = 600_000
 
@@ -55,8 +56,8 @@ const lowSpaceModeDurationMs = 600_000
 const minFreeBytesToCompact = 128 * MiB
 
 /**
- * `reclaimSpace` starts no further compaction step after this many milliseconds, because the node serves
- * nothing meanwhile.
+ * `reclaimSpace` starts no further compaction step after this many milliseconds, because the node serves no
+ * requests until `reclaimSpace` has finished.
  */
 const reclaimSpaceTimeLimitMs = 10_000
 
@@ -64,8 +65,8 @@ const reclaimSpaceTimeLimitMs = 10_000
 const minDeletedBytesToCompact = MiB
 
 /**
- * A range is compacted only if at least this fraction of it is deleted data, which bounds the work for each
- * deleted byte.
+ * A key range is compacted only if at least this fraction of it is deleted data, so that a compaction does
+ * not rewrite much to free little. The fraction is far lower while disk space is low.
  */
 const minDeletedFractionToCompact = { usual: 1 / 4, low: 1 / 256 } as const
 
@@ -78,8 +79,9 @@ const watchLogRows: KeySpan = {
 export class StateMaintenance {
   readonly #options: MaintenanceOptions
   /**
-   * The latest log time, and the monotonic time at which this node first saw it. The log time stands still
-   * without entries, so the node extrapolates from here.
+   * The latest log time, and the monotonic time at which this node first saw it. The log time advances only
+   * with entries, but the watch log must age in an idle cluster too. So the node adds the time that has
+   * passed since.
    */
   #logTime: { readonly value: number; readonly at: number }
   /** The revision and monotonic time at the start of the current period for detecting a quiet node. */
@@ -108,8 +110,8 @@ export class StateMaintenance {
     if (isLow) this.#lastAlarmAt = now
     const isSpaceLow = now - this.#lastAlarmAt < lowSpaceModeDurationMs
     if (watchLog.updateAge({ time: applied.logTime + now - this.#logTime.at, isSpaceLow })) {
-      // Trigger a batch, because only a batch drops old events from the watch log. The writer schedules a
-      // batch whenever it is resumed.
+      // The watch log has events to drop, and only a LevelDB batch drops them. Suspending and resuming the
+      // writer schedules such a batch.
       writer.suspend()
       writer.resume()
     }
@@ -132,9 +134,10 @@ export class StateMaintenance {
 
   /**
    * Frees disk space after a batch has failed on a full disk. It compacts LevelDB's tables, even with very
-   * little free space, to reclaim the rows that were deleted earlier. Nothing new can be deleted at this
-   * point, because the failed entries must be applied again before any other command. If the compaction frees
-   * nothing, the next batch fails too.
+   * little free space, to reclaim the rows that were deleted earlier.
+   *
+   * A compaction is the only remedy here. A client's new delete would not help, because it can only be
+   * applied after the entries of the failed batch. If the compaction frees nothing, the next batch fails too.
    */
   async reclaimSpace(signal: AbortSignal): Promise<void> {
     const { level, clock } = this.#options
@@ -173,9 +176,10 @@ export class StateMaintenance {
     const spans = this.#spansWithPurgedValues.splice(0)
     await writer.flush()
     await this.#runningWatchLogCleanup
-    // Erasing takes two compactions. The first flushes LevelDB's memtable into a table, including the old
-    // versions. If that table lands in the deepest level, LevelDB rewrites it only when newer data is merged
-    // into it. So another batch and a second compaction follow.
+    // Erasing old values from the disk takes two compactions. The first compaction writes LevelDB's memtable
+    // into a table, including the old values. If that table lands in the deepest level, LevelDB rewrites it
+    // only when newer data is merged into it. So one more batch is written, and a second compaction merges
+    // it.
     await compactSpan(watchLogRows)
     writer.suspend()
     writer.resume()
@@ -230,8 +234,8 @@ export class StateMaintenance {
     }
     for (const span of watchLog.takeEmptiedRanges()) await this.#compact(tables, span)
     if (!isLow || this.#hasCompactedWholeDatabase) return
-    // Compact the whole database once per process, because `deadRows` counts neither overwritten rows nor
-    // rows that were deleted before this process started.
+    // The tracked dead rows include neither overwritten rows nor rows that were deleted before this process
+    // started. To reclaim these too, the whole database is compacted once per process.
     this.#hasCompactedWholeDatabase = true
     await this.#compact(tables, allRows)
   }

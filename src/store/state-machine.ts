@@ -67,9 +67,9 @@ export type StateMachineOptions = {
 }
 
 /**
- * Applies the log, one `apply` call at a time, and serves reads of the result. The bytes that it returns are
- * views of immutable rows. It copies the bytes that it keeps, so the caller may reuse an entry's buffer once
- * `apply` has resolved.
+ * Applies the log, one `apply` call at a time, and serves reads of the result. Keys and values that reads
+ * return are views of stored rows, and must not be modified. The state machine copies the bytes that it
+ * keeps, so the caller may reuse an entry's buffer once `apply` has resolved.
  */
 export class StateMachine {
   readonly reads: Reads
@@ -88,7 +88,7 @@ export class StateMachine {
   readonly #maintenance: StateMaintenance
   readonly #copies: StateCopies
   readonly #checkpoints: CheckpointPool
-  /** The digest of the state in the last batch. */
+  /** The digest of the state as of the last LevelDB batch. */
   #digest: Digest
   #isVerified: boolean
   #closing: Promise<void> | undefined
@@ -101,8 +101,8 @@ export class StateMachine {
   static async open(options: StateMachineOptions): Promise<StateMachine> {
     try {
       const state = await loadState({ ...options, limits: options.limits ?? formatLimits })
-      // The value files are checked only after a clean close. After a crash all rows are verified anyway
-      // before anything is served.
+      // The value files are checked here only after a clean shutdown. After a crash the node verifies all
+      // rows before it serves anything, and that includes the value files.
       if (state.wasClosedCleanly) await options.level.checkFiles?.()
       const machine = new StateMachine(options, state)
       const source = { level: options.level, overlay: state.rowWriter.overlay, clock: machine.#clock }
@@ -267,8 +267,8 @@ export class StateMachine {
   }
 
   /**
-   * Whether watchers have received all changes of the current revision. False while a command on many records
-   * is executed.
+   * Whether watchers have received all changes of the current revision. False while a command that changes
+   * many records is still publishing its events.
    */
   get isPublished(): boolean {
     return this.#applied.commits.isPublished
@@ -303,13 +303,15 @@ export class StateMachine {
   }
 
   /**
-   * Applies the entries after `lastApplied`, and resolves with the outcomes of their commands, in order. A
-   * command that was decided before gets the same outcome again. A command that its origin node no longer
-   * waits for is omitted. The call waits while the overlay is full. Any rejection is final, and `failure`
-   * then tells the caller how to recover.
+   * Applies the entries after `lastApplied`, and resolves with the outcomes of their commands, in order. The
+   * call waits while the overlay is full. If the call rejects, the state machine cannot continue, and
+   * `failure` tells the caller how to recover.
    *
-   * The items that a transaction has read are returned only if `isAwaited` is true for the command, because a
-   * few entries can read gigabytes.
+   * A resent command gets the outcome of its first attempt. If its origin node has already acknowledged that
+   * outcome, the command is omitted from the result.
+   *
+   * The items that a transaction has read are returned only if `isResponseAwaited` is true for the command,
+   * because a few entries can read gigabytes.
    */
   apply(
     entries: readonly Entry[],
@@ -337,9 +339,9 @@ export class StateMachine {
   }
 
   /**
-   * Reads every row in LevelDB in the background, and compares the sum of their hashes with the digest. If it
-   * finds corruption, the state machine stops. Otherwise the state becomes `verified`. The files that it
-   * reads stay on the disk until it is done.
+   * Reads every row in LevelDB in the background, and compares the sum of their hashes with the digest. If
+   * that reveals corruption, the state machine stops. Otherwise the state becomes `verified`. The
+   * verification reads a checkpoint, so the files of that checkpoint occupy disk space until it is done.
    */
   async verifyRows(options: VerifyOptions = {}): Promise<VerifiedState> {
     const verifiedState = await this.#copies.verifyRows(options)
@@ -378,7 +380,7 @@ export class StateMachine {
   }
 
   /**
-   * Passes all changes that are applied from now on to the follower, until the returned function is called.
+   * Passes all changes that are applied from now on to the listener, until the returned function is called.
    */
   follow(follower: ChangeListener): () => void {
     return this.#feed.follow(follower)

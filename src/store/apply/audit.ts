@@ -36,7 +36,7 @@ export type AuditContext = Pick<HandlerContext, 'state' | 'token'>
 
 /**
  * `auditAccountOf` follows a token's chain of minters for at most this many links, because the walk is
- * repeated for every audit record. All tokens with a longer chain share one account.
+ * repeated for every audit record. All tokens with a longer chain share one size quota in the audit log.
  */
 const maxMinterChainLength = 16
 
@@ -52,8 +52,8 @@ export function decideAudit({ report: { action, range } }: AuditCommand, { princ
 }
 
 /**
- * Builds the audit records of a command. A refusal and a retry have none. `actionsOf` calls the `audit`
- * function of the command's handler.
+ * Builds the audit records of a command. A refused command and a retry get no record. `actionsOf` returns the
+ * actions that the command has performed.
  */
 export function auditRecords(
   actionsOf: () => readonly AuditedAction[],
@@ -83,8 +83,8 @@ export function auditRecords(
  * uses the account of the first token in its chain of minters, so that minting cannot gain more space.
  */
 function auditAccountOf(action: AuditAction, token: Token, tokens: TokenTable): string {
-  // Bulk deletes have a separate account, because services delete ranges routinely, and those records must
-  // not evict the token's other actions.
+  // A token's bulk deletes have a separate size quota. Services delete ranges routinely, and these records
+  // would otherwise evict the records of the token's other actions.
   const accountKind = action === 'range-delete' || action === 'bulk-delete' ? 'deletes' : 'actions'
   if (token.principal.type === 'app') return `${accountKind} app ${token.principal.app}`
   let account = identityOf(token)
@@ -112,8 +112,8 @@ export function auditTransaction(
 
 /**
  * Builds the audit record for one command of a history purge, which may take several commands. The first
- * command is always audited. A later command is audited if it removes anything, because a client can start a
- * purge at any revision.
+ * command is always audited. A later command is audited only if it removes a value. Later commands cannot
+ * simply be skipped, because a client could then avoid the audit by starting its purge in the middle.
  */
 export function auditPurge(
   { store, owner, purgedKey, after }: CommandOf<'purgeHistory'>,
@@ -147,8 +147,9 @@ export function rangeDeleteAction(
 }
 
 /**
- * Audits a script that lists keys and deletes some, such as `FLUSHDB` in a `MULTI`. The log has only the
- * script's write set, so the action is inferred from that.
+ * Audits a script that lists keys and then deletes keys, such as `FLUSHDB` in a `MULTI`. The log contains
+ * only the script's reads and writes, and not the script itself. So any write set with a listing and a delete
+ * counts as a bulk delete.
  */
 export function auditWriteSet(command: WriteSetCommand, outcome: Outcome): readonly AuditedAction[] {
   const { store, steps } = command

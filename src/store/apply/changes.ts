@@ -24,8 +24,8 @@ import type { ReadContext } from './steps.ts'
 import type { PreviousRecord, RenewedRow, StoredValues } from './stored-values.ts'
 
 /**
- * The change of one record by a command: `after` replaces `before`. If `before` is undefined, a deleted row
- * may still be on disk under a range tombstone, and is then removed first.
+ * The change of one record by a command: `after` replaces `before`. `before` is undefined if the key does not
+ * exist. Such a key may still have a row on disk that a range tombstone hides, and that row is removed first.
  */
 export type Mutation = {
   readonly store: OpenStore
@@ -48,7 +48,10 @@ const mutationsPerPrepareStep = 128
 
 /** The parts of the state that the change of a record reads and changes. */
 export type ChangeContext = ReadContext & {
-  /** The current revision. While changes are executed, it is already the revision of these changes. */
+  /**
+   * The state's current revision. While a command's changes are executed, this is already the command's new
+   * revision.
+   */
   readonly revision: number
   /** The log time of the entry, in milliseconds since the epoch. */
   readonly logTime: number
@@ -74,8 +77,9 @@ export type Changes = {
 type PreparedChanges = Required<Changes> & { readonly counts: ReadonlyMap<OpenStore, Readonly<CountDelta>> }
 
 /**
- * Indexes the mutations and sums their counts in steps, so that all changes can later become visible at once.
- * It changes no state.
+ * Prepares the changes of a large command without changing the state. It indexes the mutations by row, and
+ * sums up how they change each store's counts. This work yields to the event loop. With its result,
+ * `executeInSteps` can make all changes visible at once.
  */
 export function* prepareChanges(changes: Changes): Generator<void, PreparedChanges> {
   const { mutations, byName: givenByName, ranges = [], removalType = 'delete' } = changes
@@ -110,8 +114,8 @@ export class RecordChanges {
   }
 
   /**
-   * Whether a large command is halfway through changing this store: readers already see its changes, but not
-   * all changed rows are in the overlay yet.
+   * Whether a large command is halfway through changing this store. Reads of single keys already see all its
+   * changes, but a listing would not, because only some of the changed rows are in the overlay.
    */
   isChanging(store: number): boolean {
     return this.#changingStores.some(({ number }) => number === store)
@@ -129,9 +133,9 @@ export class RecordChanges {
   }
 
   /**
-   * Like `execute`, for many records. The generator yields between steps, so that other work can run. The
-   * first step makes all changes and counts visible to readers, and the caller sets the revision at the same
-   * time. No batch is written to LevelDB before the last step is done (rule 22).
+   * Like `execute`, for many records. The generator yields between steps, so that other work can run. Readers
+   * never see half of the command, because its first step makes all changes and counts visible. No LevelDB
+   * batch is written before the last step is done (`safety.md`, rule 22).
    */
   *executeInSteps(
     { mutations, byName, counts, ranges, removalType }: PreparedChanges,
@@ -174,8 +178,9 @@ export class RecordChanges {
   }
 
   /**
-   * Hides the records of these ranges behind one tombstone. Returns a generator that removes their rows, or
-   * undefined if `collectRange` commands will remove them later.
+   * Deletes these ranges by hiding their records behind one tombstone. For a large delete, the tombstone
+   * stays and later `collectRange` commands remove the rows, so the result is undefined. Otherwise the result
+   * is a generator that removes the rows and the tombstone.
    */
   #hideRangesWithTombstone(ranges: readonly DeletedRange[]): Generator<void, void> | undefined {
     if (ranges.length === 0) return undefined
@@ -202,7 +207,10 @@ export class RecordChanges {
     return undefined
   }
 
-  /** Removes rows that a tombstone hides, and yields between steps. Readers see no difference. */
+  /**
+   * Physically removes rows that a tombstone hides, and yields between steps. Readers see no difference,
+   * because these rows already count as deleted.
+   */
   *removeRows(lists: readonly Pick<FetchedRange, 'names'>[], onRemoved: () => void): Generator<void, void> {
     let removedCount = 0
     for (const { names } of lists) {
@@ -225,8 +233,8 @@ export class RecordChanges {
     const deletion = record && findHidingTombstone(tombstones.all, location.name, record)?.deletion
     if (record === undefined || deletion === undefined) return 0
     const store = stores.byNumber(storeOfRecord(location.key))
-    // The store's history records the delete only if the history was already on when the range was deleted. A
-    // history row from before the start of the history would never be trimmed.
+    // The delete belongs into the store's history only if the history was already enabled when the range was
+    // deleted. A history row from before the start of the history would never be trimmed.
     const isRecordedInHistory = store !== undefined && this.#state.histories.keeps(store, deletion.revision)
     this.removeRow(location, record, isRecordedInHistory ? deletion : undefined)
     return record.size
@@ -238,8 +246,8 @@ export class RecordChanges {
    */
   removeRow(location: RowLocation, before: PreviousRecord, deletion: ChangeInfo | undefined): void {
     const storeNumber = storeOfRecord(location.key)
-    // The store may no longer exist. A dropped store is forgotten once its key count is 0, and that count
-    // does not include the deleted rows that still await removal.
+    // The store may no longer exist. A dropped store is forgotten once its key count is 0, and rows that a
+    // range delete has only hidden are not in that count.
     const store = this.#state.stores.byNumber(storeNumber)
     const removal = { location, before, after: undefined }
     if (store !== undefined) this.#moveToWatchLog({ store, ...removal })
@@ -352,8 +360,9 @@ export class RecordChanges {
   }
 
   /**
-   * Whether the watch log may skip its own copy of small replaced values, because the store's history keeps
-   * them. True if the store has a history and no watcher on this node.
+   * The watch log normally keeps its own copy of small replaced values, for watchers that fall behind. It can
+   * omit that copy if the store's history keeps the values, and this node has no watcher on the store.
+   * Returns whether that is so.
    */
   #mayRelyOnHistoryForValues(store: OpenStore): boolean {
     return keepsHistory(store) && !this.#state.feed.isWatched(store.number)

@@ -1,5 +1,6 @@
 // Every command is applied in two phases. First its handler makes a decision, and changes nothing. Then this
-// file commits the decision, unless deduplication refuses the command.
+// file carries the decision out. In between, a write with a request id can still be refused, if there is no
+// capacity to store its outcome for retries.
 
 import type { Outcome } from '../model/outcomes.ts'
 import type { Token } from '../model/tokens.ts'
@@ -15,8 +16,8 @@ export type CommandState = ChangeContext & {
   readonly changes: RecordChanges
   readonly clientOutcomes: ClientOutcomeTable
   /**
-   * Writes the changed token rows to the overlay. Call it after each change of tokens. Otherwise very many
-   * rows could pile up for `meta()`, which cannot yield to the event loop.
+   * Writes the changed token rows to the overlay. Call it after each change of tokens. Otherwise the rows
+   * would pile up until the next batch, which writes all such rows without yielding to the event loop.
    */
   writeTokens(): void
 }
@@ -36,17 +37,20 @@ export type HandlerContext = {
 export type Decision = {
   readonly outcome: Outcome
   /**
-   * The new revision that the command creates, if any. With several `steps`, this is the revision of the
-   * first step, and each further step gets the next revision.
+   * The new revision that the command creates, if any. If `changesPerRevision` has several items, this is the
+   * revision of the first item, and each further item gets the next revision.
    */
   readonly revision?: number | undefined
   /** The changes of records, with one item for each revision. */
   readonly steps?: readonly Changes[]
-  /** Changes the tables in memory. Readers see these changes together with the first step. */
+  /**
+   * Changes the in-memory tables, such as stores, tokens and leases. Readers see these changes together with
+   * the command's first revision.
+   */
   readonly execute?: (() => void) | undefined
   /**
-   * Cleanup that runs after the `steps`, and that readers cannot observe. Only allowed for a command that is
-   * applied alone (`needsOwnFetch`).
+   * Further work that runs after the changes of records, and that readers cannot observe. Only a command that
+   * is applied alone (`needsOwnFetch`) may have such work.
    */
   readonly followUpWork?: Iterable<void>
 }
@@ -84,14 +88,17 @@ export class Commits {
     return this.#revision
   }
 
-  /** A field of the metadata row that only release 0.3.0 acts on (`legacy/range-deletes.ts`). */
+  /**
+   * A legacy field of the metadata row. Only release 0.3.0 acts on it, but it is kept up to date because the
+   * digest covers it (`legacy/range-deletes.ts`).
+   */
   get checkpointAfter(): number | undefined {
     return this.#checkpointAfter
   }
 
   /**
-   * Whether watchers have received all changes of the current revision. False while a command on many records
-   * is executed.
+   * Whether watchers have received all changes of the current revision. False while a command that changes
+   * many records is still publishing its events.
    */
   get isPublished(): boolean {
     return this.#isPublished

@@ -43,10 +43,12 @@ import { emptyWatchLog, type LoadedWatchLog, loadWatchLog } from '../watch-log/w
 import { originalKeyOfReplacedRow, watchLogKeyForReplacedRow } from '../watch-log/watch-log-rows.ts'
 
 /**
- * The size of LevelDB's memtable, in bytes. With the default of 4 MiB, almost every flush causes a
+ * The size of LevelDB's memtable, in bytes. With the default of 4 MiB, almost every memtable flush causes a
  * compaction, because with random keys each new table overlaps all existing tables. Those compactions took as
- * much CPU as everything else together. 64 MiB would gain little more. The other settings keep their
- * defaults: with 74 open files instead of 1,000, random reads cost twice as much.
+ * much CPU as everything else together. 64 MiB would gain little more.
+ *
+ * LevelDB's other settings keep their defaults. In particular, lowering its limit of open files from 1,000 to
+ * 74 doubles the cost of random reads.
  */
 const writeBufferSize = 32 * 1024 * 1024
 
@@ -98,13 +100,19 @@ export async function openLevel(
   }
 }
 
-/** The part of the replicated state that is kept in memory: everything except the records. */
+/**
+ * The part of the replicated state that is kept in memory. Records, the expiry index and the changes in
+ * histories are not part of it, and are read from LevelDB on demand.
+ */
 export type State = Readonly<StateBeingLoaded>
 
 /** A state whose rows are still being loaded. */
 type StateBeingLoaded = {
   meta: Meta
-  /** Knows the digest hashes of all rows that are kept in memory. */
+  /**
+   * Writes all replicated rows, and keeps the sum of their hashes. It also remembers the hash of each row
+   * that is loaded here.
+   */
   rowWriter: RowWriter
   stores: StoreRow[]
   tokens: Token[]
@@ -123,7 +131,10 @@ type StateBeingLoaded = {
    * record.
    */
   lastBatch: number
-  /** Whether `StateMachine.close` closed LevelDB last time, with a state that was known to be complete. */
+  /**
+   * Whether the last process shut the state machine down in an orderly way, while its rows were known to be
+   * complete.
+   */
   wasClosedCleanly: boolean
 }
 
@@ -164,9 +175,9 @@ type LoadOptions = {
 export async function loadState({ level, bootstrapRecord, limits, onNotice }: LoadOptions): Promise<State> {
   const batch = await lastBatch(level)
   const hasOneVersionPerKey = batch === undefined || (await hasSingleVersionMarker(level, batch))
-  // An older version of Trivet may have written while a LevelDB snapshot was open. A LevelDB bug can then
-  // resurrect old versions of rows. So the tables are compacted, and all rows must be verified against the
-  // digest.
+  // An older version of Trivet may have written while a LevelDB snapshot was open. LevelDB may then have kept
+  // two versions of a row, and a LevelDB bug can bring the older version back. A compaction removes the older
+  // versions. The bug may already have struck, so all rows must also be verified against the digest.
   if (!hasOneVersionPerKey) {
     onNotice?.(
       new Error(

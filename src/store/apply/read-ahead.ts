@@ -1,6 +1,6 @@
-// Reads the metadata of a large range before its delete enters the log, because during apply all later
-// commands would wait for that read (`safety.md`, rule 22). The result is only a cache: apply reads missing
-// records from the disk, and no outcome depends on the cache.
+// Reads the metadata of a large key range before the delete of that range enters the log. If apply read the
+// range itself, all later commands would wait for that read (`safety.md`, rule 22). The result is only a
+// cache: apply reads missing records from the disk, and no outcome depends on the cache.
 
 import { isDeepStrictEqual } from 'node:util'
 import { asBuffer } from '../../runtime/bytes.ts'
@@ -62,8 +62,9 @@ type CachedReadAhead = {
   requestedAt: number
   isTaken?: true
   /**
-   * Resolves when apply has reached the range delete and needs this read-ahead. The read-ahead normally
-   * pauses while a large command is applied. It must not pause for this delete, which is waiting for it.
+   * Resolves when apply has reached the range delete and waits for this read-ahead. A read-ahead normally
+   * pauses while a large command is applied. It must not pause for its own delete, because each would then
+   * wait for the other.
    */
   readonly taken: PromiseWithResolvers<void>
   /** The names of the rows in the ranges that may have changed since they were read. */
@@ -74,7 +75,7 @@ type CachedReadAhead = {
 
 /**
  * At most `count` read-aheads are cached, because each takes up to 60 MB. A read-ahead is dropped if its
- * command has not arrived after `ms`.
+ * delete command has not arrived after `ms` milliseconds.
  */
 const readAheadCacheLimits = { count: 3, ms: 60_000 } as const
 
@@ -88,8 +89,9 @@ export class ReadAhead {
   }
 
   /**
-   * Reads as many records of these ranges as one command may delete, unless they are cached already. The
-   * result is dropped if the delete is too small to need a tombstone.
+   * Reads the records of these ranges into the cache, unless they are cached already. The read stops at the
+   * number of records that one command may delete. If the ranges turn out to be small, the result is dropped,
+   * because apply can read them quickly itself.
    */
   async read(ranges: readonly RowNameRange[]): Promise<void> {
     const { overlay, readContext, clock } = this.#options
@@ -123,8 +125,8 @@ export class ReadAhead {
       contains(allRanges, name),
     )
     for (const { key } of unflushedRows) markChanged(rowName(asBuffer(key)))
-    // Errors are ignored here. After corruption the guard has stopped the state machine, and after any other
-    // error apply reads the range itself.
+    // A failed read-ahead just caches nothing. If the cause was corruption, the guard has already stopped the
+    // state machine. After any other error, apply reads the range itself.
     cachedRead.parts = this.#scanRanges(cachedRead).catch(() => [])
     const recordCount = (await cachedRead.parts).reduce((sum, { records }) => sum + records.length, 0)
     if (recordCount <= readContext.limits.smallRangeKeys) this.#dropCachedRead(cachedRead)
@@ -227,7 +229,10 @@ function recordsWithin(
   return records.slice(countRecordsBefore(from), countRecordsBefore(to))
 }
 
-/** Merges two sorted lists of records. If both have a name, the record from `changed` wins. */
+/**
+ * Merges the cached records with the records that have changed since. Both lists are sorted by name. If both
+ * have a name, the changed record wins.
+ */
 function* mergeRecords(
   read: readonly PrefetchedRecord[],
   changed: readonly PrefetchedRecord[],

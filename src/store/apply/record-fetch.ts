@@ -36,8 +36,8 @@ export type RecordSource = {
   readonly readContext: ReadContext
   readonly slowReads: SlowReadDetector
   /**
-   * Tells which records the watch log will copy when they are removed. The fetch keeps the rows of these
-   * records in memory if they fit.
+   * Tells whether the watch log needs a copy of a record when the record is replaced or removed. The fetch
+   * keeps the rows of such records in memory if they fit, so that they need not be read again.
    */
   readonly watchLog: Pick<WatchLog, 'needsCopyOf'>
   readonly values: StoredValues
@@ -53,25 +53,29 @@ export type FetchedRange = {
   readonly isComplete: boolean
   /** The records in the range whose metadata was loaded into `FetchedRows.records`. */
   readonly locations: readonly RowLocation[]
-  /** The row names (LevelDB keys as strings) of the unexpired records that are not in `locations`. */
+  /**
+   * The row names (LevelDB keys as strings) of the other unexpired records in the range. Only their names are
+   * kept, to save memory.
+   */
   readonly names: readonly string[]
   /**
-   * Totals over the records in `names`, in bytes. `keyBytes` counts their keys, and `bytes` their keys and
+   * Totals over the records in `rowNames`, in bytes. `keyBytes` counts their keys, and `bytes` their keys and
    * values. `historyCost` is how much deleting them would add to the store's history.
    */
   readonly keyBytes: number
   readonly bytes: number
   readonly historyCost: number
   /**
-   * The row names of the expired records in the range. The list stops once it is longer than the threshold
-   * `tombstoneSurvivors`.
+   * The row names of the expired records in the range. A range delete does not hide these rows, so its
+   * tombstone lists them. The list stops once it exceeds `tombstoneSurvivors`, because the tombstone then
+   * keeps no list at all.
    */
   readonly expired: readonly string[]
 }
 
 /**
- * The row names that one `collectRange` removes. `next` is the name at which the following command starts, or
- * undefined if no rows remain.
+ * The names of the rows that one `collectRange` command removes. `nextRowName` is where the following command
+ * starts, or undefined if no rows remain.
  */
 type HiddenRows = { readonly names: string[]; next: string | undefined }
 
@@ -109,8 +113,8 @@ export type RangeDeleteLimit = { readonly keys: number; readonly keyBytes?: numb
 type RecordVisitor = (location: RowLocation, metadata: RecordMetadata, row?: Uint8Array) => boolean
 
 /**
- * A scan remembers a run of at least this many rows that a tombstone hides, and seeks past the run next time.
- * A shorter run is read again, because a seek would cost as much.
+ * If a scan passes at least this many consecutive rows that a tombstone hides, it remembers their range, and
+ * later scans seek past it. Fewer rows are simply read again, because a seek would cost as much.
  */
 const minHiddenRowsToSkip = 16
 
@@ -123,8 +127,8 @@ function keysPerRead({ valueBytes, thresholds: { readKeys, readBytes } }: ReadCo
 }
 
 /**
- * Reads rows from LevelDB. For a record in a value file it returns only the pointer if `follows` returns
- * false.
+ * Reads rows from LevelDB. For a record in a value file it returns only the pointer if `shouldReadValue`
+ * returns false.
  */
 export async function readRows(
   keys: readonly Buffer[],
@@ -142,8 +146,9 @@ export async function readRows(
 type StoredRow = Uint8Array | undefined
 
 /**
- * Reads the first rows synchronously on the event loop. It stops when reads become slow, when the rows get
- * too large, or at a row that must be read from a value file.
+ * Reads as many of these rows as it can without blocking the event loop for long, and returns them in order.
+ * It stops when reads become slow, when the rows get too large, or at a row that must be read from a value
+ * file.
  */
 export function readRowsSync(
   keys: readonly Buffer[],
@@ -188,8 +193,8 @@ export class RecordFetch {
   /** The total size of the rows that `records` keeps in memory, in bytes. */
   #retainedBytes = 0
   /**
-   * The sorted key ranges that later scans can skip, because tombstones hide all their rows. The known hidden
-   * ranges of `#visitedTombstones` are already included.
+   * The sorted key ranges in which tombstones hide every row, so that later scans can skip them.
+   * `#visitedTombstones` has the tombstones whose ranges are already included.
    */
   #hiddenRanges: readonly RowNameRange[] = []
   readonly #visitedTombstones = new Set<object>()
@@ -203,8 +208,8 @@ export class RecordFetch {
   /** Reads the metadata of these records into `records`. A value becomes readable only after `allowValue`. */
   async readMetadata(locations: Iterable<RowLocation>): Promise<void> {
     const { overlay, readContext } = this.#source
-    // The number of keys per read is limited, because the first release stored large values in LevelDB
-    // itself, so a row may include its value.
+    // Only metadata is wanted, but a row in LevelDB may include a large value, because the first release had
+    // no value files. So the number of keys per read is limited, to bound memory.
     const maxKeysPerRead = keysPerRead(readContext)
     const pendingLocations: RowLocation[] = []
     const readPendingLocations = async (): Promise<void> => {
@@ -247,9 +252,9 @@ export class RecordFetch {
   }
 
   /**
-   * Prefetches the rows that the command will probably read or change, up to about `maxBytes`. The remaining
-   * rows are read synchronously when they are used, so a refused command does not pay for them. `locations`
-   * may contain undefined items, which are skipped but let the loop yield.
+   * Prefetches the rows that the command will probably read or change, up to about `maxBytes`. The limit
+   * saves work if the command is refused. If the command does need further rows, they are read synchronously.
+   * Undefined items in `locations` are skipped, but let the loop yield to the event loop.
    */
   async prefetch(locations: Iterable<RowLocation | undefined>, maxBytes: number): Promise<void> {
     const { thresholds } = this.#source.readContext
@@ -284,10 +289,10 @@ export class RecordFetch {
 
   /**
    * Scans each range, and stores the result in `this.ranges`. All ranges share one limit, and the scan stops
-   * at the first range that exceeds it. An expired record counts against the limit, because it costs as much
-   * to read.
+   * at the first range that exceeds it. An expired record counts against the limit too, because reading it
+   * takes as long as reading any other record.
    *
-   * Records for which `needsMetadata` is true are added to `records`. For any other unexpired record, only
+   * A record for which `needsMetadata` is true is added to `records`. For any other unexpired record, only
    * the row name is listed, in the first range that contains the record.
    */
   async scan(
@@ -299,8 +304,8 @@ export class RecordFetch {
     this.#readAheadResult ??= await this.#source.readAhead.take(ranges[0]?.[1])
     const allBounds = ranges.flatMap(([, bounds]) => bounds ?? [])
     const source = this.#rowSourceForRanges(allBounds)
-    // Duplicates are tracked only if ranges overlap, because hashing 100,000 names takes as long as the rest
-    // of the scan.
+    // A row can be found twice only if ranges overlap. So only then are the names collected in a set, because
+    // hashing 100,000 names takes as long as the rest of the scan.
     const seenRowNames =
       unionOfRanges(allBounds.map(nameRangeOf)).length < allBounds.length ? new Set<string>() : undefined
     let { keys, keyBytes = Number.POSITIVE_INFINITY, bytes = Number.POSITIVE_INFINITY } = limit
@@ -346,8 +351,9 @@ export class RecordFetch {
   }
 
   /**
-   * Finds the next batch of deleted rows under the oldest tombstone, and stores their names in `hidden`.
-   * Visible records count against the batch limit too, because the range may contain any number of them.
+   * Finds the rows that the next `collectRange` command removes, and stores their names in `hiddenRows`.
+   * These are the next rows that the oldest tombstone hides. The scan examines a limited number of rows.
+   * Visible rows count against that limit too, because the range may contain any number of newer keys.
    */
   async readNextHiddenRows(): Promise<void> {
     const { tombstones, limits } = this.#source.readContext
@@ -392,9 +398,9 @@ export class RecordFetch {
     const { from, to } = nameRangeOf(bounds)
     const newHiddenRanges = [...tombstones.knownHiddenRanges(bounds, this.#visitedTombstones)]
     let lastVisibleName: string | undefined
-    // Counts the consecutive hidden rows. The loop below adds `minHiddenRowsToSkip` before each part of the
-    // range, for the skipped rows between two parts. No rows precede the first part, so the count starts at
-    // minus that amount.
+    // Counts the consecutive hidden rows. The range is read in parts, with known hidden rows between them.
+    // The loop below counts each such gap as `minHiddenRowsToSkip` rows, by adding that number before each
+    // part. No gap precedes the first part, so the count starts at minus that number.
     let consecutiveHiddenRows = -minHiddenRowsToSkip
     const endHiddenRange = (end: string): void => {
       if (consecutiveHiddenRows >= minHiddenRowsToSkip)
@@ -465,7 +471,8 @@ export class RecordFetch {
   }
 
   /**
-   * Adds a record to `records`, unless a tombstone hides it. `stored` is the verified row, or its pointer.
+   * Adds a record to `records`, unless a tombstone hides it. `storedRow` is the verified row, or its pointer
+   * into a value file.
    */
   #addRecord(location: RowLocation, metadata: RecordMetadata, stored: Uint8Array): void {
     if (findHidingTombstone(this.#source.readContext.tombstones.all, location.name, metadata) !== undefined)
@@ -476,7 +483,10 @@ export class RecordFetch {
       this.#keepRowOrHash(record, location.key, stored, this.#requestedLocations.has(location.name))
   }
 
-  /** Keeps the row in memory if it may be needed and fits. Otherwise keeps only the row's hash. */
+  /**
+   * Keeps the row in memory if it may be needed and fits. Otherwise keeps only the row's hash, which is
+   * enough to update the digest when the row is replaced.
+   */
   #keepRowOrHash(record: FetchedRecord, key: Buffer, row: Uint8Array, mayBeRead = record.isReadable): void {
     const { watchLog, values } = this.#source
     const isRetained =

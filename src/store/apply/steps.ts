@@ -29,7 +29,7 @@ export type LocatedKey = RowLocation & { readonly store: OpenStore }
 
 export type Step =
   | { readonly type: 'begin'; readonly entry: Entry; readonly time: number | undefined }
-  /** Marks the start of a batch of commands from one origin node. */
+  /** Marks the start of the commands in an entry that one node has received from its clients. */
   | { readonly type: 'origin'; readonly batch: Omit<CommandBatch, 'commands'> }
   | CommandStep
   | { readonly type: 'end'; readonly entry: Entry }
@@ -61,22 +61,24 @@ export type CommandStep = {
    */
   readonly idempotencyRow: RowLocation | undefined
   /**
-   * Set for a synthetic `expire` that removes the records of this lease. That command is not in the log, and
-   * has no origin and no outcome.
+   * Set if this step ends a lease. Apply creates such a step itself, as an `expire` command for the lease's
+   * records. The command is not in the log, so no node waits for its outcome.
    */
   readonly endsLease?: OpenLease
 }
 
 /**
- * Limits the next fetches once large values appear. After a group of commands has fetched more than 8 MiB,
- * each of the next 256 groups may fetch at most 16 MiB. A permanent limit would make groups tiny even if
- * their values are small.
+ * Limits the memory of fetches once large values appear. After a group of commands has fetched more than 8
+ * MiB, each of the next 256 groups may fetch at most 16 MiB.
+ *
+ * The limit is not permanent, because groups are sized as if every value were as large as its store allows.
+ * Under the limit, groups are therefore tiny even if their values are small.
  */
 const fetchLimitAfterLargeValues = { bytes: 16 * 1024 * 1024, groups: 256 } as const
 
 /**
  * Limits how many bytes one group of commands may fetch. The limit is small because V8 lets the heap grow to
- * a multiple of the data that stays alive.
+ * several times the size of the live data.
  */
 export class FetchSizeLimiter {
   #limitedGroupsLeft = 0
@@ -108,8 +110,8 @@ export type ReadContext = {
   /** The largest value in a store that sets no limit of its own, in bytes. */
   readonly valueBytes: number
   /**
-   * Records that expire at this log time or before have expired (`expiry.ts`). The value is valid for the
-   * next step.
+   * Records that expire at this log time or before have expired (`expiry.ts`). The value changes as steps are
+   * applied, and is always the value for the next step.
    */
   readonly expiryCutoff: number
   /** The command version whose rules currently apply. */
@@ -119,8 +121,9 @@ export type ReadContext = {
 }
 
 /**
- * Describes the sender of a write for the limits on sessions and idempotency keys. Admins are exempt from the
- * team and cluster limits, because an admin must be able to revoke the tokens that have filled a table.
+ * Describes the sender of a write, for checking the limits on sessions and idempotency keys. Admins are
+ * exempt from the team and cluster limits. Otherwise tokens that have exhausted these limits would also block
+ * the admin who wants to revoke them.
  */
 export function clientOf(token: Token, { commandVersion }: ReadContext): WriteSender {
   const isSubjectToTeamLimits = supports(commandVersion, 'identities') && token.principal.type !== 'admin'
@@ -188,8 +191,8 @@ export function* commandGroups(
   for (const entry of entries) {
     const reader = entry.type === 'commands' ? new EntryReader(entry.data) : undefined
     steps.push({ type: 'begin', entry, time: reader?.time })
-    // The pending group is applied before expired leases are ended, because a renewal in that group may still
-    // save a lease.
+    // A lease seems to have expired by this entry's time, but an earlier command in the pending group may
+    // renew it. So that group is applied first, and only then are the expired leases ended.
     if (readContext.leases.hasExpiredLease(reader?.time ?? 0)) {
       yield takeGroup()
       yield* groupsForExpiredLeases(entry, readContext)
@@ -199,8 +202,9 @@ export function* commandGroups(
       while (reader.nextCommand()) {
         const step = commandStep(reader, batch, entry.index, readContext)
         const maxBytes = Math.min(bound.bytes, thresholds.groupBytes)
-        // Value sizes need no counting if all stored data together is below `maxBytes`, because then no group
-        // can exceed it.
+        // A group's size is estimated from the largest values that its keys can have. That estimate is
+        // skipped if all stored data together is below `maxBytes`, because then no group can exceed the
+        // limit.
         const commandMaxBytes = stores.bytes > maxBytes ? maxValueBytesOf(step, valueBytes) : 0
         const isGroupFull =
           groupKeyCount > 0 && (groupKeyCount >= thresholds.groupKeys || bytes + commandMaxBytes > maxBytes)
@@ -222,8 +226,8 @@ export function* commandGroups(
 }
 
 /**
- * Yields one group for each expired lease, which deletes the lease's keys. So no later command sees a key of
- * an expired lease (rule 34).
+ * Yields one step for each expired lease, which deletes the lease's keys. These steps run before any further
+ * command, so no command sees a key of an expired lease (`safety.md`, rule 34).
  */
 function* groupsForExpiredLeases(
   { index }: Entry,

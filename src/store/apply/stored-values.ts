@@ -1,9 +1,10 @@
 // Keeps large values out of memory when a command only moves them to the history or changes their expiry
 // (`safety.md`, rule 22).
 //
-// A log entry of a few bytes can delete or renew gigabytes, and nothing is flushed until the entry ends. The
-// history needs the deleted values, and a renewed record needs its old value. LevelDB still has these values
-// until the next batch, so that batch reads them from LevelDB one at a time.
+// A log entry of a few bytes can delete or renew gigabytes of values. The history needs the deleted values,
+// and a renewed record needs its old value in a new row. Nothing is written to LevelDB until the entry ends,
+// so all these rows would pile up in memory. But LevelDB still has the old values until the next batch. So
+// the new rows only refer to them, and that batch reads them one at a time.
 
 import { DeferredRow, minDeferredBytes } from '../engine/deferred-row.ts'
 import type { HashedDeferredRow } from '../engine/digest.ts'
@@ -48,8 +49,8 @@ export type PreviousRecord = Omit<StoredRecord, 'value'> & {
 }
 
 /**
- * The row of a record whose expiry has changed but whose value has not. `header` followed by `rest` gives the
- * bytes of the row.
+ * The row of a record whose expiry has changed but whose value has not. The bytes of the row are `header`
+ * followed by `recordValue`.
  */
 export type RenewedRow = HashedDeferredRow & { readonly header: Buffer; readonly rest: Uint8Array }
 
@@ -57,14 +58,15 @@ export type RenewedRow = HashedDeferredRow & { readonly header: Buffer; readonly
 type ExpiryChangeFields = Pick<StoredRecord, 'revision' | 'expires' | 'leased'>
 
 /**
- * Loads a row with the value that a key has at this revision. Consecutive touches of a key share one loader,
- * because they do not change the value.
+ * Loads a row that has the value of a key at this revision. Several changes of a key's expiry share one
+ * loader, because they all keep the same value.
  */
 type RowLoader = (revision: number) => Uint8Array
 
 /**
- * Verifies the checksum of a record or of its pointer, and returns the metadata. Returns undefined for a
- * pointer of an earlier version, which contains no metadata.
+ * Verifies the checksum of a record's row, or of its pointer into a value file, and returns the record's
+ * metadata. Returns undefined for a pointer that an earlier version wrote, because such a pointer contains no
+ * metadata.
  */
 export function checkedMetadataOf(key: Buffer, stored: Uint8Array): RecordMetadata | undefined {
   return isPointer(stored) ? metadataInPointer(key, stored) : new RecordView(checkRecord(key, stored))
@@ -79,21 +81,21 @@ export class FetchedRecord {
   readonly contentType: string
   readonly size: number
   /**
-   * Whether the command may read the value. The flag must not depend on this node's watch log or memory,
-   * because every member must reach the same decision.
+   * Whether the command may read the value. The flag can decide the command's outcome, and every member must
+   * reach the same outcome. So it must not depend on whether this node happens to have the value in memory.
    */
   isReadable = false
   /** The row, or only its hash if the row was read but not kept in memory. */
   rowOrHash: Uint8Array | RowHash | undefined
   /**
-   * The row's hash, if the pointer to its value file contains the hash. With the hash, the record can be
-   * replaced without being read.
+   * The row's hash, if the pointer to its value file contains the hash. Replacing a record needs only that
+   * hash, to update the digest, so the value need not be read.
    */
   readonly hash: RowHash | undefined
   readonly #location: RowLocation
   readonly #values: StoredValues
 
-  /** `stored` is the record's verified row, or its pointer into a value file. */
+  /** `storedRow` is the record's verified row, or its pointer into a value file. */
   constructor(location: RowLocation, metadata: RecordMetadata, stored: Uint8Array, values: StoredValues) {
     this.hash = hashInPointer(stored)
     this.revision = metadata.revision
@@ -160,16 +162,16 @@ export class StoredValues {
   }
 
   /**
-   * Reads the row of a key's current record. `revision` is that record's revision. Use only the row's value:
-   * its expiry may be out of date if a change of the expiry has not reached LevelDB yet.
+   * Reads the row of a key's current record, whose revision is `revision`. Use only the value in the row. The
+   * expiry in the row may be out of date, because a change of the expiry may not have reached LevelDB yet.
    */
   row(location: RowLocation, revision: number): Uint8Array {
     return this.#rowLoaderOf(location, revision)(revision)
   }
 
   /**
-   * Returns the row that moves into the history when this record is replaced or removed. If memory is short,
-   * the result is a deferred row.
+   * Returns the row of a record that is being replaced or removed, so that the history or the watch log can
+   * keep it. If memory is short, the result is a deferred row, which reads its value from LevelDB later.
    */
   replaced(location: RowLocation, record: PreviousRecord): Uint8Array | DeferredRow {
     const { row, revision, contentType, size, expires, leased } = record
@@ -188,18 +190,19 @@ export class StoredValues {
   }
 
   /**
-   * Returns a deferred row for `after`, which keeps the value of `before` without copying it. Returns
-   * undefined if the caller should put the whole row into the overlay instead.
+   * Builds the row for a record whose expiry changes. If memory is short, it returns a deferred row, which
+   * leaves the value on disk. Otherwise it returns undefined, and the caller puts the whole row into the
+   * overlay.
    */
   renewed(location: RowLocation, before: PreviousRecord, after: NewRecord): RenewedRow | undefined {
     const { key, name } = location
     const rowBytes = recordSize(before.contentType, before.size)
     if (this.fits(rowBytes)) return undefined
-    // If only the expiry changes and the old row is still unflushed in memory, the new row simply replaces
-    // the old row there. Keeping the value on disk would then save no memory.
+    // The old row may still be in the overlay, with its value in memory. If the revision stays the same, the
+    // new row just takes the old row's place there. Leaving the value on disk would then save no memory.
     if (after.revision === before.revision && this.#options.overlay.unwritten(name) instanceof Uint8Array)
       return undefined
-    // The spread reads the `value` getter once, because each access may read the disk.
+    // `after.value` is a getter that may read the disk on each access. The copy calls it only once.
     const record = { ...after }
     const header = encodeRecordHeader(key, record)
     const { revision, expires, leased } = new RecordView(header)
@@ -219,8 +222,9 @@ export class StoredValues {
   }
 
   /**
-   * Reads a record's row from LevelDB, for its value. Any revision from `first` to `revision` is accepted,
-   * because these revisions changed only the expiry, and LevelDB may have any of them.
+   * Reads a record's row from LevelDB, for its value. The record may have got newer revisions that changed
+   * only its expiry, and LevelDB may have any of them. So every revision from `oldestRevision` to `revision`
+   * is accepted.
    */
   #readStoredRow(key: Buffer, first: number, revision: number): Uint8Array {
     const { level, onError } = this.#options

@@ -1,6 +1,7 @@
-// A fast MessagePack reader that decodes a command's fields in place in its entry. It handles only the types
-// that nearly all commands use: arrays, bytes, small numbers and short texts. msgpackr is slower, because it
-// needs a view for each command, and creates a new string for each token, store and content type.
+// A fast MessagePack reader that decodes a command's fields directly from the bytes of its log entry. It
+// handles only the types that nearly all commands use: arrays, bytes, small numbers and short texts. The
+// library msgpackr is slower, because it needs a separate view for each command, and creates a new string for
+// each token, store and content type.
 
 import { asciiAt } from '../../runtime/byte-fields.ts'
 
@@ -22,8 +23,8 @@ export class FieldCursor {
   readonly #source: Buffer
   readonly #end: number
   /**
-   * If true, the cursor only validates. It then returns empty bytes and texts, because creating them takes
-   * most of the time.
+   * If true, the cursor checks the input but does not decode it. It returns empty placeholders for bytes and
+   * texts, because creating the real values takes most of the time.
    */
   readonly #validatesOnly: boolean
 

@@ -42,8 +42,8 @@ import {
   where,
 } from './shape.ts'
 
-// Conditions, request ids and operations have handwritten encoders, because nearly every write contains some,
-// and a declared layout is slower.
+// Conditions, request ids and operations have handwritten encoders, because nearly every write contains some
+// of them, and an encoder built from `shape.ts` is slower.
 const conditionNumbers = { exists: 1, absent: 2, revision: 3 } as const
 const requestIdNumbers = { session: 1, key: 2 } as const
 
@@ -242,7 +242,10 @@ export function lenient<Value>({ pack, unpack }: Shape<Value>): Shape<Value> {
   return { pack, unpack: (field, version) => unpack(field ?? null, version) }
 }
 
-/** A flag that is not encoded as a field, because the command's version implies its value. */
+/**
+ * The shape of a flag that takes no bytes in the log. The decoder derives the flag from the command's
+ * version.
+ */
 function flagImpliedByVersion(isSet: (version: number) => boolean) {
   return flattened<true | undefined>({
     pack: () => [],

@@ -39,7 +39,7 @@ import {
 } from './shape.ts'
 
 /**
- * The definition of one command. An encoded command is an array: its version, its number, then its fields.
+ * The definition of one command. An encoded command is an array: its version, its type code, then its fields.
  */
 type CommandRow<C> = {
   /** The number that identifies the command in the log. It is unique, and below 128. */
@@ -47,13 +47,14 @@ type CommandRow<C> = {
   /** The first command version that has the command. */
   readonly since: number
   /**
-   * Whether the command is valid in this version, which is `since` or later. Released versions reject some
-   * commands in certain later versions. Default: valid in all.
+   * Whether the command may be encoded in this version, which is `firstVersion` or later. Released builds
+   * decode some commands only in certain versions, and all members must accept the same commands. Default:
+   * every version is allowed.
    */
   existsIn?(version: number): boolean
   /**
-   * Chooses the version in which the command is encoded; `since` by default. `understood` is the highest
-   * version that every member understands.
+   * Chooses the version in which the command is encoded; `firstVersion` by default. `commonVersion` is the
+   * highest version that every member understands.
    */
   versionOf?(command: C, understood: number): number
   /**
@@ -68,18 +69,19 @@ type CommandRow<C> = {
    */
   grows(command: C): boolean
   /**
-   * Whether the command runs long, or reads more than the records that it names. Such a command is fetched
-   * and applied alone, and yields to the event loop in between.
+   * Whether the command runs long, or reads more than the records that it names. Apply normally fetches the
+   * rows of many commands together. A command with this flag is fetched and applied alone, and yields to the
+   * event loop while it runs.
    */
   needsOwnFetch(command: C): boolean
   /**
-   * Whether the command changes the stores, tokens or leases that later commands refer to. If so, the rows of
-   * later commands are fetched only after this command is applied.
+   * Whether the command changes the stores, tokens or leases that later commands refer to. Such a change can
+   * alter which rows the later commands need. So their rows are fetched only after this command is applied.
    */
   readonly endsGroup: boolean
   /**
-   * Set for a command that the leader proposes to remove or limit data. The leader's queue accepts it even
-   * when it is full for clients (rule 27).
+   * Set for a command that the leader proposes to remove or limit data. Such a command may enter the leader's
+   * queue even while the queue is full and refuses clients (`safety.md`, rule 27).
    */
   readonly isGarbageCollection?: true
 }
@@ -91,8 +93,8 @@ const { sessions, baseline, exactExpiry, emptyKey, scripts, storeSettings, histo
   featureVersions
 
 /**
- * The command versions in which the oldest admin commands may be encoded: 3 and later, except for version 5
- * (`emptyKey`). Released members reject these commands in version 5.
+ * The command versions in which the oldest admin commands may be encoded: 3 and later, except for version 5.
+ * Released builds do not decode these commands in version 5, and all members must accept the same commands.
  */
 const adminCommandVersions = { since: baseline, existsIn: (version: number) => version !== emptyKey }
 
@@ -114,7 +116,8 @@ const subjectShareShape = where(
 
 const commandTable: { readonly [Type in Command['type']]: CommandRow<CommandOf<Type>> } = {
   set: defineKeyCommand('set', 1),
-  // Version 3 added nothing to `delete`, so released members do not decode a `delete` of version 3.
+  // Released builds never encode a `delete` in version 3, and do not decode one. So this build must not
+  // accept it either.
   delete: { ...defineKeyCommand('delete', 2), existsIn: (version) => version !== baseline },
   openSession: {
     number: 3,
@@ -143,8 +146,8 @@ const commandTable: { readonly [Type in Command['type']]: CommandRow<CommandOf<T
   transaction: {
     number: 7,
     since: baseline,
-    // Only the operations determine the version. A condition on the empty key needs no newer version, because
-    // an older member correctly finds that this key does not exist.
+    // Only the operations determine the version, and the conditions do not. Even a condition on the empty key
+    // is safe on an older member, which correctly finds that no such key exists.
     versionOf: (command, understood) =>
       [...command.then, ...command.else].reduce<number>(
         (highest, operation) => Math.max(highest, operationVersion(operation, understood)),
@@ -207,8 +210,8 @@ const commandTable: { readonly [Type in Command['type']]: CommandRow<CommandOf<T
     number: 31,
     since: tokenSecrets,
     shape: shapeOfRetryableCommand({ name: text, principal: optional(parts.principal), ttl: parts.tokenTtl }),
-    // A full disk must not stop an operator from removing a grant, or from extending a token that is about to
-    // expire.
+    // The command may make a token's row larger, but is still accepted on a full disk. An operator must
+    // always be able to remove a grant, or to extend a token that is about to expire.
     grows: never,
     ...fetchedAloneAndEndsGroup,
   },
@@ -238,7 +241,7 @@ const commandTable: { readonly [Type in Command['type']]: CommandRow<CommandOf<T
       ),
       forget: count,
     }),
-    // This command leads to the removal of tokens, so a full disk must not stop it.
+    // The command makes tokens expire, which frees space. So it is accepted on a full disk.
     grows: never,
     ...fetchedAloneAndEndsGroup,
   },
@@ -276,9 +279,9 @@ const commandTable: { readonly [Type in Command['type']]: CommandRow<CommandOf<T
     versionOf: ({ step }, understood) => {
       if (step.type === 'tokens') return featureVersions.largeRestores
       if (step.type === 'rows' && step.hasEmptyKey === true) return emptyKey
-      // If some members run an older version that lacks backup tokens, the step is encoded in that older
-      // version. The restored tokens then lose their permission to download backups, which is better than
-      // refusing the restore.
+      // Tokens can keep their permission to download backups only if every member has the feature
+      // `backupTokens`. Otherwise the step is encoded in the older version, and the restored tokens lose that
+      // permission. That is better than refusing the restore.
       return step.type === 'link' && step.keepsBackupTokens && supports(understood, 'backupTokens')
         ? featureVersions.backupTokens
         : baseline
@@ -386,7 +389,7 @@ const commandTable: { readonly [Type in Command['type']]: CommandRow<CommandOf<T
   },
 }
 
-/** Returns the table row for a command type. Call its functions only with commands of that type. */
+/** Returns the definition of a command type. Call its functions only with commands of that type. */
 export function commandRowOf(type: Command['type']): CommandRow<Command> {
   return commandTable[type]
 }
@@ -409,8 +412,8 @@ export function existsIn(type: Command['type'], version: number): boolean {
 }
 
 /**
- * Returns the version in which to encode an `expire`. Applying that `expire` also activates the rules of its
- * version.
+ * Returns the version in which the leader encodes an `expire` command. The leader uses that command to
+ * upgrade the state: once it is applied, the rules of its version are in effect.
  */
 export function versionForExpireCommand(understood: number): number {
   if (supports(understood, 'versionedRules')) return Math.min(understood, commandVersion)
@@ -418,9 +421,9 @@ export function versionForExpireCommand(understood: number): number {
 }
 
 /**
- * Builds the table row for a write of one key from the operation's definition in `model/operations.ts`. The
- * encoded fields are token, store, key, conditions and the operation's own fields. From version 2 on, the
- * last field is `requestId`, which may be null from version 3 on.
+ * Builds the definition of a command that writes one key, from the operation's definition in
+ * `model/operations.ts`. The encoded fields are token, store, key, conditions and the operation's own fields.
+ * From version 2 on, the last field is `requestId`, which may be null from version 3 on.
  */
 function defineKeyCommand<Type extends KeyCommand['type']>(
   type: Type,
@@ -482,8 +485,8 @@ function defineKeyCommand<Type extends KeyCommand['type']>(
 }
 
 /**
- * Builds the shape of any other write that a client may retry. The encoded fields are the token, the
- * command's own fields, and `requestId` or null.
+ * Builds the shape of a command that a client may retry, except for the writes of one key. The encoded fields
+ * are the token, the command's own fields, and `requestId` or null.
  */
 function shapeOfRetryableCommand<C extends { readonly token: string; readonly requestId?: RequestId }>(
   operationFields: NoInfer<Layout<Omit<C, 'token' | 'requestId'>>>,

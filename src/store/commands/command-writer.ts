@@ -6,7 +6,7 @@
 /** The fallback encoder for texts, and for fields of a type that this writer does not handle. */
 type FallbackEncoder = (field: unknown) => Uint8Array
 
-/** Encodes a command as the MessagePack array of `version`, `number` and the fields. */
+/** Encodes a command as the MessagePack array of `version`, `typeCode` and the fields. */
 export function writeCommand(
   version: number,
   number: number,
@@ -17,7 +17,7 @@ export function writeCommand(
   const size = typeAndLengthSize(fieldCount, 16, false) + 2 + itemsSize(fields, packFallback)
   const target = Buffer.allocUnsafe(size)
   const at = writeArrayHeader(target, 0, fieldCount)
-  // Version and number are below 128, so MessagePack encodes each as a single byte.
+  // Version and type code are below 128, so MessagePack encodes each as a single byte.
   target[at] = version
   target[at + 1] = number
   writeItems(target, at + 2, fields, packFallback)
@@ -33,8 +33,8 @@ function itemsSize(items: readonly unknown[], packFallback: FallbackEncoder): nu
     else if (item instanceof Uint8Array) size += typeAndLengthSize(item.length, 0, true) + item.length
     else if (Array.isArray(item))
       size += typeAndLengthSize(item.length, 16, false) + itemsSize(item, packFallback)
-    // A sparse array is refused, because validation would skip the gap, while a member that decodes the bytes
-    // would see it.
+    // An array with a missing element is refused. Validation iterates over the array and would skip that
+    // element, but members that decode the bytes would find an invalid element there.
     else if (!(n in items)) throw new RangeError('A list must have no gaps')
     else size += item === null || typeof item === 'boolean' ? 1 : packFallback(item).length
   }
@@ -66,8 +66,8 @@ function writeItems(
 }
 
 /**
- * A cache of the last text of each length, with its encoding. Without the cache, encoding the token, store,
- * content type and session would take most of a command's time.
+ * Caches the last encoded text of each length. Consecutive commands usually repeat their token, store,
+ * content type and session, and encoding these texts would take most of a command's time.
  */
 const recentTexts = new Array<string | undefined>(64).fill(undefined)
 const recentEncodings = new Array<Uint8Array>(64).fill(new Uint8Array(0))
@@ -78,8 +78,8 @@ function encodeTextCached(text: string, packFallback: FallbackEncoder): Uint8Arr
   if (cachedBytes === undefined) return packFallback(text)
   // The bytes are copied, because a view would keep msgpackr's buffer in memory.
   const bytes = recentTexts[length] === text ? cachedBytes : new Uint8Array(packFallback(text))
-  // Store the text even if it equals the cached text. The next comparison is then likely to see the same
-  // string object, which is faster.
+  // The text is stored even after a cache hit. The next call probably passes this same string object, and
+  // comparing an object with itself is faster than comparing characters.
   recentTexts[length] = text
   recentEncodings[length] = bytes
   return bytes
@@ -90,8 +90,9 @@ function isUint32(item: unknown): item is number {
 }
 
 /**
- * Returns the size in bytes of a type byte followed by a length or number. A value below `inlineLimit` fits
- * into the type byte. Arrays have no 8-bit format.
+ * Returns the size in bytes of a MessagePack type byte followed by a length or number. A value below
+ * `inlineLimit` fits into the type byte itself. `has8BitFormat` is false for arrays, whose length takes at
+ * least 16 bits.
  */
 function typeAndLengthSize(length: number, inlineLimit: number, has8Bits: boolean): number {
   if (length < inlineLimit) return 1
@@ -99,8 +100,8 @@ function typeAndLengthSize(length: number, inlineLimit: number, has8Bits: boolea
 }
 
 /**
- * Writes a type byte and a length or number. `type` is the type byte of the 8-bit format, and the 16-bit and
- * 32-bit formats have the next two values.
+ * Writes a MessagePack type byte and a length or number. `typeByte` is the type byte of the 8-bit format. The
+ * 16-bit and 32-bit formats use the next two values.
  */
 function writeTypeAndLength(target: Buffer, at: number, type: number, length: number): number {
   if (length >= 0x100) return writeTypeAndWideLength(target, at, type + 1, length)

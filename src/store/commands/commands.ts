@@ -39,7 +39,7 @@ function packWithMsgpackr(field: unknown): Uint8Array {
   return bytes
 }
 
-/** Encodes a command. `understood` is the highest version that every member is known to understand. */
+/** Encodes a command. `commonVersion` is the highest version that every member is known to understand. */
 export function encodeCommand(command: Command, understood = 3): Uint8Array {
   const row = commandRowOf(command.type)
   const version = row.versionOf?.(command, understood) ?? row.since
@@ -47,9 +47,9 @@ export function encodeCommand(command: Command, understood = 3): Uint8Array {
 }
 
 /**
- * Encodes a command, and also returns the command as `decodeCommand` would decode it, or throws the same
- * error. It decodes the field list instead of the finished bytes, because parsing the bytes would double the
- * cost.
+ * Encodes a command, and also returns the command as other members will decode it. Throws if `decodeCommand`
+ * would throw. The decoding starts from the list of fields instead of the finished bytes, because parsing the
+ * bytes would double the cost.
  */
 export function encodeAndDecodeCommand(
   command: Command,
@@ -83,7 +83,8 @@ export function commandVersionOf(bytes: Uint8Array, start = 0): number | undefin
 }
 
 /**
- * The type of an encoded command. Every command has fewer than 16 fields, so its number is the third byte.
+ * Returns the type of an encoded command without decoding it. The array header and the version take one byte
+ * each, because every command has fewer than 16 fields. So the type code is the third byte.
  */
 export function commandTypeOf(bytes: Uint8Array): Command['type'] | undefined {
   return commandTypeOfNumber(bytes[2])
@@ -128,8 +129,8 @@ export function decodeCommand(bytes: Uint8Array, start = 0, end = bytes.length):
   const typeByte = bytes[start] ?? 0
   const version = bytes[start + 1] ?? 0
   const commandNumber = bytes[start + 2] ?? 0
-  // The fast path covers the commands of every known encoder: a short array that begins with two small
-  // numbers.
+  // The fast path handles every command that a Trivet encoder writes: a short array that begins with two
+  // small numbers, the version and the type code.
   const hasShortHeader = typeByte >= 0x92 && typeByte <= 0x9f && (version | commandNumber) < 0x80
   const readBody =
     typeByte === 0x97 && commandTypeOfNumber(commandNumber) === 'writeSet' ? readWriteSetFields : readFields
@@ -154,11 +155,10 @@ const malformedCommandPlaceholder: Command = { type: 'openSession', token: '', s
 
 /**
  * Decodes a command that is already in the log. A malformed command becomes a command that every member
- * refuses.
+ * refuses. The log can contain malformed commands, because older leaders did not validate their own commands.
  *
- * The log can contain malformed commands, because older leaders did not validate their own commands. Do not
- * accept a wider range for a field without a new command version. A new member would otherwise apply a logged
- * command that the older members have refused.
+ * Do not let the decoder accept more values for a field without a new command version. A new member would
+ * otherwise apply a logged command that the older members have refused as malformed.
  */
 export function decodeCommandFromLog(bytes: Uint8Array, start = 0, end = bytes.length): Command {
   try {

@@ -28,8 +28,8 @@ export type EntryData = { readonly time: number; readonly batches: readonly Comm
 
 /** Encodes the data of an entry into a newly allocated buffer. */
 export function encodeEntryData({ time, batches }: EntryData): Uint8Array {
-  // The log keeps entries in memory for a long time. A slice of Node's buffer pool would keep the whole pool
-  // block in memory too.
+  // The buffer is allocated outside Node's buffer pool. The log keeps entries in memory for a long time, and
+  // a slice of the pool would keep its whole block in memory too.
   const data = Buffer.allocUnsafeSlow(entryDataSize(batches))
   let at = data.writeUInt8(entryFormat, 0)
   at = data.writeUIntBE(time, at, 6)
@@ -79,8 +79,8 @@ export class EntryReader extends ByteReader {
   }
 
   /**
-   * Moves to the next batch, or returns undefined at the end of the entry. Read all commands of the previous
-   * batch first.
+   * Moves to the next batch (the commands from one node), or returns undefined at the end of the entry. Read
+   * all commands of the previous batch first.
    */
   nextBatch(): Omit<CommandBatch, 'commands'> | undefined {
     if (this.#batchesLeft === 0) {

@@ -24,7 +24,7 @@ type OutcomeOrResult = Outcome | RememberedResult
 type Refused = Extract<Outcome, { type: 'refused' }>
 
 /**
- * Describes how one type of outcome is encoded. `bytes` is the name of the outcome's byte field, if that
+ * Describes how one type of outcome is encoded. `bytesField` is the name of the outcome's byte field, if that
  * field is stored as the body.
  */
 type OutcomeLayout = ResultLayout & { readonly bytes?: string }
@@ -60,7 +60,10 @@ assert(layoutsByKind.size === Object.keys(layouts).length, 'Every outcome must h
 
 const numberSizes = { int64: 8, uint32: 4, uint48: 6, expiry: 6 } as const
 
-/** The lowest flag bit marks a replayed outcome. The fields of a layout use the following bits. */
+/**
+ * The lowest flag bit stores the outcome's `replayed` field. The boolean or optional fields of the outcome's
+ * type use the higher bits.
+ */
 const replayedFlag = 1
 
 /**
@@ -102,7 +105,7 @@ function bodySize(encoded: OutcomeOrResult): number {
   return body instanceof Uint8Array ? 2 + body.length : 0
 }
 
-/** Writes an outcome in its `outcomeToKeepForRetries`. Returns the offset after it. */
+/** Writes an outcome that `outcomeToKeepForRetries` has returned. Returns the offset after the outcome. */
 function writeOutcome(row: Buffer, start: number, outcome: Outcome): number {
   const revision = ('revision' in outcome ? outcome.revision : undefined) ?? 0
   return writeBody(row, outcome, row.writeUIntBE(revision, writeHeader(row, outcome, start), 6))

@@ -29,7 +29,7 @@ export const expectationNumbers = { exists: 1, revision: 2, content: 3, listing:
 
 /**
  * A list of at most this many expectations or writes is decoded into objects at once. A longer list stays
- * encoded.
+ * encoded to save memory, and is decoded on each iteration.
  */
 const maxItemsToDecodeEagerly = 4
 
@@ -74,8 +74,8 @@ const scriptWriteShape: Shape<ScriptWrite> = {
 }
 
 /**
- * The shape of a list of expectations or writes. A `PackedParts` list needs no check here, because
- * `readWriteSetFields` has validated its items.
+ * The shape of a list of expectations or writes. The fast decoder `readWriteSetFields` delivers an
+ * `EncodedWriteSetList` whose items it has already validated, so they are not checked again.
  */
 function writeSetListShape<Part extends ScriptWrite | Expectation>(
   part: Shape<Part>,

@@ -1,8 +1,8 @@
 // A shape describes how a value is encoded in a command. One declaration gives both the encoder and the
 // decoder, and the types check that it covers every field.
 //
-// All members must always accept and refuse the same fields. So a shape that released members read leniently
-// must stay lenient.
+// All members must always accept and refuse the same commands. So if a released decoder tolerates an odd
+// field, later decoders must tolerate it too.
 
 import assert from 'node:assert/strict'
 import { commandVersion, featureVersions } from '../model/features.ts'
@@ -52,8 +52,8 @@ export function countUpTo(max: number, message: string): Shape<number> {
 }
 
 /**
- * The backup reader has the same check. This file has a separate copy, so that a change to the backup reader
- * cannot change which commands the log accepts.
+ * Whether a field is a non-negative safe integer. The backup reader has its own copy of this check, so that a
+ * change to the backup reader cannot change which commands the log accepts.
  */
 export function isCount(field: unknown): field is number {
   return typeof field === 'number' && Number.isSafeInteger(field) && field >= 0
@@ -75,7 +75,7 @@ export function where<Value, Packed>(
   }
 }
 
-/** Extends a shape by the special value `other`, which is encoded as the constant `packed`. */
+/** Extends a shape by one special value, which is encoded as the constant `packed`. */
 export function or<Value, const Other>(
   shape: Shape<Value>,
   other: Other,
@@ -117,8 +117,9 @@ export function since<Value>(feature: keyof typeof featureVersions, shape: Shape
 }
 
 /**
- * Marks a nested object whose fields are encoded directly in the parent's array. The decoder gives it all
- * array items that the parent's other fields do not use, so a layout can have at most one flattened field.
+ * Marks a nested object whose fields are encoded directly in the parent's array, without an array of their
+ * own. When decoding, the nested object gets all array items that the parent's other fields do not use. So a
+ * layout can have at most one flattened field.
  */
 export function flattened<Value>(shape: Shape<Value, Fields>): FieldShape<Value> {
   return { ...shape, isFlattened: true }

@@ -9,16 +9,19 @@ import { maxCommandBytes, maxTtlMs } from '../model/bounds.ts'
 import { type Command, type Operation, valueBytesOf } from '../model/commands.ts'
 import { decodeCommand, encodeAndDecodeCommand } from './commands.ts'
 
-/** The largest acknowledged sequence number of a session that older versions can store. */
+/**
+ * The largest acknowledged sequence number of a session that a command may have. Older versions store that
+ * number in 48 bits, and could not apply a larger one.
+ */
 const maxAckedSequenceNumber = 2 ** 48 - 1
 
 /**
- * Encodes a command for the log, or returns the error that `decodeValidated` would return. `understood` is
+ * Encodes a command for the log, or returns the error that `decodeValidated` would return. `commonVersion` is
  * the highest version that every member understands.
  */
 export function encodeValidated(command: Command, understood: number): Uint8Array | TrivetError {
-  // The size is checked before encoding, because encoding copies the values, and many operations may share
-  // one large value.
+  // The size is checked before encoding. Many operations of a transaction may refer to the same large value,
+  // and encoding would copy that value for each of them.
   const size = valueBytesOf(command)
   if (size > maxCommandBytes) return tooLargeError(size)
   try {

@@ -1,8 +1,8 @@
-// Reads a write set in place in its entry. Long lists stay encoded, because creating 100,000 objects would
-// block the thread and fill its heap (`safety.md`, rule 22).
+// Reads a script's write set directly from the bytes of its log entry. Long lists stay encoded, because
+// creating 100,000 objects would block the thread and fill its heap (`safety.md`, rule 22).
 //
-// This reader accepts only valid items in the exact form that our encoders write. Any other input goes to the
-// general decoder, where `writeSetShape` defines the rules.
+// This reader is only a fast path. It accepts valid items in the exact form that Trivet's encoders write. Any
+// other input goes to the general decoder, where `writeSetShape` defines the rules.
 
 import { maxExpiryTime, maxKeyBytes } from '../model/bounds.ts'
 import { type Expectation, PackedParts, type ScriptWrite } from '../model/scripts.ts'

@@ -1,8 +1,8 @@
 // A ring buffer for the values of cached rows. The newest bytes overwrite the oldest.
 //
-// Separate buffers would live long enough to reach V8's old generation, where they are expensive to collect.
-// Each would also keep alive the 8 KiB slab of Node's buffer pool that it came from, so 12 MiB of small rows
-// would take 55 MB (measured).
+// The alternative, one buffer for each row, has two costs. The buffers would live long enough to reach V8's
+// old generation, where they are expensive to collect. And each small buffer would keep alive its 8 KiB block
+// of Node's buffer pool, so 12 MiB of small rows would take 55 MB (measured).
 
 import assert from 'node:assert/strict'
 
@@ -20,8 +20,8 @@ export class ByteRing {
   }
 
   /**
-   * The position after the last write. Positions start at 0 and never wrap. Unused bytes at the end of a
-   * block count too.
+   * The position after the last write. A position counts all bytes since the ring was created, and never
+   * wraps around. It includes the bytes that were left unused at the end of a block.
    */
   get end(): number {
     return this.#end

@@ -1,5 +1,6 @@
-// Tracks the dead bytes that deletes leave in LevelDB's tables. Only a compaction frees them, and LevelDB
-// compacts only while it is written to.
+// Tracks how many bytes of deleted rows still occupy LevelDB's tables, and in which key range. Only a
+// compaction frees these bytes, and LevelDB compacts on its own only while it is written to. So an idle node
+// uses these numbers to start a compaction itself.
 
 import type { KeySpan } from '../leveldb/compaction-steps.ts'
 

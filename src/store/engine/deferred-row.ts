@@ -1,25 +1,32 @@
-// A dirty row whose value is not kept in memory. When the value is needed, it is derived from a record that
-// is already in LevelDB.
+// A row that waits to be written to LevelDB, but whose value is not kept in memory. When the value is needed,
+// it is derived from a record that is already in LevelDB.
 
 import type { RowHash } from '../rows/row-hash.ts'
 
-/** A row below this size is never deferred, because a `DeferredRow` would take as much memory as the row. */
+/**
+ * A row below this size in bytes always keeps its value in memory, because a `DeferredRow` object would take
+ * as much memory as the value.
+ */
 export const minDeferredBytes = 256
 
 /**
- * A row that loads its value from an existing record in LevelDB on demand. It is valid until a batch replaces
- * or deletes that record's value. It keeps its keys as strings (`rowName`), because the overlay has these
- * strings anyway.
+ * A row that loads its value on demand from an existing record in LevelDB. The row is valid until a batch
+ * replaces or deletes that record's value. Its keys are stored as strings (`rowName`), because the overlay
+ * has the same strings anyway, so they take no extra memory.
  */
 export class DeferredRow {
   /** The size of `value` in bytes. */
   readonly length: number
   /**
-   * The hash that the row had under its previous key, if known. If LevelDB's pointer under that key has the
-   * same hash, a batch reuses the pointer for the new key, and need not read the value from its value file.
+   * The hash that the row had under its previous key, if known. A large row is in a value file, and LevelDB
+   * has a pointer to it. If the pointer under the previous key has this hash, the batch copies that pointer
+   * to the new key, and need not read the value.
    */
   readonly movedHash: RowHash | undefined
-  /** The row's hash in the digest (`Row.hash`). The overlay sets it when the row enters a batch. */
+  /**
+   * The hash that this row adds to the state's digest. The overlay sets the field when it puts the row into a
+   * LevelDB batch.
+   */
   hash: RowHash | undefined
   readonly #name: string
   readonly #formerName: string | undefined

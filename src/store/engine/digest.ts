@@ -13,9 +13,11 @@ export type HashedDeferredRow = { readonly deferred: DeferredRow; readonly hash:
 export const emptySum = '0'.repeat(32)
 
 /**
- * A sum of 128-bit row hashes. Each of the four 32-bit words is added separately, modulo 2^32. The order of
- * the rows does not matter, and a row can be subtracted again. A missing, stale or corrupt row leaves the sum
- * wrong permanently, even if the row is overwritten later.
+ * A sum of 128-bit row hashes. Each of the four 32-bit words is added separately, modulo 2^32. So the order
+ * of the rows does not matter, and a row can be subtracted again.
+ *
+ * If a row is lost or altered on disk, the sum no longer matches the rows. Overwriting that row does not hide
+ * the fault, because the write subtracts another hash than was once added.
  */
 export class RowSum {
   readonly #words = new Int32Array(4)
@@ -47,7 +49,11 @@ export class RowSum {
 export class RowWriter {
   readonly #overlay = new Overlay()
   readonly #sum: RowSum
-  /** The hash of each row of the in-memory tables, by row name. The hashes are packed into strings. */
+  /**
+   * The current hash of each row of the tables that are kept in memory, such as stores and tokens, by row
+   * name. A write of such a row subtracts this hash from the sum. Each hash is packed into a string to save
+   * memory.
+   */
   readonly #hashesOfInMemoryRows = new Map<string, string>()
 
   constructor(sum: string) {
@@ -68,16 +74,17 @@ export class RowWriter {
   }
 
   /**
-   * Records the hash of a row that was loaded from LevelDB into an in-memory table, so that `write` can
-   * subtract it later.
+   * Records the hash of a row that was loaded from LevelDB into an in-memory table, so that `writeTableRow`
+   * can subtract the hash when the row changes.
    */
   load(key: Uint8Array, value: Uint8Array): void {
     this.#hashesOfInMemoryRows.set(rowName(asBuffer(key)), packHash(hashRow(key, value)))
   }
 
   /**
-   * Replaces or deletes a row that the caller has fetched, and returns the hash of the previous row. `before`
-   * is the previous value or its hash. It is ignored if the overlay has the previous version.
+   * Replaces or deletes a row that the caller has fetched, and returns the hash of the previous row.
+   * `previousRowOrHash` is the row that the caller has fetched, or its hash. If the overlay has the previous
+   * row, the overlay's hash is used instead.
    */
   replace(
     { key, name }: RowLocation,
@@ -107,7 +114,7 @@ export class RowWriter {
     this.#sum.add(hash)
   }
 
-  /** Deletes a row that the caller has not fetched. `before` is the row's hash. */
+  /** Deletes a row that the caller has not fetched. `previousRowOrHash` is the row's hash. */
   remove(name: string, before: RowHash): void {
     this.#overlay.put(name, undefined, undefined, false)
     this.#sum.remove(before)
@@ -132,8 +139,8 @@ export class RowWriter {
 const hashPackingBuffer = Buffer.alloc(16)
 
 /**
- * Packs a hash into a string of 16 bytes. An array would take 80 bytes, and the garbage collector would have
- * to visit it.
+ * Packs a hash into a string of 16 bytes. An array of four numbers would take 80 bytes, and the garbage
+ * collector would have to visit it.
  */
 function packHash(hash: RowHash): string {
   for (const [at, lane] of hash.entries()) hashPackingBuffer.writeInt32LE(lane, 4 * at)

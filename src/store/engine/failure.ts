@@ -23,9 +23,9 @@ export type StateFailure =
    */
   | { readonly type: 'corrupt'; readonly error: StateCorruptError }
   /**
-   * A disk read or write failed. The state on disk is intact up to a durable batch. Close the state, reopen
-   * the same directory, and replay the log from there. A full disk needs free space first. If the same read
-   * fails again after that, the sector is lost: treat that as corruption.
+   * A disk read or write failed. The state on disk is still intact up to its last synced batch. To recover,
+   * close the state, free some space if the disk is full, reopen the same directory, and replay the log. If
+   * the same read then fails again, the sector is lost, and the caller must treat the state as corrupt.
    */
   | { readonly type: 'disk'; readonly error: StateDiskError }
   /** This version does not know a command or a row, or an invariant is broken. The node must stop. */
@@ -59,8 +59,8 @@ export function classifyLevelError(error: unknown, verb: 'read' | 'written'): Er
 }
 
 /**
- * Whether LevelDB reports corruption. LevelDB reports a truncated file as "Invalid argument", because it maps
- * files and reads beyond their end. A real disk error never has that text.
+ * Whether a LevelDB error means corruption. That includes the I/O error "Invalid argument", which LevelDB
+ * reports when it reads beyond the end of a truncated file. A real disk error never has that text.
  */
 export function isCorruption(error: unknown): boolean {
   if (hasCode(error, 'LEVEL_CORRUPTION')) return true

@@ -1,9 +1,9 @@
 // Checks that the disk can read the files that LevelDB is about to map into memory.
 //
-// LevelDB maps its tables. If the disk cannot read a page of a mapped file, the process gets SIGBUS and dies
-// without a message, at every start. A plain read of the same page fails with EIO instead. So all files are
-// read before LevelDB opens them, unless another check has just read them. The page cache keeps the data, and
-// LevelDB finds it there.
+// If the disk cannot read a page of a mapped file, the process gets SIGBUS and dies without a message, at
+// every start. A plain read of the same page fails with EIO instead, which the node can handle. So all files
+// are read before LevelDB opens them, unless another check has just read them. The extra read is cheap,
+// because LevelDB then finds the data in the page cache.
 
 import { join } from 'node:path'
 import type { Disk, DiskFile, FileAccess } from '../disk/disk.ts'

@@ -29,8 +29,9 @@ export type RowRange = {
   /** One `nextv` call returns at most about this many bytes. */
   readonly highWaterMarkBytes?: number
   /**
-   * Decides for each large row whether its value is read from its value file. If the function returns false,
-   * the iterator returns only the pointer that LevelDB stores for the row.
+   * A large row is stored in a value file, and LevelDB has only a pointer to it. This function decides for
+   * each such row whether the iterator reads the value file. If it returns false, the iterator returns the
+   * pointer instead of the row.
    */
   readonly follows?: PointerFilter
 }
@@ -83,7 +84,7 @@ export type LevelTables = {
 }
 
 export type SweepOptions = {
-  /** Whether the value file that is being appended to may be collected too. */
+  /** Whether the value file that new rows are being appended to may be garbage-collected too. */
   readonly includesLast: boolean
   /**
    * Whether value files are collected even though most of their bytes are live, because disk space is low.
@@ -93,19 +94,25 @@ export type SweepOptions = {
 
 export type StateLevel = Rows & {
   /**
-   * Reads LevelDB directly, so that a large row appears as its pointer into a value file. Undefined if there
-   * are no value files.
+   * The underlying LevelDB, in which a large row appears as its pointer into a value file. Undefined if this
+   * database uses no value files.
    */
   readonly stored?: Rows
   /**
-   * Like `getMany`, but reads a large row from its value file only if `follows` returns true. Otherwise it
-   * returns the pointer that LevelDB stores for the row. Undefined if there are no value files.
+   * Like `getMany`, but reads a large row from its value file only if `shouldReadValue` returns true.
+   * Otherwise it returns the pointer that LevelDB stores for the row. Undefined if there are no value files.
    */
   getSome?(keys: Uint8Array[], follows: PointerFilter): Promise<(Uint8Array | undefined)[]>
   readonly status: AbstractLevel<Uint8Array>['status']
-  /** Every read of the open database must take this lock, except `getSync`. `write` takes the lock itself. */
+  /**
+   * Keeps reads and batches apart, to avoid a LevelDB bug. Every read of the open database must take this
+   * lock, except `getSync`. `write` takes the lock itself.
+   */
   readonly lock: ReadWriteLock
-  /** Whether checkpoints have a `directory`. */
+  /**
+   * Whether the rows are in files, so that each checkpoint has a `directory`. Tests may use a database in
+   * memory.
+   */
   readonly hasFiles?: true | undefined
   /**
    * Writes the rows in one atomic, synced batch, while no LevelDB snapshot is open. After a failure nothing
@@ -115,18 +122,19 @@ export type StateLevel = Rows & {
   /** Reads and checks all value files. Throws `StateCorruptError` if the current row of a key is corrupt. */
   checkFiles?(): Promise<void>
   /**
-   * Recreates value files that were deleted while they were open. Returns the names of the files restored
-   * since the last call.
+   * Recreates value files that somebody has deleted from the directory while this process had them open.
+   * Returns the names of the files restored since the last call.
    */
   restoreFiles?(): Promise<readonly string[]>
   /**
-   * Starts the garbage collection of value files without waiting for a batch. Rejects if an earlier
-   * collection has failed.
+   * Starts the garbage collection of value files, which otherwise starts only after a batch. Rejects if an
+   * earlier collection has failed.
    */
   sweepFiles?(options: SweepOptions): Promise<void>
   /**
-   * Announces that the next batch purges a value from the history. `name` is the LevelDB key of its row, as a
-   * string. The value file is then rewritten without the value.
+   * Announces that the next batch deletes a purged value from a history. `name` is the LevelDB key of the
+   * value's row, as a string. The value file that contains the value is then rewritten, so that the bytes
+   * leave the disk.
    */
   erase?(name: string): void
   /** Access to LevelDB's table files. Undefined if the rows are not in files. */
@@ -180,8 +188,9 @@ const encodings = { keyEncoding: 'view', valueEncoding: 'view' } as const
 const checkpointsDirectory = 'frozen'
 
 /**
- * Numbers the checkpoint directories across the whole process. Otherwise the late close of a checkpoint could
- * remove a checkpoint of the reopened LevelDB.
+ * Numbers the checkpoint directories. The counter belongs to the process instead of the database, because a
+ * database may be closed and reopened. A checkpoint from before could then be closed late, and would remove a
+ * new checkpoint's directory with the same number.
  */
 let checkpointCount = 0
 
@@ -196,15 +205,15 @@ type NativeLevel = {
 type LevelOptions = {
   readonly writeBufferSize: number
   /**
-   * Once the tables have this many bytes, single rows are read directly from the table files (`PointReads`),
-   * which avoids compactions. A smaller database is cheap to compact. Default: 64 MiB.
+   * Once LevelDB's tables have this many bytes, `PointReads` reads single rows directly from the table files.
+   * Reads through LevelDB trigger compactions, which are expensive in a large database. Default: 64 MiB.
    */
   readonly pointReadsFrom?: number | undefined
 }
 
 /**
- * A LevelDB in a directory. Only `write` may change its rows, because `PointReads` must see every written
- * key.
+ * A LevelDB in a directory. Only `write` may change its rows. `PointReads` reads the table files directly, so
+ * it must be told about every key whose newest version is not in a table yet.
  */
 export class LevelOnDisk extends Level<Uint8Array, Uint8Array> implements StateLevel {
   readonly lock = new ReadWriteLock()
@@ -275,8 +284,8 @@ export class LevelOnDisk extends Level<Uint8Array, Uint8Array> implements StateL
     const openCheckpoint = async () => {
       // Opening a closed checkpoint would make LevelDB create files in the directory that is being removed.
       if (isClosed) throw new Error('The checkpoint is closed.')
-      // The `Level` is created only now, because its constructor opens the database, and LevelDB then changes
-      // the files.
+      // The database is opened only on demand. The constructor of `Level` opens it at once, and LevelDB then
+      // changes the files, which some callers need unchanged.
       rows = new Level<Uint8Array, Uint8Array>(directory, { ...encodings, createIfMissing: false })
       await rows.open()
       return rows
@@ -285,7 +294,8 @@ export class LevelOnDisk extends Level<Uint8Array, Uint8Array> implements StateL
       directory,
       open: openCheckpoint,
       scan: async function* (from, onRow) {
-        // The scan reads only tables. Opening the database once makes LevelDB flush its logs into a table.
+        // The scan reads only table files, and would miss the rows that are still in LevelDB's logs. Opening
+        // the database once makes LevelDB write these rows into a table.
         if (await hasChangesInLogs(realDisk, directory)) await (await openCheckpoint()).close()
         yield* scanTables(realDisk, directory, { from, onRow })
       },
@@ -299,8 +309,9 @@ export class LevelOnDisk extends Level<Uint8Array, Uint8Array> implements StateL
 
   async compact(): Promise<void> {
     await this.#compactRange(new Uint8Array(0), new Uint8Array(64).fill(255))
-    // LevelDB does not compact its deepest level, where the versions of a key may be split across two tables.
-    // Rewriting such a key and compacting it again merges its versions.
+    // A compaction does not rewrite LevelDB's deepest level, where two versions of a key may lie in
+    // neighbouring tables. Writing such a key again and compacting it pulls both tables into one compaction,
+    // which merges the versions.
     for (const key of await keysSplitAcrossTables(this.location)) {
       await this.write([{ key, value: super.getSync(key) }], realClock)
       await this.#compactRange(key, key)
@@ -315,8 +326,8 @@ export class LevelOnDisk extends Level<Uint8Array, Uint8Array> implements StateL
     try {
       return compactionSteps((await loadManifest(realDisk, this.location)).tables, span, compactionStepBytes)
     } catch (error) {
-      // The MANIFEST is unreadable because LevelDB is appending to it. Without the table list the span cannot
-      // be split, so compact it in one step.
+      // The list of tables is in the MANIFEST, which can look malformed while LevelDB appends to it. Without
+      // that list the span cannot be split into steps, so it is compacted in one step.
       if (error instanceof LevelFormatError) return [span]
       throw error
     }

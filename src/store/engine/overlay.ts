@@ -12,15 +12,18 @@ export type RowLocation = { readonly key: Buffer; readonly name: string }
 
 /**
  * A row to write to LevelDB. `value` is undefined for a delete. Key and value are immutable once the row is
- * in the overlay. A row in a batch may be a `DeferredRow`, so read `value` only once, and before the batch is
- * written.
+ * in the overlay.
+ *
+ * The row may be a `DeferredRow`, which reads its value from LevelDB on every access. So read `value` only
+ * once, and before the batch replaces the source of that value.
  */
 export type Row = {
   readonly key: Uint8Array
   readonly value: Uint8Array | undefined
   /**
-   * Set if the value is being moved: the key under which LevelDB may already have the value. The same batch
-   * replaces or deletes the row under that key.
+   * Set if the value moves here from another key, such as from a record into the history. It is the old key,
+   * under which LevelDB may already have the value. The same batch replaces or deletes the row under that
+   * key.
    */
   readonly movedFrom?: Uint8Array | undefined
   /**
@@ -28,7 +31,10 @@ export type Row = {
    * unknown.
    */
   readonly replacedBytes?: number | undefined
-  /** The row's hash in the digest. Set only if a pointer into a value file may store the hash. */
+  /**
+   * The hash that the row adds to the state's digest. It is set only for a large row, whose pointer into a
+   * value file stores the hash.
+   */
   readonly hash?: RowHash | undefined
 }
 
@@ -42,9 +48,8 @@ export type RowContent = { readonly value: Uint8Array | undefined }
 export type PreviousHash = { readonly hash: RowHash | undefined }
 
 /**
- * The newest version of a row. The object is updated in place, and cached values are in a ring buffer. A new
- * object for each version would live long enough to reach V8's old generation, where it is expensive to
- * collect.
+ * The newest version of a row in the overlay. Each write updates this object in place. A new object for each
+ * version would live long enough to reach V8's old generation, where it is expensive to collect.
  */
 class OverlayRow {
   readonly name: string
@@ -58,7 +63,7 @@ class OverlayRow {
    */
   at = -1
   size = 0
-  /** Whether the row exists. If so, `a` to `d` are the four 32-bit words of its hash. */
+  /** Whether the row exists. If so, the next four fields are the 32-bit words of its hash. */
   exists = false
   a = 0
   b = 0
@@ -86,8 +91,8 @@ class OverlayRow {
 }
 
 /**
- * The cached rows of a written batch, which are evicted together, and the position in the ring buffer where
- * their values begin. Rows that reads have cached are grouped under batch number 0.
+ * A group of cached rows that are evicted together: the rows of one written batch, or rows that reads have
+ * cached (batch number 0). `ringPosition` is where their values begin in the ring buffer.
  */
 type CachedBatch = { readonly batch: number; readonly at: number; readonly entries: OverlayRow[] }
 
@@ -95,9 +100,9 @@ type CachedBatch = { readonly batch: number; readonly at: number; readonly entri
 const cacheSize = { blocks: 24, blockBytes: 512 * 1024 } as const
 
 /**
- * Which rows a read puts into the cache. One read in four does, so that hot rows are cached soon, while rows
- * that are read once evict few others. A row above 16 KiB would evict too many. The rows are evicted in
- * groups of 256.
+ * Decides which rows are cached after they are read from LevelDB. Only one read in four caches its row. So a
+ * hot row is cached soon, while rows that are read only once evict few others. A row above 16 KiB is never
+ * cached, because it would evict too many rows. The cached rows are evicted in groups of 256.
  */
 const readCachePolicy = { oneIn: 4, maxBytes: 16 * 1024, groupSize: 256 } as const
 
@@ -105,8 +110,8 @@ const readCachePolicy = { oneIn: 4, maxBytes: 16 * 1024, groupSize: 256 } as con
 const rowsPerStep = 1024
 
 /**
- * For a row below this size in bytes, the pointer into its value file omits the hash, because the row is
- * cheap to read and hash again.
+ * The pointer to a row in a value file stores the row's hash only if the row has at least this many bytes. A
+ * smaller row is cheap to read and hash again.
  */
 const minRowBytesToStoreHash = 512
 
@@ -118,7 +123,10 @@ const minRowBytesToStoreHash = 512
 export class Overlay {
   /** The maximum number of cached rows. */
   cachedRows = defaultThresholds.cachedRows
-  /** Whether the large rows of a batch carry their `hash`, for their pointers into value files. */
+  /**
+   * Whether the large rows of a batch carry their `hash`, so that their pointers into value files can store
+   * it.
+   */
   includesHashes = false
   readonly #entries = new Map<string, OverlayRow>()
   /**
@@ -132,8 +140,8 @@ export class Overlay {
   #flushingRows: readonly OverlayRow[] = []
   #flushingBytes = 0
   /**
-   * One lookup function for each large command in progress. Given a row that the command changes, the
-   * function returns the row's final content (see `cover`).
+   * One lookup function for each large command that has put only some of its rows so far. Given a row that
+   * the command changes, the function returns the row's final content (see `showPendingChanges`).
    */
   #pendingChangeLookups: readonly ((name: string) => RowContent | undefined)[] = []
   readonly #observers = new Set<(name: string) => void>()
@@ -162,8 +170,8 @@ export class Overlay {
   }
 
   /**
-   * Returns a predicate that tells whether a row is changed by a large command that is in progress at the
-   * time of this call. The predicate keeps referring to those commands, even after they have ended.
+   * Returns a predicate that tells whether a currently running large command changes a row. The predicate
+   * keeps answering for the commands that were running at the time of this call, even after they have ended.
    */
   covered(): (name: string) => boolean {
     const lookups = this.#pendingChangeLookups
@@ -172,7 +180,7 @@ export class Overlay {
 
   /**
    * Tracks changes to these rows until the returned function is called. That function returns undefined if no
-   * row has changed, and otherwise a predicate that says whether a row may have changed.
+   * row has changed. Otherwise it returns a predicate that says whether a given row may have changed.
    */
   track(names: ReadonlySet<string>): () => ((name: string) => boolean) | undefined {
     const changedNames = new Set<string>()
@@ -194,8 +202,8 @@ export class Overlay {
   }
 
   /**
-   * Like `get`, but returns only rows that were actually `put`. It ignores the pending changes of a large
-   * command in progress (see `cover`).
+   * Like `get`, but returns only rows that were actually `put`. It ignores the changes that a running large
+   * command has announced with `showPendingChanges`, but has not put yet.
    */
   getUncovered(name: string): RowContent | undefined {
     const entry = this.#entries.get(name)
@@ -205,15 +213,19 @@ export class Overlay {
     return { value: value instanceof DeferredRow ? value.value : value }
   }
 
-  /** The newest version of a row, if LevelDB may not have it yet. */
+  /**
+   * Returns the newest value of a row if that value is still waiting to be written to LevelDB. Returns
+   * undefined for any other row, and for a deleted row.
+   */
   unwritten(name: string): Uint8Array | DeferredRow | undefined {
     return this.#entries.get(name)?.value
   }
 
   /**
-   * Makes all changes of a command visible to `get` atomically, although the command puts its rows in several
-   * steps. `lookUp` returns the content of a row that the command changes, and undefined for any other row.
-   * Call the returned function when all rows have been put.
+   * Makes all changes of a large command visible to `get` at once, although the command puts its rows in
+   * several steps. So no reader sees half of the command. `lookUp` returns the final content of a row that
+   * the command changes, and undefined for any other row. Call the returned function when all rows have been
+   * put.
    */
   cover(lookUp: (name: string) => RowContent | undefined): () => void {
     this.#pendingChangeLookups = [...this.#pendingChangeLookups, lookUp]
@@ -282,7 +294,8 @@ export class Overlay {
   }
 
   /**
-   * Keeps a row out of the cache after its batch. It is for bulk changes, whose rows will not be read again.
+   * Keeps a row out of the cache once it is written to LevelDB. Bulk changes use this, because their rows
+   * will not be read again, and would evict useful rows.
    */
   skipCache(name: string): void {
     const entry = this.#entries.get(name)
@@ -299,7 +312,8 @@ export class Overlay {
     this.#dirtyRows = []
     this.#dirtyBytes = 0
     this.#nextBatch += 1
-    // These fields are copied at once, because later commands update the objects in place.
+    // The rest of the work is done in steps, during which later commands may update these row objects in
+    // place. So the fields that the batch needs are copied now.
     const values = this.#flushingRows.map(({ value }) => value)
     const replacedSizes = this.#flushingRows.map(({ replacedBytes }) => replacedBytes)
     const hashes = this.#flushingRows.map(({ value, a, b, c, d }): RowHash | undefined =>
@@ -397,9 +411,9 @@ export class Overlay {
 }
 
 /**
- * Maps the overlay's rows to the rows of a batch, and yields between steps. It is a top-level function to
- * save memory: V8 would keep a nested generator function, and all that it captures, until a full garbage
- * collection.
+ * Maps the overlay's rows to the rows of a batch, and yields between steps. This is a top-level function to
+ * save memory. If it were nested in its caller, V8 would keep the function and all rows that it captures
+ * until a full garbage collection.
  */
 function* mapInSteps(
   entries: readonly OverlayRow[],
@@ -443,9 +457,9 @@ class RowWithLazyKey {
 }
 
 /**
- * Returns the size of the version of this row that LevelDB has or is about to get. The caller uses the size
- * to tell whether the row is in a value file. Undefined for a `DeferredRow`, which goes to a value file at
- * any size.
+ * Returns the size of this row as LevelDB has it, or will have it after the running batch. The size tells the
+ * next batch whether the row may be in a value file. Undefined for a `DeferredRow`, because such a row goes
+ * to a value file whatever its size.
  */
 function storedBytesOf({ at, size, value }: OverlayRow): number | undefined {
   if (at >= 0) return size

@@ -21,8 +21,8 @@ const pageBytes = 256 * 1024
 const pageRows = 1000
 
 /**
- * Yields the rows of a range in pages. A page has about `bytes` bytes, and at most as many rows as `needed`
- * returns.
+ * Yields the rows of a range in pages. A page has about `maxPageBytes` bytes, and at most as many rows as
+ * `maxRowsOfNextPage` returns.
  */
 export async function* pages(
   rows: Rows,
@@ -30,8 +30,8 @@ export async function* pages(
   bytes = pageBytes,
   needed = () => pageRows,
 ): AsyncGenerator<StoredRows, void> {
-  // The types of abstract-level lack `highWaterMarkBytes`. Passing it in a variable avoids the check for
-  // excess properties.
+  // The types of abstract-level lack the option `highWaterMarkBytes`. TypeScript rejects unknown properties
+  // only in an object literal, so the options are passed in a variable.
   const options = { ...range, highWaterMarkBytes: bytes }
   const iterator = rows.iterator(options)
   try {
@@ -66,8 +66,9 @@ export async function* pagesUnderLock(
 }
 
 /**
- * Reads one page. After a short read it continues with the same iterator, because a second iterator would
- * double the cost of a small range.
+ * Reads one page, and reports whether the range ends with it. If LevelDB returns only a few rows, the same
+ * iterator is asked again. So a small range is known to be complete, and the caller need not open a second
+ * iterator to find that out.
  */
 async function nextPage(rows: Rows, range: RowRange): Promise<{ page: StoredRows; isLast: boolean }> {
   let page: StoredRows = []
@@ -137,7 +138,7 @@ export type RangeIterableRows = { iterator(range: RowRange): Pick<RowIterator, '
 /**
  * Returns a view of a range that merges LevelDB's rows with the overlay's unwritten rows. The caller must
  * hold the read lock from creating the view until its last use. Returns undefined if the range has more than
- * `max` unwritten rows, or an unwritten row whose value is not in memory.
+ * `maxUnflushedRows` unwritten rows, or an unwritten row whose value is not in memory.
  */
 export function mergeWithUnflushedRows(
   { level, overlay }: RowSource,
@@ -178,8 +179,9 @@ function mergingIterator(
   const merger = new RowMerger(reverse ? unwritten.toReversed() : unwritten, reverse ? -1 : 1)
   return {
     async nextv(size) {
-      // Unflushed deletes may cancel every row of a page, so the loop reads on until a row remains. The page
-      // size doubles each time, because this read blocks LevelDB writes and must end soon.
+      // Every row of a page may have been deleted in the overlay. An empty result would mean the end of the
+      // range, so the loop reads on until a row remains. The page size doubles each time, because this read
+      // blocks LevelDB writes and must end soon.
       for (let count = size; ; count *= 2) {
         const page = await levelIterator.nextv(count)
         const rows = page.length === 0 ? merger.remainingRows() : merger.mergePage(page)
@@ -191,9 +193,9 @@ function mergingIterator(
 }
 
 /**
- * Extracts and sorts the overlay's rows in these ranges, for a caller that reads the ranges one by one. The
- * overlay is unsorted, so a thousand ranges would otherwise visit all its rows a thousand times. No command
- * may be applied while the result is in use.
+ * Returns a sorted copy of the overlay's rows in these ranges, for a caller that reads the ranges one by one.
+ * The overlay itself is unsorted, so each range would otherwise need a pass over all its rows. No command may
+ * be applied while the copy is in use.
  */
 export function extractOverlayRanges(
   overlay: RowSource['overlay'],
@@ -213,8 +215,8 @@ async function* mergeWithOverlay(
   { gte, lt }: RecordRange,
   stored: AsyncIterable<StoredRows>,
 ): AsyncGenerator<readonly RangeRow[], void> {
-  // Listing the unwritten rows once, at the start, is enough. If a batch finishes between two pages, it adds
-  // only rows that are already in this list.
+  // The unwritten rows are listed only once, at the start. A batch may write them to LevelDB between two
+  // pages. That is harmless, because the merger returns a row only once if both sources have it.
   const merger = new RowMerger(overlay.within(rowName(gte), rowName(lt)), 1)
   for await (const page of stored) yield merger.mergePage(page)
   yield merger.remainingRows()

@@ -77,8 +77,8 @@ export class ReadWriteLock {
 }
 
 /**
- * Queues the caller, and resolves when the caller has the lock. The releasing code updates the lock's
- * counters on the caller's behalf.
+ * Queues the caller, and resolves when the caller has the lock. The code that releases the lock has by then
+ * already marked the lock as taken by this caller.
  */
 function waitInQueue(waiting: LockWaiter[]): Promise<void> {
   const { promise, resolve } = Promise.withResolvers<void>()

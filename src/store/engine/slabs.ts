@@ -1,6 +1,8 @@
-// A slab allocator for small rows that wait for a large batch. In Node's shared buffer pool, each row would
-// keep its neighbours alive too, such as copies of long keys. A row of 100 bytes with a key of 1,000 bytes
-// would then take 1,230 bytes instead of 215 (measured).
+// A slab allocator for small rows that stay in memory until a large batch is written.
+//
+// Node allocates small buffers from shared blocks, and one live buffer keeps its whole block in memory,
+// including the garbage around it. A row of 100 bytes with a key of 1,000 bytes would then take 1,230 bytes
+// instead of 215 (measured). A slab contains only rows, so it wastes no memory.
 
 const slabBytes = 64 * 1024
 

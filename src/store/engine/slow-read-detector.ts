@@ -3,9 +3,9 @@
 
 import type { Clock } from '../../runtime/clock.ts'
 
-// A read that takes longer than `slowReadMs` milliseconds went to the disk, or the process waited for a CPU.
-// If one in eight recent reads is slow, the thread pool reads rows for `threadPoolPeriodMs`, so that the
-// event loop does not wait for the disk.
+// A read counts as slow if it takes longer than `slowReadMs` milliseconds: it went to the disk, or the
+// process waited for a CPU. If more than one in eight recent reads was slow, reads move to the thread pool
+// for `threadPoolPeriodMs`, so that the event loop does not wait for the disk.
 const slowReadMs = 0.3
 const maxSlowFraction = 1 / 8
 const movingAverageWindowReads = 64

@@ -15,8 +15,8 @@ import type { StateWriter } from './writer.ts'
 export type GuardedRead = <T>(read: () => Promise<T>) => Promise<T>
 
 /**
- * Guards each step of a generator separately, so that an error in the caller's loop is not mistaken for a
- * failure of the state.
+ * Runs each step of a generator as a guarded read. Only the steps are guarded, so that an error in the
+ * caller's loop body is not mistaken for a failure of the state.
  */
 export async function* guarded<T>(
   steps: AsyncGenerator<T, void>,
@@ -60,7 +60,10 @@ export class StateGuard {
   /** Runs a read, unless the state machine has failed or been closed. */
   readonly readIfUsable: GuardedRead = (read) => this.reading(read, true)
 
-  /** Runs a read of LevelDB. A LevelDB error or a corrupt row fails the state machine. */
+  /**
+   * Runs a read of LevelDB. A LevelDB error or a corrupt row fails the state machine. With `mayRefuse`, the
+   * read is rejected without harm if the state is closing, or if the process has no free file descriptor.
+   */
   async reading<T>(read: () => Promise<T>, mayRefuse = false): Promise<T> {
     if (mayRefuse) this.checkUsable()
     try {
@@ -72,8 +75,9 @@ export class StateGuard {
   }
 
   /**
-   * Returns the error to throw after a failed read. With `mayRefuse`, a failure while the state is closing is
-   * reported as a shutdown. Apply passes false, because it must finish its entry before the state closes.
+   * Handles the error of a failed read, and returns the error to throw. Corruption or a disk error fails the
+   * state machine. With `mayRefuse`, an error while the state is closing is reported as a shutdown. Apply
+   * passes false, because it must finish its entry before the state closes.
    */
   readError(error: unknown, mayRefuse = false): unknown {
     // Closing LevelDB makes reads in progress fail, which does not mean that the state is corrupt.
@@ -84,8 +88,8 @@ export class StateGuard {
   }
 
   /**
-   * Fails the state machine, and returns the error to throw. If it has failed before, that is the earlier
-   * error.
+   * Fails the state machine, and returns the error to throw. If the state machine has already failed, the
+   * result is its first error.
    */
   fail(error: unknown): Error {
     return this.#writer.fail(classifyLevelError(error, 'read')).error

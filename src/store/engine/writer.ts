@@ -19,12 +19,12 @@ import type { Rows, StateLevel } from './level.ts'
 import type { Overlay, Row } from './overlay.ts'
 
 /**
- * The number of marker rows that record recent batch numbers, as a ring: a batch writes row
+ * The number of rows that record recent batch numbers. Each batch writes its number into the row
  * `number % batchMarkerSlotCount`. LevelDB can lose a batch from the middle of its log and still open without
- * an error. A gap in the numbers reveals such a loss among the last 32,768 batches.
+ * an error. A gap in the recorded numbers reveals such a loss among the last 32,768 batches.
  *
- * LevelDB's log can contain more batches than that if they are small. The digest reveals the loss of an older
- * batch, because all rows are verified after an unclean stop.
+ * If batches are small, LevelDB's log can contain more of them, and the loss of an older batch leaves no gap.
+ * That loss is found too, because after an unclean stop all rows are verified against the digest.
  */
 const batchMarkerSlotCount = 32_768
 
@@ -53,8 +53,8 @@ type WriterOptions = {
    */
   readonly capture: () => CapturedRows
   /**
-   * Whether the state in memory already has unwritten changes when the writer is created. The next batch
-   * includes them, but they do not trigger a batch.
+   * Whether the state in memory already has unwritten changes when the writer is created. These changes do
+   * not schedule a batch. They are written with the first batch that a later entry or a `flush` causes.
    */
   readonly isChanged?: boolean
   /** Called after each batch, once it is durable. */
@@ -64,8 +64,8 @@ type WriterOptions = {
 }
 
 /**
- * Under steady writes, batches begin this many times `flushEveryMs` apart, because each batch costs a sync
- * and rewrites the rows of active sessions.
+ * Under steady writes, the interval between batches is `flushEveryMs` multiplied by this factor. Fewer
+ * batches save work, because each batch costs a sync and rewrites the rows of active sessions.
  */
 const flushIntervalFactorUnderLoad = 4
 
@@ -89,8 +89,8 @@ export class StateWriter {
   #isWriting = false
   #lastBatchStartedAt = Number.NEGATIVE_INFINITY
   /**
-   * How often batches have yielded to the event loop. The count tells a large batch, which keeps yielding,
-   * from a batch that hangs.
+   * How often batches have yielded to the event loop. A large batch keeps increasing this count, and a batch
+   * that hangs does not. So the disk monitor can tell them apart.
    */
   #yieldCount = 0
   /** Cancels the timer of the next batch, if there is one. */
@@ -232,8 +232,8 @@ export function slotRowOf(batch: BatchRow): Row {
 }
 
 /**
- * Returns the single-version marker, which records that all batches up to this batch were written while no
- * LevelDB snapshot was open.
+ * Returns the row that records that every batch up to this batch was written while no LevelDB snapshot was
+ * open. LevelDB then cannot have kept two versions of a key (`singleVersionKey`).
  */
 export function singleVersionRow(batch: BatchRow): Row {
   return encodeBatchMarker(singleVersionKey, batch)

@@ -39,7 +39,7 @@ import { readWrittenValues } from './written-values.ts'
  */
 const maxChangesPerRead = { plain: 1000, withValues: 64, ofWatcher: 256 } as const
 
-/** The changes between two positions, both exclusive. */
+/** The part of a history to read: at most `limit` changes between two positions, both exclusive. */
 type HistorySpan = {
   readonly low: HistoryPosition
   readonly high: HistoryPosition
@@ -270,8 +270,9 @@ async function scanChangesOfKey(view: HistoryView, span: HistorySpan, key: Buffe
       lowRevision = nextChanges.isEnd ? highRevision : (nextChanges.changes.at(-1)?.revision ?? highRevision)
     }
   }
-  // The events need a position `n` within their revision, but the exact number is unknown here. A key changes
-  // at most once per revision, so the position at which reading leaves the revision works just as well.
+  // Each event needs a sequence number `n` within its revision, which the next page uses as its cursor. The
+  // index does not store that number. But a key changes at most once per revision, so the edge of the
+  // revision serves just as well: its end when reading forwards, and its start when reading backwards.
   const n = reverse ? 0 : endOfRevision
   const foundEvents = changes.slice(0, limit).map((change) => {
     const { type, revision } = change
@@ -282,8 +283,8 @@ async function scanChangesOfKey(view: HistoryView, span: HistorySpan, key: Buffe
 }
 
 /**
- * Returns all changes of a key after the revision `low` and up to `high`, oldest first. `runs` is how many
- * runs (chains of linked changes, see `key-changes.ts`) to read at a time.
+ * Returns all changes of a key after the revision `low` and up to `high`, oldest first. `chainsPerRead` is
+ * how many chains of linked changes (see `key-changes.ts`) are read at a time.
  */
 async function changesWithin(
   view: HistoryView,
@@ -315,8 +316,9 @@ async function scanTimeline(
   const indexedChanges = await view.load(
     keys.flatMap((key, at): ReadRow[] => (values[at] ? [[key, values[at]]] : [])),
   )
-  // A range delete adds a key's change to the history only later, when the key's row is physically removed.
-  // Until then the change is derived from the delete's tombstone.
+  // Some events have no row in the index yet. A range delete writes a key's change only when the key's row is
+  // physically removed, which may be much later. Until then the change is derived from the hidden row and the
+  // delete's tombstone.
   const eventsUnderTombstone = eventsWithSeparateChangeRow.filter((_, at) => values[at] === undefined)
   const records =
     eventsUnderTombstone.length === 0
@@ -352,8 +354,8 @@ async function matchingEvents(
   matches: (key: Uint8Array) => boolean,
 ): Promise<{ readonly events: MatchingEvent[]; readonly next: HistoryPosition | undefined }> {
   const { store } = view.header
-  // The history stores changes in chunks, each under the position of its last change. So the first chunk
-  // whose position is beyond the span may still contain changes within the span, and must be read too.
+  // The history stores changes in rows called chunks, each under the position of its last change. So the
+  // first chunk whose position is beyond the span may still begin within the span, and must be read too.
   const lastChunk = await view.first({ gte: timelineKey(store, high), lt: timelineEnd(store) })
   const range = { gt: timelineKey(store, low), lte: lastChunk?.[0] ?? timelineKey(store, high), reverse }
   const { rows, isEnd } = await view.rows(range, 1000)

@@ -33,8 +33,8 @@ type FirstAndLastChange = { readonly first: FoundChange | undefined; readonly la
 
 /**
  * Records who changed one key, for a query that filters by a token. `first` is that token's first change, and
- * `changedByOthers` tells whether another token changed the key afterwards. The changes up to the revision
- * `through` have been examined.
+ * `changedByOthers` tells whether another token changed the key afterwards. The changes up to
+ * `throughRevision` have been examined.
  */
 type KeyAuthorship = { first: FoundChange | undefined; changedByOthers: boolean; through: number }
 
@@ -46,7 +46,8 @@ export async function readChangedKeys(
   const { from, fromField = 'from', by } = query
   const afterRevision = await inView(async (view) => {
     if (from === undefined) return view.header.since
-    // A revert to a time before the first key is refused, so that a mistyped duration cannot empty a store.
+    // A revert to a time before the store's creation would delete every key. That is more likely a mistyped
+    // duration than intended, so it is refused.
     if (fromField === 'to' && by === undefined && view.isBeforeFirstKey(from))
       throw new TrivetError(
         'compacted',
@@ -78,7 +79,7 @@ class ChangedKeysReader {
   readonly #query: ChangedKeysQuery
   #afterRevision: number
   #bytes = 0
-  /** How many index rows the next read fetches, and how many records. */
+  /** How many rows of the history's per-key index the next read fetches, and how many current records. */
   #indexRowsPerRead = 256
   #recordsPerRead = 256
   /** The key that the next read must continue with, because it has more changes than one read can examine. */
@@ -188,7 +189,8 @@ class ChangedKeysReader {
     } while (!isDone && !view.isOverBudget)
     this.#unfinishedKey = isDone ? undefined : { rowKey: key.rowKey, authorship }
     if (previouslyFoundChange === undefined || !isDone) return authorship
-    // The first change is read again, because it may have been purged or trimmed since the earlier read.
+    // The first change was found by an earlier read. A purge or a trim may have removed its value since then,
+    // so it is read again.
     view.checkKept(previouslyFoundChange.revision - 1, this.#query.fromField ?? 'from')
     return { ...authorship, first: await firstChange(view, key, previouslyFoundChange.revision - 1) }
   }

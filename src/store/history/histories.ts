@@ -1,11 +1,13 @@
 // Records the history of each store that has the setting `history`, in replicated rows (`safety.md`, rule
 // 32).
 //
-// Each change stores the record that it replaced, so a value that is never replaced is written only once. The
-// timeline has all changes in revision order, and the table `historyChanges` indexes some of them by key and
-// revision. The record that a key had at a revision is stored in the key's first change after that revision.
-// If there is no such change, it is the current record. A few seeks find it, however long the history is
-// (`key-changes.ts`).
+// The table `historyTimeline` has all changes in revision order, and the table `historyChanges` indexes some
+// of them by key and revision. Each change stores the record that it replaced, instead of the record that it
+// wrote. So a value that is never replaced is written only once.
+//
+// To read a key at a past revision, find the key's first change after that revision, and take the record that
+// this change replaced. If there is no such change, the current record is the answer. A few seeks find the
+// change, however long the history is (`key-changes.ts`).
 
 import assert from 'node:assert/strict'
 import { DeadRows } from '../engine/dead-rows.ts'
@@ -35,20 +37,20 @@ import { decodeChunkHeader, indexRowsForChunk, OpenChunk } from './timeline.ts'
 /** The size limit of a history whose store has no `historyBytes` setting. */
 const defaultHistoryBytes = 2 * 1024 ** 3
 /**
- * A replaced record above this size in bytes gets a separate row, so that its value can stay on the disk
- * until the next batch.
+ * A replaced record of up to this many bytes is stored inside its change. A larger record gets a separate
+ * row, so that its value need not be loaded into memory when the record is replaced.
  */
 const maxInlineRecordBytes = 512
 /**
  * The parameters for estimating how many bytes a delete adds to a history: the key's size times `keyCopies`,
- * plus `fixedBytes`, plus the value's size. A value of `valueBytes` or more is not counted, because it stays
- * in its value file.
+ * plus `fixedBytes`, plus the value's size. A value of `valueBytes` or more adds nothing, because it is
+ * already in a value file, and the history only points to it.
  */
 const deleteCostParameters = { keyCopies: 3, fixedBytes: 150, valueBytes: 2048 } as const
 
 /**
- * The hysteresis that keeps trims rare. A history is trimmed only once it exceeds its maximum age by this
- * fraction. A trim for size shrinks the history to this fraction below its size limit.
+ * A margin that keeps the trimming of old changes rare. A history is trimmed only once it exceeds its maximum
+ * age by this fraction. A history that is too large is trimmed to this fraction below its size limit.
  */
 const trimHysteresisFraction = 1 / 128
 
@@ -56,8 +58,8 @@ const trimHysteresisFraction = 1 / 128
 const estimatedTrimBytes = 1024 * 1024
 
 /**
- * The shortest interval between warnings that a store's history was discarded. Once the history budget is
- * used up, every delete would otherwise cause a warning.
+ * The shortest interval between two warnings that a store's history was discarded. While disks are nearly
+ * full, every delete may discard the history again, and would otherwise cause another warning.
  */
 const minWarningIntervalMs = 1000
 
@@ -88,15 +90,16 @@ export function needsSeparateRow({ contentType, size }: RecordMetadata): boolean
 export type ObsoleteRow = { readonly name: string; readonly hash: RowHash; readonly bytes: number }
 
 /**
- * The rows that a trim or a purge removes from a history and adds to it. For a trim, `trimmed` has the last
- * removed chunk of changes, the first remaining chunk, and whether the trim stopped at its size limit.
+ * The rows that a trim or a purge removes from a history and adds to it. For a trim, `trimResult` has the
+ * last removed chunk of changes and the first remaining chunk. It also says whether the command has done as
+ * much work as one command may.
  */
 export type HistoryEdit = {
   readonly store: number
   readonly removed: readonly ObsoleteRow[]
   /**
-   * The rows to delete from the index `historyChanges`. They are listed separately because they are
-   * scattered, so compacting their key range would not pay off.
+   * The rows to delete from the per-key index `historyChanges`. The other removed rows are neighbours, whose
+   * key range is compacted later. These rows are scattered, so compacting their range would not pay off.
    */
   readonly references?: readonly ObsoleteRow[]
   readonly added: readonly SealedRow[]
@@ -108,8 +111,8 @@ export type HistoryEdit = {
 }
 
 /**
- * A trim removes the chunks up to `revision`, the chunks before `time`, and the oldest chunks while the
- * history is larger than `bytes`.
+ * Says how much a trim removes from the old end of a history. It removes the changes up to `revision`, the
+ * changes before the log time `time`, and further changes while the history is larger than `bytes`.
  */
 export type TrimTarget = { readonly revision: number; readonly time: number; readonly bytes: number }
 
@@ -138,8 +141,8 @@ export class Histories {
   #reusableChunk: OpenChunk | undefined
   readonly #slabs = new Slabs()
   /**
-   * By store: the bytes added since `takeGrowth`, and the bytes that the last full trim freed. No replicated
-   * row depends on these statistics.
+   * Two statistics for each store: the bytes added to its history since `takeGrowth`, and the bytes that the
+   * last trim command of full size freed. No replicated row depends on them.
    */
   readonly #recentGrowthBytesByStore = new Map<number, number>()
   readonly #lastTrimBytesByStore = new Map<number, number>()
@@ -194,8 +197,8 @@ export class Histories {
    */
   restartAll(): void {
     for (const { store, clusterId } of this.#headers.values()) {
-      // Skip a store that the restore has replaced, because `syncWithStores` handles it next. A restore may
-      // replace every store.
+      // A store that the restore has replaced is skipped here. Its history must stop instead of restarting,
+      // and the next `syncWithStores` does that.
       const openStore = this.#options.stores.byNumber(store)
       if (clusterId === undefined || (openStore !== undefined && keepsHistory(openStore)))
         this.#restartHistory(store, clusterId)
@@ -203,10 +206,12 @@ export class Histories {
   }
 
   /**
-   * Deducts the deletes of one revision from the history budget: the bytes that deletes may still add to
-   * histories while disks are nearly full. Call it before the deletes are executed. If the budget is too
-   * small, the store's history is discarded and starts again after this revision, because a gap would make
-   * every earlier state wrong (rule 27).
+   * While disks are nearly full, deletes may add only a limited number of bytes to the histories. This
+   * deducts the deletes of one revision from that budget. Call it before the deletes are executed.
+   *
+   * If the budget is too small, the deletes still happen, but are not recorded. Reads of earlier revisions
+   * would then be wrong. So the store's history is discarded, and starts again after this revision
+   * (`safety.md`, rule 27).
    */
   chargeBudget(store: OpenStore, bytes: number, revision: number): void {
     if (this.budgetBytes === undefined) return
@@ -253,9 +258,9 @@ export class Histories {
   }
 
   /**
-   * Adds to the history that a range delete has deleted one key. It is called when the key's row is removed,
-   * which may be long after the delete. The chunks of changes for that revision are already written by then,
-   * so the change gets a separate row.
+   * Records in the history that a range delete has deleted one key, with the key's old record. It is called
+   * when the key's row is physically removed, which may be long after the delete. The history's rows for that
+   * revision are already written by then, so the change gets a separate row.
    */
   keepRangeDelete(
     store: number,
@@ -288,8 +293,9 @@ export class Histories {
   }
 
   /**
-   * Finishes the chunks of changes that are being filled. Call it at the end of each entry. A chunk must not
-   * span entries, because members flush at different entries and must still have equal rows.
+   * Finishes the chunks (rows of consecutive changes) that are being filled. Call it at the end of each log
+   * entry. A LevelDB batch may follow any entry, and members write their batches at different times. Closing
+   * the chunks after every entry gives all members equal rows.
    */
   closeChunks(): void {
     for (const store of this.#openChunks.keys()) this.#closeChunk(store)
@@ -313,8 +319,8 @@ export class Histories {
   }
 
   /**
-   * Returns how much each store's history has grown since the last call. The unit is the estimated number of
-   * trim commands needed to remove that growth.
+   * Returns how much each store's history has grown since the last call. The growth is not given in bytes,
+   * but as the estimated number of trim commands that would remove it.
    */
   takeGrowth(): ReadonlyMap<number, number> {
     const trimCountByStore = new Map<number, number>()
@@ -373,8 +379,9 @@ export class Histories {
 
   #restartHistory(store: number, clusterId: string | undefined): void {
     this.#closeChunk(store)
-    // Reset the count of recently added bytes. The whole old history is now due for trimming, and counting it
-    // as growth would throttle writers until those trims are done.
+    // The old history is now waiting to be trimmed as a whole. Writers are throttled if trims fall behind a
+    // history's growth. So the recorded growth is reset, or writers would have to wait until the old history
+    // is gone.
     this.#recentGrowthBytesByStore.delete(store)
     const { revision: since, logTime: sinceTime } = this.#options.now
     const { bytes = 0, oldest } = this.#headers.get(store) ?? {}

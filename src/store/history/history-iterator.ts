@@ -32,7 +32,7 @@ export class HistoryIterator implements Pick<RowIterator, 'nextv' | 'close'> {
   readonly #pointerFilter: RowRange['follows']
   /** The range that remains to be read; undefined at the end. */
   #range: RecordRange | undefined
-  /** How many records the next read fetches, and how many index rows. */
+  /** How many current records the next read fetches, and how many rows of the history's per-key index. */
   #recordsPerRead = 128
   #indexRowsPerRead = 128
 
@@ -48,8 +48,8 @@ export class HistoryIterator implements Pick<RowIterator, 'nextv' | 'close'> {
   async nextv(size: number): Promise<ReadRow[]> {
     for (let maxRecords = size; this.#range !== undefined; maxRecords *= 2) {
       const range = this.#range
-      // The read size doubles after each empty result, because many keys of the range may have been created
-      // after the revision.
+      // A read may find no key that existed at the revision, because its keys were all created later. So the
+      // allowed read size doubles after each empty result.
       this.#recordsPerRead = Math.min(this.#recordsPerRead, maxRecords, 1000)
       const rows = await this.#inView((view) => this.#read(view, range, size))
       if (rows.length > 0) return rows
@@ -107,8 +107,9 @@ export class HistoryIterator implements Pick<RowIterator, 'nextv' | 'close'> {
 }
 
 /**
- * Makes a placeholder pointer for a record whose value is not read. The pointer has the record's metadata,
- * but refers to no file.
+ * Makes a placeholder for a record whose value is not read. A listing expects such a record as a pointer into
+ * a value file, and takes only the metadata from it. So this pointer has the record's metadata, but refers to
+ * no file.
  */
 function placeholderPointerFor(key: Buffer, metadata: RecordMetadata): Uint8Array {
   const location = { file: 0, position: 0, size: recordSize(metadata.contentType, metadata.size) }

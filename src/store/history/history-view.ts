@@ -53,15 +53,16 @@ export type CurrentKeyState = {
 export type HistoryViewRunner = <T>(read: (view: HistoryView) => Promise<T>) => Promise<T>
 
 /**
- * A page of results ends, even if it is still empty, once its reads have cost this much in total
- * (`HistoryView.cost`).
+ * One page of results may take several reads of the history. The page ends, even if it is still empty, once
+ * these reads have cost this much in total (`HistoryView.readCost`).
  */
 export const maxPageCost = 64
 
 const bytesPerRead = 256 * 1024
 const chunksPerRead = 64
 /**
- * After this many seeks, or this many cached changes, a reader should release the read lock (`isOverBudget`).
+ * A reader should release LevelDB's read lock after this many seeks, or this many cached changes, because
+ * writes wait for that lock (`isOverBudget`).
  */
 const maxSeeks = 512
 const maxCachedChanges = 4096
@@ -79,14 +80,14 @@ export class HistoryView {
   readonly tombstones: readonly Tombstone[]
   readonly #indexedChanges = new Map<ReadRow, StoredChange>()
   /**
-   * Caches the changes that have no row in the history's index, by revision. The revision is a unique key,
-   * because such a change is always the only change of its revision.
+   * Caches the changes that have no row in the history's per-key index, by revision. The revision alone
+   * identifies such a change, because the index omits only changes that are alone in their revision.
    */
   readonly #unindexedChanges = new Map<number, StoredChange>()
   readonly #getCreationRevision: () => number | undefined
   #seekCount = 0
 
-  /** `createdAt` gives the revision at which the store was created, if that is known. */
+  /** `getCreationRevision` returns the revision at which the store was created, if that is known. */
   constructor(
     level: StateLevel,
     { meta, header, tombstones }: Pick<HistoryView, 'meta' | 'header' | 'tombstones'>,
@@ -107,7 +108,9 @@ export class HistoryView {
     )
   }
 
-  /** The work that this view has done so far, as a number of ordinary reads. */
+  /**
+   * The work that this view has done so far. The view itself counts as 1, and so does every full 64 seeks.
+   */
   get cost(): number {
     return 1 + Math.floor(this.#seekCount / 64)
   }
@@ -145,8 +148,8 @@ export class HistoryView {
   }
 
   /**
-   * Whether the point is a time before the store's creation, and the history has every change since the
-   * creation. The store counts as empty at such a time.
+   * Whether the point is a time before the store was created, and the history reaches back to that creation.
+   * A read at such a time finds an empty store, instead of failing because the history is too short.
    */
   isBeforeFirstKey(point: HistoryPoint): boolean {
     const { since, sinceTime } = this.header
@@ -159,8 +162,8 @@ export class HistoryView {
   }
 
   /**
-   * Returns the log time against which expiries are compared for a read at this point in the history. For a
-   * revision, that is the time of the store's last change up to the revision.
+   * Returns the log time of a point in the history, which decides whether a record had expired at that point.
+   * For a revision, that is the time of the store's last change up to the revision.
    */
   async timeOf(point: HistoryPoint): Promise<number> {
     if ('time' in point) return point.time
@@ -196,8 +199,10 @@ export class HistoryView {
 
   /**
    * Reads the change that a key got at a revision, for a change that the per-key index does not list. The
-   * caller must know that the history still has the change. `floor` is the oldest revision that the caller
-   * will ask for next. If `floor` is near, the changes in between are cached too.
+   * caller must know that the history still has the change.
+   *
+   * A caller usually goes on to earlier changes of the key, down to `oldestWantedRevision`. If that revision
+   * is near, the changes in between are read and cached too.
    */
   async unindexedChange(rowKey: Buffer, revision: number, floor = revision): Promise<StoredChange> {
     const cachedChange = this.#unindexedChanges.get(revision)
@@ -251,7 +256,8 @@ export class HistoryView {
   }
 
   /**
-   * Loads the changes that these rows of `historyChanges` contain or refer to, and caches them in the view.
+   * Returns the changes for these rows of the per-key index, and caches them in the view. Such a row either
+   * contains its change, or refers to the change in the table `historyTimeline`.
    */
   async load(rows: readonly ReadRow[]): Promise<StoredChange[]> {
     const references = []
@@ -278,8 +284,8 @@ export class HistoryView {
   }
 
   /**
-   * Returns the current state of a key, taking tombstones into account. `row` is the result of `current` or
-   * `recordOf` for the key.
+   * Returns the current state of a key, taking range tombstones into account. `row` is the key's record in
+   * LevelDB, from `readCurrentRecords` or `decodeCurrentRecord`.
    */
   present(rowKey: Buffer, row: FoundRecord | undefined): CurrentKeyState {
     const tombstone =

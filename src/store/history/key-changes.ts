@@ -1,8 +1,9 @@
-// Finds the changes of one key, although `historyChanges` indexes only some of them.
+// Finds the changes of one key, although the index `historyChanges` lists only some of them.
 //
-// Every change names the revision of the record that it replaced, and so links to the previous change. A run
-// is an indexed change together with the unindexed changes before it. A key's last run may end at its current
-// record or at a tombstone instead. So a reader seeks the end of a run, and walks back along the links.
+// Every change names the revision of the record that it replaced, and so links to the key's previous change.
+// An indexed change and the unindexed changes before it form a chain, also called a run. A key's last chain
+// may instead end at its current record, or at a tombstone. So a reader seeks the end of a chain, and walks
+// back along the links.
 
 import type { ReadRow, RowRange } from '../engine/level.ts'
 import { maxRevision } from '../model/revisions.ts'
@@ -10,20 +11,20 @@ import { changeKey, revisionOfChange } from '../rows/history-keys.ts'
 import type { CurrentKeyState, FoundChange, FoundRecord, HistoryView } from './history-view.ts'
 
 /**
- * A key with its current record. `rows` are the key's entries in the index `historyChanges` that are newer
- * than the revision being read, oldest first. `rows` is undefined if not all of them were loaded.
+ * A key with its current record. `indexRows` are the key's rows in the index `historyChanges` that are newer
+ * than the revision being read, oldest first. The field is undefined if not all of these rows were loaded.
  */
 export type HistoryKey = CurrentKeyState & { readonly rows?: readonly ReadRow[] | undefined }
 
 /**
- * How many keys' chains of changes are followed concurrently. Concurrency helps because each step along a
- * chain waits for a turn of the event loop.
+ * The histories of this many keys are searched concurrently. That is faster than one after the other, because
+ * each search waits for many small reads in the thread pool.
  */
 export const maxConcurrentKeyLookups = 32
 
 /**
- * Follows the links back from the change `last`, and returns the chain of changes (a run), oldest first. It
- * stops at the revision `after`. `find` loads the change of a revision from the timeline.
+ * Follows the links back from the change `last` to the key's earlier changes, and returns them all, oldest
+ * first. It stops at `afterRevision`. `findChange` loads the key's change at a revision.
  */
 export async function followChangeChain<Change extends FoundChange>(
   last: Change,
@@ -49,8 +50,8 @@ export async function awaitAllReads<T>(reads: readonly Promise<T>[]): Promise<T[
 }
 
 /**
- * Returns the next changes of a key after a revision, oldest first. It reads at most `runs` chains of linked
- * changes. Unless `isEnd` is true, the result has at least one change.
+ * Returns the next changes of a key after a revision, oldest first. It reads at most `maxChains` chains of
+ * linked changes. Unless `isEnd` is true, the result has at least one change.
  */
 export async function changesAfter(
   view: HistoryView,
@@ -110,8 +111,8 @@ export async function lastChange(
 }
 
 /**
- * Whether a key may have changed after the revision `after`. The answer can be a false positive only for a
- * key that has no current record and whose index rows were not loaded.
+ * Whether a key may have changed after this revision. The answer is exact, except for a key that has no
+ * current record and whose index rows were not loaded. For such a key it is true.
  */
 export function mayHaveChanged(key: HistoryKey, after: number): boolean {
   const revision = lastRevision(key)
@@ -127,8 +128,8 @@ function lastRevision({ record, deletion }: HistoryKey): number | undefined {
 }
 
 /**
- * Prefetches, in a few bulk reads, the change at which the search through each key's history begins.
- * Otherwise each key would need separate reads.
+ * Loads into the view's cache the change at which the search through each key's history begins. A few bulk
+ * reads do that for all keys, which would otherwise need separate reads.
  */
 export async function prefetchFirstChanges(
   view: HistoryView,

@@ -11,11 +11,13 @@ import type { HistoryView } from './history-view.ts'
 import type { HistoryKey } from './key-changes.ts'
 
 type KeyPage = {
-  /** The keys of the page, in the direction of reading. The list is complete up to the row key `edge`. */
+  /**
+   * The keys of the page, in the direction of reading. No key of the range is missing up to `lastCoveredKey`.
+   */
   readonly keys: readonly HistoryKey[]
   /** The last row key that the page covers; undefined if the page reaches the end of the range. */
   readonly edge: Buffer | undefined
-  /** The number of keys whose index rows were read. */
+  /** The number of distinct keys among the index rows that were read. */
   readonly indexed: number
 }
 
@@ -27,8 +29,8 @@ type KeyPageOptions = {
 }
 
 /**
- * Reads a page of the keys that exist or have an indexed change, which includes every key that has changed.
- * It reads at most `records` records.
+ * Reads a page of the keys that exist now or have a row in the history's per-key index. Every removal has an
+ * index row, so the page misses no key that has ever changed. It reads at most `maxRecords` current records.
  */
 export async function allKeys(
   view: HistoryView,
@@ -106,8 +108,8 @@ export function splitRange(
 }
 
 /**
- * Returns how many index rows to read next, given how many distinct keys the last read found. If it found few
- * keys, they have many rows each, and a small read followed by a seek is cheaper.
+ * Returns how many index rows to read next, given how many distinct keys the last read found. Few keys mean
+ * that each key has many rows. It is then cheaper to read a few rows and seek to the next key.
  */
 export function nextIndexReadSize(keys: number): number {
   return Math.min(1000, 8 * Math.max(1, keys))

@@ -1,9 +1,9 @@
-// Plans a purge: reads the history rows that the command will change, before it is applied. No other command
-// may be applied meanwhile.
+// Plans a purge, which removes a key's old values from the history. The plan reads the history rows that the
+// command will change, before it is applied. No other command may be applied meanwhile.
 //
-// The changes stay without their values, so that a reader cannot mistake a purged key for a key that did not
-// exist. Each purged change gets a separate row in `historyChanges`, and its bytes in the timeline are
-// overwritten with zeros.
+// The changes themselves stay, without their values, so that a reader cannot mistake a purged key for a key
+// that did not exist. Each purged change is rewritten as a separate row in `historyChanges`, and its original
+// bytes in `historyTimeline` are overwritten with zeros.
 
 import { TimeSlice } from '../../runtime/yielding.ts'
 import type { Row } from '../engine/overlay.ts'
@@ -32,8 +32,9 @@ import {
 } from './trim.ts'
 
 /**
- * One purge command may read a limited number of bytes. Each chunk of changes counts as at least this many
- * bytes, because it costs a seek. This value decides outcomes, so it must never change.
+ * One purge command may read a limited number of bytes. Each history row (chunk) that it reads counts as at
+ * least this many bytes, because even a small row costs a seek. This value decides outcomes, so it must never
+ * change.
  */
 const minChargedChunkBytes = 4096
 
@@ -41,8 +42,8 @@ const minChargedChunkBytes = 4096
 type MutableChunkCopy = SealedRow & { readonly original: ObsoleteRow }
 
 /**
- * A change together with where it is stored: its `row` in the per-key index `historyChanges`, its `place` in
- * a chunk of changes, or both.
+ * A change together with where it is stored: its `indexRow` in the per-key index `historyChanges`, its
+ * `positionInChunk` in the table `historyTimeline`, or both.
  */
 type ChangeWithLocation = StoredChange & {
   readonly row?: ObsoleteRow
@@ -57,8 +58,9 @@ export async function planPurge(
   { store, key, after }: { readonly store: number; readonly key: Uint8Array; readonly after: number },
   source: HistoryEditSource,
 ): Promise<PlannedEdit> {
-  // The open chunks are closed, so that the purge also finds the changes of the current entry. Every member
-  // closes them at the same command.
+  // Earlier commands of this log entry may have changed the key, and those changes are not in a row yet.
+  // Closing the open chunks writes them, so that the purge finds them. Every member does this at the same
+  // command.
   source.histories.closeChunks()
   const rowKey = recordKey(store, key)
   const reader = new PurgeReader(store, rowKey, source)
@@ -106,8 +108,8 @@ export async function planPurge(
 /** Reads the changes of one key from LevelDB and the overlay together. */
 class PurgeReader {
   /**
-   * How many bytes the chunks read so far count against the size limit of one purge command. The number is
-   * the same on all members.
+   * The bytes read so far, as they count against the limit of one purge command. The number decides where the
+   * command stops, so it is the same on all members.
    */
   bytes = 0
   readonly #store: number

@@ -1,8 +1,9 @@
 // Encodes a store's timeline: all its changes in revision order, packed into rows called chunks. Also encodes
 // the rows of the per-key index `historyChanges`, which point into these chunks.
 //
-// LevelDB compacts rows whose keys arrive in random order again and again. So the index rows are tiny and
-// few, and the values are stored in the timeline, which only grows at its end.
+// LevelDB compacts a table again and again if its keys arrive in random order, as the keys of the index do.
+// So the index rows are tiny and few. The values are stored in the timeline instead, whose keys arrive in
+// ascending order.
 
 import assert from 'node:assert/strict'
 import { putBytes, putUint16, putUint32, putUint48, uint16At, uint48At } from '../../runtime/byte-fields.ts'
@@ -37,8 +38,9 @@ export type TimelineEvent = HistoryPosition & {
 }
 
 /**
- * An event that was read from a timeline chunk. `offset` is its position in the chunk. It is undefined if the
- * details of the change are stored in a separate row.
+ * An event that was read from a chunk (a row of the timeline). `offset` is the event's position in the chunk.
+ * It is undefined if the chunk has only the key and the revision, and the details of the change are in a
+ * separate row.
  */
 export type StoredEvent = TimelineEvent & { readonly offset: number | undefined }
 
@@ -62,13 +64,15 @@ const chunkReferenceRowSize = sealSize + 1 + 6 + 4 + 2
 const positionOffset = 1 + 4
 
 /**
- * Whether a change gets an index row in `historyChanges`. The result determines replicated rows, so this
- * function must never change.
- * - A removal is always indexed, because no record remains that links to it.
- * - A change that shares its revision with others is always indexed, because one revision can fill many
- *   chunks.
- * - One in eight other sets is indexed, so that the chains of unindexed changes stay short. The choice also
- *   depends on the time, so that no pattern of writes can avoid the index.
+ * Whether a change gets a row in the per-key index `historyChanges`. An unindexed change can only be found
+ * through the key's next change or current record, which names its revision. The result determines replicated
+ * rows, so this function must never change.
+ *
+ * A removal is always indexed, because it leaves no record that names its revision. A change that shares its
+ * revision with other changes is always indexed, because the revision alone would not locate it.
+ *
+ * Of the other sets, one in eight is indexed, so that readers follow only short chains. The choice also
+ * depends on the time, so that no pattern of writes can avoid the index.
  */
 function isIndexed({ type, revision, n, last }: RecordChange, time: number): boolean {
   if (type !== 'set' || n !== 1 || !last) return true
@@ -95,9 +99,9 @@ export class OpenChunk {
   }
 
   /**
-   * Appends one change to the chunk. Its old and new records are included only if `change.isKept` is set.
-   * Otherwise the chunk has only the key and the position, and a separate row in `historyChanges` has the
-   * rest.
+   * Appends one change to the chunk. Its old and new records are included only if
+   * `change.isRecordedInHistory` is set. Otherwise the chunk has only the key and the position, and a
+   * separate row in `historyChanges` has the rest.
    */
   add(change: RecordChange): void {
     const { type, last, revision, n, rowKey, isKept } = change
@@ -125,8 +129,8 @@ export class OpenChunk {
 }
 
 /**
- * Returns the index rows that refer into a chunk whose checksum was verified. They can be computed from the
- * chunk alone, so a trim need not read them.
+ * Returns the rows of the per-key index that refer into this chunk, whose checksum must already be verified.
+ * The rows are computed from the chunk alone, so a trim can delete them without reading them.
  */
 export function indexRowsForChunk({ key, value: chunk }: SealedRow): SealedRow[] {
   const store = key.readUInt32BE(1)
@@ -177,8 +181,8 @@ export function decodeTimeline(key: Uint8Array, value: Uint8Array): StoredEvent[
 }
 
 /**
- * Counts the events in a verified chunk. Also returns the events that have data outside the chunk, which a
- * trim must delete too: a large replaced record, or the change itself.
+ * Counts the events in a verified chunk. Also returns the events that own further rows, which a trim must
+ * delete together with the chunk. Such a row contains a large replaced record, or the details of the change.
  */
 export function eventsWithSeparateRows(chunk: Buffer): {
   readonly count: number

@@ -1,5 +1,5 @@
-// Plans a trim: reads the oldest history rows that the command will remove, before it is applied. No other
-// command may be applied meanwhile.
+// Plans a trim, which removes the oldest changes from a store's history. The plan reads the rows that the
+// command will remove, before it is applied. No other command may be applied meanwhile.
 
 import { asBuffer } from '../../runtime/bytes.ts'
 import type { Clock } from '../../runtime/clock.ts'
@@ -125,8 +125,9 @@ async function separateChangeRows(
   )
   return eventsWithKeys.flatMap(({ event, key }, at) => {
     const value = rows[at]
-    // A write over an expired key produces two events: an `expire`, and then the write. Skip the `expire`,
-    // because the row at this revision belongs to the write, and is removed with the write's event.
+    // Two cases have no separate row to delete here. The row may be missing, or may only refer into a chunk.
+    // Also, a write over an expired key has two events, an `expire` and the write, but only one row. That row
+    // belongs to the write, so the type check below skips the `expire`.
     if (value === undefined || decodeReference(key, value) !== undefined) return []
     const change = decodeChange(key, value)
     if (change.type !== event.type) return []

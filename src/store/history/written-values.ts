@@ -1,8 +1,9 @@
-// Finds the values that a sequence of changes wrote, for watchers. A written value is stored in the key's
-// next change, or in the key's current record.
+// Finds the values that a sequence of changes wrote, for watchers. A change stores only the value that it
+// replaced. So a written value is in the key's next change, or in the key's current record.
 //
-// The next change of a busy key is nearby, so the search first scans forward in the timeline while that finds
-// enough values. Each remaining value costs a walk through the key's changes (`key-changes.ts`).
+// If a key is written often, its next change is nearby. So the search first scans forward through the store's
+// changes, for as long as that finds enough values. Each remaining value is looked up through the per-key
+// index (`key-changes.ts`).
 
 import { asBuffer } from '../../runtime/bytes.ts'
 import { endOfRevision, successorOf, timelineEnd, timelineKey } from '../rows/history-keys.ts'
@@ -19,9 +20,9 @@ import { decodeChangeAt, decodeTimeline } from './timeline.ts'
 const scanCostInLookups = 2
 
 /**
- * The sequential scan gives up once its fruitless reads have cost this fraction of looking up all values
- * individually. Some waste is allowed, because the scan finds nothing at first if keys are written
- * round-robin.
+ * The forward scan for values may find nothing. It gives up once its wasted reads have cost this fraction of
+ * looking up all values individually. Some waste is allowed, because with keys that are written round-robin,
+ * the first matches come only after a full round.
  */
 const maxWastedScanFraction = 1 / 8
 
@@ -78,8 +79,9 @@ async function scanForward(
         const wantedVersionsOfKey = wantedByKey.get(rowName(asBuffer(key)))
         if (wantedVersionsOfKey === undefined || offset === undefined || revision <= view.header.since)
           continue
-        // A change stores only the value that it replaced. So among the key's wanted versions, only the last
-        // version before this revision can be in this change.
+        // This change contains the value that it replaced, which is the key's last version before this
+        // revision. So only the latest wanted version below this revision can match. Earlier wanted versions
+        // are left to the individual lookups.
         let wantedValue: WantedValue | undefined
         while ((wantedVersionsOfKey[0]?.revision ?? revision) < revision)
           wantedValue = wantedVersionsOfKey.shift()
@@ -103,8 +105,8 @@ async function scanForward(
 
 async function findByKeyLookups(view: HistoryView, wanted: readonly WantedValue[]): Promise<void> {
   const findValue = async (wantedValue: WantedValue): Promise<void> => {
-    // Skip a version that was written before the history starts, because a trim has removed some of the
-    // changes that lead to it.
+    // A version from before the start of the history cannot be found, because a trim has removed some of the
+    // changes that lead to it. Its value stays undefined.
     if (wantedValue.revision >= view.header.since)
       await storeValueIfWanted(
         view,

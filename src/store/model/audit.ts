@@ -29,7 +29,10 @@ export function versionOfAction(action: AuditReport['action']): number {
   return action === 'member-promote' ? featureVersions.promotionAudit : featureVersions.audit
 }
 
-/** Adds a report to the audit log. The command takes no revision, and its outcome is `done` or a refusal. */
+/**
+ * Adds a report to the audit log. The command does not increase the revision. Its outcome is `done` or a
+ * refusal.
+ */
 export type AuditCommand = { readonly type: 'audit'; readonly token: string; readonly report: AuditReport }
 
 /**
@@ -44,8 +47,8 @@ export type AuditRecord = Omit<AuditEntry<number>, 'id'> & {
    */
   readonly pool: 'admin' | 'other'
   /**
-   * The account that the entry counts against. Each account has a size limit within its pool, so that one
-   * token cannot evict the entries of others.
+   * The sender whose size quota the entry uses: usually a token, or an app. Each account has a size limit
+   * within its pool, so that one token cannot evict the entries of other tokens.
    */
   readonly account: string
 }

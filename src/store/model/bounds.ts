@@ -21,7 +21,8 @@ export const maxValueBytes = 64 * mebibyte
 export const maxBodyBytes = maxValueBytes
 
 /**
- * The most bytes that accompany one value: its key, content type, token, conditions and fixed-size fields.
+ * An upper bound for the bytes that are stored or sent together with one value: its key, content type, token,
+ * conditions and fixed-size fields.
  */
 export const valueOverheadBytes = 64 * 1024
 
@@ -29,13 +30,14 @@ export const valueOverheadBytes = 64 * 1024
 export const maxRowBytes = maxValueBytes + valueOverheadBytes
 
 /**
- * The largest command. A transaction may be somewhat larger than its body, because defaults are filled in.
+ * The largest encoded command, in bytes. The limit is above the limit of a request body, because a
+ * transaction grows when the server fills in the fields that the client has omitted.
  */
 export const maxCommandBytes = maxBodyBytes + mebibyte
 
 /**
- * A node batches commands into an entry, and entries into a message, until the batch has this many bytes. So
- * a larger command travels with few other commands.
+ * A node collects commands into one log entry, and entries into one message, until they total this many
+ * bytes. So a very large command shares its entry or message with at most this many bytes of other commands.
  */
 export const maxBatchedBytes = mebibyte
 
@@ -43,8 +45,8 @@ export const maxBatchedBytes = mebibyte
 export const maxMessageBytes = maxBatchedBytes + maxCommandBytes + valueOverheadBytes
 
 /**
- * The longest line of an export. Base64 makes a value a third larger, and escapes may make text larger than
- * that.
+ * The longest line of an export file, in bytes. A line contains one value as text. Base64 makes the value a
+ * third larger, and JSON escapes can add more, so the limit is 1.5 times the largest row.
  */
 export const maxLineBytes = Math.ceil(maxRowBytes * 1.5)
 

@@ -55,8 +55,8 @@ export function isAfter(change: Change, { revision, n }: ChangePosition): boolea
 }
 
 /**
- * Says that the earlier values of a key were purged from the history. `rows` has the names of the rows that
- * contained these values.
+ * Tells listeners that an admin has purged the earlier values of a key from the store's history. `rowNames`
+ * are the LevelDB keys, as strings, of the rows that contained these values.
  */
 export type Purge = { readonly store: number; readonly key: Uint8Array; readonly rows: readonly string[] }
 
@@ -76,26 +76,30 @@ export type EndedAccess = {
  */
 export type ChangeListener = {
   /**
-   * Called with the next changes of one revision. Their values are views of immutable rows. `expected`
-   * estimates the total number of changes in the revision, and is 0 for a small revision.
+   * Called with the next changes of one revision. Their values are views of immutable rows. A large revision
+   * arrives in several calls, and `expectedCount` then estimates its total number of changes. For a small
+   * revision `expectedCount` is 0.
    */
   readonly changed?: (events: readonly ChangeEvent[], expected: number) => void
   /**
-   * Whether `changed` needs the changes of this store. `changed` may still receive changes of other stores.
-   * Default: all stores.
+   * Whether the listener needs the changes of this store. This is only a hint: `onChanges` may receive the
+   * changes of other stores too. Default: the listener needs all stores.
    */
   readonly wants?: (store: number) => boolean
   /**
-   * Called when a restore has replaced the state at this revision. The earlier changes do not lead to the new
-   * state, and any token or store may be gone.
+   * Called when a backup has been restored at this revision. The restore replaces keys, tokens and stores
+   * without reporting each change, so the listener must discard whatever it has derived from earlier changes.
    */
   readonly restored?: (revision: number) => void
   /**
-   * Called when a command has revoked secrets or grants, or has dropped a store. All changes that were
-   * reported earlier happened before that.
+   * Called when a command has revoked secrets or grants, or has dropped a store. All changes that the
+   * listener has received so far happened before that command.
    */
   readonly accessEnded?: (ended: EndedAccess) => void
   readonly purged?: (purge: Purge) => void
-  /** Whether the listener may soon read the values of this store's changes from the watch log. */
+  /**
+   * Whether the listener has a watcher on this store. Such a watcher may fall behind, and then reads the
+   * values that it has missed from the watch log.
+   */
   readonly watches?: (store: number) => boolean
 }

@@ -124,7 +124,8 @@ export type AdminCommand = ClientCommandFields &
     | { readonly type: 'mintToken'; readonly minted: TokenDefinition }
     | { readonly type: 'revokeToken'; readonly name: string }
     /**
-     * `hash` is the hash of the new secret. Earlier secrets stay valid for at most `overlap` milliseconds.
+     * Gives a token a new secret, whose hash is `hash`. Earlier secrets stay valid for at most `overlap`
+     * milliseconds.
      */
     | {
         readonly type: 'rotateToken'
@@ -158,8 +159,8 @@ export type AdminCommand = ClientCommandFields &
 export type RetryableCommand =
   | KeyCommand
   /**
-   * Deletes the keys that begin with the prefix, from `start` (inclusive) to `end` (exclusive). It is refused
-   * above 100,000 keys. An empty prefix without bounds means the whole store.
+   * Deletes the keys that begin with the prefix, from `start` (inclusive) to `end` (exclusive). The command
+   * is refused if the range has more than 100,000 keys. An empty prefix without bounds means the whole store.
    */
   | (ClientCommandFields & {
       readonly type: 'deleteRange'
@@ -198,16 +199,16 @@ export type InternalCommand =
   /** Removes up to 1,000 records of a dropped store. */
   | { readonly type: 'collect'; readonly store: number }
   /**
-   * Removes up to 1,000 rows that the oldest tombstone hides. After the last row it removes the tombstone
-   * too.
+   * Physically removes up to 1,000 rows that an earlier range delete has only hidden behind a tombstone. The
+   * command works on the oldest tombstone, and removes the tombstone itself after its last row.
    */
   | { readonly type: 'collectRange' }
 
 /** One step of a restore. Clients see nothing of the backup before the step `link`. */
 export type RestoreStep =
   /**
-   * Begins a restore, which is only possible in a cluster without keys. `header` is the backup's header. The
-   * restore is aborted by a `drop`, or when no further step arrives in time.
+   * Begins a restore, which is only possible in a cluster without keys. `header` is the backup's header. A
+   * `drop` step aborts the restore, and so does a timeout between two steps.
    */
   | { readonly type: 'begin'; readonly header: Uint8Array }
   /**
@@ -224,22 +225,22 @@ export type RestoreStep =
       readonly number: number
       readonly rows: Uint8Array
       /**
-       * One of these rows has the empty key, which only members of a later version accept (the feature
-       * `emptyKey`).
+       * Set if one of these rows has the empty key. The step is then encoded in the version of the feature
+       * `emptyKey`, because older members refuse that key.
        */
       readonly hasEmptyKey?: true
     }
   /**
-   * Makes the whole backup visible at once if the number of rows and their digest match. Otherwise it aborts
-   * the restore.
+   * The final step, which makes the whole backup visible at once. `rows` and `digest` are the number and the
+   * digest of all rows that were sent. If the state has received other rows, the restore is aborted instead.
    */
   | {
       readonly type: 'link'
       readonly rows: number
       readonly digest: string
       /**
-       * Without this flag, restored tokens lose the backup permission, as they do on members without the
-       * feature `backupTokens`.
+       * Whether restored tokens keep their permission to download backups. Members without the feature
+       * `backupTokens` cannot store that permission, so without this flag every member removes it.
        */
       readonly keepsBackupTokens?: true
     }
@@ -295,8 +296,8 @@ export type CommandId = { readonly peer: string; readonly incarnation: number; r
 export type NumberedCommand = { readonly number: number; readonly bytes: Uint8Array }
 
 /**
- * Commands that one origin node sends together. The node has answered every command up to the number `acked`,
- * so the state may forget those outcomes.
+ * Commands that one node has received from clients, and sends to the leader together. That node has answered
+ * all its commands up to the number `acked`. It will not resend them, so the state may forget their outcomes.
  */
 export type CommandBatch = {
   readonly peer: string

@@ -7,9 +7,11 @@ export type Grouping = {
 }
 
 /**
- * Returns the key up to and including its first delimiter after `prefix`, as a view. Returns undefined if no
- * delimiter occurs there. Among several delimiters, the match that ends first wins. That rule ensures that
- * all keys which begin with the result fall into the same group.
+ * Returns the "directory" of a key: the key up to and including its first delimiter after `prefix`, as a
+ * view. Returns undefined if no delimiter occurs there.
+ *
+ * If several delimiters match, the match that ends first wins. So every key that begins with the result has
+ * the same result, and a listing can skip all these keys with one seek.
  */
 export function commonPrefix(key: Uint8Array, { prefix, delimiters }: Grouping): Buffer | undefined {
   if (delimiters === undefined) return undefined

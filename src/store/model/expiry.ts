@@ -5,8 +5,10 @@ import { supports } from './features.ts'
 
 /**
  * Returns the log time up to which records and tokens count as expired. `version` is the highest version
- * among all applied commands. Before the feature `exactExpiry` the result is 0, because a record then exists
- * until an `expire` command removes it (`safety.md`, rule 23).
+ * among all applied commands.
+ *
+ * Before the feature `exactExpiry`, a record stays visible after its expiry time until an `expire` command
+ * removes it. The result is then 0, so that nothing counts as expired (`safety.md`, rule 23).
  */
 export function expiryCutoff({
   version,
@@ -26,8 +28,9 @@ export function isExpired({ expires }: { readonly expires?: number | undefined }
 }
 
 /**
- * Tracks a lower bound for the time at which the next record expires. The bound is kept in memory, because
- * most reads only need to know that nothing has expired. The outcomes of commands never depend on it.
+ * Tracks a lower bound for the time at which the next record expires. The leader looks for expired records
+ * every second, and usually finds none. While the bound is in the future, the leader can skip that read of
+ * the disk. The outcomes of commands never depend on the bound.
  */
 export class NextExpiryTracker {
   #earliest = 0
@@ -56,9 +59,9 @@ export class NextExpiryTracker {
   }
 
   /**
-   * Call this before scanning the disk for the earliest expiry, because the scan may miss records that are
-   * written meanwhile. Then call the returned function with the earliest expiry found, or with infinity if
-   * nothing expires.
+   * Call this before scanning the disk for the earliest expiry. Then call the returned function with the
+   * earliest expiry found, or with infinity if nothing expires. The scan may miss records that are written
+   * while it runs, so the tracker takes their expiries into account too.
    */
   beginScan(): (earliestFound: number) => void {
     if (this.#runningScans === 0) this.#earliestWritten = Number.POSITIVE_INFINITY

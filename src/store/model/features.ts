@@ -7,8 +7,8 @@
 export const commandVersion = 10
 
 /**
- * The command version of the previous release. A cluster that is bootstrapped with `--hold-upgrade` begins
- * with it.
+ * The command version of the previous release. A cluster that is bootstrapped with `--hold-upgrade` starts at
+ * this version.
  */
 export const previousCommandVersion = 9
 
@@ -30,8 +30,8 @@ export const featureVersions = {
   baseline: 3,
 
   /**
-   * A record counts as absent as soon as the log time reaches its expiry (`expiry.ts`). The only command of
-   * this version is `expire`, which activates the rule.
+   * A record counts as absent as soon as the log time reaches its expiry (`expiry.ts`). Only the command
+   * `expire` is ever encoded in this version. Applying such an `expire` switches the state to the new rule.
    */
   exactExpiry: 4,
 
@@ -51,10 +51,10 @@ export const featureVersions = {
   backupTokens: 6,
 
   /**
-   * Each command follows the rules of the state's command version, whatever the command's own version. The
-   * leader raises the state's version by proposing an `expire` in the highest version that every member
-   * understands. A cluster can also be bootstrapped with that version. A later feature may affect replicated
-   * rows only once the state has reached that feature's version.
+   * From this version on, the state has one command version whose rules decide every command, whichever
+   * version the command is encoded in. The leader raises the state's version by proposing an `expire` in the
+   * highest version that every member understands. A new cluster can also start at that version. A later
+   * feature may affect replicated rows only once the state has reached that feature's version.
    */
   versionedRules: 7,
   /** `updateStore`, `updateApp`, and the settings for history and quotas. */
@@ -74,7 +74,10 @@ export const featureVersions = {
    * (`identity.ts`).
    */
   identities: 8,
-  /** The keys of locks may exceed the quotas of their store by a little. */
+  /**
+   * The keys that implement the SDK's locks may slightly exceed the quotas of their store, so that a lock can
+   * be acquired in a full store.
+   */
   lockAllowance: 8,
   /**
    * `limitHistory`: when disks are short of space, a delete may discard a store's history instead of adding
@@ -83,7 +86,10 @@ export const featureVersions = {
   historyLimit: 8,
   /** The limit on the bytes of the keys that one command deletes by range or prefix. */
   rangeKeyBytes: 8,
-  /** A transaction's delete of a large prefix uses the same fast path as `deleteRange`. */
+  /**
+   * A transaction's delete of a prefix with many keys reads only the names of these keys, like `deleteRange`,
+   * instead of fetching each record.
+   */
   largeRanges: 8,
   /**
    * A restore sends the backup's tokens in separate steps after the header, and may exceed the limits on
@@ -107,18 +113,20 @@ export const featureVersions = {
   /** A large range delete leaves a tombstone, and `collectRange` removes its rows. */
   tombstones: 9,
   /**
-   * A delete is charged against the history budget by the bytes that it writes, instead of by an estimate.
+   * While disks are nearly full, deletes may add only a limited number of bytes to the histories. From this
+   * version on, that cost is computed from each deleted record. Earlier versions use a rougher estimate.
    */
   exactHistoryCost: 9,
   /**
-   * The pointer to a record in a value file contains the record's hash. No replicated row changes, but other
-   * members receive such pointers in snapshots.
+   * A large record is stored in a value file, and LevelDB has a pointer to it. From this version on, the
+   * pointer contains the record's hash. Pointers are not replicated rows, but snapshots carry them to other
+   * members, so every member must understand the new format.
    */
   hashedPointers: 9,
 
   /**
-   * A login rule can limit each logged-in identity (subject) to a share of the rule's limits. The rule's
-   * `forget` setting, which expires unused tokens, also applies to tokens from earlier logins.
+   * A login rule can limit each logged-in identity (subject) to a share of the rule's limits. Also, the
+   * rule's `forget` setting, which expires unused tokens, applies to tokens that earlier logins have created.
    */
   subjectShares: 10,
 } as const

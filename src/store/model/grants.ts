@@ -44,8 +44,8 @@ export function isBackupPrincipal(principal: Principal): boolean {
 }
 
 /**
- * Whether a principal may read all keys of a store, and not only keys under a prefix. Only then may it see
- * the store's counts.
+ * Whether a principal may read all keys of a store, and not only the keys under a prefix. Only such a
+ * principal may see how many keys and bytes the store has.
  */
 export function mayReadWholeStore(principal: Principal, store: string): boolean {
   if (principal.type !== 'component') return principal.type === 'admin'
@@ -137,9 +137,9 @@ export function mayWriteAnyKey(principal: Principal): boolean {
 }
 
 /**
- * The granted prefixes by access and store, sorted, as Latin-1 strings with one character for each byte. No
- * prefix begins with another prefix of its list. So a binary search finds the only prefix that can match a
- * key.
+ * The granted prefixes by access and store, sorted, as Latin-1 strings with one character for each byte. A
+ * prefix is omitted if a shorter prefix in its list already covers it. So at most one prefix can match a key,
+ * and a binary search finds that prefix.
  */
 type GrantIndex = Readonly<Record<AccessTarget['access'], ReadonlyMap<string, readonly string[]>>>
 

@@ -27,7 +27,7 @@ export type ChangeInfo = {
   readonly time: number
   /**
    * The name of the token that made the change; undefined for `expire`. On disk the field also lists the
-   * token's minters (`authorOf`).
+   * tokens that minted this token (`authorOf`).
    */
   readonly by: string | undefined
 }
@@ -74,8 +74,8 @@ export type ChangeRow = ChangeInfo & {
 }
 
 /**
- * A page of changes. It may be empty and still have a `next`. `revision` is the revision of the state that
- * was read.
+ * A page of changes. A page may be empty and still have a `next`, because one page examines only a limited
+ * number of changes. `revision` is the revision of the state that was read.
  */
 export type ChangesPage = {
   readonly changes: readonly ChangeRow[]
@@ -84,7 +84,10 @@ export type ChangesPage = {
 }
 
 export type ChangedKeysQuery = ChangeFilter & {
-  /** Selects only keys whose last change removed them. `before` and `by` then refer to that change. */
+  /**
+   * Selects only keys whose last change removed them. The filter `by` then applies to that removal, and each
+   * result's `before` is the removed value.
+   */
   readonly deleted?: boolean | undefined
   /** The name that error messages use for `from`, if the client's request calls that field differently. */
   readonly fromField?: string | undefined
@@ -103,15 +106,15 @@ export type ChangedKeyRow = {
   readonly current: ValueVersion | undefined
   readonly last: ChangeInfo
   /**
-   * Whether another token changed the key after the first change by the token `by`. False if the query has no
-   * `by`.
+   * Whether the key was changed by another token after the token that the query names in `by` had first
+   * changed it. Always false if the query has no `by`.
    */
   readonly changedByOthers: boolean
 }
 
 /**
- * A page of changed keys. It may be empty and still have a `next`. `from` is the query's `from`, resolved to
- * a revision.
+ * A page of changed keys. A page may be empty and still have a `next`, because one page examines only a
+ * limited number of keys. `from` is the query's `from`, resolved to a revision.
  */
 export type ChangedKeysPage = {
   readonly keys: readonly ChangedKeyRow[]
@@ -135,15 +138,16 @@ export type HistoryReach = { readonly revision: number; readonly time: number; r
 export type TrimCommand = { readonly type: 'trimHistory'; readonly store: number; readonly maxBytes: number }
 
 /**
- * Sets how many more bytes deletes may add to all histories together; undefined removes the limit. A delete
- * that needs more bytes discards the history of its store, which then starts again after the delete. The
- * leader proposes this command while disks are short of space.
+ * Limits the growth of the histories while disks are nearly full. Even a delete needs disk space, because the
+ * history keeps the deleted value. `budgetBytes` is how many more bytes deletes may add to all histories
+ * together; undefined removes the limit. A delete that needs more bytes discards the history of its store,
+ * and that history starts again after the delete.
  */
 export type LimitHistoryCommand = { readonly type: 'limitHistory'; readonly budgetBytes: number | undefined }
 
 /**
- * The outcome of one purge step. `purged` is the number of removed values. `revision` is the last change that
- * the step examined, or 0 if the purge is finished.
+ * The outcome of one purge command, which may be one of several for a key. `purged` is the number of removed
+ * values. `revision` is the last change that the command examined, or 0 if the purge is finished.
  */
 export type PurgeOutcome = { readonly type: 'purged'; readonly purged: number; readonly revision: number }
 

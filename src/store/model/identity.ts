@@ -1,6 +1,8 @@
 // Defines a token's identity and its team. The identity owns the token's leases, sessions and idempotency
-// keys. The team is the group of tokens that share the limits on these resources. The token's name cannot
-// serve either purpose, because a name can be reused after a revocation, and a minter can create many names.
+// keys. The team is the group of tokens that share the limits on these resources.
+//
+// The token's name cannot be the owner, because a new token may reuse the name of a revoked token. Limits
+// cannot apply per name either, because a token could evade them by minting more tokens.
 
 import { supports } from './features.ts'
 import type { Token } from './tokens.ts'
@@ -14,8 +16,8 @@ export function identityOf(token: Token): string {
 }
 
 /**
- * Makes the identity for a token that is minted or restored at this revision. Names cannot contain a newline,
- * so no older token has the same identity.
+ * Makes the identity for a token that is minted or restored at this revision. Older tokens use their name as
+ * their identity. A name cannot contain a newline, so the new identity differs from all of these.
  */
 export function newIdentity(name: string, revision: number): string {
   return `${name}\n${revision}`
@@ -27,9 +29,12 @@ export function nameOfIdentity(identity: string): string {
 }
 
 /**
- * Returns the team of a token. A team shares one set of limits, and consists of a token with all tokens that
- * it has minted, directly or indirectly, or of all tokens of an app. The result is a map key, and is not
- * meant for display. A token that was minted before command version 8 knows only its direct minter.
+ * Returns the team of a token: the group of tokens that share one set of limits. A team is a token with all
+ * tokens that it has minted, directly or indirectly. All tokens of an app are a team too. The result is a map
+ * key, and is not meant for display.
+ *
+ * A token that was minted before command version 8 has no stored team, so its direct minter serves as its
+ * team.
  */
 export function teamOf(token: Token): string {
   const { principal } = token
@@ -47,9 +52,9 @@ export function usageNameOf({ name, login, mintedBy = name }: Token): string {
 }
 
 /**
- * Returns the author of a change as a history stores it: the names of the token, of its minter and of its
- * first minter, one on each line. The token table cannot supply the minters later, because minted tokens
- * expire soon.
+ * Returns the author of a change as a history stores it. The text has one name on each line: the token, its
+ * direct minter, and the first token in its chain of minters. The minters are stored with the change, because
+ * a minted token usually expires soon, and its minters could then no longer be looked up.
  */
 export function authorOf({ name, mintedBy, team }: Token, commandVersion: number): string {
   if (mintedBy === undefined || !supports(commandVersion, 'recordedMinters')) return name
@@ -86,7 +91,10 @@ export function ownerOf(token: Token, commandVersion: number): Owner {
   return { identity, team: supports(commandVersion, 'identities') ? teamOf(token) : identity }
 }
 
-/** Encodes an owner for a row. Before command version 8 the result is the token's name. */
+/**
+ * Encodes an owner for a row. If identity and team are equal, only the identity is stored. That is always so
+ * before command version 8, so older members write the same bytes.
+ */
 export function encodeOwner({ identity, team }: Owner): string {
   return team === identity ? identity : `${identity}\0${team}`
 }

@@ -1,9 +1,10 @@
-// Key locks: a node that evaluates scripts itself asks the leader to defer other writes of the scripts' keys
-// (`safety.md`, rule 30).
+// Key locks keep a script's keys unchanged while the script runs. The node that evaluates the script asks the
+// leader to defer all other writes of these keys (`safety.md`, rule 30).
 //
-// A key lock must work in a cluster with older members. So the request travels as a transaction without
-// operations, under a token that no client can have. An older leader logs that transaction, and every member
-// refuses it. A leader that knows key locks logs `keyLockAccepted` instead.
+// A key lock must be harmless in a cluster with older members, so it has no command type of its own. The
+// request travels as a transaction without operations, under a token that no client can have. An older leader
+// logs that transaction, and every member refuses it. A leader that knows key locks logs `keyLockAccepted`
+// instead.
 
 import type { Command } from './commands.ts'
 import type { EvaluateCommand } from './scripts.ts'
@@ -12,7 +13,10 @@ import type { EvaluateCommand } from './scripts.ts'
 export type KeyClaim = Pick<EvaluateCommand, 'token' | 'store' | 'keys' | 'holdMs' | 'isExclusive'>
 
 export type KeyLockRequest =
-  /** Requests a key lock. The request is applied after every earlier write of its keys. */
+  /**
+   * Requests a key lock. The leader logs the request after all earlier writes of its keys, so the script sees
+   * these writes.
+   */
   | (KeyClaim & { readonly type: 'hold'; readonly id: string })
   /**
    * Releases a key lock. `count` is the number of commands that the node sent just before this request. The
@@ -21,12 +25,15 @@ export type KeyLockRequest =
   | { readonly type: 'release'; readonly id: string; readonly store: string; readonly count: number }
 
 /**
- * The leader locks at most this many keys for one script, because each key costs time on its main thread. A
- * key that caused a conflict has priority.
+ * The leader locks at most this many keys for one script, because each key costs time on the leader's main
+ * thread. If a script has more keys, the keys that made its earlier attempts conflict are locked first.
  */
 export const maxLockedKeys = 128
 
-/** The token field of a key lock request. It is shorter than a hash, so it cannot match a real token. */
+/**
+ * The value of the `token` field in a key lock request. Real commands have a token's hash there, which is
+ * longer, so this value never matches a real token.
+ */
 const keyLockToken = 'hold'
 
 /**
@@ -61,8 +68,9 @@ export function keyLockRequestOf(command: Command): KeyLockRequest | undefined {
 }
 
 /**
- * A quick test without decoding, which is true for every encoded key lock request. The fourth byte of a
- * command is the MessagePack type byte of its token, and includes the token's length.
+ * Tests cheaply, without decoding, whether an encoded command can be a key lock request. False positives are
+ * possible. The fourth byte of a command is the MessagePack type byte of its token, which includes the
+ * token's length.
  */
 export function mayBeKeyLock(bytes: Uint8Array): boolean {
   return bytes[3] === 0xa0 + keyLockToken.length

@@ -13,7 +13,10 @@ export type LeaseAction =
   | { readonly type: 'revokeLease'; readonly lease: string }
 
 export type LeaseOutcome =
-  /** The outcome includes the lease's id, because a retry must get the id of the first attempt. */
+  /**
+   * The outcome includes the lease's id. A retried request arrives with a newly generated id, but the client
+   * must get the id of the lease that the first attempt created.
+   */
   | { readonly type: 'leaseGranted'; readonly lease: Uint8Array }
   | { readonly type: 'leaseRenewed'; readonly expires: number }
   | { readonly type: 'leaseRevoked'; readonly revision: number; readonly deleted: number }
@@ -66,9 +69,12 @@ export function leaseOf(
 const mebibyte = 1024 * 1024
 
 /**
- * The limits on leases. Each key is the text that a refusal reports in its `field`. A limit "of a token"
- * applies to the token's whole team. The limits exist because leased keys are indexed in memory, and one log
- * entry may have to remove them all. They decide the outcomes of commands, so they must never change.
+ * The limits on leases. They exist because every node indexes leased keys in memory, and because one log
+ * entry may have to remove all of them. The limits decide the outcomes of commands, so they must never
+ * change.
+ *
+ * Each property name is also the text that a refusal reports in its `field`. A limit "of a token" applies to
+ * the token's whole team.
  */
 export const leaseLimits = {
   'keys of a lease': 10_000,

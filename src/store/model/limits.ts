@@ -27,7 +27,10 @@ const replicatedLimits = {
    * LevelDB batch keeps about a dozen copies of each key.
    */
   rangeKeyBytes: 32 * mebibyte,
-  /** A range delete with more keys or bytes than these counts as large, and leaves a tombstone. */
+  /**
+   * A range delete with more keys or bytes than these counts as large. A large delete only hides its rows
+   * behind a tombstone, and later commands remove the rows.
+   */
   smallRangeKeys: 2000,
   smallRangeBytes: 8 * mebibyte,
   /**
@@ -40,9 +43,9 @@ const replicatedLimits = {
   /** The most keys that one script may list, summed over all its listings. */
   listedKeys: maxScriptKeys,
   /**
-   * The most records that one garbage collection command (`collect` or `collectRange`) examines. A `collect`
-   * stops earlier once the values total `collectedBytes`, and a `collectRange` once they total
-   * `smallRangeBytes`.
+   * The most records that one garbage collection command examines. `collect` removes the records of a dropped
+   * store, and also stops once their values total `collectedBytes`. `collectRange` removes the records of a
+   * deleted range, and also stops once their values total `smallRangeBytes`.
    */
   collectedKeys: 1000,
   collectedBytes: 64 * mebibyte,
@@ -70,7 +73,8 @@ const replicatedLimits = {
   /** A write's sequence number may be at most this far above the last acknowledged number of its session. */
   sessionWrites: 1024,
   /**
-   * The most outcomes that are kept for all sessions of one token. They take about 64 MB of memory at most.
+   * The most outcomes that are stored for retries in all sessions of one token. These outcomes take about 64
+   * MB of memory at most.
    */
   tokenWrites: 1_000_000,
   /**
@@ -87,13 +91,16 @@ const replicatedLimits = {
   /** How long an idempotency key is remembered, in milliseconds of log time. */
   idempotencyMs: 10 * 60_000,
   /**
-   * The most idempotency keys per token, team and cluster. Beyond a limit new keys are refused, because an
-   * old key must never be forgotten early.
+   * The most idempotency keys per token, team and cluster. At a limit, new keys are refused instead of
+   * evicting old keys, because a retry under an evicted key would be applied twice.
    */
   tokenIdempotencyKeys: 100_000,
   teamIdempotencyKeys: 1_000_000,
   clusterIdempotencyKeys: 1_500_000,
-  /** One entry removes the rows of at most this many expired sessions and idempotency keys. */
+  /**
+   * Applying one log entry also removes the rows of expired sessions and idempotency keys, but at most this
+   * many rows.
+   */
   forgottenPerEntry: 1000,
   /**
    * The size limits of the audit log, in bytes. The log has one pool of entries for admins and one for other
@@ -103,20 +110,26 @@ const replicatedLimits = {
   auditPoolBytes: 2 * mebibyte,
   auditAccountBytes: 512 * 1024,
   /**
-   * A history packs consecutive changes into chunks. A chunk is closed at this size in bytes, and at the end
-   * of each entry.
+   * A store's history packs consecutive changes into one row, called a chunk. A chunk is closed when it
+   * reaches this size in bytes, and at the end of each log entry.
    */
   timelineChunkBytes: 8192,
   /** One trim or purge of a history stops after this many changes, or after it has read this many bytes. */
   historyStepChanges: 8192,
   historyStepBytes: 4 * mebibyte,
-  /** The keys of locks may take a store this far beyond its quotas `maxKeys` and `maxBytes`. */
+  /**
+   * The keys that implement the SDK's locks may exceed their store's quotas `maxKeys` and `maxBytes` by this
+   * many keys and bytes.
+   */
   lockKeys: 64,
   lockBytes: 64 * 1024,
   /** The most named stores, and the most stores of apps. */
   stores: 10_000,
   apps: 10_000,
-  /** The state records its periodic digest at every log index that is a multiple of this number. */
+  /**
+   * At every log index that is a multiple of this number, the state records its digest, so that members can
+   * compare their digests at the same index.
+   */
   digestInterval: 1024,
 }
 
@@ -131,8 +144,9 @@ export type Thresholds = Readonly<typeof defaultThresholds>
 
 export const defaultThresholds = {
   /**
-   * Apply fetches the rows of several commands together, as a group. A group names at most `groupKeys` keys.
-   * It fetches at most `groupBytes`, assuming that each value is as large as its store allows.
+   * Before apply executes commands, it fetches the rows for a group of commands together. A group names at
+   * most `groupKeys` keys. It fetches at most `groupBytes`, assuming that each value is as large as its store
+   * allows.
    */
   groupKeys: 1024,
   groupBytes: 128 * mebibyte,
@@ -140,39 +154,40 @@ export const defaultThresholds = {
   readKeys: 256,
   readBytes: 32 * mebibyte,
   /**
-   * Up to this many rows are read on the event loop if a batch is being written, instead of waiting for the
-   * batch.
+   * A read in the thread pool must wait while a LevelDB batch is being written, but a synchronous read need
+   * not. So during a batch, up to this many rows are read synchronously on the event loop.
    */
   syncReadKeys: 64,
   /**
-   * Up to this many rows are always read on the event loop while reads are fast, because handing them to a
-   * thread costs more.
+   * While reads are fast, up to this many rows are read synchronously on the event loop, because handing so
+   * few rows to the thread pool would take longer.
    */
   warmReadKeys: 16,
   /**
-   * A value of up to this many bytes is fetched with the other rows of its group, even if no command needs it
-   * in the end.
+   * When apply fetches a record, it also reads a value of up to this many bytes, without checking whether a
+   * command needs the value. A larger value is read only if a command needs it.
    */
   eagerValueBytes: 64 * 1024,
   /**
-   * After a range delete, the node tracks up to this many rows inside the deleted ranges that are still
-   * visible, such as keys written since. While it knows all such rows, a scan can jump between them and skip
-   * the deleted rows.
+   * A deleted range can contain rows that are not deleted, such as keys that were written after the delete.
+   * The node tracks up to this many such rows for each tombstone. While the node knows them all, a scan can
+   * jump between them and skip the deleted rows.
    */
   tombstoneSurvivors: 1000,
   /**
-   * A listing merges at most this many unflushed rows from the overlay. If there are more, the listing waits
-   * for the next batch.
+   * A listing merges at most this many rows that are not in LevelDB yet. If its range has more such rows, the
+   * listing waits until they are written to LevelDB.
    */
   listedUnwritten: 1000,
   /**
-   * The records that were read ahead for a range delete are discarded if more than this many of them change
-   * before the command is applied.
+   * Before a large range delete, each member reads the range's records into a cache. That cache is discarded
+   * if more than this many of the records change before the delete is applied.
    */
   changedAhead: 10_000,
   /**
-   * Admission control delays further expensive commands while this node's expensive commands in the log would
-   * read this many rows or bytes. Applying that much takes about 0.1 s.
+   * Limits the expensive commands, such as range deletes, that one node has in the log at a time. Admission
+   * control delays the next such command while the node's pending commands would read this many rows or
+   * bytes. Applying that much takes about 0.1 s.
    */
   admittedRows: 10_000,
   admittedBytes: 16 * mebibyte,

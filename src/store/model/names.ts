@@ -1,5 +1,5 @@
-// The rules for the names of stores, tokens, apps and app users. Apply checks them, so they must never
-// change.
+// The rules for the names of stores, tokens, apps and app users. Every member checks these rules when it
+// applies a command. So the rules must never change, or members of different versions would diverge.
 
 /** Names of nodes and stores: lower-case words joined by `-` or `_`, such as `cart-items`. */
 export const namePattern = '^[a-z][a-z0-9]*([-_][a-z0-9]+)*$'

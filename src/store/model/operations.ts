@@ -37,7 +37,10 @@ type Expiry = Ttl | FixedExpiry | Leased
 export type CurrentRecord = Omit<Item, 'key' | 'value'> & {
   readonly value: Uint8Array | undefined
   readonly size: number
-  /** False if the value is not available to this command. */
+  /**
+   * False if the command may not read the value, because its transaction has already reached the limit on
+   * read bytes.
+   */
   readonly isReadable?: boolean
 }
 
@@ -83,16 +86,16 @@ type OperationDefinition = {
    */
   readonly grows: boolean
   /**
-   * Whether the operation always takes a new revision. If false, it takes a revision only when its result has
-   * a `revision`.
+   * Whether the operation always increases the state's revision. If false, the operation increases the
+   * revision only when its result has a `revision`.
    */
   readonly takesRevision: boolean
 }
 
 type KeyDefinition<Op> = OperationDefinition & {
   /**
-   * The command version that this operation's fields need, if that is above `since`. `understood` is the
-   * highest version that every member understands.
+   * Returns the command version that this operation's fields need, if that is above `firstVersion`.
+   * `commonVersion` is the highest version that every member understands.
    */
   versionOf?(operation: Op, understood: number): number
   /** Returns the fields to encode after store and key, for a command of this version. */
@@ -188,8 +191,8 @@ export const operations: Definitions = {
       return { value, contentType, ttl: keepsTtl ? 'keep' : unpackTtl(ttl, version, 3) }
     },
     needsValue: ({ value }, size) => size === value.length,
-    // The protocols check the content type too. It is checked again because an invalid content type would
-    // break every later read of the key.
+    // The protocols have already checked the content type. It is checked again here, because a stored content
+    // type that is no valid HTTP header would break every later read of the key.
     validate: ({ value, contentType }, limits) =>
       isContentType(contentType)
         ? refuseIfValueTooLarge(value, limits)
@@ -280,8 +283,9 @@ export const operations: Definitions = {
       if (present === undefined) return { type: 'refused', code: 'no-such-key' }
       if (present.isReadable === false) return { type: 'refused', code: 'result-too-large' }
       const requestedExpiry = expiresOf(ttl, time)
-      // In a store with history, a requested expiry in the past becomes the current log time. Otherwise a
-      // read of the past would treat the key as expired at times when it still existed.
+      // A client may request an expiry time in the past. In a store with history, the current log time is
+      // used instead. Otherwise a read of the history would treat the key as expired at times when it still
+      // existed.
       const expires =
         requestedExpiry !== undefined && store.history !== undefined
           ? Math.max(requestedExpiry, time)
@@ -289,8 +293,9 @@ export const operations: Definitions = {
       const result = { type: 'touched', ...(expires === undefined ? {} : { expires }) } as const
       const lease = leaseOf(ttl)
       if (expires === present.expires && lease === currentLease) return { type: 'nothing', result }
-      // If the key may now expire earlier, the history must record who caused that, and keep the record for a
-      // revert (`safety.md`, rule 32).
+      // A touch normally keeps the record's revision, so the history does not record it. But a touch that
+      // makes the key expire earlier is like a delete. It gets a new revision, so that the history records
+      // who caused it, and keeps the old record for a revert (`safety.md`, rule 32).
       const mayExpireEarlier =
         lease !== undefined ||
         (expires ?? Number.POSITIVE_INFINITY) < (present.expires ?? Number.POSITIVE_INFINITY)
@@ -322,11 +327,15 @@ export type ResultLayout<Field = string> = {
   readonly flags?: readonly Field[]
   /** The name and format of the result's numeric field. A field with the format `expiry` is optional. */
   readonly number?: readonly [Field, 'int64' | 'uint32' | 'uint48' | 'expiry']
-  /** The optional fields whose presence is recorded in the flag bits. Only for a layout without `flags`. */
+  /**
+   * The names of the result's optional fields. One flag bit records whether each of them is present. A layout
+   * has either these or `booleanFields`, because both use the same bits.
+   */
   readonly optional?: readonly Field[]
   /**
-   * When the decoder copies the command's revision into the result: always, only if the operation was a
-   * command of its own (`as-outcome`), or only if a flag bit is set (`optional`).
+   * An encoded outcome stores one revision for the whole command. This field says when the decoder copies
+   * that revision into the result: `always`, only outside a transaction (`as-outcome`), or only if the
+   * result's flag bit is set (`optional`).
    */
   readonly revision?: 'always' | 'as-outcome' | 'optional'
 }
@@ -363,8 +372,8 @@ export function definitionOf(type: KeyOperation['type']): KeyDefinition<KeyOpera
 }
 
 /**
- * Returns the lowest command version that can encode this operation. `understood` is the highest version that
- * every member understands.
+ * Returns the lowest command version that can encode this operation. `commonVersion` is the highest version
+ * that every member understands.
  */
 export function operationVersion(operation: Operation, understood: number): number {
   if (!('key' in operation)) return operations[operation.type].since
@@ -379,8 +388,8 @@ function expectFields(fields: readonly unknown[], count: number): readonly unkno
 }
 
 /**
- * Returns the lowest command version that can encode this expiry. `untilVersion` is the first version in
- * which the operation accepts a fixed time.
+ * Returns the lowest command version that can encode this expiry. `fixedExpiryVersion` is the first version
+ * in which the operation accepts a fixed time.
  */
 function minVersionForTtl(
   ttl: Expiry | undefined,
@@ -396,8 +405,8 @@ function packTtl(ttl: Expiry | undefined): unknown {
 }
 
 /**
- * Decodes an expiry without an upper limit, because logs of earlier versions may contain longer TTLs that
- * must still apply. `validation.ts` checks the limit for new commands.
+ * Decodes an expiry. The decoder does not enforce the longest TTL, because the logs of earlier versions may
+ * contain longer TTLs that must still apply. `validation.ts` checks that limit for new commands.
  */
 function unpackTtl(
   field: unknown,

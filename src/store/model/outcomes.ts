@@ -60,14 +60,14 @@ export type OperationResult =
   | { readonly type: 'touched'; readonly expires?: number; readonly revision?: number }
   | { readonly type: 'rangeDeleted'; readonly deleted: number }
   /**
-   * Replaces the result of a `get` or `head` when a transaction is retried, because items are not kept.
-   * `revision` is 0 if the key did not exist.
+   * Stands in for the result of a `get` or `head` in the response to a retried transaction, because the state
+   * does not store the items that the first attempt read. `revision` is 0 if the key did not exist.
    */
   | { readonly type: 'recalled'; readonly found: boolean; readonly revision: number }
 
 /**
- * The outcome of a command. The state keeps it until the origin node acknowledges it, so that a resent
- * command gets the same outcome.
+ * The outcome of a command. The node that received the request may send the command again, and must then get
+ * the same outcome. So the state keeps the outcome until that node has acknowledged it.
  */
 export type Outcome = (
   | { readonly type: 'set'; readonly revision: number; readonly created: boolean; readonly changed: boolean }
@@ -124,8 +124,8 @@ export type Outcome = (
     }
 ) & {
   /**
-   * Set if this is the stored outcome of an earlier attempt of the same write. Items that the first attempt
-   * returned are omitted.
+   * Set if this is the stored outcome of an earlier attempt of the same write. A stored outcome lacks the
+   * items that the first attempt has read.
    */
   readonly replayed?: true
 }

@@ -55,12 +55,12 @@ export type HistoryResults = {
 /** Keys of one store: all of them, or those within bounds, as in `ListQuery`. */
 export type KeyRange = Pick<ListQuery, 'store' | 'prefix' | 'start' | 'end' | 'reverse' | 'delimiters'>
 
-/** The limits of a page in a consistent read, as in `ListQuery`. */
+/** The limits of one page of a `ConsistentRead`. The fields mean the same as in `ListQuery`. */
 export type PageSize = Pick<ListQuery, 'limit' | 'maxBytes'>
 
 /**
- * A read of all keys in some ranges at one revision. The caller must close it, because it may occupy disk
- * space.
+ * A read of all keys in some ranges at one revision. The caller must close the read, because it may keep a
+ * copy of the database on disk.
  */
 export type ConsistentRead<Listed = Item> = {
   readonly revision: number
@@ -150,7 +150,10 @@ export interface LocalState extends StateReader {
 /** The estimated memory that `LocalState.tokens` and `LocalState.stores` need for their results, in bytes. */
 export type ListBytes = { readonly tokens: number; readonly stores: number }
 
-/** The keys of a read. `at` may create a new view on each call. */
+/**
+ * The keys of a read, as an array or as an object that decodes them on demand. So `at` may return a new view
+ * on each call.
+ */
 export type KeyList = { readonly length: number; at(position: number): Uint8Array | undefined }
 
 /** Reads keys, either in the current state or at a point in the past. */

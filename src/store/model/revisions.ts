@@ -1,9 +1,9 @@
 // Chooses the revision at which a restored or recovered cluster continues, so that no revision is used for
 // two writes.
 //
-// Nobody knows the last revision of the lost cluster, or whether the same copy was restored before. A fixed
-// jump could therefore repeat revisions. The clock is the only thing that all these clusters share. So the
-// new revision grows with the time, faster than any cluster can write.
+// The lost cluster may have made any number of writes after its backup, and the same backup may have been
+// restored before. So adding a fixed amount to the backup's revision could repeat revisions. Instead the new
+// revision is derived from the clock, at a rate that is higher than any cluster's rate of writes.
 
 import { TrivetError } from '../../protocol/errors.ts'
 
@@ -11,13 +11,13 @@ import { TrivetError } from '../../protocol/errors.ts'
 export const maxRevision = 2 ** 48 - 1
 
 /**
- * The highest revision at which a cluster may continue. It leaves room for 17 trillion writes, and the clock
- * reaches it in 2066.
+ * The highest revision at which a restored or recovered cluster may continue. It leaves 17 trillion revisions
+ * for later writes. The revision that is derived from the clock reaches this limit in 2066.
  */
 const maxRevisionAfterLoss = 2 ** 48 - 2 ** 44
 
-// The start of the clock from which revisions are derived. A later version must never compute a lower
-// revision for the same time.
+// A restored cluster's revision is the time since this epoch, multiplied by `revisionsPerMs`. A later version
+// of Trivet must never compute a lower revision for the same time, because revisions could then repeat.
 const revisionEpochMs = Date.UTC(2025, 0, 1)
 const revisionsPerMs = 200
 
@@ -25,9 +25,9 @@ const revisionsPerMs = 200
 const fallbackRevisionGap = 1_000_000_000
 
 /**
- * Returns the revision at which a restored or recovered cluster begins. `known` is the last revision in the
- * backup or copy, and `time` is the current time in milliseconds since the epoch. Throws `invalid-request` if
- * too few revisions would be left.
+ * Returns the revision at which a restored or recovered cluster begins. `lastKnownRevision` is the last
+ * revision in the backup or copy, and `time` is the current time in milliseconds since the epoch. Throws
+ * `invalid-request` if too few revisions would be left.
  */
 export function revisionAfterLoss({
   known,

@@ -36,8 +36,8 @@ export type Expectation =
       readonly expires: number | undefined
     }
   /**
-   * Expects a key to have this content. It is used instead of a revision if the script has read a value from
-   * an earlier script whose write is not applied yet.
+   * Expects a key to have this content. A script may read a value that an earlier script has written but that
+   * is not applied yet. Such a value has no revision, so the expectation describes its content instead.
    */
   | {
       readonly type: 'content'
@@ -93,7 +93,7 @@ export function countOfType<Part extends Expectation | ScriptWrite>(
 
 /**
  * The result of a script: a transaction on one store that takes effect only if all expectations are met. Each
- * step takes a new revision.
+ * item of `steps` is a list of writes that share one new revision.
  */
 export type WriteSetCommand = {
   readonly type: 'writeSet'
@@ -106,13 +106,13 @@ export type WriteSetCommand = {
 
 export type WriteSetOutcome =
   /**
-   * `revision` is the revision of the last step, or 0 without writes. For a resent command, a reply above
-   * `maxRememberedReplyBytes` is omitted.
+   * The writes took effect. `revision` is the revision of the last step, or 0 without writes. If the command
+   * was resent, a reply above `maxRememberedReplyBytes` is missing, because the state has not stored it.
    */
   | { readonly type: 'committed'; readonly revision: number; readonly reply?: Uint8Array }
   /**
-   * An expectation failed, and nothing changed. `key` is the key of the first failed expectation, and is
-   * absent if that was a listing.
+   * An expectation failed, and nothing changed. `key` is the key of the first failed expectation. It is
+   * absent if that expectation was about a listing of keys.
    */
   | { readonly type: 'conflict'; readonly key?: Uint8Array }
 
@@ -175,8 +175,8 @@ export function scriptBytesOf(command: EvaluateCommand | WriteSetCommand): numbe
 }
 
 /**
- * Whether a write set names few enough keys to have its rows fetched together with other commands, which is
- * much cheaper.
+ * Whether a write set names at most four keys and no listing. Apply fetches the rows of such a write set
+ * together with the rows of other commands, which is much cheaper than a separate fetch.
  */
 export function isSmallWriteSet({ expected, steps }: WriteSetCommand): boolean {
   const count = steps.reduce((sum, { length }) => sum + length, expected.length)

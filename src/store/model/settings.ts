@@ -27,7 +27,10 @@ export const settingNames = ['ttl', ...extendedSettings] as const
 
 const tenYearsMs = 3650 * 24 * 60 * 60 * 1000
 
-/** The largest quota, because a stored refusal has 48 bits for the limit that it names. */
+/**
+ * The largest quota that can be set. A refusal reports the quota that was exceeded, and the stored form of a
+ * refusal has 48 bits for that number.
+ */
 const maxQuota = 2 ** 48 - 1
 
 /**
@@ -51,7 +54,8 @@ export function invalidSetting(settings: SettingChanges): SettingName | undefine
 }
 
 /**
- * Whether any of these settings needs the feature `storeSettings`. Older members would lose such a setting.
+ * Whether any of these settings needs the feature `storeSettings`. A member without that feature would not
+ * store such a setting.
  */
 export function hasExtendedSettings(settings: StoreSettings): boolean {
   return extendedSettings.some((name) => settings[name] !== undefined)

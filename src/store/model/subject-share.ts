@@ -1,5 +1,6 @@
-// Computes a login subject's share: the part of its team's limits that a single subject may use (`safety.md`,
-// rule 39).
+// A subject is an external identity, such as a user, that logs in under a login rule. All subjects of a rule
+// share one team's limits. This file computes the part of those limits that a single subject may use
+// (`safety.md`, rule 39).
 
 import { nameOfIdentity, type Owner } from './identity.ts'
 import type { Token } from './tokens.ts'
@@ -14,12 +15,12 @@ export function shareOf(limit: number, share: number): number {
 
 /**
  * Returns the map key under which a lease, session or idempotency key counts against its subject (a logged-in
- * identity). Returns undefined for a token that is a team by itself, because such a token does not come from
- * a login.
+ * identity). Returns undefined if the owner is the first token of its team, because such a token does not
+ * come from a login.
  *
- * The map key contains the token's name instead of its identity, because a subject keeps its name when its
- * token expires or is revoked. Rows from older versions have the name too, so they count as soon as their
- * subject has a share.
+ * The map key contains the token's name instead of its identity. A subject gets a new identity after its
+ * token has expired or was revoked, but keeps its name, so its earlier usage still counts. Rows that older
+ * versions wrote contain the name too.
  */
 export function subjectOf({ identity, team }: Owner): string | undefined {
   return identity === team ? undefined : `${team}\0${nameOfIdentity(identity)}`

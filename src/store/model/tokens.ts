@@ -17,8 +17,8 @@ export type Principal =
       /** The token may create tokens within its own grants and expiry, and may revoke them. */
       readonly mint?: true
       /**
-       * The token may download backups. This is a flag instead of a principal type, because released clients
-       * refuse a token list with an unknown type.
+       * The token may download backups. This is a flag of a service token instead of a new principal type,
+       * because released clients fail on a list of tokens that contains an unknown type.
        */
       readonly backup?: true
     }
@@ -47,7 +47,8 @@ export type Token = {
   readonly mintedBy?: string
   /**
    * Distinguishes this token from earlier and later tokens with the same name. Read it with `identityOf`,
-   * because initial tokens and tokens of earlier versions have none.
+   * because the field is missing in the tokens that a cluster starts with, and in tokens that earlier
+   * versions created.
    */
   readonly identity?: string
   /** The identity of the first token in this token's chain of minters. Read it with `teamOf`. */
@@ -70,8 +71,10 @@ export type ExpiringSecret = { readonly hash: string; readonly expires: number }
 
 /**
  * A token with all its secrets, as LevelDB stores it. `hash` belongs to the main secret, which lasts as long
- * as the token. Before the feature `tokenSecrets`, each replaced secret got a separate row. Such a row stays
- * until it expires or its token changes.
+ * as the token.
+ *
+ * Before the feature `tokenSecrets`, a rotation stored the replaced secret in a separate row. Such a row
+ * stays until the secret expires or its token changes.
  */
 export type TokenRow = Token & {
   /** The secrets with an expiry of their own, latest expiry first. No secret outlasts the token. */

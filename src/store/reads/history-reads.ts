@@ -35,7 +35,8 @@ type HistoryReadsOptions = Pick<KeyReadsOptions, 'level' | 'stores' | 'tombstone
 export class HistoryReads {
   readonly #options: HistoryReadsOptions
   /**
-   * Limits the concurrent history reads, because no memory is reserved for the rows that they scan and skip.
+   * Limits the number of concurrent history reads. A request reserves memory only for its results, and not
+   * for the rows that the read scans and skips. So only this limit bounds that memory.
    */
   readonly #concurrentReads = new Semaphore(8)
 
@@ -99,7 +100,10 @@ export class HistoryReads {
     }
   }
 
-  /** Looks up the values of replaced versions, for the watch log (`WatchLogSource.historyValues`). */
+  /**
+   * Looks up the values that these versions of keys had, for the watch log. The watch log keeps no copy of a
+   * replaced value that the store's history has (`WatchLogSource.historyValues`).
+   */
   async writtenValues(
     store: number,
     versions: readonly WrittenVersion[],
@@ -107,20 +111,21 @@ export class HistoryReads {
     try {
       return await readWrittenValues(this.#createViewRunner(store, undefined), store, versions)
     } catch (error) {
-      // The store keeps no history.
+      // The store keeps no history any more, so none of the values is available.
       if (error instanceof TrivetError && error.code === 'compacted') return []
       throw error
     }
   }
 
   /**
-   * Returns the revision at which a store was created. Only the audit log has that revision, so it is
-   * undefined once the entry is evicted.
+   * Returns the revision at which a store was created. Only the audit log records that revision. So the
+   * result is undefined once the audit log has evicted the entry of the creation.
    */
   #creationRevisionOf(number: number): number | undefined {
     const { stores, audit } = this.#options
     const store = stores.byNumber(number)
-    // The audit log is searched by name, and a newer store may have reused the name of a dropped store.
+    // The audit log is searched by the store's name. A dropped store gets no result, because a newer store
+    // may have reused its name.
     if (store === undefined || !isOpen(store)) return undefined
     return audit.page({ action: 'store-create', store: store.definition.name, limit: 1 }).entries[0]?.revision
   }

@@ -1,8 +1,9 @@
 // Reads one key, or many keys at one revision. It looks in the overlay first, and then in LevelDB.
 //
 // A read of many keys yields to the event loop, and commands are applied meanwhile. So the read tracks which
-// of its rows change, and reads those rows again in another pass. The last pass does not yield. It is short,
-// because rows that have just changed are in memory. No LevelDB snapshot is needed (rule 28).
+// of its rows change, and reads those rows again in another pass. After a few passes it stops yielding, so
+// that no row can change any more. That last pass is short, because rows that have just changed are in
+// memory. No LevelDB snapshot is needed (`safety.md`, rule 28).
 
 import assert from 'node:assert/strict'
 import type { Clock } from '../../runtime/clock.ts'
@@ -49,8 +50,8 @@ type MultiKeyRead = {
   /** The row name of each key that has been read, in the order of the keys. */
   readonly names: string[]
   /**
-   * The row names as a set, for detecting concurrent changes. The set is built only when the read first
-   * yields, because a read of few keys rarely yields.
+   * The row names as a set, for detecting which rows change while the read yields. The set is built only when
+   * the read first yields, because a read of few keys rarely does.
    */
   tracked: Set<string> | undefined
   /** How many more bytes of values the read may load. */
@@ -75,8 +76,8 @@ const maxPassesThatMayYield = 3
 export class KeyReads {
   readonly #options: KeyReadsOptions
   readonly #slowReads: SlowReadDetector
-  // Allows only one read at a time that fetches a whole large row just for its metadata, because no memory is
-  // reserved for such reads. They are needed for pointers from older versions, which lack the metadata.
+  // Pointers from older versions lack the record's metadata, so a whole large row may have to be read just
+  // for its metadata. No memory is reserved for such a read, so only one runs at a time.
   readonly #fullRowReadSlots = new Semaphore(1)
 
   constructor(options: KeyReadsOptions) {

@@ -19,18 +19,19 @@ const readAheadBytes = 256 * 1024
 /** LevelDB returns at most this many rows at once. */
 const readAheadRows = 1000
 /**
- * A page ends once it has read and discarded this many bytes of unwanted values, because the read blocks
- * LevelDB writes.
+ * A page ends once it has read this many bytes of values that it does not return. Such reads do not fill the
+ * page, so without the limit they could block LevelDB writes for long.
  */
 const maxDiscardedValueBytes = 4 * 1024 * 1024
 /**
- * Sets the read size of a listing with delimiters: the next read fetches this many rows for each list item
- * that the previous read produced.
+ * A listing with delimiters returns one item for each group of keys, and skips the rest of the group. To
+ * avoid reading many rows in vain, the next read fetches only this many rows for each item that the previous
+ * read produced.
  */
 const rowsToReadPerListedItem = 8
 /**
- * A page ends after it has skipped this many groups of keys with a common prefix, because each costs a seek
- * and the read blocks LevelDB writes.
+ * A listing with delimiters seeks past each group of keys with a common prefix. A page ends after this many
+ * seeks, because the read blocks LevelDB writes.
  */
 const defaultMaxSeeks = 64
 
@@ -54,7 +55,10 @@ type HiddenRowPredicate = (
   metadata: Pick<ItemMetadata, 'revision' | 'expires'>,
 ) => boolean
 
-/** A page of a listing. `isCut` is true if the page ended early because of `maxSeeks` or `maxHidden`. */
+/**
+ * A page of a listing. `endedEarly` is true if the page is not full, but has reached `maxSeeks` or
+ * `maxHiddenRows`.
+ */
 type Page = { readonly items: LimitedItem[]; readonly more: boolean; readonly isCut?: true }
 
 /**
@@ -122,8 +126,9 @@ export async function readPage(
         const item = prefix === undefined ? foundItem : itemForCommonPrefix(prefix, foundItem)
         valueBytesLeft -= valueSize(item)
         items.push(valueBytesLeft < 0 ? withoutValue(item) : item)
-        // A value that is omitted to save memory still counts towards the page size. So the memory limit
-        // `valueBytes` does not change where the page ends, unless it is 0.
+        // A value that is omitted to save memory still counts towards the page size. So the page ends at the
+        // same key, whatever the memory limit `valueBytes` is. The exception is a limit of 0, which asks for
+        // keys only.
         bytes += item.key.length + (query.valueBytes === 0 ? 0 : valueSize(item))
         if (valueBytesLeft < 0) discardedValueBytes += item.value?.length ?? 0
       }
@@ -131,8 +136,8 @@ export async function readPage(
         listedPrefix === undefined ? 2 * readSize : rowsToReadPerListedItem * (items.length - itemCountBefore)
       readSize = Math.min(readSize, readAheadRows)
       if (listedPrefix === undefined) continue
-      // Open a new iterator after the prefix, because classic-level's `seek` would read the disk on the event
-      // loop.
+      // The remaining keys with this prefix are skipped by opening a new iterator. The `seek` method of
+      // classic-level would do the same, but reads the disk on the event loop.
       await iterator.close()
       iterator = openIterator(rowRange(keyPrefix, { ...query, after: listedPrefix }))
       seekCount += 1
@@ -144,7 +149,7 @@ export async function readPage(
 
 /**
  * Returns the single item that represents all keys with a common prefix. The item gets the expiry of the
- * first such key, because the prefix may have no keys left after that time.
+ * first such key. The prefix is certain to exist until then, and may have no keys left afterwards.
  */
 function itemForCommonPrefix(key: Uint8Array, { revision, createdRevision, expires }: LimitedItem): Item {
   return { key, value: new Uint8Array(), contentType: '', revision, createdRevision, expires }

@@ -31,7 +31,7 @@ type RangeReadsOptions = KeyReadsOptions & {
   readonly applied: Pick<AppliedState, 'revision' | 'thresholds' | 'changes'>
   /** Resolves when everything applied so far is in LevelDB. */
   readonly flush: () => Promise<void>
-  /** Pins a checkpoint of the rows in LevelDB. */
+  /** Returns a checkpoint (a read-only copy of LevelDB), which stays available until the caller closes it. */
   readonly acquireCheckpoint: () => Promise<PinnedRows>
 }
 
@@ -48,8 +48,8 @@ type Visibility = {
 }
 
 /**
- * A listing that holds the read lock skips at most this many deleted rows under tombstones, because the lock
- * blocks LevelDB writes.
+ * While a listing holds LevelDB's read lock, it skips at most this many rows that a range delete has hidden,
+ * because the lock blocks writes. A listing that must skip more continues in a checkpoint.
  */
 const maxDeletedRowsToSkip = 2000
 
@@ -59,8 +59,8 @@ export class RangeReads {
   // listing may have to read whole large rows, for which no memory is reserved.
   readonly #pageReadSlots = new Semaphore(8)
 
-  // Reads that skip very many hidden rows run one at a time, because together they would keep the leader from
-  // removing these rows.
+  // Listings that skip very many rows under tombstones run one at a time. Several of them together would hold
+  // up the leader's removal of these rows, so such listings would stay slow.
   readonly #hiddenRowScanSlots = new Semaphore(1)
 
   constructor(options: RangeReadsOptions) {
@@ -99,12 +99,13 @@ export class RangeReads {
     }
     const readFromRows = async (rows: Rows, limits: PageLimits) =>
       readWithVisibility(rows, await this.#visibilityOf(rows), limits)
-    // Check the state again after waiting for the lock, because a command that fails meanwhile may leave half
-    // of its rows in the overlay.
+    // The state's health is checked again once the lock is acquired. A command may have failed during the
+    // wait, and left half of its rows in the overlay.
     const runUnderReadLock = <Read>(run: () => Promise<Read>) =>
       reading(() => level.lock.read(() => this.#options.reading(run)))
-    // First try to merge the unwritten rows instead of waiting for a batch, which a large command on another
-    // store may delay for long.
+    // The listing must include rows that are not in LevelDB yet. It first tries to merge them in from the
+    // overlay. Waiting for the next batch could take long, because that batch may include a large command on
+    // another store.
     const pageWithoutFlush = await runUnderReadLock(async () => {
       const { applied, tombstones, expiryCutoff } = this.#options
       if (applied.changes.isChanging(keyPrefix.store)) return undefined
@@ -134,8 +135,9 @@ export class RangeReads {
         checkpoint = await acquireCheckpoint()
       } catch (error) {
         if (!(error instanceof TrivetError) || error.code !== 'storage-full') throw error
-        // The disk has no space for a checkpoint. The page must still have an item, because the caller
-        // continues after the last item.
+        // The disk has no space for a checkpoint, so the short page is returned. An empty page would not do,
+        // because the caller continues after the page's last item. In that case the page is read under the
+        // lock again, without the limit on hidden rows.
         return page.items.length > 0 ? page : (await runUnderReadLock(() => readFromRows(level, {}))).page
       }
       return (
@@ -163,8 +165,8 @@ export class RangeReads {
   }
 
   /**
-   * Opens a consistent read of several ranges. If all items fit into one page, it reads them at once.
-   * Otherwise it pins a checkpoint.
+   * Opens a read of several ranges at one revision. If all items fit into one page, they are read at once.
+   * Otherwise the pages are read from a checkpoint (a read-only copy of LevelDB).
    */
   async openRead<Size extends PageSize>(
     ranges: readonly KeyRange[],
@@ -245,8 +247,8 @@ export class RangeReads {
     const { level, overlay, expiries, clock } = this.#options
     const finishScan = expiries.beginScan()
     const unflushedRows = overlay.within(rowName(allExpiries.gte), rowName(allExpiries.lt))
-    // Read one extra row for each unflushed delete, which may cancel a stored row, and one more to learn the
-    // next expiry. An unflushed update cancels no row.
+    // A row that is deleted in the overlay may still be in LevelDB, and then uses up a place in the result.
+    // So one extra row is read for each such delete. One more row tells when the next record expires.
     const maxRows = limit + unflushedRows.filter(({ value }) => value === undefined).length + 1
     const storedRows = await level.lock.read(() => level.iterator({ ...allExpiries, limit: maxRows }).all())
     const earliestExpiries = await new TimeSlice(clock).runSteps(

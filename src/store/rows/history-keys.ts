@@ -6,8 +6,8 @@ import { encode, u32 } from './layout.ts'
 
 export const historyTables = {
   /**
-   * The per-key index of changes. Key: store u32, escaped key, 0x00 0x00, revision u48. Content: the location
-   * of the change in `historyTimeline`, or the change itself.
+   * The index that finds a key's changes. Key: store u32, escaped key, 0x00 0x00, revision u48. Content: the
+   * location of the change in the table `historyTimeline`, or the change itself.
    */
   historyChanges: 0x11,
   /**
@@ -33,9 +33,11 @@ const changeSuffixSize = 2 + 6
 const valueKeyPrefixSize = 1 + 6
 
 /**
- * Returns the LevelDB key of a change, given the row key of its record. A zero byte is escaped as 0x00 0xff,
- * so that changes sort by key first. With revision 0 the result is a range bound, which sorts after the
- * changes of all smaller keys.
+ * Returns the LevelDB key of a change in the table `historyChanges`, given the row key of the changed record.
+ * Two zero bytes separate the user's key from the revision. So a zero byte within the user's key is escaped
+ * as 0x00 0xff, and the rows sort by key first.
+ *
+ * With revision 0 the result is a range bound, which sorts after the changes of all smaller keys.
  */
 export function changeKey(rowKey: Uint8Array, revision: number): Buffer {
   return changeKeyOf(asBuffer(rowKey).readUInt32BE(1), rowKey.subarray(storePrefixSize), revision)
@@ -79,14 +81,18 @@ export function isHistoryValue(key: Uint8Array): boolean {
 }
 
 /**
- * Returns the key to use when a row's checksum or hash is computed. For a value in the history, that is the
- * key of its original record, so the row can move to the history without being read or rehashed.
+ * Returns the key to use when a row's checksum or hash is computed. For an old value in the history, that is
+ * the key of the record that once had the value. So a record's row can move into the history unchanged,
+ * without being read or hashed again.
  */
 export function keyCoveredByChecksum(key: Uint8Array): Uint8Array {
   return isHistoryValue(key) ? key.subarray(valueKeyPrefixSize) : key
 }
 
-/** The value of `n` that sorts after all changes of a revision. */
+/**
+ * A change's position is its revision and its sequence number `n`. This value of `n` sorts after all changes
+ * of a revision.
+ */
 export const endOfRevision = 0xffff_ffff
 
 export function timelineKey(store: number, { revision, n }: HistoryPosition): Buffer {

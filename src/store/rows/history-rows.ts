@@ -39,8 +39,8 @@ export type ReplacedRecord = { readonly metadata: RecordMetadata } & (
 export type StoredChange = ChangeInfo & {
   readonly before: ReplacedRecord | undefined
   /**
-   * The metadata that a `set` wrote. The value is stored with the key's next change, or in the key's current
-   * record.
+   * The metadata of the record that a `set` wrote. The change does not contain the new value. That value is
+   * in the key's current record, or in the `before` of the key's next change.
    */
   readonly after: Pick<RecordMetadata, 'size' | 'contentType' | 'expires' | 'leased'> | undefined
 }
@@ -89,8 +89,8 @@ export function writeChange(
 }
 
 /**
- * Encodes a change as a separate row of `historyChanges`. Most rows of that table only point to a change that
- * is stored elsewhere.
+ * Encodes a whole change as a row of the index `historyChanges`. Only range deletes and purges need that. The
+ * other rows of the index just refer to a change in the table `historyTimeline`.
  */
 export function encodeChange(rowKey: Uint8Array, change: StoredChange): SealedRow {
   const row = Buffer.allocUnsafe(sealSize + changeSize(change))
@@ -177,8 +177,9 @@ export function changeTypeOf(number: number): ChangeType {
 }
 
 /**
- * Verifies a row of `historyValues`. Also checks the revision in the key, because neither the checksum nor
- * the hash covers it.
+ * Verifies an old value from the table `historyValues`. Its checksum and hash cover only the record's
+ * original key, and not the revision that the history has added to that key. So the revision is checked
+ * separately.
  */
 export function checkHistoryValue(key: Uint8Array, value: Uint8Array): Buffer {
   const row = checkRecord(keyCoveredByChecksum(key), value)
@@ -186,23 +187,27 @@ export function checkHistoryValue(key: Uint8Array, value: Uint8Array): Buffer {
   throw corrupt('a past value has the wrong revision')
 }
 
-/** The position of a chunk's last event, and the log time of all its events. */
+/**
+ * Identifies one chunk (a row with consecutive changes) of a history: the position of its last change, and
+ * the log time that all its changes share.
+ */
 export type ChunkHeader = HistoryPosition & { readonly time: number }
 
 /**
- * Describes the history of one store. The row exists while the store keeps a history, and afterwards until
- * the last change is removed. It can outlive the store.
+ * The summary row of one store's history. The row exists while the store keeps a history, and afterwards
+ * until the last change is removed. So the row can outlive the store.
  */
 export type HistoryHeader = {
   readonly store: number
   /**
    * The id of the cluster that records the changes, or undefined if recording has stopped. A disaster
-   * recovery creates a new cluster id.
+   * recovery creates a new cluster id, so a history with another id is from before the recovery, and is not
+   * valid any more.
    */
   clusterId: string | undefined
   /**
-   * The history has every change after the revision `since` and the log time `sinceTime`. Earlier changes
-   * await removal.
+   * The history has every change after the revision `since` and the log time `sinceTime`. Earlier changes may
+   * still be on disk, but cannot be read any more.
    */
   since: number
   sinceTime: number

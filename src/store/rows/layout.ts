@@ -1,8 +1,8 @@
 // Declarative binary layouts. A layout lists the fields of a key or a row once, and provides their size,
 // writer and reader. Integers are big-endian.
 //
-// Records, pointers and events have hand-written encoders instead, because they are on the path of every
-// write, and a layout is slower.
+// Encoding with a layout is slower than handwritten code. So the rows that every write produces have
+// handwritten encoders: records, pointers into value files, and events.
 
 import assert from 'node:assert/strict'
 import { putBytes } from '../../runtime/byte-fields.ts'
@@ -133,8 +133,8 @@ type RowCodec<Value> = {
 }
 
 /**
- * Returns the encoder and decoder for checksummed rows of one format, under any key. `decode` throws like
- * `unseal`.
+ * Returns the encoder and decoder for checksummed rows with these fields and this format number. The caller
+ * supplies each row's key. `decode` throws `StateCorruptError` if the checksum fails.
  */
 export function sealed<Value>(format: number, fields: Fields<Value>): RowCodec<Value> {
   const layout = struct(fields)

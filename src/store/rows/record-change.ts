@@ -17,11 +17,15 @@ export type RecordChange = StoredChange & {
   /** The key of the record's row. */
   readonly rowKey: Buffer
   readonly after: WrittenRecord | undefined
-  /** Whether the store's history records this change, including `before` and `after`. */
+  /**
+   * Whether the store's history stores the details of this change (`before` and `after`) together with the
+   * event.
+   */
   readonly isKept: boolean
   /**
-   * Whether the watch log may store the event without its value. True if the key is new, or if the store's
-   * history will keep the value once it is replaced.
+   * Whether the watch log may store this event without a copy of its value. That is so for a new key, whose
+   * value will probably stay in its record. It is also so if the store's history will keep the value once the
+   * value is replaced.
    */
   readonly mayOmitValue: boolean
   /**

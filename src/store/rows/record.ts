@@ -1,5 +1,5 @@
-// Encodes the record of a key, and the seal with which every row begins: a format number and a checksum that
-// reveals corruption.
+// Encodes the record of a key. Also encodes the seal, the first five bytes of every row: a format number, and
+// a checksum that reveals corruption.
 
 import assert from 'node:assert/strict'
 import { crc32 } from 'node:zlib'
@@ -15,7 +15,7 @@ export class StateCorruptError extends Error {
   override readonly name = 'StateCorruptError'
 }
 
-/** Returns the error for a corrupt state. `why` is a clause that completes the message. */
+/** Returns the error for a corrupt state. `reason` is a clause that completes the message. */
 export function corrupt(why: string, cause?: unknown): StateCorruptError {
   return new StateCorruptError(
     `The state on this disk is corrupt: ${why}.`,
@@ -49,8 +49,8 @@ const crcTable = Int32Array.from({ length: 256 }, (_, byte) => ~crc32(Uint8Array
 const minBytesForZlibCrc = 96
 
 /**
- * Continues the CRC-32 `before` over the bytes from `start` to `end`. Both `before` and the result are signed
- * 32-bit integers.
+ * Continues the CRC-32 `previousCrc` over the bytes from `start` to `end`. Both `previousCrc` and the result
+ * are signed 32-bit integers.
  */
 function continueCrc(bytes: Uint8Array, start: number, end: number, before: number): number {
   if (end - start >= minBytesForZlibCrc)
@@ -94,8 +94,8 @@ export type StoredRecord = Omit<Item, 'key'>
 //   content type length u8 | content type | value
 const recordFormat = 1
 /**
- * A record that is attached to a lease stores this value in `expires`. It is above `maxExpiryTime`, so it is
- * no valid time.
+ * A record that is attached to a lease has no expiry time of its own, and stores this marker in its `expires`
+ * field. The marker is above `maxExpiryTime`, so it cannot be mistaken for a real time.
  */
 const leasedExpirySentinel = 2 ** 48 - 1
 const fixedHeaderSize = sealSize + 6 + 6 + 6 + 1
@@ -130,7 +130,8 @@ export function encodeRecord(
 }
 
 /**
- * Encodes only the bytes that `encodeRecord` puts before the value. Their checksum still covers the value.
+ * Encodes only the part of a record's row that precedes the value, so that a large value need not be copied.
+ * The checksum in that part still covers the whole row.
  */
 export function encodeRecordHeader(rowKey: Uint8Array, record: Parameters<typeof encodeRecord>[1]): Buffer {
   const header = encodeRecord(rowKey, { ...record, value: new Uint8Array() })

@@ -9,7 +9,7 @@
 import { endianness } from 'node:os'
 import { putBytes } from '../../runtime/byte-fields.ts'
 
-/** A 128-bit hash as four signed 32-bit integers, called lanes. */
+/** A 128-bit hash as four signed 32-bit words. */
 export type RowHash = readonly [number, number, number, number]
 
 // Rows are copied into this buffer, so that they can be read as 32-bit words. A larger row is hashed in
@@ -22,8 +22,8 @@ const hashState = new Int32Array(4)
 const lengthSize = 4
 
 /**
- * Hashes a row's key and value. The hash also depends on the key's length. `rest` is hashed as if it were
- * appended to the value.
+ * Hashes a row's key and value. The hash also depends on the key's length. `valueSuffix` is hashed as if it
+ * were appended to the value.
  */
 export function hashRow(key: Uint8Array, value: Uint8Array, rest?: Uint8Array): RowHash {
   resetHash(key.length)

@@ -1,5 +1,5 @@
-// Defines the state machine's tables in LevelDB. Encodes their keys, and their rows except for the records of
-// users' keys (`record.ts`).
+// Defines the state machine's tables in LevelDB, and their keys. Also encodes the rows that have no file of
+// their own, such as the metadata row, stores, tokens and the expiry index.
 
 import assert from 'node:assert/strict'
 import type { Configuration } from '../../raft/types.ts'
@@ -22,24 +22,30 @@ export type { SealedRow }
 // entries have the same rows, byte for byte. Integers in keys are big-endian, so that LevelDB sorts them by
 // value.
 export const tables = {
-  /** A single row, the metadata row: `Meta`. */
+  /** A table with a single row, which has the cluster-wide values of the state (`Meta`). */
   meta: 0x01,
   /** store number u32 → `StoreRow`. */
   stores: 0x02,
   /** hash of the token's secret → `TokenRow`. */
   tokens: 0x03,
-  /** peer id → that node's incarnation, and up to which command it has acknowledged the outcomes. */
+  /**
+   * peer id → the number of that node's latest start, and the last of its commands whose outcome it no longer
+   * needs.
+   */
   origins: 0x04,
   /**
-   * peer length u8, peer id, incarnation u48, segment u48 → the outcomes of 64 consecutive commands of that
-   * node.
+   * The outcomes that are kept in case a node resends a command. Key: peer length u8, peer id, incarnation
+   * u48, segment u48. Each row has the outcomes of 64 consecutive commands of that node.
    */
   outcomes: 0x05,
   /** session id → a client's session (`tables/sessions.ts`). */
   sessions: 0x06,
   /** 128 bits of the SHA-256 of principal and key → an idempotency key (`tables/idempotency.ts`). */
   idempotencyKeys: 0x07,
-  /** expires u48, store number u32, key → the revision of the record that expires then. */
+  /**
+   * The expiry index: expires u48, store number u32, key → the revision of the record that expires at that
+   * time.
+   */
   expiries: 0x08,
   /**
    * 0 → the running restore, if there is one (`RestoreRow`); 1 → the header of its backup; 2, number u32 →
@@ -88,16 +94,16 @@ export const localTable = 0x00
 /** The key range of all replicated rows. */
 export const replicatedRange: { readonly gte: Buffer } = { gte: Buffer.from([localTable + 1]) }
 
-// The key range of the local rows that record recent batch numbers, as a ring. The key is a u16 slot below
-// 0x8000, and the row has the last batch that wrote this slot. A gap in the numbers reveals a lost batch
-// (`engine/writer.ts`).
+// The key range of the local rows that record the numbers of recent LevelDB batches. The rows form a ring:
+// the key is a u16 slot below 0x8000, and each batch overwrites the next slot with its number. A gap in the
+// numbers reveals that LevelDB has lost a batch (`engine/writer.ts`).
 export const batchesRange: { readonly gte: Buffer; readonly lt: Buffer } = {
   gte: Buffer.from([localTable, 0, 0]),
   lt: Buffer.from([localTable, 0x80]),
 }
 /**
- * The key of the clean-close marker, which has the last batch before LevelDB was closed. The row exists only
- * while LevelDB is closed.
+ * The key of the row that marks a clean shutdown. The state machine writes the row just before it closes
+ * LevelDB, and deletes it after opening LevelDB. The row contains the number of the last batch.
  */
 export const cleanCloseKey: Buffer = Buffer.from([localTable, 0x80])
 /**
@@ -114,7 +120,8 @@ export const watchLogTables = {
   /** revision u48, n u32 → consecutive changes, up to the n-th of this revision. */
   events: [localTable, 0x83],
   /**
-   * revision u48, row key of a record → the record that this revision wrote, which has since been replaced.
+   * revision u48, row key of a record → the record that this revision wrote. The row is added when that
+   * record is replaced, so that a late watcher can still read the value.
    */
   replaced: [localTable, 0x84],
   /** last revision u48 → the log time at which a block of events ended, and the block's size. */
@@ -122,10 +129,12 @@ export const watchLogTables = {
 } as const
 
 /**
- * The key of the single-version marker, which shows that LevelDB has no duplicate versions of a key. The row
- * has a batch number: all batches up to it were written while no LevelDB snapshot was open
- * (`engine/read-write-lock.ts`). Older versions of Trivet lack that lock and do not write this row, so the
- * marker falls behind when they write.
+ * The key of the single-version marker, a row that shows that LevelDB has only one version of each key.
+ *
+ * If a batch is written while a LevelDB snapshot is open, LevelDB may keep two versions of a key, and later
+ * return the older version. This build prevents that with a lock (`engine/read-write-lock.ts`), and writes
+ * each batch's number into the marker. Older builds do neither. So a marker without the last batch's number
+ * shows that an older build has written since.
  */
 export const singleVersionKey: Buffer = Buffer.from([localTable, 0x86])
 
@@ -272,23 +281,23 @@ export type Meta = {
   /** The highest command version that every member understands. */
   readonly commandVersion: number
   /**
-   * How many more bytes deletes may add to the histories while disk space is low (`LimitHistoryCommand`).
-   * Undefined for no limit.
+   * How many more bytes deletes may add to the stores' histories while disk space is low
+   * (`LimitHistoryCommand`). Undefined for no limit.
    */
   readonly historyRoom?: number | undefined
   /**
-   * The revisions of the range tombstones, if there are any. A reader of this row then need not scan for
-   * tombstones.
+   * The revisions of the range deletes whose tombstones still exist, if there are any. With this list, a
+   * reader can look each tombstone up instead of scanning for tombstones.
    */
   readonly tombstones?: readonly number[] | undefined
   /**
-   * How far the removal of the oldest tombstone's rows has progressed: all deleted rows before this row name
-   * are gone.
+   * Where the next `collectRange` continues to remove the rows that the oldest tombstone hides. All such rows
+   * before this row name are already gone.
    */
   readonly collectedTo?: string | undefined
   /**
-   * Only release 0.3.0 uses this field. It is still computed, because the digest covers it
-   * (`apply/legacy/range-deletes.ts`).
+   * Only release 0.3.0 acts on this field. Later releases still compute it, because the digest covers it, and
+   * all members must have the same digest (`apply/legacy/range-deletes.ts`).
    */
   readonly checkpointAfter?: number | undefined
   /**
@@ -311,8 +320,8 @@ export type Meta = {
 type StoredMeta = Omit<Meta, 'periodicDigest'> & { readonly checkpoint?: Digest }
 
 /**
- * The range deletes whose rows release 0.3.0 was still removing, oldest first. They differ between members,
- * so the digest does not cover them.
+ * The range deletes whose rows release 0.3.0 was still removing in the background, oldest first. Each member
+ * made progress at its own speed, so the digest does not cover this list.
  */
 type UnfinishedRangeDeletes = {
   readonly removals: readonly {
@@ -327,8 +336,8 @@ type UnfinishedRangeDeletes = {
     }[]
   }[]
   /**
-   * The digest of the last batch that had no unfinished deletes. It is stored because a half-finished delete
-   * gives a digest that no other member has.
+   * The digest of the last batch that had no unfinished deletes. The node reports this digest instead of the
+   * current one, because no other member has the same half-deleted rows.
    */
   readonly digest: Digest
 }
@@ -354,8 +363,9 @@ export type StoreRow = {
   /** Clients cannot open the store yet, because a restore is filling it. */
   readonly hidden?: true | undefined
   /**
-   * By how much the store already exceeded its quotas when they were set, or when the store was restored.
-   * Lock keys may exceed the quotas by their allowance on top of this amount.
+   * By how much the store already exceeded its quotas when they were set, or when the store was restored. The
+   * keys of locks may exceed the quotas by a small allowance. This amount is added to the allowance, so that
+   * locks work in an overfull store too.
    */
   readonly excess?: { readonly keys: number; readonly bytes: number } | undefined
 }
@@ -363,8 +373,8 @@ export type StoreRow = {
 const jsonFormat = 1
 const metaFormat = 3
 /**
- * The format of a metadata row with unfinished deletes. Older versions must refuse it, because they would
- * serve the remaining keys of a deleted range.
+ * The format number of a metadata row that lists unfinished range deletes. The separate number makes older
+ * versions refuse the state. They would ignore the list, and serve keys that are deleted.
  */
 const metaFormatWithUnfinishedDeletes = 4
 
@@ -396,8 +406,8 @@ export function encodeMeta(meta: Meta): SealedRow {
 }
 
 /**
- * Copies the named fields in the given order. `JSON.stringify` keeps that order, so the bytes of a row depend
- * only on its values.
+ * Copies the named fields in the given order. `JSON.stringify` keeps that order, so every member encodes
+ * equal values as the same bytes.
  */
 export function pick<Value extends object>(value: Value, ...names: (keyof Value)[]): object {
   const pickedFields: Partial<Value> = {}
@@ -502,7 +512,10 @@ export function encodeBatch(slot: number, batch: BatchRow): SealedRow {
   return encodeBatchMarker(Buffer.from([localTable, slot >> 8, slot & 255]), batch)
 }
 
-/** Encodes and decodes a batch marker: a local row, under any key, that contains a `BatchRow`. */
+/**
+ * Encodes and decodes a batch marker: a local row that contains a batch's number and last log index. The
+ * caller chooses the row's key.
+ */
 export const { encode: encodeBatchMarker, decode: decodeBatchMarker } = sealed<BatchRow>(1, {
   number: u48,
   lastApplied: u48,

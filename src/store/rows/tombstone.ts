@@ -12,7 +12,8 @@ import { type SealedRow, sealJson, tables, unsealJson } from './rows.ts'
 export type RowNameRange = { readonly from: string; readonly to: string }
 
 /**
- * An immutable range tombstone. `deletion` and `expiryCutoff` come from the command that deleted the ranges.
+ * An immutable range tombstone. `deletion` has the revision, time and author of the command that deleted the
+ * ranges. `expiryCutoff` is the log time up to which records had already expired at that command.
  */
 export type Tombstone = {
   readonly deletion: ChangeInfo
@@ -27,8 +28,8 @@ type StoredTombstone = Omit<Tombstone, 'deletion'> & { readonly stamp: ChangeInf
 type RecordVersion = Pick<StoredRecord, 'revision' | 'expires'>
 
 /**
- * Whether the range delete that left this tombstone deleted this record. It did unless the record is outside
- * its ranges, was written after it, or had expired before it.
+ * Whether the range delete that left this tombstone has deleted this record. That is so if the record lies in
+ * one of the ranges, is older than the delete, and had not expired before the delete.
  */
 export function hides(
   { deletion, expiryCutoff, ranges }: Tombstone,
@@ -38,7 +39,10 @@ export function hides(
   return record.revision < deletion.revision && !isExpired(record, expiryCutoff) && contains(ranges, name)
 }
 
-/** Returns the tombstone that hides this record, if any. `all` is sorted with the oldest tombstone first. */
+/**
+ * Returns the tombstone that hides this record, if any. `tombstones` is sorted with the oldest tombstone
+ * first.
+ */
 export function findHidingTombstone(
   all: readonly Tombstone[],
   name: string,

@@ -9,9 +9,12 @@ import { numberOfFile } from './value-files.ts'
 import { decodeValueFile } from './value-pointer.ts'
 
 /**
- * Removes the value files that are newer than the last file that LevelDB lists, as opening the state would.
- * Returns whether it removed any. It removes nothing if a table that may list them is corrupt. A torn end of
- * LevelDB's log does not count as corruption, because a full disk causes that.
+ * Removes the value files that no successful batch has recorded in LevelDB, and returns whether there were
+ * any. Opening the state would remove the same files.
+ *
+ * If one of LevelDB's tables is corrupt, the list of recorded files may be incomplete, so nothing is removed.
+ * A torn end of LevelDB's log does not count as corruption, because a write on a full disk normally ends that
+ * way.
  */
 export async function removeUnfinishedFiles(disk: Disk, directory: string): Promise<boolean> {
   let isCorrupt = false

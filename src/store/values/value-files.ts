@@ -31,8 +31,8 @@ export function numberOfFile(name: string): number | undefined {
 export type StoredRow = { readonly key: Uint8Array; readonly value: Uint8Array }
 
 /**
- * A row that was found in a value file. `firstBytes` has at least the row's first `rowPrefixSize` bytes, or
- * the whole row.
+ * A row that was found in a value file. `firstBytes` is the beginning of the row. It includes at least the
+ * row's checksum and revision (`rowPrefixSize`).
  */
 export type FoundRow = {
   readonly key: Uint8Array
@@ -70,7 +70,8 @@ export function* groupRows<Row extends Omit<FoundRow, 'firstBytes'>>(
 const minUnbatchedWriteBytes = 128 * 1024
 
 /**
- * A file's garbage count is saved to LevelDB only once it has changed by more than 1/32 of the file's size.
+ * A file's garbage count is saved to LevelDB only once it has changed by more than 1/32 of the file's size,
+ * so that most batches need not write it.
  */
 const garbageSaveThresholdDivisor = 32
 
@@ -88,7 +89,10 @@ type OpenFile = {
   isUndercounted?: boolean
   /** The size and the garbage count that were last saved to LevelDB. */
   saved: ValueFileUsage
-  /** The file contains a purged value, so the sweeper must remove it. */
+  /**
+   * Set if the file contains a value that an admin has purged. The garbage collector must then rewrite the
+   * file, however little garbage it has.
+   */
   isCollectionForced?: true
 }
 
@@ -97,12 +101,15 @@ export class ValueFiles {
   readonly #directory: string
   readonly #files: Map<number, OpenFile>
   /**
-   * The number of the file that new rows are appended to. Each start begins a new file, because the end of
-   * the previous file may be torn.
+   * The number of the file that new rows are appended to. Each start of the process begins a new file,
+   * because a crash may have left a half-written row at the end of the previous file.
    */
   #currentFile: number | undefined
   #nextFileNumber = 1
-  /** Whether a file is collected once an eighth of it is garbage, instead of half. */
+  /**
+   * Set while disk space is low. A file is then garbage-collected once an eighth of it is garbage, instead of
+   * half.
+   */
   isEager = false
   #isClosed = false
   readonly #corruptFiles = new Set<number>()
@@ -167,7 +174,8 @@ export class ValueFiles {
   }
 
   /**
-   * The files in which corrupt bytes were found. The state is corrupt only if a key still needs those bytes.
+   * The files in which corrupt bytes were found. These bytes may belong to deleted rows, so such a file does
+   * not by itself make the state corrupt.
    */
   get corruptFiles(): ReadonlySet<number> {
     return this.#corruptFiles
@@ -178,15 +186,19 @@ export class ValueFiles {
     if (this.#files.has(file)) this.#corruptFiles.add(file)
   }
 
-  /** A corrupt file for the sweeper to clear. The file that is being appended to is excluded. */
+  /**
+   * The next corrupt file whose live rows the garbage collector should move away. The file that is being
+   * appended to is excluded.
+   */
   get nextCorruptFile(): number | undefined {
     for (const file of this.#corruptFiles) if (file !== this.#currentFile) return file
     return undefined
   }
 
   /**
-   * The best file for garbage collection. Among the files with enough garbage, it has the fewest live bytes,
-   * because a full disk may have no space to copy more. The file that is being appended to is excluded.
+   * The best file for garbage collection. Collecting a file copies its live rows, and a full disk has little
+   * space for that. So among the files with enough garbage, the file with the fewest live bytes is chosen.
+   * The file that is being appended to is excluded.
    */
   get bestToCollect(): number | undefined {
     let bestFile: { readonly number: number; readonly needed: number } | undefined
@@ -205,8 +217,9 @@ export class ValueFiles {
   }
 
   /**
-   * Stops appending to the current file, so that it can be collected, if it is worth collecting and has at
-   * least `minGarbageBytes` of garbage.
+   * Stops appending to the current file if it has enough garbage to be collected, and at least
+   * `minGarbageBytes`. The garbage collector skips the file that is being appended to, so only then can it
+   * collect this file.
    */
   retireCurrentFile(minGarbageBytes: number): void {
     const currentFile = this.#currentFile === undefined ? undefined : this.#files.get(this.#currentFile)
@@ -231,8 +244,8 @@ export class ValueFiles {
 
   /** Adds `bytes` to a file's garbage count. */
   addGarbage(file: number, bytes: number): void {
-    // The file may already be removed: the sweeper removes a corrupt file even if the history still has a
-    // pointer to a corrupt row in it.
+    // The file may already be gone. The garbage collector removes a corrupt file even if a pointer to one of
+    // its corrupt rows remains, and that pointer may be deleted later.
     const openFile = this.#files.get(file)
     if (openFile !== undefined) openFile.garbage = Math.min(openFile.size, openFile.garbage + bytes)
   }
@@ -243,9 +256,10 @@ export class ValueFiles {
   }
 
   /**
-   * Corrects a file's garbage count after a scan, and returns whether the file is worth collecting. `needed`
-   * is the size of the live rows that the scan found, and `before` is the garbage count from before the scan.
-   * Garbage that arose during the scan is added, because the scan may have seen it as live.
+   * Corrects a file's garbage count after a scan, and returns whether the file is worth collecting.
+   * `liveBytes` is the size of the live rows that the scan found, and `garbageBeforeScan` is the garbage
+   * count from before the scan. Garbage that arose during the scan is added, because the scan may have
+   * counted those rows as live.
    */
   recount(file: number, { needed, before }: { readonly needed: number; readonly before: number }): boolean {
     const openFile = this.#getOpenFile(file)
@@ -382,7 +396,8 @@ export class ValueFiles {
         await this.#disk.link(join(this.#directory, name), join(directory, name))
         linkedFiles.set(file, { size, garbage })
       } catch (error) {
-        // A file that was removed meanwhile is not needed.
+        // The garbage collector may have removed the file meanwhile. No row points into it then, so its
+        // absence is no error.
         if (this.#files.has(file) || !hasCode(error, 'ENOENT')) throw error
       }
     }
@@ -401,8 +416,8 @@ export class ValueFiles {
   }
 
   /**
-   * Recreates value files that were deleted from outside, and returns their names. That is possible because
-   * the system keeps a file's content while the file is open.
+   * Recreates value files that another process or an operator has deleted, and returns their names. That is
+   * possible because the operating system keeps a file's content while this process has the file open.
    */
   async restore(): Promise<readonly string[]> {
     const handles = [...this.#files].flatMap(([file, { handle }]) => (handle ? [{ file, handle }] : []))
@@ -423,8 +438,8 @@ export class ValueFiles {
 
   async #restore(file: number): Promise<void> {
     const open = this.#getOpenFile(file)
-    // The temporary copy has a number that LevelDB does not list, so `removeUnlistedFiles` removes it after a
-    // crash.
+    // The temporary copy gets a file number that LevelDB does not list. So if the process crashes now, the
+    // next start removes the copy (`removeUnlistedFiles`).
     const path = join(this.#directory, nameOf(this.#nextFileNumber++))
     const copy = await this.#disk.open(path, { access: 'create' })
     try {

@@ -41,22 +41,26 @@ import { searchPointers } from './value-search.ts'
 import { ValueSweeper } from './value-sweeper.ts'
 
 export type ValueLimits = {
-  /** Rows of at least this size are stored in value files. A limit below 40 would save nothing. */
+  /**
+   * Rows of at least this many bytes are stored in value files. A limit below 40 would save nothing, because
+   * a pointer is about that large.
+   */
   readonly largeBytes: number
   /** Once a value file has this size, new rows go to a new file. */
   readonly fullBytes: number
 }
 
 /**
- * Collecting a value file copies its live rows, which are at most half of the file. That must work on a full
- * disk, where the node has only the space of its deleted reserve file. So half of `fullBytes` must fit into
- * that space (`safety.md`, rule 27).
+ * The default size of a value file (`fullBytes`) is small enough for garbage collection on a full disk.
+ * Collecting a file first copies its live rows, which are at most half of the file. On a full disk the node
+ * has only the space that it gains by deleting its reserve file. So half of `fullBytes` must fit into that
+ * space (`safety.md`, rule 27).
  */
 const defaultLimits: ValueLimits = { largeBytes: 2048, fullBytes: 64 * 1024 * 1024 }
 
 /**
- * Large rows are appended in steps of at most about this size, because a step keeps its rows in memory and
- * does not yield.
+ * A batch appends its large rows to a value file in steps of at most about this size. The limit is needed
+ * because a step keeps all its rows in memory, and does not yield to the event loop.
  */
 const appendStepLimits = { bytes: 16 * 1024 * 1024, rows: 2048 } as const
 
@@ -71,7 +75,10 @@ export type ValueLevelOptions = {
    * of the record's row.
    */
   readonly movedTo: (key: Uint8Array, firstBytes: Uint8Array) => Uint8Array
-  /** The inverse of `movedTo`: returns the record's original key, which the row's checksum covers. */
+  /**
+   * The inverse of `watchLogKeyOf`: returns the original key of a replaced record. The row's checksum was
+   * computed with that key.
+   */
   readonly movedFrom: (key: Uint8Array) => Uint8Array
   readonly clock: Clock
   /** Only tests set smaller limits than the defaults. */
@@ -79,8 +86,8 @@ export type ValueLevelOptions = {
 }
 
 /**
- * A row that goes into a value file. `source` is the original row of the batch, which supplies the key on
- * demand.
+ * A row that goes into a value file. `source` is the row as the batch passed it. Its pointer later gets the
+ * key from there, so that the key is not copied.
  */
 type LargeRow = StoredRow & { readonly source?: Pick<Row, 'key'> } & Pick<Row, 'hash'>
 
@@ -110,13 +117,13 @@ export class ValueLevel extends ValueRows implements StateLevel {
   readonly #limits: ValueLimits
   readonly #slabs = new Slabs()
   /**
-   * Serializes batches and the sweeper's moves. No write follows a failed write, because LevelDB may accept
-   * it and lose it.
+   * Runs one write at a time: a batch, or the garbage collector's move of rows. After a failed write, all
+   * later writes are refused, because LevelDB might accept them and lose them.
    */
   readonly #mutex = new Mutex({ poisonOnFailure: true })
   /** The names of restored files that `restoreFiles` has not returned yet. */
   readonly #restoredFileNames: string[] = []
-  /** The row names that were passed to `erase`, and that no batch has deleted yet. */
+  /** The names of the rows that were passed to `markForErasure`, and that no batch has deleted yet. */
   readonly #rowsToErase = new Set<string>()
 
   /**
@@ -207,16 +214,16 @@ export class ValueLevel extends ValueRows implements StateLevel {
 
   #forceCollectionOfFileWith(key: Uint8Array): void {
     if (!this.#rowsToErase.delete(rowName(asBuffer(key)))) return
-    // If the record moves to the history in this same batch, LevelDB still has its pointer under the record's
-    // original key.
+    // The purged value may have moved from its record into the history only since the last batch. LevelDB
+    // then still has its pointer under the record's original key.
     const pointerKey = this.#level.getSync(key) === undefined ? keyCoveredByChecksum(key) : key
     const location = this.#locationInPointerAt(pointerKey)
     if (location !== undefined) this.#files.forceCollection(location.file)
   }
 
   /**
-   * Reads all value files. Throws `StateCorruptError` if a row that a key needs is corrupt. The sweeper deals
-   * with other corruption.
+   * Reads all value files. Throws `StateCorruptError` if a row that a key needs is corrupt. If only unneeded
+   * rows are corrupt, the garbage collector later replaces their file.
    */
   async checkFiles(): Promise<void> {
     const slice = new TimeSlice(this.#options.clock)
@@ -314,7 +321,8 @@ export class ValueLevel extends ValueRows implements StateLevel {
     const rowsForLevelDb: Row[] = []
     const rowsForValueFile: LargeRow[] = []
     const slice = new TimeSlice(clock)
-    // Without value files there is no garbage to count, which saves a lookup for every row.
+    // A replaced row becomes garbage only if it was in a value file. So without any value file, the old rows
+    // need not be looked up.
     const hasFiles = !this.#files.isEmpty
     const minValueFileRowBytes = Math.min(this.#limits.largeBytes, minDeferredBytes)
     const garbageBytesByFile = new Map<number, number>()
@@ -329,7 +337,8 @@ export class ValueLevel extends ValueRows implements StateLevel {
     for (const row of rows) {
       const mayReplacePointer =
         hasFiles && (row.replacedBytes ?? minValueFileRowBytes) >= minValueFileRowBytes
-      // The fast path for most rows, which does not even create the row's key.
+      // The fast path for most rows: the row is small, and does not replace a row in a value file. This path
+      // does not even create the row's key.
       const mayUseFastPath =
         !mayReplacePointer && this.#rowsToErase.size === 0 && !(row instanceof DeferredRow)
       if (mayUseFastPath && (row.value?.length ?? 0) < this.#limits.largeBytes) {
@@ -349,8 +358,8 @@ export class ValueLevel extends ValueRows implements StateLevel {
       if (slice.isOverAfter(key.length + (value?.length ?? 0))) await slice.yield()
       if (value === undefined && this.#rowsToErase.size > 0) this.#forceCollectionOfFileWith(key)
       if (mayReplacePointer && mayHavePointer(key)) countGarbage(key, this.#locationInPointerAt(key), 1)
-      // Small rows stay in LevelDB, except for deferred rows, whose values were left on disk to save memory.
-      // LevelDB would hold all these values in memory at once, as part of one batch.
+      // A small row stays in LevelDB. The exception is a deferred row, whose value was left on disk to save
+      // memory. LevelDB keeps a whole batch in memory, so that row goes to a value file even if it is small.
       if (
         value === undefined ||
         (value.length < this.#limits.largeBytes && !(row instanceof DeferredRow)) ||
@@ -363,7 +372,7 @@ export class ValueLevel extends ValueRows implements StateLevel {
       if (location !== undefined) {
         rowsForLevelDb.push(this.#pointerRow({ key, value, source: row }, location))
         // The value has only moved to a new key, so its bytes are still live. This batch also removes the old
-        // key's pointer and counts the bytes as garbage, so subtract them again.
+        // key's pointer, which counts the bytes as garbage. So they are subtracted here.
         countGarbage(movedFrom ?? key, location, -1)
         continue
       }
@@ -374,9 +383,9 @@ export class ValueLevel extends ValueRows implements StateLevel {
         rowsForLevelDb.push(pointer)
       largeBytes = 0
     }
-    // A file's sum can be negative, so it is clamped to 0. A small value may be in a value file because
-    // `largeBytes` was once lower. When it moves to a new key, its bytes may be subtracted without having
-    // been counted as garbage.
+    // A file's total is clamped to 0, because it can be negative in a rare case. A small value may be in a
+    // value file because `largeBytes` was once lower. Removing its old key counts no garbage, because the
+    // value looks too small, but moving the value still subtracts its bytes.
     for (const [file, bytes] of garbageBytesByFile) this.#files.addGarbage(file, Math.max(0, bytes))
     for (const pointer of await this.#appendToValueFile(rowsForValueFile)) rowsForLevelDb.push(pointer)
     return rowsForLevelDb
@@ -400,7 +409,8 @@ export class ValueLevel extends ValueRows implements StateLevel {
   }
 
   /**
-   * Reuses the pointer under the key `from` if its hash matches this row, so that the value need not be read.
+   * Builds the pointer for a moved row by copying the pointer under its former key, so that the value need
+   * not be read. Returns undefined unless that pointer has the same hash as the row.
    */
   #reusePointer(row: DeferredRow, from: Uint8Array): { pointer: Row; location: ValueLocation } | undefined {
     const pointer = row.movedHash && this.#level.getSync(from)
@@ -428,9 +438,9 @@ export class ValueLevel extends ValueRows implements StateLevel {
   }
 
   /**
-   * Returns the key under which LevelDB points to this row, or undefined if the row is garbage. It checks the
-   * record's key first, and then the history and the watch log. A concurrent batch can only move a pointer in
-   * that same order, so the search cannot miss it.
+   * Returns the key under which LevelDB points to this row, or undefined if the row is garbage. A concurrent
+   * batch may move the pointer from the record to the history or the watch log, but never back. So the search
+   * checks the record's key first, and cannot miss the pointer.
    */
   #findKeyPointingTo({ key, location, firstBytes }: FoundRow): Uint8Array | undefined {
     if (this.#keyPointsAt(key, location)) return key
@@ -457,7 +467,8 @@ export class ValueLevel extends ValueRows implements StateLevel {
         rowsToMove.push({ key, value, hash: hashInPointer(this.#level.getSync(key) ?? value) })
       } catch (error) {
         if (!(error instanceof StateCorruptError) || !isReplacedRecordKey(key)) throw error
-        // Only the watch log needs this corrupt row, so it is dropped. A reader then finds that the value is
+        // The row is corrupt, but it is only an old value that the watch log keeps for late watchers. So the
+        // row is dropped instead of failing the state. A reader of the watch log then finds that the value is
         // gone.
         droppedRows.push({ key, value: undefined })
       }
@@ -470,8 +481,8 @@ export class ValueLevel extends ValueRows implements StateLevel {
   }
 
   /**
-   * Removes the file's row from LevelDB before the file itself. After a crash in between, the next start
-   * removes the unlisted file.
+   * Removes the file from LevelDB's list of value files first, and then from the disk. After a crash in
+   * between, the next start removes the unlisted file.
    */
   async #removeFile(file: number): Promise<void> {
     await this.#level.write([{ key: valueFileKey(file), value: undefined }], this.#options.clock)

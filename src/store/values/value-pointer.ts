@@ -16,8 +16,8 @@ export type ValueFileUsage = {
   readonly size: number
   readonly garbage: number
   /**
-   * Whether `garbage` may be too low, because an older version of Trivet counted dead rows without their
-   * keys.
+   * Whether `garbageBytes` may be too low. An older version of Trivet counted only the values of dead rows,
+   * and not their keys.
    */
   readonly isUndercounted?: boolean
 }
@@ -35,9 +35,9 @@ export const rowPrefixSize: number = sealSize + 6
 // A pointer is: seal | file u32 | position u48 | size u32 | in format 17: the row's hash | the first bytes of
 // the row
 //
-// The first bytes are the record's metadata, so that a listing need not read the value file. Older pointers
-// have only `rowPrefixSize` first bytes, and older versions of Trivet can read the longer pointers too. With
-// the hash, a delete need not read the value file either.
+// The first bytes are the record's metadata, so that a listing need not read the value file. With the hash, a
+// delete need not read the value file either. Older versions of Trivet stored only the first `rowPrefixSize`
+// bytes of the row, but can read a pointer with more.
 const hashOffset = sealSize + 4 + 6 + 4
 const hashSize = 16
 
@@ -45,7 +45,10 @@ export function isPointer(row: Uint8Array): boolean {
   return row[0] === pointerFormat || row[0] === hashedPointerFormat
 }
 
-/** Encodes a pointer to a row in a value file. `row` is the whole row, or its first `rowPrefixSize` bytes. */
+/**
+ * Encodes a pointer to a row in a value file. `row` is the whole row, or at least its first `rowPrefixSize`
+ * bytes.
+ */
 export function encodePointer(
   key: Uint8Array,
   { file, position, size }: ValueLocation,
@@ -124,8 +127,8 @@ export function revisionInPointer(key: Uint8Array, pointer: Uint8Array): number 
 }
 
 /**
- * The rows that describe value files. `undercounted` is one byte, which older versions neither write nor
- * read.
+ * The LevelDB rows with each value file's size and garbage count. `undercounted` is a one-byte flag that
+ * older versions neither write nor read, so it may be empty.
  */
 const fileRows = table(valueFilesRange.gte, { file: u32 }, 1, {
   size: u48,
@@ -156,15 +159,19 @@ export function decodeValueFile(
 }
 
 /**
- * Returns the size of the pointed row in bytes, without verifying the pointer. One flipped bit can make a
- * short row look like a pointer, so this function checks the length, and throws if the bytes are too short.
+ * Returns the size in bytes of the row that a pointer refers to, without verifying the pointer's checksum.
+ * One flipped bit can make a short row look like a pointer. So this function checks the length, and throws if
+ * the bytes are too short.
  */
 export function pointedRowSize(pointer: Uint8Array): number {
   if (pointer.length < hashOffset) throw corrupt('a row is too short for its format')
   return asBuffer(pointer).readUInt32BE(sealSize + 10)
 }
 
-/** Returns the first `rowPrefixSize` bytes of the pointed row: its checksum and revision. */
+/**
+ * Returns the checksum and the revision (the first `rowPrefixSize` bytes) of the row that a pointer refers
+ * to.
+ */
 export function rowPrefixOf(pointer: Uint8Array): Buffer {
   return firstBytesOf(pointer).subarray(0, rowPrefixSize)
 }

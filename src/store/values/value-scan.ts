@@ -11,8 +11,9 @@ type PointedRow = { readonly key: Buffer; readonly location: ValueLocation }
 const readBytes = 256 * 1024
 
 /**
- * Wraps a scan so that it delivers large rows instead of their pointers. They arrive a little later than key
- * order would have them. `open` opens the value files, and the scan closes them.
+ * Wraps a scan of LevelDB so that it delivers each large row from its value file, instead of the row's
+ * pointer. Large rows are read in groups, so they arrive slightly out of key order. `openValueFiles` is
+ * called at the first large row, and the scan closes the files.
  */
 export function scanWithValues(scan: Scan, open: () => Promise<ValueFiles>): Scan {
   return async function* (from, onRow) {

@@ -20,8 +20,8 @@ const rangesWithPointers = [
 ]
 
 /**
- * Yields the rows in these files that have a pointer, page by page. A page may be empty. `level` is the raw
- * LevelDB with the pointers.
+ * Yields the live rows of these value files, page by page, by scanning the pointers in LevelDB. A page may be
+ * empty. `level` must be the underlying LevelDB, which returns pointers instead of following them.
  */
 export async function* searchPointers(
   level: StateLevel,

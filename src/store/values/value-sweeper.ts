@@ -1,12 +1,13 @@
-// The garbage collector for value files. It reclaims the space of rows that have been replaced or deleted.
+// The sweeper is the garbage collector for value files. It reclaims the space of rows that have been replaced
+// or deleted.
 //
 // Each batch counts the garbage that it creates in each file. Once more than half of a file is garbage, the
 // sweeper reads the file sequentially. A row is live if LevelDB has a pointer to it, and the row's key tells
 // where to look for that pointer. The sweeper copies the live rows to another file, and removes the old file.
-// So a wrong garbage count cannot lose data.
+// The counts only decide when a file is examined, so a wrong count cannot lose data.
 //
-// The sweeper also clears corrupt files, so that no snapshot copies the corruption. It finds their rows
-// through LevelDB's pointers.
+// The sweeper also replaces corrupt files, so that no snapshot copies the corruption. Such a file cannot be
+// read sequentially, so its live rows are found through LevelDB's pointers.
 
 import { StateCorruptError } from '../rows/record.ts'
 import { bytesInFile, type FoundRow, groupRows, type ValueFiles } from './value-files.ts'
@@ -64,7 +65,7 @@ export class ValueSweeper {
     await this.#lastRunEnded
   }
 
-  /** Clears files until none needs it. Never rejects: an error is stored in `failure`. */
+  /** Collects files until no file needs it. Never rejects: an error is stored in `failure`. */
   async #run(): Promise<void> {
     try {
       for (let file = this.#nextFile(); file !== undefined; file = this.#nextFile()) await this.#collect(file)
@@ -83,7 +84,8 @@ export class ValueSweeper {
   }
 
   async #collect(file: number): Promise<void> {
-    // A batch in progress may have appended rows to this file whose pointers are not in LevelDB yet.
+    // A batch in progress may have appended rows to this file without having written their pointers yet.
+    // These rows would look like garbage, so wait for the batch.
     await this.#deps.batchesFinished()
     const { files, moveAway, remove } = this.#deps
     const liveRows = await (files.corruptFiles.has(file)
@@ -99,7 +101,7 @@ export class ValueSweeper {
 
   /**
    * Scans a file and returns its live rows, with the current keys of their pointers. Returns undefined if the
-   * file should not be cleared now.
+   * file has too little garbage after all, if it turns out to be corrupt, or if the sweeper was stopped.
    */
   async #scanLiveRows(file: number): Promise<readonly FoundRow[] | undefined> {
     const { files, pointerTo, pause } = this.#deps

@@ -182,17 +182,17 @@ export function handlerOf(type: Command['type']): Handler<Command> {
 }
 
 /**
- * Wraps the decision function of an admin command as a handler. A change of stores or tokens takes a revision
- * like every write, so a client that waits for that revision sees the change.
+ * Wraps the decision function of an admin command as a handler. A change of stores or tokens gets a new
+ * revision like every write. So a client can wait for that revision on any node, and then sees the change.
  */
 function asAdminHandler<C>(
   decide: (command: C, state: AdminState) => AdminDecision | DecisionGenerator<AdminDecision>,
 ): (command: C, context: HandlerContext) => DecisionGenerator {
   return function* (command: C, { state, step, token }: HandlerContext): DecisionGenerator {
     const { stores, tokens, valueBytes, limits, logTime: time } = state
-    // The state's command version rises only after a command is applied, so the first command of a new
-    // version would run under the old rules. To avoid that, a command of the version of `tokenSecrets` or
-    // later uses its own version.
+    // The state's command version rises only after a command is applied. So the first command of a new
+    // version would be decided by the old rules, which may not know its fields. From the feature
+    // `tokenSecrets` on, an admin command therefore uses its own version if that is higher.
     const commandVersion = Math.max(
       state.commandVersion,
       supports(step.version, 'tokenSecrets') ? step.version : 0,
@@ -224,8 +224,9 @@ function asAdminHandler<C>(
 }
 
 /**
- * Opens a client session. Unlike other handlers, it changes the state while it decides. That is safe because
- * the decision is always committed: only a command with a request id can still be refused afterwards.
+ * Opens a client session. Other handlers only decide, because their command may still be refused for lack of
+ * capacity to store its outcome. That can only happen to a command with a request id, which `openSession`
+ * never has. So this handler may change the state at once.
  */
 function openSession({ session }: CommandOf<'openSession'>, { state, token }: HandlerContext): Decision {
   if (token.principal.type === 'monitor') return refused('access-denied')

@@ -19,8 +19,9 @@ import type { PreviousRecord } from '../stored-values.ts'
 import { refuseLease } from './leases.ts'
 
 /**
- * Decides an operation on one key. The caller has checked the grants and found the store. Refusals come in
- * the order that the API documents: 403, 404, 400, 413, 412.
+ * Decides an operation on one key. The caller has already checked the grants (403) and found the store (404).
+ * The remaining checks run in the order that the API documents: the key (400), the value's size (413), and
+ * the conditions (412).
  */
 export function decideOperation(
   operation: KeyOperation,

@@ -15,7 +15,10 @@ import { countDeltaOf, type DeletedRange, type Mutation } from '../changes.ts'
 import type { Refused } from '../commit.ts'
 import type { ReadContext } from '../steps.ts'
 
-/** Every key of an SDK lock has this text after the lock's name (`sdk/locks/queue.ts`). */
+/**
+ * The text by which a key is recognized as part of an SDK lock. Every such key has it after the lock's name
+ * (`sdk/locks/queue.ts`).
+ */
 const lockKeyMarker = '/.lock/'
 
 type Sender = { readonly state: ReadContext; readonly token: Token }
@@ -38,7 +41,8 @@ const noRanges: readonly DeletedRange[] = []
 
 /**
  * Returns a refusal if a command would exceed a quota or a lease limit. Pass all its mutations in order,
- * before any is executed. `ranges` must contain no leased key.
+ * before any is executed. `ranges` are the ranges that it deletes. They must contain no leased key, because
+ * the lease limits count only mutations.
  */
 export function refuseIfOverQuota(
   mutations: readonly Mutation[],
@@ -47,8 +51,7 @@ export function refuseIfOverQuota(
 ): Refused | undefined {
   if (!mutations.some(hasQuotaOrLease)) return undefined
   const refusal = checkStoreQuotas(mutations, readContext, ranges)
-  // The lease limits need a check only if a mutation attaches a key, because nothing else makes a lease's
-  // usage grow.
+  // Lease usage grows only when a leased key is written. So the lease limits are checked only then.
   return refusal ?? (mutations.some(isLeased) ? checkLeaseLimits(mutations, token, readContext) : undefined)
 }
 
@@ -109,8 +112,8 @@ function checkQuotaOfStore(
     growsOnlyLockKeys &&= (delta.keys <= 0 && delta.bytes <= 0) || isLockKey(mutation)
   }
   const { maxKeys = Number.POSITIVE_INFINITY, maxBytes = Number.POSITIVE_INFINITY } = store.definition
-  // Lock keys may exceed the quotas a little, because a job that frees space in a full store must get its
-  // lock first.
+  // The keys of locks may exceed the quotas a little. A cleanup job may need a lock before it can delete
+  // anything, and could otherwise never free space in a full store.
   const allowance = growsOnlyLockKeys
     ? quotaAllowanceForLocks(store, readContext.limits)
     : { keys: 0, bytes: 0 }
@@ -182,11 +185,12 @@ function checkLeaseLimits(
 }
 
 /**
- * Returns the share (the fraction of the team's limits) that restricts the usage of this lease:
- * - Normally the share of the lease's owner, because other tokens with a grant can grow a leased value too.
- * - The sender's share if the owner is gone or is a login without a share. That owner may be an earlier token
- *   of the sender.
- * - Undefined if a service token owns the lease.
+ * Returns the share (the fraction of the team's limits) that restricts the usage of this lease, or undefined
+ * for no restriction.
+ *
+ * Normally that is the share of the lease's owner, even if another token writes the leased key. If the owner
+ * is gone, or is a login without a share, the sender's share applies, because the owner may be an earlier
+ * token of the sender. A lease of a service token has no share.
  */
 function shareOfLease({ owner }: OpenLease, sender: Token, { tokens }: ReadContext): number | undefined {
   if (owner === identityOf(sender)) return sender.share

@@ -71,7 +71,7 @@ export function decideRange(
 /**
  * Decides an `expire` command. It deletes each listed record that still has the listed revision and has
  * expired by the log time. Both are checked again, because a client may have written or renewed the record
- * since the command was proposed. If the step ends a lease (`endsLease`), the lease's records are deleted
+ * since the command was proposed. If the step ends a lease (`leaseToEnd`), the lease's records are deleted
  * regardless of their expiry.
  */
 export function* decideExpire(
@@ -85,8 +85,9 @@ export function* decideExpire(
     const location = rowLocation(number, key)
     const before = fetched.records.get(location.name)
     if (store === undefined) continue
-    // An expired record that is not visible may still have a row under a range tombstone. The mutation then
-    // removes that row. Otherwise the leader would propose its expiry again and again.
+    // If the record was not found, a range delete may have hidden its row without removing it. That row is
+    // still in the expiry index, so the leader would propose its expiry again and again. So the record gets a
+    // mutation in that case too, which removes the hidden row.
     if (before !== undefined) {
       if (before.revision !== revision) continue
       if (lease === undefined && !isExpired(before, state.logTime)) continue

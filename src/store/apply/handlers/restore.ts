@@ -243,7 +243,7 @@ export class Restore {
         : undefined
     if (refusal !== undefined) return { ...refusal, execute: () => this.#abort(stores) }
     // The restored cluster must not reuse a revision of the original cluster. The node that received the
-    // restore request has already raised the header's revision for that purpose (`revisionAfterLoss`).
+    // restore request has already raised the revision in the header far enough (`revisionAfterLoss`).
     const restoredRevision = Math.max(revision + 1, header.revision)
     const restoredTokens: Token[] = []
     yield* visitInSteps(backedUp.values(), (token) =>
@@ -290,9 +290,9 @@ export class Restore {
 type MaxBackupCounts = { readonly stores: number; readonly apps: number; readonly tokens: number }
 
 /**
- * Returns how many stores, apps and tokens a backup may have. The bounds are 20% above the usual limits, so
- * that the backup of any real cluster can be restored. A cluster can exceed the usual limits, because tokens
- * have a margin of 10%, and because a restore adds to the existing stores and tokens.
+ * Returns how many stores, apps and tokens a backup may have. A real cluster can exceed the usual limits:
+ * admins may add 10% more tokens, and an earlier restore adds its stores and tokens to the existing ones. The
+ * backup of such a cluster must still be restorable, so these bounds are 20% higher.
  */
 function maxBackupCountsOf(state: CommandState): MaxBackupCounts {
   const { tokens, limits, commandVersion } = state
@@ -312,7 +312,7 @@ function withoutBackupPermission(token: Token): Token {
   return { ...token, principal }
 }
 
-/** Runs a decoder, and returns undefined if the decoder refuses its bytes. */
+/** Runs a decoder, and returns undefined instead of throwing if its input is invalid. */
 function* undefinedIfInvalid<Decoded>(
   decoding: Generator<void, Decoded>,
 ): Generator<void, Decoded | undefined> {
@@ -334,8 +334,8 @@ function* hasValidStores({ stores }: BackupHeader): Generator<void, boolean> {
 }
 
 /**
- * Returns the tokens by hash, or undefined if a name is invalid or a hash occurs twice, including among the
- * `earlier` tokens.
+ * Returns the tokens by hash. Returns undefined if a name is invalid, if a hash occurs twice, or if a hash is
+ * already among `earlierTokens`.
  */
 function* validateTokens(
   tokens: readonly Token[],

@@ -11,9 +11,9 @@ import { createMinterRestrictor } from './token-commands.ts'
 type RestoreContext = { readonly commandVersion: number; readonly limits: Limits; readonly revision: number }
 
 /**
- * Returns a new table with the cluster's tokens and the backup's tokens, for `TokenTable.replaceBy`. A
- * cluster token with the same name as a backup token is renamed, so that no admin is locked out. A cluster
- * token with the same secret as a backup token is replaced by the backup token.
+ * Returns a new table with the cluster's tokens and the backup's tokens, for `TokenTable.replaceBy`. If both
+ * have a token with the same secret, the backup's token wins. If both use the same name, the cluster's token
+ * is renamed instead of removed, so that no admin is locked out.
  *
  * The restored tokens get new identities from the restore's `revision`, so that no token inherits the leases
  * or sessions of another token with the same name.
@@ -35,8 +35,9 @@ export function* mergeTokens(
     if (present.get(token.hash) !== undefined) backupTokensWithKnownSecret.set(token.hash, token)
   })
   const newNameByOldName = yield* renameConflictingTokens(nonLoginTokens, restoredTokens)
-  // Maps the name of each replaced token to the name of the backup token that replaces it. That backup token
-  // becomes the minter of the tokens that the replaced token has minted.
+  // A backup token replaces a cluster token that has the same secret, and becomes the minter of the tokens
+  // that the cluster token has minted. This map leads from the cluster token's name to the backup token's
+  // name.
   const replacementMinterNames = new Map<string, string>()
   yield* visitInSteps(revision === undefined ? [] : nonLoginTokens, ({ name, hash }) => {
     const successor = backupTokensWithKnownSecret.get(hash)
@@ -44,9 +45,9 @@ export function* mergeTokens(
       replacementMinterNames.set(name, successor.name)
   })
   const mergedTokens = new TokenTable([])
-  // The restore removes all tokens that logins created, so their users must log in again. If such a token
-  // stayed and its minter were renamed here, the token would occupy the user's name and block every new
-  // login.
+  // The restore removes all tokens that logins created, so their users must log in again. A login may only
+  // renew a token of the same minter, and the restore may rename that minter. If the old token stayed, it
+  // would occupy the user's name and block every new login.
   yield* visitInSteps(presentTokens, ({ login, hash }) => login && mergedTokens.markRemoved(hash))
   yield* visitInSteps(nonLoginTokens, (token) => {
     if (backupTokensWithKnownSecret.has(token.hash)) return
@@ -73,8 +74,9 @@ export function* mergeTokens(
 }
 
 /**
- * Revokes tokens that were minted after the backup, if they have more grants or a later expiry than their
- * minter has in the backup. Otherwise the minter could rotate such a token, and so gain grants that it lacks.
+ * Revokes the tokens that now exceed their minter. The restore may give a minter the smaller grants or the
+ * earlier expiry that it had in the backup, while tokens that it minted later keep theirs. The minter could
+ * rotate such a token, learn the new secret, and so gain grants that it lacks.
  */
 function* revokeTokensExceedingMinter(
   name: string,
@@ -98,8 +100,8 @@ function* revokeTokensExceedingMinter(
 
 /**
  * Gives each restored token a new identity, unless the cluster already has a token with the same name and
- * secret. The identities in the backup cannot be kept, because a token of this cluster may have had the same
- * identity.
+ * secret. The identities in the backup cannot be kept. A token of this cluster may have had the same
+ * identity, and the restored token would inherit its leases and sessions.
  */
 function* assignIdentities(
   restored: readonly Token[],

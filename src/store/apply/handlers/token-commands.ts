@@ -37,8 +37,8 @@ export function mintToken(minted: TokenDefinition, state: AdminState): AdminDeci
   const isValid = isDisplayName(name) && tokenHashPattern.test(hash) && isValidPrincipal(principal)
   if (!isValid || !isValidTtl(ttl)) return refused('invalid-request')
   if (tokens.hasName(name) || tokens.get(hash) !== undefined) return refused('token-exists')
-  // The name of a former minter cannot be reused while its minted tokens exist, because the new token would
-  // control them.
+  // Minted tokens refer to their minter by name. So the name of a former minter cannot be reused while its
+  // minted tokens exist, because the new token would control them.
   if (supports(commandVersion, 'identities') && tokens.hasMinted(name)) return refused('token-exists')
   const newToken = withExpiry({ name, hash, principal, ...minterIdentityAndTeamOf(name, state) }, expires)
   const limitRefusal = refuseNewSecret(newToken, isAdmin(newToken) ? 'admin' : 'mint', state)
@@ -90,7 +90,7 @@ export function logIn(command: CommandOf<'logIn'>, state: AdminState): AdminDeci
     earlierExpiry(expiryAfter(forget, state), expiryOfSender(state)),
   )
   const expires = Math.min(time + ttl, token.expires ?? maxExpiryTime)
-  // If the token has too many secrets, an earlier secret is dropped, never the new secret.
+  // If the token has too many secrets, an earlier secret is dropped to make space for the new secret.
   const keptSecrets = withSecrets(token, token.secrets ?? [], limits.tokenSecrets - 1).secrets ?? []
   const tokenWithNewSecret = withSecrets(token, [{ hash, expires }, ...keptSecrets])
   const limitRefusal =
@@ -114,9 +114,9 @@ export function logIn(command: CommandOf<'logIn'>, state: AdminState): AdminDeci
 }
 
 /**
- * Shortens the listed login tokens, so that they expire within `forget` milliseconds. The time counts from
- * now, because the time of the last login is not stored. Tokens that expire sooner, and tokens of other
- * minters, are skipped.
+ * Makes the listed login tokens expire within `forget` milliseconds from now. A token should expire that long
+ * after its last login, but the time of that login is not stored. Tokens that expire sooner, and tokens of
+ * other minters, are skipped.
  */
 export function* expireLogins(
   { names, forget }: CommandOf<'expireLogins'>,
@@ -148,8 +148,9 @@ function withShare({ share: _, ...token }: TokenRow, share: number | undefined):
 }
 
 /**
- * Derives a placeholder for the main secret's hash in a login token. It uses a different hash function than
- * real secrets do, so that nobody can know a matching secret.
+ * Returns the hash for the main secret of a login token. Every token needs such a hash, but a login token
+ * must have no permanent secret. This hash comes from a different hash function than real secrets use, so
+ * nobody can know a secret that matches it.
  */
 function placeholderSecretHash(seed: string): string {
   return createHash('sha512-256').update(seed).digest('base64url')
@@ -162,8 +163,8 @@ export function* revokeToken(
   if (!(yield* mayChangeToken(state, name))) return refused('access-denied')
   const { tokens } = state
   const existingToken = tokens.byName(name)
-  // The token itself may have expired and been removed, while its replaced secrets still have separate rows.
-  // These secrets can still be revoked.
+  // An expired token may be gone while secrets that its rotations replaced still have their own rows. These
+  // secrets can still be revoked by the token's name.
   if (existingToken === undefined && !tokens.hasName(name)) return refused('not-found')
   if (existingToken !== undefined && tokens.isLastAdmin(existingToken)) return refused('access-denied')
   return decisionWithTokenChanges(
@@ -214,8 +215,8 @@ export function* updateToken(
 type TokenUpdate = { readonly name: string; readonly principal?: Principal; readonly ttl?: Ttl | undefined }
 
 /**
- * Changes a token's grants or expiry, and narrows all tokens that it has minted to match. `finish` may change
- * the token's secrets, and supplies the outcome.
+ * Changes a token's grants or expiry. The tokens that it has minted lose any grants or validity that it no
+ * longer has. `finishUpdate` may also change the token's secrets, and supplies the outcome.
  */
 function* changeToken(
   update: TokenUpdate,
@@ -247,22 +248,23 @@ function* changeToken(
       if (rows.length > 1) yield
     }
     const { secrets, grantBytes } = tokenTableGrowthOf(successor, rows)
-    // Decreases are ignored, so that the sum only grows. The outcome then does not depend on the order in
-    // which a member visits the minted tokens, even if the loop stops early.
+    // Tokens that shrink are ignored, so that the sum never decreases. The loop below stops once the sum is
+    // too large, and members may visit the minted tokens in different orders. With a sum that only grows,
+    // they all reach the same outcome.
     growth.secrets += Math.max(0, secrets)
     growth.grantBytes += Math.max(0, grantBytes)
   }
   yield* replaceToken(existingToken, token)
-  // The map has each minter once, by name. So the loop ends even if a restored backup has tokens that minted
-  // each other in a cycle.
+  // The loop visits each minter only once, because the map is keyed by name. So it ends even if a restored
+  // backup has tokens that minted each other in a cycle.
   const minters = new Map(update.principal === undefined && ttl === undefined ? [] : [[token.name, token]])
   for (const minter of minters.values()) {
     const narrowToken = createMinterRestrictor(minter)
     for (const name of tokens.namesMintedBy(minter.name)) {
       yield
-      // Stop early once the grants have grown by twice the limit, because the command is then certain to be
-      // refused. Restricting tokens can make their grants larger: one wide grant may turn into many narrow
-      // grants.
+      // Restricting a minted token can make its row larger, because one wide grant may turn into many narrow
+      // grants. Once the growth is twice the limit, the command is certain to be refused, so the loop stops
+      // early.
       if (growth.grantBytes > 2 * limits.teamGrantBytes) break
       const mintedToken = minters.has(name) ? undefined : yield* tokens.mergeRows(name, limits.tokenSecrets)
       if (mintedToken === undefined) continue
@@ -289,9 +291,9 @@ function refuseUpdate(
   const isAppToken = before.principal.type === 'app' || principal?.type === 'app'
   if (principal !== undefined && (isAppToken || !isValidPrincipal(principal)))
     return refused('invalid-request', { field: 'grants' })
-  // The update must stay within the permissions of both the direct minter and the sender. Checking the minter
-  // alone is not enough: before the feature `identities`, a token could have more permissions than its
-  // minter.
+  // The updated token must stay within the permissions of both its direct minter and the sender, which may be
+  // an indirect minter. Checking only the direct minter is not enough. Before the feature `identities`, that
+  // minter could have more permissions than the tokens above it.
   const minters = [
     before.mintedBy === undefined ? undefined : tokens.byName(before.mintedBy),
     isAdmin(sender) ? undefined : (tokens.byName(sender.name) ?? sender),
@@ -308,8 +310,9 @@ function refuseUpdate(
 }
 
 /**
- * Returns a function that reduces a token to this minter's grants and expiry, and returns the same object if
- * the token loses nothing. Consecutive tokens with equal grants share one narrowed principal.
+ * Returns a function that reduces a token to this minter's grants and expiry. The function returns the same
+ * object if the token loses nothing. It caches its last result, because many tokens of one minter usually
+ * have equal grants.
  */
 export function createMinterRestrictor(minter: TokenRow): (token: TokenRow) => TokenRow {
   let lastNarrowedPrincipal: { readonly originalJson: string; readonly narrowed: Principal } | undefined
@@ -360,8 +363,8 @@ function* mayChangeToken({ token, tokens }: AdminState, name: string): Generator
 
 /**
  * Returns the refusal for a token that would have more grants or a later expiry than its minter. The refusal
- * includes `field` only from the feature `tokenSecrets` on, because older members must store the same
- * outcome.
+ * includes `field` only from the feature `tokenSecrets` on. Outcomes are stored in replicated rows, and older
+ * members store this refusal without a field.
  */
 function exceedsMinterRefusal(field: 'grants' | 'ttl', { commandVersion }: AdminState): AdminDecision {
   return refused('access-denied', supports(commandVersion, 'tokenSecrets') ? { field } : {})
@@ -392,7 +395,10 @@ function expiryAfter(ttl: Ttl | undefined, { time }: AdminState): number | undef
   return typeof ttl === 'number' ? Math.min(time + ttl, maxExpiryTime) : undefined
 }
 
-/** Whether `expires` is later than `other`. Undefined means "never expires", here and in `earlierExpiry`. */
+/**
+ * Whether the time `expires` is later than the time `other`. Undefined means "never expires", here and in
+ * `earlierExpiry`.
+ */
 function expiresLaterThan(expires: number | undefined, other: number | undefined): boolean {
   return other !== undefined && (expires === undefined || expires > other)
 }

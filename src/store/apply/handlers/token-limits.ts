@@ -10,9 +10,9 @@ import { grantBytesOf } from '../../tables/tokens.ts'
 import type { AdminState } from './admin.ts'
 
 /**
- * The percentage by which a new secret may exceed the limits, depending on why the secret is added. With
- * these margins a full token table still accepts rotations. Admins have the largest margin, so they can
- * create and rotate admin tokens even after service tokens have used up theirs.
+ * The percentage by which a new secret may exceed the limits of the token table, depending on why the secret
+ * is added. The margin for rotations lets tokens be rotated in a full table. Admins have the largest margin,
+ * so they can still create and rotate admin tokens after rotations have used up the smaller margin.
  */
 const limitMarginPercent = { mint: 0, rotation: 5, admin: 10 } as const
 
@@ -71,8 +71,9 @@ export function refuseTokenGrowth(
 }
 
 /**
- * Returns a refusal if the rule or the cluster has too many login subjects. The code is not `overloaded`,
- * because clients would retry that, and each attempt adds an entry to the log.
+ * Returns a refusal if the login rule or the cluster already has tokens for too many subjects (logged-in
+ * identities). The code is `quota-exceeded` instead of `overloaded`. Clients retry after `overloaded`, and
+ * each futile attempt would add an entry to the log.
  */
 export function refuseNewSubject(token: Token, { tokens, limits }: AdminState): Outcome | undefined {
   const loginLimits = { team: limits.ruleLogins, cluster: limits.clusterLogins }

@@ -44,7 +44,7 @@ export function* decideTransaction(transaction: Transaction, context: HandlerCon
   const view = new TransactionView(transaction.token, context)
   if (conditions.some((condition) => view.locate(condition) === undefined)) return refused('no-such-store')
   const succeeded = areConditionsMet(transaction, state, fetched.records)
-  // A transaction takes no revision if it only reads keys and extends TTLs.
+  // The revision increases only if an operation needs a new revision. Reading keys and extending TTLs do not.
   let { revision } = state
   const results: OperationResult[] = []
   for (const [index, operation] of (succeeded ? then : otherwise).entries()) {
@@ -94,7 +94,7 @@ function isMet(condition: TransactionCondition, present: CurrentRecord | undefin
 }
 
 /**
- * Returns the record that a touch (a change of the expiry) writes within a transaction. `earlier` is the
+ * Returns the record that a touch (a change of the expiry) writes within a transaction. `earlierWrite` is the
  * record that the transaction has already written to the key, if any.
  */
 function recordAfterExpiryChange(
@@ -103,8 +103,9 @@ function recordAfterExpiryChange(
   earlier: NewRecord | undefined,
 ): NewRecord {
   if (record.revision === before?.revision) return withExpiry(before, record)
-  // Spreading `record` calls its `value` getter now, because watchers need the value after the old record is
-  // gone. The transaction's limit on read bytes bounds the memory of these values.
+  // The touch gets a new revision, so watchers will need its value after the old record is gone. Spreading
+  // `record` calls its `value` getter, and so loads the value now. The transaction's limit on read bytes
+  // bounds the memory of such values.
   return { ...record, keepsValue: earlier === undefined || earlier.keepsValue === true }
 }
 

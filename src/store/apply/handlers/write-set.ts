@@ -28,18 +28,22 @@ import type { PreviousRecord } from '../stored-values.ts'
 import { undefinedIfExpired } from './key-checks.ts'
 import { refuseIfOverQuota } from './quotas.ts'
 
-/** `rows` has the locations of the write set's keys, in the order of `rowsOfWriteSet`. */
+/**
+ * `keyLocations` has the row location of each key that the write set names: first the expected keys, then the
+ * written keys.
+ */
 type WriteSetContext = HandlerContext & { readonly rows: readonly RowLocation[] }
 
 /**
- * The lease of each key whose value the script has read, by row name. If the script also writes such a key,
- * the write counts as an edit of the value, so the key keeps its lease.
+ * The lease of each key whose value the script has read, by row name. A write normally detaches a key from
+ * its lease. But if the script has read the value first, the write is an edit of that value, such as
+ * `APPEND`, so the key keeps its lease.
  */
 type LeaseIdByRowName = Map<string, string>
 
 /**
- * The decision yields after this many keys. It also yields after a value above `largeBytes`, because hashing
- * the value takes time.
+ * While a write set is decided, the work yields to the event loop after this many keys. It also yields after
+ * comparing a value above `largeBytes`, because hashing the value takes time.
  */
 const yieldThresholds = { keys: 128, largeBytes: 1024 } as const
 

@@ -34,8 +34,8 @@ export async function finishInterimBatch(
           const record = new RecordView(checkRecord(key, value))
           if (!hides(tombstone, name, record)) continue
           changes.removeRow({ key, name }, record, range.isKept ? tombstone.deletion : undefined)
-          // Only the bytes are subtracted. Release 0.3.0 subtracted all keys with the command, and the bytes
-          // as it removed each row.
+          // Only the store's byte count is reduced. Release 0.3.0 reduced the key count at once when it
+          // applied the delete, but reduced the byte count as it removed each row.
           stores.addToCounts(store, { keys: 0, bytes: -keySizeOfRecord(key) - record.size })
           if (slice.isOverAfter(value.length)) await slice.yield()
         }

@@ -26,8 +26,9 @@ export function nextCheckpointAfter(
 }
 
 /**
- * Estimates the cost of deleting `keys` keys against the history budget. `keyBytes` is the total size of the
- * keys, and `valueBytes` is an upper bound for the size of their values.
+ * Estimates how many bytes the delete of `keyCount` keys adds to a store's history, as command versions
+ * before 9 do. `keyBytes` is the total size of the keys, and `valueBytes` is an upper bound for the size of
+ * their values.
  */
 export function estimatedCost(
   keys: number,

@@ -17,8 +17,8 @@ export function rotateWithSeparateSecretRow(
   state: AdminState,
 ): AdminDecision {
   const { token, tokens, time, commandVersion } = state
-  // A rotation without an overlap adds no row. So it skips the limit check, except before the feature
-  // `identities`.
+  // A rotation without an overlap keeps no old secret, and so adds no row. From the feature `identities` on,
+  // such a rotation skips the limit check. Older members always check, and all members must decide alike.
   if (overlap > 0 || !supports(commandVersion, 'identities')) {
     const refusal = refuseNewSecret(existing, isAdmin(token) ? 'admin' : 'rotation', state)
     if (refusal !== undefined) return { outcome: refusal }
