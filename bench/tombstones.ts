@@ -82,7 +82,7 @@ async function openSide(name: string, root: string, directory: string, tombstone
     await apply(formatLimits.smallRangeKeys + 1, (n) => set(Buffer.from(`${range}/gone/${n}`)))
     await apply(1, () => ({ type: 'deleteRange', token, store, prefix: Buffer.from(`${range}/gone/`) }))
   }
-  if (tombstones > 0 && state.garbage.tombstones !== tombstones)
+  if (tombstones > 0 && state.garbage.tombstoneCount !== tombstones)
     throw new Error('The deletes left no tombstones.')
   const loads = {
     sets: () => apply(size.sets, (n) => set(liveKey(n))),

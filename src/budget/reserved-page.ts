@@ -1,7 +1,7 @@
 // Reads a page of a listing only after memory is reserved for it. Most pages are small, so the first attempt
 // reserves little.
 
-import { type LimitedItem, valueSize } from '../store/model/items.ts'
+import { type ItemOrMetadata, valueSize } from '../store/model/items.ts'
 import type { ListPage, ListQuery } from '../store/model/reads.ts'
 import { maxUnreservedBytes } from './budget.ts'
 import type { ReservedRead } from './reserved-read.ts'
@@ -25,7 +25,7 @@ const assumedItemBytes = 1024
  * Reserves memory for one page of a listing, and reads that page. The page is the same as without a memory
  * limit. Afterwards the reservation covers the page. Rejects like `Reservation.resize`.
  */
-export async function listWithReservedMemory(read: ReservedPageRead): Promise<ListPage<LimitedItem>> {
+export async function listWithReservedMemory(read: ReservedPageRead): Promise<ListPage<ItemOrMetadata>> {
   const { state, reservation, query, values } = read
   const costOf = (bytes: number, count = query.limit): number => read.costOf(bytes + count * itemBytes)
   let pageBytes = Math.min(query.maxBytes, Math.max(maxUnreservedBytes, query.limit * assumedItemBytes))
@@ -37,7 +37,7 @@ export async function listWithReservedMemory(read: ReservedPageRead): Promise<Li
     limit = Math.min(limit, 32)
   }
   /** Returns the page, or the size to reserve for the next attempt if `pageBytes` was too small. */
-  const tryReadPage = async (): Promise<ListPage<LimitedItem> | number> => {
+  const tryReadPage = async (): Promise<ListPage<ItemOrMetadata> | number> => {
     const maxBytes = Math.min(pageBytes, query.maxBytes)
     const page = await state.list(
       { ...query, limit, maxBytes, valueBytes: values ? pageBytes : 0 },

@@ -4,7 +4,7 @@
 // values that exceed it. The caller then drops the result, waits for enough memory, and reads again.
 
 import type { WaitOptions } from '../node/node-api.ts'
-import { type LimitedItem, valueSize } from '../store/model/items.ts'
+import { type ItemOrMetadata, valueSize } from '../store/model/items.ts'
 import type { Namespace } from '../store/model/namespaces.ts'
 import type { KeyReader } from '../store/model/reads.ts'
 import { maxResponseBytes, maxUnreservedBytes } from './budget.ts'
@@ -38,7 +38,7 @@ export type ReservedRead = {
   readonly needsAllValuesOrNone?: boolean
 }
 
-type ReadItems = (LimitedItem | undefined)[]
+type ReadItems = (ItemOrMetadata | undefined)[]
 
 /**
  * The first attempt reserves up to this many bytes if they are free at once, so that most reads need only one

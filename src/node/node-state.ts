@@ -6,7 +6,7 @@ import { TrivetError } from '../protocol/errors.ts'
 import { failureOf } from '../store/engine/failure.ts'
 import { isExpired } from '../store/model/expiry.ts'
 import { latestTimeOf } from '../store/model/history.ts'
-import type { Item, ItemTypeForQuery, LimitedItem, ValueBudget } from '../store/model/items.ts'
+import type { Item, ItemOrMetadata, ItemTypeForQuery, ValueBudget } from '../store/model/items.ts'
 import type { LeaseQuery, LeaseStatus } from '../store/model/leases.ts'
 import type { Namespace } from '../store/model/namespaces.ts'
 import type {
@@ -155,7 +155,7 @@ export class NodeState implements LocalState {
     )
   }
 
-  getAll(store: Namespace, keys: KeyList, budget?: ValueBudget): Promise<(LimitedItem | undefined)[]> {
+  getAll(store: Namespace, keys: KeyList, budget?: ValueBudget): Promise<(ItemOrMetadata | undefined)[]> {
     this.#countReads(keys.length)
     return this.#readUnexpired(
       (reads) => reads.getAll(store, keys, budget),
@@ -182,7 +182,7 @@ export class NodeState implements LocalState {
    */
   async #readUnexpired<Found>(
     read: (reads: StateMachine['reads']) => Promise<Found>,
-    itemsOf: (result: Found) => readonly (LimitedItem | undefined)[],
+    itemsOf: (result: Found) => readonly (ItemOrMetadata | undefined)[],
   ): Promise<Found> {
     try {
       const { leaderTime } = this.#leaderClock
@@ -243,7 +243,7 @@ export class NodeState implements LocalState {
     if (this.#hasDueLease) await this.#leaderClock.advanceLogTimeTo(leaderTime)
     const machine = this.#requireMachine()
     if (machine.time >= leaderTime) return
-    const { records } = await machine.garbage.due(leaderTime, 1)
+    const { records } = await machine.garbage.findExpiredItems(leaderTime, 1)
     if (records.length > 0) await this.#leaderClock.advanceLogTimeTo(leaderTime)
   }
 
@@ -258,7 +258,7 @@ export class NodeState implements LocalState {
    * its key is affected (rule 34).
    */
   get #hasDueLease(): boolean {
-    return this.#requireMachine().garbage.hasDueLease(this.#leaderClock.leaderTime)
+    return this.#requireMachine().garbage.hasExpiredLease(this.#leaderClock.leaderTime)
   }
 
   audit(query: AuditQuery<number>): AuditPage<number> {

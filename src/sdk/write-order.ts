@@ -26,7 +26,7 @@ type ParallelType = 'lone-increment' | 'contender' | 'creator'
  * be batched. It does not wait for unconditional increments that are sent alone, because their order does not
  * matter.
  */
-type KeyClaim = {
+type KeyLockScope = {
   readonly type: 'write' | 'increment' | ParallelType
   readonly store: string
   readonly key: string
@@ -38,7 +38,7 @@ type KeyClaim = {
  */
 type RangeClaim = { readonly type: 'range'; readonly store: string; readonly bounds: KeyBounds }
 
-export type Claim = KeyClaim | RangeClaim
+export type Claim = KeyLockScope | RangeClaim
 
 /**
  * Gives a write its place in the order of writes. The caller must leave the place when the write has ended.
@@ -122,7 +122,7 @@ export class WriteOrder implements Order {
 
 function claimKey(
   store: StoreWrites,
-  { type, key }: KeyClaim,
+  { type, key }: KeyLockScope,
   { place, isOnlyClaim }: { readonly place: Place; readonly isOnlyClaim: boolean },
 ): KeyWrites {
   let writes = store.keys.get(key)

@@ -10,9 +10,9 @@ import { TrivetError } from '../protocol/errors.ts'
 import {
   type AuditReport,
   auditPageBytes,
-  type RawDetails,
-  reportedActions,
-  toDetails,
+  permissionByReportedAction,
+  type RawAuditDetails,
+  toAuditDetails,
 } from '../store/model/audit.ts'
 import { ServicePart } from './context.ts'
 import { parsePoint } from './input/point.ts'
@@ -27,7 +27,7 @@ import { invalid } from './refusals.ts'
 type ActionToRecord = {
   readonly action: AuditReport['action']
   readonly prefix?: Uint8Array | undefined
-  readonly details: RawDetails
+  readonly details: RawAuditDetails
 }
 
 export class Audit extends ServicePart {
@@ -63,14 +63,14 @@ export class Audit extends ServicePart {
     permit: Permit,
     { action, prefix = new Uint8Array(), details }: ActionToRecord,
   ): Promise<void> {
-    const requiredRole = reportedActions[action]
+    const requiredRole = permissionByReportedAction[action]
     if (requiredRole === 'writer') permit.requireGrant('read-write', prefix)
     else requireRole(permit.token, requiredRole)
     const recordingFinished = this.node.audit.record({
       token: { name: permit.token.name, hash: permit.tokenHash },
       action,
       ...(requiredRole === 'writer' ? { range: { store: permit.store, prefix } } : {}),
-      details: toDetails(details),
+      details: toAuditDetails(details),
     })
     const { promise: timedOut, resolve } = Promise.withResolvers<void>()
     const remainingMs = Math.max(0, permit.deadline - this.clock.monotonic())

@@ -51,10 +51,10 @@ export class Authorizer {
 
   /**
    * Returns the name under which this token's memory and connections count against the per-client limits. See
-   * `TokenLookup.consumerOf`.
+   * `TokenLookup.resourceConsumerKeyOf`.
    */
-  consumerOf(tokenHash: string): string {
-    return this.#tokenLookup.consumerOf(tokenHash)
+  resourceConsumerKeyOf(tokenHash: string): string {
+    return this.#tokenLookup.resourceConsumerKeyOf(tokenHash)
   }
 
   /**

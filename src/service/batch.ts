@@ -7,7 +7,7 @@ import type { Staleness, WriteTiming } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import { operationLimits } from '../protocol/rest.ts'
 import type { AccessTarget } from '../store/model/grants.ts'
-import type { LimitedItem } from '../store/model/items.ts'
+import type { ItemOrMetadata } from '../store/model/items.ts'
 import { type BatchIdempotency, idempotencyInBatch } from './idempotency.ts'
 import type { InputDialect } from './input/input.ts'
 import { checkKey } from './limits.ts'
@@ -227,7 +227,7 @@ class BatchExecution {
     }
   }
 
-  #readValues(permit: Permit, keys: readonly Uint8Array[]): Promise<(LimitedItem | undefined)[]> {
+  #readValues(permit: Permit, keys: readonly Uint8Array[]): Promise<(ItemOrMetadata | undefined)[]> {
     const { dialect, reservation } = this.#options
     const remainingBytes = Math.max(
       0,
@@ -240,12 +240,12 @@ class BatchExecution {
     })
   }
 
-  #recordReads(reads: readonly BatchRead[], items: readonly (LimitedItem | undefined)[]): void {
+  #recordReads(reads: readonly BatchRead[], items: readonly (ItemOrMetadata | undefined)[]): void {
     let index = 0
     for (const read of reads) this.#recordRead(read, items[index++])
   }
 
-  #recordRead({ position, operation: { type } }: BatchRead, item: LimitedItem | undefined): void {
+  #recordRead({ position, operation: { type } }: BatchRead, item: ItemOrMetadata | undefined): void {
     if (type === 'get' && item !== undefined) {
       if (item.value === undefined) {
         this.#recordError(position, resultTooLarge())

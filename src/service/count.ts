@@ -2,7 +2,7 @@
 
 import { countLimits, type KeyCount, type PrefixCount } from '../protocol/levels.ts'
 import { commonPrefix, type Grouping } from '../store/model/delimiters.ts'
-import { type LimitedItem, valueSize } from '../store/model/items.ts'
+import { type ItemOrMetadata, valueSize } from '../store/model/items.ts'
 import type { KeyRange } from '../store/model/reads.ts'
 import { checkDelimiters, checkLimit } from './limits.ts'
 import type { Permit } from './permit.ts'
@@ -82,7 +82,7 @@ export class KeyCounter {
     return this.#scan.close()
   }
 
-  #countItem(item: LimitedItem): void {
+  #countItem(item: ItemOrMetadata): void {
     const keyAndValueBytes = item.key.length + valueSize(item)
     this.#keyCount += 1
     this.#totalBytes += keyAndValueBytes

@@ -3,7 +3,7 @@
 
 import type { MsgpackFormat, OperationResponse } from '../protocol/rest.ts'
 import type { KeyCommand, Operation } from '../store/model/commands.ts'
-import type { LimitedItem } from '../store/model/items.ts'
+import type { ItemOrMetadata } from '../store/model/items.ts'
 import type { OperationResult } from '../store/model/outcomes.ts'
 import { parseExpiry, parseExpiryOrKeep } from './input/expiry.ts'
 import type { InputReader } from './input/input.ts'
@@ -133,12 +133,12 @@ export function responseOfResult<Type extends OperationResult['type']>(result: R
 /** Returns the client's response to a read that did not go through the log. */
 export function responseOfRead(
   type: Exclude<KeyOperation, KeyWrite>['type'],
-  item: LimitedItem | undefined,
+  item: ItemOrMetadata | undefined,
 ): Response {
   return type === 'exists' ? { exists: item !== undefined } : responseOfItem(item, type === 'get')
 }
 
-function responseOfItem(item: LimitedItem | undefined, withValue: boolean): Response {
+function responseOfItem(item: ItemOrMetadata | undefined, withValue: boolean): Response {
   if (item === undefined) return { found: false }
   return {
     found: true,

@@ -5,7 +5,7 @@ import { TrivetError } from '../protocol/errors.ts'
 import type { Clock } from '../runtime/clock.ts'
 import type { HistoryPoint } from '../store/model/history.ts'
 import { latestTimeOf } from '../store/model/history.ts'
-import type { Item, ItemTypeForQuery, LimitedItem, ValueBudget } from '../store/model/items.ts'
+import type { Item, ItemOrMetadata, ItemTypeForQuery, ValueBudget } from '../store/model/items.ts'
 import type { Namespace } from '../store/model/namespaces.ts'
 import type {
   ConsistentRead,
@@ -80,9 +80,9 @@ export class PastState implements KeyReader {
     store: Namespace,
     keys: readonly Uint8Array[],
     budget: ValueBudget = {},
-  ): Promise<(LimitedItem | undefined)[]> {
+  ): Promise<(ItemOrMetadata | undefined)[]> {
     let { maxBytes = Number.POSITIVE_INFINITY } = budget
-    const items: (LimitedItem | undefined)[] = []
+    const items: (ItemOrMetadata | undefined)[] = []
     while (items.length < keys.length) {
       const keysOfThisRead = keys.slice(items.length, items.length + keysPerRead)
       const valueCount = (budget.valueCount ?? keys.length) - items.length
@@ -130,7 +130,7 @@ export class PastState implements KeyReader {
     for (const range of ranges) {
       let lastKey: Uint8Array | undefined
       for (let hasMore = true; hasMore; ) {
-        const page: ListPage<LimitedItem> = await this.list({ ...range, ...size, after: lastKey })
+        const page: ListPage<ItemOrMetadata> = await this.list({ ...range, ...size, after: lastKey })
         lastKey = page.items.at(-1)?.key
         hasMore = page.more
         if (page.items.length > 0) yield page.items as ItemTypeForQuery<Size>[]

@@ -8,7 +8,7 @@ import { type ReservedRead, readWithoutReserving, readWithReservedMemory } from 
 import type { WatchQuery, WatchStream } from '../node/node-api.ts'
 import { maxWatchRanges } from '../protocol/rest.ts'
 import { forEachGroupYielding, forEachYielding, itemsPerStep } from '../runtime/yielding.ts'
-import { type LimitedItem, valueSize } from '../store/model/items.ts'
+import { type ItemOrMetadata, valueSize } from '../store/model/items.ts'
 import type { KeyRange, KeyReader, ListPage, ListQuery } from '../store/model/reads.ts'
 import { ServicePart } from './context.ts'
 import { type Bounds, checkBounds, checkDelimiters, checkKey } from './limits.ts'
@@ -26,7 +26,7 @@ type GetOptions = {
    * Says whether the caller needs the value of this item, or only its metadata. By default the value is
    * needed.
    */
-  readonly needsValue?: (item: LimitedItem) => boolean
+  readonly needsValue?: (item: ItemOrMetadata) => boolean
 }
 
 type GetManyOptions = Pick<
@@ -47,7 +47,7 @@ type ScanOptions = {
 export type Scan = {
   readonly revision: number
   /** Returns the next page, or undefined at the end. Rejects when the token may no longer read the range. */
-  next(): Promise<LimitedItem[] | undefined>
+  next(): Promise<ItemOrMetadata[] | undefined>
   close(): Promise<void>
 }
 
@@ -69,7 +69,7 @@ export class Reads extends ServicePart {
     permit: Permit,
     key: Uint8Array,
     { openReservation, needsValue }: GetOptions,
-  ): Promise<LimitedItem | undefined> {
+  ): Promise<ItemOrMetadata | undefined> {
     const keys = [key]
     this.#checkKeys(permit, keys)
     const keyReader = this.#keyReaderOf(permit)
@@ -94,7 +94,7 @@ export class Reads extends ServicePart {
     permit: Permit,
     keys: readonly Uint8Array[],
     options: GetManyOptions,
-  ): Promise<(LimitedItem | undefined)[]> {
+  ): Promise<(ItemOrMetadata | undefined)[]> {
     this.#checkKeys(permit, keys)
     const items = await this.#getWithReservation(permit, keys, options)
     this.auth.tokenLoad.countReadItems(permit, items)
@@ -105,7 +105,7 @@ export class Reads extends ServicePart {
     permit: Permit,
     keys: readonly Uint8Array[],
     options: GetManyOptions,
-  ): Promise<(LimitedItem | undefined)[]> {
+  ): Promise<(ItemOrMetadata | undefined)[]> {
     const authorize = async () => this.#checkKeys(await this.auth.reauthorize(permit), keys)
     return readWithReservedMemory({
       ...options,
@@ -118,7 +118,7 @@ export class Reads extends ServicePart {
   }
 
   /** Like `getMany`, but reads only the metadata of the keys. */
-  async getMetadata(permit: Permit, keys: readonly Uint8Array[]): Promise<(LimitedItem | undefined)[]> {
+  async getMetadata(permit: Permit, keys: readonly Uint8Array[]): Promise<(ItemOrMetadata | undefined)[]> {
     return this.getManyWithoutReserving(permit, keys, 0)
   }
 
@@ -130,7 +130,7 @@ export class Reads extends ServicePart {
     permit: Permit,
     keys: readonly Uint8Array[],
     maxBytes: number,
-  ): Promise<(LimitedItem | undefined)[]> {
+  ): Promise<(ItemOrMetadata | undefined)[]> {
     if (keys.length > itemsPerStep) await this.#checkManyKeys(permit, keys)
     else this.#checkKeys(permit, keys)
     const items = await readWithoutReserving(this.#keyReaderOf(permit), permit.namespace, keys, maxBytes)
@@ -160,7 +160,7 @@ export class Reads extends ServicePart {
     permit: Permit,
     query: Omit<ListQuery, 'store'>,
     options: Required<Pick<ReservedRead, 'reservation' | 'costOf'>> & { readonly values: boolean },
-  ): Promise<ListPage<LimitedItem>> {
+  ): Promise<ListPage<ItemOrMetadata>> {
     this.#checkRange(permit, query)
     const page = await listWithReservedMemory({
       ...options,

@@ -85,7 +85,7 @@ type Undo = {
 export function createService(options: ServiceOptions): Service {
   const { node, limits, budget = new Budget(), tokens = [], logins = [], clock = systemClock() } = options
   const auth = new Authorizer(node, { limits, initialTokens: tokens, clock })
-  budget.groupTokensBy((tokenHash) => auth.consumerOf(tokenHash))
+  budget.groupTokensBy((tokenHash) => auth.resourceConsumerKeyOf(tokenHash))
   const context = { node, auth, limits, clock }
   const audit = new Audit(context)
   const admin = new Admin(context, audit)

@@ -3,7 +3,7 @@
 import type { NodeApi } from '../node/node-api.ts'
 import { type ClusterUsage, noUsage, type UsageCounts, usageLimits } from '../protocol/usage.ts'
 import type { Command } from '../store/model/commands.ts'
-import type { LimitedItem } from '../store/model/items.ts'
+import type { ItemOrMetadata } from '../store/model/items.ts'
 import type { Outcome } from '../store/model/outcomes.ts'
 import { checkLimit } from './limits.ts'
 import { targetOf } from './parse.ts'
@@ -42,7 +42,7 @@ export class TokenLoad {
   }
 
   /** Counts a read of these items. A listing without results counts as a read of one key. */
-  countReadItems(permit: Permit, items: readonly (LimitedItem | undefined)[]): void {
+  countReadItems(permit: Permit, items: readonly (ItemOrMetadata | undefined)[]): void {
     let valueBytes = 0
     for (const item of items) valueBytes += item?.value?.length ?? 0
     this.countReads(permit, Math.max(1, items.length), valueBytes)

@@ -3,7 +3,7 @@
 import { hash, randomBytes } from 'node:crypto'
 import type { Clock } from '../runtime/clock.ts'
 import type { LocalState } from '../store/model/reads.ts'
-import { consumerOf } from '../store/model/subject-share.ts'
+import { resourceConsumerKeyOf } from '../store/model/subject-share.ts'
 import type { Token } from '../store/model/tokens.ts'
 
 type TokenSource = Pick<LocalState, 'token'> & Partial<Pick<LocalState, 'hashOfToken'>>
@@ -67,9 +67,9 @@ export class TokenLookup {
    * name, so that all secrets of that client count together. For a token that is not in the cache, it is
    * always the hash.
    */
-  consumerOf(secretHash: string): string {
+  resourceConsumerKeyOf(secretHash: string): string {
     const token = this.#recentTokens.get(secretHash)
-    return token === undefined ? secretHash : consumerOf(token)
+    return token === undefined ? secretHash : resourceConsumerKeyOf(token)
   }
 
   /** Returns the token from the cache or from the initial tokens, for a node that has no state. */

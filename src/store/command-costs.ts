@@ -6,23 +6,23 @@
 import { asBuffer } from '../runtime/bytes.ts'
 import { hasMoreSteps } from '../runtime/yielding.ts'
 import type { AppliedState } from './apply/apply.ts'
-import { purgedKeyOf, rangesOf } from './apply/fetch.ts'
+import { rangesOf, resolvePurgeTarget } from './apply/fetch.ts'
 import type { ReadAhead } from './apply/read-ahead.ts'
 import { readRows, readRowsSync } from './apply/record-fetch.ts'
-import { locate } from './apply/steps.ts'
+import { locateKey } from './apply/steps.ts'
 import type { StateLevel } from './engine/level.ts'
 import type { Overlay, RowLocation } from './engine/overlay.ts'
 import { pagesUnderLock } from './engine/pages.ts'
 import type { SlowReadDetector } from './engine/slow-read-detector.ts'
 import type { StateGuard } from './engine/state-guard.ts'
 import type { Command, CommandOf, Operation } from './model/commands.ts'
-import { changeKey, successorOf } from './rows/history-keys.ts'
+import { changeIndexKey, successorOf } from './rows/history-keys.ts'
 import { recordKey } from './rows/rows.ts'
 import {
-  contains,
   keyRangeOf,
   nameRangeOf,
   type RowNameRange,
+  rangesContain,
   subtractRanges,
   unionOfRanges,
 } from './rows/tombstone.ts'
@@ -48,9 +48,9 @@ export type Cost = {
 export const unknownCost: Cost = { work: admissionWorkLimit, largeRanges: [] }
 
 type CommandCostsOptions = {
-  readonly level: StateLevel
-  readonly overlay: Pick<Overlay, 'unwritten' | 'within'>
-  readonly applied: AppliedState
+  readonly database: StateLevel
+  readonly overlay: Pick<Overlay, 'unflushedValueOf' | 'unflushedRowsWithin'>
+  readonly appliedState: AppliedState
   readonly guard: StateGuard
   readonly slowReads: SlowReadDetector
   readonly readAhead: ReadAhead
@@ -112,7 +112,7 @@ export class CommandCosts {
    * tombstone. At the limit it must remove all its rows itself, which takes long.
    */
   get isShortOfTombstones(): boolean {
-    const { tombstones, limits } = this.#options.applied
+    const { tombstones, limits } = this.#options.appliedState
     // The last quarter of the limit is left free, because other nodes may admit range deletes at the same
     // time.
     return tombstones.all.length > Math.floor((limits.tombstones * 3) / 4)
@@ -123,10 +123,10 @@ export class CommandCosts {
    * gives the cost.
    */
   isCheap(command: Command): boolean {
-    const { applied, guard } = this.#options
-    if (command.type === 'purgeHistory' || rangesOf(command, applied).length > 0) return false
+    const { appliedState, guard } = this.#options
+    if (command.type === 'purgeHistory' || rangesOf(command, appliedState).length > 0) return false
     const valueLocations = this.#valuesReadBy(command)
-    if (valueLocations.length > applied.thresholds.warmReadKeys || guard.isStopped) return false
+    if (valueLocations.length > appliedState.thresholds.warmReadKeys || guard.isStopped) return false
     return (
       this.#workOnInMemoryTables(command) + this.#workOfValuesSync(valueLocations) <= maxWorkOfCheapCommand
     )
@@ -150,7 +150,7 @@ export class CommandCosts {
 
   /** Returns the ranges that a command may delete, in a form that `readAhead` accepts on any member. */
   rangesOf(command: Command): readonly RowNameRange[] {
-    return rangesOf(command, this.#options.applied).map(nameRangeOf)
+    return rangesOf(command, this.#options.appliedState).map(nameRangeOf)
   }
 
   /**
@@ -162,9 +162,9 @@ export class CommandCosts {
 
   async #measure(command: Command): Promise<Cost> {
     if (command.type === 'purgeHistory') return { work: await this.#workOfPurge(command), largeRanges: [] }
-    const { applied } = this.#options
-    const { admittedRows } = applied.thresholds
-    const ranges = rangesOf(command, applied)
+    const { appliedState } = this.#options
+    const { admittedRows } = appliedState.thresholds
+    const ranges = rangesOf(command, appliedState)
     const distinctRanges = unionOfRanges(ranges.map(nameRangeOf))
     // Rows that an earlier range delete has hidden are still on disk, so they count as work unless a scan can
     // skip them. This set ensures that each tombstone is examined only once, however many ranges overlap it.
@@ -172,7 +172,7 @@ export class CommandCosts {
     const rangesToRead = subtractRanges(
       distinctRanges,
       unionOfRanges(
-        ranges.flatMap((range) => applied.tombstones.knownHiddenRanges(range, visitedTombstones)),
+        ranges.flatMap((range) => appliedState.tombstones.knownHiddenRanges(range, visitedTombstones)),
       ),
     )
     const { rows, bytes, isComplete } = await this.#countRows(rangesToRead, admittedRows)
@@ -191,12 +191,12 @@ export class CommandCosts {
   }
 
   #workOf({ rows = 0, bytes = 0 }: { readonly rows?: number; readonly bytes?: number }): number {
-    const { admittedRows, admittedBytes } = this.#options.applied.thresholds
+    const { admittedRows, admittedBytes } = this.#options.appliedState.thresholds
     return Math.ceil(admissionWorkLimit * Math.max(rows / admittedRows, bytes / admittedBytes))
   }
 
   #workOnInMemoryTables(command: Command): number {
-    const { leases, tokens } = this.#options.applied
+    const { leases, tokens } = this.#options.appliedState
     switch (command.type) {
       case 'transaction':
         return this.#workOf({
@@ -223,7 +223,7 @@ export class CommandCosts {
    * client cannot repeat that work to overload the node.
    */
   #mayVisitManyTokens(command: TokenChange): boolean {
-    const { tokens } = this.#options.applied
+    const { tokens } = this.#options.appliedState
     const sender = tokens.get(command.token)
     const targetToken = tokens.byName(command.name)
     if (targetToken !== undefined && sender?.principal.type === 'component') {
@@ -244,7 +244,7 @@ export class CommandCosts {
     const locationsByName = new Map<string, RowLocation>()
     for (const operation of [...command.then, ...command.else]) {
       if (operation.type !== 'get' && operation.type !== 'touch') continue
-      const location = locate(operation, command.token, this.#options.applied)
+      const location = locateKey(operation, command.token, this.#options.appliedState)
       if (location !== undefined) locationsByName.set(location.name, location)
     }
     return [...locationsByName.values()]
@@ -254,29 +254,29 @@ export class CommandCosts {
    * Returns the work of reading the values of these records. Returns infinity if their sizes cannot be found
    * without waiting for the disk.
    */
-  #workOfValuesSync(values: readonly RowLocation[]): number {
-    const { level, applied: readContext, slowReads, guard } = this.#options
-    const { bytes, stored } = this.#splitByFlushState(values)
+  #workOfValuesSync(recordLocations: readonly RowLocation[]): number {
+    const { database, appliedState: readContext, slowReads, guard } = this.#options
+    const { unflushedBytes, flushedKeys } = this.#splitByFlushState(recordLocations)
     try {
-      const rows = readRowsSync(stored, { level, readContext, slowReads }, () => false)
-      if (rows.length < stored.length) return Number.POSITIVE_INFINITY
-      return this.#workOf({ bytes: bytes + sizeOfRows(rows) })
+      const rows = readRowsSync(flushedKeys, { database, readContext, slowReads }, () => false)
+      if (rows.length < flushedKeys.length) return Number.POSITIVE_INFINITY
+      return this.#workOf({ bytes: unflushedBytes + sizeOfRows(rows) })
     } catch (error) {
       // If the error is corruption, the guard stops the state machine. Any other error is not reported here:
       // the command counts as expensive, so `measure` repeats the read and reports the error.
-      guard.readError(error)
+      guard.handleReadError(error)
       return Number.POSITIVE_INFINITY
     }
   }
 
-  async #workOfValues(values: readonly RowLocation[]): Promise<number> {
-    const { level, applied: readContext, slowReads } = this.#options
+  async #workOfValues(recordLocations: readonly RowLocation[]): Promise<number> {
+    const { database, appliedState: readContext, slowReads } = this.#options
     const { readKeys, admittedBytes } = readContext.thresholds
-    const { bytes: unwritten, stored } = this.#splitByFlushState(values)
-    let bytes = unwritten
-    for (let at = 0; at < stored.length && bytes < admittedBytes; at += readKeys) {
-      const keys = stored.slice(at, at + readKeys)
-      bytes += sizeOfRows(await readRows(keys, { level, readContext, slowReads }, () => false))
+    const { unflushedBytes, flushedKeys } = this.#splitByFlushState(recordLocations)
+    let bytes = unflushedBytes
+    for (let at = 0; at < flushedKeys.length && bytes < admittedBytes; at += readKeys) {
+      const keys = flushedKeys.slice(at, at + readKeys)
+      bytes += sizeOfRows(await readRows(keys, { database, readContext, slowReads }, () => false))
     }
     return this.#workOf({ bytes })
   }
@@ -285,26 +285,32 @@ export class CommandCosts {
    * Returns the total size of the records that are still unflushed in the overlay, and the keys of the other
    * records.
    */
-  #splitByFlushState(values: readonly RowLocation[]): { bytes: number; stored: Buffer[] } {
+  #splitByFlushState(recordLocations: readonly RowLocation[]): {
+    unflushedBytes: number
+    flushedKeys: Buffer[]
+  } {
     const flushedKeys: Buffer[] = []
-    let bytes = 0
-    for (const { key, name } of values) {
-      const row = this.#options.overlay.unwritten(name)
+    let unflushedBytes = 0
+    for (const { key, name } of recordLocations) {
+      const row = this.#options.overlay.unflushedValueOf(name)
       if (row === undefined) flushedKeys.push(key)
-      else bytes += row.length
+      else unflushedBytes += row.length
     }
-    return { bytes, stored: flushedKeys }
+    return { unflushedBytes, flushedKeys }
   }
 
   async #workOfPurge(command: CommandOf<'purgeHistory'>): Promise<number> {
-    const { applied } = this.#options
-    const purgeTarget = purgedKeyOf(command, applied)
+    const { appliedState } = this.#options
+    const purgeTarget = resolvePurgeTarget(command, appliedState)
     if (purgeTarget === undefined) return 0
     const rowKey = recordKey(purgeTarget.store, purgeTarget.key)
-    const indexRange = { gte: changeKey(rowKey, command.after), lt: changeKey(successorOf(rowKey), 0) }
+    const indexRange = {
+      gte: changeIndexKey(rowKey, command.after),
+      lt: changeIndexKey(successorOf(rowKey), 0),
+    }
     const { rows } = await this.#countRows(
       [nameRangeOf(indexRange)],
-      applied.thresholds.admittedRows / purgedIndexRowCostInRows,
+      appliedState.thresholds.admittedRows / purgedIndexRowCostInRows,
     )
     return this.#workOf({ rows: 2 * seekCostInRows + rows * purgedIndexRowCostInRows })
   }
@@ -317,12 +323,12 @@ export class CommandCosts {
     ranges: readonly RowNameRange[],
     maxRows: number,
   ): Promise<{ rows: number; bytes: number; isComplete: boolean }> {
-    const { level } = this.#options
+    const { database } = this.#options
     let rows = this.#countUnflushedRows(ranges)
     let bytes = 0
-    for (const [seeks, range] of ranges.entries()) {
-      if (rows + seeks * seekCostInRows >= maxRows) return { rows, bytes, isComplete: false }
-      for await (const page of pagesUnderLock(level, keyRangeOf(range), level.stored)) {
+    for (const [seekCount, range] of ranges.entries()) {
+      if (rows + seekCount * seekCostInRows >= maxRows) return { rows, bytes, isComplete: false }
+      for await (const page of pagesUnderLock(database, keyRangeOf(range), database.stored)) {
         rows += page.length
         for (const [key, value] of page) bytes += key.length + value.length
         if (rows >= maxRows) break
@@ -338,8 +344,8 @@ export class CommandCosts {
     let count = 0
     // The filter is used only to count the rows, and rejects them all. So the overlay builds no list of rows,
     // and has nothing to sort.
-    this.#options.overlay.within(firstRange.from, lastRange.to, (name) => {
-      if (contains(ranges, name)) count += 1
+    this.#options.overlay.unflushedRowsWithin(firstRange.from, lastRange.to, (name) => {
+      if (rangesContain(ranges, name)) count += 1
       return false
     })
     return count

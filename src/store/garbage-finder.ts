@@ -11,8 +11,8 @@ import { type DueRecordsQuery, dueRecords } from './reads/due-records.ts'
 import type { RangeReads } from './reads/range-reads.ts'
 
 type GarbageFinderOptions = RowSource & {
-  readonly applied: AppliedState
-  readonly ranges: RangeReads
+  readonly appliedState: AppliedState
+  readonly rangeReads: RangeReads
   readonly guard: StateGuard
   readonly clock: Clock
   /** Returns the fraction of the overlay's limit that is in use. */
@@ -28,12 +28,12 @@ const maxOverlayFractionForGarbage = 1 / 8
 
 export class GarbageFinder {
   readonly histories: Readonly<
-    Pick<Histories, 'isEmpty' | 'largestBytes' | 'budgetBytes' | 'due' | 'takeGrowth'>
+    Pick<Histories, 'isEmpty' | 'largestBytes' | 'budgetBytes' | 'storesDueForTrim' | 'takeGrowth'>
   >
   readonly #options: GarbageFinderOptions
 
   constructor(options: GarbageFinderOptions) {
-    this.histories = options.applied.histories
+    this.histories = options.appliedState.histories
     this.#options = options
   }
 
@@ -41,13 +41,13 @@ export class GarbageFinder {
    * Returns at most `limit` records and tokens that expire at `now` or before, earliest first. `now` is in
    * milliseconds since the epoch.
    */
-  async due(now: number, limit: number): Promise<ExpiredItems> {
+  async findExpiredItems(now: number, limit: number): Promise<ExpiredItems> {
     this.#options.guard.checkUsable()
-    return this.#options.ranges.due(now, limit)
+    return this.#options.rangeReads.findExpiredItems(now, limit)
   }
 
   /** Yields pages of the records that expire at `now` or before. */
-  async *dueRecords(now: number, query: DueRecordsQuery): AsyncGenerator<readonly DueRecord[], void> {
+  async *expiredRecordPages(now: number, query: DueRecordsQuery): AsyncGenerator<readonly DueRecord[], void> {
     const pages = dueRecords(this.#options, now, query)
     const readNextPage = () => this.#options.guard.readIfUsable(() => pages.next())
     for (let page = await readNextPage(); page.done !== true; page = await readNextPage()) yield page.value
@@ -55,12 +55,12 @@ export class GarbageFinder {
 
   /** Returns how many records with an expiry were written since the last call. */
   takeTtlWriteCount(): number {
-    return this.#options.applied.changes.expiries.takeWriteCount()
+    return this.#options.appliedState.changes.nextExpiry.takeWriteCount()
   }
 
   /** Whether an entry with this log time would end a lease. */
-  hasDueLease(time: number): boolean {
-    return this.#options.applied.leases.hasExpiredLease(time)
+  hasExpiredLease(time: number): boolean {
+    return this.#options.appliedState.leases.hasExpiredLease(time)
   }
 
   /**
@@ -68,17 +68,17 @@ export class GarbageFinder {
    * is running.
    */
   get restoreExpiresAt(): number | undefined {
-    return this.#options.applied.restore.expiresAt
+    return this.#options.appliedState.restore.expiresAt
   }
 
   /** How many range deletes still have rows for `collectRange` to remove. */
-  get tombstones(): number {
-    return this.#options.applied.tombstones.all.length
+  get tombstoneCount(): number {
+    return this.#options.appliedState.tombstones.all.length
   }
 
   /** The numbers of dropped stores whose records must still be removed. */
-  dropped(): readonly number[] {
-    return this.#options.applied.stores.droppedNumbers()
+  droppedStoreNumbers(): readonly number[] {
+    return this.#options.appliedState.stores.droppedNumbers()
   }
 
   /**

@@ -6,12 +6,12 @@
 // neither a log entry nor a quorum.
 
 import type { Clock } from '../runtime/clock.ts'
-import type { DeadRows } from './engine/dead-rows.ts'
+import type { DeadRowTracker } from './engine/dead-rows.ts'
 import type { LevelTables, StateLevel } from './engine/level.ts'
 import type { StateWriter } from './engine/writer.ts'
 import type { KeySpan } from './leveldb/compaction-steps.ts'
 import type { Purge } from './model/change.ts'
-import { changeKey, historyTables, successorOf } from './rows/history-keys.ts'
+import { changeIndexKey, historyTables, successorOf } from './rows/history-keys.ts'
 import { recordKey, watchLogTables } from './rows/rows.ts'
 import type { WatchLog } from './watch-log/watch-log.ts'
 
@@ -22,14 +22,14 @@ import type { WatchLog } from './watch-log/watch-log.ts'
 export type DiskSpace = { readonly isLow: boolean; readonly freeBytes: number }
 
 type MaintenanceOptions = {
-  readonly level: StateLevel
+  readonly database: StateLevel
   readonly watchLog: WatchLog
   readonly writer: Pick<StateWriter, 'suspend' | 'resume' | 'flush'>
-  readonly applied: {
+  readonly appliedState: {
     readonly logTime: number
     readonly revision: number
-    readonly changes: { readonly deadRows: DeadRows }
-    readonly histories: { readonly deadRows: DeadRows }
+    readonly changes: { readonly deadRows: DeadRowTracker }
+    readonly histories: { readonly deadRows: DeadRowTracker }
   }
   readonly clock: Clock
   /** Whether the state has failed, or is being closed. */
@@ -68,10 +68,10 @@ const minDeletedBytesToCompact = MiB
  * A key range is compacted only if at least this fraction of it is deleted data, so that a compaction does
  * not rewrite much to free little. The fraction is far lower while disk space is low.
  */
-const minDeletedFractionToCompact = { usual: 1 / 4, low: 1 / 256 } as const
+const minDeletedFractionToCompact = { normally: 1 / 4, whenSpaceIsLow: 1 / 256 } as const
 
-const allRows: KeySpan = { first: Buffer.of(0), last: Buffer.of(255) }
-const watchLogRows: KeySpan = {
+const wholeKeySpan: KeySpan = { first: Buffer.of(0), last: Buffer.of(255) }
+const watchLogSpan: KeySpan = {
   first: Buffer.from(watchLogTables.events),
   last: Buffer.from(watchLogTables.blocks),
 }
@@ -83,9 +83,9 @@ export class StateMaintenance {
    * with entries, but the watch log must age in an idle cluster too. So the node adds the time that has
    * passed since.
    */
-  #logTime: { readonly value: number; readonly at: number }
+  #logTime: { readonly value: number; readonly monotonicMs: number }
   /** The revision and monotonic time at the start of the current period for detecting a quiet node. */
-  #periodStart: { readonly revision: number; readonly at: number }
+  #periodStart: { readonly revision: number; readonly monotonicMs: number }
   #lastAlarmAt = Number.NEGATIVE_INFINITY
   #hasFreeSpace = true
   #hasCompactedWholeDatabase = false
@@ -96,20 +96,21 @@ export class StateMaintenance {
   #runningCompaction: Promise<void> | undefined
 
   constructor(options: MaintenanceOptions) {
-    const { applied, clock } = options
+    const { appliedState, clock } = options
     this.#options = options
-    this.#logTime = { value: applied.logTime, at: clock.monotonic() }
-    this.#periodStart = { revision: applied.revision, at: clock.monotonic() }
+    this.#logTime = { value: appliedState.logTime, monotonicMs: clock.monotonic() }
+    this.#periodStart = { revision: appliedState.revision, monotonicMs: clock.monotonic() }
   }
 
   /** Starts whichever maintenance work is due. Call it about every second. */
   tick({ isLow, freeBytes }: DiskSpace): void {
-    const { watchLog, writer, applied, clock, onError } = this.#options
+    const { watchLog, writer, appliedState, clock, onError } = this.#options
     const now = clock.monotonic()
-    if (applied.logTime !== this.#logTime.value) this.#logTime = { value: applied.logTime, at: now }
+    if (appliedState.logTime !== this.#logTime.value)
+      this.#logTime = { value: appliedState.logTime, monotonicMs: now }
     if (isLow) this.#lastAlarmAt = now
     const isSpaceLow = now - this.#lastAlarmAt < lowSpaceModeDurationMs
-    if (watchLog.updateAge({ time: applied.logTime + now - this.#logTime.at, isSpaceLow })) {
+    if (watchLog.updateAge({ time: appliedState.logTime + now - this.#logTime.monotonicMs, isSpaceLow })) {
       // The watch log has events to drop, and only a LevelDB batch drops them. Suspending and resuming the
       // writer schedules such a batch.
       writer.suspend()
@@ -117,7 +118,7 @@ export class StateMaintenance {
     }
     this.#hasFreeSpace = freeBytes >= minFreeBytesToCompact
     const isQuiet = this.#hasJustEndedQuietPeriod(now)
-    this.#options.level
+    this.#options.database
       .sweepFiles?.({ includesLast: isQuiet || isLow, isEager: isLow && this.#hasFreeSpace })
       .catch(onError)
     this.#startClearingWatchLog()
@@ -140,27 +141,27 @@ export class StateMaintenance {
    * applied after the entries of the failed batch. If the compaction frees nothing, the next batch fails too.
    */
   async reclaimSpace(signal: AbortSignal): Promise<void> {
-    const { level, clock } = this.#options
+    const { database, clock } = this.#options
     const endsAt = clock.monotonic() + reclaimSpaceTimeLimitMs
-    await level.tables?.compact(allRows, () => !signal.aborted && clock.monotonic() < endsAt)
+    await database.tables?.compact(wholeKeySpan, () => !signal.aborted && clock.monotonic() < endsAt)
   }
 
   /**
    * Schedules a rewrite of the files that contain the purged values of a key, so that the values leave the
    * disk.
    */
-  erase({ store, key, rows }: Purge): void {
-    const { level } = this.#options
-    const rowsOfTable = (table: number) => rows.filter((name) => name.charCodeAt(0) === table).sort()
-    for (const name of rowsOfTable(historyTables.historyValues)) level.erase?.(name)
+  schedulePurgeErasure({ store, key, rowNames }: Purge): void {
+    const { database } = this.#options
+    const rowsOfTable = (table: number) => rowNames.filter((name) => name.charCodeAt(0) === table).sort()
+    for (const name of rowsOfTable(historyTables.historyValues)) database.erase?.(name)
     const rowKey = recordKey(store, key)
     this.#spansWithPurgedValues.push(
       { first: rowKey, last: rowKey },
-      { first: changeKey(rowKey, 0), last: changeKey(successorOf(rowKey), 0) },
+      { first: changeIndexKey(rowKey, 0), last: changeIndexKey(successorOf(rowKey), 0) },
     )
     for (const names of [historyTables.historyValues, historyTables.historyTimeline].map(rowsOfTable)) {
       const firstName = names[0]
-      const lastName = names.at(-1)
+      const lastName = names.monotonicMs(-1)
       if (firstName && lastName)
         this.#spansWithPurgedValues.push({
           first: Buffer.from(firstName, 'latin1'),
@@ -170,9 +171,9 @@ export class StateMaintenance {
   }
 
   async #compactPurgedRanges(): Promise<void> {
-    const { level, writer, isStopped } = this.#options
+    const { database, writer, isStopped } = this.#options
     const compactSpan = (span: KeySpan) =>
-      level.tables?.compact(span, () => this.#hasFreeSpace && !isStopped())
+      database.tables?.compact(span, () => this.#hasFreeSpace && !isStopped())
     const spans = this.#spansWithPurgedValues.splice(0)
     await writer.flush()
     await this.#runningWatchLogCleanup
@@ -180,15 +181,15 @@ export class StateMaintenance {
     // into a table, including the old values. If that table lands in the deepest level, LevelDB rewrites it
     // only when newer data is merged into it. So one more batch is written, and a second compaction merges
     // it.
-    await compactSpan(watchLogRows)
+    await compactSpan(watchLogSpan)
     writer.suspend()
     writer.resume()
     await writer.flush()
-    for (const span of [watchLogRows, ...spans]) await compactSpan(span)
+    for (const span of [watchLogSpan, ...spans]) await compactSpan(span)
   }
 
   /** Resolves when no compaction runs, and no rows are being removed. */
-  async settled(): Promise<void> {
+  async waitUntilIdle(): Promise<void> {
     await this.#runningCompaction
     await this.#runningWatchLogCleanup
   }
@@ -205,9 +206,9 @@ export class StateMaintenance {
 
   /** Never rejects: an error ends the state machine. */
   async #clearWatchLog(): Promise<void> {
-    const { watchLog, level, clock, isStopped, onError } = this.#options
+    const { watchLog, database, clock, isStopped, onError } = this.#options
     try {
-      while (watchLog.hasRowsToRemove && !isStopped()) await watchLog.removeOldRows(level, clock)
+      while (watchLog.hasRowsToRemove && !isStopped()) await watchLog.removeOldRows(database, clock)
     } catch (error) {
       onError(error)
     } finally {
@@ -217,18 +218,20 @@ export class StateMaintenance {
 
   #hasJustEndedQuietPeriod(now: number): boolean {
     const periodStart = this.#periodStart
-    if (now - periodStart.at < quietNodeThreshold.ms) return false
-    this.#periodStart = { revision: this.#options.applied.revision, at: now }
+    if (now - periodStart.monotonicMs < quietNodeThreshold.ms) return false
+    this.#periodStart = { revision: this.#options.appliedState.revision, monotonicMs: now }
     return this.#periodStart.revision - periodStart.revision < quietNodeThreshold.revisions
   }
 
   async #compactTables(isLow: boolean): Promise<void> {
-    const { level, watchLog, applied } = this.#options
-    const { tables } = level
+    const { database, watchLog, appliedState } = this.#options
+    const { tables } = database
     if (tables === undefined || !this.#hasFreeSpace) return
-    for (const deadRows of [applied.changes.deadRows, applied.histories.deadRows]) {
+    for (const deadRows of [appliedState.changes.deadRows, appliedState.histories.deadRows]) {
       if (deadRows.bytes < minDeletedBytesToCompact) continue
-      const requiredDeadFraction = isLow ? minDeletedFractionToCompact.low : minDeletedFractionToCompact.usual
+      const requiredDeadFraction = isLow
+        ? minDeletedFractionToCompact.whenSpaceIsLow
+        : minDeletedFractionToCompact.normally
       const isWorthCompacting = deadRows.bytes >= requiredDeadFraction * (await tables.bytesIn(deadRows.span))
       if (isWorthCompacting) await this.#compact(tables, deadRows.takeSpan())
     }
@@ -237,7 +240,7 @@ export class StateMaintenance {
     // The tracked dead rows include neither overwritten rows nor rows that were deleted before this process
     // started. To reclaim these too, the whole database is compacted once per process.
     this.#hasCompactedWholeDatabase = true
-    await this.#compact(tables, allRows)
+    await this.#compact(tables, wholeKeySpan)
   }
 
   async #compact(tables: LevelTables, span: KeySpan): Promise<void> {

@@ -5,7 +5,7 @@ import type { Configuration, Entry } from '../raft/types.ts'
 import { type Clock, realClock } from '../runtime/clock.ts'
 import { AppliedState } from './apply/apply.ts'
 import { EntryApplier } from './apply/entry-applier.ts'
-import { finishInterimBatch } from './apply/legacy/interim-batch.ts'
+import { finishLegacyRangeDeletes } from './apply/legacy/interim-batch.ts'
 import { loadState, type State } from './apply/open.ts'
 import { StoredValues } from './apply/stored-values.ts'
 import { CommandCosts } from './command-costs.ts'
@@ -14,7 +14,7 @@ import { classifyLevelError, type StateFailure } from './engine/failure.ts'
 import type { StateLevel } from './engine/level.ts'
 import type { WriteObserver } from './engine/read-write-lock.ts'
 import { StateGuard } from './engine/state-guard.ts'
-import { type CapturedRows, StateWriter, writeBatch } from './engine/writer.ts'
+import { type ExtraBatchRows, StateWriter, writeBatch } from './engine/writer.ts'
 import { GarbageFinder } from './garbage-finder.ts'
 import { type DiskSpace, StateMaintenance } from './maintenance.ts'
 import type { BootstrapRecord } from './model/bootstrap-record.ts'
@@ -76,13 +76,13 @@ export class StateMachine {
   readonly catalog: Catalog
   readonly garbage: GarbageFinder
   readonly costs: CommandCosts
-  readonly #level: StateLevel
+  readonly #database: StateLevel
   readonly #rowWriter: RowWriter
   readonly #writer: StateWriter
   readonly #clock: Clock
-  readonly #applied: AppliedState
+  readonly #appliedState: AppliedState
   readonly #watchLog: WatchLog
-  readonly #feed: ChangeFeed
+  readonly #changeFeed: ChangeFeed
   readonly #guard: StateGuard
   readonly #applier: EntryApplier
   readonly #maintenance: StateMaintenance
@@ -100,14 +100,18 @@ export class StateMachine {
    */
   static async open(options: StateMachineOptions): Promise<StateMachine> {
     try {
-      const state = await loadState({ ...options, limits: options.limits ?? formatLimits })
+      const state = await loadState({
+        ...options,
+        database: options.level,
+        limits: options.limits ?? formatLimits,
+      })
       // The value files are checked here only after a clean shutdown. After a crash the node verifies all
       // rows before it serves anything, and that includes the value files.
       if (state.wasClosedCleanly) await options.level.checkFiles?.()
       const machine = new StateMachine(options, state)
-      const source = { level: options.level, overlay: state.rowWriter.overlay, clock: machine.#clock }
-      await finishInterimBatch(state.meta, machine.#applied, source)
-      if (state.lastBatch === 0) await machine.#writeBootstrapState()
+      const source = { database: options.level, overlay: state.rowWriter.overlay, clock: machine.#clock }
+      await finishLegacyRangeDeletes(state.meta, machine.#appliedState, source)
+      if (state.lastBatchNumber === 0) await machine.#writeBootstrapState()
       else if (state.wasClosedCleanly) await machine.#removeCloseMarker()
       return machine
     } catch (error) {
@@ -117,22 +121,22 @@ export class StateMachine {
   }
 
   private constructor(options: StateMachineOptions, state: State) {
-    const { meta, rowWriter, watchLog, lastBatch } = state
-    this.#level = options.level
+    const { meta, rowWriter, watchLog, lastBatchNumber } = state
+    this.#database = options.level
     this.#rowWriter = rowWriter
     const { revision, time } = meta
     this.#watchLog = new WatchLog(watchLog, { revision, time, limits: options.watchLog ?? watchLogLimits })
-    this.#feed = new ChangeFeed(this.#watchLog)
+    this.#changeFeed = new ChangeFeed(this.#watchLog)
     const values = new StoredValues({
-      level: options.level,
+      database: options.level,
       overlay: rowWriter.overlay,
       freeBytes: () => this.#applier.freeBytes,
-      onError: (error) => this.#guard.readError(error),
+      onError: (error) => this.#guard.handleReadError(error),
     })
     const { limits = formatLimits, thresholds = defaultThresholds } = options
-    rowWriter.overlay.cachedRows = thresholds.cachedRows
-    this.#applied = new AppliedState(state, {
-      feed: this.#feed,
+    rowWriter.overlay.maxCachedRows = thresholds.cachedRows
+    this.#appliedState = new AppliedState(state, {
+      feed: this.#changeFeed,
       values,
       limits,
       thresholds,
@@ -142,20 +146,20 @@ export class StateMachine {
     this.#digest = meta.unfinished?.digest ?? digestOf(meta)
     this.#clock = options.clock ?? realClock
     this.#writer = new StateWriter({
-      level: options.level,
+      database: options.level,
       overlay: rowWriter.overlay,
       clock: this.#clock,
       flushEveryMs: options.flushEveryMs ?? 50,
-      lastBatch,
+      lastBatchNumber,
       durableIndex: meta.lastApplied,
-      capture: () => this.#captureBatchRows(),
-      isChanged: meta.unfinished !== undefined,
-      onWritten: () => this.#maintenance.onBatchWritten(),
+      captureExtraRows: () => this.#captureBatchRows(),
+      startsWithChanges: meta.unfinished !== undefined,
+      onBatchDurable: () => this.#maintenance.onBatchWritten(),
       onFailure: options.onFailure,
     })
     this.#guard = new StateGuard(options.level, this.#writer)
     const sharedOptions = {
-      level: options.level,
+      database: options.level,
       guard: this.#guard,
       clock: this.#clock,
       flush: () => this.flush(),
@@ -164,7 +168,7 @@ export class StateMachine {
       ...sharedOptions,
       watchLog: this.#watchLog,
       writer: this.#writer,
-      applied: this.#applied,
+      appliedState: this.#appliedState,
     }
     const { overlayBytes = 32 * 1024 * 1024 } = options
     this.#applier = new EntryApplier({ ...componentOptions, rowWriter, values, overlayBytes })
@@ -173,40 +177,40 @@ export class StateMachine {
       isStopped: () => this.#guard.isStopped,
       onError: (error) => this.#writer.fail(classifyLevelError(error, 'written')),
     })
-    this.#feed.follow({ purged: (purge) => this.#maintenance.erase(purge) })
+    this.#changeFeed.follow({ onPurged: (purge) => this.#maintenance.schedulePurgeErasure(purge) })
     this.#checkpoints = new CheckpointPool(options.level)
-    this.#copies = new StateCopies({ ...sharedOptions, checkpoints: this.#checkpoints })
-    const applied = this.#applied
-    const { stores, tokens, tombstones, audit } = applied
+    this.#copies = new StateCopies({ ...sharedOptions, level: options.level, checkpoints: this.#checkpoints })
+    const appliedState = this.#appliedState
+    const { stores, tokens, tombstones, audit } = appliedState
     const readSources = {
       ...sharedOptions,
       overlay: rowWriter.overlay,
       stores,
       tombstones,
-      expiryCutoff: () => applied.expiryCutoff,
-      reading: this.#guard.readIfUsable,
+      expiryCutoff: () => appliedState.expiryCutoff,
+      runGuardedRead: this.#guard.readIfUsable,
     }
     const acquireCheckpoint = () => this.#copies.acquireCheckpoint()
-    const ranges = new RangeReads({
+    const rangeReads = new RangeReads({
       ...readSources,
-      applied,
+      appliedState,
       tokens,
-      expiries: applied.changes.expiries,
+      nextExpiry: appliedState.changes.nextExpiry,
       acquireCheckpoint,
     })
     this.reads = readsOf({
       ...readSources,
       audit,
-      ranges,
+      rangeReads,
       watchLog: this.#watchLog,
       waitForLargeCommand: this.#applier.waitForLargeCommand,
       checkUsable: () => this.#guard.checkUsable(),
     })
-    this.catalog = new Catalog(applied)
+    this.catalog = new Catalog(appliedState)
     const overlayUsage = () => rowWriter.overlay.bytes / this.#applier.overlayBound
-    this.garbage = new GarbageFinder({ ...readSources, applied, ranges, overlayUsage })
+    this.garbage = new GarbageFinder({ ...readSources, appliedState, rangeReads, overlayUsage })
     const { readAhead, slowReads } = this.#applier
-    this.costs = new CommandCosts({ ...readSources, applied, readAhead, slowReads })
+    this.costs = new CommandCosts({ ...readSources, appliedState, readAhead, slowReads })
   }
 
   /** Snapshots, backups and the files of the state. */
@@ -216,11 +220,11 @@ export class StateMachine {
 
   /** The index of the last completely applied entry. */
   get lastApplied(): number {
-    return this.#applied.lastApplied
+    return this.#appliedState.lastApplied
   }
 
   get lastAppliedTerm(): number {
-    return this.#applied.lastAppliedTerm
+    return this.#appliedState.lastAppliedTerm
   }
 
   /** The highest log index whose state is written to LevelDB and synced. */
@@ -237,17 +241,17 @@ export class StateMachine {
 
   /** From now on `observer` is notified of every synced write to LevelDB. */
   observeWrites(observer: WriteObserver): void {
-    this.#level.lock.observer = observer
+    this.#database.lock.observer = observer
   }
 
   /** The latest log time among the applied entries, in milliseconds since the epoch. It never goes back. */
   get time(): number {
-    return this.#applied.logTime
+    return this.#appliedState.logTime
   }
 
   /** The command version whose rules currently apply. */
   get commandVersion(): number {
-    return this.#applied.commandVersion
+    return this.#appliedState.commandVersion
   }
 
   /**
@@ -259,11 +263,11 @@ export class StateMachine {
 
   /** The last configuration that was applied. */
   get configuration(): Configuration {
-    return this.#applied.configuration
+    return this.#appliedState.configuration
   }
 
   get revision(): number {
-    return this.#applied.revision
+    return this.#appliedState.revision
   }
 
   /**
@@ -271,7 +275,7 @@ export class StateMachine {
    * many records is still publishing its events.
    */
   get isPublished(): boolean {
-    return this.#applied.commits.isPublished
+    return this.#appliedState.committer.areChangesPublished
   }
 
   /**
@@ -295,11 +299,11 @@ export class StateMachine {
 
   /** The digest at the last index that is a multiple of `digestInterval`. */
   get periodicDigest(): Digest | undefined {
-    return this.#applied.periodicDigest
+    return this.#appliedState.periodicDigest
   }
 
   get clusterId(): string {
-    return this.#applied.clusterId
+    return this.#appliedState.clusterId
   }
 
   /**
@@ -315,14 +319,14 @@ export class StateMachine {
    */
   apply(
     entries: readonly Entry[],
-    isAwaited: (id: CommandId) => boolean = () => true,
+    isResponseAwaited: (id: CommandId) => boolean = () => true,
   ): Promise<readonly AppliedCommand[]> {
-    return this.#applier.apply(entries, isAwaited)
+    return this.#applier.apply(entries, isResponseAwaited)
   }
 
   /** Reclaims disk space without waiting for an entry. Call it about every second. */
   maintain(space: DiskSpace): void {
-    this.#applier.readAhead.tick()
+    this.#applier.readAhead.dropExpired()
     if (this.#guard.isStopped || !this.#isVerified) return
     this.#maintenance.tick(space)
   }
@@ -363,27 +367,31 @@ export class StateMachine {
 
   async #close(): Promise<void> {
     try {
-      await this.#maintenance.settled()
+      await this.#maintenance.waitUntilIdle()
       await this.#checkpoints.close()
       if (this.#writer.failure !== undefined) return
       await this.#writer.flush()
       if (!this.#isVerified) return
-      await writeBatch(this.#level, [encodeBatchMarker(cleanCloseKey, this.#writer.lastBatch)], this.#clock)
+      await writeBatch(
+        this.#database,
+        [encodeBatchMarker(cleanCloseKey, this.#writer.lastBatch)],
+        this.#clock,
+      )
     } finally {
-      await this.#level.close()
+      await this.#database.close()
     }
   }
 
   /** Returns the peer's latest incarnation in the applied log, or 0 if none of its commands was applied. */
   incarnationOf(peer: string): number {
-    return this.#applied.origins.incarnationOf(peer)
+    return this.#appliedState.origins.incarnationOf(peer)
   }
 
   /**
    * Passes all changes that are applied from now on to the listener, until the returned function is called.
    */
-  follow(follower: ChangeListener): () => void {
-    return this.#feed.follow(follower)
+  follow(listener: ChangeListener): () => void {
+    return this.#changeFeed.follow(listener)
   }
 
   /**
@@ -391,13 +399,13 @@ export class StateMachine {
    * the row is missing.
    */
   async #removeCloseMarker(): Promise<void> {
-    await writeBatch(this.#level, [{ key: cleanCloseKey, value: undefined }], this.#clock)
+    await writeBatch(this.#database, [{ key: cleanCloseKey, value: undefined }], this.#clock)
   }
 
   async #writeBootstrapState(): Promise<void> {
     this.#writer.suspend()
-    this.#applied.stores.markAllChanged()
-    this.#applied.tokens.markAllChanged()
+    this.#appliedState.stores.markAllChanged()
+    this.#appliedState.tokens.markAllChanged()
     this.#writer.resume()
     await this.#writer.flush()
   }
@@ -405,10 +413,10 @@ export class StateMachine {
   /**
    * Collects the metadata row and the watch log's rows for a batch. The writer calls it between two entries.
    */
-  #captureBatchRows(): CapturedRows {
-    const meta = this.#applied.meta()
+  #captureBatchRows(): ExtraBatchRows {
+    const meta = this.#appliedState.meta()
     this.#digest = digestOf(meta)
-    this.#rowWriter.overlay.includesHashes = supports(meta.commandVersion, 'hashedPointers')
+    this.#rowWriter.overlay.batchesIncludeHashes = supports(meta.commandVersion, 'hashedPointers')
     const localRows = this.#watchLog.takeDirtyRows(meta.revision, meta.time)
     return { lastApplied: meta.lastApplied, meta: encodeMeta(meta), localRows }
   }

@@ -2,7 +2,7 @@
 // The node's thread also runs Raft, and encoding a long result in one piece would block it.
 
 import type { WatchEvent } from '../node/node-api.ts'
-import type { LimitedItem } from '../store/model/items.ts'
+import type { ItemOrMetadata } from '../store/model/items.ts'
 import type { HistoryQuery, HistoryResults, LocalState } from '../store/model/reads.ts'
 import type { Token } from '../store/model/tokens.ts'
 import type { ResultsMessage } from './thread-messages.ts'
@@ -69,7 +69,7 @@ export function historyBytesIn(result: HistoryResults[HistoryQuery['type']]): nu
 function bytesOfItem(item: unknown): number {
   if (item instanceof Uint8Array) return item.length
   if (typeof item !== 'object' || item === null || !('key' in item)) return 0
-  const keyedItem = item as LimitedItem | Extract<WatchEvent, { readonly key: Uint8Array }>
+  const keyedItem = item as ItemOrMetadata | Extract<WatchEvent, { readonly key: Uint8Array }>
   const value =
     'record' in keyedItem ? keyedItem.record.value : 'value' in keyedItem ? keyedItem.value : undefined
   return keyedItem.key.length + (value?.length ?? 0)

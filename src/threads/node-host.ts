@@ -21,7 +21,7 @@ import { TransientMap } from '../runtime/transient-map.ts'
 import { requireTrivetError } from '../service/refusals.ts'
 import { valueBytesOf } from '../store/model/commands.ts'
 import { permits } from '../store/model/grants.ts'
-import type { LimitedItem, ValueBudget } from '../store/model/items.ts'
+import type { ItemOrMetadata, ValueBudget } from '../store/model/items.ts'
 import type { LeaseQuery } from '../store/model/leases.ts'
 import type { Namespace } from '../store/model/namespaces.ts'
 import { namespaceOf } from '../store/model/namespaces.ts'
@@ -75,7 +75,7 @@ export type ForwardedMethodName =
 export type RpcMethods = ReturnType<NodeHost['handlers']> & {
   barrier(
     params: Deadline & ReadTarget & { readonly staleness: Staleness | undefined },
-  ): { readonly item: LimitedItem | undefined } | undefined
+  ): { readonly item: ItemOrMetadata | undefined } | undefined
 }
 
 export type RpcRequest = {

@@ -4,7 +4,7 @@ import type { MessagePort } from 'node:worker_threads'
 import { Waiter } from '../node/model/waiters.ts'
 import type { RestoreOptions, RestoreResult, ScriptEvaluator } from '../node/node-api.ts'
 import { TransientMap } from '../runtime/transient-map.ts'
-import type { LimitedItem } from '../store/model/items.ts'
+import type { ItemOrMetadata } from '../store/model/items.ts'
 import type { StoreStatus } from '../store/model/stores.ts'
 import type { Token } from '../store/model/tokens.ts'
 import { MsgpackPort } from './message-port.ts'
@@ -63,7 +63,7 @@ export class NodeThreadClient {
    * read needs no call. The map's key is the request's own `Uint8Array` object, so an item can only serve the
    * request that it was read for.
    */
-  readonly itemsReadAhead = new WeakMap<Uint8Array, LimitedItem | undefined>()
+  readonly itemsReadAhead = new WeakMap<Uint8Array, ItemOrMetadata | undefined>()
 
   constructor(port: MessagePort) {
     this.#port = new MsgpackPort(port)

@@ -27,7 +27,7 @@ import { TrivetError } from '../protocol/errors.ts'
 import type { ClockJump } from '../protocol/time-ago.ts'
 import { itemsPerStep } from '../runtime/yielding.ts'
 import type { Command } from '../store/model/commands.ts'
-import type { Item, ItemTypeForQuery, LimitedItem, ValueBudget } from '../store/model/items.ts'
+import type { Item, ItemOrMetadata, ItemTypeForQuery, ValueBudget } from '../store/model/items.ts'
 import type { LeaseQuery, LeaseStatus } from '../store/model/leases.ts'
 import type { Namespace } from '../store/model/namespaces.ts'
 import type {
@@ -107,7 +107,7 @@ class RemoteState implements StateReader {
     store: Namespace,
     keys: readonly Uint8Array[],
     budget: ValueBudget = {},
-  ): Promise<(LimitedItem | undefined)[]> {
+  ): Promise<(ItemOrMetadata | undefined)[]> {
     const { maxBytes = Number.POSITIVE_INFINITY, valueCount } = budget
     const { itemsReadAhead } = this.#nodeThread
     const [firstKey] = keys
@@ -120,7 +120,7 @@ class RemoteState implements StateReader {
     if (firstKey === undefined) return []
     const keysToSend = keys.length > itemsPerStep ? await packKeys(keys) : keys
     return requireAllItems(await this.#nodeThread.call('get', [store, keysToSend, budget])) as (
-      | LimitedItem
+      | ItemOrMetadata
       | undefined
     )[]
   }

@@ -11,7 +11,7 @@ import type {
 } from '../node/node-api.ts'
 import { TrivetError } from '../protocol/errors.ts'
 import type { ClockJump } from '../protocol/time-ago.ts'
-import type { LimitedItem } from '../store/model/items.ts'
+import type { ItemOrMetadata } from '../store/model/items.ts'
 import type { Namespace } from '../store/model/namespaces.ts'
 import type { Outcome } from '../store/model/outcomes.ts'
 import type { StoreStatus } from '../store/model/stores.ts'
@@ -37,7 +37,7 @@ export function deadlineOf(time: EpochTime): number {
  */
 export type StreamId = number
 
-export type StreamPart = readonly WatchEvent[] | readonly LimitedItem[] | Uint8Array
+export type StreamPart = readonly WatchEvent[] | readonly ItemOrMetadata[] | Uint8Array
 
 /**
  * A long list that is sent in parts. `items` is the last part, and the receiver puts the earlier parts in

@@ -90,7 +90,7 @@ export async function expectLogMatchesModel(
     flushEveryMs: keepsRowsInOverlay ? 60_000 : 0,
   })
   state.follow({
-    changed: (some) => changes.push(...some.map(({ last, time, by, ...change }) => copyChange(change))),
+    onChanges: (some) => changes.push(...some.map(({ last, time, by, ...change }) => copyChange(change))),
   })
   for (const [at, one] of entries.entries()) expectSameOutcomes(await state.apply([one]), answers[at] ?? [])
   await expectMatchesModel(state, model)
@@ -127,7 +127,7 @@ export async function expectMatchesModel(state: StateMachine, model: Model, step
     'the apps and their counts',
   )
   expectSame(
-    state.garbage.dropped(),
+    state.garbage.droppedStoreNumbers(),
     [...model.dropped()].sort((left, right) => left - right),
     'the dropped stores',
   )
@@ -146,10 +146,10 @@ export async function expectMatchesModel(state: StateMachine, model: Model, step
   )
   const endOfTime = Number.MAX_SAFE_INTEGER
   for (const now of [model.time, endOfTime]) {
-    const found = await state.garbage.due(now, 1000)
+    const found = await state.garbage.findExpiredItems(now, 1000)
     const expected = model.due(now, 1000)
     // A hidden record stays due until its row is removed.
-    if (state.garbage.tombstones === 0)
+    if (state.garbage.tombstoneCount === 0)
       expectSame(found.records, expected.records, 'the records that are due')
     expectSame([...found.tokens].sort(), [...expected.tokens].sort(), 'the tokens that are due')
   }

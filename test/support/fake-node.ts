@@ -301,7 +301,7 @@ export class FakeNode implements LocalNode {
   }
 
   async clearExpired(): Promise<void> {
-    const { records } = await this.#machine.garbage.due(this.#leaderTime, 1000)
+    const { records } = await this.#machine.garbage.findExpiredItems(this.#leaderTime, 1000)
     if (records.length > 0) await this.apply({ type: 'expire', records, tokens: [] })
   }
 

@@ -16,7 +16,7 @@ import type { Logger } from '../../service/listening.ts'
 import type { Permit } from '../../service/permit.ts'
 import { scanPageLimits } from '../../service/reads.ts'
 import type { Service } from '../../service/service.ts'
-import { type LimitedItem, valueSize } from '../../store/model/items.ts'
+import { type ItemOrMetadata, valueSize } from '../../store/model/items.ts'
 import type { ListQuery } from '../../store/model/reads.ts'
 import { base64Of } from '../codec/operation-bodies.ts'
 import { ClientGone } from './connections.ts'
@@ -205,8 +205,8 @@ export function acceptsNdjson({ headers: { accept = '' } }: Pick<FastifyRequest,
   return /\bapplication\/x-ndjson\b/i.test(accept)
 }
 
-function encodeKeyLines(items: readonly LimitedItem[], listing: StreamedListing): Buffer {
-  const entryOf = (item: LimitedItem) =>
+function encodeKeyLines(items: readonly ItemOrMetadata[], listing: StreamedListing): Buffer {
+  const entryOf = (item: ItemOrMetadata) =>
     isPrefixItem(item, listing) ? { prefix: keyText(item) } : toListedKey(item, listing.values)
   return Buffer.from(items.map((item) => `${JSON.stringify(entryOf(item))}\n`).join(''))
 }
@@ -220,7 +220,7 @@ export function keyText({ key }: { readonly key: Uint8Array }): string {
 }
 
 /** Formats a key for a listing, whether the listing is a page or a stream. */
-export function toListedKey(item: LimitedItem, includesValues: boolean): ListedKey {
+export function toListedKey(item: ItemOrMetadata, includesValues: boolean): ListedKey {
   const { revision, value, contentType, expires } = item
   return {
     key: keyText(item),

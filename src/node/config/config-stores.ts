@@ -7,9 +7,9 @@ import { parseSize } from '../../protocol/size.ts'
 import { maxKeyBytes, maxValueBytes } from '../../store/model/bounds.ts'
 import { isDisplayName, isHolderId, isName } from '../../store/model/names.ts'
 import {
-  maxSettings,
   type SettingName,
   type StoreSettings,
+  settingMaximums,
   settingNames,
 } from '../../store/model/settings.ts'
 import type { StoreDefinition } from '../../store/model/stores.ts'
@@ -93,7 +93,7 @@ function readStore(
 }
 
 function readSetting(reader: ConfigReader, name: SettingName, field: ConfigValue): number {
-  const bounds = { min: 1, max: maxSettings[name] }
+  const bounds = { min: 1, max: settingMaximums[name] }
   if (name === 'ttl' || name === 'history') return reader.duration(field, bounds) ?? bounds.max
   if (name === 'maxKeys') return reader.integer(field, bounds) ?? bounds.max
   const expected = 'a size from 1 byte to 255TiB, written like 4096, 64MiB or 2GiB'

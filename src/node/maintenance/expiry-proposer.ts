@@ -63,7 +63,7 @@ export class ExpiryProposer extends LeaderTask<ExpiryOptions> {
     const ttlWriteCount = machine?.garbage.takeTtlWriteCount() ?? 0
     if (machine === undefined || !this.isLeader) return
     const logTime = replica.logTime()
-    const { records, tokens } = await machine.garbage.due(logTime, maxExpiredPerCommand)
+    const { records, tokens } = await machine.garbage.findExpiredItems(logTime, maxExpiredPerCommand)
     // Check whether a running restore of a backup has timed out. The state machine notices that only when it
     // applies a later log entry, so even an empty `expire` command is worth proposing.
     const isRestoreExpired =
@@ -76,12 +76,15 @@ export class ExpiryProposer extends LeaderTask<ExpiryOptions> {
     if (
       isRestoreExpired ||
       isNewVersion ||
-      machine.garbage.hasDueLease(logTime) ||
+      machine.garbage.hasExpiredLease(logTime) ||
       records.length + tokens.length > 0
     )
       yield { type: 'expire', records, tokens }
     if (records.length + tokens.length >= maxExpiredPerCommand && ttlWriteCount > maxExpiredPerCommand / 2) {
-      const pages = machine.garbage.dueRecords(logTime, { excluded: records, pageSize: maxExpiredPerCommand })
+      const pages = machine.garbage.expiredRecordPages(logTime, {
+        excluded: records,
+        pageSize: maxExpiredPerCommand,
+      })
       let extraRecordCount = 0
       let extraCommandBytes = 0
       for await (const page of pages) {

@@ -9,7 +9,7 @@ import type { GarbageFinder } from '../../store/garbage-finder.ts'
 import { LeaderTask, type LeaderTaskOptions, proposalTimeoutMs } from './leader-task.ts'
 
 type StateForTrimming = Pick<GarbageFinder, 'awaitBacklogCapacity'> & {
-  readonly histories: Pick<GarbageFinder['histories'], 'due' | 'takeGrowth' | 'largestBytes'>
+  readonly histories: Pick<GarbageFinder['histories'], 'storesDueForTrim' | 'takeGrowth' | 'largestBytes'>
 }
 
 type TrimmerOptions = LeaderTaskOptions & {
@@ -64,7 +64,7 @@ export class HistoryTrimmer extends LeaderTask<TrimmerOptions> {
     const maxBytes = this.#nextSizeLimit()
     while (this.isLeader && clock.monotonic() - startedAt < proposalTimeoutMs) {
       const stores = this.#storesToTrim(
-        replica.machine?.garbage.histories.due(time, maxBytes) ?? [],
+        replica.machine?.garbage.histories.storesDueForTrim(time, maxBytes) ?? [],
         growthByStore,
       )
       if (stores.length === 0) return

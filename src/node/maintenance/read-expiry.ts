@@ -12,7 +12,10 @@ import type { WaitOptions } from '../node-api.ts'
 type ReplicaForReads = {
   readonly raft: { readonly leader: string | undefined }
   readonly machine:
-    | { readonly time: number; readonly garbage: Pick<StateMachine['garbage'], 'due' | 'hasDueLease'> }
+    | {
+        readonly time: number
+        readonly garbage: Pick<StateMachine['garbage'], 'findExpiredItems' | 'hasExpiredLease'>
+      }
     | undefined
   /**
    * The leader's time when it last confirmed a read for this node, in milliseconds since the epoch; 0 before
@@ -61,7 +64,7 @@ export class ExpiryBeforeReads {
     // The state is also behind while a lease that has expired by `time` still exists. The timestamp of an
     // entry becomes visible first, and the leases that it expires end later in the same entry.
     const isLogTimeBehind = ({ machine }: ReplicaForReads) =>
-      machine !== undefined && (machine.time < time || machine.garbage.hasDueLease(time))
+      machine !== undefined && (machine.time < time || machine.garbage.hasExpiredLease(time))
     // Try twice. The first try may wait for an entry that another read has proposed earlier, and that entry's
     // timestamp may be too early for this read.
     for (let attempt = 0; attempt < 2 && isLogTimeBehind(replica); attempt++) {
@@ -83,12 +86,12 @@ export class ExpiryBeforeReads {
     const { replica, clock } = this.#options
     const { leaderTime, machine } = replica
     if (machine === undefined) return
-    if (machine.garbage.hasDueLease(leaderTime)) await this.advanceLogTimeTo(leaderTime)
+    if (machine.garbage.hasExpiredLease(leaderTime)) await this.advanceLogTimeTo(leaderTime)
     for (
       const giveUpAt = Math.min(deadline, clock.monotonic() + timeoutMs);
       clock.monotonic() < giveUpAt && signal?.aborted !== true;
     ) {
-      const { records } = await machine.garbage.due(leaderTime, maxExpiredPerCommand)
+      const { records } = await machine.garbage.findExpiredItems(leaderTime, maxExpiredPerCommand)
       if (
         records.length === 0 ||
         !(await this.#proposeExpire({ type: 'expire', records, tokens: [] }, giveUpAt))

@@ -14,7 +14,12 @@ import { LeaderTask, type LeaderTaskOptions } from './leader-task.ts'
 type DeletedRowCollectorOptions = LeaderTaskOptions<CommandResult> & {
   readonly replica: {
     readonly machine:
-      | { readonly garbage: Pick<StateMachine['garbage'], 'tombstones' | 'dropped' | 'awaitBacklogCapacity'> }
+      | {
+          readonly garbage: Pick<
+            StateMachine['garbage'],
+            'tombstoneCount' | 'droppedStoreNumbers' | 'awaitBacklogCapacity'
+          >
+        }
       | undefined
   }
   readonly clusterView: Pick<ClusterView, 'maxLag'>
@@ -71,8 +76,8 @@ export class DeletedRowCollector extends LeaderTask<DeletedRowCollectorOptions> 
   #nextRemovalCommand(): Command | undefined {
     const garbage = this.options.replica.machine?.garbage
     if (garbage === undefined || !this.isLeader) return undefined
-    if (garbage.tombstones > 0) return { type: 'collectRange' }
-    const [store] = garbage.dropped()
+    if (garbage.tombstoneCount > 0) return { type: 'collectRange' }
+    const [store] = garbage.droppedStoreNumbers()
     return store === undefined ? undefined : { type: 'collect', store }
   }
 

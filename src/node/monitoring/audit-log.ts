@@ -9,7 +9,7 @@ import {
   type AuditRecord,
   type AuditReport,
   describeReport,
-  versionOfAction,
+  minVersionForAction,
 } from '../../store/model/audit.ts'
 import type { Command } from '../../store/model/commands.ts'
 import type { AppliedCommand, Outcome } from '../../store/model/outcomes.ts'
@@ -73,7 +73,7 @@ export class AuditLog implements AuditApi {
   async record({ token, ...report }: TokenReport): Promise<void> {
     const { node, clock, logger } = this.#options
     const fields = { token: token.name, ...describeReport(report) }
-    if (node.commandVersion < versionOfAction(report.action)) return logger.info(fields, 'audit')
+    if (node.commandVersion < minVersionForAction(report.action)) return logger.info(fields, 'audit')
     try {
       const command = { type: 'audit', token: token.hash, report } as const
       const { outcome } = await node.execute(command, { deadline: clock.monotonic() + recordTimeoutMs })

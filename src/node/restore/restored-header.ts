@@ -14,7 +14,7 @@ import { isBackupPrincipal } from '../../store/model/grants.ts'
 import { formatLimits } from '../../store/model/limits.ts'
 import { isDisplayName } from '../../store/model/names.ts'
 import { revisionAfterLoss } from '../../store/model/revisions.ts'
-import { invalidSetting } from '../../store/model/settings.ts'
+import { findInvalidSetting } from '../../store/model/settings.ts'
 import {
   BackupDigest,
   type BackupHeader,
@@ -158,7 +158,7 @@ function* checkLimits({ stores, tokens }: BackupHeader): Generator<void, void> {
     if (ttl < 1 || ttl > maxTtlMs || maxValueBytes < 1) {
       throw corruptBackupError(`store ${at} in its header has an invalid ttl or maxValueBytes`)
     }
-    const invalidSettingName = invalidSetting(extendedSettings)
+    const invalidSettingName = findInvalidSetting(extendedSettings)
     if (invalidSettingName !== undefined)
       throw corruptBackupError(`store ${at} in its header has an invalid ${invalidSettingName}`)
   })

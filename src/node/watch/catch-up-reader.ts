@@ -9,7 +9,7 @@
 import { TrivetError } from '../../protocol/errors.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import type { ChangePosition } from '../../store/model/change.ts'
-import type { LimitedItem } from '../../store/model/items.ts'
+import type { ItemOrMetadata } from '../../store/model/items.ts'
 import { type Namespace, namespaceOf } from '../../store/model/namespaces.ts'
 import type { KeyRange } from '../../store/model/reads.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
@@ -328,7 +328,7 @@ function rangeOf(store: KeyRange['store'], { type, bytes }: WatchedRange): KeyRa
 }
 
 function snapshotEvent(
-  { key, revision, contentType, expires, value }: LimitedItem,
+  { key, revision, contentType, expires, value }: ItemOrMetadata,
   includesValue: boolean,
 ): WatchEvent {
   const record = { contentType, expires, value: includesValue ? value : undefined }

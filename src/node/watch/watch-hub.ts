@@ -11,7 +11,7 @@ import type { Clock } from '../../runtime/clock.ts'
 import { YieldQueue } from '../../runtime/yielding.ts'
 import type { ChangeEvent, ChangePosition, EndedAccess } from '../../store/model/change.ts'
 import { teamOf } from '../../store/model/identity.ts'
-import { shareOf } from '../../store/model/subject-share.ts'
+import { limitForShare } from '../../store/model/subject-share.ts'
 import type { Token } from '../../store/model/tokens.ts'
 import type { StateMachine } from '../../store/state-machine.ts'
 import type { QueueLevel, WatchEnd, WatchEvent, WatchQuery, WatchStream } from '../node-api.ts'
@@ -143,14 +143,14 @@ export class WatchHub {
     this.#state = state
     this.#unsubscribeFromState =
       state?.follow({
-        changed: (events, expectedChanges) => this.#onChanges(events, expectedChanges),
-        wants: (store) => this.#liveWatchers.has(store) || this.#watchersAwaitingRevisionEnd.size > 0,
-        restored: (revision) => {
+        onChanges: (events, expectedChanges) => this.#onChanges(events, expectedChanges),
+        wantsStore: (store) => this.#liveWatchers.has(store) || this.#watchersAwaitingRevisionEnd.size > 0,
+        onRestored: (revision) => {
           this.#lastRestoreRevision = revision
           this.#endAll({ type: 'compacted', oldest: revision })
         },
-        accessEnded: (endedAccess) => this.#reauthorize(state, endedAccess),
-        watches: (store) => this.#valueWatchersByStore.has(store),
+        onAccessEnded: (endedAccess) => this.#reauthorize(state, endedAccess),
+        isWatchingStore: (store) => this.#valueWatchersByStore.has(store),
       }) ?? (() => undefined)
   }
 
@@ -262,7 +262,7 @@ export class WatchHub {
 
   #maxWatchersOf(token: Token | undefined): number {
     const share = token?.share
-    return share === undefined ? Number.POSITIVE_INFINITY : shareOf(this.#options.maxWatchers, share)
+    return share === undefined ? Number.POSITIVE_INFINITY : limitForShare(this.#options.maxWatchers, share)
   }
 
   /** Returns the team (the tenant) of a token. A token that no longer exists counts as a team of its own. */

@@ -3,12 +3,12 @@
 import { formatDuration } from '../../protocol/duration.ts'
 import type { SettingsDescription, SettingsPatch } from '../../protocol/settings.ts'
 import {
-  invalidSetting,
-  maxSettings,
+  findInvalidSetting,
   pickSettings,
   type SettingChanges,
   type SettingName,
   type StoreSettings,
+  settingMaximums,
   settingNames,
 } from '../../store/model/settings.ts'
 import { invalid } from '../refusals.ts'
@@ -24,11 +24,11 @@ export function parseSettings(request: SettingsPatch): SettingChanges {
     if (value !== undefined)
       changes[name] = typeof value === 'string' ? parseBoundedDuration(name, value) : value
   }
-  const invalidField = invalidSetting(changes)
+  const invalidField = findInvalidSetting(changes)
   if (invalidField !== undefined)
     throw invalid(
       invalidField,
-      `${invalidField} must be a whole number from 1 to ${maxSettings[invalidField]}`,
+      `${invalidField} must be a whole number from 1 to ${settingMaximums[invalidField]}`,
     )
   return changes
 }

@@ -9,8 +9,8 @@ import { maxBodyBytes, maxCommandBytes, maxScriptKeys, valueOverheadBytes } from
 import type { Command } from '../../store/model/commands.ts'
 import { teamOf } from '../../store/model/identity.ts'
 import type { Outcome } from '../../store/model/outcomes.ts'
-import { type ScriptWrite, scriptBytesOf, type WriteSetCommand } from '../../store/model/scripts.ts'
-import { consumerOf } from '../../store/model/subject-share.ts'
+import { maxEncodedScriptBytes, type ScriptWrite, type WriteSetCommand } from '../../store/model/scripts.ts'
+import { resourceConsumerKeyOf } from '../../store/model/subject-share.ts'
 import { checkAtomicKeys } from '../limits.ts'
 import type { Permit } from '../permit.ts'
 import type { ScriptDependencies } from './dependencies.ts'
@@ -310,7 +310,7 @@ export class ScriptGroupEvaluator {
       steps: writesByStep.map(scriptWritesOf),
       reply: noReply,
     }
-    if (scriptBytesOf(writeSet) > maxCommandBytes - valueOverheadBytes) {
+    if (maxEncodedScriptBytes(writeSet) > maxCommandBytes - valueOverheadBytes) {
       const message = `A write must have at most ${maxBodyBytes} bytes: split it into smaller ones`
       throw new TrivetError('request-too-large', message, { limit: maxBodyBytes })
     }
@@ -334,7 +334,7 @@ export function jobOf(
     tokenHash: token.hash,
     tokenName: token.name,
     team: teamOf(token),
-    consumer: consumerOf(token),
+    consumer: resourceConsumerKeyOf(token),
     principal: token.principal,
     store,
     isReadOnly,

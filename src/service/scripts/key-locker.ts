@@ -4,8 +4,8 @@
 
 import type { Command } from '../../store/model/commands.ts'
 import {
-  type KeyClaim,
   type KeyLockRequest,
+  type KeyLockScope,
   keyLockCommand,
   maxLockedKeys,
 } from '../../store/model/key-locks.ts'
@@ -14,7 +14,7 @@ import type { ScriptDependencies } from './dependencies.ts'
 import type { ScriptTask } from './evaluation.ts'
 import { toLatin1 } from './key-view.ts'
 
-export type LockClaim = Pick<KeyClaim, 'holdMs' | 'isExclusive'>
+export type LockClaim = Pick<KeyLockScope, 'holdMs' | 'isExclusive'>
 export type TaskWithLockClaim = ScriptTask & { readonly lockClaim: LockClaim }
 
 /**
@@ -107,7 +107,7 @@ export function queueNameOf({ permit, keys: [key] }: ScriptTask): string {
  * keys from the script that asks for the longest lock. The keys of the other scripts are added if the token
  * may write them.
  */
-function mergeLockClaims(tasks: readonly [TaskWithLockClaim, ...TaskWithLockClaim[]]): KeyClaim {
+function mergeLockClaims(tasks: readonly [TaskWithLockClaim, ...TaskWithLockClaim[]]): KeyLockScope {
   const taskWithLongestLock = tasks.reduce((max, task) =>
     task.lockClaim.holdMs > max.lockClaim.holdMs ? task : max,
   )

@@ -111,7 +111,7 @@ export type ScriptJob = {
    */
   readonly team: string
   /**
-   * Identifies the client for fair scheduling: usually the hash of its secret (see `consumerOf`). The scripts
+   * Identifies the client for fair scheduling: usually the hash of its secret (see `resourceConsumerKeyOf`). The scripts
    * of one consumer wait in one queue.
    */
   readonly consumer: string

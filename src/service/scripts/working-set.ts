@@ -5,7 +5,7 @@ import type { Reservation } from '../../budget/reservation.ts'
 import type { WaitOptions } from '../../node/node-api.ts'
 import { TrivetError } from '../../protocol/errors.ts'
 import { maxScriptKeys, maxScriptListings } from '../../store/model/bounds.ts'
-import { type LimitedItem, valueSize } from '../../store/model/items.ts'
+import { type ItemOrMetadata, valueSize } from '../../store/model/items.ts'
 import type { Namespace } from '../../store/model/namespaces.ts'
 import type { StateReader } from '../../store/model/reads.ts'
 import { type Expectation, fingerprintOf, ListingDigest } from '../../store/model/scripts.ts'
@@ -209,7 +209,7 @@ export class WorkingSet {
   }
 }
 
-export function keyStateOf(item: LimitedItem | undefined): KeyState | undefined {
+export function keyStateOf(item: ItemOrMetadata | undefined): KeyState | undefined {
   if (item === undefined) return undefined
   const { value, expires, contentType, revision, leased } = item
   return { value, size: valueSize(item), expires, contentType, revision, leased }
@@ -221,7 +221,7 @@ export function keyStateOf(item: LimitedItem | undefined): KeyState | undefined 
  * limit.
  */
 export function measureValues(
-  items: readonly (LimitedItem | undefined)[],
+  items: readonly (ItemOrMetadata | undefined)[],
   valueCount: number,
 ): { readonly totalBytes: number; readonly loadedBytes: number } {
   const valueSizes = { totalBytes: 0, loadedBytes: 0 }

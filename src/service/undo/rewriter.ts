@@ -8,7 +8,7 @@ import { addGrowth, exceededQuota, type Growth, growthOf } from '../../protocol/
 import { type KeyAction, lockSegment, type SkipReason } from '../../protocol/undo.ts'
 import { asBuffer, sameBytes } from '../../runtime/bytes.ts'
 import type { Condition, FixedExpiry, Ttl } from '../../store/model/commands.ts'
-import { type Item, type LimitedItem, valueSize } from '../../store/model/items.ts'
+import { type Item, type ItemOrMetadata, valueSize } from '../../store/model/items.ts'
 import type { Audit } from '../audit.ts'
 import type { ServiceContext } from '../context.ts'
 import type { History } from '../history.ts'
@@ -33,7 +33,7 @@ export type WantedKey = {
 export type ComparedKey = {
   readonly key: Uint8Array
   readonly content: KeyContent | undefined
-  readonly currentItem: LimitedItem | undefined
+  readonly currentItem: ItemOrMetadata | undefined
   readonly hasWantedContent: boolean
   /** The reason why neither a revert nor a restore may write the key; undefined if they may. */
   readonly skipReason: SkipReason | undefined
@@ -268,7 +268,7 @@ export function planRewriteStep(
 }
 
 function hasContent(
-  currentItem: LimitedItem | undefined,
+  currentItem: ItemOrMetadata | undefined,
   content: KeyContent | undefined,
   isExpired: boolean,
 ): boolean {

@@ -7,15 +7,15 @@ import { formatDuration } from '../../protocol/duration.ts'
 import {
   type AuditCommand,
   type AuditRecord,
-  type RawDetails,
-  reportedActions,
-  toDetails,
+  permissionByReportedAction,
+  type RawAuditDetails,
+  toAuditDetails,
 } from '../model/audit.ts'
 import type { CommandOf, Ttl } from '../model/commands.ts'
 import { isBackupPrincipal, permits } from '../model/grants.ts'
 import { identityOf, nameOfIdentity } from '../model/identity.ts'
 import type { Outcome } from '../model/outcomes.ts'
-import { countOfType, listingsOf, type WriteSetCommand } from '../model/scripts.ts'
+import { countOfType, listedPrefixesOf, type WriteSetCommand } from '../model/scripts.ts'
 import type { SettingChanges } from '../model/settings.ts'
 import type { Principal, Token } from '../model/tokens.ts'
 import type { TokenTable } from '../tables/tokens.ts'
@@ -24,7 +24,7 @@ import type { HandlerContext } from './commit.ts'
 export type AuditedAction = {
   readonly action: AuditAction
   readonly store?: string | undefined
-  readonly details: RawDetails
+  readonly details: RawAuditDetails
 }
 
 /**
@@ -47,7 +47,7 @@ export function decideAudit({ report: { action, range } }: AuditCommand, { princ
     writer:
       range !== undefined &&
       permits(principal, { store: range.store, access: 'read-write', within: range.prefix }),
-  }[reportedActions[action]]
+  }[permissionByReportedAction[action]]
   return isAllowed ? { type: 'done' } : { type: 'refused', code: 'access-denied' }
 }
 
@@ -72,7 +72,11 @@ export function auditRecords(
     ...(store === undefined ? {} : { store }),
     // The record also names the token that minted the sender. Otherwise a minter could create a token with
     // the name of a former admin, and its actions would look like that admin's.
-    details: toDetails({ ...details, ...holderDetailsOf(token.principal), tokenMintedBy: token.mintedBy }),
+    details: toAuditDetails({
+      ...details,
+      ...holderDetailsOf(token.principal),
+      tokenMintedBy: token.mintedBy,
+    }),
     pool: token.principal.type === 'admin' ? 'admin' : 'other',
     account: auditAccountOf(action, token, state.tokens),
   }))
@@ -153,7 +157,7 @@ export function rangeDeleteAction(
  */
 export function auditWriteSet(command: WriteSetCommand, outcome: Outcome): readonly AuditedAction[] {
   const { store, steps } = command
-  const [listed] = listingsOf(command)
+  const [listed] = listedPrefixesOf(command)
   if (outcome.type !== 'committed' || listed === undefined) return []
   const deleteCount = steps.reduce((sum, step) => sum + countOfType(step, 'delete'), 0)
   return deleteCount === 0
@@ -167,7 +171,7 @@ export function settingDetailsOf({
   historyBytes,
   maxBytes,
   maxKeys,
-}: SettingChanges): RawDetails {
+}: SettingChanges): RawAuditDetails {
   const settings = {
     ttl: ttl && formatDuration(ttl),
     history: history && formatDuration(history),
@@ -184,7 +188,7 @@ export function ttlDetailOf(ttl: Ttl | undefined): string | undefined {
   return typeof ttl === 'number' ? formatDuration(ttl) : ttl
 }
 
-export function permissionDetailsOf(principal: Principal): RawDetails {
+export function permissionDetailsOf(principal: Principal): RawAuditDetails {
   if (principal.type !== 'component') return { type: principal.type, ...holderDetailsOf(principal) }
   const grants = principal.grants.map(
     ({ store, access, prefix }) => `${store}:${access}${prefix ? `:${prefix}` : ''}`,
@@ -196,6 +200,6 @@ export function permissionDetailsOf(principal: Principal): RawDetails {
   }
 }
 
-function holderDetailsOf(principal: Principal): RawDetails {
+function holderDetailsOf(principal: Principal): RawAuditDetails {
   return principal.type === 'app' ? { app: principal.app, [principal.holder.type]: principal.holder.id } : {}
 }

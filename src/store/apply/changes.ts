@@ -1,10 +1,10 @@
 // Executes every change of a record. It updates the record's row, expiry and lease, the counts of its store,
 // and the events for watchers.
 
-import { DeadRows } from '../engine/dead-rows.ts'
+import { DeadRowTracker } from '../engine/dead-rows.ts'
 import type { RowWriter } from '../engine/digest.ts'
 import type { RowLocation } from '../engine/overlay.ts'
-import { costOfDelete, type Histories, keepsHistory, needsSeparateRow } from '../history/histories.ts'
+import { type Histories, historyBytesOfDelete, keepsHistory, needsSeparateRow } from '../history/histories.ts'
 import { isExpired, NextExpiryTracker } from '../model/expiry.ts'
 import { supports } from '../model/features.ts'
 import type { ChangeInfo, ChangeType } from '../model/history.ts'
@@ -14,11 +14,11 @@ import { encodeRecord, recordSize, rowName } from '../rows/record.ts'
 import type { RecordChange } from '../rows/record-change.ts'
 import type { RecordRange } from '../rows/record-range.ts'
 import { hashRow } from '../rows/row-hash.ts'
-import { encodeExpiry, keySizeOfRecord, storeOfRecord } from '../rows/rows.ts'
+import { encodeExpiry, keySizeOfRecord, storeNumberOfRecord } from '../rows/rows.ts'
 import { findHidingTombstone, isInAnyTombstoneRange, nameRangeOf, unionOfRanges } from '../rows/tombstone.ts'
 import { isOpen, type OpenStore } from '../tables/stores.ts'
 import type { ChangeFeed } from '../watch-log/change-feed.ts'
-import { estimatedCost } from './legacy/range-deletes.ts'
+import { estimateLegacyDeleteCost } from './legacy/range-deletes.ts'
 import type { FetchedRange, FetchedRows } from './record-fetch.ts'
 import type { ReadContext } from './steps.ts'
 import type { PreviousRecord, RenewedRow, StoredValues } from './stored-values.ts'
@@ -65,43 +65,51 @@ type WritableChange = { -readonly [Field in keyof RecordChange]: RecordChange[Fi
 type CountDelta = { keys: number; bytes: number }
 
 /** The changes of one revision. Each record occurs at most once. */
-export type Changes = {
+export type RevisionChanges = {
   /** The event type for removed records. Default: `delete`. */
   readonly removalType?: 'delete' | 'expire'
   readonly mutations: readonly Mutation[]
   /** The mutations by row name (the LevelDB key as a string), if the caller already has such a map. */
-  readonly byName?: ReadonlyMap<string, Mutation>
+  readonly mutationsByRowName?: ReadonlyMap<string, Mutation>
   readonly ranges?: readonly DeletedRange[]
 }
 
-type PreparedChanges = Required<Changes> & { readonly counts: ReadonlyMap<OpenStore, Readonly<CountDelta>> }
+type PreparedChanges = Required<RevisionChanges> & {
+  readonly countDeltaByStore: ReadonlyMap<OpenStore, Readonly<CountDelta>>
+}
 
 /**
  * Prepares the changes of a large command without changing the state. It indexes the mutations by row, and
  * sums up how they change each store's counts. This work yields to the event loop. With its result,
  * `executeInSteps` can make all changes visible at once.
  */
-export function* prepareChanges(changes: Changes): Generator<void, PreparedChanges> {
-  const { mutations, byName: givenByName, ranges = [], removalType = 'delete' } = changes
-  const byName = new Map<string, Mutation>()
-  const counts = new Map<OpenStore, CountDelta>()
+export function* prepareChanges(changes: RevisionChanges): Generator<void, PreparedChanges> {
+  const { mutations, mutationsByRowName: callersMutationMap, ranges = [], removalType = 'delete' } = changes
+  const mutationsByRowName = new Map<string, Mutation>()
+  const countDeltaByStore = new Map<OpenStore, CountDelta>()
   for (const [at, mutation] of mutations.entries()) {
     const { store, location, before, after } = mutation
     if ((at + 1) % mutationsPerPrepareStep === 0) yield
     if (before === undefined && after === undefined) continue
-    if (givenByName === undefined) byName.set(location.name, mutation)
+    if (callersMutationMap === undefined) mutationsByRowName.set(location.name, mutation)
     const { keys, bytes } = countDeltaOf(mutation)
-    const storeDelta = counts.get(store) ?? { keys: 0, bytes: 0 }
+    const storeDelta = countDeltaByStore.get(store) ?? { keys: 0, bytes: 0 }
     storeDelta.keys += keys
     storeDelta.bytes += bytes
-    counts.set(store, storeDelta)
+    countDeltaByStore.set(store, storeDelta)
   }
-  return { mutations, byName: givenByName ?? byName, counts, ranges, removalType }
+  return {
+    mutations,
+    mutationsByRowName: callersMutationMap ?? mutationsByRowName,
+    countDeltaByStore,
+    ranges,
+    removalType,
+  }
 }
 
 export class RecordChanges {
-  readonly expiries = new NextExpiryTracker()
-  readonly deadRows = new DeadRows()
+  readonly nextExpiry = new NextExpiryTracker()
+  readonly deadRows = new DeadRowTracker()
   readonly #rowWriter: RowWriter
   readonly #state: ChangeContext
   readonly #values: StoredValues
@@ -117,7 +125,7 @@ export class RecordChanges {
    * Whether a large command is halfway through changing this store. Reads of single keys already see all its
    * changes, but a listing would not, because only some of the changed rows are in the overlay.
    */
-  isChanging(store: number): boolean {
+  isChangingStore(store: number): boolean {
     return this.#changingStores.some(({ number }) => number === store)
   }
 
@@ -126,7 +134,7 @@ export class RecordChanges {
     this.#chargeHistoryBudget(mutations)
     for (const mutation of mutations) {
       this.#state.stores.addToCounts(mutation.store, countDeltaOf(mutation))
-      if (mutation.before === undefined) this.removeHidden(mutation.location)
+      if (mutation.before === undefined) this.removeRowIfHidden(mutation.location)
       this.#executeMutation(mutation, rows, 'delete')
     }
     this.#state.feed.finishRevision()
@@ -138,28 +146,30 @@ export class RecordChanges {
    * batch is written before the last step is done (`safety.md`, rule 22).
    */
   *executeInSteps(
-    { mutations, byName, counts, ranges, removalType }: PreparedChanges,
+    { mutations, mutationsByRowName, countDeltaByStore, ranges, removalType }: PreparedChanges,
     rows: FetchedRows['rows'],
   ): Generator<void, void> {
     const { revision, logTime, histories, feed, thresholds } = this.#state
     const { overlay } = this.#rowWriter
     this.#chargeHistoryBudget(mutations)
     for (const range of ranges) this.#chargeHistoryBudgetForRange(range)
-    for (const [store, count] of counts) this.#state.stores.addToCounts(store, count)
+    for (const [store, count] of countDeltaByStore) this.#state.stores.addToCounts(store, count)
     const rowRemovalSteps = this.#hideRangesWithTombstone(ranges)
-    const endAtomicView = overlay.cover((name) => {
-      const mutation = byName.get(name)
+    const endAtomicView = overlay.showPendingChanges((name) => {
+      const mutation = mutationsByRowName.get(name)
       return mutation && { value: newRowOf(mutation) }
     })
-    const stores = [...counts.keys(), ...ranges.map(({ store }) => store)]
+    const stores = [...countDeltaByStore.keys(), ...ranges.map(({ store }) => store)]
     this.#changingStores = stores
-    feed.expectedChangeCount = mutations.length + sumOverRanges(ranges, ({ names }) => names.length)
-    const isRecordedInHistory = stores.length > 0 && stores.every((store) => histories.keeps(store, revision))
+    feed.expectedChangeCount = mutations.length + sumOverRanges(ranges, ({ rowNames }) => rowNames.length)
+    const isRecordedInHistory =
+      stores.length > 0 && stores.every((store) => histories.recordsRevision(store, revision))
     const keyBytes = sumOverRanges(ranges, (range) => range.keyBytes)
     if (isRecordedInHistory) feed.watchLog.skipIfLarge(revision, keyBytes)
     for (const range of ranges) yield* this.#publishRangeDeleteEvents(range)
     for (const [at, mutation] of mutations.entries()) {
-      const removedHiddenRowBytes = mutation.before === undefined ? this.removeHidden(mutation.location) : 0
+      const removedHiddenRowBytes =
+        mutation.before === undefined ? this.removeRowIfHidden(mutation.location) : 0
       this.#executeMutation(mutation, rows, removalType)
       if ((at + 1) % thresholds.recordsPerStep !== 0) {
         // Yield to the event loop early after a large value, because it takes long to process. Events are
@@ -186,8 +196,8 @@ export class RecordChanges {
     if (ranges.length === 0) return undefined
     const { stores, tombstones, limits, thresholds, commandVersion, revision, logTime, expiryCutoff } =
       this.#state
-    for (const { store, names, bytes } of ranges)
-      stores.addToCounts(store, { keys: -names.length, bytes: -bytes })
+    for (const { store, rowNames, bytes } of ranges)
+      stores.addToCounts(store, { keys: -rowNames.length, bytes: -bytes })
     const deletion = { type: 'delete', revision, time: logTime, by: this.#state.feed.author } as const
     const tombstone = {
       deletion,
@@ -195,13 +205,13 @@ export class RecordChanges {
       ranges: unionOfRanges(ranges.map(({ bounds }) => nameRangeOf(bounds))),
     }
     const isLarge =
-      sumOverRanges(ranges, ({ names }) => names.length) > limits.smallRangeKeys ||
+      sumOverRanges(ranges, ({ rowNames }) => rowNames.length) > limits.smallRangeKeys ||
       sumOverRanges(ranges, ({ bytes }) => bytes) > limits.smallRangeBytes
     if (!isLarge || !supports(commandVersion, 'tombstones') || tombstones.all.length >= limits.tombstones)
-      return this.removeRows(ranges, tombstones.addTemporarily(tombstone))
-    const visibleRowNames = ranges.flatMap(({ locations, expired }) => [
+      return this.removeHiddenRows(ranges, tombstones.addTemporarily(tombstone))
+    const visibleRowNames = ranges.flatMap(({ locations, expiredRowNames }) => [
       ...locations.map(({ name }) => name),
-      ...expired,
+      ...expiredRowNames,
     ])
     tombstones.add(tombstone, visibleRowNames, thresholds.tombstoneSurvivors)
     return undefined
@@ -211,11 +221,14 @@ export class RecordChanges {
    * Physically removes rows that a tombstone hides, and yields between steps. Readers see no difference,
    * because these rows already count as deleted.
    */
-  *removeRows(lists: readonly Pick<FetchedRange, 'names'>[], onRemoved: () => void): Generator<void, void> {
+  *removeHiddenRows(
+    rowNameLists: readonly Pick<FetchedRange, 'rowNames'>[],
+    onRemoved: () => void,
+  ): Generator<void, void> {
     let removedCount = 0
-    for (const { names } of lists) {
-      for (const name of names) {
-        const bytes = this.removeHidden({ key: Buffer.from(name, 'latin1'), name })
+    for (const { rowNames } of rowNameLists) {
+      for (const name of rowNames) {
+        const bytes = this.removeRowIfHidden({ key: Buffer.from(name, 'latin1'), name })
         this.#rowWriter.overlay.skipCache(name)
         if (++removedCount % this.#state.thresholds.recordsPerStep === 0 || bytes > largeValueBytes) yield
       }
@@ -226,17 +239,18 @@ export class RecordChanges {
   /**
    * Removes the row at this location if a tombstone hides it. Returns the size of its value in bytes, or 0.
    */
-  removeHidden(location: RowLocation): number {
+  removeRowIfHidden(location: RowLocation): number {
     const { tombstones, stores } = this.#state
     if (!isInAnyTombstoneRange(tombstones.all, location.name)) return 0
-    const record = this.#values.record(location)
+    const record = this.#values.readRecordSync(location)
     const deletion = record && findHidingTombstone(tombstones.all, location.name, record)?.deletion
     if (record === undefined || deletion === undefined) return 0
-    const store = stores.byNumber(storeOfRecord(location.key))
+    const store = stores.byNumber(storeNumberOfRecord(location.key))
     // The delete belongs into the store's history only if the history was already enabled when the range was
     // deleted. A history row from before the start of the history would never be trimmed.
-    const isRecordedInHistory = store !== undefined && this.#state.histories.keeps(store, deletion.revision)
-    this.removeRow(location, record, isRecordedInHistory ? deletion : undefined)
+    const isRecordedInHistory =
+      store !== undefined && this.#state.histories.recordsRevision(store, deletion.revision)
+    this.removeDeletedRow(location, record, isRecordedInHistory ? deletion : undefined)
     return record.size
   }
 
@@ -244,8 +258,8 @@ export class RecordChanges {
    * Removes the row of a record that already counts as deleted. If `deletion` is given, the store's history
    * records the delete.
    */
-  removeRow(location: RowLocation, before: PreviousRecord, deletion: ChangeInfo | undefined): void {
-    const storeNumber = storeOfRecord(location.key)
+  removeDeletedRow(location: RowLocation, before: PreviousRecord, deletion: ChangeInfo | undefined): void {
+    const storeNumber = storeNumberOfRecord(location.key)
     // The store may no longer exist. A dropped store is forgotten once its key count is 0, and rows that a
     // range delete has only hidden are not in that count.
     const store = this.#state.stores.byNumber(storeNumber)
@@ -253,14 +267,14 @@ export class RecordChanges {
     if (store !== undefined) this.#moveToWatchLog({ store, ...removal })
     const replacedRecord = this.#writeRow(removal, undefined, deletion !== undefined)
     if (deletion !== undefined)
-      this.#state.histories.keepRangeDelete(storeNumber, location.key, deletion, replacedRecord)
+      this.#state.histories.recordRangeDelete(storeNumber, location.key, deletion, replacedRecord)
   }
 
-  #chargeHistoryBudgetForRange({ store, names, keyBytes, historyCost }: DeletedRange): void {
+  #chargeHistoryBudgetForRange({ store, rowNames, keyBytes, historyCost }: DeletedRange): void {
     if (this.#state.histories.budgetBytes === undefined || !keepsHistory(store)) return
     const cost = supports(this.#state.commandVersion, 'exactHistoryCost')
       ? historyCost
-      : estimatedCost(names.length, { keyBytes, valueBytes: store.bytes - keyBytes })
+      : estimateLegacyDeleteCost(rowNames.length, { keyBytes, valueBytes: store.bytes - keyBytes })
     this.#state.histories.chargeBudget(store, cost, this.#state.revision)
   }
 
@@ -271,18 +285,18 @@ export class RecordChanges {
       if (before === undefined || after !== undefined || !keepsHistory(store)) continue
       const keyBytes = keySizeOfRecord(location.key)
       const cost = supports(this.#state.commandVersion, 'exactHistoryCost')
-        ? costOfDelete(keyBytes, before)
-        : estimatedCost(1, { keyBytes, valueBytes: before.size })
+        ? historyBytesOfDelete(keyBytes, before)
+        : estimateLegacyDeleteCost(1, { keyBytes, valueBytes: before.size })
       costByStore.set(store, (costByStore.get(store) ?? 0) + cost)
     }
     for (const [store, cost] of costByStore)
       this.#state.histories.chargeBudget(store, cost, this.#state.revision)
   }
 
-  *#publishRangeDeleteEvents({ store, names }: DeletedRange): Generator<void, void> {
+  *#publishRangeDeleteEvents({ store, rowNames }: DeletedRange): Generator<void, void> {
     const { leases, feed, thresholds } = this.#state
     let count = 0
-    for (const name of names) {
+    for (const name of rowNames) {
       if (leases.totalUsage.keys > 0) leases.updateAttachment(name, undefined)
       feed.add(this.#newChange('delete', store, Buffer.from(name, 'latin1')))
       if (++count % thresholds.recordsPerStep !== 0) continue
@@ -308,22 +322,23 @@ export class RecordChanges {
     const { histories, leases, tombstones, feed, revision } = this.#state
     if (before === undefined && after === undefined) return
     const isVisibleChange = isOpen(store) && after?.revision !== before?.revision
-    const isRecordedInHistory = isVisibleChange && histories.keeps(store, revision)
+    const isRecordedInHistory = isVisibleChange && histories.recordsRevision(store, revision)
     this.#moveToWatchLog(mutation)
     leases.updateAttachment(name, after)
     if (after !== undefined) tombstones.recordWrite(name)
-    const renewedRow = before && after?.keepsValue ? this.#values.renewed(location, before, after) : undefined
-    const row = renewedRow?.rest ?? newRowOf(mutation)
+    const renewedRow =
+      before && after?.keepsValue ? this.#values.deferRenewedRow(location, before, after) : undefined
+    const row = renewedRow?.recordValue ?? newRowOf(mutation)
     const replacedRecord = this.#writeRow(mutation, renewedRow ?? row, isRecordedInHistory)
     if (rows?.has(name))
-      rows.set(name, renewedRow ? Buffer.concat([renewedRow.header, renewedRow.rest]) : row)
+      rows.set(name, renewedRow ? Buffer.concat([renewedRow.header, renewedRow.recordValue]) : row)
     if (store.dropped === true) this.#rowWriter.overlay.skipCache(name)
     if (!isVisibleChange) return
     const hasExpired = before !== undefined && isExpired(before, this.#state.expiryCutoff)
     if (hasExpired && after !== undefined) feed.add(this.#newChange('expire', store, key))
     const type = after !== undefined ? 'set' : hasExpired ? 'expire' : removalType
     const change = this.#newChange(type, store, key)
-    change.isKept = isRecordedInHistory
+    change.isRecordedInHistory = isRecordedInHistory
     change.before = replacedRecord
     if (after !== undefined && row !== undefined) {
       const { contentType, expires } = after
@@ -354,7 +369,7 @@ export class RecordChanges {
       by: type === 'expire' ? undefined : feed.author,
       before: undefined,
       after: undefined,
-      isKept: false,
+      isRecordedInHistory: false,
       mayOmitValue: false,
     }
   }
@@ -375,7 +390,7 @@ export class RecordChanges {
     this.#state.feed.watchLog.addReplaced(
       before.revision,
       location.key,
-      this.#values.replaced(location, before),
+      this.#values.rowOfReplacedRecord(location, before),
     )
   }
 
@@ -390,7 +405,8 @@ export class RecordChanges {
   ): ReplacedRecord | undefined {
     const { location, before, after } = mutation
     const { key, name } = location
-    const rowForHistory = isRecordedInHistory && before ? this.#values.replaced(location, before) : undefined
+    const rowForHistory =
+      isRecordedInHistory && before ? this.#values.rowOfReplacedRecord(location, before) : undefined
     const previousHash = this.#rowWriter.replace(location, row, before?.row)
     this.#updateExpiryIndex(key, before, after)
     if (before === undefined) return undefined
@@ -401,7 +417,13 @@ export class RecordChanges {
     return (
       rowForHistory &&
       previousHash &&
-      this.#state.histories.keepRecord(storeOfRecord(key), key, before, rowForHistory, previousHash)
+      this.#state.histories.storeReplacedRecord(
+        storeNumberOfRecord(key),
+        key,
+        before,
+        rowForHistory,
+        previousHash,
+      )
     )
   }
 
@@ -412,7 +434,7 @@ export class RecordChanges {
       this.#rowWriter.remove(rowName(oldExpiryRow.key), hashRow(oldExpiryRow.key, oldExpiryRow.value))
     }
     if (after?.expires === undefined) return
-    this.expiries.recordWrite(after.expires)
+    this.nextExpiry.recordWrite(after.expires)
     const newExpiryRow = encodeExpiry(key, after.expires, after.revision)
     this.#rowWriter.add(
       rowName(newExpiryRow.key),

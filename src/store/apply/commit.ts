@@ -6,7 +6,7 @@ import type { Outcome } from '../model/outcomes.ts'
 import type { Token } from '../model/tokens.ts'
 import type { Meta } from '../rows/rows.ts'
 import type { ClientOutcomeTable } from '../tables/client-deduplication.ts'
-import { type ChangeContext, type Changes, prepareChanges, type RecordChanges } from './changes.ts'
+import { type ChangeContext, prepareChanges, type RecordChanges, type RevisionChanges } from './changes.ts'
 import { nextCheckpointAfter } from './legacy/range-deletes.ts'
 import type { FetchedRows } from './record-fetch.ts'
 import type { CommandStep } from './steps.ts'
@@ -19,14 +19,14 @@ export type CommandState = ChangeContext & {
    * Writes the changed token rows to the overlay. Call it after each change of tokens. Otherwise the rows
    * would pile up until the next batch, which writes all such rows without yielding to the event loop.
    */
-  writeTokens(): void
+  writeDirtyTokenRows(): void
 }
 
 /** The input of a command's handler. `token` is the sender, which exists and has not expired. */
 export type HandlerContext = {
   readonly state: CommandState
   readonly step: CommandStep
-  readonly fetched: FetchedRows
+  readonly fetchedRows: FetchedRows
   readonly token: Token
 }
 
@@ -42,7 +42,7 @@ export type Decision = {
    */
   readonly revision?: number | undefined
   /** The changes of records, with one item for each revision. */
-  readonly steps?: readonly Changes[]
+  readonly changesPerRevision?: readonly RevisionChanges[]
   /**
    * Changes the in-memory tables, such as stores, tokens and leases. Readers see these changes together with
    * the command's first revision.
@@ -67,16 +67,16 @@ export function refused(
 
 export type Refused = Extract<Outcome, { type: 'refused' }>
 
-export const done = { outcome: { type: 'done' } } as const
+export const doneDecision = { outcome: { type: 'done' } } as const
 
-const noChangeSteps: readonly Changes[] = []
+const noChangeSteps: readonly RevisionChanges[] = []
 
 /** Commits decisions. Only this class changes the state's revision. */
-export class Commits {
+export class DecisionCommitter {
   readonly #state: CommandState
   #revision: number
   #checkpointAfter: number | undefined
-  #isPublished = true
+  #areChangesPublished = true
 
   constructor({ revision, checkpointAfter }: Meta, state: CommandState) {
     this.#revision = revision
@@ -100,8 +100,8 @@ export class Commits {
    * Whether watchers have received all changes of the current revision. False while a command that changes
    * many records is still publishing its events.
    */
-  get isPublished(): boolean {
-    return this.#isPublished
+  get areChangesPublished(): boolean {
+    return this.#areChangesPublished
   }
 
   /**
@@ -109,15 +109,15 @@ export class Commits {
    * most commands write one key.
    */
   commit(
-    { revision = this.#revision, steps = noChangeSteps, execute }: Decision,
-    fetched: FetchedRows,
+    { revision = this.#revision, changesPerRevision = noChangeSteps, execute }: Decision,
+    fetchedRows: FetchedRows,
   ): void {
     this.#revision = revision
     execute?.()
-    for (const step of steps) {
+    for (const step of changesPerRevision) {
       this.#revision = revision
       revision += 1
-      this.#state.changes.execute(step.mutations, fetched.rows)
+      this.#state.changes.execute(step.mutations, fetchedRows.rows)
     }
   }
 
@@ -125,18 +125,23 @@ export class Commits {
    * Like `commit`, but yields during the work. Readers see each revision of the command either completely or
    * not at all.
    */
-  *commitInSteps(decision: Decision, fetched: FetchedRows): Generator<void, void> {
-    const { revision = this.#revision, steps = noChangeSteps, execute, followUpWork = [] } = decision
-    if (steps.length === 0) this.commit(decision, fetched)
-    for (const [at, step] of steps.entries()) {
+  *commitInSteps(decision: Decision, fetchedRows: FetchedRows): Generator<void, void> {
+    const {
+      revision = this.#revision,
+      changesPerRevision = noChangeSteps,
+      execute,
+      followUpWork = [],
+    } = decision
+    if (changesPerRevision.length === 0) this.commit(decision, fetchedRows)
+    for (const [at, step] of changesPerRevision.entries()) {
       const preparedChanges = yield* prepareChanges(step)
       const isNewRevision = revision + at > this.#revision
       this.#revision = revision + at
       if (at === 0) execute?.()
       this.#checkpointAfter = nextCheckpointAfter(this.#checkpointAfter, preparedChanges.ranges, this.#state)
-      this.#isPublished = !isNewRevision
-      yield* this.#state.changes.executeInSteps(preparedChanges, fetched.rows)
-      this.#isPublished = true
+      this.#areChangesPublished = !isNewRevision
+      yield* this.#state.changes.executeInSteps(preparedChanges, fetchedRows.rows)
+      this.#areChangesPublished = true
       yield
     }
     yield* followUpWork

@@ -8,13 +8,13 @@ import { emptySum, RowWriter } from '../engine/digest.ts'
 import { causeMessage, classifyLevelError, hasCode, isCorruption, StateDiskError } from '../engine/failure.ts'
 import { LevelOnDisk, type StateLevel } from '../engine/level.ts'
 import type { Row } from '../engine/overlay.ts'
-import { hasSingleVersionMarker, lastBatch } from '../engine/writer.ts'
+import { hasSingleVersionMarker, readLastBatch } from '../engine/writer.ts'
 import type { BootstrapRecord } from '../model/bootstrap-record.ts'
 import { commandVersion } from '../model/features.ts'
 import type { Limits } from '../model/limits.ts'
 import type { Token } from '../model/tokens.ts'
 import { decodeHistoryHeader, type HistoryHeader } from '../rows/history-rows.ts'
-import { corrupt, StateCorruptError } from '../rows/record.ts'
+import { corruptStateError, StateCorruptError } from '../rows/record.ts'
 import {
   type BatchRow,
   cleanCloseKey,
@@ -22,14 +22,14 @@ import {
   decodeMeta,
   decodeStore,
   decodeToken,
-  loadingKey,
   type Meta,
   metaKey,
   type ReplicatedTable,
   type StoreRow,
+  snapshotLoadingKey,
   tableOf,
   tableRange,
-  unknownRanges,
+  unknownTableRanges,
 } from '../rows/rows.ts'
 import { AuditTable } from '../tables/audit.ts'
 import { IdempotencyKeys } from '../tables/idempotency.ts'
@@ -55,16 +55,16 @@ const writeBufferSize = 32 * 1024 * 1024
 /**
  * Opens LevelDB in this directory, and creates it if it does not exist. Rejects with a plain error if another
  * process has it open, with `StateDiskError` after a disk error, and with `StateCorruptError` if LevelDB
- * finds corruption. Only tests pass `limits` and `pointReadsFrom`.
+ * finds corruption. Only tests pass `limits` and `minBytesForPointReads`.
  */
 export async function openLevel(
   directory: string,
   limits?: ValueLimits,
-  pointReadsFrom?: number,
+  minBytesForPointReads?: number,
 ): Promise<StateLevel> {
-  const level = new LevelOnDisk(directory, { writeBufferSize, pointReadsFrom })
+  const database = new LevelOnDisk(directory, { writeBufferSize, minBytesForPointReads })
   try {
-    await level.open()
+    await database.open()
   } catch (error) {
     if (hasCode(error, 'LEVEL_LOCKED')) {
       throw new Error(`The state in ${directory} is in use by another process. Stop that one first.`, {
@@ -80,22 +80,22 @@ export async function openLevel(
       cause: error,
     })
   }
-  await level.removeStaleCheckpoints()
+  await database.removeStaleCheckpoints()
   // LevelDB syncs its files, but their names survive a power loss only if the directories are synced too.
   await realDisk.syncDirectory(directory)
   await realDisk.syncDirectory(dirname(directory))
   try {
     return await ValueLevel.open({
-      level,
+      database,
       disk: realDisk,
       directory,
-      movedTo: watchLogKeyForReplacedRow,
-      movedFrom: originalKeyOfReplacedRow,
+      watchLogKeyOf: watchLogKeyForReplacedRow,
+      originalKeyOf: originalKeyOfReplacedRow,
       clock: realClock,
       limits,
     })
   } catch (error) {
-    await level.close()
+    await database.close()
     throw classifyLevelError(error, 'read')
   }
 }
@@ -123,14 +123,14 @@ type StateBeingLoaded = {
   sessions: Sessions
   idempotencyKeys: IdempotencyKeys
   /** The rows of the running restore, in key order. Empty if no restore is running. */
-  restore: Row[]
+  restoreRows: Row[]
   watchLog: LoadedWatchLog
   historyHeaders: HistoryHeader[]
   /**
    * The number of the last batch. It is 0 if LevelDB is empty, and the state then comes from the bootstrap
    * record.
    */
-  lastBatch: number
+  lastBatchNumber: number
   /**
    * Whether the last process shut the state machine down in an orderly way, while its rows were known to be
    * complete.
@@ -152,16 +152,16 @@ function emptyState(meta: Meta, limits: Limits): StateBeingLoaded {
     origins: new OriginTable(),
     sessions: new Sessions(limits),
     idempotencyKeys: new IdempotencyKeys(limits),
-    restore: [],
+    restoreRows: [],
     watchLog: emptyWatchLog(meta.revision),
     historyHeaders: [],
-    lastBatch: 0,
+    lastBatchNumber: 0,
     wasClosedCleanly: true,
   }
 }
 
 type LoadOptions = {
-  readonly level: StateLevel
+  readonly database: StateLevel
   readonly bootstrapRecord: BootstrapRecord
   readonly limits: Limits
   readonly onNotice?: ((error: Error) => void) | undefined
@@ -172,9 +172,14 @@ type LoadOptions = {
  * Throws `StateCorruptError` if rows or batches are missing or corrupt, and a plain error if the state
  * belongs to another cluster.
  */
-export async function loadState({ level, bootstrapRecord, limits, onNotice }: LoadOptions): Promise<State> {
-  const batch = await lastBatch(level)
-  const hasOneVersionPerKey = batch === undefined || (await hasSingleVersionMarker(level, batch))
+export async function loadState({
+  database,
+  bootstrapRecord,
+  limits,
+  onNotice,
+}: LoadOptions): Promise<State> {
+  const lastBatch = await readLastBatch(database)
+  const hasOneVersionPerKey = lastBatch === undefined || (await hasSingleVersionMarker(database, lastBatch))
   // An older version of Trivet may have written while a LevelDB snapshot was open. LevelDB may then have kept
   // two versions of a row, and a LevelDB bug can bring the older version back. A compaction removes the older
   // versions. The bug may already have struck, so all rows must also be verified against the digest.
@@ -184,15 +189,15 @@ export async function loadState({ level, bootstrapRecord, limits, onNotice }: Lo
         'The state was last written by another version: its tables are compacted once, and every row is checked.',
       ),
     )
-    await level.compact()
+    await database.compact()
   }
-  if ((await level.get(loadingKey)) !== undefined) {
+  if ((await database.get(snapshotLoadingKey)) !== undefined) {
     throw new StateCorruptError('The state on this disk is an incomplete snapshot.')
   }
-  const metaRow = await level.get(metaKey)
-  if (batch === undefined || metaRow === undefined) {
-    for await (const _ of level.keys({ limit: 1 })) {
-      throw corrupt('it has rows, but its metadata row or batch marker is missing')
+  const metaRow = await database.get(metaKey)
+  if (lastBatch === undefined || metaRow === undefined) {
+    for await (const _ of database.keys({ limit: 1 })) {
+      throw corruptStateError('it has rows, but its metadata row or batch marker is missing')
     }
     return initialState(bootstrapRecord, limits)
   }
@@ -202,27 +207,39 @@ export async function loadState({ level, bootstrapRecord, limits, onNotice }: Lo
       `The state on this disk came from commands of version ${meta.commandVersion}, and this build understands version ${commandVersion}: install a newer Trivet on this node.`,
     )
   }
-  for (const range of unknownRanges()) {
-    for await (const key of level.keys({ ...range, limit: 1 })) tableOf(key)
+  for (const range of unknownTableRanges()) {
+    for await (const key of database.keys({ ...range, limit: 1 })) tableOf(key)
   }
   if (meta.clusterId !== bootstrapRecord.clusterId) {
     throw new Error(
       `The state on this disk belongs to cluster ${meta.clusterId}, and this node to ${bootstrapRecord.clusterId}.`,
     )
   }
-  if (meta.lastApplied !== batch.lastApplied) {
-    throw corrupt(`it says entry ${meta.lastApplied}, and its last batch says ${batch.lastApplied}`)
+  if (meta.lastApplied !== lastBatch.lastApplied) {
+    throw corruptStateError(
+      `it says entry ${meta.lastApplied}, and its last batch says ${lastBatch.lastApplied}`,
+    )
   }
   const state = emptyState(meta, limits)
-  const { rowWriter, stores, tokens, origins, sessions, leases, tombstones, audit, restore, historyHeaders } =
-    state
+  const {
+    rowWriter,
+    stores,
+    tokens,
+    origins,
+    sessions,
+    leases,
+    tombstones,
+    audit,
+    restoreRows,
+    historyHeaders,
+  } = state
   const loadTable = async (
     table: ReplicatedTable,
     loadRow: (key: Uint8Array, value: Uint8Array) => void,
   ): Promise<void> => {
-    for await (const [key, value] of level.iterator(tableRange(table))) {
+    for await (const [key, value] of database.iterator(tableRange(table))) {
       loadRow(key, value)
-      rowWriter.load(key, value)
+      rowWriter.registerLoadedRow(key, value)
     }
   }
   await loadTable('stores', (key, value) => stores.push(decodeStore(key, value)))
@@ -231,28 +248,28 @@ export async function loadState({ level, bootstrapRecord, limits, onNotice }: Lo
   await loadTable('outcomes', (key, value) => origins.loadOutcomes(key, value))
   await loadTable('sessions', (key, value) => sessions.load(key, value))
   await loadTable('leases', (key, value) => leases.loadLease(key, value))
-  for await (const [key, value] of level.iterator(tableRange('leasedKeys'))) leases.loadKey(key, value)
+  for await (const [key, value] of database.iterator(tableRange('leasedKeys'))) leases.loadKey(key, value)
   await loadTable('tombstones', (key, value) => tombstones.load(key, value))
   await loadTable('audit', (key, value) => audit.load(key, value))
-  await loadTable('restore', (key, value) => restore.push({ key, value }))
-  for await (const [key, value] of level.iterator(tableRange('idempotencyKeys')))
+  await loadTable('restore', (key, value) => restoreRows.push({ key, value }))
+  for await (const [key, value] of database.iterator(tableRange('idempotencyKeys')))
     state.idempotencyKeys.load(key, value)
   await loadTable('historyHeaders', (key, value) => historyHeaders.push(decodeHistoryHeader(key, value)))
-  const closeMarker = await readBatchMarker(level, cleanCloseKey)
+  const closeMarker = await readBatchMarker(database, cleanCloseKey)
   const wasClosedCleanly =
     hasOneVersionPerKey &&
-    closeMarker?.number === batch.number &&
-    closeMarker.lastApplied === batch.lastApplied
+    closeMarker?.number === lastBatch.number &&
+    closeMarker.lastApplied === lastBatch.lastApplied
   return {
     ...state,
-    watchLog: await loadWatchLog(level, meta.revision),
-    lastBatch: batch.number,
+    watchLog: await loadWatchLog(database, meta.revision),
+    lastBatchNumber: lastBatch.number,
     wasClosedCleanly,
   }
 }
 
-async function readBatchMarker(level: StateLevel, key: Buffer): Promise<BatchRow | undefined> {
-  const row = await level.get(key)
+async function readBatchMarker(database: StateLevel, key: Buffer): Promise<BatchRow | undefined> {
+  const row = await database.get(key)
   return row === undefined ? undefined : decodeBatchMarker(key, row)
 }
 

@@ -14,13 +14,19 @@ import type { RecordMetadata } from '../rows/history-rows.ts'
 import { rowName } from '../rows/record.ts'
 import { countWhile, type RecordRange } from '../rows/record-range.ts'
 import { isRecord, keySizeOfRecord } from '../rows/rows.ts'
-import { contains, keyRangeOf, nameRangeOf, type RowNameRange, unionOfRanges } from '../rows/tombstone.ts'
+import {
+  keyRangeOf,
+  nameRangeOf,
+  type RowNameRange,
+  rangesContain,
+  unionOfRanges,
+} from '../rows/tombstone.ts'
 import type { ReadContext } from './steps.ts'
 import { checkedMetadataOf } from './stored-values.ts'
 
 type ReadAheadOptions = {
-  readonly level: StateLevel
-  readonly overlay: Pick<Overlay, 'observe' | 'within'>
+  readonly database: StateLevel
+  readonly overlay: Pick<Overlay, 'observePuts' | 'unflushedRowsWithin'>
   readonly readContext: ReadContext
   readonly guard: StateGuard
   readonly clock: Clock
@@ -52,25 +58,25 @@ type ScannedRange = RowNameRange & { readonly records: readonly PrefetchedRecord
  * Returns the cached records at the start of a range, in order, and the rest of the range, which was not read
  * ahead.
  */
-export type MetadataReadAhead = (range: RecordRange) => {
-  listed: Iterable<PrefetchedRecord>
-  rest: RecordRange[]
+export type ReadAheadLookup = (range: RecordRange) => {
+  cachedRecords: Iterable<PrefetchedRecord>
+  unreadRanges: RecordRange[]
 }
 
 type CachedReadAhead = {
   readonly ranges: readonly RowNameRange[]
   requestedAt: number
-  isTaken?: true
+  isNeededByApply?: true
   /**
    * Resolves when apply has reached the range delete and waits for this read-ahead. A read-ahead normally
    * pauses while a large command is applied. It must not pause for its own delete, because each would then
    * wait for the other.
    */
-  readonly taken: PromiseWithResolvers<void>
+  readonly neededByApply: PromiseWithResolvers<void>
   /** The names of the rows in the ranges that may have changed since they were read. */
-  readonly changed: Set<string>
+  readonly changedRowNames: Set<string>
   readonly unobserve: () => void
-  parts?: Promise<readonly ScannedRange[]>
+  scannedRanges?: Promise<readonly ScannedRange[]>
 }
 
 /**
@@ -96,39 +102,41 @@ export class ReadAhead {
   async read(ranges: readonly RowNameRange[]): Promise<void> {
     const { overlay, readContext, clock } = this.#options
     const existingRead = [...this.#cachedReads].find(
-      (candidate) => !candidate.isTaken && isDeepStrictEqual(candidate.ranges, ranges),
+      (candidate) => !candidate.isNeededByApply && isDeepStrictEqual(candidate.ranges, ranges),
     )
     if (existingRead !== undefined) {
       existingRead.requestedAt = clock.monotonic()
-      await existingRead.parts
+      await existingRead.scannedRanges
       return
     }
     const allRanges = unionOfRanges(ranges)
     const markChanged = (name: string): void => {
       if (
-        contains(allRanges, name) &&
-        cachedRead.changed.add(name).size > readContext.thresholds.changedAhead
+        rangesContain(allRanges, name) &&
+        cachedRead.changedRowNames.add(name).size > readContext.thresholds.changedAhead
       )
         this.#dropCachedRead(cachedRead)
     }
-    const unobserve = overlay.observe(markChanged)
+    const unobserve = overlay.observePuts(markChanged)
     const neededByApply = Promise.withResolvers<void>()
     const cachedRead: CachedReadAhead = {
       ranges,
       requestedAt: clock.monotonic(),
-      taken: neededByApply,
-      changed: new Set(),
+      neededByApply,
+      changedRowNames: new Set(),
       unobserve,
     }
     this.#cachedReads.add(cachedRead)
-    const unflushedRows = overlay.within(allRanges[0]?.from ?? '', allRanges.at(-1)?.to ?? '', (name) =>
-      contains(allRanges, name),
+    const unflushedRows = overlay.unflushedRowsWithin(
+      allRanges[0]?.from ?? '',
+      allRanges.at(-1)?.to ?? '',
+      (name) => rangesContain(allRanges, name),
     )
     for (const { key } of unflushedRows) markChanged(rowName(asBuffer(key)))
     // A failed read-ahead just caches nothing. If the cause was corruption, the guard has already stopped the
     // state machine. After any other error, apply reads the range itself.
-    cachedRead.parts = this.#scanRanges(cachedRead).catch(() => [])
-    const recordCount = (await cachedRead.parts).reduce((sum, { records }) => sum + records.length, 0)
+    cachedRead.scannedRanges = this.#scanRanges(cachedRead).catch(() => [])
+    const recordCount = (await cachedRead.scannedRanges).reduce((sum, { records }) => sum + records.length, 0)
     if (recordCount <= readContext.limits.smallRangeKeys) this.#dropCachedRead(cachedRead)
   }
 
@@ -136,36 +144,36 @@ export class ReadAhead {
    * Takes the prefetched metadata for this range out of the cache, and returns it. No other command may be
    * applied while the result is in use.
    */
-  async take(range: RecordRange | undefined): Promise<MetadataReadAhead | undefined> {
+  async take(range: RecordRange | undefined): Promise<ReadAheadLookup | undefined> {
     const { from, to } = range !== undefined && this.#cachedReads.size > 0 ? nameRangeOf(range) : {}
     const cachedRead = [...this.#cachedReads].find(({ ranges }) =>
       ranges.some((candidate) => candidate.from === from && candidate.to === to),
     )
     if (cachedRead === undefined) return undefined
-    cachedRead.isTaken = true
-    cachedRead.taken.resolve()
-    const scannedRanges = await cachedRead.parts
+    cachedRead.isNeededByApply = true
+    cachedRead.neededByApply.resolve()
+    const scannedRanges = await cachedRead.scannedRanges
     if (scannedRanges === undefined || !this.#dropCachedRead(cachedRead)) return undefined
-    const changedRecords = [...cachedRead.changed].sort().map((name) => new PrefetchedRecord(name))
+    const changedRecords = [...cachedRead.changedRowNames].sort().map((name) => new PrefetchedRecord(name))
     return (bounds) => {
       const { from, to } = nameRangeOf(bounds)
       const scannedRange = scannedRanges.find((candidate) => candidate.from <= from && from < candidate.to)
-      if (scannedRange === undefined) return { listed: [], rest: [bounds] }
+      if (scannedRange === undefined) return { cachedRecords: [], unreadRanges: [bounds] }
       const unscannedRanges = scannedRange.to < to ? [keyRangeOf({ from: scannedRange.to, to })] : []
       const coveredRange = { from, to: unscannedRanges.length > 0 ? scannedRange.to : to }
       const cachedRecords = recordsWithin(scannedRange.records, coveredRange)
       return {
-        listed:
+        cachedRecords:
           changedRecords.length === 0
             ? cachedRecords
             : mergeRecords(cachedRecords, recordsWithin(changedRecords, coveredRange)),
-        rest: unscannedRanges,
+        unreadRanges: unscannedRanges,
       }
     }
   }
 
   /** Drops the read-aheads that are too old. Call it about every second. */
-  tick(): void {
+  dropExpired(): void {
     for (const cachedRead of this.#cachedReads)
       if (this.#options.clock.monotonic() - cachedRead.requestedAt > readAheadCacheLimits.ms)
         this.#dropCachedRead(cachedRead)
@@ -178,9 +186,9 @@ export class ReadAhead {
   }
 
   async #scanRanges(cachedRead: CachedReadAhead): Promise<readonly ScannedRange[]> {
-    const { level, readContext, guard, clock, waitForLargeCommand } = this.#options
+    const { database, readContext, guard, clock, waitForLargeCommand } = this.#options
     const { smallRangeKeys, rangeKeys, rangeKeyBytes } = readContext.limits
-    const slice = new TimeSlice(clock)
+    const timeSlice = new TimeSlice(clock)
     const scannedRanges: ScannedRange[] = []
     let recordCount = 0
     let keyBytes = 0
@@ -190,7 +198,10 @@ export class ReadAhead {
       const scannedRange = { ...nameRangeOf(bounds), records: [] as PrefetchedRecord[] }
       scannedRanges.push(scannedRange)
       const isComplete = await guard.readIfUsable(async () => {
-        for await (const page of rowsOrPointersWithin({ level, overlay: { within: () => [] } }, [bounds])) {
+        for await (const page of rowsOrPointersWithin(
+          { database, overlay: { unflushedRowsWithin: () => [] } },
+          [bounds],
+        )) {
           for (const { key, value } of page) {
             const isWanted =
               this.#cachedReads.has(cachedRead) && recordCount <= rangeKeys && keyBytes <= rangeKeyBytes
@@ -204,9 +215,9 @@ export class ReadAhead {
             scannedRange.records.push(new PrefetchedRecord(rowName(key), metadataCopy))
             keyBytes += keySizeOfRecord(key)
             if (recordCount++ === smallRangeKeys) this.#evictOldest()
-            if (slice.isOverAfter(key.length + value.length)) await slice.yield()
+            if (timeSlice.isOverAfter(key.length + value.length)) await timeSlice.yield()
           }
-          await Promise.race([waitForLargeCommand(), cachedRead.taken.promise])
+          await Promise.race([waitForLargeCommand(), cachedRead.neededByApply.promise])
         }
         return true
       })
@@ -234,18 +245,18 @@ function recordsWithin(
  * have a name, the changed record wins.
  */
 function* mergeRecords(
-  read: readonly PrefetchedRecord[],
-  changed: readonly PrefetchedRecord[],
+  cachedRecords: readonly PrefetchedRecord[],
+  changedRecords: readonly PrefetchedRecord[],
 ): Generator<PrefetchedRecord> {
   let at = 0
-  for (const record of read) {
+  for (const record of cachedRecords) {
     for (
-      let changedRecord = changed[at];
+      let changedRecord = changedRecords[at];
       changedRecord !== undefined && changedRecord.name <= record.name;
-      changedRecord = changed[++at]
+      changedRecord = changedRecords[++at]
     )
       yield changedRecord
-    if (changed[at - 1]?.name !== record.name) yield record
+    if (changedRecords[at - 1]?.name !== record.name) yield record
   }
-  yield* changed.slice(at)
+  yield* changedRecords.slice(at)
 }

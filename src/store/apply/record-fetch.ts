@@ -7,7 +7,7 @@ import type { PointerFilter, StateLevel } from '../engine/level.ts'
 import type { Overlay, RowLocation } from '../engine/overlay.ts'
 import { extractOverlayRanges, type RowSource, rowsOrPointersWithin } from '../engine/pages.ts'
 import type { SlowReadDetector } from '../engine/slow-read-detector.ts'
-import { costOfDelete } from '../history/histories.ts'
+import { historyBytesOfDelete } from '../history/histories.ts'
 import type { PlannedEdit } from '../history/trim.ts'
 import { isExpired } from '../model/expiry.ts'
 import type { RecordMetadata } from '../rows/history-rows.ts'
@@ -17,22 +17,22 @@ import { hashRow } from '../rows/row-hash.ts'
 import { keySizeOfRecord } from '../rows/rows.ts'
 import {
   findHidingTombstone,
-  hides,
   keyRangeOf,
   nameRangeOf,
   type RowNameRange,
   subtractRanges,
+  tombstoneHides,
   unionOfRanges,
 } from '../rows/tombstone.ts'
 import { isPointer } from '../values/value-pointer.ts'
 import type { WatchLog } from '../watch-log/watch-log.ts'
-import type { MetadataReadAhead, ReadAhead } from './read-ahead.ts'
+import type { ReadAhead, ReadAheadLookup } from './read-ahead.ts'
 import type { ReadContext } from './steps.ts'
 import { checkedMetadataOf, FetchedRecord, type PreviousRecord, type StoredValues } from './stored-values.ts'
 
 export type RecordSource = {
-  readonly level: StateLevel
-  readonly overlay: Pick<Overlay, 'get' | 'within'>
+  readonly database: StateLevel
+  readonly overlay: Pick<Overlay, 'get' | 'unflushedRowsWithin'>
   readonly readContext: ReadContext
   readonly slowReads: SlowReadDetector
   /**
@@ -57,7 +57,7 @@ export type FetchedRange = {
    * The row names (LevelDB keys as strings) of the other unexpired records in the range. Only their names are
    * kept, to save memory.
    */
-  readonly names: readonly string[]
+  readonly rowNames: readonly string[]
   /**
    * Totals over the records in `rowNames`, in bytes. `keyBytes` counts their keys, and `bytes` their keys and
    * values. `historyCost` is how much deleting them would add to the store's history.
@@ -70,20 +70,20 @@ export type FetchedRange = {
    * tombstone lists them. The list stops once it exceeds `tombstoneSurvivors`, because the tombstone then
    * keeps no list at all.
    */
-  readonly expired: readonly string[]
+  readonly expiredRowNames: readonly string[]
 }
 
 /**
  * The names of the rows that one `collectRange` command removes. `nextRowName` is where the following command
  * starts, or undefined if no rows remain.
  */
-type HiddenRows = { readonly names: string[]; next: string | undefined }
+type HiddenRows = { readonly rowNames: string[]; nextRowName: string | undefined }
 
 /** The rows that the commands of a group need. `rows` is kept up to date while the commands are applied. */
 export type FetchedRows = {
   /**
    * The rows by name, with undefined for a row that does not exist. The checksums of records are verified.
-   * Read records with `fetchedRecordNamed`.
+   * Read records with `fetchedRecordByRowName`.
    */
   readonly rows: Map<string, Uint8Array | undefined>
   /**
@@ -92,13 +92,13 @@ export type FetchedRows = {
    */
   readonly records: ReadonlyMap<string, PreviousRecord>
   /** The location of each record that the command names, in order and with repetitions. */
-  readonly named: readonly RowLocation[]
+  readonly namedLocations: readonly RowLocation[]
   /**
    * The result of scanning each range of the command, in order. The map key is the object that defines the
    * range: the command, one of its operations, or a script's listing.
    */
   readonly ranges: ReadonlyMap<object, FetchedRange>
-  readonly hidden?: Readonly<HiddenRows> | undefined
+  readonly hiddenRows?: Readonly<HiddenRows> | undefined
   /** For a trim or a purge: the history rows that the command changes. */
   readonly historyEdit?: PlannedEdit | undefined
 }
@@ -122,8 +122,8 @@ const minHiddenRowsToSkip = 16
  * Returns how many records one read of LevelDB may request, assuming that each has the largest possible
  * value.
  */
-function keysPerRead({ valueBytes, thresholds: { readKeys, readBytes } }: ReadContext): number {
-  return Math.max(1, Math.min(readKeys, Math.floor(readBytes / valueBytes)))
+function keysPerRead({ clusterMaxValueBytes, thresholds: { readKeys, readBytes } }: ReadContext): number {
+  return Math.max(1, Math.min(readKeys, Math.floor(readBytes / clusterMaxValueBytes)))
 }
 
 /**
@@ -132,18 +132,20 @@ function keysPerRead({ valueBytes, thresholds: { readKeys, readBytes } }: ReadCo
  */
 export async function readRows(
   keys: readonly Buffer[],
-  source: Pick<RecordSource, 'level' | 'readContext' | 'slowReads'>,
-  follows: PointerFilter = () => true,
-): Promise<readonly StoredRow[]> {
+  source: Pick<RecordSource, 'database' | 'readContext' | 'slowReads'>,
+  shouldReadValue: PointerFilter = () => true,
+): Promise<readonly RowOrMissing[]> {
   const rowsReadSynchronously =
-    keys.length > source.readContext.thresholds.warmReadKeys ? [] : readRowsSync(keys, source, follows)
+    keys.length > source.readContext.thresholds.warmReadKeys
+      ? []
+      : readRowsSync(keys, source, shouldReadValue)
   if (rowsReadSynchronously.length === keys.length) return rowsReadSynchronously
   return rowsReadSynchronously.concat(
-    await readRemainingRows(keys.slice(rowsReadSynchronously.length), source, follows),
+    await readRemainingRows(keys.slice(rowsReadSynchronously.length), source, shouldReadValue),
   )
 }
 
-type StoredRow = Uint8Array | undefined
+type RowOrMissing = Uint8Array | undefined
 
 /**
  * Reads as many of these rows as it can without blocking the event loop for long, and returns them in order.
@@ -152,15 +154,15 @@ type StoredRow = Uint8Array | undefined
  */
 export function readRowsSync(
   keys: readonly Buffer[],
-  { level, readContext, slowReads }: Pick<RecordSource, 'level' | 'readContext' | 'slowReads'>,
-  follows: PointerFilter,
-): StoredRow[] {
-  const rows: StoredRow[] = []
+  { database, readContext, slowReads }: Pick<RecordSource, 'database' | 'readContext' | 'slowReads'>,
+  shouldReadValue: PointerFilter,
+): RowOrMissing[] {
+  const rows: RowOrMissing[] = []
   let bytes = 0
   for (const key of keys) {
-    if (slowReads.isCold || bytes > readContext.thresholds.eagerValueBytes) break
-    const row = slowReads.read(() => (level.stored ?? level).getSync(key))
-    if (row !== undefined && isPointer(row) && follows(key, row)) break
+    if (slowReads.prefersThreadPool || bytes > readContext.thresholds.eagerValueBytes) break
+    const row = slowReads.timeRead(() => (database.stored ?? database).getSync(key))
+    if (row !== undefined && isPointer(row) && shouldReadValue(key, row)) break
     bytes += row?.length ?? 0
     rows.push(row)
   }
@@ -169,23 +171,23 @@ export function readRowsSync(
 
 async function readRemainingRows(
   keys: Buffer[],
-  { level, readContext }: Pick<RecordSource, 'level' | 'readContext'>,
-  follows: PointerFilter,
-): Promise<readonly StoredRow[]> {
-  if (level.lock.isFree || keys.length > readContext.thresholds.syncReadKeys)
-    return level.lock.read(() => level.getSome?.(keys, follows) ?? level.getMany(keys))
+  { database, readContext }: Pick<RecordSource, 'database' | 'readContext'>,
+  shouldReadValue: PointerFilter,
+): Promise<readonly RowOrMissing[]> {
+  if (database.lock.isFree || keys.length > readContext.thresholds.syncReadKeys)
+    return database.lock.read(() => database.getSome?.(keys, shouldReadValue) ?? database.getMany(keys))
   return keys.map((key) => {
-    const row = (level.stored ?? level).getSync(key)
-    return row !== undefined && isPointer(row) && follows(key, row) ? level.getSync(key) : row
+    const row = (database.stored ?? database).getSync(key)
+    return row !== undefined && isPointer(row) && shouldReadValue(key, row) ? database.getSync(key) : row
   })
 }
 
 export class RecordFetch {
   /** The fetched records, by row name. */
   readonly records = new Map<string, FetchedRecord>()
-  readonly named: RowLocation[] = []
+  readonly namedLocations: RowLocation[] = []
   readonly ranges = new Map<object, FetchedRange>()
-  hidden: HiddenRows | undefined
+  hiddenRows: HiddenRows | undefined
   readonly #source: RecordSource
   readonly #slice: TimeSlice
   /** The locations that the command has asked for by name, including records that do not exist. */
@@ -198,7 +200,7 @@ export class RecordFetch {
    */
   #hiddenRanges: readonly RowNameRange[] = []
   readonly #visitedTombstones = new Set<object>()
-  #readAheadResult: MetadataReadAhead | undefined
+  #readAheadResult: ReadAheadLookup | undefined
 
   constructor(source: RecordSource) {
     this.#source = source
@@ -228,7 +230,7 @@ export class RecordFetch {
     for (const location of locations) {
       if (this.#slice.isOverAfter(location.key.length)) await this.#slice.yield()
       const requestedLocation = this.#requestedLocations.get(location.name)
-      this.named.push(requestedLocation ?? location)
+      this.namedLocations.push(requestedLocation ?? location)
       if (requestedLocation !== undefined) continue
       this.#requestedLocations.set(location.name, location)
       const overlayRow = overlay.get(location.name)
@@ -296,7 +298,7 @@ export class RecordFetch {
    * the row name is listed, in the first range that contains the record.
    */
   async scan(
-    ranges: readonly (readonly [owner: object, bounds: RecordRange | undefined])[],
+    ranges: readonly (readonly [rangeDefinition: object, bounds: RecordRange | undefined])[],
     limit: RangeDeleteLimit,
     needsMetadata: (name: string) => boolean = () => false,
   ): Promise<void> {
@@ -309,8 +311,8 @@ export class RecordFetch {
     const seenRowNames =
       unionOfRanges(allBounds.map(nameRangeOf)).length < allBounds.length ? new Set<string>() : undefined
     let { keys, keyBytes = Number.POSITIVE_INFINITY, bytes = Number.POSITIVE_INFINITY } = limit
-    for (const [owner, bounds] of ranges) {
-      const names: string[] = []
+    for (const [rangeDefinition, bounds] of ranges) {
+      const rowNames: string[] = []
       const expiredRowNames: string[] = []
       const range = { locations: [] as RowLocation[], keyBytes: 0, bytes: 0, historyCost: 0 }
       const visitRecord: RecordVisitor = (location, metadata, row) => {
@@ -331,16 +333,16 @@ export class RecordFetch {
           if (expiredRowNames.length <= thresholds.tombstoneSurvivors) expiredRowNames.push(name)
         } else if (seenRowNames?.has(name) !== true) {
           seenRowNames?.add(name)
-          names.push(name)
+          rowNames.push(name)
           range.keyBytes += keySize
           range.bytes += keySize + metadata.size
-          range.historyCost += costOfDelete(keySize, metadata)
+          range.historyCost += historyBytesOfDelete(keySize, metadata)
         }
         return true
       }
       const isComplete =
         bounds === undefined || (await this.#forEachVisibleRecord(source, bounds, visitRecord))
-      this.ranges.set(owner, { ...range, names, expired: expiredRowNames, bounds, isComplete })
+      this.ranges.set(rangeDefinition, { ...range, rowNames, expiredRowNames, bounds, isComplete })
       if (!isComplete) return
     }
   }
@@ -357,31 +359,31 @@ export class RecordFetch {
    */
   async readNextHiddenRows(): Promise<void> {
     const { tombstones, limits } = this.#source.readContext
-    const [oldest] = tombstones.all
-    if (oldest === undefined) return
+    const [oldestTombstone] = tombstones.all
+    if (oldestTombstone === undefined) return
     const { collectedTo = '' } = tombstones.meta
     const start = Buffer.from(collectedTo, 'latin1')
-    const ranges = oldest.ranges
+    const ranges = oldestTombstone.ranges
       .filter(({ to }) => to > collectedTo)
       .map((range) => narrowRange(keyRangeOf(range), start, undefined))
     const source = this.#rowSourceForRanges(ranges)
-    const hiddenRows: HiddenRows = { names: [], next: undefined }
+    const hiddenRows: HiddenRows = { rowNames: [], nextRowName: undefined }
     let { collectedKeys: rows, smallRangeBytes: bytes } = limits
     const visitRecord: RecordVisitor = ({ name }, metadata) => {
-      if (rows <= 0 || bytes <= 0) hiddenRows.next = name
-      else if (hides(oldest, name, metadata)) {
-        hiddenRows.names.push(name)
+      if (rows <= 0 || bytes <= 0) hiddenRows.nextRowName = name
+      else if (tombstoneHides(oldestTombstone, name, metadata)) {
+        hiddenRows.rowNames.push(name)
         bytes -= metadata.size
       }
       rows -= 1
-      return hiddenRows.next === undefined
+      return hiddenRows.nextRowName === undefined
     }
     await this.#forEachRecord(source, ranges, visitRecord)
-    this.hidden = hiddenRows
+    this.hiddenRows = hiddenRows
   }
 
   #rowSourceForRanges(ranges: readonly RecordRange[]): RowSource {
-    return { level: this.#source.level, overlay: extractOverlayRanges(this.#source.overlay, ranges) }
+    return { database: this.#source.database, overlay: extractOverlayRanges(this.#source.overlay, ranges) }
   }
 
   /**
@@ -433,13 +435,13 @@ export class RecordFetch {
     visitRecord: RecordVisitor,
   ): Promise<boolean> {
     for (const range of ranges) {
-      const { listed = [], rest = [range] } = this.#readAheadResult?.(range) ?? {}
-      for (const record of listed) {
-        const metadata = record.metadata ?? this.#source.values.record(record)
+      const { cachedRecords = [], unreadRanges = [range] } = this.#readAheadResult?.(range) ?? {}
+      for (const record of cachedRecords) {
+        const metadata = record.metadata ?? this.#source.values.readRecordSync(record)
         if (metadata !== undefined && !visitRecord(record, metadata)) return false
         if (this.#slice.isOverAfter(record.name.length + (metadata?.size ?? 0))) await this.#slice.yield()
       }
-      for await (const page of rowsOrPointersWithin(source, rest)) {
+      for await (const page of rowsOrPointersWithin(source, unreadRanges)) {
         for (const { key, value: rowOrPointer } of page) {
           const metadata = checkedMetadataOf(key, rowOrPointer)
           const row = metadata === undefined ? await this.#readWithValue(key) : rowOrPointer
@@ -456,7 +458,7 @@ export class RecordFetch {
    * the record's metadata.
    */
   #readAndAddRecord(location: RowLocation): void {
-    const record = this.#source.values.record(location)
+    const record = this.#source.values.readRecordSync(location)
     if (record instanceof RecordView) this.#addRecord(location, record, record.row)
     else if (record !== undefined) this.records.set(location.name, record)
   }
@@ -474,13 +476,13 @@ export class RecordFetch {
    * Adds a record to `records`, unless a tombstone hides it. `storedRow` is the verified row, or its pointer
    * into a value file.
    */
-  #addRecord(location: RowLocation, metadata: RecordMetadata, stored: Uint8Array): void {
+  #addRecord(location: RowLocation, metadata: RecordMetadata, storedRow: Uint8Array): void {
     if (findHidingTombstone(this.#source.readContext.tombstones.all, location.name, metadata) !== undefined)
       return
-    const record = new FetchedRecord(location, metadata, stored, this.#source.values)
+    const record = new FetchedRecord(location, metadata, storedRow, this.#source.values)
     this.records.set(location.name, record)
-    if (!isPointer(stored))
-      this.#keepRowOrHash(record, location.key, stored, this.#requestedLocations.has(location.name))
+    if (!isPointer(storedRow))
+      this.#keepRowOrHash(record, location.key, storedRow, this.#requestedLocations.has(location.name))
   }
 
   /**
@@ -490,7 +492,7 @@ export class RecordFetch {
   #keepRowOrHash(record: FetchedRecord, key: Buffer, row: Uint8Array, mayBeRead = record.isReadable): void {
     const { watchLog, values } = this.#source
     const isRetained =
-      (mayBeRead || watchLog.needsCopyOf(record)) && values.fits(row.length, this.#retainedBytes)
+      (mayBeRead || watchLog.needsCopyOf(record)) && values.fitsInMemory(row.length, this.#retainedBytes)
     if (isRetained) this.#retainedBytes += row.length
     record.rowOrHash = isRetained ? row : hashRow(key, row)
   }

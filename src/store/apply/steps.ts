@@ -2,7 +2,7 @@
 // together.
 
 import type { Entry } from '../../raft/types.ts'
-import { commandRowOf } from '../commands/command-table.ts'
+import { commandDefinitionOf } from '../commands/command-table.ts'
 import { commandVersionOf, decodeCommandFromLog } from '../commands/commands.ts'
 import { EntryReader } from '../commands/entry-data.ts'
 import type { RowLocation } from '../engine/overlay.ts'
@@ -37,7 +37,7 @@ export type Step =
 export type CommandStep = {
   readonly type: 'command'
   readonly id: CommandId
-  readonly index: number
+  readonly entryIndex: number
   /** The version of the command's encoding. */
   readonly version: number
   readonly command: Command
@@ -47,14 +47,14 @@ export type CommandStep = {
    */
   readonly needsOwnFetch: boolean
   /** The size of the encoded command in bytes. */
-  readonly size: number
+  readonly encodedBytes: number
   /**
    * The location of the record that the command names; undefined if the command names no record, or if the
    * store does not exist.
    */
-  readonly row: LocatedKey | undefined
+  readonly recordLocation: LocatedKey | undefined
   /** The locations of the records that a small write set names. */
-  readonly rows: readonly LocatedKey[] | undefined
+  readonly writeSetLocations: readonly LocatedKey[] | undefined
   /**
    * The location of the row that keeps the outcome under the command's idempotency key; undefined without
    * such a key, or if the token is unknown.
@@ -64,7 +64,7 @@ export type CommandStep = {
    * Set if this step ends a lease. Apply creates such a step itself, as an `expire` command for the lease's
    * records. The command is not in the log, so no node waits for its outcome.
    */
-  readonly endsLease?: OpenLease
+  readonly leaseToEnd?: OpenLease
 }
 
 /**
@@ -83,12 +83,12 @@ const fetchLimitAfterLargeValues = { bytes: 16 * 1024 * 1024, groups: 256 } as c
 export class FetchSizeLimiter {
   #limitedGroupsLeft = 0
 
-  get bytes(): number {
+  get maxBytes(): number {
     return this.#limitedGroupsLeft > 0 ? fetchLimitAfterLargeValues.bytes : Number.POSITIVE_INFINITY
   }
 
   /** Called with the fetched rows of each group, to adjust the bound for the next groups. */
-  fetched(rows: Iterable<Uint8Array | undefined>): void {
+  recordFetch(rows: Iterable<Uint8Array | undefined>): void {
     let bytes = 0
     for (const row of rows) bytes += row?.length ?? 0
     this.#limitedGroupsLeft =
@@ -108,7 +108,7 @@ export type ReadContext = {
   readonly leases: LeaseTable
   readonly tombstones: TombstoneTable
   /** The largest value in a store that sets no limit of its own, in bytes. */
-  readonly valueBytes: number
+  readonly clusterMaxValueBytes: number
   /**
    * Records that expire at this log time or before have expired (`expiry.ts`). The value changes as steps are
    * applied, and is always the value for the next step.
@@ -138,13 +138,13 @@ export function clientOf(token: Token, { commandVersion }: ReadContext): WriteSe
  * Yields the locations of the records that a write set names, in the order of `keysOfWriteSet`. Yields
  * nothing if the store does not exist.
  */
-export function* rowsOfWriteSet(
+export function* locationsOfWriteSet(
   command: WriteSetCommand,
   readContext: ReadContext,
 ): Generator<LocatedKey, void> {
   const { store, token } = command
   for (const key of keysOfWriteSet(command)) {
-    const row = locate({ store, key }, token, readContext)
+    const row = locateKey({ store, key }, token, readContext)
     if (row === undefined) return
     yield row
   }
@@ -154,12 +154,12 @@ export function* rowsOfWriteSet(
  * Estimates the work of a step as the number of bytes that it handles. The result is infinite for a command
  * that needs its own fetch.
  */
-export function workOf(step: Step, rows: ReadonlyMap<string, Uint8Array | undefined>): number {
+export function estimateWorkBytes(step: Step, rows: ReadonlyMap<string, Uint8Array | undefined>): number {
   if (step.type !== 'command') return 0
   if (step.needsOwnFetch) return Number.POSITIVE_INFINITY
-  if (step.rows !== undefined)
-    return step.rows.reduce((sum, { name }) => sum + sizeOf(rows.get(name)), step.size)
-  return step.size + sizeOf(step.row && rows.get(step.row.name))
+  if (step.writeSetLocations !== undefined)
+    return step.writeSetLocations.reduce((sum, { name }) => sum + sizeOf(rows.get(name)), step.encodedBytes)
+  return step.encodedBytes + sizeOf(step.recordLocation && rows.get(step.recordLocation.name))
 }
 
 function sizeOf(row: Uint8Array | undefined): number {
@@ -172,12 +172,12 @@ function sizeOf(row: Uint8Array | undefined): number {
  * caller asks for the next group, so a long list of entries causes no long pause, and is never in memory
  * fully decoded.
  */
-export function* commandGroups(
+export function* splitIntoFetchGroups(
   entries: readonly Entry[],
   readContext: ReadContext,
-  bound: FetchSizeLimiter = new FetchSizeLimiter(),
+  sizeLimiter: FetchSizeLimiter = new FetchSizeLimiter(),
 ): Generator<readonly Step[], void> {
-  const { stores, valueBytes, thresholds } = readContext
+  const { stores, clusterMaxValueBytes, thresholds } = readContext
   let steps: Step[] = []
   let groupKeyCount = 0
   let bytes = 0
@@ -200,21 +200,25 @@ export function* commandGroups(
     for (let batch = reader?.nextBatch(); reader && batch; batch = reader.nextBatch()) {
       steps.push({ type: 'origin', batch })
       while (reader.nextCommand()) {
-        const step = commandStep(reader, batch, entry.index, readContext)
-        const maxBytes = Math.min(bound.bytes, thresholds.groupBytes)
+        const step = decodeCommandStep(reader, batch, entry.index, readContext)
+        const maxBytes = Math.min(sizeLimiter.maxBytes, thresholds.groupBytes)
         // A group's size is estimated from the largest values that its keys can have. That estimate is
         // skipped if all stored data together is below `maxBytes`, because then no group can exceed the
         // limit.
-        const commandMaxBytes = stores.bytes > maxBytes ? maxValueBytesOf(step, valueBytes) : 0
+        const commandMaxBytes = stores.bytes > maxBytes ? maxValueBytesOf(step, clusterMaxValueBytes) : 0
         const isGroupFull =
           groupKeyCount > 0 && (groupKeyCount >= thresholds.groupKeys || bytes + commandMaxBytes > maxBytes)
         if (isGroupFull || (step.needsOwnFetch && steps.length > 0)) yield takeGroup()
         steps.push(step)
-        groupKeyCount += (step.rows?.length || 1) + (step.idempotencyRow === undefined ? 0 : 1)
+        groupKeyCount += (step.writeSetLocations?.length || 1) + (step.idempotencyRow === undefined ? 0 : 1)
         bytes += commandMaxBytes
         const raisesCommandVersion =
           step.version > readContext.commandVersion && supports(step.version, 'versionedRules')
-        if (step.needsOwnFetch || raisesCommandVersion || commandRowOf(step.command.type).endsGroup) {
+        if (
+          step.needsOwnFetch ||
+          raisesCommandVersion ||
+          commandDefinitionOf(step.command.type).endsFetchGroup
+        ) {
           yield takeGroup()
           if (step.command.type === 'revokeLease') yield* groupsForExpiredLeases(entry, readContext)
         }
@@ -230,12 +234,12 @@ export function* commandGroups(
  * command, so no command sees a key of an expired lease (`safety.md`, rule 34).
  */
 function* groupsForExpiredLeases(
-  { index }: Entry,
+  { index: entryIndex }: Entry,
   { leases, expiryCutoff }: ReadContext,
 ): Generator<readonly Step[], void> {
   for (const lease of leases.expiredLeases(expiryCutoff)) {
     const command = { type: 'expire', records: leases.recordsOf(lease), tokens: [] } as const
-    yield [{ ...leaseExpiryStepDefaults, index, command, endsLease: lease }]
+    yield [{ ...leaseExpiryStepDefaults, entryIndex, command, leaseToEnd: lease }]
   }
 }
 
@@ -244,38 +248,43 @@ const leaseExpiryStepDefaults = {
   id: { peer: '', incarnation: 0, number: 0 },
   version: featureVersions.leases,
   needsOwnFetch: true,
-  size: 0,
-  row: undefined,
-  rows: undefined,
+  encodedBytes: 0,
+  recordLocation: undefined,
+  writeSetLocations: undefined,
   idempotencyRow: undefined,
 } as const
 
 /** Returns the largest total size that the current values of the command's keys can have, in bytes. */
-function maxValueBytesOf({ row, rows }: CommandStep, valueBytes: number): number {
-  const store = (row ?? rows?.[0])?.store
-  return store === undefined ? 0 : (rows?.length ?? 1) * (store.definition.maxValueBytes ?? valueBytes)
+function maxValueBytesOf(
+  { recordLocation, writeSetLocations }: CommandStep,
+  clusterMaxValueBytes: number,
+): number {
+  const store = (recordLocation ?? writeSetLocations?.[0])?.store
+  return store === undefined
+    ? 0
+    : (writeSetLocations?.length ?? 1) * (store.definition.maxValueBytes ?? clusterMaxValueBytes)
 }
 
 /** Decodes the reader's current command into a step. */
-function commandStep(
-  { data, number, start, end }: EntryReader,
+function decodeCommandStep(
+  { data, commandNumber, commandStart, commandEnd }: EntryReader,
   { peer, incarnation }: Omit<CommandId, 'number'>,
-  index: number,
+  entryIndex: number,
   readContext: ReadContext,
 ): CommandStep {
-  const command = decodeCommandFromLog(data, start, end)
+  const command = decodeCommandFromLog(data, commandStart, commandEnd)
   return {
     type: 'command',
-    id: { peer, incarnation, number },
-    index,
-    version: commandVersionOf(data, start) ?? 0,
+    id: { peer, incarnation, number: commandNumber },
+    entryIndex,
+    version: commandVersionOf(data, commandStart) ?? 0,
     command,
-    needsOwnFetch: commandRowOf(command.type).needsOwnFetch(command),
-    size: end - start,
-    row: 'key' in command ? locate(command, command.token, readContext) : undefined,
-    rows:
+    needsOwnFetch: commandDefinitionOf(command.type).needsOwnFetch(command),
+    encodedBytes: commandEnd - commandStart,
+    recordLocation: 'key' in command ? locateKey(command, command.token, readContext) : undefined,
+    writeSetLocations:
       command.type === 'writeSet' && isSmallWriteSet(command)
-        ? [...rowsOfWriteSet(command, readContext)]
+        ? [...locationsOfWriteSet(command, readContext)]
         : undefined,
     idempotencyRow: idempotencyRowOf(command, readContext),
   }
@@ -285,7 +294,7 @@ function commandStep(
  * Resolves a store name and a key, as the client with this token sees them, to a row in LevelDB. Returns
  * undefined if the store does not exist.
  */
-export function locate(
+export function locateKey(
   { store, key }: { readonly store: string; readonly key: Uint8Array },
   token: string,
   { stores, tokens }: Pick<ReadContext, 'stores' | 'tokens'>,

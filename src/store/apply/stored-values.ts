@@ -14,7 +14,7 @@ import type { NewRecord } from '../model/operations.ts'
 import type { RecordMetadata } from '../rows/history-rows.ts'
 import {
   checkRecord,
-  corrupt,
+  corruptStateError,
   encodeRecord,
   encodeRecordHeader,
   RecordView,
@@ -27,8 +27,8 @@ import { hashRow, type RowHash } from '../rows/row-hash.ts'
 import { hashInPointer, isPointer, metadataInPointer } from '../values/value-pointer.ts'
 
 type StoredValuesOptions = {
-  readonly level: Pick<StateLevel, 'getSync' | 'stored'>
-  readonly overlay: Pick<Overlay, 'getUncovered' | 'unwritten'>
+  readonly database: Pick<StateLevel, 'getSync' | 'stored'>
+  readonly overlay: Pick<Overlay, 'getIgnoringPendingChanges' | 'unflushedValueOf'>
   /** How many more bytes may wait in memory for the next batch. */
   readonly freeBytes: () => number
   /** Called with the error of a failed read. Returns the error to throw. */
@@ -52,7 +52,7 @@ export type PreviousRecord = Omit<StoredRecord, 'value'> & {
  * The row of a record whose expiry has changed but whose value has not. The bytes of the row are `header`
  * followed by `recordValue`.
  */
-export type RenewedRow = HashedDeferredRow & { readonly header: Buffer; readonly rest: Uint8Array }
+export type RenewedRow = HashedDeferredRow & { readonly header: Buffer; readonly recordValue: Uint8Array }
 
 /** The fields of a record that a touch can change. */
 type ExpiryChangeFields = Pick<StoredRecord, 'revision' | 'expires' | 'leased'>
@@ -68,8 +68,10 @@ type RowLoader = (revision: number) => Uint8Array
  * metadata. Returns undefined for a pointer that an earlier version wrote, because such a pointer contains no
  * metadata.
  */
-export function checkedMetadataOf(key: Buffer, stored: Uint8Array): RecordMetadata | undefined {
-  return isPointer(stored) ? metadataInPointer(key, stored) : new RecordView(checkRecord(key, stored))
+export function checkedMetadataOf(key: Buffer, storedRow: Uint8Array): RecordMetadata | undefined {
+  return isPointer(storedRow)
+    ? metadataInPointer(key, storedRow)
+    : new RecordView(checkRecord(key, storedRow))
 }
 
 /** A record whose value and row are read from the disk on first use, unless they are already in memory. */
@@ -96,8 +98,8 @@ export class FetchedRecord {
   readonly #values: StoredValues
 
   /** `storedRow` is the record's verified row, or its pointer into a value file. */
-  constructor(location: RowLocation, metadata: RecordMetadata, stored: Uint8Array, values: StoredValues) {
-    this.hash = hashInPointer(stored)
+  constructor(location: RowLocation, metadata: RecordMetadata, storedRow: Uint8Array, values: StoredValues) {
+    this.hash = hashInPointer(storedRow)
     this.revision = metadata.revision
     this.createdRevision = metadata.createdRevision
     this.expires = metadata.expires
@@ -112,13 +114,13 @@ export class FetchedRecord {
     if (!this.isReadable) return undefined
     const { rowOrHash } = this
     return readRecord(
-      rowOrHash instanceof Uint8Array ? rowOrHash : this.#values.row(this.#location, this.revision),
+      rowOrHash instanceof Uint8Array ? rowOrHash : this.#values.readRowSync(this.#location, this.revision),
     ).value
   }
 
   get row(): Uint8Array | RowHash {
     this.rowOrHash ??=
-      this.hash ?? hashRow(this.#location.key, this.#values.row(this.#location, this.revision))
+      this.hash ?? hashRow(this.#location.key, this.#values.readRowSync(this.#location, this.revision))
     return this.rowOrHash
   }
 }
@@ -136,7 +138,7 @@ export class StoredValues {
    * Whether a row of this size may stay in memory, in addition to the `retainedBytes` that the caller already
    * keeps.
    */
-  fits(bytes: number, retainedBytes = 0): boolean {
+  fitsInMemory(bytes: number, retainedBytes = 0): boolean {
     return bytes < minDeferredBytes || retainedBytes + bytes <= this.#options.freeBytes()
   }
 
@@ -144,18 +146,18 @@ export class StoredValues {
    * Reads a record synchronously, even if a tombstone hides it. The read is fast, because the record was just
    * fetched and is still cached.
    */
-  record(location: RowLocation): RecordView | FetchedRecord | undefined {
-    const { level, overlay, onError } = this.#options
+  readRecordSync(location: RowLocation): RecordView | FetchedRecord | undefined {
+    const { database, overlay, onError } = this.#options
     const { key, name } = location
-    const overlayRow = overlay.getUncovered(name)
+    const overlayRow = overlay.getIgnoringPendingChanges(name)
     if (overlayRow !== undefined) return overlayRow.value && new RecordView(overlayRow.value)
     try {
-      const rowOrPointer = (level.stored ?? level).getSync(key)
+      const rowOrPointer = (database.stored ?? database).getSync(key)
       if (rowOrPointer === undefined) return undefined
       if (!isPointer(rowOrPointer)) return new RecordView(checkRecord(key, rowOrPointer))
       const metadata = metadataInPointer(key, rowOrPointer)
       if (metadata !== undefined) return new FetchedRecord(location, metadata, rowOrPointer, this)
-      return new RecordView(checkRecord(key, level.getSync(key) ?? rowOrPointer))
+      return new RecordView(checkRecord(key, database.getSync(key) ?? rowOrPointer))
     } catch (error) {
       throw onError(error)
     }
@@ -165,7 +167,7 @@ export class StoredValues {
    * Reads the row of a key's current record, whose revision is `revision`. Use only the value in the row. The
    * expiry in the row may be out of date, because a change of the expiry may not have reached LevelDB yet.
    */
-  row(location: RowLocation, revision: number): Uint8Array {
+  readRowSync(location: RowLocation, revision: number): Uint8Array {
     return this.#rowLoaderOf(location, revision)(revision)
   }
 
@@ -173,10 +175,10 @@ export class StoredValues {
    * Returns the row of a record that is being replaced or removed, so that the history or the watch log can
    * keep it. If memory is short, the result is a deferred row, which reads its value from LevelDB later.
    */
-  replaced(location: RowLocation, record: PreviousRecord): Uint8Array | DeferredRow {
+  rowOfReplacedRecord(location: RowLocation, record: PreviousRecord): Uint8Array | DeferredRow {
     const { row, revision, contentType, size, expires, leased } = record
-    if (row instanceof Uint8Array && this.fits(row.length)) return row
-    const unflushedRow = this.#options.overlay.unwritten(location.name)
+    if (row instanceof Uint8Array && this.fitsInMemory(row.length)) return row
+    const unflushedRow = this.#options.overlay.unflushedValueOf(location.name)
     if (unflushedRow instanceof Uint8Array) return unflushedRow
     const loadRow = this.#rowLoaderOf(location, revision)
     const hash = row instanceof Uint8Array ? undefined : row
@@ -194,13 +196,16 @@ export class StoredValues {
    * leaves the value on disk. Otherwise it returns undefined, and the caller puts the whole row into the
    * overlay.
    */
-  renewed(location: RowLocation, before: PreviousRecord, after: NewRecord): RenewedRow | undefined {
+  deferRenewedRow(location: RowLocation, before: PreviousRecord, after: NewRecord): RenewedRow | undefined {
     const { key, name } = location
     const rowBytes = recordSize(before.contentType, before.size)
-    if (this.fits(rowBytes)) return undefined
+    if (this.fitsInMemory(rowBytes)) return undefined
     // The old row may still be in the overlay, with its value in memory. If the revision stays the same, the
     // new row just takes the old row's place there. Leaving the value on disk would then save no memory.
-    if (after.revision === before.revision && this.#options.overlay.unwritten(name) instanceof Uint8Array)
+    if (
+      after.revision === before.revision &&
+      this.#options.overlay.unflushedValueOf(name) instanceof Uint8Array
+    )
       return undefined
     // `after.value` is a getter that may read the disk on each access. The copy calls it only once.
     const record = { ...after }
@@ -209,15 +214,15 @@ export class StoredValues {
     const loadRow = this.#rowLoaderOf(location, before.revision)
     const row = deferredRowOf(name, loadRow, { revision, expires, leased }, rowBytes)
     this.#rowLoaders.set(row, loadRow)
-    return { deferred: row, hash: hashRow(key, header, record.value), header, rest: record.value }
+    return { deferredRow: row, hash: hashRow(key, header, record.value), header, recordValue: record.value }
   }
 
   #rowLoaderOf({ name }: RowLocation, revision: number): RowLoader {
-    const unflushedRow = this.#options.overlay.unwritten(name)
+    const unflushedRow = this.#options.overlay.unflushedValueOf(name)
     if (unflushedRow instanceof Uint8Array) return () => unflushedRow
     return (
       (unflushedRow && this.#rowLoaders.get(unflushedRow)) ??
-      ((latest) => this.#readStoredRow(Buffer.from(name, 'latin1'), revision, latest))
+      ((latestRevision) => this.#readStoredRow(Buffer.from(name, 'latin1'), revision, latestRevision))
     )
   }
 
@@ -226,13 +231,13 @@ export class StoredValues {
    * only its expiry, and LevelDB may have any of them. So every revision from `oldestRevision` to `revision`
    * is accepted.
    */
-  #readStoredRow(key: Buffer, first: number, revision: number): Uint8Array {
-    const { level, onError } = this.#options
+  #readStoredRow(key: Buffer, oldestRevision: number, revision: number): Uint8Array {
+    const { database, onError } = this.#options
     try {
-      const row = level.getSync(key)
+      const row = database.getSync(key)
       const storedRevision = row === undefined ? 0 : revisionOf(checkRecord(key, row))
-      if (row !== undefined && storedRevision >= first && storedRevision <= revision) return row
-      throw corrupt(`the record of revision ${revision} is missing`)
+      if (row !== undefined && storedRevision >= oldestRevision && storedRevision <= revision) return row
+      throw corruptStateError(`the record of revision ${revision} is missing`)
     } catch (error) {
       throw onError(error)
     }
@@ -245,7 +250,7 @@ function deferredRowOf(
   loadRow: RowLoader,
   metadata: ExpiryChangeFields,
   length: number,
-  movedHash?: RowHash,
+  hashBeforeMove?: RowHash,
 ): DeferredRow {
   const loadUpdatedRow = () => {
     const storedRow = loadRow(metadata.revision)
@@ -258,5 +263,5 @@ function deferredRowOf(
       ? storedRow
       : encodeRecord(Buffer.from(name, 'latin1'), { ...storedRecord, ...metadata })
   }
-  return new DeferredRow({ name, length, movedHash, load: loadUpdatedRow })
+  return new DeferredRow({ name, length, hashBeforeMove, load: loadUpdatedRow })
 }

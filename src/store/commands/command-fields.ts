@@ -18,7 +18,7 @@ const noBytes = new Uint8Array()
  * are meaningless. A caller that has already read a value's type byte passes it as `typeByte`.
  */
 export class FieldCursor {
-  at: number
+  offset: number
   isValid = true
   readonly #source: Buffer
   readonly #end: number
@@ -30,7 +30,7 @@ export class FieldCursor {
 
   constructor(source: Buffer, at: number, end: number, validatesOnly: boolean) {
     this.#source = source
-    this.at = at
+    this.offset = at
     this.#end = end
     this.#validatesOnly = validatesOnly
   }
@@ -45,54 +45,54 @@ export class FieldCursor {
 
   /** Consumes the next byte if it equals `byte`, and returns whether it did. */
   consumeIf(byte: number): boolean {
-    if (this.#source[this.at] !== byte) return false
+    if (this.#source[this.offset] !== byte) return false
     this.#skip(1)
     return true
   }
 
-  require(condition: boolean): void {
+  invalidateUnless(condition: boolean): void {
     if (!condition) this.isValid = false
   }
 
-  arrayLength(typeByte = this.#readByte()): number {
+  readArrayLength(typeByte = this.#readByte()): number {
     if (typeByte === 0xdc) return this.#readUint(2)
-    this.require(typeByte >> 4 === 0x9)
+    this.invalidateUnless(typeByte >> 4 === 0x9)
     return typeByte & 0x0f
   }
 
-  count(typeByte = this.#readByte()): number {
+  readCount(typeByte = this.#readByte()): number {
     if (typeByte < 0x80) return typeByte
     if (typeByte >= 0xcc && typeByte <= 0xce) return this.#readUint(1 << (typeByte - 0xcc))
     const start = this.#skip(8)
     const number = typeByte === 0xcb && this.isValid ? this.#source.readDoubleBE(start) : 0
-    this.require(number > 0 && Number.isSafeInteger(number))
+    this.invalidateUnless(number > 0 && Number.isSafeInteger(number))
     return number
   }
 
-  bytes(maxLength = this.#end, typeByte = this.#readByte()): Uint8Array {
+  readBytes(maxLength = this.#end, typeByte = this.#readByte()): Uint8Array {
     const length = typeByte >= 0xc4 && typeByte <= 0xc6 ? this.#readUint(1 << (typeByte - 0xc4)) : -1
-    this.require(length >= 0 && length <= maxLength)
+    this.invalidateUnless(length >= 0 && length <= maxLength)
     const start = this.#skip(length)
-    return this.#validatesOnly ? noBytes : this.#source.subarray(start, this.at)
+    return this.#validatesOnly ? noBytes : this.#source.subarray(start, this.offset)
   }
 
-  text(typeByte = this.#readByte()): string {
-    this.require(typeByte === 0xd9 || typeByte >> 5 === 0x5)
+  readText(typeByte = this.#readByte()): string {
+    this.invalidateUnless(typeByte === 0xd9 || typeByte >> 5 === 0x5)
     const start = this.#skip(typeByte === 0xd9 ? this.#readUint(1) : typeByte & 0x1f)
     if (!this.#validatesOnly) {
-      const text = this.isValid ? asciiAt(this.#source, start, this.at) : undefined
-      this.require(text !== undefined)
+      const text = this.isValid ? asciiAt(this.#source, start, this.offset) : undefined
+      this.invalidateUnless(text !== undefined)
       return text ?? ''
     }
     let bitwiseOrOfBytes = 0
-    for (let at = start; at < this.at; at++) bitwiseOrOfBytes |= this.#source[at] ?? 0
-    this.require(bitwiseOrOfBytes < 0x80)
+    for (let at = start; at < this.offset; at++) bitwiseOrOfBytes |= this.#source[at] ?? 0
+    this.invalidateUnless(bitwiseOrOfBytes < 0x80)
     return ''
   }
 
   /** Reads `length` fields. Each may be an array, a number, bytes, a text, null, true or false. */
-  fields(length: number, depth: number): readonly unknown[] {
-    this.require(depth < maxDepth && length <= this.#end - this.at)
+  readFieldList(length: number, depth: number): readonly unknown[] {
+    this.invalidateUnless(depth < maxDepth && length <= this.#end - this.offset)
     if (length === 0 || !this.isValid) return noFields
     const fields: unknown[] = new Array(length)
     for (let n = 0; n < length && this.isValid; n++) fields[n] = this.#readField(depth)
@@ -102,11 +102,12 @@ export class FieldCursor {
   #readField(depth: number): unknown {
     const typeByte = this.#readByte()
     if (typeByte < 0x80) return typeByte
-    if (typeByte >> 5 === 0x5 || typeByte === 0xd9) return this.text(typeByte)
-    if (typeByte >> 4 === 0x9 || typeByte === 0xdc) return this.fields(this.arrayLength(typeByte), depth + 1)
-    if (typeByte >= 0xc4 && typeByte <= 0xc6) return this.bytes(this.#end, typeByte)
-    if (typeByte >= 0xcc && typeByte <= 0xce) return this.count(typeByte)
-    this.require(typeByte === 0xc0 || typeByte === 0xc2 || typeByte === 0xc3)
+    if (typeByte >> 5 === 0x5 || typeByte === 0xd9) return this.readText(typeByte)
+    if (typeByte >> 4 === 0x9 || typeByte === 0xdc)
+      return this.readFieldList(this.readArrayLength(typeByte), depth + 1)
+    if (typeByte >= 0xc4 && typeByte <= 0xc6) return this.readBytes(this.#end, typeByte)
+    if (typeByte >= 0xcc && typeByte <= 0xce) return this.readCount(typeByte)
+    this.invalidateUnless(typeByte === 0xc0 || typeByte === 0xc2 || typeByte === 0xc3)
     return typeByte === 0xc0 ? null : typeByte === 0xc3
   }
 
@@ -116,15 +117,15 @@ export class FieldCursor {
 
   #readUint(width: number): number {
     let number = 0
-    for (let at = this.#skip(width); at < this.at; at++) number = number * 256 + (this.#source[at] ?? 0)
+    for (let at = this.#skip(width); at < this.offset; at++) number = number * 256 + (this.#source[at] ?? 0)
     return number
   }
 
   /** Skips `length` bytes, and returns the offset of the first skipped byte. */
   #skip(length: number): number {
-    const start = this.at
-    this.at += length
-    if (this.at > this.#end) this.isValid = false
+    const start = this.offset
+    this.offset += length
+    if (this.offset > this.#end) this.isValid = false
     return start
   }
 }
@@ -141,6 +142,6 @@ export function readFields(
   count: number,
 ): readonly unknown[] | undefined {
   const cursor = new FieldCursor(bytes, start, end, false)
-  const fields = cursor.fields(count, 0)
-  return cursor.isValid && cursor.at === end ? fields : undefined
+  const fields = cursor.readFieldList(count, 0)
+  return cursor.isValid && cursor.offset === end ? fields : undefined
 }

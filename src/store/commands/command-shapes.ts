@@ -2,7 +2,7 @@
 // combines them into whole commands.
 
 import assert from 'node:assert/strict'
-import { type AuditReport, reportedActions, versionOfAction } from '../model/audit.ts'
+import { type AuditReport, minVersionForAction, permissionByReportedAction } from '../model/audit.ts'
 import { maxKeyBytes } from '../model/bounds.ts'
 import type {
   Condition,
@@ -23,32 +23,35 @@ import { maxStoreNumber } from '../rows/rows.ts'
 import {
   anyLength,
   bytes,
+  checkedShape,
   count,
   countUpTo,
+  enumShape,
   type Fields,
   fieldsOf,
   flattened,
   isCount,
   listOf,
-  numbered,
   optional,
-  or,
-  plain,
   type Shape,
-  since,
+  sinceFeature,
   text,
   tuple,
   variants,
-  where,
+  withCheck,
+  withSpecialValue,
 } from './shape.ts'
 
 // Conditions, request ids and operations have handwritten encoders, because nearly every write contains some
 // of them, and an encoder built from `shape.ts` is slower.
-const conditionNumbers = { exists: 1, absent: 2, revision: 3 } as const
-const requestIdNumbers = { session: 1, key: 2 } as const
+const conditionTypeCodes = { exists: 1, absent: 2, revision: 3 } as const
+const requestIdTypeCodes = { session: 1, key: 2 } as const
 
 const operationTypes = new Map<unknown, Operation['type']>(
-  Object.entries(operations).map(([type, { inTransaction }]) => [inTransaction, type as Operation['type']]),
+  Object.entries(operations).map(([type, { codeInTransaction }]) => [
+    codeInTransaction,
+    type as Operation['type'],
+  ]),
 )
 assert(
   operationTypes.size === Object.keys(operations).length,
@@ -57,8 +60,8 @@ assert(
 
 export function packCondition(condition: Condition): readonly number[] {
   return condition.type === 'revision'
-    ? [conditionNumbers.revision, ...condition.revisions]
-    : [conditionNumbers[condition.type]]
+    ? [conditionTypeCodes.revision, ...condition.revisions]
+    : [conditionTypeCodes[condition.type]]
 }
 
 const noConditions: readonly Condition[] = []
@@ -70,10 +73,10 @@ export function unpackConditions(conditions: unknown): readonly Condition[] {
 
 function unpackCondition(condition: unknown): Condition {
   const [type, ...revisions] = fieldsOf(condition)
-  if (type === conditionNumbers.exists && revisions.length === 0) return { type: 'exists' }
-  if (type === conditionNumbers.absent && revisions.length === 0) return { type: 'absent' }
+  if (type === conditionTypeCodes.exists && revisions.length === 0) return { type: 'exists' }
+  if (type === conditionTypeCodes.absent && revisions.length === 0) return { type: 'absent' }
   assert(
-    type === conditionNumbers.revision && revisions.every((revision) => typeof revision === 'number'),
+    type === conditionTypeCodes.revision && revisions.every((revision) => typeof revision === 'number'),
     'A condition is one of three kinds',
   )
   return { type: 'revision', revisions }
@@ -81,14 +84,14 @@ function unpackCondition(condition: unknown): Condition {
 
 function packRequestId(requestId: RequestId): Fields {
   return requestId.type === 'session'
-    ? [requestIdNumbers.session, requestId.session, requestId.seq, requestId.acked]
-    : [requestIdNumbers.key, requestId.key, requestId.digest]
+    ? [requestIdTypeCodes.session, requestId.session, requestId.seq, requestId.acked]
+    : [requestIdTypeCodes.key, requestId.key, requestId.digest]
 }
 
 function unpackRequestId(requestId: unknown): RequestId {
   const fields = fieldsOf(requestId)
   const type = fields[0]
-  if (type === requestIdNumbers.session) {
+  if (type === requestIdTypeCodes.session) {
     const { 1: session, 2: seq, 3: acked } = fields
     assert(fields.length === 4 && typeof session === 'string', 'A request id must name its session')
     assert(
@@ -99,7 +102,7 @@ function unpackRequestId(requestId: unknown): RequestId {
   }
   const { 1: key, 2: digest } = fields
   assert(
-    type === requestIdNumbers.key && fields.length === 3,
+    type === requestIdTypeCodes.key && fields.length === 3,
     'A request id must be a session or an idempotency key',
   )
   assert(
@@ -112,11 +115,11 @@ function unpackRequestId(requestId: unknown): RequestId {
 
 /** Encodes one operation of a transaction. `version` is the transaction's command version. */
 function packOperation(operation: Operation, version: number): readonly unknown[] {
-  const number = operations[operation.type].inTransaction
-  if (operation.type === 'deletePrefix') return [number, operation.store, operation.prefix]
+  const typeCode = operations[operation.type].codeInTransaction
+  if (operation.type === 'deletePrefix') return [typeCode, operation.store, operation.prefix]
   const operationFields = definitionOf(operation.type).pack(operation, version)
   const fields = new Array<unknown>(3 + operationFields.length)
-  fields[0] = number
+  fields[0] = typeCode
   fields[1] = operation.store
   fields[2] = operation.key
   for (let at = 0; at < operationFields.length; at++) fields[3 + at] = operationFields[at]
@@ -127,10 +130,13 @@ function unpackOperation(operation: unknown, version: number): Operation {
   // The fields are read by position, because destructuring an array creates an iterator. This path is hot,
   // because a Redis pipeline is one transaction.
   const fields = fieldsOf(operation)
-  const { 0: number, 1: store, 2: key } = fields
+  const { 0: typeCode, 1: store, 2: key } = fields
   const operationFields = fields.slice(3)
-  const type = operationTypes.get(number)
-  assert(type !== undefined && operations[type].since <= version, 'An operation must exist in its version')
+  const type = operationTypes.get(typeCode)
+  assert(
+    type !== undefined && operations[type].firstVersion <= version,
+    'An operation must exist in its version',
+  )
   assert(typeof store === 'string' && key instanceof Uint8Array, 'An operation names a store and a key')
   if (type !== 'deletePrefix')
     return { type, store, key, ...definitionOf(type).unpack(operationFields, version) } as Operation
@@ -140,28 +146,31 @@ function unpackOperation(operation: unknown, version: number): Operation {
 
 export const requestId: Shape<RequestId> = { pack: packRequestId, unpack: unpackRequestId }
 
-export const branch = listOf<Operation>({ pack: packOperation, unpack: unpackOperation })
+export const branchShape = listOf<Operation>({ pack: packOperation, unpack: unpackOperation })
 
-export const transactionCondition = variants<TransactionCondition>({
-  revision: [1, { store: text, key: bytes, revision: plain(isCount, 'revision must be a whole number') }],
+export const transactionConditionShape = variants<TransactionCondition>({
+  revision: [
+    1,
+    { store: text, key: bytes, revision: checkedShape(isCount, 'revision must be a whole number') },
+  ],
   exists: [
     2,
     {
       store: text,
       key: bytes,
-      exists: plain((field) => typeof field === 'boolean', 'exists must be a boolean'),
+      exists: checkedShape((field) => typeof field === 'boolean', 'exists must be a boolean'),
     },
   ],
   value: [3, { store: text, key: bytes, value: bytes }],
 })
 
-export const storeNumber = countUpTo(maxStoreNumber, 'A store number is a u32')
+export const storeNumberShape = countUpTo(maxStoreNumber, 'A store number is a u32')
 
-export const dueRecord = tuple<DueRecord>({ store: storeNumber, key: bytes, revision: count })
+export const dueRecordShape = tuple<DueRecord>({ store: storeNumberShape, key: bytes, revision: count })
 
-const extendedSettingShape = since('storeSettings', optional(count))
+const extendedSettingShape = sinceFeature('storeSettings', optional(count))
 
-export const storeDefinition = tuple<StoreDefinition>({
+export const storeDefinitionShape = tuple<StoreDefinition>({
   name: text,
   ttl: optional(count),
   maxValueBytes: optional(count),
@@ -172,9 +181,9 @@ export const storeDefinition = tuple<StoreDefinition>({
 })
 
 /** The change of one setting: a number sets it, null removes it, and false leaves it unchanged. */
-const settingChangeShape = or(or(count, null, null), undefined, false)
+const settingChangeShape = withSpecialValue(withSpecialValue(count, null, null), undefined, false)
 
-export const settingChanges = tuple<SettingChanges>({
+export const settingChangesShape = tuple<SettingChanges>({
   ttl: settingChangeShape,
   history: settingChangeShape,
   historyBytes: settingChangeShape,
@@ -186,7 +195,7 @@ export const grants = listOf(
   tuple<Grant>(
     {
       store: text,
-      access: numbered({ read: 1, 'read-write': 2 }, 'access must be read or read-write'),
+      access: enumShape({ read: 1, 'read-write': 2 }, 'access must be read or read-write'),
       prefix: optional(text),
     },
     anyLength,
@@ -214,7 +223,7 @@ export const principal = variants<Principal>(
         app: text,
         holder: flattened(
           tuple<TokenHolder>(
-            { type: numbered({ user: 1, bot: 2 }, 'An app acts for a user or as its bot'), id: text },
+            { type: enumShape({ user: 1, bot: 2 }, 'An app acts for a user or as its bot'), id: text },
             anyLength,
           ),
         ),
@@ -224,7 +233,7 @@ export const principal = variants<Principal>(
   anyLength,
 )
 
-export const tokenDefinition = tuple<TokenDefinition>({
+export const tokenDefinitionShape = tuple<TokenDefinition>({
   name: text,
   hash: text,
   principal,
@@ -232,13 +241,13 @@ export const tokenDefinition = tuple<TokenDefinition>({
 })
 
 /** The new TTL of a token. In the encoding, null keeps the token's expiry, and false removes it. */
-export const tokenTtl = optional(or(count, 'none', false))
+export const tokenTtlShape = optional(withSpecialValue(count, 'none', false))
 
 /**
  * Wraps a shape so that its decoder treats undefined like null. No encoder writes undefined, but released
  * versions accept it, and all members must accept the same commands.
  */
-export function lenient<Value>({ pack, unpack }: Shape<Value>): Shape<Value> {
+export function withUndefinedAsNull<Value>({ pack, unpack }: Shape<Value>): Shape<Value> {
   return { pack, unpack: (field, version) => unpack(field ?? null, version) }
 }
 
@@ -256,7 +265,7 @@ function flagImpliedByVersion(isSet: (version: number) => boolean) {
   })
 }
 
-export const restoreStep = where(
+export const restoreStepShape = withCheck(
   variants<RestoreStep>(
     {
       begin: [1, { header: bytes }],
@@ -289,24 +298,24 @@ export const restoreStep = where(
 )
 
 /** The shape of a key with at most `maxKeyBytes`. A longer key fails with `message`. */
-export function shortKey(message: string): Shape<Uint8Array> {
-  return where(bytes, ({ length }) => length <= maxKeyBytes, message)
+export function boundedKeyShape(message: string): Shape<Uint8Array> {
+  return withCheck(bytes, ({ length }) => length <= maxKeyBytes, message)
 }
 
 const ownerShape = tuple<KeyOwner>({
   app: text,
   holder: flattened(
     tuple<TokenHolder>({
-      type: plain(
+      type: checkedShape(
         (type) => type === 'user' || type === 'bot',
         'A key of an app must belong to a user or bot',
       ),
-      id: where(text, ({ length }) => length <= maxKeyBytes, 'An app and its user must have ids'),
+      id: withCheck(text, ({ length }) => length <= maxKeyBytes, 'An app and its user must have ids'),
     }),
   ),
 })
 
-export const keyOwner = flattened<KeyOwner | undefined>({
+export const keyOwnerShape = flattened<KeyOwner | undefined>({
   pack: (owner, version) => (owner === undefined ? [] : ownerShape.pack(owner, version)),
   unpack: (fields, version) =>
     fieldsOf(fields).length === 0 ? undefined : ownerShape.unpack(fields, version),
@@ -314,15 +323,18 @@ export const keyOwner = flattened<KeyOwner | undefined>({
 
 const maxDetails = 12
 
-export const auditReport = tuple<AuditReport>({
-  action: where(
-    plain(isReportableAction, 'action must be one that nodes report'),
-    (action, version) => versionOfAction(action) <= version,
+export const auditReportShape = tuple<AuditReport>({
+  action: withCheck(
+    checkedShape(isReportableAction, 'action must be one that nodes report'),
+    (action, version) => minVersionForAction(action) <= version,
     'action must exist in its version',
   ),
   range: optional(
     tuple(
-      { store: where(text, isName, 'store must be a name'), prefix: shortKey('prefix must be a key') },
+      {
+        store: withCheck(text, isName, 'store must be a name'),
+        prefix: boundedKeyShape('prefix must be a key'),
+      },
       anyLength,
     ),
   ),
@@ -336,7 +348,7 @@ export const auditReport = tuple<AuditReport>({
 })
 
 function isReportableAction(action: unknown): action is AuditReport['action'] {
-  return typeof action === 'string' && Object.hasOwn(reportedActions, action)
+  return typeof action === 'string' && Object.hasOwn(permissionByReportedAction, action)
 }
 
 function unpackDetail([name, value]: Fields, version: number): [string, string | number | boolean] {

@@ -5,7 +5,7 @@
 // command never change.
 
 import assert from 'node:assert/strict'
-import { versionOfAction } from '../model/audit.ts'
+import { minVersionForAction } from '../model/audit.ts'
 import { maxExpiredLogins } from '../model/bounds.ts'
 import type { Command, CommandOf, ExpiredItems, KeyCommand, RequestId } from '../model/commands.ts'
 import { commandVersion, featureVersions, supports } from '../model/features.ts'
@@ -21,6 +21,7 @@ import * as parts from './command-shapes.ts'
 import { evaluateShape, writeSetShape } from './script-shapes.ts'
 import {
   bytes,
+  checkedShape,
   count,
   countUpTo,
   type Fields,
@@ -30,33 +31,32 @@ import {
   type Layout,
   listOf,
   optional,
-  plain,
   type Shape,
-  since,
+  sinceFeature,
   text,
   tuple,
-  where,
+  withCheck,
 } from './shape.ts'
 
 /**
  * The definition of one command. An encoded command is an array: its version, its type code, then its fields.
  */
-type CommandRow<C> = {
+type CommandDefinition<C> = {
   /** The number that identifies the command in the log. It is unique, and below 128. */
-  readonly number: number
+  readonly typeCode: number
   /** The first command version that has the command. */
-  readonly since: number
+  readonly firstVersion: number
   /**
    * Whether the command may be encoded in this version, which is `firstVersion` or later. Released builds
    * decode some commands only in certain versions, and all members must accept the same commands. Default:
    * every version is allowed.
    */
-  existsIn?(version: number): boolean
+  existsInVersion?(version: number): boolean
   /**
    * Chooses the version in which the command is encoded; `firstVersion` by default. `commonVersion` is the
    * highest version that every member understands.
    */
-  versionOf?(command: C, understood: number): number
+  requiredVersion?(command: C, commonVersion: number): number
   /**
    * Encodes and decodes the command's fields. `unpack` must return a new object, because the decoder adds the
    * type to it.
@@ -67,7 +67,7 @@ type CommandRow<C> = {
    * Whether the command can make the state larger. Such a command is refused while disks are full
    * (`safety.md`, rule 27).
    */
-  grows(command: C): boolean
+  canGrowState(command: C): boolean
   /**
    * Whether the command runs long, or reads more than the records that it names. Apply normally fetches the
    * rows of many commands together. A command with this flag is fetched and applied alone, and yields to the
@@ -78,7 +78,7 @@ type CommandRow<C> = {
    * Whether the command changes the stores, tokens or leases that later commands refer to. Such a change can
    * alter which rows the later commands need. So their rows are fetched only after this command is applied.
    */
-  readonly endsGroup: boolean
+  readonly endsFetchGroup: boolean
   /**
    * Set for a command that the leader proposes to remove or limit data. Such a command may enter the leader's
    * queue even while the queue is full and refuses clients (`safety.md`, rule 27).
@@ -96,43 +96,46 @@ const { sessions, baseline, exactExpiry, emptyKey, scripts, storeSettings, histo
  * The command versions in which the oldest admin commands may be encoded: 3 and later, except for version 5.
  * Released builds do not decode these commands in version 5, and all members must accept the same commands.
  */
-const adminCommandVersions = { since: baseline, existsIn: (version: number) => version !== emptyKey }
+const adminCommandVersions = {
+  firstVersion: baseline,
+  existsInVersion: (version: number) => version !== emptyKey,
+}
 
 // The ways in which apply can schedule a command within a group of commands whose rows are fetched together.
-const fetchedWithGroup = { needsOwnFetch: never, endsGroup: false }
-const fetchedAsLastOfGroup = { needsOwnFetch: never, endsGroup: true }
-const fetchedAlone = { needsOwnFetch: always, endsGroup: false }
-const fetchedAloneAndEndsGroup = { needsOwnFetch: always, endsGroup: true }
-const garbageCollectionDefaults = { ...fetchedAlone, grows: never, isGarbageCollection: true } as const
+const fetchedWithGroup = { needsOwnFetch: never, endsFetchGroup: false }
+const fetchedAsLastOfGroup = { needsOwnFetch: never, endsFetchGroup: true }
+const fetchedAlone = { needsOwnFetch: always, endsFetchGroup: false }
+const fetchedAloneAndEndsGroup = { needsOwnFetch: always, endsFetchGroup: true }
+const garbageCollectionDefaults = { ...fetchedAlone, canGrowState: never, isGarbageCollection: true } as const
 
-const rangeBoundShape = since('rangeBounds', parts.lenient(optional(bytes)))
+const rangeBoundShape = sinceFeature('rangeBounds', parts.withUndefinedAsNull(optional(bytes)))
 const invalidLeaseMessage = 'A lease must have an id, and a ttl above 0'
-const leaseIdShape = plain(isLeaseId, invalidLeaseMessage)
-const subjectShareShape = where(
+const leaseIdShape = checkedShape(isLeaseId, invalidLeaseMessage)
+const subjectShareShape = withCheck(
   count,
   (share) => share >= 1 && share <= fullShareInThousandths,
   `share must be from 1 to ${fullShareInThousandths} thousandths`,
 )
 
-const commandTable: { readonly [Type in Command['type']]: CommandRow<CommandOf<Type>> } = {
+const commandTable: { readonly [Type in Command['type']]: CommandDefinition<CommandOf<Type>> } = {
   set: defineKeyCommand('set', 1),
   // Released builds never encode a `delete` in version 3, and do not decode one. So this build must not
   // accept it either.
-  delete: { ...defineKeyCommand('delete', 2), existsIn: (version) => version !== baseline },
+  delete: { ...defineKeyCommand('delete', 2), existsInVersion: (version) => version !== baseline },
   openSession: {
-    number: 3,
-    since: sessions,
-    existsIn: (version) => version === sessions,
+    typeCode: 3,
+    firstVersion: sessions,
+    existsInVersion: (version) => version === sessions,
     shape: tuple({ token: text, session: text }),
-    grows: never,
+    canGrowState: never,
     ...fetchedWithGroup,
   },
   increment: defineKeyCommand('increment', 4),
   touch: defineKeyCommand('touch', 5),
   deleteRange: {
-    number: 6,
-    since: baseline,
-    versionOf: ({ start, end }) =>
+    typeCode: 6,
+    firstVersion: baseline,
+    requiredVersion: ({ start, end }) =>
       start === undefined && end === undefined ? baseline : featureVersions.rangeBounds,
     shape: shapeOfRetryableCommand({
       store: text,
@@ -140,101 +143,106 @@ const commandTable: { readonly [Type in Command['type']]: CommandRow<CommandOf<T
       start: rangeBoundShape,
       end: rangeBoundShape,
     }),
-    grows: never,
+    canGrowState: never,
     ...fetchedAlone,
   },
   transaction: {
-    number: 7,
-    since: baseline,
+    typeCode: 7,
+    firstVersion: baseline,
     // Only the operations determine the version, and the conditions do not. Even a condition on the empty key
     // is safe on an older member, which correctly finds that no such key exists.
-    versionOf: (command, understood) =>
+    requiredVersion: (command, commonVersion) =>
       [...command.then, ...command.else].reduce<number>(
-        (highest, operation) => Math.max(highest, operationVersion(operation, understood)),
+        (highest, operation) => Math.max(highest, operationVersion(operation, commonVersion)),
         baseline,
       ),
     shape: shapeOfRetryableCommand({
-      if: listOf(parts.transactionCondition),
+      if: listOf(parts.transactionConditionShape),
       // biome-ignore lint/suspicious/noThenProperty: the contract's name for it; no shape can be called.
-      then: parts.branch,
-      else: parts.branch,
+      then: parts.branchShape,
+      else: parts.branchShape,
     }),
-    grows: (command) => [...command.then, ...command.else].some(({ type }) => operations[type].grows),
+    canGrowState: (command) =>
+      [...command.then, ...command.else].some(({ type }) => operations[type].canGrowState),
     ...fetchedAlone,
   },
   createStore: {
-    number: 8,
+    typeCode: 8,
     ...adminCommandVersions,
-    versionOf: ({ definition }) => (hasExtendedSettings(definition) ? storeSettings : baseline),
-    shape: shapeOfRetryableCommand({ definition: flattened(parts.storeDefinition) }),
-    grows: always,
+    requiredVersion: ({ definition }) => (hasExtendedSettings(definition) ? storeSettings : baseline),
+    shape: shapeOfRetryableCommand({ definition: flattened(parts.storeDefinitionShape) }),
+    canGrowState: always,
     ...fetchedAsLastOfGroup,
   },
   dropStore: {
-    number: 9,
+    typeCode: 9,
     ...adminCommandVersions,
     shape: shapeOfRetryableCommand({ name: text }),
-    grows: never,
+    canGrowState: never,
     ...fetchedAsLastOfGroup,
   },
   mintToken: {
-    number: 10,
+    typeCode: 10,
     ...adminCommandVersions,
-    versionOf: ({ minted }) =>
+    requiredVersion: ({ minted }) =>
       isBackupPrincipal(minted.principal) ? featureVersions.backupTokens : baseline,
-    shape: shapeOfRetryableCommand({ minted: flattened(parts.tokenDefinition) }),
-    grows: always,
+    shape: shapeOfRetryableCommand({ minted: flattened(parts.tokenDefinitionShape) }),
+    canGrowState: always,
     ...fetchedAsLastOfGroup,
   },
   revokeToken: {
-    number: 11,
+    typeCode: 11,
     ...adminCommandVersions,
     shape: shapeOfRetryableCommand({ name: text }),
-    grows: never,
+    canGrowState: never,
     ...fetchedAloneAndEndsGroup,
   },
   rotateToken: {
-    number: 12,
+    typeCode: 12,
     ...adminCommandVersions,
-    versionOf: ({ ttl }) => (ttl === undefined ? baseline : tokenSecrets),
+    requiredVersion: ({ ttl }) => (ttl === undefined ? baseline : tokenSecrets),
     shape: shapeOfRetryableCommand({
       name: text,
       hash: text,
-      overlap: plain(isCount, 'overlap must be a whole number of milliseconds'),
-      ttl: since('tokenSecrets', parts.lenient(parts.tokenTtl)),
+      overlap: checkedShape(isCount, 'overlap must be a whole number of milliseconds'),
+      ttl: sinceFeature('tokenSecrets', parts.withUndefinedAsNull(parts.tokenTtlShape)),
     }),
-    grows: always,
+    canGrowState: always,
     ...fetchedAloneAndEndsGroup,
   },
   updateToken: {
-    number: 31,
-    since: tokenSecrets,
-    shape: shapeOfRetryableCommand({ name: text, principal: optional(parts.principal), ttl: parts.tokenTtl }),
+    typeCode: 31,
+    firstVersion: tokenSecrets,
+    shape: shapeOfRetryableCommand({
+      name: text,
+      principal: optional(parts.principal),
+      ttl: parts.tokenTtlShape,
+    }),
     // The command may make a token's row larger, but is still accepted on a full disk. An operator must
     // always be able to remove a grant, or to extend a token that is about to expire.
-    grows: never,
+    canGrowState: never,
     ...fetchedAloneAndEndsGroup,
   },
   logIn: {
-    number: 32,
-    since: tokenSecrets,
-    versionOf: ({ share }) => (share === undefined ? tokenSecrets : featureVersions.subjectShares),
+    typeCode: 32,
+    firstVersion: tokenSecrets,
+    requiredVersion: ({ share }) => (share === undefined ? tokenSecrets : featureVersions.subjectShares),
     shape: shapeOfRetryableCommand({
       name: text,
       hash: text,
       grants: parts.grants,
       ttl: count,
       forget: optional(count),
-      share: since('subjectShares', optional(subjectShareShape)),
+      share: sinceFeature('subjectShares', optional(subjectShareShape)),
     }),
-    grows: always,
+    canGrowState: always,
     ...fetchedAsLastOfGroup,
   },
   expireLogins: {
-    number: 33,
-    since: featureVersions.subjectShares,
+    typeCode: 33,
+    firstVersion: featureVersions.subjectShares,
     shape: shapeOfRetryableCommand({
-      names: where(
+      names: withCheck(
         listOf(text),
         (names) => names.length <= maxExpiredLogins,
         `An expireLogins must name at most ${maxExpiredLogins} tokens`,
@@ -242,182 +250,185 @@ const commandTable: { readonly [Type in Command['type']]: CommandRow<CommandOf<T
       forget: count,
     }),
     // The command makes tokens expire, which frees space. So it is accepted on a full disk.
-    grows: never,
+    canGrowState: never,
     ...fetchedAloneAndEndsGroup,
   },
   removeApp: {
-    number: 13,
+    typeCode: 13,
     ...adminCommandVersions,
     shape: shapeOfRetryableCommand({ app: text }),
-    grows: never,
+    canGrowState: never,
     ...fetchedAloneAndEndsGroup,
   },
   expire: {
-    number: 14,
-    since: baseline,
-    existsIn: (version) => version <= exactExpiry || supports(version, 'versionedRules'),
-    versionOf: (_, understood) => versionForExpireCommand(understood),
-    shape: where(
-      tuple<ExpiredItems>({ records: listOf(parts.dueRecord), tokens: listOf(text) }),
+    typeCode: 14,
+    firstVersion: baseline,
+    existsInVersion: (version) => version <= exactExpiry || supports(version, 'versionedRules'),
+    requiredVersion: (_, commonVersion) => versionForExpireCommand(commonVersion),
+    shape: withCheck(
+      tuple<ExpiredItems>({ records: listOf(parts.dueRecordShape), tokens: listOf(text) }),
       ({ records, tokens }) => records.length + tokens.length <= 1000,
       'An expire must name at most 1,000 records and tokens',
     ),
-    grows: never,
+    canGrowState: never,
     ...fetchedAloneAndEndsGroup,
     isGarbageCollection: true,
   },
   collect: {
-    number: 15,
-    since: baseline,
-    existsIn: (version) => version === baseline,
-    shape: tuple({ store: parts.storeNumber }, (fields) => fields.length <= 2 && fields[1] === undefined),
+    typeCode: 15,
+    firstVersion: baseline,
+    existsInVersion: (version) => version === baseline,
+    shape: tuple(
+      { store: parts.storeNumberShape },
+      (fields) => fields.length <= 2 && fields[1] === undefined,
+    ),
     ...garbageCollectionDefaults,
   },
   restore: {
-    number: 16,
-    since: baseline,
-    versionOf: ({ step }, understood) => {
+    typeCode: 16,
+    firstVersion: baseline,
+    requiredVersion: ({ step }, commonVersion) => {
       if (step.type === 'tokens') return featureVersions.largeRestores
       if (step.type === 'rows' && step.hasEmptyKey === true) return emptyKey
       // Tokens can keep their permission to download backups only if every member has the feature
       // `backupTokens`. Otherwise the step is encoded in the older version, and the restored tokens lose that
       // permission. That is better than refusing the restore.
-      return step.type === 'link' && step.keepsBackupTokens && supports(understood, 'backupTokens')
+      return step.type === 'link' && step.keepsBackupTokens && supports(commonVersion, 'backupTokens')
         ? featureVersions.backupTokens
         : baseline
     },
-    shape: tuple({ token: text, restore: text, step: parts.restoreStep }),
-    grows: ({ step }) => step.type !== 'drop',
+    shape: tuple({ token: text, restore: text, step: parts.restoreStepShape }),
+    canGrowState: ({ step }) => step.type !== 'drop',
     ...fetchedAloneAndEndsGroup,
   },
   evaluate: {
-    number: 17,
-    since: scripts,
+    typeCode: 17,
+    firstVersion: scripts,
     shape: evaluateShape,
-    grows: never,
+    canGrowState: never,
     ...fetchedWithGroup,
   },
   writeSet: {
-    number: 18,
-    since: scripts,
+    typeCode: 18,
+    firstVersion: scripts,
     shape: writeSetShape,
-    grows: ({ steps }) => steps.some((step) => countOfType(step, 'set') > 0),
+    canGrowState: ({ steps }) => steps.some((step) => countOfType(step, 'set') > 0),
     needsOwnFetch: (command) => !isSmallWriteSet(command),
-    endsGroup: false,
+    endsFetchGroup: false,
   },
   updateStore: {
-    number: 19,
-    since: storeSettings,
-    shape: shapeOfRetryableCommand({ name: text, changes: parts.settingChanges }),
-    grows: never,
+    typeCode: 19,
+    firstVersion: storeSettings,
+    shape: shapeOfRetryableCommand({ name: text, changes: parts.settingChangesShape }),
+    canGrowState: never,
     ...fetchedAsLastOfGroup,
   },
   updateApp: {
-    number: 20,
-    since: storeSettings,
-    shape: shapeOfRetryableCommand({ app: text, changes: parts.settingChanges }),
-    grows: never,
+    typeCode: 20,
+    firstVersion: storeSettings,
+    shape: shapeOfRetryableCommand({ app: text, changes: parts.settingChangesShape }),
+    canGrowState: never,
     ...fetchedAsLastOfGroup,
   },
   grantLease: {
-    number: 21,
-    since: leases,
+    typeCode: 21,
+    firstVersion: leases,
     shape: shapeOfRetryableCommand({
       lease: leaseIdShape,
-      ttl: where(count, (ttl) => ttl > 0, invalidLeaseMessage),
+      ttl: withCheck(count, (ttl) => ttl > 0, invalidLeaseMessage),
     }),
-    grows: always,
+    canGrowState: always,
     ...fetchedAsLastOfGroup,
   },
   renewLease: {
-    number: 22,
-    since: leases,
+    typeCode: 22,
+    firstVersion: leases,
     shape: shapeOfRetryableCommand({ lease: leaseIdShape }),
-    grows: never,
+    canGrowState: never,
     ...fetchedWithGroup,
   },
   revokeLease: {
-    number: 23,
-    since: leases,
+    typeCode: 23,
+    firstVersion: leases,
     shape: shapeOfRetryableCommand({ lease: leaseIdShape }),
-    grows: never,
+    canGrowState: never,
     ...fetchedAsLastOfGroup,
   },
   trimHistory: {
-    number: 25,
-    since: history,
+    typeCode: 25,
+    firstVersion: history,
     shape: tuple({
       store: countUpTo(maxStoreNumber, 'A trim must name a store'),
-      maxBytes: plain(isCount, 'maxBytes must be a whole number'),
+      maxBytes: checkedShape(isCount, 'maxBytes must be a whole number'),
     }),
     ...garbageCollectionDefaults,
   },
   purgeHistory: {
-    number: 26,
-    since: history,
+    typeCode: 26,
+    firstVersion: history,
     shape: tuple({
       token: text,
       store: text,
-      purgedKey: parts.shortKey('A purge must name a key'),
+      purgedKey: parts.boundedKeyShape('A purge must name a key'),
       after: countUpTo(maxRevision, 'after must be a revision'),
-      owner: parts.keyOwner,
+      owner: parts.keyOwnerShape,
     }),
-    grows: never,
+    canGrowState: never,
     ...fetchedAlone,
   },
   limitHistory: {
-    number: 27,
-    since: featureVersions.historyLimit,
-    shape: tuple({ budgetBytes: optional(plain(isCount, 'room must be a whole number')) }),
-    grows: never,
+    typeCode: 27,
+    firstVersion: featureVersions.historyLimit,
+    shape: tuple({ budgetBytes: optional(checkedShape(isCount, 'room must be a whole number')) }),
+    canGrowState: never,
     ...fetchedWithGroup,
     isGarbageCollection: true,
   },
   collectRange: {
-    number: 28,
-    since: featureVersions.tombstones,
+    typeCode: 28,
+    firstVersion: featureVersions.tombstones,
     shape: tuple({}),
     ...garbageCollectionDefaults,
   },
   audit: {
-    number: 30,
-    since: featureVersions.audit,
-    versionOf: ({ report }) => versionOfAction(report.action),
-    shape: tuple({ token: text, report: flattened(parts.auditReport) }),
-    grows: never,
+    typeCode: 30,
+    firstVersion: featureVersions.audit,
+    requiredVersion: ({ report }) => minVersionForAction(report.action),
+    shape: tuple({ token: text, report: flattened(parts.auditReportShape) }),
+    canGrowState: never,
     ...fetchedWithGroup,
   },
 }
 
 /** Returns the definition of a command type. Call its functions only with commands of that type. */
-export function commandRowOf(type: Command['type']): CommandRow<Command> {
+export function commandDefinitionOf(type: Command['type']): CommandDefinition<Command> {
   return commandTable[type]
 }
 
-const typesByNumber = new Map<unknown, Command['type']>(
-  Object.entries(commandTable).map(([type, { number }]) => [number, type as Command['type']]),
+const typesByCode = new Map<unknown, Command['type']>(
+  Object.entries(commandTable).map(([type, { typeCode }]) => [typeCode, type as Command['type']]),
 )
-assert(typesByNumber.size === Object.keys(commandTable).length, 'Every command must have a number of its own')
+assert(typesByCode.size === Object.keys(commandTable).length, 'Every command must have a number of its own')
 
 /** Returns the command type with this number, or undefined if there is none. */
-export function commandTypeOfNumber(number: unknown): Command['type'] | undefined {
-  return typesByNumber.get(number)
+export function commandTypeOfCode(typeCode: unknown): Command['type'] | undefined {
+  return typesByCode.get(typeCode)
 }
 
 /** Whether released members decode a command of this type that is encoded in this version. */
 export function existsIn(type: Command['type'], version: number): boolean {
   if (version === exactExpiry && type !== 'expire') return false
-  const row = commandTable[type]
-  return version >= row.since && row.existsIn?.(version) !== false
+  const definition = commandTable[type]
+  return version >= definition.firstVersion && definition.existsInVersion?.(version) !== false
 }
 
 /**
  * Returns the version in which the leader encodes an `expire` command. The leader uses that command to
  * upgrade the state: once it is applied, the rules of its version are in effect.
  */
-export function versionForExpireCommand(understood: number): number {
-  if (supports(understood, 'versionedRules')) return Math.min(understood, commandVersion)
-  return supports(understood, 'exactExpiry') ? exactExpiry : baseline
+export function versionForExpireCommand(commonVersion: number): number {
+  if (supports(commonVersion, 'versionedRules')) return Math.min(commonVersion, commandVersion)
+  return supports(commonVersion, 'exactExpiry') ? exactExpiry : baseline
 }
 
 /**
@@ -427,14 +438,14 @@ export function versionForExpireCommand(understood: number): number {
  */
 function defineKeyCommand<Type extends KeyCommand['type']>(
   type: Type,
-  number: number,
-): CommandRow<CommandOf<Type>> {
+  typeCode: number,
+): CommandDefinition<CommandOf<Type>> {
   const operation = definitionOf(type)
-  const row: CommandRow<KeyCommand> = {
-    number,
-    since: operation.since,
-    versionOf: (command, understood) =>
-      Math.max(operationVersion(command, understood), command.requestId === undefined ? 1 : sessions),
+  const definition: CommandDefinition<KeyCommand> = {
+    typeCode,
+    firstVersion: operation.firstVersion,
+    requiredVersion: (command, commonVersion) =>
+      Math.max(operationVersion(command, commonVersion), command.requestId === undefined ? 1 : sessions),
     shape: {
       pack(command: KeyCommand, version) {
         const { token, store, key, conditions, requestId } = command
@@ -478,10 +489,10 @@ function defineKeyCommand<Type extends KeyCommand['type']>(
         return command as KeyCommand
       },
     },
-    grows: operation.grows ? always : never,
+    canGrowState: operation.canGrowState ? always : never,
     ...fetchedWithGroup,
   }
-  return row as CommandRow<unknown> as CommandRow<CommandOf<Type>>
+  return definition as CommandDefinition<unknown> as CommandDefinition<CommandOf<Type>>
 }
 
 /**

@@ -9,7 +9,7 @@ type FallbackEncoder = (field: unknown) => Uint8Array
 /** Encodes a command as the MessagePack array of `version`, `typeCode` and the fields. */
 export function writeCommand(
   version: number,
-  number: number,
+  typeCode: number,
   fields: readonly unknown[],
   packFallback: FallbackEncoder,
 ): Buffer {
@@ -19,7 +19,7 @@ export function writeCommand(
   const at = writeArrayHeader(target, 0, fieldCount)
   // Version and type code are below 128, so MessagePack encodes each as a single byte.
   target[at] = version
-  target[at + 1] = number
+  target[at + 1] = typeCode
   writeItems(target, at + 2, fields, packFallback)
   return target
 }
@@ -94,24 +94,24 @@ function isUint32(item: unknown): item is number {
  * `inlineLimit` fits into the type byte itself. `has8BitFormat` is false for arrays, whose length takes at
  * least 16 bits.
  */
-function typeAndLengthSize(length: number, inlineLimit: number, has8Bits: boolean): number {
+function typeAndLengthSize(length: number, inlineLimit: number, has8BitFormat: boolean): number {
   if (length < inlineLimit) return 1
-  return length < 0x100 && has8Bits ? 2 : length < 0x10000 ? 3 : 5
+  return length < 0x100 && has8BitFormat ? 2 : length < 0x10000 ? 3 : 5
 }
 
 /**
  * Writes a MessagePack type byte and a length or number. `typeByte` is the type byte of the 8-bit format. The
  * 16-bit and 32-bit formats use the next two values.
  */
-function writeTypeAndLength(target: Buffer, at: number, type: number, length: number): number {
-  if (length >= 0x100) return writeTypeAndWideLength(target, at, type + 1, length)
-  target[at] = type
+function writeTypeAndLength(target: Buffer, at: number, typeByte: number, length: number): number {
+  if (length >= 0x100) return writeTypeAndWideLength(target, at, typeByte + 1, length)
+  target[at] = typeByte
   target[at + 1] = length
   return at + 2
 }
 
-function writeTypeAndWideLength(target: Buffer, at: number, type: number, length: number): number {
-  target[at] = length < 0x10000 ? type : type + 1
+function writeTypeAndWideLength(target: Buffer, at: number, typeByte: number, length: number): number {
+  target[at] = length < 0x10000 ? typeByte : typeByte + 1
   return length < 0x10000 ? target.writeUInt16BE(length, at + 1) : target.writeUInt32BE(length, at + 1)
 }
 

@@ -7,7 +7,7 @@ import type { Command } from '../model/commands.ts'
 import { commandVersion } from '../model/features.ts'
 import { operations } from '../model/operations.ts'
 import { readFields } from './command-fields.ts'
-import { commandRowOf, commandTypeOfNumber, existsIn } from './command-table.ts'
+import { commandDefinitionOf, commandTypeOfCode, existsIn } from './command-table.ts'
 import { writeCommand } from './command-writer.ts'
 import { fieldsOf } from './shape.ts'
 import { readWriteSetFields } from './write-set-reader.ts'
@@ -40,10 +40,10 @@ function packWithMsgpackr(field: unknown): Uint8Array {
 }
 
 /** Encodes a command. `commonVersion` is the highest version that every member is known to understand. */
-export function encodeCommand(command: Command, understood = 3): Uint8Array {
-  const row = commandRowOf(command.type)
-  const version = row.versionOf?.(command, understood) ?? row.since
-  return writeCommand(version, row.number, row.shape.pack(command, version), packWithMsgpackr)
+export function encodeCommand(command: Command, commonVersion = 3): Uint8Array {
+  const definition = commandDefinitionOf(command.type)
+  const version = definition.requiredVersion?.(command, commonVersion) ?? definition.firstVersion
+  return writeCommand(version, definition.typeCode, definition.shape.pack(command, version), packWithMsgpackr)
 }
 
 /**
@@ -53,13 +53,16 @@ export function encodeCommand(command: Command, understood = 3): Uint8Array {
  */
 export function encodeAndDecodeCommand(
   command: Command,
-  understood: number,
+  commonVersion: number,
 ): { readonly decoded: Command; readonly bytes: Uint8Array } {
-  const row = commandRowOf(command.type)
-  const version = row.versionOf?.(command, understood) ?? row.since
-  const fields = row.shape.pack(command, version)
-  const decodedCommand = commandFromFields(version, row.number, fields)
-  return { decoded: decodedCommand, bytes: writeCommand(version, row.number, fields, packWithMsgpackr) }
+  const definition = commandDefinitionOf(command.type)
+  const version = definition.requiredVersion?.(command, commonVersion) ?? definition.firstVersion
+  const fields = definition.shape.pack(command, version)
+  const decodedCommand = commandFromFields(version, definition.typeCode, fields)
+  return {
+    decoded: decodedCommand,
+    bytes: writeCommand(version, definition.typeCode, fields, packWithMsgpackr),
+  }
 }
 
 /**
@@ -67,7 +70,7 @@ export function encodeAndDecodeCommand(
  * commands that free space are accepted (rule 27).
  */
 export function canGrowState(command: Command): boolean {
-  return commandRowOf(command.type).grows(command)
+  return commandDefinitionOf(command.type).canGrowState(command)
 }
 
 /**
@@ -87,7 +90,7 @@ export function commandVersionOf(bytes: Uint8Array, start = 0): number | undefin
  * each, because every command has fewer than 16 fields. So the type code is the third byte.
  */
 export function commandTypeOf(bytes: Uint8Array): Command['type'] | undefined {
-  return commandTypeOfNumber(bytes[2])
+  return commandTypeOfCode(bytes[2])
 }
 
 /**
@@ -112,7 +115,7 @@ export function isKeyCommand(bytes: Uint8Array): boolean {
 /** Whether an encoded command removes expired, deleted or dropped data, or limits a history. */
 export function isGarbageCollection(bytes: Uint8Array): boolean {
   const type = commandTypeOf(bytes)
-  return type !== undefined && commandRowOf(type).isGarbageCollection === true
+  return type !== undefined && commandDefinitionOf(type).isGarbageCollection === true
 }
 
 /** Whether an encoded command is an `evaluate`. */
@@ -128,24 +131,26 @@ export function isEvaluate(bytes: Uint8Array): boolean {
 export function decodeCommand(bytes: Uint8Array, start = 0, end = bytes.length): Command {
   const typeByte = bytes[start] ?? 0
   const version = bytes[start + 1] ?? 0
-  const commandNumber = bytes[start + 2] ?? 0
+  const typeCode = bytes[start + 2] ?? 0
   // The fast path handles every command that a Trivet encoder writes: a short array that begins with two
   // small numbers, the version and the type code.
-  const hasShortHeader = typeByte >= 0x92 && typeByte <= 0x9f && (version | commandNumber) < 0x80
-  const readBody =
-    typeByte === 0x97 && commandTypeOfNumber(commandNumber) === 'writeSet' ? readWriteSetFields : readFields
-  const fields = hasShortHeader ? readBody(asBuffer(bytes), start + 3, end, typeByte - 0x92) : undefined
-  if (fields !== undefined) return commandFromFields(version, commandNumber, fields)
-  const allFields = fieldsOf(unpack(bytes.subarray(start, end)))
+  const hasShortHeader = typeByte >= 0x92 && typeByte <= 0x9f && (version | typeCode) < 0x80
+  const readCommandFields =
+    typeByte === 0x97 && commandTypeOfCode(typeCode) === 'writeSet' ? readWriteSetFields : readFields
+  const fields = hasShortHeader
+    ? readCommandFields(asBuffer(bytes), start + 3, end, typeByte - 0x92)
+    : undefined
+  if (fields !== undefined) return commandFromFields(version, typeCode, fields)
+  const allFields = fieldsOf(unpackWithMsgpackr(bytes.subarray(start, end)))
   return commandFromFields(allFields[0], allFields[1], allFields.slice(2))
 }
 
-function commandFromFields(version: unknown, number: unknown, fields: readonly unknown[]): Command {
-  const type = commandTypeOfNumber(number)
+function commandFromFields(version: unknown, typeCode: unknown, fields: readonly unknown[]): Command {
+  const type = commandTypeOfCode(typeCode)
   const isKnownVersion = typeof version === 'number' && Number.isInteger(version) && version <= commandVersion
   if (!isKnownVersion || type === undefined || !existsIn(type, version))
-    throw new UnknownCommandError(version, number)
-  const command: { type?: Command['type'] } = commandRowOf(type).shape.unpack(fields, version)
+    throw new UnknownCommandError(version, typeCode)
+  const command: { type?: Command['type'] } = commandDefinitionOf(type).shape.unpack(fields, version)
   command.type = type
   return command as Command
 }
@@ -164,13 +169,16 @@ export function decodeCommandFromLog(bytes: Uint8Array, start = 0, end = bytes.l
   try {
     return decodeCommand(bytes, start, end)
   } catch (error) {
-    if (error instanceof assert.AssertionError && Array.isArray(unpack(bytes.subarray(start, end))))
+    if (
+      error instanceof assert.AssertionError &&
+      Array.isArray(unpackWithMsgpackr(bytes.subarray(start, end)))
+    )
       return malformedCommandPlaceholder
     throw error
   }
 }
 
-function unpack(bytes: Uint8Array): unknown {
+function unpackWithMsgpackr(bytes: Uint8Array): unknown {
   try {
     return packr.unpack(bytes)
   } catch (cause) {

@@ -60,9 +60,9 @@ export class EntryReader extends ByteReader {
   /** The entry's log time, in milliseconds since the epoch. */
   readonly time: number
   /** The number of the current command, and the start and end of its bytes in the data. */
-  number = 0
-  start = 0
-  end = 0
+  commandNumber = 0
+  commandStart = 0
+  commandEnd = 0
   #batchesLeft: number
   #commandsLeft = 0
 
@@ -99,10 +99,10 @@ export class EntryReader extends ByteReader {
   nextCommand(): boolean {
     if (this.#commandsLeft === 0) return false
     this.#commandsLeft -= 1
-    this.number = this.varint()
+    this.commandNumber = this.varint()
     const size = this.varint()
-    this.start = this.skip(size)
-    this.end = this.start + size
+    this.commandStart = this.skip(size)
+    this.commandEnd = this.commandStart + size
     return true
   }
 }
@@ -121,7 +121,10 @@ export function decodeEntryData(data: Uint8Array): EntryData {
   for (let batch = reader.nextBatch(); batch !== undefined; batch = reader.nextBatch()) {
     const commands: NumberedCommand[] = []
     while (reader.nextCommand())
-      commands.push({ number: reader.number, bytes: reader.data.subarray(reader.start, reader.end) })
+      commands.push({
+        number: reader.commandNumber,
+        bytes: reader.data.subarray(reader.commandStart, reader.commandEnd),
+      })
     batches.push({ ...batch, commands })
   }
   return { time: reader.time, batches }

@@ -21,36 +21,36 @@ import { maxRememberedReplyBytes } from '../model/scripts.ts'
 import type { Layout } from '../rows/layout.ts'
 
 type OutcomeOrResult = Outcome | RememberedResult
-type Refused = Extract<Outcome, { type: 'refused' }>
+type RefusedOutcome = Extract<Outcome, { type: 'refused' }>
 
 /**
  * Describes how one type of outcome is encoded. `bytesField` is the name of the outcome's byte field, if that
  * field is stored as the body.
  */
-type OutcomeLayout = ResultLayout & { readonly bytes?: string }
+type OutcomeLayout = ResultLayout & { readonly bytesField?: string }
 
 const layouts: Readonly<Record<OutcomeOrResult['type'], OutcomeLayout>> = {
   ...resultLayouts,
-  refused: { kind: 3, optional: ['revision', 'limit', 'field', 'index'] },
+  refused: { kind: 3, optionalFields: ['revision', 'limit', 'field', 'index'] },
   sessionOpened: { kind: 4 },
-  transaction: { kind: 8, flags: ['succeeded'], revision: 'always' },
+  transaction: { kind: 8, booleanFields: ['succeeded'], revisionRule: 'always' },
   storeCreated: { kind: 9 },
   storeUpdated: { kind: 19 },
   storeDropped: { kind: 10 },
   tokenMinted: { kind: 11 },
   tokenRevoked: { kind: 12 },
-  tokenRotated: { kind: 13, number: ['expires', 'expiry'] },
-  tokenUpdated: { kind: 24, number: ['expires', 'expiry'] },
-  loggedIn: { kind: 25, number: ['expires', 'uint48'] },
+  tokenRotated: { kind: 13, numericField: ['expires', 'expiry'] },
+  tokenUpdated: { kind: 24, numericField: ['expires', 'expiry'] },
+  loggedIn: { kind: 25, numericField: ['expires', 'uint48'] },
   appRemoved: { kind: 14 },
   done: { kind: 15 },
-  restored: { kind: 16, revision: 'always' },
-  committed: { kind: 17, optional: ['reply'], bytes: 'reply', revision: 'always' },
-  leaseGranted: { kind: 20, optional: ['lease'], bytes: 'lease' },
-  leaseRenewed: { kind: 21, number: ['expires', 'uint48'] },
-  leaseRevoked: { kind: 22, number: ['deleted', 'uint32'], revision: 'always' },
-  purged: { kind: 23, number: ['purged', 'uint32'], revision: 'always' },
-  conflict: { kind: 18, optional: ['key'], bytes: 'key' },
+  restored: { kind: 16, revisionRule: 'always' },
+  committed: { kind: 17, optionalFields: ['reply'], bytesField: 'reply', revisionRule: 'always' },
+  leaseGranted: { kind: 20, optionalFields: ['lease'], bytesField: 'lease' },
+  leaseRenewed: { kind: 21, numericField: ['expires', 'uint48'] },
+  leaseRevoked: { kind: 22, numericField: ['deleted', 'uint32'], revisionRule: 'always' },
+  purged: { kind: 23, numericField: ['purged', 'uint32'], revisionRule: 'always' },
+  conflict: { kind: 18, optionalFields: ['key'], bytesField: 'key' },
 }
 
 const layoutsByKind = new Map(
@@ -92,16 +92,16 @@ export function outcomeSize(outcome: Outcome): number {
   return 8 + bodySize(outcome)
 }
 
-function bodySize(encoded: OutcomeOrResult): number {
-  if (encoded.type === 'refused') {
-    const { code, field, index } = encoded
+function bodySize(outcomeOrResult: OutcomeOrResult): number {
+  if (outcomeOrResult.type === 'refused') {
+    const { code, field, index } = outcomeOrResult
     return 7 + code.length + (field === undefined ? 0 : 1 + field.length) + (index === undefined ? 0 : 2)
   }
-  if (encoded.type === 'transaction')
-    return encoded.results.reduce((size, result) => size + 2 + bodySize(withoutItem(result)), 2)
-  const { number, bytes } = layouts[encoded.type]
-  if (number !== undefined) return numberSizes[number[1]]
-  const body = bytes && fieldOf(encoded, bytes)
+  if (outcomeOrResult.type === 'transaction')
+    return outcomeOrResult.results.reduce((size, result) => size + 2 + bodySize(withoutItem(result)), 2)
+  const { numericField, bytesField } = layouts[outcomeOrResult.type]
+  if (numericField !== undefined) return numberSizes[numericField[1]]
+  const body = bytesField && fieldOf(outcomeOrResult, bytesField)
   return body instanceof Uint8Array ? 2 + body.length : 0
 }
 
@@ -111,39 +111,39 @@ function writeOutcome(row: Buffer, start: number, outcome: Outcome): number {
   return writeBody(row, outcome, row.writeUIntBE(revision, writeHeader(row, outcome, start), 6))
 }
 
-function writeHeader(row: Buffer, encoded: OutcomeOrResult, start: number): number {
-  const { kind, flags, optional } = layouts[encoded.type]
-  let flagBits = 'replayed' in encoded && encoded.replayed === true ? replayedFlag : 0
+function writeHeader(row: Buffer, outcomeOrResult: OutcomeOrResult, start: number): number {
+  const { kind, booleanFields, optionalFields } = layouts[outcomeOrResult.type]
+  let flagBits = 'replayed' in outcomeOrResult && outcomeOrResult.replayed === true ? replayedFlag : 0
   let flagBit = replayedFlag
-  for (const name of flags ?? optional ?? []) {
+  for (const name of booleanFields ?? optionalFields ?? []) {
     flagBit <<= 1
-    if ((fieldOf(encoded, name) ?? false) !== false) flagBits |= flagBit
+    if ((fieldOf(outcomeOrResult, name) ?? false) !== false) flagBits |= flagBit
   }
   return row.writeUInt8(flagBits, row.writeUInt8(kind, start))
 }
 
-function writeBody(row: Buffer, encoded: OutcomeOrResult, start: number): number {
-  if (encoded.type === 'refused') return writeRefusal(row, encoded, start)
-  if (encoded.type === 'transaction') {
-    let at = row.writeUInt16BE(encoded.results.length, start)
-    for (const result of encoded.results.map(withoutItem))
+function writeBody(row: Buffer, outcomeOrResult: OutcomeOrResult, start: number): number {
+  if (outcomeOrResult.type === 'refused') return writeRefusal(row, outcomeOrResult, start)
+  if (outcomeOrResult.type === 'transaction') {
+    let at = row.writeUInt16BE(outcomeOrResult.results.length, start)
+    for (const result of outcomeOrResult.results.map(withoutItem))
       at = writeBody(row, result, writeHeader(row, result, at))
     return at
   }
-  const { number, bytes } = layouts[encoded.type]
-  if (number !== undefined) {
-    const value = fieldOf(encoded, number[0]) ?? 0
+  const { numericField, bytesField } = layouts[outcomeOrResult.type]
+  if (numericField !== undefined) {
+    const value = fieldOf(outcomeOrResult, numericField[0]) ?? 0
     return typeof value === 'bigint'
       ? row.writeBigInt64BE(value, start)
-      : row.writeUIntBE(Number(value), start, numberSizes[number[1]])
+      : row.writeUIntBE(Number(value), start, numberSizes[numericField[1]])
   }
-  const body = bytes && fieldOf(encoded, bytes)
+  const body = bytesField && fieldOf(outcomeOrResult, bytesField)
   if (!(body instanceof Uint8Array)) return start
   row.set(body, row.writeUInt16BE(body.length, start))
   return start + 2 + body.length
 }
 
-function writeRefusal(row: Buffer, { code, limit, field, index }: Refused, start: number): number {
+function writeRefusal(row: Buffer, { code, limit, field, index }: RefusedOutcome, start: number): number {
   let at = row.writeUInt8(code.length, start)
   at += row.write(code, at, 'latin1')
   at = row.writeUIntBE(limit ?? 0, at, 6)
@@ -154,8 +154,8 @@ function writeRefusal(row: Buffer, { code, limit, field, index }: Refused, start
   return index === undefined ? at : row.writeUInt16BE(index, at)
 }
 
-function fieldOf(encoded: Readonly<Record<string, unknown>>, name: string): unknown {
-  return encoded[name]
+function fieldOf(outcomeOrResult: Readonly<Record<string, unknown>>, name: string): unknown {
+  return outcomeOrResult[name]
 }
 
 export const outcomeLayout: Layout<Outcome> = {
@@ -168,7 +168,7 @@ export const outcomeLayout: Layout<Outcome> = {
  * The layout of a list of outcomes that extends to the end of a row. Each outcome is preceded by its list
  * index, so the list may have gaps.
  */
-export function outcomeList(indexLayout: Layout<number>): Layout<readonly (Outcome | undefined)[]> {
+export function outcomeListLayout(indexLayout: Layout<number>): Layout<readonly (Outcome | undefined)[]> {
   return {
     size: (outcomes) =>
       outcomes.reduce(
@@ -200,28 +200,35 @@ function readFields(source: ByteReader, transactionRevision: number | undefined)
   const { type, layout } = typeAndLayout
   const flagBits = source.byte()
   const revision = transactionRevision ?? source.uint(6)
-  const flagNames = layout.flags ?? layout.optional ?? []
+  const flagNames = layout.booleanFields ?? layout.optionalFields ?? []
   const hasFlag = (name: string): boolean => (flagBits & (2 << flagNames.indexOf(name))) !== 0
   const fields: Record<string, unknown> =
     type === 'refused' ? readRefusal(source, hasFlag, revision) : { type }
-  if (layout.revision === 'always' || (layout.revision === 'as-outcome' && transactionRevision === undefined))
+  if (
+    layout.revisionRule === 'always' ||
+    (layout.revisionRule === 'as-outcome' && transactionRevision === undefined)
+  )
     fields['revision'] = revision
-  if (layout.revision === 'optional' && hasFlag('revision')) fields['revision'] = revision
-  for (const name of layout.flags ?? []) fields[name] = hasFlag(name)
-  if (layout.number !== undefined) {
-    const [name, format] = layout.number
+  if (layout.revisionRule === 'optional' && hasFlag('revision')) fields['revision'] = revision
+  for (const name of layout.booleanFields ?? []) fields[name] = hasFlag(name)
+  if (layout.numericField !== undefined) {
+    const [name, format] = layout.numericField
     const value = format === 'int64' ? source.take(8).readBigInt64BE() : source.uint(numberSizes[format])
     if (format !== 'expiry' || value !== 0) fields[name] = value
   }
-  if (layout.bytes !== undefined && hasFlag(layout.bytes))
-    fields[layout.bytes] = Buffer.from(source.take(source.uint(2)))
+  if (layout.bytesField !== undefined && hasFlag(layout.bytesField))
+    fields[layout.bytesField] = Buffer.from(source.take(source.uint(2)))
   if (type === 'transaction')
     fields['results'] = Array.from({ length: source.uint(2) }, () => readFields(source, revision))
   if ((flagBits & replayedFlag) !== 0) fields['replayed'] = true
   return fields
 }
 
-function readRefusal(source: ByteReader, hasFlag: (name: string) => boolean, revision: number): Refused {
+function readRefusal(
+  source: ByteReader,
+  hasFlag: (name: string) => boolean,
+  revision: number,
+): RefusedOutcome {
   const code = source.take(source.byte()).toString('latin1')
   const limit = source.uint(6)
   const name = hasFlag('field') ? source.take(source.byte()).toString('latin1') : undefined

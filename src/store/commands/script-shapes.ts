@@ -3,14 +3,14 @@
 import { maxExpiryTime, maxScriptKeys, maxScriptListings } from '../model/bounds.ts'
 import {
   countOfType,
+  EncodedWriteSetList,
   type EvaluateCommand,
   type Expectation,
-  PackedParts,
   type ScriptWrite,
   type WriteSetCommand,
   type WriteSetParts,
 } from '../model/scripts.ts'
-import { shortKey } from './command-shapes.ts'
+import { boundedKeyShape } from './command-shapes.ts'
 import {
   anyLength,
   bytes,
@@ -22,7 +22,7 @@ import {
   text,
   tuple,
   variants,
-  where,
+  withCheck,
 } from './shape.ts'
 
 export const expectationNumbers = { exists: 1, revision: 2, content: 3, listing: 4 } as const
@@ -35,10 +35,14 @@ const maxItemsToDecodeEagerly = 4
 
 const scriptLimitErrorMessage = 'A script must be within its limits'
 
-const keyShape = shortKey('A key must not exceed its limit')
+const keyShape = boundedKeyShape('A key must not exceed its limit')
 const flagShape: Shape<boolean> = { pack: (value) => value, unpack: (field) => field === true }
 const expiryShape = optional(
-  where(count, (time) => time > 0 && time <= maxExpiryTime, 'expires must be a time that a record can hold'),
+  withCheck(
+    count,
+    (time) => time > 0 && time <= maxExpiryTime,
+    'expires must be a time that a record can hold',
+  ),
 )
 
 const expectationShape = variants<Expectation>(
@@ -83,7 +87,8 @@ function writeSetListShape<Part extends ScriptWrite | Expectation>(
   return {
     pack: (parts, version) => Array.from(parts, (item) => part.pack(item, version)),
     unpack(list, version) {
-      if (!(list instanceof PackedParts)) return fieldsOf(list).map((item) => part.unpack(item, version))
+      if (!(list instanceof EncodedWriteSetList))
+        return fieldsOf(list).map((item) => part.unpack(item, version))
       return list.length > maxItemsToDecodeEagerly ? list : [...list]
     },
   }
@@ -92,19 +97,19 @@ function writeSetListShape<Part extends ScriptWrite | Expectation>(
 export const evaluateShape = tuple<Omit<EvaluateCommand, 'type'>>({
   token: text,
   store: text,
-  keys: where(listOf(keyShape), ({ length }) => length <= maxScriptKeys, scriptLimitErrorMessage),
+  keys: withCheck(listOf(keyShape), ({ length }) => length <= maxScriptKeys, scriptLimitErrorMessage),
   holdMs: count,
   isExclusive: flagShape,
   request: bytes,
 })
 
-export const writeSetShape = where(
+export const writeSetShape = withCheck(
   tuple<Omit<WriteSetCommand, 'type'>>({
     token: text,
     store: text,
     expected: writeSetListShape(expectationShape),
     steps: listOf(
-      where(writeSetListShape(scriptWriteShape), ({ length }) => length > 0, 'Every step must write'),
+      withCheck(writeSetListShape(scriptWriteShape), ({ length }) => length > 0, 'Every step must write'),
     ),
     reply: bytes,
   }),

@@ -21,7 +21,7 @@ export type Shape<Value, Packed = unknown> = {
 /** The shape of each field of an object, in the order of the encoded array. */
 export type Layout<Value> = { readonly [Name in keyof Value]-?: FieldShape<Value[Name]> }
 
-type FieldShape<Value> = Shape<Value> & { readonly since?: number; readonly isFlattened?: true }
+type FieldShape<Value> = Shape<Value> & { readonly firstVersion?: number; readonly isFlattened?: true }
 
 /**
  * Decides whether an encoded array has an acceptable length. `expected` is the number of fields in the
@@ -33,7 +33,10 @@ const exactLength: LengthRule = (fields, expected) => fields.length === expected
 export const anyLength: LengthRule = () => true
 
 /** The shape of a value that is encoded unchanged, and only checked when it is decoded. */
-export function plain<Value>(isValid: (field: unknown) => field is Value, message: string): Shape<Value> {
+export function checkedShape<Value>(
+  isValid: (field: unknown) => field is Value,
+  message: string,
+): Shape<Value> {
   return {
     pack: (value) => value,
     unpack(field) {
@@ -43,12 +46,12 @@ export function plain<Value>(isValid: (field: unknown) => field is Value, messag
   }
 }
 
-export const text = plain((field) => typeof field === 'string', 'A name must be a string')
-export const bytes = plain((field) => field instanceof Uint8Array, 'The field must be bytes')
-export const count = plain(isCount, 'A count must be a whole number')
+export const text = checkedShape((field) => typeof field === 'string', 'A name must be a string')
+export const bytes = checkedShape((field) => field instanceof Uint8Array, 'The field must be bytes')
+export const count = checkedShape(isCount, 'A count must be a whole number')
 
 export function countUpTo(max: number, message: string): Shape<number> {
-  return plain((field): field is number => isCount(field) && field <= max, message)
+  return checkedShape((field): field is number => isCount(field) && field <= max, message)
 }
 
 /**
@@ -60,7 +63,7 @@ export function isCount(field: unknown): field is number {
 }
 
 /** Adds a check to a shape's decoder. */
-export function where<Value, Packed>(
+export function withCheck<Value, Packed>(
   { pack, unpack }: Shape<Value, Packed>,
   predicate: (value: Value, version: number) => boolean,
   message: string,
@@ -76,24 +79,24 @@ export function where<Value, Packed>(
 }
 
 /** Extends a shape by one special value, which is encoded as the constant `packed`. */
-export function or<Value, const Other>(
+export function withSpecialValue<Value, const Other>(
   shape: Shape<Value>,
-  other: Other,
+  specialValue: Other,
   packed: unknown,
 ): Shape<Value | Other> {
   return {
-    pack: (value, version) => (value === other ? packed : shape.pack(value as Value, version)),
-    unpack: (field, version) => (field === packed ? other : shape.unpack(field, version)),
+    pack: (value, version) => (value === specialValue ? packed : shape.pack(value as Value, version)),
+    unpack: (field, version) => (field === packed ? specialValue : shape.unpack(field, version)),
   }
 }
 
 /** Extends a shape by undefined, which is encoded as null. */
 export function optional<Value>(shape: Shape<Value>): Shape<Value | undefined> {
-  return or(shape, undefined, null)
+  return withSpecialValue(shape, undefined, null)
 }
 
 /** The shape of an enumeration: each name is encoded as a fixed number. */
-export function numbered<Name extends string>(
+export function enumShape<Name extends string>(
   numbers: Readonly<Record<Name, number>>,
   message: string,
 ): Shape<Name> {
@@ -112,8 +115,11 @@ export function listOf<Item>(item: Shape<Item>): Shape<readonly Item[], Fields> 
 }
 
 /** Marks a field that is only encoded from the version of this feature on. */
-export function since<Value>(feature: keyof typeof featureVersions, shape: Shape<Value>): FieldShape<Value> {
-  return { ...shape, since: featureVersions[feature] }
+export function sinceFeature<Value>(
+  feature: keyof typeof featureVersions,
+  shape: Shape<Value>,
+): FieldShape<Value> {
+  return { ...shape, firstVersion: featureVersions[feature] }
 }
 
 /**
@@ -135,7 +141,7 @@ export function tuple<Value>(layout: NoInfer<Layout<Value>>, hasLength = exactLe
     shape,
   }))
   const fieldShapesByVersion = Array.from({ length: commandVersion + 1 }, (_, version) =>
-    allFieldShapes.filter(({ shape }) => version >= (shape.since ?? 0)),
+    allFieldShapes.filter(({ shape }) => version >= (shape.firstVersion ?? 0)),
   )
   return {
     pack(value, version) {
@@ -172,7 +178,9 @@ export function tuple<Value>(layout: NoInfer<Layout<Value>>, hasLength = exactLe
  * of its type.
  */
 export function variants<Union extends { readonly type: string }>(
-  fieldShapes: { readonly [One in Union as One['type']]: readonly [number, Layout<Omit<One, 'type'>>] },
+  fieldShapes: {
+    readonly [One in Union as Variant['type']]: readonly [number, Layout<Omit<Variant, 'type'>>]
+  },
   hasLength = exactLength,
 ): Shape<Union> {
   const shapesByNumber = new Map<unknown, Shape<{ readonly type: string }>>()

@@ -19,13 +19,13 @@ const maxAckedSequenceNumber = 2 ** 48 - 1
  * Encodes a command for the log, or returns the error that `decodeValidated` would return. `commonVersion` is
  * the highest version that every member understands.
  */
-export function encodeValidated(command: Command, understood: number): Uint8Array | TrivetError {
+export function encodeValidated(command: Command, commonVersion: number): Uint8Array | TrivetError {
   // The size is checked before encoding. Many operations of a transaction may refer to the same large value,
   // and encoding would copy that value for each of them.
   const size = valueBytesOf(command)
   if (size > maxCommandBytes) return tooLargeError(size)
   try {
-    const { decoded, bytes } = encodeAndDecodeCommand(command, understood)
+    const { decoded, bytes } = encodeAndDecodeCommand(command, commonVersion)
     return bytes.length > maxCommandBytes ? tooLargeError(bytes.length) : (limitErrorOf(decoded) ?? bytes)
   } catch (cause) {
     return malformedError(cause)

@@ -5,7 +5,7 @@
 // other input goes to the general decoder, where `writeSetShape` defines the rules.
 
 import { maxExpiryTime, maxKeyBytes } from '../model/bounds.ts'
-import { type Expectation, PackedParts, type ScriptWrite } from '../model/scripts.ts'
+import { EncodedWriteSetList, type Expectation, type ScriptWrite } from '../model/scripts.ts'
 import { FieldCursor } from './command-fields.ts'
 import { expectationNumbers } from './script-shapes.ts'
 
@@ -19,82 +19,86 @@ export function readWriteSetFields(
   end: number,
 ): readonly unknown[] | undefined {
   const headerCursor = new FieldCursor(bytes, start, end, false)
-  const token = headerCursor.text()
-  const store = headerCursor.text()
-  const validatingCursor = new FieldCursor(bytes, headerCursor.at, end, true)
+  const token = headerCursor.readText()
+  const store = headerCursor.readText()
+  const validatingCursor = new FieldCursor(bytes, headerCursor.offset, end, true)
   const expectations = readParts(validatingCursor, readExpectation)
-  const steps: PackedParts<ScriptWrite>[] = []
-  for (let remaining = validatingCursor.arrayLength(); remaining > 0 && validatingCursor.isValid; remaining--)
+  const steps: EncodedWriteSetList<ScriptWrite>[] = []
+  for (
+    let itemsLeft = validatingCursor.readArrayLength();
+    itemsLeft > 0 && validatingCursor.isValid;
+    itemsLeft--
+  )
     steps.push(readParts(validatingCursor, readScriptWrite))
-  const replyCursor = validatingCursor.cloneForDecodingFrom(validatingCursor.at)
-  const reply = replyCursor.bytes()
-  return headerCursor.isValid && validatingCursor.isValid && replyCursor.isValid && replyCursor.at === end
+  const replyCursor = validatingCursor.cloneForDecodingFrom(validatingCursor.offset)
+  const reply = replyCursor.readBytes()
+  return headerCursor.isValid && validatingCursor.isValid && replyCursor.isValid && replyCursor.offset === end
     ? [token, store, expectations, steps, reply]
     : undefined
 }
 
 function readParts<Part extends Expectation | ScriptWrite>(
   validatingCursor: FieldCursor,
-  read: (cursor: FieldCursor) => Part,
-): PackedParts<Part> {
-  const length = validatingCursor.arrayLength()
-  const start = validatingCursor.at
-  const counts: Partial<Record<Part['type'], number>> = {}
-  for (let remaining = length; remaining > 0 && validatingCursor.isValid; remaining--) {
-    const type: Part['type'] = read(validatingCursor).type
-    counts[type] = (counts[type] ?? 0) + 1
+  readPart: (cursor: FieldCursor) => Part,
+): EncodedWriteSetList<Part> {
+  const length = validatingCursor.readArrayLength()
+  const start = validatingCursor.offset
+  const countByType: Partial<Record<Part['type'], number>> = {}
+  for (let itemsLeft = length; itemsLeft > 0 && validatingCursor.isValid; itemsLeft--) {
+    const type: Part['type'] = readPart(validatingCursor).type
+    countByType[type] = (countByType[type] ?? 0) + 1
   }
-  return new PackedParts(length, counts, () =>
-    iterateParts(validatingCursor.cloneForDecodingFrom(start), length, read),
+  return new EncodedWriteSetList(length, countByType, () =>
+    iterateParts(validatingCursor.cloneForDecodingFrom(start), length, readPart),
   )
 }
 
 function* iterateParts<Part>(
   cursor: FieldCursor,
   length: number,
-  read: (cursor: FieldCursor) => Part,
+  readPart: (cursor: FieldCursor) => Part,
 ): Generator<Part, void> {
-  for (let remaining = length; remaining > 0; remaining--) yield read(cursor)
+  for (let itemsLeft = length; itemsLeft > 0; itemsLeft--) yield readPart(cursor)
 }
 
 function readExpectation(cursor: FieldCursor): Expectation {
-  const length = cursor.arrayLength()
-  const typeNumber = cursor.count()
-  const key = cursor.bytes(maxKeyBytes)
+  const length = cursor.readArrayLength()
+  const typeNumber = cursor.readCount()
+  const key = cursor.readBytes(maxKeyBytes)
   if (typeNumber === expectationNumbers.exists && length === 3) {
     const exists = cursor.consumeIf(0xc3)
-    cursor.require(exists || cursor.consumeIf(0xc2))
+    cursor.invalidateUnless(exists || cursor.consumeIf(0xc2))
     return { type: 'exists', key, exists }
   }
   if (typeNumber === expectationNumbers.revision && length === 4)
-    return { type: 'revision', key, expires: readExpiry(cursor), revision: cursor.count() }
+    return { type: 'revision', key, expires: readExpiry(cursor), revision: cursor.readCount() }
   if (typeNumber === expectationNumbers.listing && length === 3)
-    return { type: 'listing', key, digest: cursor.bytes() }
-  cursor.require(typeNumber === expectationNumbers.content && length === 6)
+    return { type: 'listing', key, digest: cursor.readBytes() }
+  cursor.invalidateUnless(typeNumber === expectationNumbers.content && length === 6)
   return {
     type: 'content',
     key,
     expires: readExpiry(cursor),
-    size: cursor.count(),
-    fingerprint: cursor.bytes(),
-    contentType: cursor.text(),
+    size: cursor.readCount(),
+    fingerprint: cursor.readBytes(),
+    contentType: cursor.readText(),
   }
 }
 
 function readScriptWrite(cursor: FieldCursor): ScriptWrite {
-  if (!cursor.consumeIf(0x94)) return { type: 'delete', key: cursor.bytes(maxKeyBytes) }
+  if (!cursor.consumeIf(0x94)) return { type: 'delete', key: cursor.readBytes(maxKeyBytes) }
   return {
     type: 'set',
-    key: cursor.bytes(maxKeyBytes),
-    value: cursor.bytes(),
-    contentType: cursor.text(),
+    key: cursor.readBytes(maxKeyBytes),
+    value: cursor.readBytes(),
+    contentType: cursor.readText(),
     expires: readExpiry(cursor),
   }
 }
 
 function readExpiry(cursor: FieldCursor): number | undefined {
   if (cursor.consumeIf(0xc0)) return undefined
-  const expires = cursor.count()
-  cursor.require(expires > 0 && expires <= maxExpiryTime)
+  const expires = cursor.readCount()
+  cursor.invalidateUnless(expires > 0 && expires <= maxExpiryTime)
   return expires
 }

@@ -23,12 +23,12 @@ export class ByteRing {
    * The position after the last write. A position counts all bytes since the ring was created, and never
    * wraps around. It includes the bytes that were left unused at the end of a block.
    */
-  get end(): number {
+  get endPosition(): number {
     return this.#end
   }
 
   /** The oldest position that has not been overwritten. */
-  get oldest(): number {
+  get oldestPosition(): number {
     return this.#end - this.#capacityBytes
   }
 
@@ -44,7 +44,7 @@ export class ByteRing {
 
   /** Returns a copy of the `length` bytes at this position. */
   read(position: number, length: number): Buffer {
-    assert(position >= this.oldest, 'Overwritten bytes must not be read')
+    assert(position >= this.oldestPosition, 'Overwritten bytes must not be read')
     const offsetInBlock = position % this.maxWriteBytes
     const copy = Buffer.allocUnsafe(length)
     this.#blockAt(position).copy(copy, 0, offsetInBlock, offsetInBlock + length)

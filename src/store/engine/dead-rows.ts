@@ -4,7 +4,7 @@
 
 import type { KeySpan } from '../leveldb/compaction-steps.ts'
 
-export class DeadRows {
+export class DeadRowTracker {
   /** The names (`rowName`) of the first and the last dead row. */
   #firstRowName = ''
   #lastRowName = ''

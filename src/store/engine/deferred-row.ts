@@ -22,7 +22,7 @@ export class DeferredRow {
    * has a pointer to it. If the pointer under the previous key has this hash, the batch copies that pointer
    * to the new key, and need not read the value.
    */
-  readonly movedHash: RowHash | undefined
+  readonly hashBeforeMove: RowHash | undefined
   /**
    * The hash that this row adds to the state's digest. The overlay sets the field when it puts the row into a
    * LevelDB batch.
@@ -36,13 +36,13 @@ export class DeferredRow {
     readonly name: string
     readonly formerName?: string
     readonly length: number
-    readonly movedHash?: RowHash | undefined
+    readonly hashBeforeMove?: RowHash | undefined
     readonly load: () => Uint8Array
   }) {
     this.#name = options.name
     this.#formerName = options.formerName
     this.length = options.length
-    this.movedHash = options.movedHash
+    this.hashBeforeMove = options.hashBeforeMove
     this.#loadValue = options.load
   }
 
@@ -64,8 +64,8 @@ export class DeferredRow {
   }
 
   /** Returns a deferred row with the same value under another row name. */
-  movedTo(name: string): DeferredRow {
-    const { length, movedHash } = this
-    return new DeferredRow({ name, formerName: this.#name, length, movedHash, load: this.#loadValue })
+  withRowName(name: string): DeferredRow {
+    const { length, hashBeforeMove } = this
+    return new DeferredRow({ name, formerName: this.#name, length, hashBeforeMove, load: this.#loadValue })
   }
 }

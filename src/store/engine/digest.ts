@@ -7,7 +7,7 @@ import { hashRow, hexOf, type RowHash } from '../rows/row-hash.ts'
 import type { DeferredRow } from './deferred-row.ts'
 import { Overlay, type Row, type RowLocation } from './overlay.ts'
 
-export type HashedDeferredRow = { readonly deferred: DeferredRow; readonly hash: RowHash }
+export type HashedDeferredRow = { readonly deferredRow: DeferredRow; readonly hash: RowHash }
 
 /** The sum of an empty set of rows, in hex. */
 export const emptySum = '0'.repeat(32)
@@ -77,7 +77,7 @@ export class RowWriter {
    * Records the hash of a row that was loaded from LevelDB into an in-memory table, so that `writeTableRow`
    * can subtract the hash when the row changes.
    */
-  load(key: Uint8Array, value: Uint8Array): void {
+  registerLoadedRow(key: Uint8Array, value: Uint8Array): void {
     this.#hashesOfInMemoryRows.set(rowName(asBuffer(key)), packHash(hashRow(key, value)))
   }
 
@@ -89,21 +89,28 @@ export class RowWriter {
   replace(
     { key, name }: RowLocation,
     row: Uint8Array | HashedDeferredRow | undefined,
-    before: Uint8Array | RowHash | undefined,
+    previousRowOrHash: Uint8Array | RowHash | undefined,
   ): RowHash | undefined {
     const isValueInMemory = row === undefined || row instanceof Uint8Array
     const hash = isValueInMemory ? row && hashRow(key, row) : row.hash
     if (hash !== undefined) this.#sum.add(hash)
-    const replacedBytes = before === undefined ? 0 : before instanceof Uint8Array ? before.length : undefined
+    const replacedBytes =
+      previousRowOrHash === undefined
+        ? 0
+        : previousRowOrHash instanceof Uint8Array
+          ? previousRowOrHash.length
+          : undefined
     const previousInOverlay = this.#overlay.put(
       name,
-      isValueInMemory ? row : row.deferred,
+      isValueInMemory ? row : row.deferredRow,
       hash,
       true,
       replacedBytes,
     )
     const previousHash =
-      previousInOverlay === undefined ? before && asHash(key, before) : previousInOverlay.hash
+      previousInOverlay === undefined
+        ? previousRowOrHash && asHash(key, previousRowOrHash)
+        : previousInOverlay.hash
     if (previousHash !== undefined) this.#sum.remove(previousHash)
     return previousHash
   }
@@ -115,13 +122,13 @@ export class RowWriter {
   }
 
   /** Deletes a row that the caller has not fetched. `previousRowOrHash` is the row's hash. */
-  remove(name: string, before: RowHash): void {
+  remove(name: string, previousRowOrHash: RowHash): void {
     this.#overlay.put(name, undefined, undefined, false)
-    this.#sum.remove(before)
+    this.#sum.remove(previousRowOrHash)
   }
 
   /** Writes or deletes a row of an in-memory table. */
-  write(row: Row): void {
+  writeTableRow(row: Row): void {
     const name = rowName(asBuffer(row.key))
     const previousHash = this.#hashesOfInMemoryRows.get(name)
     if (previousHash !== undefined) this.#sum.remove(unpackHash(previousHash))
@@ -143,7 +150,7 @@ const hashPackingBuffer = Buffer.alloc(16)
  * collector would have to visit it.
  */
 function packHash(hash: RowHash): string {
-  for (const [at, lane] of hash.entries()) hashPackingBuffer.writeInt32LE(lane, 4 * at)
+  for (const [at, hashWord] of hash.entries()) hashPackingBuffer.writeInt32LE(hashWord, 4 * at)
   return hashPackingBuffer.toString('latin1')
 }
 
@@ -157,6 +164,6 @@ function unpackHash(hash: string): RowHash {
   ]
 }
 
-function asHash(key: Uint8Array, before: Uint8Array | RowHash): RowHash {
-  return before instanceof Uint8Array ? hashRow(key, before) : before
+function asHash(key: Uint8Array, previousRowOrHash: Uint8Array | RowHash): RowHash {
+  return previousRowOrHash instanceof Uint8Array ? hashRow(key, previousRowOrHash) : previousRowOrHash
 }

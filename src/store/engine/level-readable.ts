@@ -47,11 +47,11 @@ export async function checkFilesReadable(
   }
 }
 
-async function readToEnd(file: DiskFile, into: Uint8Array): Promise<void> {
+async function readToEnd(file: DiskFile, buffer: Uint8Array): Promise<void> {
   try {
     let position = 0
-    for (let count = into.length; count === into.length; position += count) {
-      count = await file.read(position, into)
+    for (let bytesRead = buffer.length; bytesRead === buffer.length; position += bytesRead) {
+      bytesRead = await file.read(position, buffer)
     }
   } finally {
     await file.close()

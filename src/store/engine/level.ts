@@ -38,12 +38,12 @@ export type RowRange = {
 
 export type PointerFilter = (key: Uint8Array, pointer: Uint8Array) => boolean
 
-export type ReadRow = [key: Uint8Array, value: Uint8Array]
+export type KeyValuePair = [key: Uint8Array, value: Uint8Array]
 
-export type RowIterator = AsyncIterable<ReadRow> & {
+export type RowIterator = AsyncIterable<KeyValuePair> & {
   /** Returns up to `size` rows, or an empty list at the end of the range. */
-  nextv(size: number): Promise<ReadRow[]>
-  all(): Promise<ReadRow[]>
+  nextv(size: number): Promise<KeyValuePair[]>
+  all(): Promise<KeyValuePair[]>
   close(): Promise<void>
 }
 
@@ -102,7 +102,7 @@ export type StateLevel = Rows & {
    * Like `getMany`, but reads a large row from its value file only if `shouldReadValue` returns true.
    * Otherwise it returns the pointer that LevelDB stores for the row. Undefined if there are no value files.
    */
-  getSome?(keys: Uint8Array[], follows: PointerFilter): Promise<(Uint8Array | undefined)[]>
+  getSome?(keys: Uint8Array[], shouldReadValue: PointerFilter): Promise<(Uint8Array | undefined)[]>
   readonly status: AbstractLevel<Uint8Array>['status']
   /**
    * Keeps reads and batches apart, to avoid a LevelDB bug. Every read of the open database must take this
@@ -166,20 +166,20 @@ const syncWriteOptions = { sync: true }
  * batch is written.
  */
 export async function writeRows(
-  level: BatchLevel,
+  database: BatchLevel,
   rows: readonly Row[],
   clock: Clock,
   onKey?: (key: Uint8Array) => void,
 ): Promise<void> {
-  const batch = level.batch()
-  const slice = new TimeSlice(clock)
+  const batch = database.batch()
+  const timeSlice = new TimeSlice(clock)
   for (const { key, value } of rows) {
     onKey?.(key)
     if (value === undefined) batch.del(key)
     else batch.put(key, value)
-    if (slice.isOverAfter(key.length + (value?.length ?? 0))) await slice.yield()
+    if (timeSlice.isOverAfter(key.length + (value?.length ?? 0))) await timeSlice.yield()
   }
-  await level.lock.write(() => batch.write(syncWriteOptions))
+  await database.lock.write(() => batch.write(syncWriteOptions))
 }
 
 const encodings = { keyEncoding: 'view', valueEncoding: 'view' } as const
@@ -208,7 +208,7 @@ type LevelOptions = {
    * Once LevelDB's tables have this many bytes, `PointReads` reads single rows directly from the table files.
    * Reads through LevelDB trigger compactions, which are expensive in a large database. Default: 64 MiB.
    */
-  readonly pointReadsFrom?: number | undefined
+  readonly minBytesForPointReads?: number | undefined
 }
 
 /**
@@ -230,9 +230,12 @@ export class LevelOnDisk extends Level<Uint8Array, Uint8Array> implements StateL
   readonly #pointReads: PointReads
   readonly #slowReads = new SlowReadDetector(realClock)
 
-  constructor(directory: string, { writeBufferSize, pointReadsFrom = 64 * 1024 * 1024 }: LevelOptions) {
+  constructor(
+    directory: string,
+    { writeBufferSize, minBytesForPointReads = 64 * 1024 * 1024 }: LevelOptions,
+  ) {
     super(directory, { ...encodings, writeBufferSize })
-    this.#pointReads = new PointReads(directory, pointReadsFrom)
+    this.#pointReads = new PointReads(directory, minBytesForPointReads)
   }
 
   override getSync(key: Uint8Array): Uint8Array | undefined {
@@ -247,13 +250,13 @@ export class LevelOnDisk extends Level<Uint8Array, Uint8Array> implements StateL
   override async getMany(keys: Uint8Array[]): Promise<Uint8Array[]> {
     if (!this.#pointReads.isEnabled) return super.getMany(keys)
     const rows: Uint8Array[] = []
-    const slice = new TimeSlice(realClock)
+    const timeSlice = new TimeSlice(realClock)
     for (const key of keys) {
-      if (this.#slowReads.isCold) return rows.concat(await super.getMany(keys.slice(rows.length)))
+      if (this.#slowReads.prefersThreadPool) return rows.concat(await super.getMany(keys.slice(rows.length)))
       // The cast is needed because the types of `level` omit that a row may be missing. `Rows` has the
       // correct type.
-      rows.push(this.#slowReads.read(() => this.getSync(key)) as Uint8Array)
-      if (slice.isOver) await slice.yield()
+      rows.push(this.#slowReads.timeRead(() => this.getSync(key)) as Uint8Array)
+      if (timeSlice.isOver) await timeSlice.yield()
     }
     return rows
   }

@@ -61,23 +61,23 @@ class OverlayRow {
    * The position and size of the cached value in the ring buffer. The position is -1 until the row is
    * written, and for a deleted row.
    */
-  at = -1
-  size = 0
+  ringPosition = -1
+  cachedBytes = 0
   /** Whether the row exists. If so, the next four fields are the 32-bit words of its hash. */
   exists = false
-  a = 0
-  b = 0
-  c = 0
-  d = 0
+  hashWord0 = 0
+  hashWord1 = 0
+  hashWord2 = 0
+  hashWord3 = 0
   /** The approximate memory that the row takes while it is dirty, in bytes. */
-  bytes = 0
+  dirtyBytes = 0
   /** The size of the row that this version replaces in LevelDB (`Row.replacedBytes`). */
   replacedBytes: number | undefined
   /**
    * The number of the batch that writes, or wrote, this version to LevelDB. 0 if a read put the row into the
    * cache.
    */
-  batch = 0
+  batchNumber = 0
 
   constructor(name: string, isCacheable: boolean) {
     this.name = name
@@ -86,7 +86,8 @@ class OverlayRow {
 
   setHash(hash: RowHash | undefined): void {
     this.exists = hash !== undefined
-    if (hash !== undefined) ({ 0: this.a, 1: this.b, 2: this.c, 3: this.d } = hash)
+    if (hash !== undefined)
+      ({ 0: this.hashWord0, 1: this.hashWord1, 2: this.hashWord2, 3: this.hashWord3 } = hash)
   }
 }
 
@@ -94,7 +95,11 @@ class OverlayRow {
  * A group of cached rows that are evicted together: the rows of one written batch, or rows that reads have
  * cached (batch number 0). `ringPosition` is where their values begin in the ring buffer.
  */
-type CachedBatch = { readonly batch: number; readonly at: number; readonly entries: OverlayRow[] }
+type CachedBatch = {
+  readonly batchNumber: number
+  readonly ringPosition: number
+  readonly overlayRows: OverlayRow[]
+}
 
 /** The size of the row cache: 12 MiB in 24 blocks. A row that is larger than a block is not cached. */
 const cacheSize = { blocks: 24, blockBytes: 512 * 1024 } as const
@@ -122,18 +127,18 @@ const minRowBytesToStoreHash = 512
  */
 export class Overlay {
   /** The maximum number of cached rows. */
-  cachedRows = defaultThresholds.cachedRows
+  maxCachedRows = defaultThresholds.cachedRows
   /**
    * Whether the large rows of a batch carry their `hash`, so that their pointers into value files can store
    * it.
    */
-  includesHashes = false
-  readonly #entries = new Map<string, OverlayRow>()
+  batchesIncludeHashes = false
+  readonly #overlayRows = new Map<string, OverlayRow>()
   /**
    * The number of the next batch, counted from 1 since the process started. `#dirtyRows` has the rows for
    * that batch.
    */
-  #nextBatch = 1
+  #nextBatchNumber = 1
   #dirtyRows: OverlayRow[] = []
   #dirtyBytes = 0
   /** The rows that are being written. A row that has changed again meanwhile is in `#dirtyRows` too. */
@@ -166,14 +171,14 @@ export class Overlay {
       const pendingContent = lookUp(name)
       if (pendingContent !== undefined) return pendingContent
     }
-    return this.getUncovered(name)
+    return this.getIgnoringPendingChanges(name)
   }
 
   /**
    * Returns a predicate that tells whether a currently running large command changes a row. The predicate
    * keeps answering for the commands that were running at the time of this call, even after they have ended.
    */
-  covered(): (name: string) => boolean {
+  pendingChangePredicate(): (name: string) => boolean {
     const lookups = this.#pendingChangeLookups
     return (name) => lookups.some((lookUp) => lookUp(name) !== undefined)
   }
@@ -182,21 +187,21 @@ export class Overlay {
    * Tracks changes to these rows until the returned function is called. That function returns undefined if no
    * row has changed. Otherwise it returns a predicate that says whether a given row may have changed.
    */
-  track(names: ReadonlySet<string>): () => ((name: string) => boolean) | undefined {
+  trackChanges(names: ReadonlySet<string>): () => ((name: string) => boolean) | undefined {
     const changedNames = new Set<string>()
-    const unobserve = this.observe((name) => {
+    const unobserve = this.observePuts((name) => {
       if (names.has(name)) changedNames.add(name)
     })
     return () => {
       unobserve()
       if (changedNames.size === 0 && this.#pendingChangeLookups.length === 0) return undefined
-      const isChangedByRunningCommand = this.covered()
+      const isChangedByRunningCommand = this.pendingChangePredicate()
       return (name) => changedNames.has(name) || isChangedByRunningCommand(name)
     }
   }
 
   /** Calls `observer` with the name of every row that is `put`, until the returned function is called. */
-  observe(observer: (name: string) => void): () => void {
+  observePuts(observer: (name: string) => void): () => void {
     this.#observers.add(observer)
     return () => this.#observers.delete(observer)
   }
@@ -205,11 +210,11 @@ export class Overlay {
    * Like `get`, but returns only rows that were actually `put`. It ignores the changes that a running large
    * command has announced with `showPendingChanges`, but has not put yet.
    */
-  getUncovered(name: string): RowContent | undefined {
-    const entry = this.#entries.get(name)
-    if (entry === undefined) return undefined
-    const { at, size, value } = entry
-    if (at >= 0) return { value: this.#ring.read(at, size) }
+  getIgnoringPendingChanges(name: string): RowContent | undefined {
+    const overlayRow = this.#overlayRows.get(name)
+    if (overlayRow === undefined) return undefined
+    const { ringPosition, cachedBytes, value } = overlayRow
+    if (ringPosition >= 0) return { value: this.#ring.read(ringPosition, cachedBytes) }
     return { value: value instanceof DeferredRow ? value.value : value }
   }
 
@@ -217,8 +222,8 @@ export class Overlay {
    * Returns the newest value of a row if that value is still waiting to be written to LevelDB. Returns
    * undefined for any other row, and for a deleted row.
    */
-  unwritten(name: string): Uint8Array | DeferredRow | undefined {
-    return this.#entries.get(name)?.value
+  unflushedValueOf(name: string): Uint8Array | DeferredRow | undefined {
+    return this.#overlayRows.get(name)?.value
   }
 
   /**
@@ -227,10 +232,10 @@ export class Overlay {
    * the command changes, and undefined for any other row. Call the returned function when all rows have been
    * put.
    */
-  cover(lookUp: (name: string) => RowContent | undefined): () => void {
+  showPendingChanges(lookUp: (name: string) => RowContent | undefined): () => void {
     this.#pendingChangeLookups = [...this.#pendingChangeLookups, lookUp]
     return () => {
-      this.#pendingChangeLookups = this.#pendingChangeLookups.filter((cover) => cover !== lookUp)
+      this.#pendingChangeLookups = this.#pendingChangeLookups.filter((otherLookUp) => otherLookUp !== lookUp)
     }
   }
 
@@ -238,11 +243,12 @@ export class Overlay {
    * Returns the dirty and flushing rows whose names are from `from`, inclusive, to `to`, exclusive, sorted by
    * name.
    */
-  within(from: string, to: string, isWanted?: (name: string) => boolean): readonly Row[] {
+  unflushedRowsWithin(from: string, to: string, isWanted?: (name: string) => boolean): readonly Row[] {
     const matchingRows = new Set<OverlayRow>()
     for (const rowList of [this.#flushingRows, this.#dirtyRows]) {
-      for (const entry of rowList)
-        if (entry.name >= from && entry.name < to && isWanted?.(entry.name) !== false) matchingRows.add(entry)
+      for (const overlayRow of rowList)
+        if (overlayRow.name >= from && overlayRow.name < to && isWanted?.(overlayRow.name) !== false)
+          matchingRows.add(overlayRow)
     }
     return [...matchingRows].sort((left, right) => (left.name < right.name ? -1 : 1)).map(rowOf)
   }
@@ -268,29 +274,31 @@ export class Overlay {
       2 * name.length +
       (value instanceof DeferredRow ? rowOverheadBytes : (value?.length ?? 0))
     this.#dirtyBytes += bytes
-    if (this.#observers.size > 0) for (const tracker of this.#observers) tracker(name)
-    const existingEntry = this.#entries.get(name)
-    const entry = existingEntry ?? this.#addEntry(name, isCacheable)
-    if (entry.batch === this.#nextBatch) this.#dirtyBytes -= entry.bytes
+    if (this.#observers.size > 0) for (const observer of this.#observers) observer(name)
+    const existingRow = this.#overlayRows.get(name)
+    const overlayRow = existingRow ?? this.#addRow(name, isCacheable)
+    if (overlayRow.batchNumber === this.#nextBatchNumber) this.#dirtyBytes -= overlayRow.dirtyBytes
     else {
-      entry.batch = this.#nextBatch
-      entry.replacedBytes = existingEntry === undefined ? replacedBytes : storedBytesOf(entry)
-      this.#dirtyRows.push(entry)
+      overlayRow.batchNumber = this.#nextBatchNumber
+      overlayRow.replacedBytes = existingRow === undefined ? replacedBytes : storedBytesOf(overlayRow)
+      this.#dirtyRows.push(overlayRow)
     }
-    const previousHash: PreviousHash | undefined = existingEntry && {
-      hash: entry.exists ? [entry.a, entry.b, entry.c, entry.d] : undefined,
+    const previousHash: PreviousHash | undefined = existingRow && {
+      hash: overlayRow.exists
+        ? [overlayRow.hashWord0, overlayRow.hashWord1, overlayRow.hashWord2, overlayRow.hashWord3]
+        : undefined,
     }
-    entry.value = value
-    entry.at = -1
-    entry.bytes = bytes
-    entry.setHash(hash)
+    overlayRow.value = value
+    overlayRow.ringPosition = -1
+    overlayRow.dirtyBytes = bytes
+    overlayRow.setHash(hash)
     return previousHash
   }
 
-  #addEntry(name: string, isCacheable: boolean): OverlayRow {
-    const entry = new OverlayRow(name, isCacheable)
-    this.#entries.set(name, entry)
-    return entry
+  #addRow(name: string, isCacheable: boolean): OverlayRow {
+    const overlayRow = new OverlayRow(name, isCacheable)
+    this.#overlayRows.set(name, overlayRow)
+    return overlayRow
   }
 
   /**
@@ -298,8 +306,8 @@ export class Overlay {
    * will not be read again, and would evict useful rows.
    */
   skipCache(name: string): void {
-    const entry = this.#entries.get(name)
-    if (entry !== undefined) entry.isCacheable = false
+    const overlayRow = this.#overlayRows.get(name)
+    if (overlayRow !== undefined) overlayRow.isCacheable = false
   }
 
   /**
@@ -311,13 +319,16 @@ export class Overlay {
     this.#flushingBytes = this.#dirtyBytes
     this.#dirtyRows = []
     this.#dirtyBytes = 0
-    this.#nextBatch += 1
+    this.#nextBatchNumber += 1
     // The rest of the work is done in steps, during which later commands may update these row objects in
     // place. So the fields that the batch needs are copied now.
     const values = this.#flushingRows.map(({ value }) => value)
     const replacedSizes = this.#flushingRows.map(({ replacedBytes }) => replacedBytes)
-    const hashes = this.#flushingRows.map(({ value, a, b, c, d }): RowHash | undefined =>
-      this.includesHashes && (value?.length ?? 0) >= minRowBytesToStoreHash ? [a, b, c, d] : undefined,
+    const hashes = this.#flushingRows.map(
+      ({ value, hashWord0, hashWord1, hashWord2, hashWord3 }): RowHash | undefined =>
+        this.batchesIncludeHashes && (value?.length ?? 0) >= minRowBytesToStoreHash
+          ? [hashWord0, hashWord1, hashWord2, hashWord3]
+          : undefined,
     )
     return mapInSteps(this.#flushingRows, ({ name }, at) => {
       const value = values[at]
@@ -333,23 +344,25 @@ export class Overlay {
    * between the generator's steps.
    */
   *cacheFlushedRows(): Generator<void, void> {
-    const batch = this.#nextBatch - 1
+    const batchNumber = this.#nextBatchNumber - 1
     const flushedRows = this.#flushingRows
     this.#flushingRows = []
     this.#flushingBytes = 0
     for (let from = 0; from < flushedRows.length; from += rowsPerStep) {
       if (from > 0) yield
-      this.#cacheFlushedRowGroup(batch, flushedRows.slice(from, from + rowsPerStep))
+      this.#cacheFlushedRowGroup(batchNumber, flushedRows.slice(from, from + rowsPerStep))
     }
   }
 
-  #cacheFlushedRowGroup(batch: number, written: readonly OverlayRow[]): void {
-    const rowsUnchangedSinceFlush = written.filter((entry) => entry.batch === batch)
-    const ringPosition = this.#ring.end
-    const entries = rowsUnchangedSinceFlush.filter((entry) => this.#cacheRow(entry))
-    if (entries.length === 0) return
-    this.#cachedBatches.push({ batch, at: ringPosition, entries })
-    this.#cachedRowCount += entries.length
+  #cacheFlushedRowGroup(batchNumber: number, flushedRowGroup: readonly OverlayRow[]): void {
+    const rowsUnchangedSinceFlush = flushedRowGroup.filter(
+      (overlayRow) => overlayRow.batchNumber === batchNumber,
+    )
+    const ringPosition = this.#ring.endPosition
+    const overlayRows = rowsUnchangedSinceFlush.filter((overlayRow) => this.#cacheRow(overlayRow))
+    if (overlayRows.length === 0) return
+    this.#cachedBatches.push({ batchNumber, ringPosition, overlayRows })
+    this.#cachedRowCount += overlayRows.length
     this.#evictOldest()
   }
 
@@ -359,21 +372,21 @@ export class Overlay {
   offerToCache({ key, name }: RowLocation, value: Uint8Array): void {
     this.#readCount += 1
     const { oneIn, maxBytes, groupSize } = readCachePolicy
-    if (this.#readCount % oneIn !== 0 || value.length > maxBytes || this.#entries.has(name)) return
+    if (this.#readCount % oneIn !== 0 || value.length > maxBytes || this.#overlayRows.has(name)) return
     let lastCachedBatch = this.#cachedBatches.at(-1)
     if (
       lastCachedBatch === undefined ||
-      lastCachedBatch.batch !== 0 ||
-      lastCachedBatch.entries.length === groupSize
+      lastCachedBatch.batchNumber !== 0 ||
+      lastCachedBatch.overlayRows.length === groupSize
     ) {
-      lastCachedBatch = { batch: 0, at: this.#ring.end, entries: [] }
+      lastCachedBatch = { batchNumber: 0, ringPosition: this.#ring.endPosition, overlayRows: [] }
       this.#cachedBatches.push(lastCachedBatch)
     }
-    const entry = this.#addEntry(name, true)
-    entry.setHash(hashRow(key, value))
-    entry.at = this.#ring.write(value)
-    entry.size = value.length
-    lastCachedBatch.entries.push(entry)
+    const overlayRow = this.#addRow(name, true)
+    overlayRow.setHash(hashRow(key, value))
+    overlayRow.ringPosition = this.#ring.write(value)
+    overlayRow.cachedBytes = value.length
+    lastCachedBatch.overlayRows.push(overlayRow)
     this.#cachedRowCount += 1
     this.#evictOldest()
   }
@@ -384,28 +397,29 @@ export class Overlay {
       oldestBatch !== undefined;
       oldestBatch = this.#cachedBatches[0]
     ) {
-      if (oldestBatch.at >= this.#ring.oldest && this.#cachedRowCount <= this.cachedRows) break
+      if (oldestBatch.ringPosition >= this.#ring.oldestPosition && this.#cachedRowCount <= this.maxCachedRows)
+        break
       this.#cachedBatches.shift()
-      this.#cachedRowCount -= oldestBatch.entries.length
-      for (const entry of oldestBatch.entries)
-        if (entry.batch === oldestBatch.batch) this.#entries.delete(entry.name)
+      this.#cachedRowCount -= oldestBatch.overlayRows.length
+      for (const overlayRow of oldestBatch.overlayRows)
+        if (overlayRow.batchNumber === oldestBatch.batchNumber) this.#overlayRows.delete(overlayRow.name)
     }
   }
 
   /** Caches a row that LevelDB now has. Returns false if the row is not cacheable or too large. */
-  #cacheRow(entry: OverlayRow): boolean {
-    const { name, isCacheable, value } = entry
+  #cacheRow(overlayRow: OverlayRow): boolean {
+    const { name, isCacheable, value } = overlayRow
     const size = value?.length ?? 0
     // Drop the reference to the value even if the row is not cached. `#cachedBatches` may still refer to this
     // row object, and would keep the value in memory.
-    entry.value = undefined
+    overlayRow.value = undefined
     if (!isCacheable || size > this.#ring.maxWriteBytes || value instanceof DeferredRow) {
-      this.#entries.delete(name)
+      this.#overlayRows.delete(name)
       return false
     }
     if (value === undefined) return true
-    entry.at = this.#ring.write(value)
-    entry.size = size
+    overlayRow.ringPosition = this.#ring.write(value)
+    overlayRow.cachedBytes = size
     return true
   }
 }
@@ -416,12 +430,12 @@ export class Overlay {
  * until a full garbage collection.
  */
 function* mapInSteps(
-  entries: readonly OverlayRow[],
-  make: (entry: OverlayRow, at: number) => Row,
+  overlayRows: readonly OverlayRow[],
+  toBatchRow: (overlayRow: OverlayRow, at: number) => Row,
 ): Generator<void, Row[]> {
   const rows: Row[] = []
-  for (const entry of entries) {
-    rows.push(make(entry, rows.length))
+  for (const overlayRow of overlayRows) {
+    rows.push(toBatchRow(overlayRow, rows.length))
     if (rows.length % rowsPerStep === 0) yield
   }
   return rows
@@ -461,8 +475,8 @@ class RowWithLazyKey {
  * next batch whether the row may be in a value file. Undefined for a `DeferredRow`, because such a row goes
  * to a value file whatever its size.
  */
-function storedBytesOf({ at, size, value }: OverlayRow): number | undefined {
-  if (at >= 0) return size
+function storedBytesOf({ ringPosition, cachedBytes, value }: OverlayRow): number | undefined {
+  if (ringPosition >= 0) return cachedBytes
   return value instanceof DeferredRow ? undefined : (value?.length ?? 0)
 }
 

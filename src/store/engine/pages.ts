@@ -10,7 +10,10 @@ import type { RowIterator, RowRange, Rows, StateLevel } from './level.ts'
 import type { Overlay, Row } from './overlay.ts'
 
 /** LevelDB, and the overlay whose unwritten rows are merged with LevelDB's rows. */
-export type RowSource = { readonly level: StateLevel; readonly overlay: Pick<Overlay, 'within'> }
+export type RowSource = {
+  readonly database: StateLevel
+  readonly overlay: Pick<Overlay, 'unflushedRowsWithin'>
+}
 
 type StoredRows = readonly (readonly [key: Uint8Array, value: Uint8Array])[]
 
@@ -24,19 +27,19 @@ const pageRows = 1000
  * Yields the rows of a range in pages. A page has about `maxPageBytes` bytes, and at most as many rows as
  * `maxRowsOfNextPage` returns.
  */
-export async function* pages(
+export async function* readPages(
   rows: Rows,
   range: RowRange,
-  bytes = pageBytes,
-  needed = () => pageRows,
+  maxPageBytes = pageBytes,
+  maxRowsOfNextPage = () => pageRows,
 ): AsyncGenerator<StoredRows, void> {
   // The types of abstract-level lack the option `highWaterMarkBytes`. TypeScript rejects unknown properties
   // only in an object literal, so the options are passed in a variable.
-  const options = { ...range, highWaterMarkBytes: bytes }
+  const options = { ...range, highWaterMarkBytes: maxPageBytes }
   const iterator = rows.iterator(options)
   try {
     for (;;) {
-      const page = await iterator.nextv(Math.min(pageRows, needed()))
+      const page = await iterator.nextv(Math.min(pageRows, maxRowsOfNextPage()))
       if (page.length === 0) return
       yield page
     }
@@ -46,17 +49,17 @@ export async function* pages(
 }
 
 /**
- * Like `pages`, but takes the read lock separately for each page, so that batches can be written in between.
+ * Like `readPages`, but takes the read lock separately for each page, so that batches can be written in between.
  * Each page shows the rows at the time when it is read.
  */
 export async function* pagesUnderLock(
-  level: StateLevel,
+  database: StateLevel,
   { gte, lt }: { readonly gte: Uint8Array; readonly lt: Uint8Array },
-  rows: Rows = level,
+  rows: Rows = database,
 ): AsyncGenerator<StoredRows, void> {
   let lowerBound: RowRange = { gte }
   for (;;) {
-    const { page, isLast } = await level.lock.read(() => nextPage(rows, { ...lowerBound, lt }))
+    const { page, isLast } = await database.lock.read(() => nextPage(rows, { ...lowerBound, lt }))
     const lastRow = page.at(-1)
     if (lastRow === undefined) return
     yield page
@@ -72,7 +75,7 @@ export async function* pagesUnderLock(
  */
 async function nextPage(rows: Rows, range: RowRange): Promise<{ page: StoredRows; isLast: boolean }> {
   let page: StoredRows = []
-  for await (const nextRows of pages(rows, range)) {
+  for await (const nextRows of readPages(rows, range)) {
     page = page.concat(nextRows)
     const bytes = page.reduce((sum, [key, value]) => sum + key.length + value.length, 0)
     if (page.length >= pageRows / 2 || bytes >= pageBytes / 2) return { page, isLast: false }
@@ -82,7 +85,7 @@ async function nextPage(rows: Rows, range: RowRange): Promise<{ page: StoredRows
 
 /** The first page of a range; empty if there are no rows. */
 export async function firstPage(rows: Rows, range: RowRange): Promise<StoredRows> {
-  for await (const page of pages(rows, range)) return page
+  for await (const page of readPages(rows, range)) return page
   return []
 }
 
@@ -94,7 +97,7 @@ export function rowsWithin(
   source: RowSource,
   bounds: RecordRange,
 ): AsyncGenerator<readonly RangeRow[], void> {
-  return mergeWithOverlay(source, bounds, pagesUnderLock(source.level, bounds))
+  return mergeWithOverlay(source, bounds, pagesUnderLock(source.database, bounds))
 }
 
 /**
@@ -105,9 +108,9 @@ export async function* rowsOrPointersWithin(
   source: RowSource,
   ranges: readonly RecordRange[],
 ): AsyncGenerator<readonly RangeRow[], void> {
-  const { level } = source
+  const { database } = source
   for (const bounds of ranges)
-    yield* mergeWithOverlay(source, bounds, readAhead(pagesUnderLock(level, bounds, level.stored)))
+    yield* mergeWithOverlay(source, bounds, readAhead(pagesUnderLock(database, bounds, database.stored)))
 }
 
 /** Returns one iterator over several ranges, in reverse if `options` says so. */
@@ -141,13 +144,18 @@ export type RangeIterableRows = { iterator(range: RowRange): Pick<RowIterator, '
  * `maxUnflushedRows` unwritten rows, or an unwritten row whose value is not in memory.
  */
 export function mergeWithUnflushedRows(
-  { level, overlay }: RowSource,
+  { database, overlay }: RowSource,
   { gte, lt }: RecordRange,
-  max: number,
+  maxUnflushedRows: number,
 ): RangeIterableRows | undefined {
-  let count = 0
-  const unflushedRows = overlay.within(rowName(gte), rowName(lt), () => ++count <= max)
-  if (count > max || unflushedRows.some((row) => row instanceof DeferredRow)) return undefined
+  let unflushedRowCount = 0
+  const unflushedRows = overlay.unflushedRowsWithin(
+    rowName(gte),
+    rowName(lt),
+    () => ++unflushedRowCount <= maxUnflushedRows,
+  )
+  if (unflushedRowCount > maxUnflushedRows || unflushedRows.some((row) => row instanceof DeferredRow))
+    return undefined
   const countRowsBefore = (end: Uint8Array) =>
     countWhile(unflushedRows, ({ key }) => Buffer.compare(key, end) < 0)
   return {
@@ -156,7 +164,9 @@ export function mergeWithUnflushedRows(
         countRowsBefore(range.gte ?? gte),
         countRowsBefore(range.lt ?? lt),
       )
-      return rowsInRange.length === 0 ? level.iterator(range) : mergingIterator(level, range, rowsInRange)
+      return rowsInRange.length === 0
+        ? database.iterator(range)
+        : mergingIterator(database, range, rowsInRange)
     },
   }
 }
@@ -166,24 +176,24 @@ export function mergeWithUnflushedRows(
  * unwritten rows in addition to the `size` rows that were asked for.
  */
 function mergingIterator(
-  level: Rows,
+  database: Rows,
   range: RowRange,
-  unwritten: readonly Row[],
+  unflushedRows: readonly Row[],
 ): ReturnType<RangeIterableRows['iterator']> {
-  const { follows = () => true, reverse = false } = range
-  const unflushedNames = new Set(unwritten.map(({ key }) => rowName(asBuffer(key))))
-  const levelIterator = level.iterator({
+  const { follows: shouldReadValue = () => true, reverse = false } = range
+  const unflushedNames = new Set(unflushedRows.map(({ key }) => rowName(asBuffer(key))))
+  const levelIterator = database.iterator({
     ...range,
-    follows: (key, pointer) => !unflushedNames.has(rowName(asBuffer(key))) && follows(key, pointer),
+    follows: (key, pointer) => !unflushedNames.has(rowName(asBuffer(key))) && shouldReadValue(key, pointer),
   })
-  const merger = new RowMerger(reverse ? unwritten.toReversed() : unwritten, reverse ? -1 : 1)
+  const merger = new RowMerger(reverse ? unflushedRows.toReversed() : unflushedRows, reverse ? -1 : 1)
   return {
     async nextv(size) {
       // Every row of a page may have been deleted in the overlay. An empty result would mean the end of the
       // range, so the loop reads on until a row remains. The page size doubles each time, because this read
       // blocks LevelDB writes and must end soon.
-      for (let count = size; ; count *= 2) {
-        const page = await levelIterator.nextv(count)
+      for (let pageSize = size; ; pageSize *= 2) {
+        const page = await levelIterator.nextv(pageSize)
         const rows = page.length === 0 ? merger.remainingRows() : merger.mergePage(page)
         if (rows.length > 0 || page.length === 0) return rows.map(({ key, value }) => [key, value])
       }
@@ -205,20 +215,20 @@ export function extractOverlayRanges(
   const ends = ranges.map(({ lt }) => rowName(lt)).sort()
   const isInRange = (name: string) =>
     countWhile(starts, (bound) => bound <= name) > countWhile(ends, (bound) => bound <= name)
-  const rows = overlay.within(starts[0] ?? '', ends.at(-1) ?? '', isInRange)
+  const rows = overlay.unflushedRowsWithin(starts[0] ?? '', ends.at(-1) ?? '', isInRange)
   const countRowsBefore = (name: string) => countWhile(rows, ({ key }) => rowName(asBuffer(key)) < name)
-  return { within: (from, to) => rows.slice(countRowsBefore(from), countRowsBefore(to)) }
+  return { unflushedRowsWithin: (from, to) => rows.slice(countRowsBefore(from), countRowsBefore(to)) }
 }
 
 async function* mergeWithOverlay(
   { overlay }: RowSource,
   { gte, lt }: RecordRange,
-  stored: AsyncIterable<StoredRows>,
+  storedPages: AsyncIterable<StoredRows>,
 ): AsyncGenerator<readonly RangeRow[], void> {
   // The unwritten rows are listed only once, at the start. A batch may write them to LevelDB between two
   // pages. That is harmless, because the merger returns a row only once if both sources have it.
-  const merger = new RowMerger(overlay.within(rowName(gte), rowName(lt)), 1)
-  for await (const page of stored) yield merger.mergePage(page)
+  const merger = new RowMerger(overlay.unflushedRowsWithin(rowName(gte), rowName(lt)), 1)
+  for await (const page of storedPages) yield merger.mergePage(page)
   yield merger.remainingRows()
 }
 
@@ -231,15 +241,15 @@ class RowMerger {
   readonly #direction: 1 | -1
   #nextUnflushedIndex = 0
 
-  constructor(unwritten: readonly Row[], direction: 1 | -1) {
-    this.#unflushedRows = unwritten
+  constructor(unflushedRows: readonly Row[], direction: 1 | -1) {
+    this.#unflushedRows = unflushedRows
     this.#direction = direction
   }
 
   mergePage(page: StoredRows): RangeRow[] {
     const rows: RangeRow[] = []
-    for (const [bytes, value] of page) {
-      const key = asBuffer(bytes)
+    for (const [storedKey, value] of page) {
+      const key = asBuffer(storedKey)
       let isStoredRowNewest = true
       for (
         let unflushedRow = this.#unflushedRows[this.#nextUnflushedIndex];

@@ -9,7 +9,7 @@
 // So the bug cannot occur if every snapshot is closed before the next batch begins. classic-level takes a
 // snapshot for each iterator, `get` and `getMany`, but not for `getSync`.
 
-type LockWaiter = { readonly begin: () => void }
+type LockWaiter = { readonly wake: () => void }
 
 /**
  * Called when a batch acquires the lock. Returns a function that is called when the batch has succeeded or
@@ -62,7 +62,7 @@ export class ReadWriteLock {
       const readsToWake = this.#waitingReads
       this.#waitingReads = []
       this.#activeReadCount += readsToWake.length
-      for (const { begin } of readsToWake) begin()
+      for (const { wake } of readsToWake) wake()
       this.#startNextWrite()
     }
   }
@@ -72,7 +72,7 @@ export class ReadWriteLock {
     const nextWrite = this.#waitingWrites.shift()
     if (nextWrite === undefined) return
     this.#isWriting = true
-    nextWrite.begin()
+    nextWrite.wake()
   }
 }
 
@@ -80,8 +80,8 @@ export class ReadWriteLock {
  * Queues the caller, and resolves when the caller has the lock. The code that releases the lock has by then
  * already marked the lock as taken by this caller.
  */
-function waitInQueue(waiting: LockWaiter[]): Promise<void> {
+function waitInQueue(waiters: LockWaiter[]): Promise<void> {
   const { promise, resolve } = Promise.withResolvers<void>()
-  waiting.push({ begin: resolve })
+  waiters.push({ wake: resolve })
   return promise
 }

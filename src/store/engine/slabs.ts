@@ -6,7 +6,7 @@
 
 const slabBytes = 64 * 1024
 
-export class Slabs {
+export class SlabAllocator {
   #slab = Buffer.alloc(0)
   #usedBytes = 0
 

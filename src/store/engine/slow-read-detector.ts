@@ -23,12 +23,12 @@ export class SlowReadDetector {
   }
 
   /** Whether recent reads were slow, so that the thread pool should read the next rows. */
-  get isCold(): boolean {
+  get prefersThreadPool(): boolean {
     return this.#clock.monotonic() < this.#useThreadPoolUntil
   }
 
   /** Runs the read of one row on the event loop, and records whether it was slow. */
-  read<T>(run: () => T): T {
+  timeRead<T>(run: () => T): T {
     const startedAt = this.#clock.monotonic()
     const row = run()
     const endedAt = this.#clock.monotonic()

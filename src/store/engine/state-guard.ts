@@ -18,13 +18,13 @@ export type GuardedRead = <T>(read: () => Promise<T>) => Promise<T>
  * Runs each step of a generator as a guarded read. Only the steps are guarded, so that an error in the
  * caller's loop body is not mistaken for a failure of the state.
  */
-export async function* guarded<T>(
+export async function* guardEachStep<T>(
   steps: AsyncGenerator<T, void>,
-  reading: GuardedRead,
+  runGuardedRead: GuardedRead,
 ): AsyncGenerator<T, void> {
   try {
     for (;;) {
-      const step = await reading(() => steps.next())
+      const step = await runGuardedRead(() => steps.next())
       if (step.done === true) return
       yield step.value
     }
@@ -36,11 +36,11 @@ export async function* guarded<T>(
 export class StateGuard {
   /** Set when the state machine begins to close. */
   isClosed = false
-  readonly #level: StateLevel
+  readonly #database: StateLevel
   readonly #writer: StateWriter
 
-  constructor(level: StateLevel, writer: StateWriter) {
-    this.#level = level
+  constructor(database: StateLevel, writer: StateWriter) {
+    this.#database = database
     this.#writer = writer
   }
 
@@ -58,19 +58,19 @@ export class StateGuard {
   }
 
   /** Runs a read, unless the state machine has failed or been closed. */
-  readonly readIfUsable: GuardedRead = (read) => this.reading(read, true)
+  readonly readIfUsable: GuardedRead = (read) => this.runRead(read, true)
 
   /**
    * Runs a read of LevelDB. A LevelDB error or a corrupt row fails the state machine. With `mayRefuse`, the
    * read is rejected without harm if the state is closing, or if the process has no free file descriptor.
    */
-  async reading<T>(read: () => Promise<T>, mayRefuse = false): Promise<T> {
+  async runRead<T>(read: () => Promise<T>, mayRefuse = false): Promise<T> {
     if (mayRefuse) this.checkUsable()
     try {
       return await read()
     } catch (error) {
       if (mayRefuse && isOutOfDescriptors(error)) throw outOfDescriptorsError()
-      throw this.readError(error, mayRefuse)
+      throw this.handleReadError(error, mayRefuse)
     }
   }
 
@@ -79,9 +79,9 @@ export class StateGuard {
    * state machine. With `mayRefuse`, an error while the state is closing is reported as a shutdown. Apply
    * passes false, because it must finish its entry before the state closes.
    */
-  readError(error: unknown, mayRefuse = false): unknown {
+  handleReadError(error: unknown, mayRefuse = false): unknown {
     // Closing LevelDB makes reads in progress fail, which does not mean that the state is corrupt.
-    if (this.#level.status !== 'open' || (mayRefuse && this.isClosed)) this.checkUsable()
+    if (this.#database.status !== 'open' || (mayRefuse && this.isClosed)) this.checkUsable()
     const failure = classifyLevelError(error, 'read')
     const isFatal = failure instanceof StateCorruptError || failure instanceof StateDiskError
     return isFatal ? this.fail(failure) : error

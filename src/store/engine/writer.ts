@@ -7,7 +7,7 @@ import { TimeSlice } from '../../runtime/yielding.ts'
 import { StateCorruptError } from '../rows/record.ts'
 import {
   type BatchRow,
-  batchesRange,
+  batchSlotsRange,
   decodeBatch,
   decodeBatchMarker,
   encodeBatch,
@@ -32,33 +32,33 @@ const batchMarkerSlotCount = 32_768
  * The rows of a batch that are not in the overlay: the metadata row, which has the last applied entry, and
  * this node's local rows.
  */
-export type CapturedRows = {
+export type ExtraBatchRows = {
   readonly lastApplied: number
   readonly meta: Row
   readonly localRows: readonly Row[]
 }
 
 type WriterOptions = {
-  readonly level: StateLevel
+  readonly database: StateLevel
   readonly overlay: Pick<Overlay, 'takeDirtyRows' | 'cacheFlushedRows'>
   readonly clock: Clock
   readonly flushEveryMs: number
   /** The number of the last batch in LevelDB. */
-  readonly lastBatch: number
+  readonly lastBatchNumber: number
   /** LevelDB contains all log entries up to this index. */
   readonly durableIndex: number
   /**
    * Returns the extra rows for a batch. Called when the batch is assembled, which is always between two log
    * entries.
    */
-  readonly capture: () => CapturedRows
+  readonly captureExtraRows: () => ExtraBatchRows
   /**
    * Whether the state in memory already has unwritten changes when the writer is created. These changes do
    * not schedule a batch. They are written with the first batch that a later entry or a `flush` causes.
    */
-  readonly isChanged?: boolean
+  readonly startsWithChanges?: boolean
   /** Called after each batch, once it is durable. */
-  readonly onWritten: () => void
+  readonly onBatchDurable: () => void
   /** Called once, with the first error. */
   readonly onFailure: (failure: StateFailure) => void
 }
@@ -110,9 +110,9 @@ export class StateWriter {
       return options.clock.turn()
     }
     this.#clock = { ...options.clock, turn: countAndYield }
-    this.#lastBatch = options.lastBatch
+    this.#lastBatch = options.lastBatchNumber
     this.#durableIndex = options.durableIndex
-    this.#hasChanges = options.isChanged ?? false
+    this.#hasChanges = options.startsWithChanges ?? false
   }
 
   /** The last batch in LevelDB. */
@@ -205,18 +205,18 @@ export class StateWriter {
     this.#lastBatchStartedAt = this.#clock.monotonic()
     this.#currentBatchDone = this.#nextBatchDone
     this.#nextBatchDone = undefined
-    const { level, overlay, capture, onWritten } = this.#options
+    const { database, overlay, captureExtraRows, onBatchDurable } = this.#options
     try {
-      const { lastApplied, meta, localRows: capturedRows } = capture()
+      const { lastApplied, meta, localRows: capturedRows } = captureExtraRows()
       const batchNumber = this.#lastBatch + 1
       const slotRow = slotRowOf({ number: batchNumber, lastApplied })
       const localRows = [...capturedRows, singleVersionRow({ number: batchNumber, lastApplied })]
       const rows = await new TimeSlice(this.#clock).runSteps(overlay.takeDirtyRows())
-      await writeBatch(level, rows.concat(localRows, meta, slotRow), this.#clock)
+      await writeBatch(database, rows.concat(localRows, meta, slotRow), this.#clock)
       await new TimeSlice(this.#clock).runSteps(overlay.cacheFlushedRows())
       this.#lastBatch = batchNumber
       this.#durableIndex = lastApplied
-      onWritten()
+      onBatchDurable()
     } catch (error) {
       this.fail(error instanceof Error ? error : new Error(String(error)))
     }
@@ -240,8 +240,8 @@ export function singleVersionRow(batch: BatchRow): Row {
 }
 
 /** Whether the single-version marker in LevelDB has the number of this batch. */
-export async function hasSingleVersionMarker(level: StateLevel, batch: BatchRow): Promise<boolean> {
-  const row = await level.get(singleVersionKey)
+export async function hasSingleVersionMarker(database: StateLevel, batch: BatchRow): Promise<boolean> {
+  const row = await database.get(singleVersionKey)
   return row !== undefined && decodeBatchMarker(singleVersionKey, row).number === batch.number
 }
 
@@ -249,9 +249,9 @@ export async function hasSingleVersionMarker(level: StateLevel, batch: BatchRow)
  * Writes the rows in one atomic, synced batch, while no LevelDB snapshot is open. After a `StateDiskError` or
  * `StateCorruptError`, nothing more may be written through this handle.
  */
-export async function writeBatch(level: StateLevel, rows: readonly Row[], clock: Clock): Promise<void> {
+export async function writeBatch(database: StateLevel, rows: readonly Row[], clock: Clock): Promise<void> {
   try {
-    await level.write(rows, clock)
+    await database.write(rows, clock)
   } catch (error) {
     throw classifyLevelError(error, 'written')
   }
@@ -261,23 +261,23 @@ export async function writeBatch(level: StateLevel, rows: readonly Row[], clock:
  * Returns the last batch in LevelDB, or undefined if no batch was ever written. Throws `StateCorruptError` if
  * an earlier batch is missing.
  */
-export async function lastBatch(level: Rows): Promise<BatchRow | undefined> {
+export async function readLastBatch(database: Rows): Promise<BatchRow | undefined> {
   const batchNumberBySlot: number[] = new Array(batchMarkerSlotCount).fill(0)
   let newestBatch: BatchRow = { number: 0, lastApplied: 0 }
-  for await (const [key, value] of level.iterator(batchesRange)) {
+  for await (const [key, value] of database.iterator(batchSlotsRange)) {
     const batch = decodeBatch(key, value)
     batchNumberBySlot[batch.slot] = batch.number
     if (batch.number > newestBatch.number) newestBatch = batch
   }
   if (newestBatch.number === 0) return undefined
   for (
-    let number = Math.max(1, newestBatch.number - batchMarkerSlotCount + 1);
-    number < newestBatch.number;
-    number++
+    let expectedNumber = Math.max(1, newestBatch.number - batchMarkerSlotCount + 1);
+    expectedNumber < newestBatch.number;
+    expectedNumber++
   ) {
-    if (batchNumberBySlot[number % batchMarkerSlotCount] === number) continue
+    if (batchNumberBySlot[expectedNumber % batchMarkerSlotCount] === expectedNumber) continue
     throw new StateCorruptError(
-      `The state on this disk is corrupt: batch ${number} is missing below batch ${newestBatch.number}.`,
+      `The state on this disk is corrupt: batch ${expectedNumber} is missing below batch ${newestBatch.number}.`,
     )
   }
   return newestBatch

@@ -2,7 +2,7 @@
 // from an old revision.
 
 import { asBuffer } from '../../runtime/bytes.ts'
-import type { ReadRow } from '../engine/level.ts'
+import type { KeyValuePair } from '../engine/level.ts'
 import type { ChangeEvent } from '../model/change.ts'
 import {
   type ChangeRow,
@@ -13,7 +13,13 @@ import {
   type ValueVersion,
 } from '../model/history.ts'
 import { isAuthor, nameOfAuthor } from '../model/identity.ts'
-import { changeKey, endOfRevision, revisionOfChange, timelineEnd, timelineKey } from '../rows/history-keys.ts'
+import {
+  changeIndexKey,
+  endOfRevision,
+  revisionOfChange,
+  timelineEnd,
+  timelineKey,
+} from '../rows/history-keys.ts'
 import { recordKey } from '../rows/rows.ts'
 import {
   type FoundChange,
@@ -37,7 +43,7 @@ import { readWrittenValues } from './written-values.ts'
  * The most changes that one read examines. The limit keeps reads short, because a read blocks LevelDB writes.
  * It is lower if values are requested, because finding each value takes extra seeks.
  */
-const maxChangesPerRead = { plain: 1000, withValues: 64, ofWatcher: 256 } as const
+const maxChangesPerRead = { withoutValues: 1000, withValues: 64, forWatcher: 256 } as const
 
 /** The part of a history to read: at most `limit` changes between two positions, both exclusive. */
 type HistorySpan = {
@@ -52,22 +58,22 @@ type FoundEvent = { readonly event: TimelineEvent; readonly rowKey: Buffer; read
 /**
  * The result of a scan. `next` is the last position that was examined, or undefined at the end of the span.
  */
-type ScanResult = { readonly found: readonly FoundEvent[]; readonly next: HistoryPosition | undefined }
+type ScanResult = { readonly foundEvents: readonly FoundEvent[]; readonly next: HistoryPosition | undefined }
 
 /**
  * Reads one page of changes. `namespace` is the key prefix of an app's user, and is stripped from the
  * returned keys.
  */
 export async function readChanges(
-  inView: HistoryViewRunner,
+  runInView: HistoryViewRunner,
   namespace: Uint8Array,
   query: ChangesQuery,
 ): Promise<ChangesPage> {
   const { from, to } = query
-  const resolvedBounds = await inView(async (view) => ({
+  const resolvedBounds = await runInView(async (view) => ({
     ...query,
-    from: from && { revision: await view.resolve(from, 'from') },
-    to: to && { revision: await view.resolve(to, 'to') },
+    from: from && { revision: await view.resolveToRevision(from, 'from') },
+    to: to && { revision: await view.resolveToRevision(to, 'to') },
   }))
   const changes: ChangeRow[] = []
   let totalReadCost = 0
@@ -75,9 +81,9 @@ export async function readChanges(
   let bytesLeft = historyPageBytes
   for (;;) {
     const remainingQuery = { ...resolvedBounds, after, limit: query.limit - changes.length }
-    const page = await inView(async (view) => {
+    const page = await runInView(async (view) => {
       const partialPage = await readChangesInView(view, namespace, remainingQuery, bytesLeft)
-      totalReadCost += view.cost
+      totalReadCost += view.readCost
       return partialPage
     })
     changes.push(...page.changes)
@@ -98,10 +104,10 @@ async function readChangesInView(
   query: ChangesQuery,
   maxBytes: number,
 ): Promise<ChangesPage> {
-  const { key, by, values, limit } = query
+  const { key, by, values: includesValues, limit } = query
   const span = await resolveHistorySpan(view, query)
   const storedPrefix = Buffer.concat([namespace, key ?? query.prefix ?? new Uint8Array()])
-  const { found, next } =
+  const { foundEvents, next } =
     key === undefined
       ? await scanTimeline(
           view,
@@ -113,14 +119,14 @@ async function readChangesInView(
   const changes: ChangeRow[] = []
   let bytes = 0
   let previousPosition: HistoryPosition | undefined
-  for (const item of found) {
+  for (const item of foundEvents) {
     const { event, rowKey, change } = item
     // A write over an expired record has two events for watchers, but is one change. So the extra `expire`
     // event is skipped.
     if (event.type !== change.type || (by !== undefined && !isAuthor(change.by, query))) continue
     if (changes.length >= limit || bytes > maxBytes) return { changes, next: previousPosition, revision }
-    const before = change.before && (await view.versionOf(rowKey, change.before, values))
-    const after = await versionWrittenBy(view, item, values)
+    const before = change.before && (await view.readValueVersion(rowKey, change.before, includesValues))
+    const after = await versionWrittenBy(view, item, includesValues)
     const row = {
       ...change,
       by: nameOfAuthor(change.by),
@@ -137,17 +143,19 @@ async function readChangesInView(
 
 async function resolveHistorySpan(
   view: HistoryView,
-  { from, to, after, order, values, by, limit }: ChangesQuery,
+  { from, to, after, order, values: includesValues, by, limit }: ChangesQuery,
 ): Promise<HistorySpan> {
   const reverse = order === 'newest'
-  let low = positionAtEndOf(from === undefined ? view.header.since : await view.resolve(from, 'from'))
-  let high = positionAtEndOf(to === undefined ? view.meta.revision : await view.resolve(to, 'to'))
+  let low = positionAtEndOf(
+    from === undefined ? view.header.since : await view.resolveToRevision(from, 'from'),
+  )
+  let high = positionAtEndOf(to === undefined ? view.meta.revision : await view.resolveToRevision(to, 'to'))
   if (after !== undefined && reverse && comparePositions(after, high) < 0) high = after
   if (after !== undefined && !reverse) {
     requireHistoryAfter(view, after, 'cursor')
     if (comparePositions(after, low) > 0) low = after
   }
-  const maxChangeCount = values ? maxChangesPerRead.withValues : maxChangesPerRead.plain
+  const maxChangeCount = includesValues ? maxChangesPerRead.withValues : maxChangesPerRead.withoutValues
   return {
     low,
     high,
@@ -168,29 +176,31 @@ type EventQuery = {
  * value was purged.
  */
 export async function readEvents(
-  inView: HistoryViewRunner,
+  runInView: HistoryViewRunner,
   store: number,
-  { after, through, matches, values }: EventQuery,
+  { after, through, matches, values: includesValues }: EventQuery,
 ): Promise<{ readonly events: ChangeEvent[]; readonly next: HistoryPosition | undefined }> {
   const span = {
     low: after,
     high: positionAtEndOf(through),
     reverse: false,
-    limit: maxChangesPerRead.ofWatcher,
+    limit: maxChangesPerRead.forWatcher,
   }
-  const scan = await inView(async (view) => {
+  const scan = await runInView(async (view) => {
     requireHistoryAfter(view, after, 'from')
     return scanTimeline(view, span, matches)
   })
-  const { found, next } = firstPage(scan, values)
-  const setEvents = values ? found.map(({ event }) => event).filter(({ type }) => type === 'set') : []
-  const writtenValues = await readWrittenValues(inView, store, setEvents)
+  const { foundEvents, next } = firstPage(scan, includesValues)
+  const setEvents = includesValues
+    ? foundEvents.map(({ event }) => event).filter(({ type }) => type === 'set')
+    : []
+  const writtenValues = await readWrittenValues(runInView, store, setEvents)
   if (writtenValues.includes(undefined)) {
-    await inView(async (view) => requireHistoryAfter(view, after, 'from'))
+    await runInView(async (view) => requireHistoryAfter(view, after, 'from'))
     throw purgedError()
   }
   let at = 0
-  const events = found.map(({ event: { type, revision, n, last, key }, change }): ChangeEvent => {
+  const events = foundEvents.map(({ event: { type, revision, n, last, key }, change }): ChangeEvent => {
     const writtenMetadata = type === 'set' ? change.after : undefined
     const record = writtenMetadata && {
       contentType: writtenMetadata.contentType,
@@ -203,11 +213,12 @@ export async function readEvents(
   return { events, next }
 }
 
-function firstPage(scan: ScanResult, values: boolean): ScanResult {
+function firstPage(scan: ScanResult, includesValues: boolean): ScanResult {
   let bytes = 0
-  for (const [at, { event, change }] of scan.found.entries()) {
-    bytes += event.key.length + (values ? (change.after?.size ?? 0) : 0)
-    if (bytes > historyPageBytes) return { found: scan.found.slice(0, at + 1), next: positionOf(event) }
+  for (const [at, { event, change }] of scan.foundEvents.entries()) {
+    bytes += event.key.length + (includesValues ? (change.after?.size ?? 0) : 0)
+    if (bytes > historyPageBytes)
+      return { foundEvents: scan.foundEvents.slice(0, at + 1), next: positionOf(event) }
   }
   return scan
 }
@@ -217,19 +228,19 @@ function firstPage(scan: ScanResult, values: boolean): ScanResult {
  * the history must have that whole revision.
  */
 function requireHistoryAfter(view: HistoryView, { revision, n }: HistoryPosition, field: string): void {
-  view.checkKept(n === endOfRevision ? revision : revision - 1, field)
+  view.requireChangesKeptAfter(n === endOfRevision ? revision : revision - 1, field)
 }
 
 async function versionWrittenBy(
   view: HistoryView,
   { rowKey, change }: FoundEvent,
-  values: boolean,
+  includesValues: boolean,
 ): Promise<ValueVersion | undefined> {
   const { revision, after } = change
-  if (after === undefined || !values) return after && { revision, ...after }
+  if (after === undefined || !includesValues) return after && { revision, ...after }
   const record = await recordAt(view, await historyKeyOf(view, rowKey), revision)
   if (record?.metadata.revision !== revision) throw missingRowError()
-  return { ...(await view.versionOf(rowKey, record, true)), ...after }
+  return { ...(await view.readValueVersion(rowKey, record, true)), ...after }
 }
 
 async function scanChangesOfKey(view: HistoryView, span: HistorySpan, key: Buffer): Promise<ScanResult> {
@@ -247,11 +258,11 @@ async function scanChangesOfKey(view: HistoryView, span: HistorySpan, key: Buffe
     const changeChainsPerRead = Math.min(maxConcurrentKeyLookups, Math.ceil((limit - changes.length) / 4))
     if (reverse) {
       const range = {
-        gt: changeKey(historyKey.rowKey, lowRevision),
-        lt: changeKey(historyKey.rowKey, highRevision),
+        gt: changeIndexKey(historyKey.rowKey, lowRevision),
+        lt: changeIndexKey(historyKey.rowKey, highRevision),
         reverse,
       }
-      const { rows, isEnd } = await view.rows(range, changeChainsPerRead)
+      const { rows, isEnd } = await view.readRows(range, changeChainsPerRead)
       const oldestIndexRow = isEnd ? undefined : rows.at(-1)
       const lowestRevision = oldestIndexRow === undefined ? lowRevision : revisionOfChange(oldestIndexRow[0])
       changes.push(
@@ -259,7 +270,7 @@ async function scanChangesOfKey(view: HistoryView, span: HistorySpan, key: Buffe
           await changesWithin(view, historyKey, {
             low: lowestRevision,
             high: highRevision,
-            runs: changeChainsPerRead,
+            chainsPerRead: changeChainsPerRead,
           })
         ).reverse(),
       )
@@ -279,7 +290,7 @@ async function scanChangesOfKey(view: HistoryView, span: HistorySpan, key: Buffe
     return { rowKey: historyKey.rowKey, change, event: { type, revision, n, last: true, key } }
   })
   const lastEvent = lowRevision < highRevision || changes.length > limit ? foundEvents.at(-1) : undefined
-  return { found: foundEvents, next: lastEvent && positionOf(lastEvent.event) }
+  return { foundEvents, next: lastEvent && positionOf(lastEvent.event) }
 }
 
 /**
@@ -289,11 +300,15 @@ async function scanChangesOfKey(view: HistoryView, span: HistorySpan, key: Buffe
 async function changesWithin(
   view: HistoryView,
   key: HistoryKey,
-  { low, high, runs }: { readonly low: number; readonly high: number; readonly runs: number },
+  {
+    low,
+    high,
+    chainsPerRead,
+  }: { readonly low: number; readonly high: number; readonly chainsPerRead: number },
 ): Promise<FoundChange[]> {
   const allChanges: FoundChange[] = []
   for (let after = low; after < high; ) {
-    const { changes, isEnd } = await changesAfter(view, key, after, runs)
+    const { changes, isEnd } = await changesAfter(view, key, after, chainsPerRead)
     allChanges.push(...changes.filter(({ revision }) => revision <= high))
     after = isEnd ? high : (changes.at(-1)?.revision ?? high)
   }
@@ -311,10 +326,10 @@ async function scanTimeline(
     rowKey: recordKey(view.header.store, item.event.key),
   }))
   const eventsWithSeparateChangeRow = eventsWithRowKeys.filter(({ change }) => change === undefined)
-  const keys = eventsWithSeparateChangeRow.map(({ event, rowKey }) => changeKey(rowKey, event.revision))
-  const values = await view.level.getMany(keys)
-  const indexedChanges = await view.load(
-    keys.flatMap((key, at): ReadRow[] => (values[at] ? [[key, values[at]]] : [])),
+  const keys = eventsWithSeparateChangeRow.map(({ event, rowKey }) => changeIndexKey(rowKey, event.revision))
+  const values = await view.database.getMany(keys)
+  const indexedChanges = await view.loadIndexedChanges(
+    keys.flatMap((key, at): KeyValuePair[] => (values[at] ? [[key, values[at]]] : [])),
   )
   // Some events have no row in the index yet. A range delete writes a key's change only when the key's row is
   // physically removed, which may be much later. Until then the change is derived from the hidden row and the
@@ -323,7 +338,7 @@ async function scanTimeline(
   const records =
     eventsUnderTombstone.length === 0
       ? []
-      : await view.current(eventsUnderTombstone.map(({ rowKey }) => rowKey))
+      : await view.readCurrentRecords(eventsUnderTombstone.map(({ rowKey }) => rowKey))
   let at = 0
   let nextIndexedChangeIndex = 0
   let nextHiddenRecordIndex = 0
@@ -331,10 +346,10 @@ async function scanTimeline(
     const hasRow = values[at] !== undefined
     at += 1
     if (hasRow) return indexedChanges[nextIndexedChangeIndex++]
-    return view.present(rowKey, records[nextHiddenRecordIndex++]).deletion
+    return view.keyStateOf(rowKey, records[nextHiddenRecordIndex++]).deletion
   }
   return {
-    found: eventsWithRowKeys.map((item) => ({
+    foundEvents: eventsWithRowKeys.map((item) => ({
       ...item,
       change: item.change ?? requireFound(takeNextChange(item.rowKey)),
     })),
@@ -356,9 +371,9 @@ async function matchingEvents(
   const { store } = view.header
   // The history stores changes in rows called chunks, each under the position of its last change. So the
   // first chunk whose position is beyond the span may still begin within the span, and must be read too.
-  const lastChunk = await view.first({ gte: timelineKey(store, high), lt: timelineEnd(store) })
+  const lastChunk = await view.readFirstRow({ gte: timelineKey(store, high), lt: timelineEnd(store) })
   const range = { gt: timelineKey(store, low), lte: lastChunk?.[0] ?? timelineKey(store, high), reverse }
-  const { rows, isEnd } = await view.rows(range, 1000)
+  const { rows, isEnd } = await view.readRows(range, 1000)
   const events: MatchingEvent[] = []
   let lastEvent: TimelineEvent | undefined
   for (const row of rows) {

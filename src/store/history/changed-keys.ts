@@ -13,7 +13,7 @@ import { isAuthor, nameOfAuthor } from '../model/identity.ts'
 import type { KeyPrefix } from '../model/namespaces.ts'
 import { successorOf } from '../rows/history-keys.ts'
 import { narrowRange, type RecordRange } from '../rows/record-range.ts'
-import { keyOfRecord, recordKey, recordsWithPrefix } from '../rows/rows.ts'
+import { keyOfRecord, recordKey, recordRangeWithPrefix } from '../rows/rows.ts'
 import { overlappingTombstones } from '../rows/tombstone.ts'
 import { type FoundChange, type HistoryView, type HistoryViewRunner, maxPageCost } from './history-view.ts'
 import {
@@ -27,7 +27,7 @@ import {
   mayHaveChanged,
   prefetchFirstChanges,
 } from './key-changes.ts'
-import { allKeys, nextIndexReadSize, readKeysWithIndexedChanges } from './key-pages.ts'
+import { nextIndexReadSize, readExistingOrChangedKeys, readKeysWithIndexedChanges } from './key-pages.ts'
 
 type FirstAndLastChange = { readonly first: FoundChange | undefined; readonly last: FoundChange | undefined }
 
@@ -36,15 +36,15 @@ type FirstAndLastChange = { readonly first: FoundChange | undefined; readonly la
  * `changedByOthers` tells whether another token changed the key afterwards. The changes up to
  * `throughRevision` have been examined.
  */
-type KeyAuthorship = { first: FoundChange | undefined; changedByOthers: boolean; through: number }
+type KeyAuthorship = { first: FoundChange | undefined; changedByOthers: boolean; throughRevision: number }
 
 export async function readChangedKeys(
-  inView: HistoryViewRunner,
+  runInView: HistoryViewRunner,
   keyPrefix: KeyPrefix,
   query: ChangedKeysQuery,
 ): Promise<ChangedKeysPage> {
   const { from, fromField = 'from', by } = query
-  const afterRevision = await inView(async (view) => {
+  const afterRevision = await runInView(async (view) => {
     if (from === undefined) return view.header.since
     // A revert to a time before the store's creation would delete every key. That is more likely a mistyped
     // duration than intended, so it is refused.
@@ -54,16 +54,16 @@ export async function readChangedKeys(
         `to is before the first key of this store, so the revert would only delete: to do that, revert to the revision ${view.header.since}`,
         { field: 'to', revision: view.header.since },
       )
-    return view.resolve(from, fromField)
+    return view.resolveToRevision(from, fromField)
   })
   const reader = new ChangedKeysReader(keyPrefix, query, afterRevision)
   for (let totalReadCost = 0; ; ) {
-    const { meta, cost } = await inView((view) => reader.read(view).then(() => view))
-    totalReadCost += cost
+    const { meta, readCost } = await runInView((view) => reader.read(view).then(() => view))
+    totalReadCost += readCost
     if (reader.isEnd || reader.isFull || (totalReadCost >= maxPageCost && !reader.hasUnfinishedKey))
       return {
         keys: reader.keys,
-        next: reader.isEnd ? undefined : reader.last,
+        next: reader.isEnd ? undefined : reader.lastExaminedKey,
         revision: meta.revision,
         from: afterRevision,
       }
@@ -74,11 +74,11 @@ class ChangedKeysReader {
   readonly keys: ChangedKeyRow[] = []
   isEnd = false
   /** The last key that was examined. */
-  last: Uint8Array | undefined
+  lastExaminedKey: Uint8Array | undefined
   readonly #keyPrefix: KeyPrefix
   readonly #query: ChangedKeysQuery
   #afterRevision: number
-  #bytes = 0
+  #resultBytes = 0
   /** How many rows of the history's per-key index the next read fetches, and how many current records. */
   #indexRowsPerRead = 256
   #recordsPerRead = 256
@@ -89,11 +89,11 @@ class ChangedKeysReader {
     this.#keyPrefix = keyPrefix
     this.#query = query
     this.#afterRevision = after
-    this.last = query.after
+    this.lastExaminedKey = query.after
   }
 
   get isFull(): boolean {
-    return this.keys.length >= this.#query.limit || this.#bytes > historyPageBytes
+    return this.keys.length >= this.#query.limit || this.#resultBytes > historyPageBytes
   }
 
   get hasUnfinishedKey(): boolean {
@@ -103,15 +103,15 @@ class ChangedKeysReader {
   async read(view: HistoryView): Promise<void> {
     if (this.#query.from === undefined) this.#afterRevision = view.header.since
     const afterRevision = this.#afterRevision
-    view.checkKept(afterRevision, this.#query.fromField ?? 'from')
+    view.requireChangesKeptAfter(afterRevision, this.#query.fromField ?? 'from')
     const unfinishedKey = this.#unfinishedKey
     this.#unfinishedKey = undefined
-    const { keys, edge } =
+    const { keys, lastCoveredKey } =
       unfinishedKey === undefined
         ? await this.#nextKeys(view)
-        : { keys: [await historyKeyOf(view, unfinishedKey.rowKey)], edge: unfinishedKey.rowKey }
+        : { keys: [await historyKeyOf(view, unfinishedKey.rowKey)], lastCoveredKey: unfinishedKey.rowKey }
     const possiblyChangedKeys = keys.filter((key) => mayHaveChanged(key, afterRevision))
-    await view.load(possiblyChangedKeys.flatMap(({ rows = [] }) => rows))
+    await view.loadIndexedChanges(possiblyChangedKeys.flatMap(({ indexRows = [] }) => indexRows))
     await prefetchFirstChanges(view, possiblyChangedKeys, afterRevision)
     for (let from = 0; from < possiblyChangedKeys.length; from += maxConcurrentKeyLookups) {
       const keyGroup = possiblyChangedKeys.slice(from, from + maxConcurrentKeyLookups)
@@ -122,28 +122,32 @@ class ChangedKeysReader {
         if (this.isFull) return
         const authorship = await this.#applyFilters(view, key, { first, last }, unfinishedKey?.authorship)
         if (this.hasUnfinishedKey) return
-        this.last = this.#clientKeyOf(key.rowKey)
+        this.lastExaminedKey = this.#clientKeyOf(key.rowKey)
         if (last !== undefined) await this.#addKey(view, key, { ...authorship, last })
       }
       if (view.isOverBudget) return
     }
-    if (edge === undefined) this.isEnd = true
-    else this.last = this.#clientKeyOf(edge)
+    if (lastCoveredKey === undefined) this.isEnd = true
+    else this.lastExaminedKey = this.#clientKeyOf(lastCoveredKey)
   }
 
   async #nextKeys(
     view: HistoryView,
-  ): Promise<{ readonly keys: readonly HistoryKey[]; readonly edge: Buffer | undefined }> {
+  ): Promise<{ readonly keys: readonly HistoryKey[]; readonly lastCoveredKey: Buffer | undefined }> {
     const options = {
-      after: this.#afterRevision,
-      indexRows: this.#indexRowsPerRead,
-      records: this.#recordsPerRead,
+      afterRevision: this.#afterRevision,
+      maxIndexRows: this.#indexRowsPerRead,
+      maxRecords: this.#recordsPerRead,
     }
     const range = this.#remainingRange()
     const canUseIndexAlone =
       this.#query.deleted === true && overlappingTombstones(view.tombstones, range).length === 0
-    const page = await (canUseIndexAlone ? readKeysWithIndexedChanges : allKeys)(view, range, options)
-    this.#indexRowsPerRead = nextIndexReadSize(page.indexed)
+    const page = await (canUseIndexAlone ? readKeysWithIndexedChanges : readExistingOrChangedKeys)(
+      view,
+      range,
+      options,
+    )
+    this.#indexRowsPerRead = nextIndexReadSize(page.indexedKeyCount)
     this.#recordsPerRead = Math.min(1000, 2 * Math.max(4, page.keys.length))
     return page
   }
@@ -171,19 +175,28 @@ class ChangedKeysReader {
     view: HistoryView,
     key: HistoryKey,
     { first, last }: FirstAndLastChange,
-    earlier: KeyAuthorship | undefined,
+    earlierAuthorship: KeyAuthorship | undefined,
   ): Promise<Partial<KeyAuthorship>> {
     const { by, deleted } = this.#query
     if (by === undefined) return { first }
     if (deleted === true) return isAuthor(last?.by, this.#query) ? { first } : {}
-    const authorship = earlier ?? { first: undefined, changedByOthers: false, through: this.#afterRevision }
-    const previouslyFoundChange = earlier?.first
+    const authorship = earlierAuthorship ?? {
+      first: undefined,
+      changedByOthers: false,
+      throughRevision: this.#afterRevision,
+    }
+    const previouslyFoundChange = earlierAuthorship?.first
     // A query without `from` begins at the oldest kept revision. A trim may have raised that revision since
     // the last read, so skip the trimmed changes.
-    authorship.through = Math.max(authorship.through, this.#afterRevision)
+    authorship.throughRevision = Math.max(authorship.throughRevision, this.#afterRevision)
     let isDone: boolean
     do {
-      const { changes, isEnd } = await changesAfter(view, key, authorship.through, maxConcurrentKeyLookups)
+      const { changes, isEnd } = await changesAfter(
+        view,
+        key,
+        authorship.throughRevision,
+        maxConcurrentKeyLookups,
+      )
       updateAuthorship(authorship, changes, this.#query)
       isDone = isEnd || authorship.changedByOthers
     } while (!isDone && !view.isOverBudget)
@@ -191,7 +204,7 @@ class ChangedKeysReader {
     if (previouslyFoundChange === undefined || !isDone) return authorship
     // The first change was found by an earlier read. A purge or a trim may have removed its value since then,
     // so it is read again.
-    view.checkKept(previouslyFoundChange.revision - 1, this.#query.fromField ?? 'from')
+    view.requireChangesKeptAfter(previouslyFoundChange.revision - 1, this.#query.fromField ?? 'from')
     return { ...authorship, first: await firstChange(view, key, previouslyFoundChange.revision - 1) }
   }
 
@@ -202,8 +215,9 @@ class ChangedKeysReader {
   ): Promise<void> {
     if (first === undefined) return
     const keyExists = record !== undefined && !isExpired(record.metadata, view.meta.time)
-    const versionBefore = first.before && (await view.versionOf(rowKey, first.before, this.#query.values))
-    const currentVersion = keyExists ? await view.versionOf(rowKey, record, false) : undefined
+    const versionBefore =
+      first.before && (await view.readValueVersion(rowKey, first.before, this.#query.values))
+    const currentVersion = keyExists ? await view.readValueVersion(rowKey, record, false) : undefined
     const { type, revision, time, by } = last
     this.keys.push({
       key: this.#clientKeyOf(rowKey),
@@ -212,7 +226,7 @@ class ChangedKeysReader {
       last: { type, revision, time, by: nameOfAuthor(by) },
       changedByOthers,
     })
-    this.#bytes += rowKey.length + (versionBefore?.value?.length ?? 0)
+    this.#resultBytes += rowKey.length + (versionBefore?.value?.length ?? 0)
   }
 
   /** Returns the key as the client sees it, without the prefix of an app's user. */
@@ -226,8 +240,8 @@ class ChangedKeysReader {
     const rowKeyAfter = (key: Uint8Array | undefined) =>
       key && successorOf(recordKey(store, Buffer.concat([namespace, key])))
     return narrowRange(
-      recordsWithPrefix(store, Buffer.concat([namespace, key ?? prefix])),
-      rowKeyAfter(this.last),
+      recordRangeWithPrefix(store, Buffer.concat([namespace, key ?? prefix])),
+      rowKeyAfter(this.lastExaminedKey),
       rowKeyAfter(key),
     )
   }
@@ -241,6 +255,6 @@ function updateAuthorship(
   for (const change of changes) {
     if (isAuthor(change.by, query)) authorship.first ??= change
     else if (authorship.first !== undefined && change.by !== undefined) authorship.changedByOthers = true
-    authorship.through = change.revision
+    authorship.throughRevision = change.revision
   }
 }

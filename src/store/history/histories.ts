@@ -10,11 +10,11 @@
 // change, however long the history is (`key-changes.ts`).
 
 import assert from 'node:assert/strict'
-import { DeadRows } from '../engine/dead-rows.ts'
+import { DeadRowTracker } from '../engine/dead-rows.ts'
 import { DeferredRow } from '../engine/deferred-row.ts'
 import type { RowWriter } from '../engine/digest.ts'
 import type { Row } from '../engine/overlay.ts'
-import { Slabs } from '../engine/slabs.ts'
+import { SlabAllocator } from '../engine/slabs.ts'
 import type { ChangeInfo, HistoryReach } from '../model/history.ts'
 import { historyHeaderKey, historyValueKey } from '../rows/history-keys.ts'
 import {
@@ -68,7 +68,7 @@ export function keepsHistory(store: OpenStore): boolean {
 }
 
 /** Estimates how many bytes a history writes for the delete of this record. */
-export function costOfDelete(keyBytes: number, { contentType, size }: RecordMetadata): number {
+export function historyBytesOfDelete(keyBytes: number, { contentType, size }: RecordMetadata): number {
   const chargedValueBytes = size < deleteCostParameters.valueBytes ? size : 0
   return (
     deleteCostParameters.fixedBytes +
@@ -96,17 +96,17 @@ export type ObsoleteRow = { readonly name: string; readonly hash: RowHash; reado
  */
 export type HistoryEdit = {
   readonly store: number
-  readonly removed: readonly ObsoleteRow[]
+  readonly removedRows: readonly ObsoleteRow[]
   /**
    * The rows to delete from the per-key index `historyChanges`. The other removed rows are neighbours, whose
    * key range is compacted later. These rows are scattered, so compacting their range would not pay off.
    */
-  readonly references?: readonly ObsoleteRow[]
-  readonly added: readonly SealedRow[]
-  readonly trimmed?: {
-    readonly last: ChunkHeader
-    readonly next: ChunkHeader | undefined
-    readonly isFull: boolean
+  readonly removedIndexRows?: readonly ObsoleteRow[]
+  readonly addedRows: readonly SealedRow[]
+  readonly trimResult?: {
+    readonly lastRemovedChunk: ChunkHeader
+    readonly firstRemainingChunk: ChunkHeader | undefined
+    readonly hasReachedWorkLimit: boolean
   }
 }
 
@@ -129,7 +129,7 @@ type HistoriesOptions = {
 
 export class Histories {
   /** Tracks the rows that trims have deleted, whose disk space LevelDB has not reclaimed yet. */
-  readonly deadRows = new DeadRows()
+  readonly deadRows = new DeadRowTracker()
   /** How many more bytes deletes may add to all histories; undefined for no limit (`LimitHistoryCommand`). */
   budgetBytes: number | undefined
   readonly #options: HistoriesOptions
@@ -139,7 +139,7 @@ export class Histories {
   readonly #openChunks = new Map<number, OpenChunk>()
   /** The chunk that was closed last. The next chunk reuses its buffer. */
   #reusableChunk: OpenChunk | undefined
-  readonly #slabs = new Slabs()
+  readonly #slabs = new SlabAllocator()
   /**
    * Two statistics for each store: the bytes added to its history since `takeGrowth`, and the bytes that the
    * last trim command of full size freed. No replicated row depends on them.
@@ -159,7 +159,7 @@ export class Histories {
     return this.#headers.size === 0
   }
 
-  header(store: number): Readonly<HistoryHeader> | undefined {
+  headerOf(store: number): Readonly<HistoryHeader> | undefined {
     return this.#headers.get(store)
   }
 
@@ -176,7 +176,7 @@ export class Histories {
   }
 
   /** Applies a `limitHistory` command: sets how many more bytes deletes may add to all histories. */
-  limit(budgetBytes: number | undefined): void {
+  setBudget(budgetBytes: number | undefined): void {
     this.budgetBytes = budgetBytes
   }
 
@@ -233,7 +233,7 @@ export class Histories {
   }
 
   /** Whether the history of this store records the changes of this revision. */
-  keeps(store: OpenStore, revision: number): boolean {
+  recordsRevision(store: OpenStore, revision: number): boolean {
     return keepsHistory(store) && revision > (this.#headers.get(store.number)?.since ?? 0)
   }
 
@@ -241,7 +241,7 @@ export class Histories {
    * Moves a replaced record into the history: inline in its change if it is small, and otherwise into a
    * separate row. `hash` is the hash of the record's row.
    */
-  keepRecord(
+  storeReplacedRecord(
     store: number,
     rowKey: Buffer,
     metadata: RecordMetadata,
@@ -252,7 +252,7 @@ export class Histories {
     if (!needsSeparateRow(metadata)) return { storage: 'inline', metadata, row: isDeferred ? row.value : row }
     const key = historyValueKey(rowKey, metadata.revision)
     const name = rowName(key)
-    this.#options.rowWriter.add(name, isDeferred ? row.movedTo(name) : row, hash)
+    this.#options.rowWriter.add(name, isDeferred ? row.withRowName(name) : row, hash)
     this.#addBytes(this.#getHeaderAndMarkDirty(store), key.length + row.length)
     return { storage: 'moved', metadata, hash }
   }
@@ -262,7 +262,7 @@ export class Histories {
    * when the key's row is physically removed, which may be long after the delete. The history's rows for that
    * revision are already written by then, so the change gets a separate row.
    */
-  keepRangeDelete(
+  recordRangeDelete(
     store: number,
     rowKey: Buffer,
     deletion: ChangeInfo,
@@ -277,7 +277,7 @@ export class Histories {
    * Appends a change to its store's timeline (the list of all changes in revision order), if the store keeps
    * a history.
    */
-  record(change: RecordChange): void {
+  recordChange(change: RecordChange): void {
     const { store } = change
     let chunk = this.#openChunks.get(store)
     if (chunk === undefined) {
@@ -305,7 +305,7 @@ export class Histories {
    * Returns the numbers of the stores that need a trim at this log time, given that no history may exceed
    * `maxBytes`.
    */
-  due(time: number, maxBytes: number): number[] {
+  storesDueForTrim(time: number, maxBytes: number): number[] {
     const isDue = ({ store, oldest, since, bytes }: HistoryHeader): boolean => {
       if (oldest === undefined) return false
       const limits = this.#limitsOf(store, maxBytes)
@@ -339,21 +339,21 @@ export class Histories {
     }
   }
 
-  execute({ store, removed, references = [], added, trimmed }: HistoryEdit): void {
-    if (removed.length === 0) return
+  applyEdit({ store, removedRows, removedIndexRows = [], addedRows, trimResult }: HistoryEdit): void {
+    if (removedRows.length === 0) return
     const header = this.#getHeaderAndMarkDirty(store)
     const bytesBefore = header.bytes
-    for (const { name, bytes } of removed) this.deadRows.add(name, bytes)
-    for (const { name, hash, bytes } of [...removed, ...references]) {
+    for (const { name, bytes } of removedRows) this.deadRows.add(name, bytes)
+    for (const { name, hash, bytes } of [...removedRows, ...removedIndexRows]) {
       this.#options.rowWriter.remove(name, hash)
       header.bytes -= bytes
     }
-    for (const row of added) this.#addRow(header, row)
-    if (trimmed === undefined) return
-    if (trimmed.isFull) this.#lastTrimBytesByStore.set(store, bytesBefore - header.bytes)
-    header.since = Math.max(header.since, trimmed.last.revision)
-    header.sinceTime = Math.max(header.sinceTime, trimmed.last.time)
-    header.oldest = trimmed.next
+    for (const row of addedRows) this.#addRow(header, row)
+    if (trimResult === undefined) return
+    if (trimResult.hasReachedWorkLimit) this.#lastTrimBytesByStore.set(store, bytesBefore - header.bytes)
+    header.since = Math.max(header.since, trimResult.lastRemovedChunk.revision)
+    header.sinceTime = Math.max(header.sinceTime, trimResult.lastRemovedChunk.time)
+    header.oldest = trimResult.firstRemainingChunk
     this.#forgetIfEmpty(header)
   }
 

@@ -6,7 +6,7 @@
 
 import assert from 'node:assert/strict'
 import { asBuffer } from '../../runtime/bytes.ts'
-import type { ReadRow, RowIterator, RowRange } from '../engine/level.ts'
+import type { KeyValuePair, RowIterator, RowRange } from '../engine/level.ts'
 import type { RecordMetadata } from '../rows/history-rows.ts'
 import { encodeRecord, recordSize } from '../rows/record.ts'
 import type { RecordRange } from '../rows/record-range.ts'
@@ -19,14 +19,14 @@ import {
   prefetchFirstChanges,
   recordAt,
 } from './key-changes.ts'
-import { allKeys, nextIndexReadSize, splitRange } from './key-pages.ts'
+import { nextIndexReadSize, readExistingOrChangedKeys, splitRange } from './key-pages.ts'
 
 /** One read stops after it has loaded this many bytes of large values. */
 const maxLoadedBytes = 1024 * 1024
 
 /** Iterates over a range of records at a past revision. It skips keys whose value was purged. */
 export class HistoryIterator implements Pick<RowIterator, 'nextv' | 'close'> {
-  readonly #inView: HistoryViewRunner
+  readonly #runInView: HistoryViewRunner
   readonly #revision: number
   readonly #reverse: boolean
   readonly #pointerFilter: RowRange['follows']
@@ -36,22 +36,26 @@ export class HistoryIterator implements Pick<RowIterator, 'nextv' | 'close'> {
   #recordsPerRead = 128
   #indexRowsPerRead = 128
 
-  constructor(inView: HistoryViewRunner, revision: number, { gte, lt, reverse = false, follows }: RowRange) {
+  constructor(
+    runInView: HistoryViewRunner,
+    revision: number,
+    { gte, lt, reverse = false, follows: shouldReadValue }: RowRange,
+  ) {
     assert(gte !== undefined && lt !== undefined, 'A range of records must have both bounds')
-    this.#inView = inView
+    this.#runInView = runInView
     this.#revision = revision
     this.#range = { gte: asBuffer(gte), lt: asBuffer(lt) }
     this.#reverse = reverse
-    this.#pointerFilter = follows
+    this.#pointerFilter = shouldReadValue
   }
 
-  async nextv(size: number): Promise<ReadRow[]> {
+  async nextv(size: number): Promise<KeyValuePair[]> {
     for (let maxRecords = size; this.#range !== undefined; maxRecords *= 2) {
       const range = this.#range
       // A read may find no key that existed at the revision, because its keys were all created later. So the
       // allowed read size doubles after each empty result.
       this.#recordsPerRead = Math.min(this.#recordsPerRead, maxRecords, 1000)
-      const rows = await this.#inView((view) => this.#read(view, range, size))
+      const rows = await this.#runInView((view) => this.#read(view, range, size))
       if (rows.length > 0) return rows
     }
     return []
@@ -61,20 +65,20 @@ export class HistoryIterator implements Pick<RowIterator, 'nextv' | 'close'> {
     this.#range = undefined
   }
 
-  async #read(view: HistoryView, range: RecordRange, size: number): Promise<ReadRow[]> {
+  async #read(view: HistoryView, range: RecordRange, size: number): Promise<KeyValuePair[]> {
     const readRevision = this.#revision
     const reverse = this.#reverse
-    view.checkKept(readRevision, 'at')
-    const { keys, edge, indexed } = await allKeys(view, range, {
-      after: readRevision,
+    view.requireChangesKeptAfter(readRevision, 'at')
+    const { keys, lastCoveredKey, indexedKeyCount } = await readExistingOrChangedKeys(view, range, {
+      afterRevision: readRevision,
       reverse,
-      records: this.#recordsPerRead,
-      indexRows: this.#indexRowsPerRead,
+      maxRecords: this.#recordsPerRead,
+      maxIndexRows: this.#indexRowsPerRead,
     })
     this.#recordsPerRead = 2 * Math.max(4, keys.length)
-    this.#indexRowsPerRead = nextIndexReadSize(indexed)
+    this.#indexRowsPerRead = nextIndexReadSize(indexedKeyCount)
     await prefetchFirstChanges(view, keys, readRevision)
-    const rows: ReadRow[] = []
+    const rows: KeyValuePair[] = []
     let loadedBytes = 0
     for (let from = 0; from < keys.length; from += maxConcurrentKeyLookups) {
       const keyGroup = keys.slice(from, from + maxConcurrentKeyLookups)
@@ -86,7 +90,7 @@ export class HistoryIterator implements Pick<RowIterator, 'nextv' | 'close'> {
         if (record !== undefined && record.storage !== 'purged') {
           let row = record.storage === 'inline' ? record.row : placeholderPointerFor(rowKey, record.metadata)
           if (record.storage !== 'inline' && this.#pointerFilter?.(rowKey, row) !== false) {
-            row = (await view.rowOf(rowKey, record)) ?? row
+            row = (await view.readFullRow(rowKey, record)) ?? row
             loadedBytes += row.length
           }
           rows.push([rowKey, row])
@@ -101,7 +105,7 @@ export class HistoryIterator implements Pick<RowIterator, 'nextv' | 'close'> {
         return rows
       }
     }
-    this.#range = edge && splitRange(range, edge, reverse).rest
+    this.#range = lastCoveredKey && splitRange(range, lastCoveredKey, reverse).rest
     return rows
   }
 }

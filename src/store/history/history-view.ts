@@ -2,7 +2,7 @@
 
 import { TrivetError } from '../../protocol/errors.ts'
 import { asBuffer } from '../../runtime/bytes.ts'
-import type { ReadRow, RowRange, StateLevel } from '../engine/level.ts'
+import type { KeyValuePair, RowRange, StateLevel } from '../engine/level.ts'
 import type { HistoryPoint, ValueVersion } from '../model/history.ts'
 import { endOfRevision, historyValueKey, timelineEnd, timelineKey } from '../rows/history-keys.ts'
 import {
@@ -74,11 +74,11 @@ const maxRevisionsPerScan = 128
 const minPrefetchedChanges = 8
 
 export class HistoryView {
-  readonly level: StateLevel
+  readonly database: StateLevel
   readonly meta: Meta
   readonly header: Readonly<HistoryHeader>
   readonly tombstones: readonly Tombstone[]
-  readonly #indexedChanges = new Map<ReadRow, StoredChange>()
+  readonly #indexedChanges = new Map<KeyValuePair, StoredChange>()
   /**
    * Caches the changes that have no row in the history's per-key index, by revision. The revision alone
    * identifies such a change, because the index omits only changes that are alone in their revision.
@@ -89,12 +89,12 @@ export class HistoryView {
 
   /** `getCreationRevision` returns the revision at which the store was created, if that is known. */
   constructor(
-    level: StateLevel,
+    database: StateLevel,
     { meta, header, tombstones }: Pick<HistoryView, 'meta' | 'header' | 'tombstones'>,
-    createdAt: () => number | undefined,
+    getCreationRevision: () => number | undefined,
   ) {
-    this.#getCreationRevision = createdAt
-    this.level = level
+    this.#getCreationRevision = getCreationRevision
+    this.database = database
     this.meta = meta
     this.header = header
     this.tombstones = tombstones
@@ -111,7 +111,7 @@ export class HistoryView {
   /**
    * The work that this view has done so far. The view itself counts as 1, and so does every full 64 seeks.
    */
-  get cost(): number {
+  get readCost(): number {
     return 1 + Math.floor(this.#seekCount / 64)
   }
 
@@ -119,13 +119,17 @@ export class HistoryView {
    * Resolves a point to a revision. Throws `invalid-request` for a point in the future, and `compacted` for a
    * point before the history. The errors name the request field `field`.
    */
-  async resolve(point: HistoryPoint, field: string): Promise<number> {
-    const { revision: latest, time: now } = this.meta
+  async resolveToRevision(point: HistoryPoint, field: string): Promise<number> {
+    const { revision: latestRevision, time: now } = this.meta
     if ('revision' in point) {
-      this.checkKept(point.revision, field)
-      if (point.revision <= latest) return point.revision
-      const message = `${field} must not be after the latest revision, which is ${latest}`
-      throw new TrivetError('invalid-request', message, { field, limit: latest, actual: point.revision })
+      this.requireChangesKeptAfter(point.revision, field)
+      if (point.revision <= latestRevision) return point.revision
+      const message = `${field} must not be after the latest revision, which is ${latestRevision}`
+      throw new TrivetError('invalid-request', message, {
+        field,
+        limit: latestRevision,
+        actual: point.revision,
+      })
     }
     // A read at the current log time is refused, because the next entry may have the same log time and change
     // the result.
@@ -136,7 +140,7 @@ export class HistoryView {
     if (this.isBeforeFirstKey(point)) return this.header.since
     if (point.time < this.header.sinceTime) throw this.#compactedError(field)
     let low = this.header.since
-    let high = latest
+    let high = latestRevision
     while (low < high) {
       const middle = Math.ceil((low + high) / 2)
       const row = await this.#firstChunkFrom(middle)
@@ -157,7 +161,7 @@ export class HistoryView {
   }
 
   /** Throws `compacted` unless every change after this revision is kept. */
-  checkKept(revision: number, field: string): void {
+  requireChangesKeptAfter(revision: number, field: string): void {
     if (revision < this.header.since) throw this.#compactedError(field)
   }
 
@@ -165,7 +169,7 @@ export class HistoryView {
    * Returns the log time of a point in the history, which decides whether a record had expired at that point.
    * For a revision, that is the time of the store's last change up to the revision.
    */
-  async timeOf(point: HistoryPoint): Promise<number> {
+  async logTimeAt(point: HistoryPoint): Promise<number> {
     if ('time' in point) return point.time
     const { store, since, sinceTime } = this.header
     const { revision } = point
@@ -174,14 +178,21 @@ export class HistoryView {
     if (nextChunk && decodeTimeline(...nextChunk).some((event) => event.revision <= revision))
       return decodeChunkHeader(...nextChunk).time
     const gt = timelineKey(store, { revision: since, n: endOfRevision })
-    const previousChunk = await this.first({ gt, lt: timelineKey(store, { revision, n: 0 }), reverse: true })
+    const previousChunk = await this.readFirstRow({
+      gt,
+      lt: timelineKey(store, { revision, n: 0 }),
+      reverse: true,
+    })
     return previousChunk === undefined ? sinceTime : decodeChunkHeader(...previousChunk).time
   }
 
   /** Reads the first rows of a range: at most `limit`, and fewer if the rows are large. */
-  async rows(range: RowRange, limit: number): Promise<{ readonly rows: ReadRow[]; readonly isEnd: boolean }> {
+  async readRows(
+    range: RowRange,
+    limit: number,
+  ): Promise<{ readonly rows: KeyValuePair[]; readonly isEnd: boolean }> {
     this.#seekCount += 1
-    const iterator = this.level.iterator({ highWaterMarkBytes: bytesPerRead, ...range })
+    const iterator = this.database.iterator({ highWaterMarkBytes: bytesPerRead, ...range })
     try {
       const rows = await iterator.nextv(limit)
       return {
@@ -193,8 +204,8 @@ export class HistoryView {
     }
   }
 
-  async first(range: RowRange): Promise<ReadRow | undefined> {
-    return (await this.rows(range, 1)).rows[0]
+  async readFirstRow(range: RowRange): Promise<KeyValuePair | undefined> {
+    return (await this.readRows(range, 1)).rows[0]
   }
 
   /**
@@ -204,16 +215,21 @@ export class HistoryView {
    * A caller usually goes on to earlier changes of the key, down to `oldestWantedRevision`. If that revision
    * is near, the changes in between are read and cached too.
    */
-  async unindexedChange(rowKey: Buffer, revision: number, floor = revision): Promise<StoredChange> {
+  async readUnindexedChange(
+    rowKey: Buffer,
+    revision: number,
+    oldestWantedRevision = revision,
+  ): Promise<StoredChange> {
     const cachedChange = this.#unindexedChanges.get(revision)
     if (cachedChange !== undefined) return cachedChange
     const { store } = this.header
     const range = {
-      gt: timelineKey(store, { revision: floor, n: endOfRevision }),
+      gt: timelineKey(store, { revision: oldestWantedRevision, n: endOfRevision }),
       lt: timelineKey(store, { revision, n: 0 }),
     }
-    const isWorthScanning = revision - floor > 1 && revision - floor <= maxRevisionsPerScan
-    const earlierChunks = isWorthScanning ? (await this.rows(range, maxRevisionsPerScan)).rows : []
+    const isWorthScanning =
+      revision - oldestWantedRevision > 1 && revision - oldestWantedRevision <= maxRevisionsPerScan
+    const earlierChunks = isWorthScanning ? (await this.readRows(range, maxRevisionsPerScan)).rows : []
     const chunkOfRevision = await this.#firstChunkFrom(revision)
     for (const row of chunkOfRevision === undefined ? earlierChunks : [...earlierChunks, chunkOfRevision]) {
       const chunk = checkHistoryRow(...row)
@@ -231,7 +247,7 @@ export class HistoryView {
    * Reads the changes of these revisions into the view's cache. Revisions that lie close together, as after a
    * bulk write, are read in one scan.
    */
-  async prefetch(revisions: readonly number[]): Promise<void> {
+  async prefetchUnindexedChanges(revisions: readonly number[]): Promise<void> {
     const { store } = this.header
     const wantedRevisions = new Set(revisions)
     const sortedRevisions = revisions.toSorted((a, b) => a - b)
@@ -241,7 +257,7 @@ export class HistoryView {
         (sortedRevisions[at + minPrefetchedChanges] ?? Number.POSITIVE_INFINITY) - revision <=
         maxRevisionsPerScan
       if (revision <= scannedThroughRevision || !areRevisionsCloseTogether || this.isOverBudget) continue
-      const { rows } = await this.rows(
+      const { rows } = await this.readRows(
         { gte: timelineKey(store, { revision, n: 0 }), lt: timelineEnd(store) },
         maxRevisionsPerScan,
       )
@@ -259,7 +275,7 @@ export class HistoryView {
    * Returns the changes for these rows of the per-key index, and caches them in the view. Such a row either
    * contains its change, or refers to the change in the table `historyTimeline`.
    */
-  async load(rows: readonly ReadRow[]): Promise<StoredChange[]> {
+  async loadIndexedChanges(rows: readonly KeyValuePair[]): Promise<StoredChange[]> {
     const references = []
     for (const row of rows) {
       if (this.#indexedChanges.has(row)) continue
@@ -271,13 +287,14 @@ export class HistoryView {
     while (referencesByChunk.length > 0) {
       const chunkGroup = referencesByChunk
         .splice(0, chunksPerRead)
-        .map(([name, places]) => ({ key: Buffer.from(name, 'latin1'), places }))
-      const values = await this.level.getMany(chunkGroup.map(({ key }) => key))
-      for (const [at, { key, places }] of chunkGroup.entries()) {
+        .map(([name, chunkReferences]) => ({ key: Buffer.from(name, 'latin1'), chunkReferences }))
+      const values = await this.database.getMany(chunkGroup.map(({ key }) => key))
+      for (const [at, { key, chunkReferences }] of chunkGroup.entries()) {
         const value = values[at]
         if (value === undefined) throw missingRowError()
         const chunk = checkHistoryRow(key, value)
-        for (const { row, offset } of places) this.#indexedChanges.set(row, decodeChangeAt(chunk, offset))
+        for (const { row, offset } of chunkReferences)
+          this.#indexedChanges.set(row, decodeChangeAt(chunk, offset))
       }
     }
     return rows.flatMap((row) => this.#indexedChanges.get(row) ?? [])
@@ -287,7 +304,7 @@ export class HistoryView {
    * Returns the current state of a key, taking range tombstones into account. `row` is the key's record in
    * LevelDB, from `readCurrentRecords` or `decodeCurrentRecord`.
    */
-  present(rowKey: Buffer, row: FoundRecord | undefined): CurrentKeyState {
+  keyStateOf(rowKey: Buffer, row: FoundRecord | undefined): CurrentKeyState {
     const tombstone =
       row && this.tombstones.length > 0 && findHidingTombstone(this.tombstones, rowName(rowKey), row.metadata)
     if (!tombstone) return { rowKey, record: row }
@@ -298,12 +315,12 @@ export class HistoryView {
    * Reads the records that these keys have in LevelDB, including expired and hidden records. Large values are
    * not read.
    */
-  async current(rowKeys: readonly Buffer[]): Promise<(FoundRecord | undefined)[]> {
-    const rows = await (this.level.stored ?? this.level).getMany([...rowKeys])
+  async readCurrentRecords(rowKeys: readonly Buffer[]): Promise<(FoundRecord | undefined)[]> {
+    const rows = await (this.database.stored ?? this.database).getMany([...rowKeys])
     const records: (FoundRecord | undefined)[] = []
     for (const [at, rowKey] of rowKeys.entries()) {
       const row = rows[at]
-      records.push(row && (await this.recordOf(rowKey, row)))
+      records.push(row && (await this.decodeCurrentRecord(rowKey, row)))
     }
     return records
   }
@@ -311,7 +328,7 @@ export class HistoryView {
   /**
    * Decodes the metadata of a current record. `row` is the record's row, or its pointer into a value file.
    */
-  async recordOf(rowKey: Uint8Array, row: Uint8Array): Promise<FoundRecord> {
+  async decodeCurrentRecord(rowKey: Uint8Array, row: Uint8Array): Promise<FoundRecord> {
     if (!isPointer(row))
       return { storage: 'inline', metadata: recordMetadataOf(checkRecord(rowKey, row)), row }
     const metadata =
@@ -321,7 +338,7 @@ export class HistoryView {
   }
 
   /** Returns the full row of a record that this view has found, or undefined if its value was purged. */
-  async rowOf(rowKey: Buffer, record: FoundRecord): Promise<Uint8Array | undefined> {
+  async readFullRow(rowKey: Buffer, record: FoundRecord): Promise<Uint8Array | undefined> {
     if (record.storage === 'purged') return undefined
     if (record.storage === 'inline') return record.row
     if (record.storage === 'current') return checkRecord(rowKey, await this.#getRequiredRow(rowKey))
@@ -329,9 +346,13 @@ export class HistoryView {
     return checkHistoryValue(key, await this.#getRequiredRow(key))
   }
 
-  async versionOf(rowKey: Buffer, record: FoundRecord, values: boolean): Promise<ValueVersion> {
+  async readValueVersion(
+    rowKey: Buffer,
+    record: FoundRecord,
+    includesValues: boolean,
+  ): Promise<ValueVersion> {
     const { revision, size, contentType, expires, leased } = record.metadata
-    const row = values ? await this.rowOf(rowKey, record) : undefined
+    const row = includesValues ? await this.readFullRow(rowKey, record) : undefined
     const isPurged = record.storage === 'purged' || undefined
     return {
       revision,
@@ -344,13 +365,13 @@ export class HistoryView {
     }
   }
 
-  #firstChunkFrom(revision: number): Promise<ReadRow | undefined> {
+  #firstChunkFrom(revision: number): Promise<KeyValuePair | undefined> {
     const { store } = this.header
-    return this.first({ gte: timelineKey(store, { revision, n: 0 }), lt: timelineEnd(store) })
+    return this.readFirstRow({ gte: timelineKey(store, { revision, n: 0 }), lt: timelineEnd(store) })
   }
 
   async #getRequiredRow(key: Uint8Array): Promise<Uint8Array> {
-    const row = await this.level.get(key)
+    const row = await this.database.get(key)
     if (row === undefined) throw missingRowError()
     return row
   }

@@ -5,16 +5,16 @@
 // may instead end at its current record, or at a tombstone. So a reader seeks the end of a chain, and walks
 // back along the links.
 
-import type { ReadRow, RowRange } from '../engine/level.ts'
+import type { KeyValuePair, RowRange } from '../engine/level.ts'
 import { maxRevision } from '../model/revisions.ts'
-import { changeKey, revisionOfChange } from '../rows/history-keys.ts'
+import { changeIndexKey, revisionOfChange } from '../rows/history-keys.ts'
 import type { CurrentKeyState, FoundChange, FoundRecord, HistoryView } from './history-view.ts'
 
 /**
  * A key with its current record. `indexRows` are the key's rows in the index `historyChanges` that are newer
  * than the revision being read, oldest first. The field is undefined if not all of these rows were loaded.
  */
-export type HistoryKey = CurrentKeyState & { readonly rows?: readonly ReadRow[] | undefined }
+export type HistoryKey = CurrentKeyState & { readonly indexRows?: readonly KeyValuePair[] | undefined }
 
 /**
  * The histories of this many keys are searched concurrently. That is faster than one after the other, because
@@ -28,12 +28,12 @@ export const maxConcurrentKeyLookups = 32
  */
 export async function followChangeChain<Change extends FoundChange>(
   last: Change,
-  after: number,
-  find: (revision: number) => Promise<Change>,
+  afterRevision: number,
+  findChange: (revision: number) => Promise<Change>,
 ): Promise<Change[]> {
   const linkedChanges = [last]
-  for (let { before } = last; before !== undefined && before.metadata.revision > after; ) {
-    const change = await find(before.metadata.revision)
+  for (let { before } = last; before !== undefined && before.metadata.revision > afterRevision; ) {
+    const change = await findChange(before.metadata.revision)
     linkedChanges.push(change)
     before = change.before
   }
@@ -56,31 +56,31 @@ export async function awaitAllReads<T>(reads: readonly Promise<T>[]): Promise<T[
 export async function changesAfter(
   view: HistoryView,
   key: HistoryKey,
-  after: number,
-  runs: number,
+  afterRevision: number,
+  maxChains: number,
 ): Promise<{ readonly changes: readonly FoundChange[]; readonly isEnd: boolean }> {
   const { rowKey, record, deletion } = key
   // Check first that the history still reaches back this far. Each change refers to the key's previous
   // change, and a reference to a trimmed change would be mistaken for corruption.
-  view.checkKept(after, 'from')
-  if ((lastRevision(key) ?? maxRevision) <= after) return { changes: [], isEnd: true }
-  const loadedRows = key.rows?.filter(([name]) => revisionOfChange(name) > after)
+  view.requireChangesKeptAfter(afterRevision, 'from')
+  if ((lastRevision(key) ?? maxRevision) <= afterRevision) return { changes: [], isEnd: true }
+  const loadedRows = key.indexRows?.filter(([name]) => revisionOfChange(name) > afterRevision)
   const { rows, isEnd } =
     loadedRows === undefined
-      ? await view.rows(indexRangeAfter(rowKey, after), runs)
-      : { rows: loadedRows.slice(0, runs), isEnd: loadedRows.length < runs }
-  const lastChangeOfEachChain: FoundChange[] = await view.load(rows)
+      ? await view.readRows(indexRangeAfter(rowKey, afterRevision), maxChains)
+      : { rows: loadedRows.slice(0, maxChains), isEnd: loadedRows.length < maxChains }
+  const lastChangeOfEachChain: FoundChange[] = await view.loadIndexedChanges(rows)
   if (isEnd && deletion !== undefined) lastChangeOfEachChain.push(deletion)
   if (
     isEnd &&
     record !== undefined &&
-    record.metadata.revision > (lastChangeOfEachChain.at(-1)?.revision ?? after)
+    record.metadata.revision > (lastChangeOfEachChain.at(-1)?.revision ?? afterRevision)
   )
-    lastChangeOfEachChain.push(await view.unindexedChange(rowKey, record.metadata.revision))
+    lastChangeOfEachChain.push(await view.readUnindexedChange(rowKey, record.metadata.revision))
   const pendingChains = lastChangeOfEachChain.map((last, at) => {
-    const lowestRevision = lastChangeOfEachChain[at - 1]?.revision ?? after
+    const lowestRevision = lastChangeOfEachChain[at - 1]?.revision ?? afterRevision
     return followChangeChain(last, lowestRevision, (revision) =>
-      view.unindexedChange(rowKey, revision, lowestRevision),
+      view.readUnindexedChange(rowKey, revision, lowestRevision),
     )
   })
   return { changes: (await awaitAllReads(pendingChains)).flat(), isEnd }
@@ -89,34 +89,36 @@ export async function changesAfter(
 export async function firstChange(
   view: HistoryView,
   key: HistoryKey,
-  after: number,
+  afterRevision: number,
 ): Promise<FoundChange | undefined> {
-  return (await changesAfter(view, key, after, 1)).changes[0]
+  return (await changesAfter(view, key, afterRevision, 1)).changes[0]
 }
 
 export async function lastChange(
   view: HistoryView,
-  { rowKey, record, deletion, rows }: HistoryKey,
-  after: number,
+  { rowKey, record, deletion, indexRows }: HistoryKey,
+  afterRevision: number,
 ): Promise<FoundChange | undefined> {
-  if (deletion !== undefined) return deletion.revision > after ? deletion : undefined
+  if (deletion !== undefined) return deletion.revision > afterRevision ? deletion : undefined
   const row =
-    rows === undefined ? await view.first({ ...indexRangeAfter(rowKey, after), reverse: true }) : rows.at(-1)
+    indexRows === undefined
+      ? await view.readFirstRow({ ...indexRangeAfter(rowKey, afterRevision), reverse: true })
+      : indexRows.at(-1)
   if (
     record !== undefined &&
-    record.metadata.revision > (row === undefined ? after : revisionOfChange(row[0]))
+    record.metadata.revision > (row === undefined ? afterRevision : revisionOfChange(row[0]))
   )
-    return view.unindexedChange(rowKey, record.metadata.revision)
-  return row && (await view.load([row]))[0]
+    return view.readUnindexedChange(rowKey, record.metadata.revision)
+  return row && (await view.loadIndexedChanges([row]))[0]
 }
 
 /**
  * Whether a key may have changed after this revision. The answer is exact, except for a key that has no
  * current record and whose index rows were not loaded. For such a key it is true.
  */
-export function mayHaveChanged(key: HistoryKey, after: number): boolean {
+export function mayHaveChanged(key: HistoryKey, afterRevision: number): boolean {
   const revision = lastRevision(key)
-  return revision === undefined ? key.rows?.length !== 0 : revision > after
+  return revision === undefined ? key.indexRows?.length !== 0 : revision > afterRevision
 }
 
 /**
@@ -134,15 +136,19 @@ function lastRevision({ record, deletion }: HistoryKey): number | undefined {
 export async function prefetchFirstChanges(
   view: HistoryView,
   keys: readonly HistoryKey[],
-  after: number,
+  afterRevision: number,
 ): Promise<void> {
-  await view.load(keys.flatMap(({ rows = [] }) => rows.slice(0, 1)))
-  const keysWithoutIndexRows = keys.filter((key) => key.rows?.length === 0 && mayHaveChanged(key, after))
-  await view.prefetch(keysWithoutIndexRows.flatMap(({ record }) => record?.metadata.revision ?? []))
+  await view.loadIndexedChanges(keys.flatMap(({ indexRows = [] }) => indexRows.slice(0, 1)))
+  const keysWithoutIndexRows = keys.filter(
+    (key) => key.indexRows?.length === 0 && mayHaveChanged(key, afterRevision),
+  )
+  await view.prefetchUnindexedChanges(
+    keysWithoutIndexRows.flatMap(({ record }) => record?.metadata.revision ?? []),
+  )
 }
 
 export async function historyKeyOf(view: HistoryView, rowKey: Buffer): Promise<HistoryKey> {
-  return view.present(rowKey, (await view.current([rowKey]))[0])
+  return view.keyStateOf(rowKey, (await view.readCurrentRecords([rowKey]))[0])
 }
 
 /** Returns the record that a key had at a revision, even if the record had expired. */
@@ -156,5 +162,5 @@ export async function recordAt(
 }
 
 function indexRangeAfter(rowKey: Buffer, revision: number): RowRange {
-  return { gt: changeKey(rowKey, revision), lte: changeKey(rowKey, maxRevision) }
+  return { gt: changeIndexKey(rowKey, revision), lte: changeIndexKey(rowKey, maxRevision) }
 }

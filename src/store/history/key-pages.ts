@@ -2,8 +2,8 @@
 // lead to its changes.
 
 import { asBuffer } from '../../runtime/bytes.ts'
-import type { ReadRow } from '../engine/level.ts'
-import { changeKey, revisionOfChange, successorOf, userKeyOfChangeRow } from '../rows/history-keys.ts'
+import type { KeyValuePair } from '../engine/level.ts'
+import { changeIndexKey, revisionOfChange, successorOf, userKeyOfChangeRow } from '../rows/history-keys.ts'
 import { rowName } from '../rows/record.ts'
 import type { RecordRange } from '../rows/record-range.ts'
 import { recordKey } from '../rows/rows.ts'
@@ -16,15 +16,15 @@ type KeyPage = {
    */
   readonly keys: readonly HistoryKey[]
   /** The last row key that the page covers; undefined if the page reaches the end of the range. */
-  readonly edge: Buffer | undefined
+  readonly lastCoveredKey: Buffer | undefined
   /** The number of distinct keys among the index rows that were read. */
-  readonly indexed: number
+  readonly indexedKeyCount: number
 }
 
 type KeyPageOptions = {
-  readonly after: number
+  readonly afterRevision: number
   /** The most rows to read from `historyChanges`. */
-  readonly indexRows: number
+  readonly maxIndexRows: number
   readonly reverse?: boolean
 }
 
@@ -32,27 +32,31 @@ type KeyPageOptions = {
  * Reads a page of the keys that exist now or have a row in the history's per-key index. Every removal has an
  * index row, so the page misses no key that has ever changed. It reads at most `maxRecords` current records.
  */
-export async function allKeys(
+export async function readExistingOrChangedKeys(
   view: HistoryView,
   range: RecordRange,
-  options: KeyPageOptions & { readonly records: number },
+  options: KeyPageOptions & { readonly maxRecords: number },
 ): Promise<KeyPage> {
   const { reverse = false } = options
-  const currentRecords = await view.rows({ ...range, reverse, follows: () => false }, options.records)
+  const currentRecords = await view.readRows({ ...range, reverse, follows: () => false }, options.maxRecords)
   const lastRecordKey = currentRecords.isEnd ? undefined : currentRecords.rows.at(-1)?.[0]
   const coveredRange = lastRecordKey === undefined ? range : splitRange(range, lastRecordKey, reverse).first
   const indexPage = await readIndex(view, coveredRange, options)
-  const lastCoveredKey = indexPage.edge ?? (lastRecordKey && asBuffer(lastRecordKey))
+  const lastCoveredKey = indexPage.lastCoveredKey ?? (lastRecordKey && asBuffer(lastRecordKey))
   const direction = reverse ? -1 : 1
   const keys = new Map<string, HistoryKey>(indexPage.keys.map((key) => [rowName(key.rowKey), key]))
-  for (const [bytes, row] of currentRecords.rows) {
-    if (lastCoveredKey !== undefined && direction * Buffer.compare(bytes, lastCoveredKey) > 0) break
-    const rowKey = asBuffer(bytes)
+  for (const [storedKey, row] of currentRecords.rows) {
+    if (lastCoveredKey !== undefined && direction * Buffer.compare(storedKey, lastCoveredKey) > 0) break
+    const rowKey = asBuffer(storedKey)
     const name = rowName(rowKey)
-    keys.set(name, { rows: [], ...keys.get(name), ...view.present(rowKey, await view.recordOf(rowKey, row)) })
+    keys.set(name, {
+      indexRows: [],
+      ...keys.get(name),
+      ...view.keyStateOf(rowKey, await view.decodeCurrentRecord(rowKey, row)),
+    })
   }
   const sortedKeys = [...keys].sort(([a], [b]) => (a < b ? -direction : direction)).map(([, key]) => key)
-  return { keys: sortedKeys, edge: lastCoveredKey, indexed: indexPage.indexed }
+  return { keys: sortedKeys, lastCoveredKey, indexedKeyCount: indexPage.indexedKeyCount }
 }
 
 /**
@@ -65,11 +69,11 @@ export async function readKeysWithIndexedChanges(
   options: KeyPageOptions,
 ): Promise<KeyPage> {
   const { keys, ...page } = await readIndex(view, range, options)
-  const changedKeys = keys.filter(({ rows }) => rows?.length !== 0)
-  const records = await view.current(changedKeys.map(({ rowKey }) => rowKey))
+  const changedKeys = keys.filter(({ indexRows }) => indexRows?.length !== 0)
+  const records = await view.readCurrentRecords(changedKeys.map(({ rowKey }) => rowKey))
   return {
     ...page,
-    keys: changedKeys.map((key, at) => ({ ...key, ...view.present(key.rowKey, records[at]) })),
+    keys: changedKeys.map((key, at) => ({ ...key, ...view.keyStateOf(key.rowKey, records[at]) })),
   }
 }
 
@@ -77,22 +81,26 @@ export async function readKeysWithIndexedChanges(
 async function readIndex(
   view: HistoryView,
   { gte, lt }: RecordRange,
-  { after, indexRows, reverse = false }: KeyPageOptions,
+  { afterRevision, maxIndexRows, reverse = false }: KeyPageOptions,
 ): Promise<KeyPage> {
-  const { rows, isEnd } = await view.rows(
-    { gte: changeKey(gte, 0), lt: changeKey(lt, 0), reverse },
-    indexRows,
+  const { rows, isEnd } = await view.readRows(
+    { gte: changeIndexKey(gte, 0), lt: changeIndexKey(lt, 0), reverse },
+    maxIndexRows,
   )
-  const keys: { readonly rowKey: Buffer; readonly record: undefined; rows: ReadRow[] | undefined }[] = []
+  const keys: {
+    readonly rowKey: Buffer
+    readonly record: undefined
+    indexRows: KeyValuePair[] | undefined
+  }[] = []
   for (const row of rows) {
     const rowKey = recordKey(view.header.store, userKeyOfChangeRow(row[0]))
-    if (keys.at(-1)?.rowKey.equals(rowKey) !== true) keys.push({ rowKey, record: undefined, rows: [] })
-    if (revisionOfChange(row[0]) > after) keys.at(-1)?.rows?.push(row)
+    if (keys.at(-1)?.rowKey.equals(rowKey) !== true) keys.push({ rowKey, record: undefined, indexRows: [] })
+    if (revisionOfChange(row[0]) > afterRevision) keys.at(-1)?.indexRows?.push(row)
   }
-  if (reverse) for (const key of keys) key.rows?.reverse()
+  if (reverse) for (const key of keys) key.indexRows?.reverse()
   const lastKey = isEnd ? undefined : keys.at(-1)
-  if (lastKey !== undefined) lastKey.rows = undefined
-  return { keys, edge: lastKey?.rowKey, indexed: keys.length }
+  if (lastKey !== undefined) lastKey.indexRows = undefined
+  return { keys, lastCoveredKey: lastKey?.rowKey, indexedKeyCount: keys.length }
 }
 
 /** Splits a range after this key, in the direction of reading. */
@@ -111,6 +119,6 @@ export function splitRange(
  * Returns how many index rows to read next, given how many distinct keys the last read found. Few keys mean
  * that each key has many rows. It is then cheaper to read a few rows and seek to the next key.
  */
-export function nextIndexReadSize(keys: number): number {
-  return Math.min(1000, 8 * Math.max(1, keys))
+export function nextIndexReadSize(keyCount: number): number {
+  return Math.min(1000, 8 * Math.max(1, keyCount))
 }

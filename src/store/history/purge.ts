@@ -8,7 +8,7 @@
 import { TimeSlice } from '../../runtime/yielding.ts'
 import type { Row } from '../engine/overlay.ts'
 import { rowsWithin } from '../engine/pages.ts'
-import { changeKey, successorOf, timelineEnd, timelineKey } from '../rows/history-keys.ts'
+import { changeIndexKey, successorOf, timelineEnd, timelineKey } from '../rows/history-keys.ts'
 import {
   checkHistoryRow,
   decodeChange,
@@ -39,15 +39,15 @@ import {
 const minChargedChunkBytes = 4096
 
 /** A mutable copy of one chunk of a store's changes, and the row that it was copied from. */
-type MutableChunkCopy = SealedRow & { readonly original: ObsoleteRow }
+type MutableChunkCopy = SealedRow & { readonly originalRow: ObsoleteRow }
 
 /**
  * A change together with where it is stored: its `indexRow` in the per-key index `historyChanges`, its
  * `positionInChunk` in the table `historyTimeline`, or both.
  */
 type ChangeWithLocation = StoredChange & {
-  readonly row?: ObsoleteRow
-  readonly place?: { readonly chunk: MutableChunkCopy; readonly offset: number }
+  readonly indexRow?: ObsoleteRow
+  readonly positionInChunk?: { readonly chunk: MutableChunkCopy; readonly offset: number }
 }
 
 /**
@@ -55,7 +55,11 @@ type ChangeWithLocation = StoredChange & {
  * stored.
  */
 export async function planPurge(
-  { store, key, after }: { readonly store: number; readonly key: Uint8Array; readonly after: number },
+  {
+    store,
+    key,
+    after: afterRevision,
+  }: { readonly store: number; readonly key: Uint8Array; readonly after: number },
   source: HistoryEditSource,
 ): Promise<PlannedEdit> {
   // Earlier commands of this log entry may have changed the key, and those changes are not in a row yet.
@@ -67,41 +71,41 @@ export async function planPurge(
   const removedRows: ObsoleteRow[] = []
   const purgedChangeRows: SealedRow[] = []
   const modifiedChunks = new Set<MutableChunkCopy>()
-  const slice = new TimeSlice(source.clock)
+  const timeSlice = new TimeSlice(source.clock)
   const { historyStepChanges, historyStepBytes } = source.readContext.limits
-  let purgedValueCount = 0
+  let examinedChangeCount = 0
   let keyBytes = 0
   let nextRevision = 0
-  for await (const { row, place, ...change } of reader.changes(after)) {
+  for await (const { indexRow, positionInChunk, ...change } of reader.changesAfter(afterRevision)) {
     const { before } = change
     if (before !== undefined && before.storage !== 'purged') {
-      if (place !== undefined) {
-        eraseChange(place.chunk.value, place.offset)
-        modifiedChunks.add(place.chunk)
+      if (positionInChunk !== undefined) {
+        eraseChange(positionInChunk.chunk.value, positionInChunk.offset)
+        modifiedChunks.add(positionInChunk.chunk)
       }
-      removedRows.push(...(row === undefined ? [] : [row]), ...rowsOfReplacedValue(rowKey, change))
+      removedRows.push(...(indexRow === undefined ? [] : [indexRow]), ...rowsOfReplacedValue(rowKey, change))
       purgedChangeRows.push(
         encodeChange(rowKey, { ...change, before: { storage: 'purged', metadata: before.metadata } }),
       )
     }
-    purgedValueCount += 1
+    examinedChangeCount += 1
     keyBytes += rowKey.length
-    if (purgedValueCount >= historyStepChanges || keyBytes + reader.bytes >= historyStepBytes) {
+    if (examinedChangeCount >= historyStepChanges || keyBytes + reader.chargedBytes >= historyStepBytes) {
       nextRevision = change.revision
       break
     }
-    if (slice.isOverAfter(0)) await slice.yield()
+    if (timeSlice.isOverAfter(0)) await timeSlice.yield()
   }
-  for (const { original } of modifiedChunks) removedRows.push(original)
+  for (const { originalRow } of modifiedChunks) removedRows.push(originalRow)
   const addedRows = [
     ...purgedChangeRows,
     ...[...modifiedChunks].map(({ key, value }) => sealHistoryRow(key, value)),
   ]
   return {
     store,
-    removed: removedRows,
-    added: addedRows,
-    purge: { key, count: purgedChangeRows.length, next: nextRevision },
+    removedRows,
+    addedRows,
+    purge: { key, purgedValueCount: purgedChangeRows.length, nextRevision },
   }
 }
 
@@ -111,7 +115,7 @@ class PurgeReader {
    * The bytes read so far, as they count against the limit of one purge command. The number decides where the
    * command stops, so it is the same on all members.
    */
-  bytes = 0
+  chargedBytes = 0
   readonly #store: number
   readonly #rowKey: Buffer
   readonly #source: HistoryEditSource
@@ -126,21 +130,27 @@ class PurgeReader {
     this.#rowKey = rowKey
     this.#source = source
     const timelineStart = timelineKey(store, { revision: 0, n: 0 })
-    this.#unflushedChunks = source.overlay.within(rowName(timelineStart), rowName(timelineEnd(store)))
+    this.#unflushedChunks = source.overlay.unflushedRowsWithin(
+      rowName(timelineStart),
+      rowName(timelineEnd(store)),
+    )
   }
 
   /** Yields the key's changes after a revision, oldest first. */
-  async *changes(after: number): AsyncGenerator<ChangeWithLocation, void> {
-    const { level, overlay, histories } = this.#source
+  async *changesAfter(afterRevision: number): AsyncGenerator<ChangeWithLocation, void> {
+    const { database, overlay, histories } = this.#source
     const rowKey = this.#rowKey
-    const header = histories.header(this.#store)
+    const header = histories.headerOf(this.#store)
     // The search goes back no further than the start of the history. Clients cannot read earlier changes,
     // which will be trimmed soon.
     let lowestRevision =
-      header?.clusterId === undefined ? Number.POSITIVE_INFINITY : Math.max(after, header.since)
+      header?.clusterId === undefined ? Number.POSITIVE_INFINITY : Math.max(afterRevision, header.since)
     const findUnindexedChange = (revision: number) => this.#unindexedChange(revision)
-    const range = { gte: successorOf(changeKey(rowKey, after)), lt: changeKey(successorOf(rowKey), 0) }
-    for await (const page of rowsWithin({ level, overlay }, range)) {
+    const range = {
+      gte: successorOf(changeIndexKey(rowKey, afterRevision)),
+      lt: changeIndexKey(successorOf(rowKey), 0),
+    }
+    for await (const page of rowsWithin({ database, overlay }, range)) {
       for (const { key, value } of page) {
         const indexedChange = await this.#indexedChange(key, value)
         yield* await followChangeChain(indexedChange, lowestRevision, findUnindexedChange)
@@ -154,31 +164,31 @@ class PurgeReader {
   }
 
   async #indexedChange(key: Buffer, value: Uint8Array): Promise<ChangeWithLocation> {
-    const row = obsoleteRowOf(key, value)
+    const indexRow = obsoleteRowOf(key, value)
     const reference = decodeReference(key, value)
-    if (reference === undefined) return { ...decodeChange(key, value), row }
+    if (reference === undefined) return { ...decodeChange(key, value), indexRow }
     const { chunkKey, offset } = reference
     const chunk =
       this.#chunks.get(rowName(chunkKey)) ??
       this.#copyChunk(chunkKey, (await readRows([chunkKey], this.#source))[0])
-    return { ...decodeChangeAt(chunk.value, offset), row, place: { chunk, offset } }
+    return { ...decodeChangeAt(chunk.value, offset), indexRow, positionInChunk: { chunk, offset } }
   }
 
   async #unindexedChange(revision: number): Promise<ChangeWithLocation> {
     if (!this.#unindexedChanges.has(revision)) {
-      const { level } = this.#source
+      const { database } = this.#source
       const range = {
         gte: timelineKey(this.#store, { revision, n: 0 }),
         lt: timelineEnd(this.#store),
         limit: 1,
       }
-      const [stored] = await level.lock.read(() => level.iterator(range).all())
+      const [storedChunk] = await database.lock.read(() => database.iterator(range).all())
       const unflushedChunk =
         this.#unflushedChunks[countWhile(this.#unflushedChunks, ({ key }) => range.gte.compare(key) > 0)]
       const isUnflushed =
         unflushedChunk !== undefined &&
-        (stored === undefined || Buffer.compare(unflushedChunk.key, stored[0]) <= 0)
-      const [key, value] = isUnflushed ? [unflushedChunk.key, unflushedChunk.value] : (stored ?? [])
+        (storedChunk === undefined || Buffer.compare(unflushedChunk.key, storedChunk[0]) <= 0)
+      const [key, value] = isUnflushed ? [unflushedChunk.key, unflushedChunk.value] : (storedChunk ?? [])
       if (key !== undefined && !this.#chunks.has(rowName(Buffer.from(key))))
         this.#copyChunk(Buffer.from(key), value)
     }
@@ -189,12 +199,12 @@ class PurgeReader {
 
   #copyChunk(key: Buffer, row: Uint8Array | undefined): MutableChunkCopy {
     if (row === undefined) throw missingRowError()
-    const chunk = { key, value: Buffer.from(checkHistoryRow(key, row)), original: obsoleteRowOf(key, row) }
+    const chunk = { key, value: Buffer.from(checkHistoryRow(key, row)), originalRow: obsoleteRowOf(key, row) }
     this.#chunks.set(rowName(key), chunk)
-    this.bytes += Math.max(minChargedChunkBytes, row.length)
+    this.chargedBytes += Math.max(minChargedChunkBytes, row.length)
     for (const offset of unindexedChangeOffsets(chunk.value, keyOfRecord(this.#rowKey))) {
       const change = decodeChangeAt(chunk.value, offset)
-      this.#unindexedChanges.set(change.revision, { ...change, place: { chunk, offset } })
+      this.#unindexedChanges.set(change.revision, { ...change, positionInChunk: { chunk, offset } })
     }
     return chunk
   }

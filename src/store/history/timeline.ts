@@ -9,7 +9,7 @@ import assert from 'node:assert/strict'
 import { putBytes, putUint16, putUint32, putUint48, uint16At, uint48At } from '../../runtime/byte-fields.ts'
 import { asBuffer } from '../../runtime/bytes.ts'
 import type { ChangeType, HistoryPosition } from '../model/history.ts'
-import { changeKeyOf, timelineKey } from '../rows/history-keys.ts'
+import { changeIndexKeyOfUserKey, timelineKey } from '../rows/history-keys.ts'
 import {
   type ChunkHeader,
   changeSize,
@@ -104,18 +104,18 @@ export class OpenChunk {
    * separate row in `historyChanges` has the rest.
    */
   add(change: RecordChange): void {
-    const { type, last, revision, n, rowKey, isKept } = change
+    const { type, last, revision, n, rowKey, isRecordedInHistory } = change
     const keySize = keySizeOfRecord(rowKey)
-    const size = isKept ? changeSize(change) : 0
+    const size = isRecordedInHistory ? changeSize(change) : 0
     const start = this.#size
     this.#size += eventHeaderSize + keySize + size
     if (this.#size > this.#row.length) this.#row = Buffer.concat([this.#row], 2 * this.#size)
     const row = this.#row
-    const flagBits = (last ? lastOfRevisionBit : 0) | (isKept ? containsChangeBit : 0)
+    const flagBits = (last ? lastOfRevisionBit : 0) | (isRecordedInHistory ? containsChangeBit : 0)
     row[start] = changeTypes.indexOf(type) | flagBits | (isIndexed(change, this.#time) ? 0 : unindexedBit)
     let at = putUint32(row, putUint48(row, start + 1, revision), n)
     at = putKeyOfRecord(row, putUint16(row, putUint16(row, at, keySize), size), rowKey)
-    if (isKept) writeChange(row, at, rowKey, change)
+    if (isRecordedInHistory) writeChange(row, at, rowKey, change)
     this.#lastRevision = revision
     this.#lastSequenceNumber = n
   }
@@ -141,7 +141,7 @@ export function indexRowsForChunk({ key, value: chunk }: SealedRow): SealedRow[]
     row[sealSize] = chunkReferenceTag
     putUint16(row, putBytes(row, sealSize + 1, key, positionOffset), at)
     const storedKey = chunk.subarray(at + eventHeaderSize, changeStart(chunk, at))
-    references.push(sealHistoryRow(changeKeyOf(store, storedKey, uint48At(chunk, at + 1)), row))
+    references.push(sealHistoryRow(changeIndexKeyOfUserKey(store, storedKey, uint48At(chunk, at + 1)), row))
   }
   return references
 }

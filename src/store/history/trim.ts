@@ -9,7 +9,7 @@ import type { Overlay } from '../engine/overlay.ts'
 import { rowsWithin } from '../engine/pages.ts'
 import type { TrimCommand } from '../model/history.ts'
 import type { Limits } from '../model/limits.ts'
-import { changeKeyOf, historyValueKey, timelineEnd, timelineKey } from '../rows/history-keys.ts'
+import { changeIndexKeyOfUserKey, historyValueKey, timelineEnd, timelineKey } from '../rows/history-keys.ts'
 import { type ChunkHeader, decodeChange, type StoredChange } from '../rows/history-rows.ts'
 import { recordSize, rowName } from '../rows/record.ts'
 import { hashRow } from '../rows/row-hash.ts'
@@ -25,8 +25,8 @@ import {
 } from './timeline.ts'
 
 export type HistoryEditSource = {
-  readonly level: StateLevel
-  readonly overlay: Pick<Overlay, 'get' | 'within'>
+  readonly database: StateLevel
+  readonly overlay: Pick<Overlay, 'get' | 'unflushedRowsWithin'>
   readonly histories: Histories
   readonly readContext: { readonly limits: Limits }
   readonly clock: Clock
@@ -37,14 +37,18 @@ export type PlannedEdit = HistoryEdit & {
    * For a purge: the stored key, the number of purged values, and the revision after which the next purge
    * command continues, or 0 if the purge is finished.
    */
-  readonly purge?: { readonly key: Uint8Array; readonly count: number; readonly next: number }
+  readonly purge?: {
+    readonly key: Uint8Array
+    readonly purgedValueCount: number
+    readonly nextRevision: number
+  }
 }
 
 export async function planTrim(
   { store, maxBytes }: TrimCommand,
   source: HistoryEditSource,
 ): Promise<PlannedEdit | undefined> {
-  const header = source.histories.header(store)
+  const header = source.histories.headerOf(store)
   if (header?.oldest === undefined) return undefined
   const target = source.histories.trimTarget(header, maxBytes)
   const { historyStepChanges, historyStepBytes } = source.readContext.limits
@@ -54,20 +58,20 @@ export async function planTrim(
   let readBytes = 0
   let remainingBytes = header.bytes
   let lastRemovedChunk: ChunkHeader | undefined
-  const markForRemoval = (rows: readonly ObsoleteRow[], list = removedRows): void => {
-    list.push(...rows)
+  const markForRemoval = (rows: readonly ObsoleteRow[], targetList = removedRows): void => {
+    targetList.push(...rows)
     for (const { bytes } of rows) remainingBytes -= bytes
   }
   const hasReachedLimit = () => removedChangeCount >= historyStepChanges || readBytes >= historyStepBytes
-  const buildEdit = (next: ChunkHeader | undefined): HistoryEdit | undefined =>
+  const buildEdit = (firstRemainingChunk: ChunkHeader | undefined): HistoryEdit | undefined =>
     lastRemovedChunk && {
       store,
-      removed: removedRows,
-      references: removedIndexRows,
-      added: [],
-      trimmed: { last: lastRemovedChunk, next, isFull: hasReachedLimit() },
+      removedRows,
+      removedIndexRows,
+      addedRows: [],
+      trimResult: { lastRemovedChunk, firstRemainingChunk, hasReachedWorkLimit: hasReachedLimit() },
     }
-  const slice = new TimeSlice(source.clock)
+  const timeSlice = new TimeSlice(source.clock)
   for await (const page of rowsWithin(source, {
     gte: timelineKey(store, header.oldest),
     lt: timelineEnd(store),
@@ -80,7 +84,7 @@ export async function planTrim(
         remainingBytes > target.bytes
       if (!shouldTrimChunk || hasReachedLimit()) return buildEdit(chunkHeader)
       const chunk = asBuffer(value)
-      const { count, events } = eventsWithSeparateRows(chunk)
+      const { count: eventCount, events } = eventsWithSeparateRows(chunk)
       markForRemoval(
         indexRowsForChunk({ key, value: chunk }).map((row) => obsoleteRowOf(row.key, row.value)),
         removedIndexRows,
@@ -97,10 +101,10 @@ export async function planTrim(
           ),
         )
       markForRemoval([obsoleteRowOf(key, chunk)])
-      removedChangeCount += count
+      removedChangeCount += eventCount
       readBytes += chunk.length
       lastRemovedChunk = chunkHeader
-      if (slice.isOverAfter(chunk.length)) await slice.yield()
+      if (timeSlice.isOverAfter(chunk.length)) await timeSlice.yield()
     }
   }
   return buildEdit(undefined)
@@ -117,7 +121,7 @@ async function separateChangeRows(
 ): Promise<ObsoleteRow[]> {
   const eventsWithKeys = events.map((event) => ({
     event,
-    key: changeKeyOf(store, event.key, event.revision),
+    key: changeIndexKeyOfUserKey(store, event.key, event.revision),
   }))
   const rows = await readRows(
     eventsWithKeys.map(({ key }) => key),
@@ -137,11 +141,12 @@ async function separateChangeRows(
 
 export async function readRows(
   keys: readonly Buffer[],
-  { level, overlay }: HistoryEditSource,
+  { database, overlay }: HistoryEditSource,
 ): Promise<(Uint8Array | undefined)[]> {
   const overlayRows = keys.map((key) => overlay.get(rowName(key)))
   const keysToRead = keys.filter((_, at) => overlayRows[at] === undefined)
-  const storedRows = keysToRead.length === 0 ? [] : await level.lock.read(() => level.getMany(keysToRead))
+  const storedRows =
+    keysToRead.length === 0 ? [] : await database.lock.read(() => database.getMany(keysToRead))
   let nextStoredIndex = 0
   return overlayRows.map((row) => (row === undefined ? storedRows[nextStoredIndex++] : row.value))
 }

@@ -26,10 +26,10 @@ const scanCostInLookups = 2
  */
 const maxWastedScanFraction = 1 / 8
 
-/** A value that is being searched for. `isDone` is also set if the value was trimmed or purged. */
+/** A value that is being searched for. `isSearchFinished` is also set if the value was trimmed or purged. */
 type WantedValue = WrittenVersion & {
   readonly rowKey: Buffer
-  isDone: boolean
+  isSearchFinished: boolean
   value: Uint8Array | undefined
 }
 
@@ -38,40 +38,40 @@ type WantedValue = WrittenVersion & {
  * in revision order.
  */
 export async function readWrittenValues(
-  inView: HistoryViewRunner,
+  runInView: HistoryViewRunner,
   store: number,
   versions: readonly WrittenVersion[],
 ): Promise<(Uint8Array | undefined)[]> {
   if (versions.length === 0) return []
   const wantedValues = versions.map(({ key, revision }): WantedValue => {
-    return { key, revision, rowKey: recordKey(store, key), isDone: false, value: undefined }
+    return { key, revision, rowKey: recordKey(store, key), isSearchFinished: false, value: undefined }
   })
-  const unresolvedValues = () => wantedValues.filter(({ isDone }) => !isDone)
-  await inView(async (view) => {
-    const records = await view.current(wantedValues.map(({ rowKey }) => rowKey))
+  const unresolvedValues = () => wantedValues.filter(({ isSearchFinished }) => !isSearchFinished)
+  await runInView(async (view) => {
+    const records = await view.readCurrentRecords(wantedValues.map(({ rowKey }) => rowKey))
     for (const [at, wanted] of wantedValues.entries()) await storeValueIfWanted(view, wanted, records[at])
   })
-  await scanForward(inView, store, unresolvedValues())
+  await scanForward(runInView, store, unresolvedValues())
   for (let pendingValues = unresolvedValues(); pendingValues.length > 0; pendingValues = unresolvedValues())
-    await inView((view) => findByKeyLookups(view, pendingValues))
+    await runInView((view) => findByKeyLookups(view, pendingValues))
   return wantedValues.map(({ value }) => value)
 }
 
 async function scanForward(
-  inView: HistoryViewRunner,
+  runInView: HistoryViewRunner,
   store: number,
   wanted: readonly WantedValue[],
 ): Promise<void> {
-  const [first] = wanted
-  if (first === undefined) return
+  const [firstWanted] = wanted
+  if (firstWanted === undefined) return
   const wantedByKey = Map.groupBy(wanted, ({ key }) => rowName(asBuffer(key)))
-  let gte = timelineKey(store, { revision: first.revision, n: endOfRevision })
+  let gte = timelineKey(store, { revision: firstWanted.revision, n: endOfRevision })
   /**
    * Scans the store's next changes in revision order. Returns the number of wanted values found, or undefined
    * after the last change.
    */
   const scanNextChunks = async (view: HistoryView): Promise<number | undefined> => {
-    const { rows } = await view.rows({ gte, lt: timelineEnd(store) }, 1000)
+    const { rows } = await view.readRows({ gte, lt: timelineEnd(store) }, 1000)
     let foundCount = 0
     for (const [chunkKey, chunk] of rows) {
       gte = successorOf(chunkKey)
@@ -96,7 +96,7 @@ async function scanForward(
   }
   let remainingCount = wanted.length
   for (let scanBudget = remainingCount * maxWastedScanFraction; scanBudget >= scanCostInLookups; ) {
-    const foundCount = await inView(scanNextChunks)
+    const foundCount = await runInView(scanNextChunks)
     if (foundCount === undefined) return
     remainingCount -= foundCount
     scanBudget = Math.min(scanBudget + foundCount - scanCostInLookups, remainingCount)
@@ -113,7 +113,7 @@ async function findByKeyLookups(view: HistoryView, wanted: readonly WantedValue[
         wantedValue,
         await recordAt(view, await historyKeyOf(view, wantedValue.rowKey), wantedValue.revision),
       )
-    wantedValue.isDone = true
+    wantedValue.isSearchFinished = true
   }
   for (let from = 0; from < wanted.length && !view.isOverBudget; from += maxConcurrentKeyLookups)
     await awaitAllReads(wanted.slice(from, from + maxConcurrentKeyLookups).map(findValue))
@@ -128,8 +128,8 @@ async function storeValueIfWanted(
   record: FoundRecord | undefined,
 ): Promise<boolean> {
   if (record?.metadata.revision !== wanted.revision) return false
-  const row = await view.rowOf(wanted.rowKey, record)
+  const row = await view.readFullRow(wanted.rowKey, record)
   wanted.value = row && readRecord(row).value
-  wanted.isDone = true
+  wanted.isSearchFinished = true
   return true
 }

@@ -8,7 +8,7 @@ import { featureVersions } from './features.ts'
  * The permission that a token needs to add each action to the audit log. `writer` means a grant to write the
  * key prefix that the report names.
  */
-export const reportedActions = {
+export const permissionByReportedAction = {
   'member-add': 'admin',
   'member-promote': 'admin',
   'member-remove': 'admin',
@@ -19,13 +19,13 @@ export const reportedActions = {
 } as const satisfies Partial<Record<AuditAction, string>>
 
 export type AuditReport = {
-  readonly action: keyof typeof reportedActions
+  readonly action: keyof typeof permissionByReportedAction
   readonly range?: { readonly store: string; readonly prefix: Uint8Array }
   readonly details: AuditDetails
 }
 
 /** The lowest command version that can report this action. */
-export function versionOfAction(action: AuditReport['action']): number {
+export function minVersionForAction(action: AuditReport['action']): number {
   return action === 'member-promote' ? featureVersions.promotionAudit : featureVersions.audit
 }
 
@@ -53,7 +53,7 @@ export type AuditRecord = Omit<AuditEntry<number>, 'id'> & {
   readonly account: string
 }
 
-export type RawDetails = Readonly<Record<string, AuditDetails[string] | Uint8Array | undefined>>
+export type RawAuditDetails = Readonly<Record<string, AuditDetails[string] | Uint8Array | undefined>>
 
 /**
  * The longest text in an audit entry, in UTF-16 code units. Audit entries are replicated rows, so a change of
@@ -65,9 +65,9 @@ const maxTextLength = 512
  * Converts raw details for an audit entry: omits undefined fields, decodes keys as UTF-8, and truncates long
  * texts.
  */
-export function toDetails(raw: RawDetails): AuditDetails {
+export function toAuditDetails(rawDetails: RawAuditDetails): AuditDetails {
   const details: Record<string, AuditDetails[string]> = {}
-  for (const [name, rawValue] of Object.entries(raw)) {
+  for (const [name, rawValue] of Object.entries(rawDetails)) {
     const value = rawValue instanceof Uint8Array ? Buffer.from(rawValue).toString() : rawValue
     if (typeof value === 'string' && value.length > maxTextLength)
       details[name] = `${value.slice(0, maxTextLength - 1).toWellFormed()}…`
@@ -84,7 +84,7 @@ type ReportFields = {
 
 /** Returns the action, store and details of the audit entry for a report. */
 export function describeReport({ action, range, details }: AuditReport): ReportFields {
-  return { action, store: range?.store, details: toDetails({ prefix: range?.prefix, ...details }) }
+  return { action, store: range?.store, details: toAuditDetails({ prefix: range?.prefix, ...details }) }
 }
 
 /** A page of the audit log ends with the entry that makes the page exceed this size, in bytes. */

@@ -58,7 +58,7 @@ export function isAfter(change: Change, { revision, n }: ChangePosition): boolea
  * Tells listeners that an admin has purged the earlier values of a key from the store's history. `rowNames`
  * are the LevelDB keys, as strings, of the rows that contained these values.
  */
-export type Purge = { readonly store: number; readonly key: Uint8Array; readonly rows: readonly string[] }
+export type Purge = { readonly store: number; readonly key: Uint8Array; readonly rowNames: readonly string[] }
 
 /**
  * Describes who has lost access through a command, so that open watches can be checked again. `tokens` are
@@ -80,26 +80,26 @@ export type ChangeListener = {
    * arrives in several calls, and `expectedCount` then estimates its total number of changes. For a small
    * revision `expectedCount` is 0.
    */
-  readonly changed?: (events: readonly ChangeEvent[], expected: number) => void
+  readonly onChanges?: (events: readonly ChangeEvent[], expectedCount: number) => void
   /**
    * Whether the listener needs the changes of this store. This is only a hint: `onChanges` may receive the
    * changes of other stores too. Default: the listener needs all stores.
    */
-  readonly wants?: (store: number) => boolean
+  readonly wantsStore?: (store: number) => boolean
   /**
    * Called when a backup has been restored at this revision. The restore replaces keys, tokens and stores
    * without reporting each change, so the listener must discard whatever it has derived from earlier changes.
    */
-  readonly restored?: (revision: number) => void
+  readonly onRestored?: (revision: number) => void
   /**
    * Called when a command has revoked secrets or grants, or has dropped a store. All changes that the
    * listener has received so far happened before that command.
    */
-  readonly accessEnded?: (ended: EndedAccess) => void
-  readonly purged?: (purge: Purge) => void
+  readonly onAccessEnded?: (ended: EndedAccess) => void
+  readonly onPurged?: (purge: Purge) => void
   /**
    * Whether the listener has a watcher on this store. Such a watcher may fall behind, and then reads the
    * values that it has missed from the watch log.
    */
-  readonly watches?: (store: number) => boolean
+  readonly isWatchingStore?: (store: number) => boolean
 }

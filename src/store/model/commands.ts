@@ -4,7 +4,7 @@
 import type { AuditCommand } from './audit.ts'
 import type { LimitHistoryCommand, PurgeCommand, TrimCommand } from './history.ts'
 import type { LeaseAction, Leased } from './leases.ts'
-import { type EvaluateCommand, scriptBytesOf, type WriteSetCommand } from './scripts.ts'
+import { type EvaluateCommand, maxEncodedScriptBytes, type WriteSetCommand } from './scripts.ts'
 import type { SettingChanges } from './settings.ts'
 import type { StoreDefinition } from './stores.ts'
 import type { Login, Principal, TokenDefinition } from './tokens.ts'
@@ -279,7 +279,7 @@ export type CommandOf<Type extends Command['type']> = Command & { readonly type:
 
 /** Returns the total size of the values in a command, in bytes. */
 export function valueBytesOf(command: Command): number {
-  if (command.type === 'evaluate' || command.type === 'writeSet') return scriptBytesOf(command)
+  if (command.type === 'evaluate' || command.type === 'writeSet') return maxEncodedScriptBytes(command)
   if (command.type !== 'transaction') return 'value' in command ? command.value.length : 0
   const parts = [...command.if, ...command.then, ...command.else]
   return parts.reduce((sum, part) => sum + ('value' in part ? part.value.length : 0), 0)

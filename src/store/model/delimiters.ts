@@ -1,6 +1,6 @@
 // Groups keys by delimiters, as a file system groups paths into directories.
 
-export type Grouping = {
+export type DelimiterOptions = {
   readonly prefix?: Uint8Array | undefined
   /** The delimiters. None is empty. */
   readonly delimiters?: readonly Uint8Array[] | undefined
@@ -13,7 +13,7 @@ export type Grouping = {
  * If several delimiters match, the match that ends first wins. So every key that begins with the result has
  * the same result, and a listing can skip all these keys with one seek.
  */
-export function commonPrefix(key: Uint8Array, { prefix, delimiters }: Grouping): Buffer | undefined {
+export function commonPrefix(key: Uint8Array, { prefix, delimiters }: DelimiterOptions): Buffer | undefined {
   if (delimiters === undefined) return undefined
   const bytes = Buffer.from(key.buffer, key.byteOffset, key.byteLength)
   let end = Number.POSITIVE_INFINITY

@@ -40,7 +40,7 @@ export class NextExpiryTracker {
   #writeCount = 0
 
   /** No record expires before this time. It is 0 until the first scan of the disk has finished. */
-  get earliest(): number {
+  get earliestExpiry(): number {
     return this.#earliest
   }
 

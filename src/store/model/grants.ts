@@ -80,8 +80,8 @@ export function mayMint(principal: Principal): boolean {
  */
 export function narrowToMinter(principal: Principal, minter: Principal): Principal {
   if (minter.type === 'admin' || isWithinMinter(principal, minter)) return principal
-  const [ownIndex, minterIndex] = [principal, minter].map((one) =>
-    grantIndexOf(one.type === 'component' ? one.grants : []),
+  const [ownIndex, minterIndex] = [principal, minter].map((eachPrincipal) =>
+    grantIndexOf(eachPrincipal.type === 'component' ? eachPrincipal.grants : []),
   )
   const grantsSharedWithMinter = (access: Grant['access']): Grant[] =>
     [...(ownIndex?.[access] ?? [])].flatMap(([store, prefixes]) =>
@@ -161,9 +161,11 @@ function grantIndexOf(grants: readonly Grant[]): GrantIndex {
 
 function prefixesByStore(grants: readonly Grant[]): ReadonlyMap<string, readonly string[]> {
   const prefixLists = new Map<string, readonly string[]>()
-  for (const [store, granted] of Map.groupBy(grants, (grant) => grant.store)) {
+  for (const [store, storeGrants] of Map.groupBy(grants, (grant) => grant.store)) {
     const shortestPrefixes: string[] = []
-    for (const prefix of granted.map((grant) => Buffer.from(grant.prefix ?? '').toString('latin1')).sort()) {
+    for (const prefix of storeGrants
+      .map((grant) => Buffer.from(grant.prefix ?? '').toString('latin1'))
+      .sort()) {
       const previousPrefix = shortestPrefixes.at(-1)
       if (previousPrefix === undefined || !prefix.startsWith(previousPrefix)) shortestPrefixes.push(prefix)
     }

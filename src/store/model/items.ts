@@ -26,7 +26,7 @@ export type ItemMetadata = Omit<Item, 'value'> & {
  * The result of a read that limits its value bytes: the whole item, or only its metadata if the value did not
  * fit.
  */
-export type LimitedItem = Item | (ItemMetadata & { readonly value?: undefined })
+export type ItemOrMetadata = Item | (ItemMetadata & { readonly value?: undefined })
 
 /** The most bytes of values in a page. With 0, the read opens no value file. */
 export type ValueLimit = { readonly valueBytes: number }
@@ -38,11 +38,11 @@ export type ValueLimit = { readonly valueBytes: number }
 export type ValueBudget = { readonly maxBytes?: number; readonly valueCount?: number }
 
 /**
- * The item type that a query returns: `LimitedItem` if the query has a `ValueLimit`, and otherwise `Item`.
+ * The item type that a query returns: `ItemOrMetadata` if the query has a `ValueLimit`, and otherwise `Item`.
  */
-export type ItemTypeForQuery<Query> = 'valueBytes' extends keyof Query ? LimitedItem : Item
+export type ItemTypeForQuery<Query> = 'valueBytes' extends keyof Query ? ItemOrMetadata : Item
 
 /** The size of an item's value in bytes, whether or not the value was read. */
-export function valueSize(item: LimitedItem): number {
+export function valueSize(item: ItemOrMetadata): number {
   return item.value === undefined ? item.size : item.value.length
 }

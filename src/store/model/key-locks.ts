@@ -10,14 +10,14 @@ import type { Command } from './commands.ts'
 import type { EvaluateCommand } from './scripts.ts'
 
 /** The keys that the leader locks for a script, and for how long. */
-export type KeyClaim = Pick<EvaluateCommand, 'token' | 'store' | 'keys' | 'holdMs' | 'isExclusive'>
+export type KeyLockScope = Pick<EvaluateCommand, 'token' | 'store' | 'keys' | 'holdMs' | 'isExclusive'>
 
 export type KeyLockRequest =
   /**
    * Requests a key lock. The leader logs the request after all earlier writes of its keys, so the script sees
    * these writes.
    */
-  | (KeyClaim & { readonly type: 'hold'; readonly id: string })
+  | (KeyLockScope & { readonly type: 'hold'; readonly id: string })
   /**
    * Releases a key lock. `count` is the number of commands that the node sent just before this request. The
    * leader logs these commands first, and then the writes that the lock has deferred.

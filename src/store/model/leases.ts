@@ -60,7 +60,7 @@ export function isLeaseId(value: unknown): value is string {
 }
 
 /** Returns the id of the lease that a write's `ttl` names, or undefined if it names none. */
-export function leaseOf(
+export function leaseIdOfTtl(
   ttl: Leased | { readonly until: number } | number | string | undefined,
 ): string | undefined {
   return typeof ttl === 'object' && 'lease' in ttl ? ttl.lease : undefined

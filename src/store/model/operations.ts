@@ -11,7 +11,7 @@ import { maxExpiryTime, maxReadBytes } from './bounds.ts'
 import type { FixedExpiry, Operation, Ttl } from './commands.ts'
 import { featureVersions, supports } from './features.ts'
 import type { Item } from './items.ts'
-import { isLeaseId, type Leased, leaseOf } from './leases.ts'
+import { isLeaseId, type Leased, leaseIdOfTtl } from './leases.ts'
 import type { OperationResult } from './outcomes.ts'
 import type { StoreDefinition } from './stores.ts'
 import type { Grant } from './tokens.ts'
@@ -48,9 +48,9 @@ export type CurrentRecord = Omit<Item, 'key' | 'value'> & {
 export type DecisionContext = {
   readonly store: StoreDefinition
   /** The largest value that the cluster accepts, in bytes. */
-  readonly valueBytes: number
+  readonly clusterMaxValueBytes: number
   /** The key's current record; undefined if the key does not exist. */
-  readonly present: CurrentRecord | undefined
+  readonly currentRecord: CurrentRecord | undefined
   /** The lease that the key is attached to. */
   readonly lease?: string | undefined
   /** The revision that a write gets. */
@@ -61,7 +61,7 @@ export type DecisionContext = {
   readonly commandVersion: number
 }
 
-type ValueSizeLimits = Pick<DecisionContext, 'store' | 'valueBytes'>
+type ValueSizeLimits = Pick<DecisionContext, 'store' | 'clusterMaxValueBytes'>
 
 export type Refusal = { readonly type: 'refused'; readonly code: ErrorCode; readonly limit?: number }
 
@@ -69,22 +69,22 @@ export type Refusal = { readonly type: 'refused'; readonly code: ErrorCode; read
  * The effect of an operation. `put` replaces the key's record, and the new record may be a view of the
  * command's bytes. `remove` deletes the record.
  */
-export type Decision =
+export type OperationDecision =
   | { readonly type: 'put'; readonly result: OperationResult; readonly record: NewRecord }
   | { readonly type: 'remove' | 'nothing'; readonly result: OperationResult }
   | Refusal
 
 type OperationDefinition = {
   /** The number that identifies the operation in an encoded transaction. */
-  readonly inTransaction: number
+  readonly codeInTransaction: number
   /** The first command version that has the operation. */
-  readonly since: number
+  readonly firstVersion: number
   readonly access: Grant['access']
   /**
    * Whether the operation can make the state larger. Such an operation is refused while disks are full
    * (`safety.md`, rule 27).
    */
-  readonly grows: boolean
+  readonly canGrowState: boolean
   /**
    * Whether the operation always increases the state's revision. If false, the operation increases the
    * revision only when its result has a `revision`.
@@ -92,12 +92,12 @@ type OperationDefinition = {
   readonly takesRevision: boolean
 }
 
-type KeyDefinition<Op> = OperationDefinition & {
+type KeyOperationDefinition<Op> = OperationDefinition & {
   /**
    * Returns the command version that this operation's fields need, if that is above `firstVersion`.
    * `commonVersion` is the highest version that every member understands.
    */
-  versionOf?(operation: Op, understood: number): number
+  requiredVersion?(operation: Op, commonVersion: number): number
   /** Returns the fields to encode after store and key, for a command of this version. */
   pack(operation: Op, version: number): readonly unknown[]
   /** Decodes the result of `pack`. Throws an assertion error for fields that this version does not have. */
@@ -109,12 +109,12 @@ type KeyDefinition<Op> = OperationDefinition & {
   needsValue(operation: Op, size: number): boolean | 'within-limit'
   /** Makes the checks that do not depend on the key's record. They run before the conditions are checked. */
   validate?(operation: Op, limits: ValueSizeLimits): Refusal | undefined
-  decide(operation: Op, context: DecisionContext): Decision
+  decide(operation: Op, context: DecisionContext): OperationDecision
 }
 
-type Definitions = {
+type OperationDefinitions = {
   readonly [Type in Operation['type']]: Type extends KeyOperation['type']
-    ? KeyDefinition<KeyOperation & { readonly type: Type }>
+    ? KeyOperationDefinition<KeyOperation & { readonly type: Type }>
     : OperationDefinition
 }
 
@@ -132,53 +132,53 @@ const noFieldsCodec = {
 
 const readOnlyDefaults = {
   ...noFieldsCodec,
-  since: 3,
+  firstVersion: 3,
   access: 'read',
-  grows: false,
+  canGrowState: false,
   takesRevision: false,
 } as const
 
-export const operations: Definitions = {
+export const operations: OperationDefinitions = {
   get: {
     ...readOnlyDefaults,
-    inTransaction: 1,
+    codeInTransaction: 1,
     needsValue: () => 'within-limit',
-    decide({ key }, { present, lease }) {
-      if (present === undefined) return { type: 'nothing', result: { type: 'get', item: undefined } }
-      const { value } = present
+    decide({ key }, { currentRecord, lease }) {
+      if (currentRecord === undefined) return { type: 'nothing', result: { type: 'get', item: undefined } }
+      const { value } = currentRecord
       if (value === undefined) return { type: 'refused', code: 'result-too-large', limit: maxReadBytes }
-      const item = { key: Buffer.from(key), value, ...metadataOf(present), ...leasedFlagOf(lease) }
+      const item = { key: Buffer.from(key), value, ...metadataOf(currentRecord), ...leasedFlagOf(lease) }
       return { type: 'nothing', result: { type: 'get', item } }
     },
   },
   head: {
     ...readOnlyDefaults,
-    inTransaction: 2,
-    decide({ key }, { present, lease }) {
-      const item = present && {
+    codeInTransaction: 2,
+    decide({ key }, { currentRecord, lease }) {
+      const item = currentRecord && {
         key: Buffer.from(key),
-        ...metadataOf(present),
+        ...metadataOf(currentRecord),
         ...leasedFlagOf(lease),
-        size: present.size,
+        size: currentRecord.size,
       }
       return { type: 'nothing', result: { type: 'head', item } }
     },
   },
   exists: {
     ...readOnlyDefaults,
-    inTransaction: 3,
-    decide: (_, { present }) => ({
+    codeInTransaction: 3,
+    decide: (_, { currentRecord }) => ({
       type: 'nothing',
-      result: { type: 'exists', exists: present !== undefined },
+      result: { type: 'exists', exists: currentRecord !== undefined },
     }),
   },
   set: {
-    inTransaction: 4,
-    since: 1,
+    codeInTransaction: 4,
+    firstVersion: 1,
     access: 'read-write',
-    grows: true,
+    canGrowState: true,
     takesRevision: true,
-    versionOf: ({ ttl }) =>
+    requiredVersion: ({ ttl }) =>
       ttl === 'keep' ? featureVersions.keptTtl : ttl === undefined ? 1 : minVersionForTtl(ttl, 3),
     pack: ({ value, contentType, ttl }, version) =>
       version < 3 ? [value, contentType] : [value, contentType, ttl === 'keep' ? true : packTtl(ttl)],
@@ -197,38 +197,39 @@ export const operations: Definitions = {
       isContentType(contentType)
         ? refuseIfValueTooLarge(value, limits)
         : { type: 'refused', code: 'invalid-request' },
-    decide({ value, contentType, ttl }, { present, lease: currentLease, revision, time, store }) {
-      const created = present === undefined
-      const changed = created || present.contentType !== contentType || !sameBytes(present.value, value)
-      const createdRevision = created ? revision : present.createdRevision
+    decide({ value, contentType, ttl }, { currentRecord, lease: currentLease, revision, time, store }) {
+      const created = currentRecord === undefined
+      const changed =
+        created || currentRecord.contentType !== contentType || !sameBytes(currentRecord.value, value)
+      const createdRevision = created ? revision : currentRecord.createdRevision
       const expiry = ttl === 'keep' || ttl === undefined ? store.ttl : ttl
-      const expires = ttl === 'keep' && !created ? present.expires : expiresOf(expiry, time)
-      const lease = ttl === 'keep' ? currentLease : leaseOf(ttl)
+      const expires = ttl === 'keep' && !created ? currentRecord.expires : expiresOf(expiry, time)
+      const lease = ttl === 'keep' ? currentLease : leaseIdOfTtl(ttl)
       const record = { value, contentType, revision, createdRevision, expires, lease }
       return { type: 'put', result: { type: 'set', revision, created, changed }, record }
     },
   },
   delete: {
     ...noFieldsCodec,
-    inTransaction: 5,
-    since: 1,
+    codeInTransaction: 5,
+    firstVersion: 1,
     access: 'read-write',
-    grows: false,
+    canGrowState: false,
     takesRevision: true,
-    decide(_, { present }) {
-      const deleted = present !== undefined
+    decide(_, { currentRecord }) {
+      const deleted = currentRecord !== undefined
       return { type: deleted ? 'remove' : 'nothing', result: { type: 'deleted', deleted } }
     },
   },
   increment: {
-    inTransaction: 6,
-    since: 3,
+    codeInTransaction: 6,
+    firstVersion: 3,
     access: 'read-write',
-    grows: true,
+    canGrowState: true,
     takesRevision: true,
-    versionOf: ({ ttl, strict }, understood) =>
+    requiredVersion: ({ ttl, strict }, commonVersion) =>
       Math.max(
-        strict === true && supports(understood, 'strictIncrement') ? featureVersions.strictIncrement : 0,
+        strict === true && supports(commonVersion, 'strictIncrement') ? featureVersions.strictIncrement : 0,
         minVersionForTtl(ttl),
       ),
     pack({ delta, ttl, strict }, version) {
@@ -244,20 +245,21 @@ export const operations: Definitions = {
     },
     needsValue: (_, size) => size <= maxInt64TextBytes,
     decide({ delta, ttl, strict }, context) {
-      const { present, revision, time, store } = context
-      const previousNumber = present === undefined ? 0n : parseIntegerValue(present.value, strict === true)
+      const { currentRecord, revision, time, store } = context
+      const previousNumber =
+        currentRecord === undefined ? 0n : parseIntegerValue(currentRecord.value, strict === true)
       if (previousNumber === undefined) return { type: 'refused', code: 'not-a-number' }
       const sum = previousNumber + delta
       if (BigInt.asIntN(64, sum) !== sum) return { type: 'refused', code: 'overflow' }
       const value = Buffer.from(String(sum))
-      const lease = leaseOf(ttl)
-      const keepsExpiry = present !== undefined && lease === undefined
+      const lease = leaseIdOfTtl(ttl)
+      const keepsExpiry = currentRecord !== undefined && lease === undefined
       const record = {
         value,
-        contentType: present?.contentType ?? 'text/plain',
+        contentType: currentRecord?.contentType ?? 'text/plain',
         revision,
-        createdRevision: present?.createdRevision ?? revision,
-        expires: keepsExpiry ? present.expires : expiresOf(ttl ?? store.ttl, time),
+        createdRevision: currentRecord?.createdRevision ?? revision,
+        expires: keepsExpiry ? currentRecord.expires : expiresOf(ttl ?? store.ttl, time),
         lease: keepsExpiry ? context.lease : lease,
       }
       return (
@@ -270,18 +272,18 @@ export const operations: Definitions = {
     },
   },
   touch: {
-    inTransaction: 7,
-    since: 3,
+    codeInTransaction: 7,
+    firstVersion: 3,
     access: 'read-write',
-    grows: true,
+    canGrowState: true,
     takesRevision: false,
-    versionOf: ({ ttl }) => minVersionForTtl(ttl),
+    requiredVersion: ({ ttl }) => minVersionForTtl(ttl),
     pack: ({ ttl }) => [packTtl(ttl)],
     unpack: (fields, version) => ({ ttl: unpackTtl(expectFields(fields, 1)[0], version) }),
     needsValue: () => 'within-limit',
-    decide({ ttl }, { present, lease: currentLease, revision, time, store, commandVersion }) {
-      if (present === undefined) return { type: 'refused', code: 'no-such-key' }
-      if (present.isReadable === false) return { type: 'refused', code: 'result-too-large' }
+    decide({ ttl }, { currentRecord, lease: currentLease, revision, time, store, commandVersion }) {
+      if (currentRecord === undefined) return { type: 'refused', code: 'no-such-key' }
+      if (currentRecord.isReadable === false) return { type: 'refused', code: 'result-too-large' }
       const requestedExpiry = expiresOf(ttl, time)
       // A client may request an expiry time in the past. In a store with history, the current log time is
       // used instead. Otherwise a read of the history would treat the key as expired at times when it still
@@ -291,29 +293,35 @@ export const operations: Definitions = {
           ? Math.max(requestedExpiry, time)
           : requestedExpiry
       const result = { type: 'touched', ...(expires === undefined ? {} : { expires }) } as const
-      const lease = leaseOf(ttl)
-      if (expires === present.expires && lease === currentLease) return { type: 'nothing', result }
+      const lease = leaseIdOfTtl(ttl)
+      if (expires === currentRecord.expires && lease === currentLease) return { type: 'nothing', result }
       // A touch normally keeps the record's revision, so the history does not record it. But a touch that
       // makes the key expire earlier is like a delete. It gets a new revision, so that the history records
       // who caused it, and keeps the old record for a revert (`safety.md`, rule 32).
       const mayExpireEarlier =
         lease !== undefined ||
-        (expires ?? Number.POSITIVE_INFINITY) < (present.expires ?? Number.POSITIVE_INFINITY)
+        (expires ?? Number.POSITIVE_INFINITY) < (currentRecord.expires ?? Number.POSITIVE_INFINITY)
       return mayExpireEarlier && store.history !== undefined && supports(commandVersion, 'recordedTouch')
         ? {
             type: 'put',
             result: { ...result, revision },
-            record: withExpiry(present, { revision, expires, lease }),
+            record: withExpiry(currentRecord, { revision, expires, lease }),
           }
         : {
             type: 'put',
             result,
-            record: withExpiry(present, { revision: present.revision, expires, lease }),
+            record: withExpiry(currentRecord, { revision: currentRecord.revision, expires, lease }),
           }
     },
   },
   // This operation has no `decide`, because it covers a range. `apply/handlers/transaction.ts` decides it.
-  deletePrefix: { inTransaction: 8, since: 3, access: 'read-write', grows: false, takesRevision: true },
+  deletePrefix: {
+    codeInTransaction: 8,
+    firstVersion: 3,
+    access: 'read-write',
+    canGrowState: false,
+    takesRevision: true,
+  },
 }
 
 /**
@@ -324,20 +332,20 @@ export type ResultLayout<Field = string> = {
   /** The number that identifies the type of result. It must be unique among all results and outcomes. */
   readonly kind: number
   /** The names of the result's boolean fields. */
-  readonly flags?: readonly Field[]
+  readonly booleanFields?: readonly Field[]
   /** The name and format of the result's numeric field. A field with the format `expiry` is optional. */
-  readonly number?: readonly [Field, 'int64' | 'uint32' | 'uint48' | 'expiry']
+  readonly numericField?: readonly [Field, 'int64' | 'uint32' | 'uint48' | 'expiry']
   /**
    * The names of the result's optional fields. One flag bit records whether each of them is present. A layout
    * has either these or `booleanFields`, because both use the same bits.
    */
-  readonly optional?: readonly Field[]
+  readonly optionalFields?: readonly Field[]
   /**
    * An encoded outcome stores one revision for the whole command. This field says when the decoder copies
    * that revision into the result: `always`, only outside a transaction (`as-outcome`), or only if the
    * result's flag bit is set (`optional`).
    */
-  readonly revision?: 'always' | 'as-outcome' | 'optional'
+  readonly revisionRule?: 'always' | 'as-outcome' | 'optional'
 }
 
 /**
@@ -349,13 +357,18 @@ export type RememberedResult = Exclude<OperationResult, { readonly item: unknown
 export const resultLayouts: {
   readonly [Result in RememberedResult as Result['type']]: ResultLayout<keyof Result>
 } = {
-  set: { kind: 1, flags: ['created', 'changed'], revision: 'always' },
-  deleted: { kind: 2, flags: ['deleted'], revision: 'as-outcome' },
-  incremented: { kind: 5, number: ['value', 'int64'], revision: 'as-outcome' },
-  touched: { kind: 6, optional: ['revision'], number: ['expires', 'expiry'], revision: 'optional' },
-  rangeDeleted: { kind: 7, number: ['deleted', 'uint32'], revision: 'as-outcome' },
-  exists: { kind: 32, flags: ['exists'] },
-  recalled: { kind: 33, flags: ['found'], number: ['revision', 'uint48'] },
+  set: { kind: 1, booleanFields: ['created', 'changed'], revisionRule: 'always' },
+  deleted: { kind: 2, booleanFields: ['deleted'], revisionRule: 'as-outcome' },
+  incremented: { kind: 5, numericField: ['value', 'int64'], revisionRule: 'as-outcome' },
+  touched: {
+    kind: 6,
+    optionalFields: ['revision'],
+    numericField: ['expires', 'expiry'],
+    revisionRule: 'optional',
+  },
+  rangeDeleted: { kind: 7, numericField: ['deleted', 'uint32'], revisionRule: 'as-outcome' },
+  exists: { kind: 32, booleanFields: ['exists'] },
+  recalled: { kind: 33, booleanFields: ['found'], numericField: ['revision', 'uint48'] },
 }
 
 /** The access that a token needs for an operation. */
@@ -367,7 +380,7 @@ export function accessOf(type: Operation['type']): Grant['access'] {
  * Returns the definition of an operation whose type is not known statically. Call its functions only with
  * operations of this type.
  */
-export function definitionOf(type: KeyOperation['type']): KeyDefinition<KeyOperation> {
+export function definitionOf(type: KeyOperation['type']): KeyOperationDefinition<KeyOperation> {
   return operations[type]
 }
 
@@ -375,15 +388,15 @@ export function definitionOf(type: KeyOperation['type']): KeyDefinition<KeyOpera
  * Returns the lowest command version that can encode this operation. `commonVersion` is the highest version
  * that every member understands.
  */
-export function operationVersion(operation: Operation, understood: number): number {
-  if (!('key' in operation)) return operations[operation.type].since
-  const { since, versionOf } = definitionOf(operation.type)
+export function operationVersion(operation: Operation, commonVersion: number): number {
+  if (!('key' in operation)) return operations[operation.type].firstVersion
+  const { firstVersion, requiredVersion } = definitionOf(operation.type)
   const minVersionForKey = operation.key.length === 0 ? featureVersions.emptyKey : 0
-  return Math.max(since, minVersionForKey, versionOf?.(operation, understood) ?? 0)
+  return Math.max(firstVersion, minVersionForKey, requiredVersion?.(operation, commonVersion) ?? 0)
 }
 
-function expectFields(fields: readonly unknown[], count: number): readonly unknown[] {
-  assert(fields.length === count, 'An operation must have the fields of its type')
+function expectFields(fields: readonly unknown[], expectedCount: number): readonly unknown[] {
+  assert(fields.length === expectedCount, 'An operation must have the fields of its type')
   return fields
 }
 
@@ -393,10 +406,10 @@ function expectFields(fields: readonly unknown[], count: number): readonly unkno
  */
 function minVersionForTtl(
   ttl: Expiry | undefined,
-  untilVersion: number = featureVersions.fixedExpiry,
+  fixedExpiryVersion: number = featureVersions.fixedExpiry,
 ): number {
   if (typeof ttl !== 'object') return 3
-  return 'lease' in ttl ? featureVersions.leases : untilVersion
+  return 'lease' in ttl ? featureVersions.leases : fixedExpiryVersion
 }
 
 function packTtl(ttl: Expiry | undefined): unknown {
@@ -411,10 +424,10 @@ function packTtl(ttl: Expiry | undefined): unknown {
 function unpackTtl(
   field: unknown,
   version: number,
-  untilVersion: number = featureVersions.fixedExpiry,
+  fixedExpiryVersion: number = featureVersions.fixedExpiry,
 ): Expiry {
   if (supports(version, 'leases') && isLeaseId(field)) return { lease: field }
-  const isFixedExpiry = version >= untilVersion && Array.isArray(field)
+  const isFixedExpiry = version >= fixedExpiryVersion && Array.isArray(field)
   const ms: unknown = isFixedExpiry ? field[0] : field
   assert(
     typeof ms === 'number' && Number.isSafeInteger(ms) && ms >= 0,
@@ -431,9 +444,9 @@ function expiresOf(ttl: Expiry | undefined, time: number): number | undefined {
 
 function refuseIfValueTooLarge(
   value: Uint8Array,
-  { store, valueBytes }: ValueSizeLimits,
+  { store, clusterMaxValueBytes }: ValueSizeLimits,
 ): Refusal | undefined {
-  const limit = store.maxValueBytes ?? valueBytes
+  const limit = store.maxValueBytes ?? clusterMaxValueBytes
   return value.length > limit ? { type: 'refused', code: 'value-too-large', limit } : undefined
 }
 

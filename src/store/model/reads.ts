@@ -1,7 +1,7 @@
 // The interface for reading the replicated state: its queries, their results, and the readers.
 
 import type { ChangedKeysPage, ChangedKeysQuery, ChangesPage, ChangesQuery, HistoryPoint } from './history.ts'
-import type { Item, ItemTypeForQuery, LimitedItem, ValueBudget } from './items.ts'
+import type { Item, ItemOrMetadata, ItemTypeForQuery, ValueBudget } from './items.ts'
 import type { LeaseQuery, LeaseStatus } from './leases.ts'
 import type { Namespace } from './namespaces.ts'
 import type { AppStatus, StoreStatus } from './stores.ts'
@@ -46,8 +46,8 @@ export type HistoryQuery = { readonly store: Namespace } & (
 )
 
 export type HistoryResults = {
-  readonly get: { readonly items: readonly (LimitedItem | undefined)[] }
-  readonly list: ListPage<LimitedItem>
+  readonly get: { readonly items: readonly (ItemOrMetadata | undefined)[] }
+  readonly list: ListPage<ItemOrMetadata>
   readonly changes: ChangesPage
   readonly changedKeys: ChangedKeysPage
 }
@@ -93,7 +93,7 @@ export interface StateReader {
     store: Namespace,
     keys: readonly Uint8Array[],
     budget?: ValueBudget,
-  ): Promise<(LimitedItem | undefined)[]>
+  ): Promise<(ItemOrMetadata | undefined)[]>
   /** Returns one page of a listing. Throws `no-such-store`. */
   list<Query extends ListQuery>(
     query: Query,
@@ -119,7 +119,7 @@ export interface StateReader {
  * stores and apps through `NodeApi.report`.
  */
 export interface LocalState extends StateReader {
-  getAll(store: Namespace, keys: KeyList, budget?: ValueBudget): Promise<(LimitedItem | undefined)[]>
+  getAll(store: Namespace, keys: KeyList, budget?: ValueBudget): Promise<(ItemOrMetadata | undefined)[]>
   /** A counter that changes whenever a token or a store is added, removed or changed. */
   readonly catalogChanges: number
   /** Like `catalogChanges`, for stores alone. */

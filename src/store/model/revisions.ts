@@ -30,16 +30,17 @@ const fallbackRevisionGap = 1_000_000_000
  * `invalid-request` if too few revisions would be left.
  */
 export function revisionAfterLoss({
-  known,
+  lastKnownRevision,
   time,
 }: {
-  readonly known: number
+  readonly lastKnownRevision: number
   readonly time: number
 }): number {
   const revisionFromClock = Math.floor(time - revisionEpochMs) * revisionsPerMs
-  const revision = revisionFromClock > known ? revisionFromClock : known + fallbackRevisionGap
+  const revision =
+    revisionFromClock > lastKnownRevision ? revisionFromClock : lastKnownRevision + fallbackRevisionGap
   if (revision <= maxRevisionAfterLoss) return revision
-  const advice = revisionFromClock > known ? 'check the clock' : 'use another copy of the data'
+  const advice = revisionFromClock > lastKnownRevision ? 'check the clock' : 'use another copy of the data'
   throw new TrivetError(
     'invalid-request',
     `Revisions would continue at ${revision}, above the limit of ${maxRevisionAfterLoss}: ${advice}`,

@@ -64,30 +64,35 @@ export type ScriptWrite =
  * A list of expectations or writes that stays encoded in its command. Each iteration decodes it again, and
  * creates new objects.
  */
-export class PackedParts<Part extends Expectation | ScriptWrite> {
+export class EncodedWriteSetList<Part extends Expectation | ScriptWrite> {
   readonly length: number
   /** The number of parts of each type. */
-  readonly counts: Readonly<Partial<Record<Part['type'], number>>>
-  readonly #read: () => Iterator<Part>
+  readonly countByType: Readonly<Partial<Record<Part['type'], number>>>
+  readonly #createIterator: () => Iterator<Part>
 
-  constructor(length: number, counts: PackedParts<Part>['counts'], read: () => Iterator<Part>) {
+  constructor(
+    length: number,
+    counts: EncodedWriteSetList<Part>['countByType'],
+    createIterator: () => Iterator<Part>,
+  ) {
     this.length = length
-    this.counts = counts
-    this.#read = read
+    this.countByType = counts
+    this.#createIterator = createIterator
   }
 
   [Symbol.iterator](): Iterator<Part> {
-    return this.#read()
+    return this.#createIterator()
   }
 }
 
-export type WriteSetParts<Part extends Expectation | ScriptWrite> = readonly Part[] | PackedParts<Part>
+export type WriteSetParts<Part extends Expectation | ScriptWrite> =
+  readonly Part[] | EncodedWriteSetList<Part>
 
 export function countOfType<Part extends Expectation | ScriptWrite>(
   parts: WriteSetParts<Part>,
   type: Part['type'],
 ): number {
-  if (parts instanceof PackedParts) return parts.counts[type] ?? 0
+  if (parts instanceof EncodedWriteSetList) return parts.countByType[type] ?? 0
   return parts.reduce((count, part) => (part.type === type ? count + 1 : count), 0)
 }
 
@@ -150,18 +155,18 @@ export function* keysOfWriteSet({ expected, steps }: WriteSetCommand): Generator
 }
 
 /** Returns the prefixes whose listings a write set expects, in order. */
-export function listingsOf({ expected }: WriteSetCommand): Uint8Array[] {
+export function listedPrefixesOf({ expected }: WriteSetCommand): Uint8Array[] {
   const prefixes: Uint8Array[] = []
-  const count = countOfType(expected, 'listing')
+  const listingCount = countOfType(expected, 'listing')
   for (const { type, key } of expected) {
-    if (prefixes.length === count) break
+    if (prefixes.length === listingCount) break
     if (type === 'listing') prefixes.push(key)
   }
   return prefixes
 }
 
 /** An upper bound for the size of the encoded command, without its fields of fixed size. */
-export function scriptBytesOf(command: EvaluateCommand | WriteSetCommand): number {
+export function maxEncodedScriptBytes(command: EvaluateCommand | WriteSetCommand): number {
   if (command.type === 'evaluate')
     return command.keys.reduce((sum, key) => sum + 3 + key.length, command.request.length)
   let bytes = command.reply.length

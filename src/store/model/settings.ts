@@ -21,9 +21,9 @@ export type SettingName = keyof StoreSettings
 export type SettingChanges = { readonly [Name in SettingName]?: number | null }
 
 /** The settings that the feature `storeSettings` added, in the order in which rows store them. */
-export const extendedSettings = ['history', 'historyBytes', 'maxBytes', 'maxKeys'] as const
+export const extendedSettingNames = ['history', 'historyBytes', 'maxBytes', 'maxKeys'] as const
 
-export const settingNames = ['ttl', ...extendedSettings] as const
+export const settingNames = ['ttl', ...extendedSettingNames] as const
 
 const tenYearsMs = 3650 * 24 * 60 * 60 * 1000
 
@@ -37,7 +37,7 @@ const maxQuota = 2 ** 48 - 1
  * The maximum of each setting. The minimum is always 1. These limits decide the outcomes of commands, so they
  * must never change.
  */
-export const maxSettings: Readonly<Record<SettingName, number>> = {
+export const settingMaximums: Readonly<Record<SettingName, number>> = {
   ttl: tenYearsMs,
   history: tenYearsMs,
   historyBytes: maxQuota,
@@ -46,10 +46,10 @@ export const maxSettings: Readonly<Record<SettingName, number>> = {
 }
 
 /** Returns the name of the first setting that is out of range, or undefined if all are valid. */
-export function invalidSetting(settings: SettingChanges): SettingName | undefined {
+export function findInvalidSetting(settings: SettingChanges): SettingName | undefined {
   return settingNames.find((name) => {
     const value = settings[name] ?? 1
-    return !Number.isInteger(value) || value < 1 || value > maxSettings[name]
+    return !Number.isInteger(value) || value < 1 || value > settingMaximums[name]
   })
 }
 
@@ -58,13 +58,13 @@ export function invalidSetting(settings: SettingChanges): SettingName | undefine
  * store such a setting.
  */
 export function hasExtendedSettings(settings: StoreSettings): boolean {
-  return extendedSettings.some((name) => settings[name] !== undefined)
+  return extendedSettingNames.some((name) => settings[name] !== undefined)
 }
 
 /** Copies the settings from an object that may have other fields. */
-export function pickSettings(from: { readonly [Name in SettingName]?: unknown }): StoreSettings {
+export function pickSettings(source: { readonly [Name in SettingName]?: unknown }): StoreSettings {
   return Object.fromEntries(
-    settingNames.flatMap((name) => (typeof from[name] === 'number' ? [[name, from[name]]] : [])),
+    settingNames.flatMap((name) => (typeof source[name] === 'number' ? [[name, source[name]]] : [])),
   )
 }
 

@@ -9,7 +9,7 @@ import type { Token } from './tokens.ts'
 export const fullShareInThousandths = 1000
 
 /** Returns the part of a limit that a subject with this share may use. The result is at least 1. */
-export function shareOf(limit: number, share: number): number {
+export function limitForShare(limit: number, share: number): number {
   return Math.max(1, Math.floor((limit * share) / fullShareInThousandths))
 }
 
@@ -22,7 +22,7 @@ export function shareOf(limit: number, share: number): number {
  * token has expired or was revoked, but keeps its name, so its earlier usage still counts. Rows that older
  * versions wrote contain the name too.
  */
-export function subjectOf({ identity, team }: Owner): string | undefined {
+export function subjectKeyOf({ identity, team }: Owner): string | undefined {
   return identity === team ? undefined : `${team}\0${nameOfIdentity(identity)}`
 }
 
@@ -31,6 +31,6 @@ export function subjectOf({ identity, team }: Owner): string | undefined {
  * secret counts separately. If a login rule limits the client to a share, all secrets of its token count
  * together. Otherwise the client could multiply its share by logging in again.
  */
-export function consumerOf({ share, name, hash }: Token): string {
+export function resourceConsumerKeyOf({ share, name, hash }: Token): string {
   return share === undefined ? hash : name
 }

@@ -16,85 +16,88 @@ import { statusOf } from '../tables/stores.ts'
 const estimatedBytesPerStore = 512
 
 export class Catalog {
-  readonly #applied: AppliedState
+  readonly #appliedState: AppliedState
 
-  constructor(applied: AppliedState) {
-    this.#applied = applied
+  constructor(appliedState: AppliedState) {
+    this.#appliedState = appliedState
   }
 
   get storeChanges(): number {
-    return this.#applied.stores.changeCount
+    return this.#appliedState.stores.changeCount
   }
 
   changedStores(since: number): readonly string[] | undefined {
-    return this.#applied.stores.changedSince(since)
+    return this.#appliedState.stores.changedSince(since)
   }
 
   storeNames(): readonly string[] {
-    return this.#applied.stores.names()
+    return this.#appliedState.stores.names()
   }
 
   get catalogChanges(): number {
-    const { tokens, stores } = this.#applied
+    const { tokens, stores } = this.#appliedState
     return tokens.changeCount + stores.changeCount
   }
 
   token(hash: string): Token | undefined {
-    return this.#applied.tokenOf(hash)
+    return this.#appliedState.tokenOf(hash)
   }
 
   hashOfToken(name: string): string | undefined {
-    return this.#applied.tokens.byName(name)?.hash
+    return this.#appliedState.tokens.byName(name)?.hash
   }
 
   loginsOf(minter: string): readonly TokenRow[] {
-    return this.#applied.tokens.loginsOf(minter)
+    return this.#appliedState.tokens.loginsOf(minter)
   }
 
   tokens(page?: TokenPage): readonly Token[] {
-    return this.#applied.tokens.list(this.#applied.expiryCutoff, page)
+    return this.#appliedState.tokens.list(this.#appliedState.expiryCutoff, page)
   }
 
   get listBytes(): ListBytes {
     return {
-      tokens: this.#applied.tokens.bytes,
-      stores: this.#applied.stores.counts.named * estimatedBytesPerStore,
+      tokens: this.#appliedState.tokens.bytes,
+      stores: this.#appliedState.stores.counts.named * estimatedBytesPerStore,
     }
   }
 
   store(namespace: Namespace): StoreStatus | undefined {
-    const store = this.#applied.stores.byNamespace(namespace)
+    const store = this.#appliedState.stores.byNamespace(namespace)
     return store === undefined ? undefined : this.#withHistoryRange(statusOf(store))
   }
 
   stores(): readonly StoreStatus[] {
-    return this.#applied.stores.statuses().map((status) => this.#withHistoryRange(status))
+    return this.#appliedState.stores.statuses().map((status) => this.#withHistoryRange(status))
   }
 
   #withHistoryRange(status: StoreStatus): StoreStatus {
     return status.history === undefined
       ? status
-      : Object.assign(status, { reach: this.#applied.histories.reach(status.number) })
+      : Object.assign(status, { reach: this.#appliedState.histories.reach(status.number) })
   }
 
   apps(): readonly AppStatus[] {
-    return this.#applied.stores.apps()
+    return this.#appliedState.stores.apps()
   }
 
   async leases(query: LeaseQuery): Promise<readonly LeaseStatus[]> {
-    return this.#applied.leases.find(query, this.#applied.stores)
+    return this.#appliedState.leases.find(query, this.#appliedState.stores)
   }
 
   /** Returns up to `limit` tokens that expire next (`TokenTable.nextToExpire`). */
   expiringTokens(limit: number): readonly { readonly name: string; readonly expires: number }[] {
-    return this.#applied.tokens.nextToExpire(limit)
+    return this.#appliedState.tokens.nextToExpire(limit)
   }
 
   get leaseUsage(): LeaseUsage {
-    return { ...this.#applied.leases.totalUsage }
+    return { ...this.#appliedState.leases.totalUsage }
   }
 
   audit(query: AuditQuery<number>): AuditPage<number> {
-    return { ...this.#applied.audit.page(query), recording: supports(this.#applied.commandVersion, 'audit') }
+    return {
+      ...this.#appliedState.audit.page(query),
+      recording: supports(this.#appliedState.commandVersion, 'audit'),
+    }
   }
 }

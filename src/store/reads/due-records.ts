@@ -6,7 +6,7 @@ import { TimeSlice } from '../../runtime/yielding.ts'
 import { rowsWithin } from '../engine/pages.ts'
 import type { DueRecord } from '../model/commands.ts'
 import { rowName } from '../rows/record.ts'
-import { decodeExpiry, expiriesUntil, recordKey } from '../rows/rows.ts'
+import { decodeExpiry, expiryRangeUntil, recordKey } from '../rows/rows.ts'
 
 /** `excluded` lists the records to skip, because their removal is already proposed. */
 export type DueRecordsQuery = { readonly excluded: readonly DueRecord[]; readonly pageSize: number }
@@ -21,15 +21,15 @@ export async function* dueRecords(
   { excluded, pageSize }: DueRecordsQuery,
 ): AsyncGenerator<readonly DueRecord[], void> {
   const excludedNames = new Set(excluded.map(nameOf))
-  const slice = new TimeSlice(source.clock)
+  const timeSlice = new TimeSlice(source.clock)
   const page: DueRecord[] = []
-  for await (const rows of rowsWithin(source, expiriesUntil(now))) {
+  for await (const rows of rowsWithin(source, expiryRangeUntil(now))) {
     for (const row of rows) {
       const { store, key, revision } = decodeExpiry(row.key, row.value)
       const record = { store, key, revision }
       if (excludedNames.size === 0 || !excludedNames.delete(nameOf(record))) page.push(record)
       if (page.length === pageSize) yield page.splice(0)
-      if (slice.isOverAfter(key.length)) await slice.yield()
+      if (timeSlice.isOverAfter(key.length)) await timeSlice.yield()
     }
   }
   if (page.length > 0) yield page

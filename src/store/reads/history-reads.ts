@@ -13,7 +13,7 @@ import { historyKeyOf, recordAt } from '../history/key-changes.ts'
 import { readWrittenValues } from '../history/written-values.ts'
 import { isExpired } from '../model/expiry.ts'
 import { type HistoryPosition, historyPageBytes } from '../model/history.ts'
-import type { LimitedItem } from '../model/items.ts'
+import type { ItemOrMetadata } from '../model/items.ts'
 import { type KeyPrefix, storeNameOf } from '../model/namespaces.ts'
 import type { HistoryQuery, HistoryResults } from '../model/reads.ts'
 import { endOfRevision, historyHeaderKey } from '../rows/history-keys.ts'
@@ -26,7 +26,7 @@ import type { WatchLogPage, WatchLogQuery, WrittenVersion } from '../watch-log/w
 import { type KeyReadsOptions, keyPrefixOf } from './key-reads.ts'
 import { itemOf, readPage } from './list.ts'
 
-type HistoryReadsOptions = Pick<KeyReadsOptions, 'level' | 'stores' | 'tombstones' | 'reading'> & {
+type HistoryReadsOptions = Pick<KeyReadsOptions, 'database' | 'stores' | 'tombstones' | 'runGuardedRead'> & {
   readonly audit: Pick<AuditTable, 'page'>
   /** Resolves when everything applied so far is in LevelDB. */
   readonly flush: () => Promise<void>
@@ -55,16 +55,16 @@ export class HistoryReads {
       throw new TrivetError('no-such-store', `There is no store ${storeNameOf(query.store)}.`)
     if (stores.byNumber(keyPrefix.store)?.definition.history === undefined) throw noHistoryError()
     await raceWithAbort(flush(), signal)
-    const inView = this.#createViewRunner(keyPrefix.store, signal)
+    const runInView = this.#createViewRunner(keyPrefix.store, signal)
     switch (query.type) {
       case 'get':
-        return inView((view) => readItems(view, keyPrefix, query))
+        return runInView((view) => readItems(view, keyPrefix, query))
       case 'list': {
-        const { revision, expiryCutoff } = await inView(async (view) => ({
-          revision: await view.resolve(query.at, 'at'),
-          expiryCutoff: await view.timeOf(query.at),
+        const { revision, expiryCutoff } = await runInView(async (view) => ({
+          revision: await view.resolveToRevision(query.at, 'at'),
+          expiryCutoff: await view.logTimeAt(query.at),
         }))
-        const rows = { iterator: (range: RowRange) => new HistoryIterator(inView, revision, range) }
+        const rows = { iterator: (range: RowRange) => new HistoryIterator(runInView, revision, range) }
         return {
           ...(await readPage(
             rows,
@@ -76,9 +76,9 @@ export class HistoryReads {
         }
       }
       case 'changes':
-        return readChanges(inView, keyPrefix.prefix, query)
+        return readChanges(runInView, keyPrefix.prefix, query)
       case 'changedKeys':
-        return readChangedKeys(inView, keyPrefix, query)
+        return readChangedKeys(runInView, keyPrefix, query)
       default:
         return query satisfies never
     }
@@ -88,12 +88,12 @@ export class HistoryReads {
    * Yields a watcher's events from the history, up to a revision that is in LevelDB. Throws `compacted` if
    * some of the events were trimmed.
    */
-  async *events(query: WatchLogQuery, through: number): AsyncGenerator<WatchLogPage, void> {
-    const inView = this.#createViewRunner(query.store, undefined)
+  async *readWatcherEvents(query: WatchLogQuery, through: number): AsyncGenerator<WatchLogPage, void> {
+    const runInView = this.#createViewRunner(query.store, undefined)
     let after: HistoryPosition = { revision: query.after.revision, n: query.after.n ?? endOfRevision }
     for (;;) {
       const remainingQuery = { ...query, after, through }
-      const { events, next } = await readEvents(inView, query.store, remainingQuery)
+      const { events, next } = await readEvents(runInView, query.store, remainingQuery)
       yield { events, through: next === undefined ? through : next.revision - 1 }
       if (next === undefined) return
       after = next
@@ -121,9 +121,9 @@ export class HistoryReads {
    * Returns the revision at which a store was created. Only the audit log records that revision. So the
    * result is undefined once the audit log has evicted the entry of the creation.
    */
-  #creationRevisionOf(number: number): number | undefined {
+  #creationRevisionOf(storeNumber: number): number | undefined {
     const { stores, audit } = this.#options
-    const store = stores.byNumber(number)
+    const store = stores.byNumber(storeNumber)
     // The audit log is searched by the store's name. A dropped store gets no result, because a newer store
     // may have reused its name.
     if (store === undefined || !isOpen(store)) return undefined
@@ -131,20 +131,22 @@ export class HistoryReads {
   }
 
   #createViewRunner(store: number, signal: AbortSignal | undefined): HistoryViewRunner {
-    const { level, reading } = this.#options
+    const { database, runGuardedRead } = this.#options
     const key = historyHeaderKey(store)
     const openView = async (): Promise<HistoryView> => {
       signal?.throwIfAborted()
-      const [metaRow, headerRow] = await level.getMany([metaKey, key])
+      const [metaRow, headerRow] = await database.getMany([metaKey, key])
       if (metaRow === undefined) throw missingRowError()
       const meta = decodeMeta(metaRow)
       const header = headerRow && decodeHistoryHeader(key, headerRow)
       if (header?.clusterId !== meta.clusterId) throw noHistoryError()
-      const tombstones = await readTombstones(level, meta, this.#options.tombstones.all)
-      return new HistoryView(level, { meta, header, tombstones }, () => this.#creationRevisionOf(store))
+      const tombstones = await readTombstones(database, meta, this.#options.tombstones.all)
+      return new HistoryView(database, { meta, header, tombstones }, () => this.#creationRevisionOf(store))
     }
     return (read) =>
-      this.#concurrentReads.run(() => reading(() => level.lock.read(async () => read(await openView()))))
+      this.#concurrentReads.run(() =>
+        runGuardedRead(() => database.lock.read(async () => read(await openView()))),
+      )
   }
 }
 
@@ -154,22 +156,22 @@ async function readItems(
   query: Extract<HistoryQuery, { type: 'get' }>,
 ): Promise<HistoryResults['get']> {
   const { at, keys, maxBytes = Number.POSITIVE_INFINITY, valueCount = keys.length } = query
-  const revision = await view.resolve(at, 'at')
-  const items: (LimitedItem | undefined)[] = []
+  const revision = await view.resolveToRevision(at, 'at')
+  const items: (ItemOrMetadata | undefined)[] = []
   let time: number | undefined
   let bytes = 0
   for (const key of keys) {
     if (bytes > historyPageBytes || (view.isOverBudget && items.length > 0)) break
     const rowKey = recordKey(keyPrefix.store, Buffer.concat([keyPrefix.prefix, key]))
     const record = await recordAt(view, await historyKeyOf(view, rowKey), revision)
-    if (record?.metadata.expires !== undefined) time ??= await view.timeOf(at)
+    if (record?.metadata.expires !== undefined) time ??= await view.logTimeAt(at)
     if (record === undefined || isExpired(record.metadata, time ?? 0)) {
       items.push(undefined)
       continue
     }
     if (record.storage === 'purged') throw purgedError()
     const valueFits = items.length < valueCount && bytes + record.metadata.size <= maxBytes
-    const row = valueFits ? await view.rowOf(rowKey, record) : undefined
+    const row = valueFits ? await view.readFullRow(rowKey, record) : undefined
     if (valueFits) bytes += record.metadata.size
     items.push(row === undefined ? { key, ...record.metadata } : itemOf(keyPrefix, rowKey, row))
   }

@@ -15,7 +15,7 @@ import type { Overlay, RowLocation } from '../engine/overlay.ts'
 import { SlowReadDetector } from '../engine/slow-read-detector.ts'
 import type { GuardedRead } from '../engine/state-guard.ts'
 import { isExpired } from '../model/expiry.ts'
-import type { Item, LimitedItem, ValueBudget } from '../model/items.ts'
+import type { Item, ItemOrMetadata, ValueBudget } from '../model/items.ts'
 import type { KeyPrefix, Namespace } from '../model/namespaces.ts'
 import type { KeyList } from '../model/reads.ts'
 import { findHidingTombstone, type Tombstone } from '../rows/tombstone.ts'
@@ -25,13 +25,13 @@ import { isPointer, pointedRowSize } from '../values/value-pointer.ts'
 import { itemMetadataOf, itemOf, withoutValue } from './list.ts'
 
 export type KeyReadsOptions = {
-  readonly level: StateLevel
+  readonly database: StateLevel
   readonly overlay: Omit<Overlay, 'put'>
   readonly stores: StoreTable
   readonly tombstones: Pick<TombstoneTable, 'all' | 'partsToRead'>
   /** Returns the log time at or before which records count as expired (`model/expiry.ts`). */
   readonly expiryCutoff: () => number
-  readonly reading: GuardedRead
+  readonly runGuardedRead: GuardedRead
   readonly clock: Clock
 }
 
@@ -40,22 +40,22 @@ export type KeyReadsOptions = {
  * hundreds of thousands of keys.
  */
 type MultiKeyRead = {
-  readonly part: KeyPrefix
+  readonly keyPrefix: KeyPrefix
   readonly namespace: Namespace
   readonly keys: KeyList
   /** The caller needs the values of the first `valueCount` keys, and only the metadata of the other keys. */
   readonly valueCount: number
   /** The results, in the order of the keys. */
-  readonly items: (LimitedItem | undefined)[]
+  readonly items: (ItemOrMetadata | undefined)[]
   /** The row name of each key that has been read, in the order of the keys. */
-  readonly names: string[]
+  readonly rowNames: string[]
   /**
    * The row names as a set, for detecting which rows change while the read yields. The set is built only when
    * the read first yields, because a read of few keys rarely does.
    */
-  tracked: Set<string> | undefined
+  trackedRowNames: Set<string> | undefined
   /** How many more bytes of values the read may load. */
-  freeBytes: number
+  valueBytesLeft: number
 }
 
 /** The facts that decide whether a record is visible: the expiry cutoff and the range tombstones. */
@@ -86,44 +86,44 @@ export class KeyReads {
   }
 
   /** Reads several keys at one revision. See `StateReader.getAll`. */
-  getAll(namespace: Namespace, keys: KeyList, budget: ValueBudget): Promise<(LimitedItem | undefined)[]> {
-    const { overlay, stores, reading, clock } = this.#options
-    const { maxBytes: freeBytes = Number.POSITIVE_INFINITY, valueCount = keys.length } = budget
-    return reading(async () => {
+  getAll(namespace: Namespace, keys: KeyList, budget: ValueBudget): Promise<(ItemOrMetadata | undefined)[]> {
+    const { overlay, stores, runGuardedRead, clock } = this.#options
+    const { maxBytes: valueBytesLeft = Number.POSITIVE_INFINITY, valueCount = keys.length } = budget
+    return runGuardedRead(async () => {
       const keyPrefix = keyPrefixOf(stores, namespace)
-      const items = new Array<LimitedItem | undefined>(keys.length).fill(undefined)
+      const items = new Array<ItemOrMetadata | undefined>(keys.length).fill(undefined)
       if (keyPrefix === undefined) return items
       const read: MultiKeyRead = {
-        part: keyPrefix,
+        keyPrefix,
         namespace,
         keys,
         valueCount,
         items,
-        names: [],
-        tracked: undefined,
-        freeBytes,
+        rowNames: [],
+        trackedRowNames: undefined,
+        valueBytesLeft,
       }
-      const slice = new TimeSlice(clock)
+      const timeSlice = new TimeSlice(clock)
       const allPositions = items.map((_, at) => at)
       for (let unreadPositions = allPositions, pass = 0; unreadPositions.length > 0; pass++) {
         const mayYield = pass < maxPassesThatMayYield
-        const nextIndex = this.#readUntilYield(read, unreadPositions, 0, mayYield ? slice : undefined)
+        const nextIndex = this.#readUntilYield(read, unreadPositions, 0, mayYield ? timeSlice : undefined)
         if (nextIndex === unreadPositions.length) break
-        read.tracked ??= new Set(read.names)
-        const stopTracking = overlay.track(read.tracked)
+        read.trackedRowNames ??= new Set(read.rowNames)
+        const stopTracking = overlay.trackChanges(read.trackedRowNames)
         try {
-          await this.#readRemainingKeys(read, unreadPositions, nextIndex, slice)
+          await this.#readRemainingKeys(read, unreadPositions, nextIndex, timeSlice)
         } finally {
           const hasChanged = stopTracking()
           unreadPositions =
-            hasChanged === undefined ? [] : allPositions.filter((at) => hasChanged(read.names[at] ?? ''))
+            hasChanged === undefined ? [] : allPositions.filter((at) => hasChanged(read.rowNames[at] ?? ''))
         }
       }
       // The store may have been dropped and created again during the read, so start over.
       if (stores.byNamespace(namespace)?.number !== keyPrefix.store)
         return this.getAll(namespace, keys, budget)
       const visibility = this.#visibility()
-      return items.map((item, at) => visibleItem(item, read.names[at] ?? '', visibility))
+      return items.map((item, at) => visibleItem(item, read.rowNames[at] ?? '', visibility))
     })
   }
 
@@ -139,18 +139,18 @@ export class KeyReads {
     read: MultiKeyRead,
     positions: readonly number[],
     from: number,
-    slice: TimeSlice | undefined,
+    timeSlice: TimeSlice | undefined,
   ): number {
-    const { part: keyPrefix } = read
+    const { keyPrefix } = read
     let nextIndex = from
     for (let at = positions[nextIndex]; at !== undefined; at = positions[++nextIndex]) {
-      if (nextIndex > from && slice?.isOver === true) break
+      if (nextIndex > from && timeSlice?.isOver === true) break
       const row = this.#beginReadingKey(read, at)
       const overlayRow = this.#options.overlay.get(row.name)
-      if (overlayRow === undefined && slice !== undefined && this.#slowReads.isCold) break
+      if (overlayRow === undefined && timeSlice !== undefined && this.#slowReads.prefersThreadPool) break
       const item =
         overlayRow === undefined
-          ? this.#readSyncWithinLimit(keyPrefix, row, at < read.valueCount ? read.freeBytes : 0)
+          ? this.#readSyncWithinLimit(keyPrefix, row, at < read.valueCount ? read.valueBytesLeft : 0)
           : overlayRow.value && itemOf(keyPrefix, row.key, overlayRow.value)
       this.#setResult(read, at, item)
     }
@@ -161,22 +161,25 @@ export class KeyReads {
     read: MultiKeyRead,
     positions: readonly number[],
     from: number,
-    slice: TimeSlice,
+    timeSlice: TimeSlice,
   ): Promise<void> {
     for (
       let nextIndex = from;
       nextIndex < positions.length;
-      nextIndex = this.#readUntilYield(read, positions, nextIndex, slice)
+      nextIndex = this.#readUntilYield(read, positions, nextIndex, timeSlice)
     ) {
-      if (slice.isOver) await slice.yield()
-      if (!this.#slowReads.isCold) continue
+      if (timeSlice.isOver) await timeSlice.yield()
+      if (!this.#slowReads.prefersThreadPool) continue
       const needsValue = (positions[nextIndex] ?? 0) < read.valueCount
       const group = positions
         .slice(nextIndex, nextIndex + keysPerThreadPoolRead)
         .filter((at) => at < read.valueCount === needsValue)
       const rows = group.map((at) => this.#beginReadingKey(read, at))
-      const limits = { maxBytes: needsValue ? read.freeBytes : 0, expiryCutoff: this.#options.expiryCutoff() }
-      const items = await this.#readInThreadPool(read.part, rows, limits)
+      const limits = {
+        maxBytes: needsValue ? read.valueBytesLeft : 0,
+        expiryCutoff: this.#options.expiryCutoff(),
+      }
+      const items = await this.#readInThreadPool(read.keyPrefix, rows, limits)
       for (const [n, at] of group.entries()) this.#setResult(read, at, items[n])
       nextIndex += group.length
     }
@@ -188,19 +191,19 @@ export class KeyReads {
    */
   #beginReadingKey(read: MultiKeyRead, at: number): RowLocation {
     const key = read.keys.at(at) ?? assert.fail('A read has a key at each position')
-    const row = rowLocation(read.part.store, storedKeyOf(read.namespace, key))
-    read.names[at] = row.name
-    read.tracked?.add(row.name)
-    read.freeBytes += read.items[at]?.value?.length ?? 0
+    const row = rowLocation(read.keyPrefix.store, storedKeyOf(read.namespace, key))
+    read.rowNames[at] = row.name
+    read.trackedRowNames?.add(row.name)
+    read.valueBytesLeft += read.items[at]?.value?.length ?? 0
     read.items[at] = undefined
     return row
   }
 
-  #setResult(read: MultiKeyRead, at: number, found: LimitedItem | undefined): void {
-    const item = found && visibleItem(found, read.names[at] ?? '', this.#visibility())
+  #setResult(read: MultiKeyRead, at: number, foundItem: ItemOrMetadata | undefined): void {
+    const item = foundItem && visibleItem(foundItem, read.rowNames[at] ?? '', this.#visibility())
     const size = item?.value?.length ?? 0
-    const valueFits = size <= (at < read.valueCount ? read.freeBytes : 0)
-    if (valueFits) read.freeBytes -= size
+    const valueFits = size <= (at < read.valueCount ? read.valueBytesLeft : 0)
+    if (valueFits) read.valueBytesLeft -= size
     read.items[at] = valueFits ? item : item && withoutValue(item)
   }
 
@@ -208,9 +211,9 @@ export class KeyReads {
    * Like `#readSync`, but returns only the metadata if the value is in a value file and is larger than
    * `maxBytes`.
    */
-  #readSyncWithinLimit(keyPrefix: KeyPrefix, row: RowLocation, maxBytes: number): LimitedItem | undefined {
-    const { level, overlay } = this.#options
-    const rowOrPointer = this.#slowReads.read(() => (level.stored ?? level).getSync(row.key))
+  #readSyncWithinLimit(keyPrefix: KeyPrefix, row: RowLocation, maxBytes: number): ItemOrMetadata | undefined {
+    const { database, overlay } = this.#options
+    const rowOrPointer = this.#slowReads.timeRead(() => (database.stored ?? database).getSync(row.key))
     if (rowOrPointer === undefined) return undefined
     if (isPointer(rowOrPointer)) {
       const metadata =
@@ -230,19 +233,20 @@ export class KeyReads {
     keyPrefix: KeyPrefix,
     rows: readonly RowLocation[],
     { maxBytes, expiryCutoff }: { readonly maxBytes: number; readonly expiryCutoff: number },
-  ): Promise<(LimitedItem | undefined)[]> {
-    const { level, overlay } = this.#options
+  ): Promise<(ItemOrMetadata | undefined)[]> {
+    const { database, overlay } = this.#options
     const overlayRows = rows.map(({ name }) => overlay.get(name))
     let bytesLeft = maxBytes
     const readItem = async (
       key: Uint8Array,
       row: Uint8Array | undefined,
-    ): Promise<LimitedItem | undefined> => {
+    ): Promise<ItemOrMetadata | undefined> => {
       if (row === undefined || !isPointer(row)) return row && itemOf(keyPrefix, key, row)
       const metadata = itemMetadataOf(keyPrefix, key, row)
       if (metadata !== undefined && (metadata.size > bytesLeft || isExpired(metadata, expiryCutoff)))
         return metadata
-      const readFullRow = () => level.get(key).then((fullRow) => fullRow && itemOf(keyPrefix, key, fullRow))
+      const readFullRow = () =>
+        database.get(key).then((fullRow) => fullRow && itemOf(keyPrefix, key, fullRow))
       if (metadata === undefined && pointedRowSize(row) > bytesLeft) {
         const allowedBytes = bytesLeft
         return this.#fullRowReadSlots.run(() =>
@@ -254,10 +258,10 @@ export class KeyReads {
       bytesLeft -= metadata?.size ?? Math.max(0, pointedRowSize(row) - maxRecordHeaderBytes)
       return readFullRow()
     }
-    return level.lock.read(async () => {
+    return database.lock.read(async () => {
       const storedRows = await Promise.all(
         rows.map(({ key }, n) =>
-          overlayRows[n] === undefined ? (level.stored ?? level).get(key) : overlayRows[n].value,
+          overlayRows[n] === undefined ? (database.stored ?? database).get(key) : overlayRows[n].value,
         ),
       )
       return Promise.all(rows.map(({ key }, n) => readItem(key, storedRows[n])))
@@ -269,8 +273,8 @@ export class KeyReads {
    * LevelDB's memory, and the thread pool would take eight times as long.
    */
   #readSync(keyPrefix: KeyPrefix, row: RowLocation): Item | undefined {
-    const { level, overlay } = this.#options
-    const storedRow = this.#slowReads.read(() => level.getSync(row.key))
+    const { database, overlay } = this.#options
+    const storedRow = this.#slowReads.timeRead(() => database.getSync(row.key))
     if (storedRow === undefined) return undefined
     const item = itemOf(keyPrefix, row.key, storedRow)
     overlay.offerToCache(row, storedRow)
@@ -287,7 +291,7 @@ export function keyPrefixOf(stores: StoreTable, namespace: Namespace): KeyPrefix
 const noPrefix = new Uint8Array()
 
 /** Returns the item, or undefined if it has expired or a range tombstone hides it. */
-function visibleItem<Read extends LimitedItem>(
+function visibleItem<Read extends ItemOrMetadata>(
   item: Read | undefined,
   name: string,
   { expiryCutoff, tombstones }: Visibility,

@@ -4,13 +4,19 @@ import { asBuffer } from '../../runtime/bytes.ts'
 import { iteratorOverRanges, type RangeIterableRows } from '../engine/pages.ts'
 import { commonPrefix } from '../model/delimiters.ts'
 import { isExpired } from '../model/expiry.ts'
-import { type Item, type ItemMetadata, type LimitedItem, type ValueLimit, valueSize } from '../model/items.ts'
+import {
+  type Item,
+  type ItemMetadata,
+  type ItemOrMetadata,
+  type ValueLimit,
+  valueSize,
+} from '../model/items.ts'
 import type { KeyPrefix } from '../model/namespaces.ts'
 import type { ListQuery } from '../model/reads.ts'
 import { successorOf } from '../rows/history-keys.ts'
 import { decodeRecord, rowName } from '../rows/record.ts'
 import { narrowRange, type RecordRange } from '../rows/record-range.ts'
-import { keyOfRecord, recordKey, recordsWithPrefix } from '../rows/rows.ts'
+import { keyOfRecord, recordKey, recordRangeWithPrefix } from '../rows/rows.ts'
 import { findHidingTombstone, overlappingTombstones, type Tombstone } from '../rows/tombstone.ts'
 import { isPointer, metadataInPointer } from '../values/value-pointer.ts'
 
@@ -47,7 +53,7 @@ type PageQuery = ListQuery &
     readonly partsToRead?: (range: RecordRange) => readonly RecordRange[]
     readonly maxSeeks?: number
     /** The page ends after this many rows that tombstones hide, even if it is empty. Default: no limit. */
-    readonly maxHidden?: number
+    readonly maxHiddenRows?: number
   }
 
 type HiddenRowPredicate = (
@@ -59,7 +65,7 @@ type HiddenRowPredicate = (
  * A page of a listing. `endedEarly` is true if the page is not full, but has reached `maxSeeks` or
  * `maxHiddenRows`.
  */
-type Page = { readonly items: LimitedItem[]; readonly more: boolean; readonly isCut?: true }
+type Page = { readonly items: ItemOrMetadata[]; readonly more: boolean; readonly endedEarly?: true }
 
 /**
  * Reads one page, without expired records and records that a tombstone hides. Throws `StateCorruptError` if a
@@ -71,7 +77,7 @@ export async function readPage(
   query: PageQuery,
   signal: AbortSignal | undefined,
 ): Promise<Page> {
-  const { delimiters, maxSeeks = defaultMaxSeeks, maxHidden = Number.POSITIVE_INFINITY } = query
+  const { delimiters, maxSeeks = defaultMaxSeeks, maxHiddenRows = Number.POSITIVE_INFINITY } = query
   const range = rowRange(keyPrefix, query)
   const tombstones = overlappingTombstones(query.tombstones, range)
   const isHidden: HiddenRowPredicate = (rowKey, metadata) =>
@@ -87,7 +93,7 @@ export async function readPage(
       ? rows.iterator({ ...within, ...options })
       : iteratorOverRanges(rows, query.partsToRead(within), options)
   let iterator = openIterator(range)
-  const items: LimitedItem[] = []
+  const items: ItemOrMetadata[] = []
   let discardedValueBytes = 0
   let valueBytesLeft = query.valueBytes ?? Number.POSITIVE_INFINITY
   let bytes = 0
@@ -97,7 +103,7 @@ export async function readPage(
   try {
     for (;;) {
       signal?.throwIfAborted()
-      if (hiddenRowCount > maxHidden) return { items, more: true, isCut: true }
+      if (hiddenRowCount > maxHiddenRows) return { items, more: true, endedEarly: true }
       // Ask for one more item than wanted, because it shows whether there are more.
       const wantedRowCount =
         delimiters === undefined ? query.limit + 1 - items.length + hiddenRowCount : readAheadRows
@@ -107,7 +113,7 @@ export async function readPage(
       /** The common prefix of the last row, if the page already lists that prefix. */
       let listedPrefix: Buffer | undefined
       for (const [rowKey, row] of rowsRead) {
-        const foundItem: LimitedItem =
+        const foundItem: ItemOrMetadata =
           itemMetadataOf(keyPrefix, rowKey, row) ?? itemOf(keyPrefix, rowKey, row)
         const prefix = commonPrefix(foundItem.key, query)
         if (prefix !== undefined && listedPrefix?.equals(prefix)) continue
@@ -121,7 +127,7 @@ export async function readPage(
           discardedValueBytes > maxDiscardedValueBytes
         )
           return { items, more: true }
-        if (seekCount >= maxSeeks) return { items, more: true, isCut: true }
+        if (seekCount >= maxSeeks) return { items, more: true, endedEarly: true }
         listedPrefix = prefix
         const item = prefix === undefined ? foundItem : itemForCommonPrefix(prefix, foundItem)
         valueBytesLeft -= valueSize(item)
@@ -151,7 +157,7 @@ export async function readPage(
  * Returns the single item that represents all keys with a common prefix. The item gets the expiry of the
  * first such key. The prefix is certain to exist until then, and may have no keys left afterwards.
  */
-function itemForCommonPrefix(key: Uint8Array, { revision, createdRevision, expires }: LimitedItem): Item {
+function itemForCommonPrefix(key: Uint8Array, { revision, createdRevision, expires }: ItemOrMetadata): Item {
   return { key, value: new Uint8Array(), contentType: '', revision, createdRevision, expires }
 }
 
@@ -189,7 +195,7 @@ export function itemMetadataOf(
   return metadata && { key: keyOfRecord(rowKey).subarray(prefix.length), ...metadata }
 }
 
-export function withoutValue(item: LimitedItem): ItemMetadata {
+export function withoutValue(item: ItemOrMetadata): ItemMetadata {
   const { key, revision, createdRevision, expires, contentType, leased } = item
   return {
     key,
@@ -208,10 +214,11 @@ export function itemOf({ prefix }: Pick<KeyPrefix, 'prefix'>, rowKey: Uint8Array
 }
 
 /** Returns the range of row keys that satisfies all bounds of the query. */
-export function rowRange({ store, prefix: within }: KeyPrefix, query: ListQuery): RecordRange {
+export function rowRange({ store, prefix: namespacePrefix }: KeyPrefix, query: ListQuery): RecordRange {
   const { prefix, start, end, after, reverse } = query
-  const rowKeyOf = (key: Uint8Array) => recordKey(store, Buffer.concat([within, key]))
-  const rangeWithPrefix = (bytes: Uint8Array) => recordsWithPrefix(store, Buffer.concat([within, bytes]))
+  const rowKeyOf = (key: Uint8Array) => recordKey(store, Buffer.concat([namespacePrefix, key]))
+  const rangeWithPrefix = (bytes: Uint8Array) =>
+    recordRangeWithPrefix(store, Buffer.concat([namespacePrefix, bytes]))
   const range = narrowRange(
     rangeWithPrefix(prefix ?? new Uint8Array()),
     start && rowKeyOf(start),

@@ -5,18 +5,18 @@ import { raceWithAbort } from '../../runtime/abort.ts'
 import { Semaphore } from '../../runtime/semaphore.ts'
 import { TimeSlice } from '../../runtime/yielding.ts'
 import type { AppliedState } from '../apply/apply.ts'
-import type { ReadRow, Rows } from '../engine/level.ts'
+import type { KeyValuePair, Rows } from '../engine/level.ts'
 import type { Row } from '../engine/overlay.ts'
 import { mergeWithUnflushedRows, type RangeIterableRows } from '../engine/pages.ts'
 import type { DueRecord, ExpiredItems } from '../model/commands.ts'
 import { expiryCutoff, type NextExpiryTracker } from '../model/expiry.ts'
-import type { ItemTypeForQuery, LimitedItem } from '../model/items.ts'
+import type { ItemOrMetadata, ItemTypeForQuery } from '../model/items.ts'
 import type { Namespace } from '../model/namespaces.ts'
 import { type KeyPrefix, storeNameOf } from '../model/namespaces.ts'
 import type { ConsistentRead, KeyRange, ListPage, ListQuery, PageSize } from '../model/reads.ts'
 import { rowName } from '../rows/record.ts'
 import type { RecordRange } from '../rows/record-range.ts'
-import { allExpiries, decodeExpiry, type ExpiryRow } from '../rows/rows.ts'
+import { decodeExpiry, type ExpiryRow, expiryIndexRange } from '../rows/rows.ts'
 import type { Tombstone } from '../rows/tombstone.ts'
 import type { PinnedRows } from '../snapshots/checkpoint-pool.ts'
 import { readMeta } from '../snapshots/verify.ts'
@@ -27,8 +27,8 @@ import { readPage, rowRange } from './list.ts'
 
 type RangeReadsOptions = KeyReadsOptions & {
   readonly tokens: TokenTable
-  readonly expiries: NextExpiryTracker
-  readonly applied: Pick<AppliedState, 'revision' | 'thresholds' | 'changes'>
+  readonly nextExpiry: NextExpiryTracker
+  readonly appliedState: Pick<AppliedState, 'revision' | 'thresholds' | 'changes'>
   /** Resolves when everything applied so far is in LevelDB. */
   readonly flush: () => Promise<void>
   /** Returns a checkpoint (a read-only copy of LevelDB), which stays available until the caller closes it. */
@@ -37,7 +37,7 @@ type RangeReadsOptions = KeyReadsOptions & {
 
 type ListOptions = { readonly signal?: AbortSignal | undefined }
 
-type PageLimits = { readonly maxSeeks?: number; readonly maxHidden?: number }
+type PageLimits = { readonly maxSeeks?: number; readonly maxHiddenRows?: number }
 
 /** The revision of a state, and the facts that decide which of its records are visible. */
 type Visibility = {
@@ -67,16 +67,16 @@ export class RangeReads {
     this.#options = options
   }
 
-  readonly #guardPageRead: RangeReadsOptions['reading'] = (...read) =>
-    this.#pageReadSlots.run(() => this.#options.reading(...read))
+  readonly #guardPageRead: RangeReadsOptions['runGuardedRead'] = (...read) =>
+    this.#pageReadSlots.run(() => this.#options.runGuardedRead(...read))
 
   async list<Query extends ListQuery>(
     query: Query,
     { signal }: ListOptions = {},
   ): Promise<ListPage<ItemTypeForQuery<Query>>> {
     signal?.throwIfAborted()
-    const { level, flush, acquireCheckpoint } = this.#options
-    const reading = this.#guardPageRead
+    const { database, flush, acquireCheckpoint } = this.#options
+    const runGuardedRead = this.#guardPageRead
     const keyPrefix = keyPrefixOf(this.#options.stores, query.store)
     if (keyPrefix === undefined) throw noSuchStoreError(query.store)
     const readWithVisibility = async (
@@ -84,7 +84,7 @@ export class RangeReads {
       { revision, ...visibility }: Visibility,
       limits: PageLimits,
     ) => {
-      const { isCut, ...page } = await readPage(
+      const { endedEarly, ...page } = await readPage(
         rows,
         keyPrefix,
         { ...query, ...limits, ...visibility },
@@ -92,7 +92,7 @@ export class RangeReads {
       )
       this.#checkStoreExists(query.store, keyPrefix)
       return {
-        isCut,
+        endedEarly,
         hasTombstones: visibility.tombstones.length > 0,
         page: { ...page, revision } as ListPage<ItemTypeForQuery<Query>>,
       }
@@ -102,30 +102,30 @@ export class RangeReads {
     // The state's health is checked again once the lock is acquired. A command may have failed during the
     // wait, and left half of its rows in the overlay.
     const runUnderReadLock = <Read>(run: () => Promise<Read>) =>
-      reading(() => level.lock.read(() => this.#options.reading(run)))
+      runGuardedRead(() => database.lock.read(() => this.#options.runGuardedRead(run)))
     // The listing must include rows that are not in LevelDB yet. It first tries to merge them in from the
     // overlay. Waiting for the next batch could take long, because that batch may include a large command on
     // another store.
     const pageWithoutFlush = await runUnderReadLock(async () => {
-      const { applied, tombstones, expiryCutoff } = this.#options
-      if (applied.changes.isChanging(keyPrefix.store)) return undefined
+      const { appliedState, tombstones, expiryCutoff } = this.#options
+      if (appliedState.changes.isChangingStore(keyPrefix.store)) return undefined
       const rows = mergeWithUnflushedRows(
         this.#options,
         rowRange(keyPrefix, query),
-        applied.thresholds.listedUnwritten,
+        appliedState.thresholds.listedUnwritten,
       )
       return (
         rows &&
-        readWithVisibility(rows, this.#visibility(applied.revision, expiryCutoff(), tombstones.all), {
-          maxHidden: maxDeletedRowsToSkip,
+        readWithVisibility(rows, this.#visibility(appliedState.revision, expiryCutoff(), tombstones.all), {
+          maxHiddenRows: maxDeletedRowsToSkip,
         })
       )
     })
-    if (pageWithoutFlush === undefined || pageWithoutFlush.isCut) await raceWithAbort(flush(), signal)
-    const { isCut, hasTombstones, page } =
+    if (pageWithoutFlush === undefined || pageWithoutFlush.endedEarly) await raceWithAbort(flush(), signal)
+    const { endedEarly, hasTombstones, page } =
       pageWithoutFlush ??
-      (await runUnderReadLock(() => readFromRows(level, { maxHidden: maxDeletedRowsToSkip })))
-    if (isCut !== true) return page
+      (await runUnderReadLock(() => readFromRows(database, { maxHiddenRows: maxDeletedRowsToSkip })))
+    if (endedEarly !== true) return page
     // This page has to skip many large prefixes or deleted rows, which would block LevelDB writes for too
     // long. So read it from a checkpoint, which needs no lock.
     const readFromCheckpoint = async () => {
@@ -138,10 +138,10 @@ export class RangeReads {
         // The disk has no space for a checkpoint, so the short page is returned. An empty page would not do,
         // because the caller continues after the page's last item. In that case the page is read under the
         // lock again, without the limit on hidden rows.
-        return page.items.length > 0 ? page : (await runUnderReadLock(() => readFromRows(level, {}))).page
+        return page.items.length > 0 ? page : (await runUnderReadLock(() => readFromRows(database, {}))).page
       }
       return (
-        await reading(() => readFromRows(checkpoint.rows, { maxSeeks: query.limit })).finally(
+        await runGuardedRead(() => readFromRows(checkpoint.rows, { maxSeeks: query.limit })).finally(
           checkpoint.close,
         )
       ).page
@@ -172,20 +172,20 @@ export class RangeReads {
     ranges: readonly KeyRange[],
     size: Size,
   ): Promise<ConsistentRead<ItemTypeForQuery<Size>>> {
-    const { level, flush, acquireCheckpoint } = this.#options
-    const reading = this.#guardPageRead
+    const { database, flush, acquireCheckpoint } = this.#options
+    const runGuardedRead = this.#guardPageRead
     const resolvedRanges = ranges.map((range) => {
       const keyPrefix = keyPrefixOf(this.#options.stores, range.store)
       if (keyPrefix === undefined) throw noSuchStoreError(range.store)
-      return { part: keyPrefix, range }
+      return { keyPrefix, range }
     })
     await flush()
     const checkStoreExists = () => {
-      for (const { part: keyPrefix, range } of resolvedRanges) this.#checkStoreExists(range.store, keyPrefix)
+      for (const { keyPrefix, range } of resolvedRanges) this.#checkStoreExists(range.store, keyPrefix)
     }
-    const singlePage = await reading(() =>
-      level.lock.read(async () =>
-        readSinglePage(level, resolvedRanges, size, await this.#visibilityOf(level)),
+    const singlePage = await runGuardedRead(() =>
+      database.lock.read(async () =>
+        readSinglePage(database, resolvedRanges, size, await this.#visibilityOf(database)),
       ),
     )
     if (singlePage !== undefined) {
@@ -195,12 +195,12 @@ export class RangeReads {
     const { rows, close } = await acquireCheckpoint()
     try {
       checkStoreExists()
-      const { revision, ...visibility } = await reading(() => this.#visibilityOf(rows))
+      const { revision, ...visibility } = await runGuardedRead(() => this.#visibilityOf(rows))
       async function* pages({ signal }: ListOptions = {}): AsyncGenerator<ItemTypeForQuery<Size>[], void> {
-        for (const { part: keyPrefix, range } of resolvedRanges) {
+        for (const { keyPrefix, range } of resolvedRanges) {
           let after: Uint8Array | undefined
           for (let more = true; more; ) {
-            const page = await reading(() =>
+            const page = await runGuardedRead(() =>
               readPage(rows, keyPrefix, { ...range, ...size, after, ...visibility }, signal),
             )
             after = page.items.at(-1)?.key
@@ -216,10 +216,10 @@ export class RangeReads {
     }
   }
 
-  async due(now: number, limit: number): Promise<ExpiredItems> {
-    const { reading, tokens, expiries } = this.#options
-    return reading(async () => {
-      const records = expiries.earliest > now ? [] : await this.#readExpiredRecords(now, limit)
+  async findExpiredItems(now: number, limit: number): Promise<ExpiredItems> {
+    const { runGuardedRead, tokens, nextExpiry } = this.#options
+    return runGuardedRead(async () => {
+      const records = nextExpiry.earliestExpiry > now ? [] : await this.#readExpiredRecords(now, limit)
       const expiredItems: {
         readonly expires: number
         readonly record?: DueRecord
@@ -244,13 +244,18 @@ export class RangeReads {
    * for a batch.
    */
   async #readExpiredRecords(now: number, limit: number): Promise<readonly ExpiryRow[]> {
-    const { level, overlay, expiries, clock } = this.#options
-    const finishScan = expiries.beginScan()
-    const unflushedRows = overlay.within(rowName(allExpiries.gte), rowName(allExpiries.lt))
+    const { database, overlay, nextExpiry, clock } = this.#options
+    const finishScan = nextExpiry.beginScan()
+    const unflushedRows = overlay.unflushedRowsWithin(
+      rowName(expiryIndexRange.gte),
+      rowName(expiryIndexRange.lt),
+    )
     // A row that is deleted in the overlay may still be in LevelDB, and then uses up a place in the result.
     // So one extra row is read for each such delete. One more row tells when the next record expires.
     const maxRows = limit + unflushedRows.filter(({ value }) => value === undefined).length + 1
-    const storedRows = await level.lock.read(() => level.iterator({ ...allExpiries, limit: maxRows }).all())
+    const storedRows = await database.lock.read(() =>
+      database.iterator({ ...expiryIndexRange, limit: maxRows }).all(),
+    )
     const earliestExpiries = await new TimeSlice(clock).runSteps(
       mergeEarliestExpiries(storedRows, unflushedRows, limit + 1),
     )
@@ -273,16 +278,16 @@ export class RangeReads {
  * by time of expiry. For equal keys the unwritten row wins.
  */
 function* mergeEarliestExpiries(
-  stored: readonly ReadRow[],
-  unwritten: readonly Row[],
+  storedRows: readonly KeyValuePair[],
+  unflushedRows: readonly Row[],
   limit: number,
 ): Generator<void, ExpiryRow[]> {
   const earliestExpiries: ExpiryRow[] = []
   let storedIndex = 0
   let unflushedIndex = 0
   for (let step = 1; earliestExpiries.length < limit; step++) {
-    const storedRow = stored[storedIndex]
-    const unflushedRow = unwritten[unflushedIndex]
+    const storedRow = storedRows[storedIndex]
+    const unflushedRow = unflushedRows[unflushedIndex]
     const order =
       storedRow && unflushedRow ? Buffer.compare(storedRow[0], unflushedRow.key) : storedRow ? -1 : 1
     const [key, value] = order < 0 && storedRow ? storedRow : [unflushedRow?.key, unflushedRow?.value]
@@ -298,17 +303,17 @@ function* mergeEarliestExpiries(
 /** Returns all items if they fit into one page; undefined otherwise. */
 async function readSinglePage(
   rows: Rows,
-  parts: readonly { readonly part: KeyPrefix; readonly range: KeyRange }[],
+  resolvedRanges: readonly { readonly keyPrefix: KeyPrefix; readonly range: KeyRange }[],
   size: PageSize,
   { revision, ...visibility }: Visibility,
-): Promise<ConsistentRead<LimitedItem> | undefined> {
-  const pagesRead: LimitedItem[][] = []
+): Promise<ConsistentRead<ItemOrMetadata> | undefined> {
+  const pagesRead: ItemOrMetadata[][] = []
   const remainingLimits = { ...size }
-  for (const { part: keyPrefix, range } of parts) {
+  for (const { keyPrefix, range } of resolvedRanges) {
     const { items, more } = await readPage(
       rows,
       keyPrefix,
-      { ...range, ...remainingLimits, ...visibility, maxHidden: maxDeletedRowsToSkip },
+      { ...range, ...remainingLimits, ...visibility, maxHiddenRows: maxDeletedRowsToSkip },
       undefined,
     )
     if (more) return undefined
@@ -317,7 +322,7 @@ async function readSinglePage(
     if (remainingLimits.limit <= 0 || remainingLimits.maxBytes <= 0) return undefined
     if (items.length > 0) pagesRead.push(items)
   }
-  async function* pages(): AsyncGenerator<LimitedItem[], void> {
+  async function* pages(): AsyncGenerator<ItemOrMetadata[], void> {
     yield* pagesRead
   }
   return { revision, pages, close: () => Promise.resolve() }

@@ -10,7 +10,7 @@ import { KeyReads } from './key-reads.ts'
 import type { RangeReads } from './range-reads.ts'
 
 export type Reads = Pick<LocalState, 'get' | 'getAll' | 'list' | 'openRead' | 'readHistory'> & {
-  readonly historyEvents: HistoryReads['events']
+  readonly historyEvents: HistoryReads['readWatcherEvents']
   /**
    * Opens a reader of the watch log, up to the last applied change. If `store` is given, the reader starts at
    * the oldest revision from which all values of that store are still available.
@@ -24,7 +24,7 @@ export type Reads = Pick<LocalState, 'get' | 'getAll' | 'list' | 'openRead' | 'r
 
 type ReadsOptions = ConstructorParameters<typeof KeyReads>[0] &
   ConstructorParameters<typeof HistoryReads>[0] & {
-    readonly ranges: RangeReads
+    readonly rangeReads: RangeReads
     readonly watchLog: Pick<WatchLog, 'durableRange'>
     readonly waitForLargeCommand: Reads['waitForLargeCommand']
     /** Throws if the state has failed or is closing. */
@@ -32,7 +32,7 @@ type ReadsOptions = ConstructorParameters<typeof KeyReads>[0] &
   }
 
 export function readsOf(options: ReadsOptions): Reads {
-  const { level, reading, flush, ranges, checkUsable } = options
+  const { database, runGuardedRead, flush, rangeReads, checkUsable } = options
   const keyReads = new KeyReads(options)
   const historyReads = new HistoryReads(options)
   const lostValues: WatchLogLoss = { through: 0, trimmedThroughByStore: new Map() }
@@ -40,14 +40,14 @@ export function readsOf(options: ReadsOptions): Reads {
   return {
     // The cast is safe, because without a limit on bytes every item has its value.
     get: async (store, key) => (await keyReads.getAll(store, [key], {}))[0] as Item | undefined,
-    getAll: (store, list, budget = {}) => keyReads.getAll(store, list, budget),
+    getAll: (store, keys, budget = {}) => keyReads.getAll(store, keys, budget),
     async list(query, options) {
       checkUsable()
-      return ranges.list(query, options)
+      return rangeReads.list(query, options)
     },
-    async openRead(list, size) {
+    async openRead(ranges, size) {
       checkUsable()
-      return ranges.openRead(list, size)
+      return rangeReads.openRead(ranges, size)
     },
     async readHistory<Query extends HistoryQuery>(
       query: Query,
@@ -57,12 +57,12 @@ export function readsOf(options: ReadsOptions): Reads {
       return (await historyReads.read(query, options?.signal)) as HistoryResults[Query['type']]
     },
     waitForLargeCommand: options.waitForLargeCommand,
-    historyEvents: (query, through) => historyReads.events(query, through),
+    historyEvents: (query, through) => historyReads.readWatcherEvents(query, through),
     async openWatchLog(store) {
       await flush()
       checkUsable()
       return openWatchLog(
-        { level, guardRead: reading, loss: lostValues, historyValues },
+        { level: database, guardRead: runGuardedRead, loss: lostValues, historyValues },
         options.watchLog.durableRange,
         store,
       )

@@ -39,20 +39,20 @@ const valueKeyPrefixSize = 1 + 6
  *
  * With revision 0 the result is a range bound, which sorts after the changes of all smaller keys.
  */
-export function changeKey(rowKey: Uint8Array, revision: number): Buffer {
-  return changeKeyOf(asBuffer(rowKey).readUInt32BE(1), rowKey.subarray(storePrefixSize), revision)
+export function changeIndexKey(rowKey: Uint8Array, revision: number): Buffer {
+  return changeIndexKeyOfUserKey(asBuffer(rowKey).readUInt32BE(1), rowKey.subarray(storePrefixSize), revision)
 }
 
-/** Like `changeKey`, given the store's number and the user's key as it is stored. */
-export function changeKeyOf(store: number, stored: Uint8Array, revision: number): Buffer {
-  let size = storePrefixSize + stored.length + changeSuffixSize
-  for (let at = 0; at < stored.length; at++) if (stored[at] === 0) size += 1
+/** Like `changeIndexKey`, given the store's number and the user's key as it is stored. */
+export function changeIndexKeyOfUserKey(store: number, storedKey: Uint8Array, revision: number): Buffer {
+  let size = storePrefixSize + storedKey.length + changeSuffixSize
+  for (let at = 0; at < storedKey.length; at++) if (storedKey[at] === 0) size += 1
   const key = Buffer.allocUnsafe(size)
   key[0] = historyTables.historyChanges
   let end = key.writeUInt32BE(store, 1)
-  for (let at = 0; at < stored.length; at++) {
-    key[end++] = stored[at] ?? 0
-    if (stored[at] === 0) key[end++] = 0xff
+  for (let at = 0; at < storedKey.length; at++) {
+    key[end++] = storedKey[at] ?? 0
+    if (storedKey[at] === 0) key[end++] = 0xff
   }
   key.writeUIntBE(revision, key.writeUInt16BE(0, end), 6)
   return key

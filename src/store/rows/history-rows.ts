@@ -5,10 +5,10 @@ import { putBytes, putLatin1, putUint16, putUint32, putUint48 } from '../../runt
 import { asBuffer } from '../../runtime/bytes.ts'
 import type { ChangeInfo, ChangeType, HistoryPosition } from '../model/history.ts'
 import type { ItemMetadata } from '../model/items.ts'
-import { changeKey, historyHeaderKey, keyCoveredByChecksum, revisionOfChange } from './history-keys.ts'
+import { changeIndexKey, historyHeaderKey, keyCoveredByChecksum, revisionOfChange } from './history-keys.ts'
 import {
   checkRecord,
-  corrupt,
+  corruptStateError,
   encodeRecord,
   readRecord,
   recordSize,
@@ -18,7 +18,7 @@ import {
   unseal,
 } from './record.ts'
 import type { RowHash } from './row-hash.ts'
-import { pick, type SealedRow, sealJson, unsealJson } from './rows.ts'
+import { pickInOrder, type SealedRow, sealJson, unsealJson } from './rows.ts'
 
 const rowFormat = 1
 export const changeTypes = ['set', 'delete', 'expire'] as const
@@ -95,7 +95,7 @@ export function writeChange(
 export function encodeChange(rowKey: Uint8Array, change: StoredChange): SealedRow {
   const row = Buffer.allocUnsafe(sealSize + changeSize(change))
   writeChange(row, sealSize, rowKey, change)
-  return sealHistoryRow(changeKey(rowKey, change.revision), row)
+  return sealHistoryRow(changeIndexKey(rowKey, change.revision), row)
 }
 
 export function sealHistoryRow(key: Buffer, row: Buffer): SealedRow {
@@ -170,8 +170,8 @@ export function recordMetadataOf(row: Uint8Array): RecordMetadata {
   return { ...fields, size: value.length }
 }
 
-export function changeTypeOf(number: number): ChangeType {
-  const type = changeTypes[number]
+export function changeTypeOf(typeCode: number): ChangeType {
+  const type = changeTypes[typeCode]
   assert(type !== undefined, 'A change in a sealed row must have a type')
   return type
 }
@@ -184,7 +184,7 @@ export function changeTypeOf(number: number): ChangeType {
 export function checkHistoryValue(key: Uint8Array, value: Uint8Array): Buffer {
   const row = checkRecord(keyCoveredByChecksum(key), value)
   if (revisionOf(row) === asBuffer(key).readUIntBE(1, 6)) return row
-  throw corrupt('a past value has the wrong revision')
+  throw corruptStateError('a past value has the wrong revision')
 }
 
 /**
@@ -219,8 +219,8 @@ export type HistoryHeader = {
 
 export function encodeHistoryHeader(header: HistoryHeader): SealedRow {
   return sealJson(historyHeaderKey(header.store), {
-    ...pick(header, 'store', 'clusterId', 'since', 'sinceTime', 'bytes'),
-    oldest: header.oldest && pick(header.oldest, 'revision', 'n', 'time'),
+    ...pickInOrder(header, 'store', 'clusterId', 'since', 'sinceTime', 'bytes'),
+    oldest: header.oldest && pickInOrder(header.oldest, 'revision', 'n', 'time'),
   })
 }
 

@@ -36,28 +36,29 @@ export const u48 = uint(6)
  */
 type Length = number | Layout<number> | undefined
 
-function withLength<Value>(
+function variableSizeLayout<Value>(
   length: Length,
   sizeOf: (value: Value) => number,
-  put: Layout<Value>['write'],
-  from: (stored: Buffer) => Value,
+  writeValue: Layout<Value>['write'],
+  decodeValue: (storedValue: Buffer) => Value,
 ): Layout<Value> {
   const lengthPrefix = typeof length === 'object' ? length : undefined
   return {
     size: (value) => (lengthPrefix?.size(0) ?? 0) + sizeOf(value),
-    write: (target, at, value) => put(target, lengthPrefix?.write(target, at, sizeOf(value)) ?? at, value),
+    write: (target, at, value) =>
+      writeValue(target, lengthPrefix?.write(target, at, sizeOf(value)) ?? at, value),
     read: (source) =>
-      from(source.take(typeof length === 'object' ? length.read(source) : (length ?? source.remainingBytes))),
+      decodeValue(source.take(typeof length === 'object' ? length.read(source) : (length ?? source.remainingBytes))),
   }
 }
 
 /** A field of raw bytes. Reading it returns a view, not a copy. */
 export function bytes(length?: Length): Layout<Uint8Array> {
-  return withLength<Uint8Array>(
+  return variableSizeLayout<Uint8Array>(
     length,
     (value) => value.length,
     putBytes,
-    (stored) => stored,
+    (storedValue) => storedValue,
   )
 }
 
@@ -65,7 +66,7 @@ export function bytes(length?: Length): Layout<Uint8Array> {
 export function storedAs<Stored, Value>(
   layout: Layout<Stored>,
   toStored: (value: Value) => Stored,
-  fromStored: (stored: Stored) => Value,
+  fromStored: (storedValue: Stored) => Value,
 ): Layout<Value> {
   return {
     size: (value) => layout.size(toStored(value)),
@@ -75,11 +76,11 @@ export function storedAs<Stored, Value>(
 }
 
 export function text(encoding: 'utf8' | 'latin1' | 'hex', length?: Length): Layout<string> {
-  return withLength(
+  return variableSizeLayout(
     length,
     (value) => Buffer.byteLength(value, encoding),
     (target, at, value) => at + target.write(value, at, encoding),
-    (stored) => stored.toString(encoding),
+    (storedValue) => storedValue.toString(encoding),
   )
 }
 
@@ -136,7 +137,7 @@ type RowCodec<Value> = {
  * Returns the encoder and decoder for checksummed rows with these fields and this format number. The caller
  * supplies each row's key. `decode` throws `StateCorruptError` if the checksum fails.
  */
-export function sealed<Value>(format: number, fields: Fields<Value>): RowCodec<Value> {
+export function sealedRowCodec<Value>(format: number, fields: Fields<Value>): RowCodec<Value> {
   const layout = struct(fields)
   return {
     encode: (key, value) => ({ key, value: seal(key, format, encode(layout, value, sealPlaceholder)) }),
@@ -155,14 +156,14 @@ type TableCodec<Key, Value> = {
  * Returns the codec of a table whose keys begin with `prefix`. A decoded item has the fields of both its key
  * and its row.
  */
-export function table<Key, Value>(
+export function tableCodec<Key, Value>(
   prefix: ArrayLike<number>,
   keyFields: Fields<Key>,
   format: number,
   rowFields: Fields<Value>,
 ): TableCodec<Key, Value> {
   const keyLayout = struct(keyFields)
-  const rowCodec = sealed(format, rowFields)
+  const rowCodec = sealedRowCodec(format, rowFields)
   const keyOf = (item: Key): Buffer => encode(keyLayout, item, prefix)
   const readKey = (key: Uint8Array): Key => keyLayout.read(readerOf(key, prefix.length))
   return {

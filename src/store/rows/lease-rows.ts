@@ -2,10 +2,10 @@
 
 import { decodeOwner, encodeOwner } from '../model/identity.ts'
 import type { LeaseRow } from '../model/leases.ts'
-import { type SealedRow, table, text, u32, u48 } from './layout.ts'
+import { type SealedRow, tableCodec, text, u32, u48 } from './layout.ts'
 import { tables } from './rows.ts'
 
-const leaseRows = table([tables.leases], { id: text('hex') }, 1, {
+const leaseRows = tableCodec([tables.leases], { id: text('hex') }, 1, {
   ttl: u48,
   expires: u48,
   owner: text('utf8'),
@@ -23,7 +23,7 @@ export function decodeLease(key: Uint8Array, value: Uint8Array): LeaseRow {
   return { id, owner: identity, team, ttl, expires }
 }
 
-export const { encode: encodeLeasedKey, decode: decodeLeasedKey } = table(
+export const { encode: encodeLeasedKey, decode: decodeLeasedKey } = tableCodec(
   [tables.leasedKeys],
   {
     /** The LevelDB key of the attached record, as a latin1 string (`rowName`). */
@@ -43,7 +43,7 @@ export type LeasedKeyRow = ReturnType<typeof decodeLeasedKey>
 /** The offset of the user's key in a record's row name, which is: table u8 | store u32 | key. */
 const keyOffset = 5
 
-export function keySizeOf(name: string): number {
+export function keySizeOfRowName(name: string): number {
   return name.length - keyOffset
 }
 

@@ -21,7 +21,7 @@ export type RecordChange = StoredChange & {
    * Whether the store's history stores the details of this change (`before` and `after`) together with the
    * event.
    */
-  readonly isKept: boolean
+  readonly isRecordedInHistory: boolean
   /**
    * Whether the watch log may store this event without a copy of its value. That is so for a new key, whose
    * value will probably stay in its record. It is also so if the store's history will keep the value once the

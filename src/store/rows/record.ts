@@ -16,9 +16,9 @@ export class StateCorruptError extends Error {
 }
 
 /** Returns the error for a corrupt state. `reason` is a clause that completes the message. */
-export function corrupt(why: string, cause?: unknown): StateCorruptError {
+export function corruptStateError(reason: string, cause?: unknown): StateCorruptError {
   return new StateCorruptError(
-    `The state on this disk is corrupt: ${why}.`,
+    `The state on this disk is corrupt: ${reason}.`,
     cause === undefined ? {} : { cause },
   )
 }
@@ -52,10 +52,10 @@ const minBytesForZlibCrc = 96
  * Continues the CRC-32 `previousCrc` over the bytes from `start` to `end`. Both `previousCrc` and the result
  * are signed 32-bit integers.
  */
-function continueCrc(bytes: Uint8Array, start: number, end: number, before: number): number {
+function continueCrc(bytes: Uint8Array, start: number, end: number, previousCrc: number): number {
   if (end - start >= minBytesForZlibCrc)
-    return crc32(new Uint8Array(bytes.buffer, bytes.byteOffset + start, end - start), before >>> 0) | 0
-  let crc = ~before
+    return crc32(new Uint8Array(bytes.buffer, bytes.byteOffset + start, end - start), previousCrc >>> 0) | 0
+  let crc = ~previousCrc
   for (let at = start; at < end; at++) crc = (crc >>> 8) ^ (crcTable[(crc ^ (bytes[at] ?? 0)) & 255] ?? 0)
   return ~crc
 }
@@ -67,7 +67,7 @@ function continueCrc(bytes: Uint8Array, start: number, end: number, before: numb
 export function unseal(key: Uint8Array, format: number, row: Uint8Array): Buffer {
   const buffer = asBuffer(row)
   if (buffer.length < sealSize || buffer.readInt32BE(1) !== checksumOf(key, buffer))
-    throw corrupt(`the row ${describeKey(key)} fails its checksum`)
+    throw corruptStateError(`the row ${describeKey(key)} fails its checksum`)
   if (buffer[0] !== format) {
     throw new Error(
       `The state on this disk has a row of format ${buffer.readUInt8(0)}, and this build reads format ${format}: it was written by another version of Trivet.`,

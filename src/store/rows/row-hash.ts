@@ -15,7 +15,7 @@ export type RowHash = readonly [number, number, number, number]
 // Rows are copied into this buffer, so that they can be read as 32-bit words. A larger row is hashed in
 // parts.
 const scratch = Buffer.alloc(64 * 1024)
-const words = new Int32Array(scratch.buffer, scratch.byteOffset, scratch.length / 4)
+const scratchWords = new Int32Array(scratch.buffer, scratch.byteOffset, scratch.length / 4)
 const isBigEndian = endianness() === 'BE'
 /** The hash state of the row that is being hashed. */
 const hashState = new Int32Array(4)
@@ -25,12 +25,12 @@ const lengthSize = 4
  * Hashes a row's key and value. The hash also depends on the key's length. `valueSuffix` is hashed as if it
  * were appended to the value.
  */
-export function hashRow(key: Uint8Array, value: Uint8Array, rest?: Uint8Array): RowHash {
+export function hashRow(key: Uint8Array, value: Uint8Array, valueSuffix?: Uint8Array): RowHash {
   resetHash(key.length)
   const end = appendToHashInput(value, appendToHashInput(key, lengthSize))
   return finishHash(
-    rest ? appendToHashInput(rest, end) : end,
-    lengthSize + key.length + value.length + (rest?.length ?? 0),
+    valueSuffix ? appendToHashInput(valueSuffix, end) : end,
+    lengthSize + key.length + value.length + (valueSuffix?.length ?? 0),
   )
 }
 
@@ -64,19 +64,19 @@ function mixScratchIntoHash(end: number): void {
   if (isBigEndian) scratch.subarray(0, end).swap32()
   let { 0: a = 0, 1: b = 0, 2: c = 0, 3: d = 0 } = hashState
   for (let at = 0; at < end / 4; at += 4) {
-    let k = Math.imul(words[at] ?? 0, 0x239b961b)
+    let k = Math.imul(scratchWords[at] ?? 0, 0x239b961b)
     a ^= Math.imul((k << 15) | (k >>> 17), 0xab0e9789)
     a = ((a << 19) | (a >>> 13)) + b
     a = (Math.imul(a, 5) + 0x561ccd1b) | 0
-    k = Math.imul(words[at + 1] ?? 0, 0xab0e9789)
+    k = Math.imul(scratchWords[at + 1] ?? 0, 0xab0e9789)
     b ^= Math.imul((k << 16) | (k >>> 16), 0x38b34ae5)
     b = ((b << 17) | (b >>> 15)) + c
     b = (Math.imul(b, 5) + 0x0bcaa747) | 0
-    k = Math.imul(words[at + 2] ?? 0, 0x38b34ae5)
+    k = Math.imul(scratchWords[at + 2] ?? 0, 0x38b34ae5)
     c ^= Math.imul((k << 17) | (k >>> 15), 0xa1e38b93)
     c = ((c << 15) | (c >>> 17)) + d
     c = (Math.imul(c, 5) + 0x96cd1c35) | 0
-    k = Math.imul(words[at + 3] ?? 0, 0xa1e38b93)
+    k = Math.imul(scratchWords[at + 3] ?? 0, 0xa1e38b93)
     d ^= Math.imul((k << 18) | (k >>> 14), 0x239b961b)
     d = ((d << 13) | (d >>> 19)) + a
     d = (Math.imul(d, 5) + 0x32ac3b17) | 0
@@ -113,14 +113,14 @@ function finishHash(pendingBytes: number, size: number): RowHash {
 }
 
 /** MurmurHash3's finalizer, which makes each bit of the result depend on every bit of the input. */
-export function avalanche(lane: number): number {
-  let h = lane
+export function avalanche(hashWord: number): number {
+  let h = hashWord
   h = Math.imul(h ^ (h >>> 16), 0x85ebca6b)
   h = Math.imul(h ^ (h >>> 13), 0xc2b2ae35)
   return h ^ (h >>> 16)
 }
 
 /** The hash as 32 hex digits. */
-export function hexOf(lanes: RowHash): string {
-  return lanes.map((lane) => (lane >>> 0).toString(16).padStart(8, '0')).join('')
+export function hexOf(hashWords: RowHash): string {
+  return hashWords.map((hashWord) => (hashWord >>> 0).toString(16).padStart(8, '0')).join('')
 }

@@ -7,11 +7,11 @@ import { putBytes, putUint32, putUint48 } from '../../runtime/byte-fields.ts'
 import { asBuffer } from '../../runtime/bytes.ts'
 import { maxExpiryTime } from '../model/bounds.ts'
 import type { ChangeInfo } from '../model/history.ts'
-import { extendedSettings } from '../model/settings.ts'
+import { extendedSettingNames } from '../model/settings.ts'
 import type { StoreDefinition } from '../model/stores.ts'
 import type { Principal, TokenRow } from '../model/tokens.ts'
 import { historyTables } from './history-keys.ts'
-import { bytes, encode, type SealedRow, sealed, table, text, u32, u48 } from './layout.ts'
+import { bytes, encode, type SealedRow, sealedRowCodec, tableCodec, text, u32, u48 } from './layout.ts'
 import { seal, sealSize, unseal } from './record.ts'
 import { hashRow, hexOf } from './row-hash.ts'
 
@@ -97,7 +97,7 @@ export const replicatedRange: { readonly gte: Buffer } = { gte: Buffer.from([loc
 // The key range of the local rows that record the numbers of recent LevelDB batches. The rows form a ring:
 // the key is a u16 slot below 0x8000, and each batch overwrites the next slot with its number. A gap in the
 // numbers reveals that LevelDB has lost a batch (`engine/writer.ts`).
-export const batchesRange: { readonly gte: Buffer; readonly lt: Buffer } = {
+export const batchSlotsRange: { readonly gte: Buffer; readonly lt: Buffer } = {
   gte: Buffer.from([localTable, 0, 0]),
   lt: Buffer.from([localTable, 0x80]),
 }
@@ -110,7 +110,7 @@ export const cleanCloseKey: Buffer = Buffer.from([localTable, 0x80])
  * The key of the row that records the progress of loading a snapshot. The row exists only until the snapshot
  * is complete.
  */
-export const loadingKey: Buffer = Buffer.from([localTable, 0x81])
+export const snapshotLoadingKey: Buffer = Buffer.from([localTable, 0x81])
 /**
  * The keys of the watch log (`watch-log/watch-log.ts`): the key of its header, and the key prefixes of its
  * tables.
@@ -156,7 +156,7 @@ export const valueFilesRange: { readonly gte: Buffer; readonly lt: Buffer } = {
 /**
  * The key ranges between the known tables. A row in such a range was written by another version of Trivet.
  */
-export function unknownRanges(): readonly { readonly gte: Buffer; readonly lt?: Buffer }[] {
+export function unknownTableRanges(): readonly { readonly gte: Buffer; readonly lt?: Buffer }[] {
   const knownTables = [localTable, ...Object.values(tables)]
   return knownTables.map((byte, at) => {
     const nextTable = knownTables[at + 1]
@@ -185,7 +185,7 @@ export function isRecord(rowKey: Uint8Array): boolean {
 }
 
 /** The number of the store in the row key of a record. */
-export function storeOfRecord(rowKey: Buffer): number {
+export function storeNumberOfRecord(rowKey: Buffer): number {
   return rowKey.readUInt32BE(1)
 }
 
@@ -205,7 +205,7 @@ export function keySizeOfRecord(rowKey: Uint8Array | string): number {
 }
 
 /** The bounds of all records of a store whose keys begin with these bytes. */
-export function recordsWithPrefix(
+export function recordRangeWithPrefix(
   store: number,
   prefix: Uint8Array,
 ): { readonly gte: Buffer; readonly lt: Buffer } {
@@ -249,7 +249,7 @@ export function encodeExpiry(recordKey: Uint8Array, expires: number, revision: n
  * Decodes a row of the expiry index. The user's key is a view into the row key. The encoder does not use this
  * layout, because it runs for every write with a TTL.
  */
-export const decodeExpiry: (key: Uint8Array, value: Uint8Array) => ExpiryRow = table(
+export const decodeExpiry: (key: Uint8Array, value: Uint8Array) => ExpiryRow = tableCodec(
   [tables.expiries],
   { expires: u48, store: u32, key: bytes() },
   expiryFormat,
@@ -257,11 +257,11 @@ export const decodeExpiry: (key: Uint8Array, value: Uint8Array) => ExpiryRow = t
 ).decode
 
 /** The key range of the whole expiry index, which is sorted by time of expiry. */
-export const allExpiries = tableRange('expiries')
+export const expiryIndexRange = tableRange('expiries')
 
 /** The key range of the expiry index for records that expire at or before `time`. */
-export function expiriesUntil(time: number): { readonly gte: Buffer; readonly lt: Buffer } {
-  return { gte: allExpiries.gte, lt: encode(u48, Math.min(time, maxExpiryTime) + 1, [tables.expiries]) }
+export function expiryRangeUntil(time: number): { readonly gte: Buffer; readonly lt: Buffer } {
+  return { gte: expiryIndexRange.gte, lt: encode(u48, Math.min(time, maxExpiryTime) + 1, [tables.expiries]) }
 }
 
 /** The content of the metadata row: the values of the replicated state that belong to no table. */
@@ -409,7 +409,7 @@ export function encodeMeta(meta: Meta): SealedRow {
  * Copies the named fields in the given order. `JSON.stringify` keeps that order, so every member encodes
  * equal values as the same bytes.
  */
-export function pick<Value extends object>(value: Value, ...names: (keyof Value)[]): object {
+export function pickInOrder<Value extends object>(value: Value, ...names: (keyof Value)[]): object {
   const pickedFields: Partial<Value> = {}
   for (const name of names) pickedFields[name] = value[name]
   return pickedFields
@@ -417,12 +417,21 @@ export function pick<Value extends object>(value: Value, ...names: (keyof Value)
 
 function fieldsCoveredByDigest(meta: Meta): object {
   const members = meta.configuration.members.map((member) => ({
-    ...pick(member, 'peer', 'id', 'http', 'p2p', 'voter', 'since', 'commandVersion', 'readOnly'),
-    log: member.log && pick(member.log, 'id', 'start', 'nonce', 'boot'),
+    ...pickInOrder(member, 'peer', 'id', 'http', 'p2p', 'voter', 'since', 'commandVersion', 'readOnly'),
+    log: member.log && pickInOrder(member.log, 'id', 'start', 'nonce', 'boot'),
   }))
   return {
-    ...pick(meta, 'clusterId', 'cluster', 'lastApplied', 'lastAppliedTerm', 'revision', 'time', 'nextStore'),
-    ...pick(
+    ...pickInOrder(
+      meta,
+      'clusterId',
+      'cluster',
+      'lastApplied',
+      'lastAppliedTerm',
+      'revision',
+      'time',
+      'nextStore',
+    ),
+    ...pickInOrder(
       meta,
       'valueBytes',
       'commandVersion',
@@ -440,8 +449,8 @@ export function encodeStore(store: StoreRow): SealedRow {
   const { number, definition } = store
   return sealJson(storeKey(number), {
     number,
-    definition: pick(definition, 'name', 'ttl', 'maxValueBytes', ...extendedSettings),
-    ...pick(store, 'keys', 'bytes', 'dropped', 'hidden', 'excess'),
+    definition: pickInOrder(definition, 'name', 'ttl', 'maxValueBytes', ...extendedSettingNames),
+    ...pickInOrder(store, 'keys', 'bytes', 'dropped', 'hidden', 'excess'),
   })
 }
 
@@ -516,7 +525,7 @@ export function encodeBatch(slot: number, batch: BatchRow): SealedRow {
  * Encodes and decodes a batch marker: a local row that contains a batch's number and last log index. The
  * caller chooses the row's key.
  */
-export const { encode: encodeBatchMarker, decode: decodeBatchMarker } = sealed<BatchRow>(1, {
+export const { encode: encodeBatchMarker, decode: decodeBatchMarker } = sealedRowCodec<BatchRow>(1, {
   number: u48,
   lastApplied: u48,
 })
@@ -529,16 +538,19 @@ export function decodeBatch(key: Uint8Array, value: Uint8Array): BatchRow & { re
  * The progress of a snapshot that is being loaded. Loading continues after the cursor `after`, which is
  * undefined at the start.
  */
-export type LoadingRow = Digest & { readonly term: number; readonly after: Uint8Array | undefined }
+export type SnapshotLoadingRow = Digest & { readonly term: number; readonly after: Uint8Array | undefined }
 
-export function encodeLoading({ index, term, digest, after }: LoadingRow): SealedRow {
+export function encodeLoading({ index, term, digest, after }: SnapshotLoadingRow): SealedRow {
   const hex = after === undefined ? undefined : asBuffer(after).toString('hex')
-  return sealJson(loadingKey, { index, term, digest, after: hex })
+  return sealJson(snapshotLoadingKey, { index, term, digest, after: hex })
 }
 
-export function decodeLoading(value: Uint8Array): LoadingRow {
-  const { after, ...rest } = unsealJson(loadingKey, value) as Digest & { term: number; after?: string }
-  return { ...rest, after: after === undefined ? undefined : Buffer.from(after, 'hex') }
+export function decodeLoading(value: Uint8Array): SnapshotLoadingRow {
+  const { after, ...snapshotPosition } = unsealJson(snapshotLoadingKey, value) as Digest & {
+    term: number
+    after?: string
+  }
+  return { ...snapshotPosition, after: after === undefined ? undefined : Buffer.from(after, 'hex') }
 }
 
 export const restoreKey: Buffer = Buffer.from([tables.restore, 0])

@@ -31,12 +31,14 @@ type RecordVersion = Pick<StoredRecord, 'revision' | 'expires'>
  * Whether the range delete that left this tombstone has deleted this record. That is so if the record lies in
  * one of the ranges, is older than the delete, and had not expired before the delete.
  */
-export function hides(
+export function tombstoneHides(
   { deletion, expiryCutoff, ranges }: Tombstone,
   name: string,
   record: RecordVersion,
 ): boolean {
-  return record.revision < deletion.revision && !isExpired(record, expiryCutoff) && contains(ranges, name)
+  return (
+    record.revision < deletion.revision && !isExpired(record, expiryCutoff) && rangesContain(ranges, name)
+  )
 }
 
 /**
@@ -44,12 +46,12 @@ export function hides(
  * first.
  */
 export function findHidingTombstone(
-  all: readonly Tombstone[],
+  tombstones: readonly Tombstone[],
   name: string,
   record: RecordVersion,
 ): Tombstone | undefined {
-  return isInAnyTombstoneRange(all, name)
-    ? all.find((tombstone) => hides(tombstone, name, record))
+  return isInAnyTombstoneRange(tombstones, name)
+    ? tombstones.find((tombstone) => tombstoneHides(tombstone, name, record))
     : undefined
 }
 
@@ -63,30 +65,32 @@ const rangeUnionCache = new WeakMap<readonly Tombstone[], readonly RowNameRange[
  * Whether the row name lies in a range of any of these tombstones. The list must be immutable, because it is
  * a cache key.
  */
-export function isInAnyTombstoneRange(all: readonly Tombstone[], name: string): boolean {
-  if (all.length < 2) return all[0] !== undefined && contains(all[0].ranges, name)
-  let union = rangeUnionCache.get(all)
+export function isInAnyTombstoneRange(tombstones: readonly Tombstone[], name: string): boolean {
+  if (tombstones.length < 2) return tombstones[0] !== undefined && rangesContain(tombstones[0].ranges, name)
+  let union = rangeUnionCache.get(tombstones)
   if (union === undefined) {
-    union = unionOfRanges(all.flatMap(({ ranges }) => ranges))
-    rangeUnionCache.set(all, union)
+    union = unionOfRanges(tombstones.flatMap(({ ranges }) => ranges))
+    rangeUnionCache.set(tombstones, union)
   }
-  return contains(union, name)
+  return rangesContain(union, name)
 }
 
-export function contains(ranges: readonly RowNameRange[], name: string): boolean {
+export function rangesContain(ranges: readonly RowNameRange[], name: string): boolean {
   const range = ranges.length === 1 ? ranges[0] : ranges[countWhile(ranges, ({ to }) => to <= name)]
   return range !== undefined && name >= range.from && name < range.to
 }
 
 /** Returns the tombstones that overlap this range of rows. */
 export function overlappingTombstones(
-  all: readonly Tombstone[],
+  tombstones: readonly Tombstone[],
   { gte, lt }: RecordRange,
 ): readonly Tombstone[] {
-  if (all.length === 0) return all
+  if (tombstones.length === 0) return tombstones
   const start = rowName(gte)
   const end = rowName(lt)
-  return all.filter(({ ranges }) => (ranges[countWhile(ranges, ({ to }) => to <= start)]?.from ?? end) < end)
+  return tombstones.filter(
+    ({ ranges }) => (ranges[countWhile(ranges, ({ to }) => to <= start)]?.from ?? end) < end,
+  )
 }
 
 /** Returns the union of the ranges, sorted and disjoint. */
@@ -103,7 +107,7 @@ export function unionOfRanges(ranges: readonly RowNameRange[]): readonly RowName
 /** Subtracts `removed` from the disjoint `ranges`. Both lists must be sorted by `from`. */
 export function subtractRanges(
   ranges: readonly RowNameRange[],
-  removed: readonly RowNameRange[],
+  rangesToRemove: readonly RowNameRange[],
 ): RowNameRange[] {
   const remainingRanges: RowNameRange[] = []
   /** All names before this name have been processed. */
@@ -112,9 +116,9 @@ export function subtractRanges(
   for (const { from, to } of ranges) {
     if (processedUpToName < from) processedUpToName = from
     for (
-      let removedRange = removed[at];
+      let removedRange = rangesToRemove[at];
       removedRange !== undefined && removedRange.from < to;
-      removedRange = removed[++at]
+      removedRange = rangesToRemove[++at]
     ) {
       if (processedUpToName < removedRange.from)
         remainingRanges.push({ from: processedUpToName, to: removedRange.from })

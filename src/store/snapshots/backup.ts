@@ -8,8 +8,8 @@ import type { BackupRow } from '../../protocol/backup.ts'
 import { asBuffer } from '../../runtime/bytes.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import type { RowRange, Rows } from '../engine/level.ts'
-import { pages } from '../engine/pages.ts'
-import { type GuardedRead, guarded } from '../engine/state-guard.ts'
+import { readPages } from '../engine/pages.ts'
+import { type GuardedRead, guardEachStep } from '../engine/state-guard.ts'
 import { readAhead } from '../leveldb/read-ahead.ts'
 import { secretsOf } from '../model/secrets.ts'
 import type { Token } from '../model/tokens.ts'
@@ -20,7 +20,7 @@ import {
   decodeToken,
   keyOfRecord,
   type Meta,
-  recordsWithPrefix,
+  recordRangeWithPrefix,
   type StoreRow,
   tableRange,
 } from '../rows/rows.ts'
@@ -95,7 +95,7 @@ async function* readRows(
   { stores, tombstones }: BackupTables,
 ): AsyncGenerator<readonly BackupRow[], void> {
   for (const [store, { number: storeNumber }] of stores.entries()) {
-    const range = recordsWithPrefix(storeNumber, emptyPrefix)
+    const range = recordRangeWithPrefix(storeNumber, emptyPrefix)
     const storeTombstones = overlappingTombstones(tombstones, range)
     yield* decodedPages(source, range, (rowKey, row) => {
       const record = decodeRecord(rowKey, row)
@@ -120,7 +120,7 @@ async function* decodedPages<Item>(
   range: RowRange,
   decode: (key: Uint8Array, value: Uint8Array) => Item | undefined,
 ): AsyncGenerator<readonly Item[], void> {
-  for await (const page of guarded(readAhead(pages(rows, range)), guardRead))
+  for await (const page of guardEachStep(readAhead(readPages(rows, range)), guardRead))
     yield await guardRead(async () =>
       page.map(([key, value]) => decode(key, value)).filter((item) => item !== undefined),
     )

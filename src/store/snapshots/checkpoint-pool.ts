@@ -6,7 +6,7 @@ import { Mutex } from '../../runtime/mutex.ts'
 import { hasCode, isOutOfDescriptors } from '../disk/disk.ts'
 import { causeMessage, classifyLevelError, isCorruption, outOfDescriptorsError } from '../engine/failure.ts'
 import type { Checkpoint, Rows, StateLevel } from '../engine/level.ts'
-import { corrupt, StateCorruptError } from '../rows/record.ts'
+import { corruptStateError, StateCorruptError } from '../rows/record.ts'
 
 /** The rows of a checkpoint. The checkpoint is pinned: it stays on disk until `close` is called. */
 export type PinnedRows = { readonly rows: Rows; readonly close: () => Promise<void> }
@@ -135,7 +135,7 @@ function checkpointError(error: unknown): Error {
   if (error instanceof TrivetError || error instanceof StateCorruptError) return error
   if (isOutOfDescriptors(error)) return outOfDescriptorsError()
   const reason = causeMessage(error)
-  if (hasCode(error, 'ENOENT')) return corrupt(reason, error)
+  if (hasCode(error, 'ENOENT')) return corruptStateError(reason, error)
   if (/No space left on device|Disk quota exceeded|ENOSPC|EDQUOT/i.test(reason)) {
     return new TrivetError(
       'storage-full',

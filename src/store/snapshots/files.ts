@@ -11,8 +11,8 @@ import { realClock } from '../../runtime/clock.ts'
 import { withFile } from '../disk/disk.ts'
 import { realDisk } from '../disk/real-disk.ts'
 import type { Checkpoint } from '../engine/level.ts'
-import { lastBatch } from '../engine/writer.ts'
-import { corrupt, StateCorruptError } from '../rows/record.ts'
+import { readLastBatch } from '../engine/writer.ts'
+import { corruptStateError, StateCorruptError } from '../rows/record.ts'
 import { decodeBatchMarker, digestOf, type Meta, singleVersionKey } from '../rows/rows.ts'
 import type { Chunk } from './chunk.ts'
 import { type ExpectedState, type StateLoaderOptions, verifyAndMarkComplete } from './loader.ts'
@@ -66,7 +66,7 @@ export async function stateFilesOf(meta: Meta, { directory, close }: Checkpoint)
       const bytesRead = await withFile(realDisk, join(directory, name), { access: 'read' }, (open) =>
         open.read(offset, bytes),
       )
-      if (bytesRead < bytes.length) throw corrupt(`${name} is truncated`)
+      if (bytesRead < bytes.length) throw corruptStateError(`${name} is truncated`)
       return { bytes, crc: crc32(bytes) }
     }
     return {
@@ -92,7 +92,7 @@ export async function adoptReceivedFiles(
   { level, expected, clock = realClock }: StateLoaderOptions,
   options: VerifyOptions = {},
 ): Promise<VerifiedState> {
-  const lastWriteBatch = await lastBatch(level)
+  const lastWriteBatch = await readLastBatch(level)
   const singleVersionMarker = await level.get(singleVersionKey)
   // Refuse files that may contain two versions of one key, because a later compaction could bring the older
   // version back. The single-version marker rules that out, but only if it has the number of the last write

@@ -7,7 +7,7 @@ import { type Clock, realClock } from '../../runtime/clock.ts'
 import { isDiskFull } from '../disk/disk.ts'
 import { classifyLevelError } from '../engine/failure.ts'
 import type { Checkpoint, StateLevel } from '../engine/level.ts'
-import { lastBatch, singleVersionRow, slotRowOf, writeBatch } from '../engine/writer.ts'
+import { readLastBatch, singleVersionRow, slotRowOf, writeBatch } from '../engine/writer.ts'
 import { maxRowBytes } from '../model/bounds.ts'
 import { StateCorruptError } from '../rows/record.ts'
 import {
@@ -16,8 +16,8 @@ import {
   decodeLoading,
   encodeBatchMarker,
   encodeLoading,
-  loadingKey,
   type SealedRow,
+  snapshotLoadingKey,
 } from '../rows/rows.ts'
 import {
   type Chunk,
@@ -97,14 +97,14 @@ export class StateLoader {
   static async open(options: StateLoaderOptions): Promise<StateLoader> {
     const { level, expected } = options
     try {
-      const lastWriteBatch = await lastBatch(level)
+      const lastWriteBatch = await readLastBatch(level)
       if (lastWriteBatch === undefined) {
         for await (const _ of level.keys({ limit: 1 })) {
           throw new StateCorruptError('A snapshot must be loaded into an empty database.')
         }
         return new StateLoader(options, { lastBatch: 0, after: undefined })
       }
-      const loadingRow = await level.get(loadingKey)
+      const loadingRow = await level.get(snapshotLoadingKey)
       const loadingProgress = loadingRow === undefined ? undefined : decodeLoading(loadingRow)
       const { index, term, digest } = loadingProgress ?? {}
       if (index !== expected.index || term !== expected.term || digest !== expected.digest) {
@@ -265,7 +265,7 @@ export async function verifyAndMarkComplete(
   const verifiedState = await verifyMatchesExpectedSnapshot(target, options)
   const batchInfo = { number: batchNumber + 1, lastApplied: expected.index }
   const rows = [
-    { key: loadingKey, value: undefined },
+    { key: snapshotLoadingKey, value: undefined },
     encodeBatchMarker(cleanCloseKey, batchInfo),
     singleVersionRow(batchInfo),
     slotRowOf(batchInfo),

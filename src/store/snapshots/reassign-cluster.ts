@@ -7,13 +7,13 @@ import { classifyLevelError } from '../engine/failure.ts'
 import type { StateLevel } from '../engine/level.ts'
 import {
   hasSingleVersionMarker,
-  lastBatch,
+  readLastBatch,
   singleVersionRow,
   slotRowOf,
   writeBatch,
 } from '../engine/writer.ts'
 import { revisionAfterLoss } from '../model/revisions.ts'
-import { corrupt } from '../rows/record.ts'
+import { corruptStateError } from '../rows/record.ts'
 import { encodeMeta } from '../rows/rows.ts'
 import { readMeta } from './verify.ts'
 
@@ -39,8 +39,8 @@ export async function reassignCluster(
   clock: Clock,
 ): Promise<void> {
   const rejectAsReadFailure = (error: unknown) => Promise.reject(classifyLevelError(error, 'read'))
-  const lastWriteBatch = await lastBatch(level).catch(rejectAsReadFailure)
-  if (lastWriteBatch === undefined) throw corrupt('its metadata row is missing')
+  const lastWriteBatch = await readLastBatch(level).catch(rejectAsReadFailure)
+  if (lastWriteBatch === undefined) throw corruptStateError('its metadata row is missing')
   const meta = await readMeta(level).catch(rejectAsReadFailure)
   if (meta.clusterId === clusterId) return
   const nextBatch = { number: lastWriteBatch.number + 1, lastApplied: lastWriteBatch.lastApplied }

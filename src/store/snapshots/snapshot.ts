@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import type { Configuration } from '../../raft/types.ts'
 import type { Clock } from '../../runtime/clock.ts'
 import type { Rows } from '../engine/level.ts'
-import { pages } from '../engine/pages.ts'
+import { readPages } from '../engine/pages.ts'
 import type { GuardedRead } from '../engine/state-guard.ts'
 import { digestOf, type Meta, replicatedRange } from '../rows/rows.ts'
 import {
@@ -112,7 +112,7 @@ export class StateSnapshot {
       const range = position === undefined ? replicatedRange : { gt: position.key }
       await this.#fillChunk(
         builder,
-        pages(rows, range, maxBytes, () => builder.estimatedRowsToFill),
+        readPages(rows, range, maxBytes, () => builder.estimatedRowsToFill),
       )
     }
     this.#splitRow = builder.splitRow
@@ -121,7 +121,7 @@ export class StateSnapshot {
     return { ...encodeChunk({ index: this.index, after, next, fragments }), next }
   }
 
-  async #fillChunk(builder: ChunkBuilder, read: ReturnType<typeof pages>): Promise<void> {
+  async #fillChunk(builder: ChunkBuilder, read: ReturnType<typeof readPages>): Promise<void> {
     for await (const page of read) {
       for (const [key, value] of page) {
         checkRow(key, value)

@@ -5,7 +5,7 @@ import type { Clock } from '../../runtime/clock.ts'
 import { hasCode } from '../disk/disk.ts'
 import type { Checkpoint, StateLevel } from '../engine/level.ts'
 import type { StateGuard } from '../engine/state-guard.ts'
-import { corrupt, StateCorruptError } from '../rows/record.ts'
+import { corruptStateError, StateCorruptError } from '../rows/record.ts'
 import { backupOf } from './backup.ts'
 import type { CheckpointPool, PinnedRows } from './checkpoint-pool.ts'
 import { type StateFiles, stateFilesOf } from './files.ts'
@@ -103,7 +103,7 @@ export class StateCopies {
       if (this.#guard.isClosed) return []
       if (!hasCode(cause, 'ENOENT'))
         throw cause instanceof StateCorruptError ? this.#guard.fail(cause) : cause
-      throw this.#guard.fail(corrupt('its directory is missing', cause))
+      throw this.#guard.fail(corruptStateError('its directory is missing', cause))
     }
   }
 
@@ -112,7 +112,7 @@ export class StateCopies {
     await this.#flushToDatabase()
     this.#guard.checkUsable()
     const { meta, checkpoint } = await this.#database.lock.read(async () => ({
-      meta: await this.#guard.reading(() => readMeta(this.#database)),
+      meta: await this.#guard.runRead(() => readMeta(this.#database)),
       checkpoint: await this.#database.createCheckpoint(),
     }))
     return stateFilesOf(meta, checkpoint)

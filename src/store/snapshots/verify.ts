@@ -8,14 +8,14 @@ import { realDisk } from '../disk/real-disk.ts'
 import { RowSum } from '../engine/digest.ts'
 import type { Checkpoint, Rows } from '../engine/level.ts'
 import { checkFilesReadable } from '../engine/level-readable.ts'
-import { pages } from '../engine/pages.ts'
+import { readPages } from '../engine/pages.ts'
 import { LevelFormatError } from '../leveldb/level-bytes.ts'
 import { checkLevelFiles } from '../leveldb/level-files.ts'
 import { readAhead } from '../leveldb/read-ahead.ts'
 import { keyCoveredByChecksum } from '../rows/history-keys.ts'
 import { checkHistoryRow, checkHistoryValue, decodeHistoryHeader } from '../rows/history-rows.ts'
 import { decodeLease, decodeLeasedKey } from '../rows/lease-rows.ts'
-import { checkRecord, corrupt, isRecordRow, StateCorruptError } from '../rows/record.ts'
+import { checkRecord, corruptStateError, isRecordRow, StateCorruptError } from '../rows/record.ts'
 import { hashRow } from '../rows/row-hash.ts'
 import {
   type Digest,
@@ -109,7 +109,7 @@ export async function verifyCheckpoint(
     const fileCheck = await checkLevelFiles(realDisk, checkpoint.directory, {
       throttle: (bytes) => throttle.afterReading(bytes),
     })
-    if (fileCheck.type === 'corrupt') throw corrupt(fileCheck.why)
+    if (fileCheck.type === 'corrupt') throw corruptStateError(fileCheck.why)
   }
   const scanResult = await verifyByScan({ checkpoint, clock }, options)
   return scanResult ?? verifyThroughLevelDb({ rows: await checkpoint.open(), clock }, options)
@@ -193,7 +193,7 @@ export async function verifyThroughLevelDb(
   const meta = await readMeta(rows)
   const rowHashSum = new RowHashAccumulator()
   const throttle = new ReadThrottle(clock, options)
-  for await (const page of readAhead(pages(rows, replicatedRange))) {
+  for await (const page of readAhead(readPages(rows, replicatedRange))) {
     for (const [key, value] of page) {
       checkRow(key, value)
       rowHashSum.add(key, value)
@@ -225,7 +225,7 @@ export class RowHashAccumulator {
   checkAgainst(meta: Meta): VerifiedState {
     const { hex } = this.#sum
     if (hex !== meta.sum) {
-      throw corrupt(
+      throw corruptStateError(
         `at entry ${meta.lastApplied} its rows have the digest ${hex}, and ${meta.sum} was written: rows are absent, stale or altered`,
       )
     }
@@ -236,7 +236,7 @@ export class RowHashAccumulator {
 /** Reads the metadata row. */
 export async function readMeta(rows: Rows): Promise<Meta> {
   const row = await rows.get(metaKey)
-  if (row === undefined) throw corrupt('its metadata row is missing')
+  if (row === undefined) throw corruptStateError('its metadata row is missing')
   return decodeMeta(row)
 }
 

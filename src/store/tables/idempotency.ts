@@ -9,8 +9,8 @@ import type { Row } from '../engine/overlay.ts'
 import { decodeOwner, encodeOwner, type Owner } from '../model/identity.ts'
 import type { Limits } from '../model/limits.ts'
 import type { Outcome } from '../model/outcomes.ts'
-import { shareOf, subjectOf } from '../model/subject-share.ts'
-import { bytes, sealed, storedAs, text, u16 } from '../rows/layout.ts'
+import { limitForShare, subjectKeyOf } from '../model/subject-share.ts'
+import { bytes, sealedRowCodec, storedAs, text, u16 } from '../rows/layout.ts'
 import { rowName } from '../rows/record.ts'
 import { hashRow, type RowHash } from '../rows/row-hash.ts'
 import { tables } from '../rows/rows.ts'
@@ -52,7 +52,7 @@ type TrackedIdempotencyKey = {
 /** A row to delete: its name, and its hash in the state's digest. */
 export type ExpiredRow = Pick<TrackedIdempotencyKey, 'name' | 'hash'>
 
-export const idempotencyRows = sealed(2, {
+export const idempotencyRows = sealedRowCodec(2, {
   logPoint: logPointLayout,
   digest: bytes(32),
   owner: storedAs(text('utf8', u16), encodeOwner, decodeOwner),
@@ -152,8 +152,8 @@ export class IdempotencyKeys {
     if (!hasTeamLimits) return undefined
     const keyLimits = { team: limits.teamIdempotencyKeys, cluster: limits.clusterIdempotencyKeys }
     if (subjectShare !== undefined) {
-      const subjectLimit = shareOf(keyLimits.team, subjectShare)
-      if (this.#keyCountBySubject.usageOf(subjectOf(owner) ?? '') >= subjectLimit)
+      const subjectLimit = limitForShare(keyLimits.team, subjectShare)
+      if (this.#keyCountBySubject.usageOf(subjectKeyOf(owner) ?? '') >= subjectLimit)
         return overloaded('idempotency keys of a subject', subjectLimit)
     }
     const exceededScope = this.#keyCountByTeam.exceededLimit(owner.team, 1, keyLimits)
@@ -179,7 +179,7 @@ export class IdempotencyKeys {
   #updateCounts(owner: Owner, sign: 1 | -1): void {
     this.#keyCountByTeam.add(owner.team, sign)
     this.#keyCountByIdentity.add(owner.identity, sign)
-    const subject = subjectOf(owner)
+    const subject = subjectKeyOf(owner)
     if (subject !== undefined) this.#keyCountBySubject.add(subject, sign)
   }
 

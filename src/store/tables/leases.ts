@@ -6,17 +6,17 @@ import type { RowWriter } from '../engine/digest.ts'
 import type { Row } from '../engine/overlay.ts'
 import type { DueRecord } from '../model/commands.ts'
 import type { LeaseQuery, LeaseRow, LeaseStatus } from '../model/leases.ts'
-import { subjectOf } from '../model/subject-share.ts'
+import { subjectKeyOf } from '../model/subject-share.ts'
 import {
   decodeLease,
   decodeLeasedKey,
   encodeLease,
   encodeLeasedKey,
-  keySizeOf,
+  keySizeOfRowName,
   leaseKey,
   splitRowName,
 } from '../rows/lease-rows.ts'
-import { corrupt, rowName } from '../rows/record.ts'
+import { corruptStateError, rowName } from '../rows/record.ts'
 import { compareText, SortedSet } from './sorted-set.ts'
 import { isOpen, type StoreTable } from './stores.ts'
 
@@ -35,7 +35,7 @@ export function emptyLeaseUsage(): LeaseUsage {
 /** Adds a record with a value of `size` bytes to the usage, or subtracts it if `sign` is -1. */
 export function countKey(usage: LeaseUsage, name: string, valueBytes: number, sign: 1 | -1): void {
   usage.keys += sign
-  usage.keyBytes += sign * keySizeOf(name)
+  usage.keyBytes += sign * keySizeOfRowName(name)
   usage.valueBytes += sign * valueBytes
 }
 
@@ -75,7 +75,7 @@ export class LeaseTable {
   loadKey(key: Uint8Array, value: Uint8Array): void {
     const { name, lease: id, revision, size } = decodeLeasedKey(key, value)
     const lease = this.#leases.get(id)
-    if (lease === undefined) throw corrupt(`the lease ${id} is missing`)
+    if (lease === undefined) throw corruptStateError(`the lease ${id} is missing`)
     this.#attach(name, { lease, revision, size })
   }
 
@@ -88,7 +88,7 @@ export class LeaseTable {
   }
 
   /**
-   * Returns the lease usage of one logged-in user. `subject` identifies that user, as `subjectOf` returns it.
+   * Returns the lease usage of one logged-in user. `subject` identifies that user, as `subjectKeyOf` returns it.
    */
   usageOfSubject(subject: string): Readonly<LeaseUsage> {
     return this.#usageBySubject.get(subject) ?? emptyLeaseUsage()
@@ -251,7 +251,7 @@ export class LeaseTable {
   #updateUsage({ owner, team }: LeaseRow, change: (usage: LeaseUsage) => void): void {
     change(this.#totalUsage)
     changeUsage(this.#usageByTeam, team, change)
-    const subject = subjectOf({ identity: owner, team })
+    const subject = subjectKeyOf({ identity: owner, team })
     if (subject !== undefined) changeUsage(this.#usageBySubject, subject, change)
   }
 }

@@ -2,26 +2,29 @@
 // acknowledges it, so a resent command takes effect once (`safety.md`, rule 16).
 
 import assert from 'node:assert/strict'
-import { outcomeList } from '../commands/outcome-bytes.ts'
+import { outcomeListLayout } from '../commands/outcome-bytes.ts'
 import type { Row } from '../engine/overlay.ts'
 import type { CommandBatch, CommandId } from '../model/commands.ts'
 import type { Outcome } from '../model/outcomes.ts'
-import { table, text, u8, u48 } from '../rows/layout.ts'
-import { corrupt } from '../rows/record.ts'
+import { tableCodec, text, u8, u48 } from '../rows/layout.ts'
+import { corruptStateError } from '../rows/record.ts'
 import { tables } from '../rows/rows.ts'
 
-export const originRows = table([tables.origins], { peer: text('utf8') }, 1, { incarnation: u48, acked: u48 })
+export const originRows = tableCodec([tables.origins], { peer: text('utf8') }, 1, {
+  incarnation: u48,
+  acked: u48,
+})
 
 /**
  * One row stores the outcomes of the command numbers `segment * 64` to `segment * 64 + 63`, for one
  * incarnation of one peer.
  */
-export const outcomeRows = table(
+export const outcomeRows = tableCodec(
   [tables.outcomes],
   { peer: text('utf8', u8), incarnation: u48, segment: u48 },
   2,
   {
-    outcomes: outcomeList(u8),
+    outcomes: outcomeListLayout(u8),
   },
 )
 
@@ -93,7 +96,7 @@ export class OriginTable {
     // An outcome row must belong to the latest start (incarnation) of its node, or the data is corrupt. A
     // restart of the node deletes the older outcomes, in the same LevelDB batch that records the restart.
     if (origin?.incarnation !== id.incarnation) {
-      throw corrupt(
+      throw corruptStateError(
         `it has outcomes of incarnation ${id.incarnation} of ${id.peer}, and ${origin === undefined ? 'no row of that origin' : `the origin's row is of incarnation ${origin.incarnation}`}`,
       )
     }

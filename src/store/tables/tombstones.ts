@@ -7,7 +7,6 @@ import { StateCorruptError } from '../rows/record.ts'
 import type { RecordRange } from '../rows/record-range.ts'
 import type { Meta } from '../rows/rows.ts'
 import {
-  contains,
   decodeTombstone,
   encodeTombstone,
   isInAnyTombstoneRange,
@@ -15,6 +14,7 @@ import {
   nameRangeOf,
   overlappingTombstones,
   type RowNameRange,
+  rangesContain,
   subtractRanges,
   type Tombstone,
   tombstoneKey,
@@ -64,7 +64,7 @@ export class TombstoneTable {
    */
   add(tombstone: Tombstone, visibleRowNames: readonly string[], maxVisibleRows: number): void {
     this.#tombstones = [...this.#tombstones, tombstone]
-    this.#rowWriter.write(encodeTombstone(tombstone))
+    this.#rowWriter.writeTableRow(encodeTombstone(tombstone))
     if (visibleRowNames.length <= maxVisibleRows)
       this.#visibleRowsByTombstone.set(tombstone, {
         visibleRowNames: new Set(visibleRowNames),
@@ -79,7 +79,7 @@ export class TombstoneTable {
   recordWrite(name: string): void {
     if (!isInAnyTombstoneRange(this.#tombstones, name)) return
     for (const tombstone of this.#tombstones) {
-      const trackedRows = contains(tombstone.ranges, name)
+      const trackedRows = rangesContain(tombstone.ranges, name)
         ? this.#visibleRowsByTombstone.get(tombstone)
         : undefined
       if (
@@ -144,7 +144,7 @@ export class TombstoneTable {
     this.#collectedTo = nextRowName
     if (nextRowName !== undefined) return
     this.#tombstones = laterTombstones
-    this.#rowWriter.write({ key: tombstoneKey(oldestTombstone.deletion.revision), value: undefined })
+    this.#rowWriter.writeTableRow({ key: tombstoneKey(oldestTombstone.deletion.revision), value: undefined })
   }
 }
 

@@ -10,14 +10,14 @@ import { Mutex } from '../../runtime/mutex.ts'
 import type { Disk, DiskFile } from '../disk/disk.ts'
 import { hasCode, ignoreMissing, isUnreadable } from '../disk/disk.ts'
 import { causeMessage, StateDiskError } from '../engine/failure.ts'
-import { corrupt, StateCorruptError } from '../rows/record.ts'
+import { corruptStateError, StateCorruptError } from '../rows/record.ts'
 import { closedError, sharedFile } from './shared-file.ts'
 import { rowPrefixSize, type ValueFileUsage, type ValueLocation } from './value-pointer.ts'
 
 /** The names of value files. LevelDB ignores files with such names in its directory. */
 const namePattern = /^(\d+)\.values$/
 
-function nameOf(file: number): string {
+function fileNameOf(file: number): string {
   return `${String(file).padStart(6, '0')}.values`
 }
 
@@ -28,13 +28,13 @@ export function numberOfFile(name: string): number | undefined {
 }
 
 /** A large row, with the key under which LevelDB stores the pointer to it. */
-export type StoredRow = { readonly key: Uint8Array; readonly value: Uint8Array }
+export type RowToAppend = { readonly key: Uint8Array; readonly value: Uint8Array }
 
 /**
  * A row that was found in a value file. `firstBytes` is the beginning of the row. It includes at least the
  * row's checksum and revision (`rowPrefixSize`).
  */
-export type FoundRow = {
+export type ValueFileRow = {
   readonly key: Uint8Array
   readonly location: ValueLocation
   readonly firstBytes: Uint8Array
@@ -49,7 +49,7 @@ export function bytesInFile(key: Uint8Array, { size }: ValueLocation): number {
 }
 
 /** Splits rows into groups. A group ends once it takes `maxBytes` in value files, or has `maxRows` rows. */
-export function* groupRows<Row extends Omit<FoundRow, 'firstBytes'>>(
+export function* groupRows<Row extends Omit<ValueFileRow, 'firstBytes'>>(
   rows: readonly Row[],
   maxBytes: number,
   maxRows = rows.length,
@@ -85,10 +85,10 @@ type OpenFile = {
   /** Undefined if the file was missing when it was opened. */
   handle: DiskFile | undefined
   size: number
-  garbage: number
+  garbageBytes: number
   isUndercounted?: boolean
   /** The size and the garbage count that were last saved to LevelDB. */
-  saved: ValueFileUsage
+  savedUsage: ValueFileUsage
   /**
    * Set if the file contains a value that an admin has purged. The garbage collector must then rewrite the
    * file, however little garbage it has.
@@ -126,21 +126,22 @@ export class ValueFiles {
   static async open(
     disk: Disk,
     directory: string,
-    known: ReadonlyMap<number, ValueFileUsage>,
+    listedFiles: ReadonlyMap<number, ValueFileUsage>,
   ): Promise<ValueFiles> {
     const files = new Map<number, OpenFile>()
     const valueFiles = new ValueFiles(disk, directory, files)
     try {
-      for (const [number, saved] of known) {
-        const name = nameOf(number)
+      for (const [number, savedUsage] of listedFiles) {
+        const name = fileNameOf(number)
         const handle = await disk.open(join(directory, name), { access: 'read' }).catch((error: unknown) => {
           if (hasCode(error, 'ENOENT') || isUnreadable(error)) return undefined
           throw readFailure(error, number)
         })
-        files.set(number, { handle: handle && sharedFile(handle), ...saved, saved })
-        if (handle === undefined || (await handle.size()) < saved.size) valueFiles.#corruptFiles.add(number)
+        files.set(number, { handle: handle && sharedFile(handle), ...savedUsage, savedUsage })
+        if (handle === undefined || (await handle.size()) < savedUsage.size)
+          valueFiles.#corruptFiles.add(number)
       }
-      valueFiles.#nextFileNumber = Math.max(0, ...known.keys()) + 1
+      valueFiles.#nextFileNumber = Math.max(0, ...listedFiles.keys()) + 1
       return valueFiles
     } catch (error) {
       await valueFiles.close()
@@ -154,7 +155,7 @@ export class ValueFiles {
     return ValueFiles.open(
       disk,
       directory,
-      new Map(numbers.map((number) => [number, { size: 0, garbage: 0 }])),
+      new Map(numbers.map((number) => [number, { size: 0, garbageBytes: 0 }])),
     )
   }
 
@@ -200,18 +201,18 @@ export class ValueFiles {
    * space for that. So among the files with enough garbage, the file with the fewest live bytes is chosen.
    * The file that is being appended to is excluded.
    */
-  get bestToCollect(): number | undefined {
-    let bestFile: { readonly number: number; readonly needed: number } | undefined
+  get bestFileToCollect(): number | undefined {
+    let bestFile: { readonly number: number; readonly liveBytes: number } | undefined
     for (const [number, file] of this.#files) {
       if (number === this.#currentFile || !this.#isWorthCollecting(file)) continue
-      const liveBytes = file.size - file.garbage
-      if (bestFile === undefined || liveBytes < bestFile.needed) bestFile = { number, needed: liveBytes }
+      const liveBytes = file.size - file.garbageBytes
+      if (bestFile === undefined || liveBytes < bestFile.liveBytes) bestFile = { number, liveBytes }
     }
     return bestFile?.number
   }
 
   /** A file whose garbage count may be too low, so that the sweeper must read the file to recount it. */
-  get nextUndercounted(): number | undefined {
+  get nextUndercountedFile(): number | undefined {
     for (const [number, { isUndercounted }] of this.#files) if (isUndercounted === true) return number
     return undefined
   }
@@ -225,7 +226,7 @@ export class ValueFiles {
     const currentFile = this.#currentFile === undefined ? undefined : this.#files.get(this.#currentFile)
     if (
       currentFile !== undefined &&
-      currentFile.garbage >= minGarbageBytes &&
+      currentFile.garbageBytes >= minGarbageBytes &&
       this.#isWorthCollecting(currentFile)
     )
       this.#currentFile = undefined
@@ -238,8 +239,8 @@ export class ValueFiles {
     if (this.#currentFile === file) this.#currentFile = undefined
   }
 
-  #isWorthCollecting({ size, garbage, isCollectionForced }: OpenFile): boolean {
-    return isCollectionForced === true || (this.isEager ? 8 : 2) * garbage > size
+  #isWorthCollecting({ size, garbageBytes, isCollectionForced }: OpenFile): boolean {
+    return isCollectionForced === true || (this.isEager ? 8 : 2) * garbageBytes > size
   }
 
   /** Adds `bytes` to a file's garbage count. */
@@ -247,12 +248,12 @@ export class ValueFiles {
     // The file may already be gone. The garbage collector removes a corrupt file even if a pointer to one of
     // its corrupt rows remains, and that pointer may be deleted later.
     const openFile = this.#files.get(file)
-    if (openFile !== undefined) openFile.garbage = Math.min(openFile.size, openFile.garbage + bytes)
+    if (openFile !== undefined) openFile.garbageBytes = Math.min(openFile.size, openFile.garbageBytes + bytes)
   }
 
   /** Returns a file's garbage count, in bytes. */
   garbageIn(file: number): number {
-    return this.#getOpenFile(file).garbage
+    return this.#getOpenFile(file).garbageBytes
   }
 
   /**
@@ -261,9 +262,15 @@ export class ValueFiles {
    * count from before the scan. Garbage that arose during the scan is added, because the scan may have
    * counted those rows as live.
    */
-  recount(file: number, { needed, before }: { readonly needed: number; readonly before: number }): boolean {
+  recountGarbage(
+    file: number,
+    { liveBytes, garbageBeforeScan }: { readonly liveBytes: number; readonly garbageBeforeScan: number },
+  ): boolean {
     const openFile = this.#getOpenFile(file)
-    openFile.garbage = Math.min(openFile.size, openFile.size - needed + openFile.garbage - before)
+    openFile.garbageBytes = Math.min(
+      openFile.size,
+      openFile.size - liveBytes + openFile.garbageBytes - garbageBeforeScan,
+    )
     openFile.isUndercounted = false
     return this.#isWorthCollecting(openFile)
   }
@@ -272,15 +279,16 @@ export class ValueFiles {
    * Returns the files whose size or garbage count must be saved to LevelDB, and marks them as saved. The
    * caller writes their rows.
    */
-  takeChanges(): readonly (readonly [file: number, bytes: ValueFileUsage])[] {
+  takeUnsavedUsage(): readonly (readonly [file: number, bytes: ValueFileUsage])[] {
     const changes: (readonly [number, ValueFileUsage])[] = []
     for (const [number, file] of this.#files) {
-      const { size, garbage, isUndercounted = false, saved } = file
+      const { size, garbageBytes, isUndercounted = false, savedUsage } = file
       const isGarbageChangeNegligible =
-        size === saved.size && Math.abs(garbage - saved.garbage) * garbageSaveThresholdDivisor <= size
-      if (isGarbageChangeNegligible && isUndercounted === (saved.isUndercounted ?? false)) continue
-      file.saved = { size, garbage, isUndercounted }
-      changes.push([number, file.saved])
+        size === savedUsage.size &&
+        Math.abs(garbageBytes - savedUsage.garbageBytes) * garbageSaveThresholdDivisor <= size
+      if (isGarbageChangeNegligible && isUndercounted === (savedUsage.isUndercounted ?? false)) continue
+      file.savedUsage = { size, garbageBytes, isUndercounted }
+      changes.push([number, file.savedUsage])
     }
     return changes
   }
@@ -289,11 +297,11 @@ export class ValueFiles {
    * Appends rows, and resolves with their locations when they are durable. Starts a new file if the current
    * file has `fullBytes`. After a failure nothing more may be appended.
    */
-  append(rows: readonly StoredRow[], fullBytes: number): Promise<readonly ValueLocation[]> {
+  append(rows: readonly RowToAppend[], fullBytes: number): Promise<readonly ValueLocation[]> {
     return this.#mutex.run(() => this.#append(rows, fullBytes))
   }
 
-  async #append(rows: readonly StoredRow[], fullBytes: number): Promise<readonly ValueLocation[]> {
+  async #append(rows: readonly RowToAppend[], fullBytes: number): Promise<readonly ValueLocation[]> {
     const { number, file, isNew } = await this.#currentOrNewFile(fullBytes)
     const buffers: Uint8Array[] = []
     const locations: ValueLocation[] = []
@@ -336,7 +344,7 @@ export class ValueFiles {
   }
 
   /** The numbers of all files. */
-  get all(): readonly number[] {
+  get fileNumbers(): readonly number[] {
     return [...this.#files.keys()]
   }
 
@@ -344,35 +352,35 @@ export class ValueFiles {
    * Yields all rows of a file in order, each with up to `maxFirstBytes` of its content. Throws
    * `StateCorruptError` if a row's header is corrupt, or if the file is truncated.
    */
-  async *rows(file: number, maxFirstBytes = rowPrefixSize): AsyncGenerator<FoundRow, void> {
+  async *scanRows(file: number, maxFirstBytes = rowPrefixSize): AsyncGenerator<ValueFileRow, void> {
     const { size: end } = this.#getOpenFile(file)
     let readBuffer: Buffer = Buffer.alloc(0)
     let bufferStart = 0
-    const readBytesAt = async (at: number, count: number): Promise<Buffer> => {
-      if (at < bufferStart || at + count > bufferStart + readBuffer.length) {
+    const readBytesAt = async (at: number, length: number): Promise<Buffer> => {
+      if (at < bufferStart || at + length > bufferStart + readBuffer.length) {
         readBuffer = await this.read({
           file,
           position: at,
-          size: Math.min(end - at, Math.max(count, scanReadBytes)),
+          size: Math.min(end - at, Math.max(length, scanReadBytes)),
         })
         bufferStart = at
       }
-      return readBuffer.subarray(at - bufferStart, at - bufferStart + count)
+      return readBuffer.subarray(at - bufferStart, at - bufferStart + length)
     }
     for (let at = 0; at < end; ) {
-      if (end - at < rowHeaderBytes) throw corrupt(`${nameOf(file)} ends within a row`)
+      if (end - at < rowHeaderBytes) throw corruptStateError(`${fileNameOf(file)} ends within a row`)
       const header = await readBytesAt(at, rowHeaderBytes)
       const crc = header.readUInt32BE(0)
       const size = header.readUInt32BE(4)
       const keySize = header.readUInt16BE(8)
       const position = at + rowHeaderBytes + keySize
-      if (position + size > end) throw corrupt(`${nameOf(file)} has a row that does not fit`)
+      if (position + size > end) throw corruptStateError(`${fileNameOf(file)} has a row that does not fit`)
       const headerAndFirstBytes = await readBytesAt(
         at,
         rowHeaderBytes + keySize + Math.min(size, maxFirstBytes),
       )
       if (crc32(headerAndFirstBytes.subarray(4, rowHeaderBytes + keySize)) !== crc)
-        throw corrupt(`${nameOf(file)} has a row that fails its checksum`)
+        throw corruptStateError(`${fileNameOf(file)} has a row that fails its checksum`)
       const key = Buffer.from(headerAndFirstBytes.subarray(rowHeaderBytes, rowHeaderBytes + keySize))
       yield {
         key,
@@ -389,12 +397,12 @@ export class ValueFiles {
    */
   async linkInto(directory: string): Promise<ReadonlyMap<number, ValueFileUsage>> {
     const linkedFiles = new Map<number, ValueFileUsage>()
-    for (const [file, { handle, size, garbage }] of this.#files) {
+    for (const [file, { handle, size, garbageBytes }] of this.#files) {
       if (handle === undefined) continue
-      const name = nameOf(file)
+      const name = fileNameOf(file)
       try {
         await this.#disk.link(join(this.#directory, name), join(directory, name))
-        linkedFiles.set(file, { size, garbage })
+        linkedFiles.set(file, { size, garbageBytes })
       } catch (error) {
         // The garbage collector may have removed the file meanwhile. No row points into it then, so its
         // absence is no error.
@@ -411,7 +419,7 @@ export class ValueFiles {
       this.#files.delete(file)
       this.#corruptFiles.delete(file)
       await handle?.close()
-      await this.#disk.remove(join(this.#directory, nameOf(file))).catch(ignoreMissing)
+      await this.#disk.remove(join(this.#directory, fileNameOf(file))).catch(ignoreMissing)
     })
   }
 
@@ -419,43 +427,43 @@ export class ValueFiles {
    * Recreates value files that another process or an operator has deleted, and returns their names. That is
    * possible because the operating system keeps a file's content while this process has the file open.
    */
-  async restore(): Promise<readonly string[]> {
+  async restoreDeletedFiles(): Promise<readonly string[]> {
     const handles = [...this.#files].flatMap(([file, { handle }]) => (handle ? [{ file, handle }] : []))
     if (handles.length === 0) return []
     const names = new Set(await this.#disk.list(this.#directory))
     const restoredNames: string[] = []
     for (const { file, handle } of handles) {
-      if (names.has(nameOf(file))) continue
+      if (names.has(fileNameOf(file))) continue
       await this.#mutex.run(async () => {
         // The file was collected meanwhile, or another call has restored it.
         if (this.#files.get(file)?.handle !== handle) return
-        await this.#restore(file)
-        restoredNames.push(nameOf(file))
+        await this.#restoreFile(file)
+        restoredNames.push(fileNameOf(file))
       })
     }
     return restoredNames
   }
 
-  async #restore(file: number): Promise<void> {
-    const open = this.#getOpenFile(file)
+  async #restoreFile(file: number): Promise<void> {
+    const openFile = this.#getOpenFile(file)
     // The temporary copy gets a file number that LevelDB does not list. So if the process crashes now, the
     // next start removes the copy (`removeUnlistedFiles`).
-    const path = join(this.#directory, nameOf(this.#nextFileNumber++))
+    const path = join(this.#directory, fileNameOf(this.#nextFileNumber++))
     const copy = await this.#disk.open(path, { access: 'create' })
     try {
-      for (let position = 0; position < open.size; position += copyChunkBytes) {
-        const size = Math.min(copyChunkBytes, open.size - position)
+      for (let position = 0; position < openFile.size; position += copyChunkBytes) {
+        const size = Math.min(copyChunkBytes, openFile.size - position)
         await copy.write(position, await this.read({ file, position, size }))
       }
       await copy.sync()
-      await this.#disk.rename(path, join(this.#directory, nameOf(file)))
+      await this.#disk.rename(path, join(this.#directory, fileNameOf(file)))
     } catch (error) {
       await copy.close()
       await this.#disk.remove(path)
       throw error
     }
-    const deletedHandle = open.handle
-    open.handle = sharedFile(copy)
+    const deletedHandle = openFile.handle
+    openFile.handle = sharedFile(copy)
     await deletedHandle?.close()
     await this.#disk.syncDirectory(this.#directory)
   }
@@ -471,25 +479,30 @@ export class ValueFiles {
 
   #getOpenFile(file: number): OpenFile {
     if (this.#isClosed) throw closedError()
-    const open = this.#files.get(file)
-    if (open === undefined) throw corrupt(`${nameOf(file)} is missing`)
-    return open
+    const openFile = this.#files.get(file)
+    if (openFile === undefined) throw corruptStateError(`${fileNameOf(file)} is missing`)
+    return openFile
   }
 
   #getHandle(file: number): DiskFile {
     const { handle } = this.#getOpenFile(file)
-    if (handle === undefined) throw corrupt(`${nameOf(file)} is missing`)
+    if (handle === undefined) throw corruptStateError(`${fileNameOf(file)} is missing`)
     return handle
   }
 
   async #currentOrNewFile(fullBytes: number): Promise<{ number: number; file: OpenFile; isNew: boolean }> {
-    const last = this.#currentFile === undefined ? undefined : this.#files.get(this.#currentFile)
-    if (this.#currentFile !== undefined && last !== undefined && last.size < fullBytes)
-      return { number: this.#currentFile, file: last, isNew: false }
+    const currentFile = this.#currentFile === undefined ? undefined : this.#files.get(this.#currentFile)
+    if (this.#currentFile !== undefined && currentFile !== undefined && currentFile.size < fullBytes)
+      return { number: this.#currentFile, file: currentFile, isNew: false }
     const number = this.#nextFileNumber
     this.#nextFileNumber += 1
-    const handle = await this.#disk.open(join(this.#directory, nameOf(number)), { access: 'create' })
-    const file = { handle: sharedFile(handle), size: 0, garbage: 0, saved: { size: 0, garbage: 0 } }
+    const handle = await this.#disk.open(join(this.#directory, fileNameOf(number)), { access: 'create' })
+    const file = {
+      handle: sharedFile(handle),
+      size: 0,
+      garbageBytes: 0,
+      savedUsage: { size: 0, garbageBytes: 0 },
+    }
     this.#files.set(number, file)
     this.#currentFile = number
     return { number, file, isNew: true }
@@ -506,12 +519,16 @@ function encodeRowHeader(key: Uint8Array, size: number): Buffer {
 }
 
 /**
- * Writes the buffers consecutively from the offset `end`. Small buffers are concatenated, because a copy is
+ * Writes the buffers consecutively from the offset `startPosition`. Small buffers are concatenated, because a copy is
  * cheaper than a write.
  */
-async function writeAll(handle: DiskFile, end: number, buffers: readonly Uint8Array[]): Promise<void> {
+async function writeAll(
+  handle: DiskFile,
+  startPosition: number,
+  buffers: readonly Uint8Array[],
+): Promise<void> {
   const writes: Promise<void>[] = []
-  let position = end
+  let position = startPosition
   let smallBuffers: Uint8Array[] = []
   const write = (bytes: Uint8Array): void => {
     if (bytes.length === 0) return
@@ -530,14 +547,14 @@ async function writeAll(handle: DiskFile, end: number, buffers: readonly Uint8Ar
   await Promise.all(writes)
 }
 
-function requireFullRead(bytes: Buffer, count: number, file: number): Buffer {
-  if (count === bytes.length) return bytes
-  throw corrupt(`${nameOf(file)} is truncated`)
+function requireFullRead(bytes: Buffer, bytesRead: number, file: number): Buffer {
+  if (bytesRead === bytes.length) return bytes
+  throw corruptStateError(`${fileNameOf(file)} is truncated`)
 }
 
 function readFailure(error: unknown, file: number): Error {
   if (error instanceof StateCorruptError || error instanceof TrivetError) return error
-  if (isUnreadable(error)) return corrupt(`the disk cannot read ${nameOf(file)}`, error)
+  if (isUnreadable(error)) return corruptStateError(`the disk cannot read ${fileNameOf(file)}`, error)
   return new StateDiskError(`The state on this disk can no longer be read: ${causeMessage(error)}.`, {
     cause: error,
   })

@@ -16,12 +16,12 @@ import { DeferredRow, minDeferredBytes } from '../engine/deferred-row.ts'
 import type { Checkpoint, PointerFilter, Rows, StateLevel, SweepOptions } from '../engine/level.ts'
 import type { Row } from '../engine/overlay.ts'
 import type { ReadWriteLock } from '../engine/read-write-lock.ts'
-import { Slabs } from '../engine/slabs.ts'
+import { SlabAllocator } from '../engine/slabs.ts'
 import { SlowReadDetector } from '../engine/slow-read-detector.ts'
 import { historyValueKey, isHistoryValue, keyCoveredByChecksum } from '../rows/history-keys.ts'
 import { checkRecord, revisionOf, rowName, StateCorruptError } from '../rows/record.ts'
 import { isRecord, isReplacedRecordKey, valueFilesRange } from '../rows/rows.ts'
-import { bytesInFile, type FoundRow, type StoredRow, ValueFiles } from './value-files.ts'
+import { bytesInFile, type RowToAppend, type ValueFileRow, ValueFiles } from './value-files.ts'
 import {
   decodePointer,
   decodeValueFile,
@@ -66,7 +66,7 @@ const appendStepLimits = { bytes: 16 * 1024 * 1024, rows: 2048 } as const
 
 export type ValueLevelOptions = {
   /** An open LevelDB. Closing the `ValueLevel` closes it too. */
-  readonly level: StateLevel
+  readonly database: StateLevel
   readonly disk: Disk
   /** The directory of the value files. */
   readonly directory: string
@@ -74,12 +74,12 @@ export type ValueLevelOptions = {
    * Returns the key under which the watch log keeps a record after it is replaced. `firstBytes` is the start
    * of the record's row.
    */
-  readonly movedTo: (key: Uint8Array, firstBytes: Uint8Array) => Uint8Array
+  readonly watchLogKeyOf: (key: Uint8Array, firstBytes: Uint8Array) => Uint8Array
   /**
    * The inverse of `watchLogKeyOf`: returns the original key of a replaced record. The row's checksum was
    * computed with that key.
    */
-  readonly movedFrom: (key: Uint8Array) => Uint8Array
+  readonly originalKeyOf: (key: Uint8Array) => Uint8Array
   readonly clock: Clock
   /** Only tests set smaller limits than the defaults. */
   readonly limits?: ValueLimits | undefined
@@ -89,7 +89,7 @@ export type ValueLevelOptions = {
  * A row that goes into a value file. `source` is the row as the batch passed it. Its pointer later gets the
  * key from there, so that the key is not copied.
  */
-type LargeRow = StoredRow & { readonly source?: Pick<Row, 'key'> } & Pick<Row, 'hash'>
+type LargeRow = RowToAppend & { readonly source?: Pick<Row, 'key'> } & Pick<Row, 'hash'>
 
 /**
  * A LevelDB row whose value is a pointer into a value file. It gets its key from the original row, so that a
@@ -111,11 +111,11 @@ class PointerRow {
 
 export class ValueLevel extends ValueRows implements StateLevel {
   readonly #options: ValueLevelOptions
-  readonly #level: StateLevel
+  readonly #database: StateLevel
   readonly #files: ValueFiles
   readonly #sweeper: ValueSweeper
   readonly #limits: ValueLimits
-  readonly #slabs = new Slabs()
+  readonly #slabs = new SlabAllocator()
   /**
    * Runs one write at a time: a batch, or the garbage collector's move of rows. After a failed write, all
    * later writes are refused, because LevelDB might accept them and lose them.
@@ -123,7 +123,7 @@ export class ValueLevel extends ValueRows implements StateLevel {
   readonly #mutex = new Mutex({ poisonOnFailure: true })
   /** The names of restored files that `restoreFiles` has not returned yet. */
   readonly #restoredFileNames: string[] = []
-  /** The names of the rows that were passed to `markForErasure`, and that no batch has deleted yet. */
+  /** The names of the rows that were passed to `erase`, and that no batch has deleted yet. */
   readonly #rowsToErase = new Set<string>()
 
   /**
@@ -131,11 +131,11 @@ export class ValueLevel extends ValueRows implements StateLevel {
    * lost bytes.
    */
   static async open(options: ValueLevelOptions): Promise<ValueLevel> {
-    const { level, disk, directory } = options
+    const { database, disk, directory } = options
     const files = await ValueFiles.open(
       disk,
       directory,
-      await level.lock.read(() => valueFilesListedIn(level)),
+      await database.lock.read(() => valueFilesListedIn(database)),
     )
     try {
       const valueLevel = new ValueLevel(options, files)
@@ -149,54 +149,54 @@ export class ValueLevel extends ValueRows implements StateLevel {
   }
 
   private constructor(options: ValueLevelOptions, files: ValueFiles) {
-    const { level, clock } = options
-    super(level, files, new SlowReadDetector(clock))
+    const { database, clock } = options
+    super(database, files, new SlowReadDetector(clock))
     this.#options = options
-    this.#level = level
+    this.#database = database
     this.#files = files
     this.#limits = options.limits ?? defaultLimits
-    const slice = new TimeSlice(clock)
+    const timeSlice = new TimeSlice(clock)
     this.#sweeper = new ValueSweeper({
       files,
-      pointerTo: (row) => this.#findKeyPointingTo(row),
-      batchesFinished: () => this.#mutex.idle,
-      search: (file) => searchPointers(level, new Set([file])),
-      moveAway: (rows) => this.#mutex.run(() => this.#moveToCurrentFile(rows)),
-      remove: (file) => this.#mutex.run(() => this.#removeFile(file)),
-      pause: async () => {
-        if (slice.isOverAfter(0)) await slice.yield()
+      findKeyPointingTo: (row) => this.#findKeyPointingTo(row),
+      waitForBatches: () => this.#mutex.idle,
+      searchPointers: (file) => searchPointers(database, new Set([file])),
+      moveToCurrentFile: (rows) => this.#mutex.run(() => this.#moveToCurrentFile(rows)),
+      removeFile: (file) => this.#mutex.run(() => this.#removeFile(file)),
+      yieldIfDue: async () => {
+        if (timeSlice.isOverAfter(0)) await timeSlice.yield()
       },
     })
   }
 
   get lock(): ReadWriteLock {
-    return this.#level.lock
+    return this.#database.lock
   }
 
   get stored(): Rows {
-    return this.#level
+    return this.#database
   }
 
   get status(): StateLevel['status'] {
-    return this.#level.status
+    return this.#database.status
   }
 
   get hasFiles(): true | undefined {
-    return this.#level.hasFiles
+    return this.#database.hasFiles
   }
 
   get tables(): StateLevel['tables'] {
-    return this.#level.tables
+    return this.#database.tables
   }
 
-  getSome(keys: Uint8Array[], follows: PointerFilter): Promise<(Uint8Array | undefined)[]> {
-    return super.getMany(keys, follows)
+  getSome(keys: Uint8Array[], shouldReadValue: PointerFilter): Promise<(Uint8Array | undefined)[]> {
+    return super.getMany(keys, shouldReadValue)
   }
 
   write(rows: readonly Row[], clock: Clock): Promise<void> {
     return this.#mutex.run(async () => {
       if (this.#sweeper.failure !== undefined) throw this.#sweeper.failure
-      await this.#level.write(await this.#separateLargeRows(rows, clock), clock)
+      await this.#database.write(await this.#separateLargeRows(rows, clock), clock)
       this.#sweeper.wake()
     })
   }
@@ -216,7 +216,7 @@ export class ValueLevel extends ValueRows implements StateLevel {
     if (!this.#rowsToErase.delete(rowName(asBuffer(key)))) return
     // The purged value may have moved from its record into the history only since the last batch. LevelDB
     // then still has its pointer under the record's original key.
-    const pointerKey = this.#level.getSync(key) === undefined ? keyCoveredByChecksum(key) : key
+    const pointerKey = this.#database.getSync(key) === undefined ? keyCoveredByChecksum(key) : key
     const location = this.#locationInPointerAt(pointerKey)
     if (location !== undefined) this.#files.forceCollection(location.file)
   }
@@ -226,12 +226,12 @@ export class ValueLevel extends ValueRows implements StateLevel {
    * rows are corrupt, the garbage collector later replaces their file.
    */
   async checkFiles(): Promise<void> {
-    const slice = new TimeSlice(this.#options.clock)
-    for (const file of this.#files.all) {
+    const timeSlice = new TimeSlice(this.#options.clock)
+    for (const file of this.#files.fileNumbers) {
       try {
-        for await (const { key, firstBytes } of this.#files.rows(file, Number.POSITIVE_INFINITY)) {
+        for await (const { key, firstBytes } of this.#files.scanRows(file, Number.POSITIVE_INFINITY)) {
           this.#checkRow(key, firstBytes)
-          if (slice.isOverAfter(firstBytes.length)) await slice.yield()
+          if (timeSlice.isOverAfter(firstBytes.length)) await timeSlice.yield()
         }
       } catch (error) {
         if (!(error instanceof StateCorruptError)) throw error
@@ -244,7 +244,7 @@ export class ValueLevel extends ValueRows implements StateLevel {
   /** Reads and verifies every row that a key needs from the corrupt files. */
   async #checkCorruptFiles(): Promise<void> {
     if (this.#files.corruptFiles.size === 0) return
-    for await (const page of searchPointers(this.#level, this.#files.corruptFiles)) {
+    for await (const page of searchPointers(this.#database, this.#files.corruptFiles)) {
       for (const { key } of page) {
         const row = !isReplacedRecordKey(key) ? await this.lock.read(() => this.get(key)) : undefined
         if (row !== undefined) this.#checkRow(key, row)
@@ -254,18 +254,18 @@ export class ValueLevel extends ValueRows implements StateLevel {
 
   #checkRow(key: Uint8Array, row: Uint8Array): Buffer {
     return checkRecord(
-      isReplacedRecordKey(key) ? this.#options.movedFrom(key) : keyCoveredByChecksum(key),
+      isReplacedRecordKey(key) ? this.#options.originalKeyOf(key) : keyCoveredByChecksum(key),
       row,
     )
   }
 
   async restoreFiles(): Promise<readonly string[]> {
-    return [...(await this.#files.restore()), ...this.#restoredFileNames.splice(0)]
+    return [...(await this.#files.restoreDeletedFiles()), ...this.#restoredFileNames.splice(0)]
   }
 
   async createCheckpoint(): Promise<Checkpoint> {
-    this.#restoredFileNames.push(...(await this.#files.restore()))
-    const checkpoint = await this.#level.createCheckpoint()
+    this.#restoredFileNames.push(...(await this.#files.restoreDeletedFiles()))
+    const checkpoint = await this.#database.createCheckpoint()
     const { directory } = checkpoint
     if (directory === undefined)
       throw new Error('A checkpoint with value files needs a LevelDB in a directory.')
@@ -303,13 +303,13 @@ export class ValueLevel extends ValueRows implements StateLevel {
   }
 
   compact(): Promise<void> {
-    return this.#level.compact()
+    return this.#database.compact()
   }
 
   async close(): Promise<void> {
     await this.#sweeper.stop()
     await this.#mutex.idle
-    await this.#level.close()
+    await this.#database.close()
     await this.#files.close()
   }
 
@@ -320,7 +320,7 @@ export class ValueLevel extends ValueRows implements StateLevel {
   async #separateLargeRows(rows: readonly Row[], clock: Clock): Promise<readonly Row[]> {
     const rowsForLevelDb: Row[] = []
     const rowsForValueFile: LargeRow[] = []
-    const slice = new TimeSlice(clock)
+    const timeSlice = new TimeSlice(clock)
     // A replaced row becomes garbage only if it was in a value file. So without any value file, the old rows
     // need not be looked up.
     const hasFiles = !this.#files.isEmpty
@@ -333,7 +333,7 @@ export class ValueLevel extends ValueRows implements StateLevel {
         (garbageBytesByFile.get(location.file) ?? 0) + sign * bytesInFile(key, location),
       )
     }
-    let largeBytes = 0
+    let pendingBytes = 0
     for (const row of rows) {
       const mayReplacePointer =
         hasFiles && (row.replacedBytes ?? minValueFileRowBytes) >= minValueFileRowBytes
@@ -351,11 +351,11 @@ export class ValueLevel extends ValueRows implements StateLevel {
       if (reusedPointer !== undefined) {
         rowsForLevelDb.push(reusedPointer.pointer)
         countGarbage(movedFrom ?? key, reusedPointer.location, -1)
-        if (slice.isOverAfter(key.length)) await slice.yield()
+        if (timeSlice.isOverAfter(key.length)) await timeSlice.yield()
         continue
       }
       const { value, hash }: Row = row
-      if (slice.isOverAfter(key.length + (value?.length ?? 0))) await slice.yield()
+      if (timeSlice.isOverAfter(key.length + (value?.length ?? 0))) await timeSlice.yield()
       if (value === undefined && this.#rowsToErase.size > 0) this.#forceCollectionOfFileWith(key)
       if (mayReplacePointer && mayHavePointer(key)) countGarbage(key, this.#locationInPointerAt(key), 1)
       // A small row stays in LevelDB. The exception is a deferred row, whose value was left on disk to save
@@ -377,11 +377,11 @@ export class ValueLevel extends ValueRows implements StateLevel {
         continue
       }
       rowsForValueFile.push({ key, value, hash, source: row })
-      largeBytes += key.length + value.length
-      if (largeBytes < appendStepLimits.bytes && rowsForValueFile.length < appendStepLimits.rows) continue
+      pendingBytes += key.length + value.length
+      if (pendingBytes < appendStepLimits.bytes && rowsForValueFile.length < appendStepLimits.rows) continue
       for (const pointer of await this.#appendToValueFile(rowsForValueFile.splice(0)))
         rowsForLevelDb.push(pointer)
-      largeBytes = 0
+      pendingBytes = 0
     }
     // A file's total is clamped to 0, because it can be negative in a rare case. A small value may be in a
     // value file because `largeBytes` was once lower. Removing its old key counts no garbage, because the
@@ -401,7 +401,7 @@ export class ValueLevel extends ValueRows implements StateLevel {
       const row = rows[at]
       return row === undefined ? [] : [this.#pointerRow(row, location)]
     })
-    return [...pointers, ...this.#files.takeChanges().map((changes) => encodeValueFile(...changes))]
+    return [...pointers, ...this.#files.takeUnsavedUsage().map((changes) => encodeValueFile(...changes))]
   }
 
   #pointerRow({ key, value, hash, source = { key } }: LargeRow, location: ValueLocation): Row {
@@ -412,28 +412,31 @@ export class ValueLevel extends ValueRows implements StateLevel {
    * Builds the pointer for a moved row by copying the pointer under its former key, so that the value need
    * not be read. Returns undefined unless that pointer has the same hash as the row.
    */
-  #reusePointer(row: DeferredRow, from: Uint8Array): { pointer: Row; location: ValueLocation } | undefined {
-    const pointer = row.movedHash && this.#level.getSync(from)
+  #reusePointer(
+    row: DeferredRow,
+    formerKey: Uint8Array,
+  ): { pointer: Row; location: ValueLocation } | undefined {
+    const pointer = row.hashBeforeMove && this.#database.getSync(formerKey)
     if (
       pointer === undefined ||
-      hashInPointer(pointer)?.every((lane, at) => lane === row.movedHash?.[at]) !== true
+      hashInPointer(pointer)?.every((lane, at) => lane === row.hashBeforeMove?.[at]) !== true
     )
       return undefined
-    const location = decodePointer(from, pointer)
+    const location = decodePointer(formerKey, pointer)
     const rowWithFirstBytesOnly = { key: row.key, value: firstBytesOf(pointer), source: row }
     return { pointer: this.#pointerRow(rowWithFirstBytesOnly, location), location }
   }
 
   /** Returns the location of this row's bytes, if LevelDB has a pointer to them under `key`. */
   #locationOf(key: Uint8Array, row: Uint8Array): ValueLocation | undefined {
-    const pointer = this.#level.getSync(key)
+    const pointer = this.#database.getSync(key)
     if (pointer === undefined || !isPointer(pointer) || !pointsTo(pointer, row)) return undefined
     return decodePointer(key, pointer)
   }
 
   /** Returns the location in the pointer under this key, or undefined if the key has no pointer. */
   #locationInPointerAt(key: Uint8Array): ValueLocation | undefined {
-    const pointer = this.#level.getSync(key)
+    const pointer = this.#database.getSync(key)
     return pointer !== undefined && isPointer(pointer) ? decodePointer(key, pointer) : undefined
   }
 
@@ -442,12 +445,12 @@ export class ValueLevel extends ValueRows implements StateLevel {
    * batch may move the pointer from the record to the history or the watch log, but never back. So the search
    * checks the record's key first, and cannot miss the pointer.
    */
-  #findKeyPointingTo({ key, location, firstBytes }: FoundRow): Uint8Array | undefined {
+  #findKeyPointingTo({ key, location, firstBytes }: ValueFileRow): Uint8Array | undefined {
     if (this.#keyPointsAt(key, location)) return key
     if (!isRecord(key)) return undefined
     const historyKey = historyValueKey(key, revisionOf(firstBytes))
     if (this.#keyPointsAt(historyKey, location)) return historyKey
-    const watchLogKey = this.#options.movedTo(key, firstBytes)
+    const watchLogKey = this.#options.watchLogKeyOf(key, firstBytes)
     return this.#keyPointsAt(watchLogKey, location) ? watchLogKey : undefined
   }
 
@@ -456,7 +459,7 @@ export class ValueLevel extends ValueRows implements StateLevel {
     return storedLocation?.file === file && storedLocation.position === position
   }
 
-  async #moveToCurrentFile(rows: readonly FoundRow[]): Promise<void> {
+  async #moveToCurrentFile(rows: readonly ValueFileRow[]): Promise<void> {
     const rowsToMove: LargeRow[] = []
     const droppedRows: Row[] = []
     for (const row of rows) {
@@ -464,7 +467,7 @@ export class ValueLevel extends ValueRows implements StateLevel {
       if (key === undefined) continue
       try {
         const value = this.#checkRow(key, await this.#files.read(row.location))
-        rowsToMove.push({ key, value, hash: hashInPointer(this.#level.getSync(key) ?? value) })
+        rowsToMove.push({ key, value, hash: hashInPointer(this.#database.getSync(key) ?? value) })
       } catch (error) {
         if (!(error instanceof StateCorruptError) || !isReplacedRecordKey(key)) throw error
         // The row is corrupt, but it is only an old value that the watch log keeps for late watchers. So the
@@ -474,7 +477,7 @@ export class ValueLevel extends ValueRows implements StateLevel {
       }
     }
     if (rowsToMove.length + droppedRows.length === 0) return
-    await this.#level.write(
+    await this.#database.write(
       [...droppedRows, ...(await this.#appendToValueFile(rowsToMove))],
       this.#options.clock,
     )
@@ -485,7 +488,7 @@ export class ValueLevel extends ValueRows implements StateLevel {
    * between, the next start removes the unlisted file.
    */
   async #removeFile(file: number): Promise<void> {
-    await this.#level.write([{ key: valueFileKey(file), value: undefined }], this.#options.clock)
+    await this.#database.write([{ key: valueFileKey(file), value: undefined }], this.#options.clock)
     await this.#files.remove(file)
   }
 }

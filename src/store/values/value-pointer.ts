@@ -3,8 +3,16 @@
 
 import { asBuffer } from '../../runtime/bytes.ts'
 import type { ItemMetadata } from '../model/items.ts'
-import { bytes, table, u32, u48 } from '../rows/layout.ts'
-import { corrupt, isRecordRow, RecordView, revisionOf, seal, sealSize, unseal } from '../rows/record.ts'
+import { bytes, tableCodec, u32, u48 } from '../rows/layout.ts'
+import {
+  corruptStateError,
+  isRecordRow,
+  RecordView,
+  revisionOf,
+  seal,
+  sealSize,
+  unseal,
+} from '../rows/record.ts'
 import type { RowHash } from '../rows/row-hash.ts'
 import { type SealedRow, valueFilesRange } from '../rows/rows.ts'
 
@@ -14,7 +22,7 @@ export type ValueLocation = { readonly file: number; readonly position: number; 
 /** The size of a value file and the size of its garbage, in bytes. */
 export type ValueFileUsage = {
   readonly size: number
-  readonly garbage: number
+  readonly garbageBytes: number
   /**
    * Whether `garbageBytes` may be too low. An older version of Trivet counted only the values of dead rows,
    * and not their keys.
@@ -130,9 +138,9 @@ export function revisionInPointer(key: Uint8Array, pointer: Uint8Array): number 
  * The LevelDB rows with each value file's size and garbage count. `undercounted` is a one-byte flag that
  * older versions neither write nor read, so it may be empty.
  */
-const fileRows = table(valueFilesRange.gte, { file: u32 }, 1, {
+const fileRows = tableCodec(valueFilesRange.gte, { file: u32 }, 1, {
   size: u48,
-  garbage: u48,
+  garbageBytes: u48,
   undercounted: bytes(),
 })
 
@@ -141,11 +149,14 @@ export function valueFileKey(file: number): Buffer {
 }
 
 /** Encodes the LevelDB row with a value file's size and garbage count. */
-export function encodeValueFile(file: number, { size, garbage, isUndercounted }: ValueFileUsage): SealedRow {
+export function encodeValueFile(
+  file: number,
+  { size, garbageBytes, isUndercounted }: ValueFileUsage,
+): SealedRow {
   return fileRows.encode({
     file,
     size,
-    garbage,
+    garbageBytes,
     undercounted: Uint8Array.of(isUndercounted === true ? 1 : 0),
   })
 }
@@ -154,8 +165,8 @@ export function decodeValueFile(
   key: Uint8Array,
   value: Uint8Array,
 ): readonly [file: number, bytes: ValueFileUsage] {
-  const { file, size, garbage, undercounted } = fileRows.decode(key, value)
-  return [file, { size, garbage, isUndercounted: garbage > 0 && undercounted[0] !== 0 }]
+  const { file, size, garbageBytes, undercounted } = fileRows.decode(key, value)
+  return [file, { size, garbageBytes, isUndercounted: garbageBytes > 0 && undercounted[0] !== 0 }]
 }
 
 /**
@@ -164,7 +175,7 @@ export function decodeValueFile(
  * the bytes are too short.
  */
 export function pointedRowSize(pointer: Uint8Array): number {
-  if (pointer.length < hashOffset) throw corrupt('a row is too short for its format')
+  if (pointer.length < hashOffset) throw corruptStateError('a row is too short for its format')
   return asBuffer(pointer).readUInt32BE(sealSize + 10)
 }
 

@@ -1,12 +1,12 @@
 // Reads rows from LevelDB, and follows the pointers to large rows in value files.
 
-import type { PointerFilter, ReadRow, RowIterator, RowRange, Rows } from '../engine/level.ts'
+import type { KeyValuePair, PointerFilter, RowIterator, RowRange, Rows } from '../engine/level.ts'
 import type { SlowReadDetector } from '../engine/slow-read-detector.ts'
 import type { ValueFiles } from './value-files.ts'
 import { decodePointer, isPointer, pointedRowSize } from './value-pointer.ts'
 
 /** One read of an iterator returns about this many bytes, unless the range sets `highWaterMarkBytes`. */
-const readBytes = 256 * 1024
+const defaultPageBytes = 256 * 1024
 
 /** A row up to this size is read on the event loop, as long as recent reads were fast. */
 const maxBlockingReadBytes = 16 * 1024
@@ -28,13 +28,16 @@ export class ValueRows implements Rows {
     return row !== undefined && isPointer(row) ? this.#files.read(decodePointer(key, row)) : row
   }
 
-  async getMany(keys: Uint8Array[], follows?: PointerFilter): Promise<(Uint8Array | undefined)[]> {
+  async getMany(keys: Uint8Array[], shouldReadValue?: PointerFilter): Promise<(Uint8Array | undefined)[]> {
     const rows = await this.#rows.getMany(keys)
     if (!rows.some((row) => row !== undefined && isPointer(row))) return rows
     return Promise.all(
       rows.map((row, at) => {
         const key = keys[at]
-        return row !== undefined && key !== undefined && isPointer(row) && follows?.(key, row) !== false
+        return row !== undefined &&
+          key !== undefined &&
+          isPointer(row) &&
+          shouldReadValue?.(key, row) !== false
           ? this.#readPointedRow(key, row)
           : row
       }),
@@ -57,9 +60,9 @@ export class ValueRows implements Rows {
   #readPointedRow(key: Uint8Array, pointer: Uint8Array): Buffer | Promise<Buffer> {
     const location = decodePointer(key, pointer)
     const slowReads = this.#slowReads
-    return slowReads === undefined || slowReads.isCold || location.size > maxBlockingReadBytes
+    return slowReads === undefined || slowReads.prefersThreadPool || location.size > maxBlockingReadBytes
       ? this.#files.read(location)
-      : slowReads.read(() => this.#files.readNow(location))
+      : slowReads.timeRead(() => this.#files.readNow(location))
   }
 }
 
@@ -69,36 +72,42 @@ class ValueIterator implements RowIterator {
   readonly #maxPageBytes: number
   readonly #pointerFilter: RowRange['follows']
   /** Rows that were read from LevelDB but not yet returned, because earlier large rows filled the page. */
-  #leftoverRows: ReadRow[] = []
+  #leftoverRows: KeyValuePair[] = []
 
-  constructor(rows: RowIterator, files: ValueFiles, { highWaterMarkBytes = readBytes, follows }: RowRange) {
+  constructor(
+    rows: RowIterator,
+    files: ValueFiles,
+    { highWaterMarkBytes = defaultPageBytes, follows: shouldReadValue }: RowRange,
+  ) {
     this.#rows = rows
     this.#files = files
     this.#maxPageBytes = highWaterMarkBytes
-    this.#pointerFilter = follows
+    this.#pointerFilter = shouldReadValue
   }
 
-  async nextv(size: number): Promise<ReadRow[]> {
+  async nextv(size: number): Promise<KeyValuePair[]> {
     const rows = this.#leftoverRows.length > 0 ? this.#leftoverRows : await this.#rows.nextv(size)
     // Most pages have small rows only.
     if (rows.length <= size && !rows.some(([, value]) => isPointer(value))) {
       this.#leftoverRows = []
       return rows
     }
-    const pageRows: { readonly row: ReadRow; readonly isFollowed: boolean }[] = []
+    const pageRows: { readonly row: KeyValuePair; readonly readsValueFile: boolean }[] = []
     let bytes = 0
     for (const row of rows) {
       if (pageRows.length >= size || bytes >= this.#maxPageBytes) break
       const readsValueFile = isPointer(row[1]) && this.#pointerFilter?.(...row) !== false
       if (readsValueFile) bytes += pointedRowSize(row[1])
-      pageRows.push({ row, isFollowed: readsValueFile })
+      pageRows.push({ row, readsValueFile })
     }
     this.#leftoverRows = rows.slice(pageRows.length)
-    return Promise.all(pageRows.map(({ row, isFollowed }) => (isFollowed ? this.#resolvePointer(row) : row)))
+    return Promise.all(
+      pageRows.map(({ row, readsValueFile }) => (readsValueFile ? this.#resolvePointer(row) : row)),
+    )
   }
 
-  async all(): Promise<ReadRow[]> {
-    const allRows: ReadRow[] = []
+  async all(): Promise<KeyValuePair[]> {
+    const allRows: KeyValuePair[] = []
     for await (const row of this) allRows.push(row)
     return allRows
   }
@@ -107,7 +116,7 @@ class ValueIterator implements RowIterator {
     return this.#rows.close()
   }
 
-  async *[Symbol.asyncIterator](): AsyncGenerator<ReadRow, void> {
+  async *[Symbol.asyncIterator](): AsyncGenerator<KeyValuePair, void> {
     try {
       for (let page = await this.nextv(1000); page.length > 0; page = await this.nextv(1000)) yield* page
     } finally {
@@ -115,7 +124,7 @@ class ValueIterator implements RowIterator {
     }
   }
 
-  async #resolvePointer([key, pointer]: ReadRow): Promise<ReadRow> {
+  async #resolvePointer([key, pointer]: KeyValuePair): Promise<KeyValuePair> {
     return [key, await this.#files.read(decodePointer(key, pointer))]
   }
 }

@@ -8,14 +8,14 @@ type Scan = NonNullable<Checkpoint['scan']>
 type PointedRow = { readonly key: Buffer; readonly location: ValueLocation }
 
 /** Large rows are read concurrently, in groups of about this many bytes. */
-const readBytes = 256 * 1024
+const bytesPerReadGroup = 256 * 1024
 
 /**
  * Wraps a scan of LevelDB so that it delivers each large row from its value file, instead of the row's
  * pointer. Large rows are read in groups, so they arrive slightly out of key order. `openValueFiles` is
  * called at the first large row, and the scan closes the files.
  */
-export function scanWithValues(scan: Scan, open: () => Promise<ValueFiles>): Scan {
+export function scanWithValues(scan: Scan, openValueFiles: () => Promise<ValueFiles>): Scan {
   return async function* (from, onRow) {
     let files: ValueFiles | undefined
     const largeRows: PointedRow[] = []
@@ -25,9 +25,9 @@ export function scanWithValues(scan: Scan, open: () => Promise<ValueFiles>): Sca
     })
     async function* deliverLargeRows(): AsyncGenerator<void, void> {
       if (largeRows.length === 0) return
-      files ??= await open()
+      files ??= await openValueFiles()
       const openFiles = files
-      for (const group of groupRows(largeRows.splice(0), readBytes)) {
+      for (const group of groupRows(largeRows.splice(0), bytesPerReadGroup)) {
         const pendingReads = group.map(async ({ key, location }) => ({
           key,
           value: await openFiles.read(location),

@@ -4,10 +4,10 @@
 import type { StateLevel } from '../engine/level.ts'
 import { pagesUnderLock } from '../engine/pages.ts'
 import { tableRange, watchLogTables } from '../rows/rows.ts'
-import type { FoundRow } from './value-files.ts'
+import type { ValueFileRow } from './value-files.ts'
 import { decodePointer, isPointer, rowPrefixOf } from './value-pointer.ts'
 
-const [local, replaced] = watchLogTables.replaced
+const [localTableByte, replacedTableByte] = watchLogTables.replacedTableByte
 
 /**
  * The tables that contain pointers, in scan order. A concurrent batch can only move a pointer from a record
@@ -16,7 +16,7 @@ const [local, replaced] = watchLogTables.replaced
 const rangesWithPointers = [
   tableRange('records'),
   tableRange('historyValues'),
-  { gte: Buffer.of(local, replaced), lt: Buffer.of(local, replaced + 1) },
+  { gte: Buffer.of(localTableByte, replacedTableByte), lt: Buffer.of(localTableByte, replacedTableByte + 1) },
 ]
 
 /**
@@ -24,11 +24,11 @@ const rangesWithPointers = [
  * empty. `level` must be the underlying LevelDB, which returns pointers instead of following them.
  */
 export async function* searchPointers(
-  level: StateLevel,
+  database: StateLevel,
   files: ReadonlySet<number>,
-): AsyncGenerator<readonly FoundRow[], void> {
+): AsyncGenerator<readonly ValueFileRow[], void> {
   for (const range of rangesWithPointers) {
-    for await (const page of pagesUnderLock(level, range)) {
+    for await (const page of pagesUnderLock(database, range)) {
       yield page
         .filter(([, row]) => isPointer(row))
         .map(([key, row]) => ({ key, location: decodePointer(key, row), firstBytes: rowPrefixOf(row) }))

@@ -10,7 +10,7 @@
 // read sequentially, so its live rows are found through LevelDB's pointers.
 
 import { StateCorruptError } from '../rows/record.ts'
-import { bytesInFile, type FoundRow, groupRows, type ValueFiles } from './value-files.ts'
+import { bytesInFile, groupRows, type ValueFileRow, type ValueFiles } from './value-files.ts'
 
 /**
  * The sweeper copies at most about this many bytes or rows at a time, because it blocks LevelDB writes
@@ -22,20 +22,20 @@ const maxRowsPerCopyStep = 2048
 export type SweeperDependencies = {
   readonly files: ValueFiles
   /** Returns the key under which LevelDB has a pointer to this row now; undefined if there is none. */
-  readonly pointerTo: (row: FoundRow) => Uint8Array | undefined
+  readonly findKeyPointingTo: (row: ValueFileRow) => Uint8Array | undefined
   /** Resolves when the batches in progress have finished. */
-  readonly batchesFinished: () => Promise<unknown>
+  readonly waitForBatches: () => Promise<unknown>
   /** Finds a file's live rows through LevelDB's pointers, without reading the file. */
-  readonly search: (file: number) => AsyncIterable<readonly FoundRow[]>
+  readonly searchPointers: (file: number) => AsyncIterable<readonly ValueFileRow[]>
   /**
    * Copies these rows to the current value file and updates their pointers. Skips rows that have become
    * garbage.
    */
-  readonly moveAway: (rows: readonly FoundRow[]) => Promise<void>
+  readonly moveToCurrentFile: (rows: readonly ValueFileRow[]) => Promise<void>
   /** Removes a file that no pointer refers to. */
-  readonly remove: (file: number) => Promise<void>
+  readonly removeFile: (file: number) => Promise<void>
   /** Yields to the event loop if the current time slice is over. */
-  readonly pause: () => Promise<void>
+  readonly yieldIfDue: () => Promise<void>
 }
 
 export class ValueSweeper {
@@ -68,7 +68,8 @@ export class ValueSweeper {
   /** Collects files until no file needs it. Never rejects: an error is stored in `failure`. */
   async #run(): Promise<void> {
     try {
-      for (let file = this.#nextFile(); file !== undefined; file = this.#nextFile()) await this.#collect(file)
+      for (let file = this.#nextFile(); file !== undefined; file = this.#nextFile())
+        await this.#collectFile(file)
     } catch (error) {
       this.failure = error instanceof Error ? error : new Error(String(error))
     } finally {
@@ -80,56 +81,56 @@ export class ValueSweeper {
     const { files } = this.#deps
     return this.#isStopped
       ? undefined
-      : (files.nextCorruptFile ?? files.bestToCollect ?? files.nextUndercounted)
+      : (files.nextCorruptFile ?? files.bestFileToCollect ?? files.nextUndercountedFile)
   }
 
-  async #collect(file: number): Promise<void> {
+  async #collectFile(file: number): Promise<void> {
     // A batch in progress may have appended rows to this file without having written their pointers yet.
     // These rows would look like garbage, so wait for the batch.
-    await this.#deps.batchesFinished()
-    const { files, moveAway, remove } = this.#deps
+    await this.#deps.waitForBatches()
+    const { files, moveToCurrentFile, removeFile } = this.#deps
     const liveRows = await (files.corruptFiles.has(file)
       ? this.#searchLiveRows(file)
       : this.#scanLiveRows(file))
     if (liveRows === undefined) return
     for (const rowGroup of groupRows(liveRows, maxBytesPerCopyStep, maxRowsPerCopyStep)) {
       if (this.#isStopped) return
-      await moveAway(rowGroup)
+      await moveToCurrentFile(rowGroup)
     }
-    await remove(file)
+    await removeFile(file)
   }
 
   /**
    * Scans a file and returns its live rows, with the current keys of their pointers. Returns undefined if the
    * file has too little garbage after all, if it turns out to be corrupt, or if the sweeper was stopped.
    */
-  async #scanLiveRows(file: number): Promise<readonly FoundRow[] | undefined> {
-    const { files, pointerTo, pause } = this.#deps
-    const liveRows: FoundRow[] = []
+  async #scanLiveRows(file: number): Promise<readonly ValueFileRow[] | undefined> {
+    const { files, findKeyPointingTo, yieldIfDue } = this.#deps
+    const liveRows: ValueFileRow[] = []
     const garbageBeforeScan = files.garbageIn(file)
     let liveBytes = 0
     try {
-      for await (const row of files.rows(file)) {
+      for await (const row of files.scanRows(file)) {
         if (this.#isStopped) return undefined
-        const key = pointerTo(row)
+        const key = findKeyPointingTo(row)
         if (key !== undefined) {
           liveRows.push({ ...row, key })
           liveBytes += bytesInFile(row.key, row.location)
         }
-        await pause()
+        await yieldIfDue()
       }
     } catch (error) {
       if (!(error instanceof StateCorruptError)) throw error
       files.markCorrupt(file)
       return undefined
     }
-    return files.recount(file, { needed: liveBytes, before: garbageBeforeScan }) ? liveRows : undefined
+    return files.recountGarbage(file, { liveBytes, garbageBeforeScan }) ? liveRows : undefined
   }
 
-  async #searchLiveRows(file: number): Promise<readonly FoundRow[] | undefined> {
+  async #searchLiveRows(file: number): Promise<readonly ValueFileRow[] | undefined> {
     // Deduplicates by position, because a row that moves to the history during the search is found twice.
-    const liveRows = new Map<number, FoundRow>()
-    for await (const page of this.#deps.search(file)) {
+    const liveRows = new Map<number, ValueFileRow>()
+    for await (const page of this.#deps.searchPointers(file)) {
       if (this.#isStopped) return undefined
       for (const row of page) liveRows.set(row.location.position, row)
     }

@@ -15,7 +15,7 @@ export class ChangeFeed {
   author: string | undefined
   /**
    * The approximate number of changes in the current revision, or 0 if there are few
-   * (`ChangeListener.changed`). `finishRevision` resets it.
+   * (`ChangeListener.onChanges`). `finishRevision` resets it.
    */
   expectedChangeCount = 0
   readonly watchLog: WatchLog
@@ -49,7 +49,7 @@ export class ChangeFeed {
    * may depend on it.
    */
   isWatched(store: number): boolean {
-    for (const subscriber of this.#subscribers) if (subscriber.watches?.(store) === true) return true
+    for (const subscriber of this.#subscribers) if (subscriber.isWatchingStore?.(store) === true) return true
     return false
   }
 
@@ -82,9 +82,9 @@ export class ChangeFeed {
     for (let changeIndex = 0; changeIndex < count; changeIndex++) {
       const change = pendingChanges[changeIndex] as RecordChange
       this.watchLog.record(change)
-      for (const { recorded, changed, wants } of this.#subscribers) {
+      for (const { recorded, onChanges, wantsStore } of this.#subscribers) {
         recorded?.(change)
-        needsEvents ||= changed !== undefined && wants?.(change.store) !== false
+        needsEvents ||= onChanges !== undefined && wantsStore?.(change.store) !== false
       }
     }
     const events: ChangeEvent[] | undefined = needsEvents ? new Array(count) : undefined
@@ -98,7 +98,7 @@ export class ChangeFeed {
       pendingChanges[count] = undefined
     }
     if (events !== undefined)
-      for (const subscriber of this.#subscribers) subscriber.changed?.(events, this.expectedChangeCount)
+      for (const subscriber of this.#subscribers) subscriber.onChanges?.(events, this.expectedChangeCount)
   }
 
   /**
@@ -107,7 +107,7 @@ export class ChangeFeed {
    */
   notifyRestored(revision: number, time: number): void {
     this.watchLog.restart(revision, time)
-    for (const subscriber of this.#subscribers) subscriber.restored?.(revision)
+    for (const subscriber of this.#subscribers) subscriber.onRestored?.(revision)
   }
 
   /**
@@ -116,10 +116,10 @@ export class ChangeFeed {
    */
   notifyPurged(purge: Purge, revision: number, time: number): void {
     this.watchLog.restart(revision, time)
-    for (const subscriber of this.#subscribers) subscriber.purged?.(purge)
+    for (const subscriber of this.#subscribers) subscriber.onPurged?.(purge)
   }
 
   notifyAccessEnded(ended: EndedAccess): void {
-    for (const subscriber of this.#subscribers) subscriber.accessEnded?.(ended)
+    for (const subscriber of this.#subscribers) subscriber.onAccessEnded?.(ended)
   }
 }

@@ -7,7 +7,7 @@
 import { TrivetError } from '../../protocol/errors.ts'
 import type { StateLevel } from '../engine/level.ts'
 import { firstPage } from '../engine/pages.ts'
-import { type GuardedRead, guarded } from '../engine/state-guard.ts'
+import { type GuardedRead, guardEachStep } from '../engine/state-guard.ts'
 import { type ChangeEvent, type ChangePosition, isAfter } from '../model/change.ts'
 import { decodeRecord, StateCorruptError } from '../rows/record.ts'
 import { recordKey, watchLogTables } from '../rows/rows.ts'
@@ -89,7 +89,7 @@ export function openWatchLog(
   return {
     since: Math.max(since, loss.through, loss.trimmedThroughByStore.get(store) ?? 0),
     through,
-    pages: (query) => guarded(readPages(source, through, query), guardRead),
+    pages: (query) => guardEachStep(readPages(source, through, query), guardRead),
   }
 }
 

@@ -6,7 +6,7 @@ import type { Rows } from '../engine/level.ts'
 import type { Row } from '../engine/overlay.ts'
 import type { ChangedRecord, ChangeEvent } from '../model/change.ts'
 import { nameOfAuthor } from '../model/identity.ts'
-import { sealed, storedAs, table, u48 } from '../rows/layout.ts'
+import { sealedRowCodec, storedAs, tableCodec, u48 } from '../rows/layout.ts'
 import { revisionOf, seal, sealSize, unseal } from '../rows/record.ts'
 import type { RecordChange } from '../rows/record-change.ts'
 import { keySizeOfRecord, putKeyOfRecord, watchLogTables } from '../rows/rows.ts'
@@ -238,7 +238,7 @@ export function rangeOf(
   return { gte: revisionKey(table, first), lt: revisionKey(table, last + 1) }
 }
 
-const headerRows = sealed<WatchLogHeader>(rowFormat, {
+const headerRows = sealedRowCodec<WatchLogHeader>(rowFormat, {
   since: u48,
   through: u48,
   openedAt: storedAs(
@@ -259,4 +259,7 @@ export async function readHeader(level: Rows): Promise<WatchLogHeader | undefine
   return row && headerRows.decode(headerKey, row)
 }
 
-export const blockRows = table(watchLogTables.blocks, { last: u48 }, rowFormat, { time: u48, bytes: u48 })
+export const blockRows = tableCodec(watchLogTables.blocks, { last: u48 }, rowFormat, {
+  time: u48,
+  bytes: u48,
+})

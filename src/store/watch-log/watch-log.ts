@@ -240,7 +240,9 @@ export class WatchLog {
     const isDeferred = row instanceof DeferredRow
     this.#replacedRecords.push({
       revision,
-      row: isDeferred ? row.movedTo(rowName(key)) : { key, value: row, movedFrom: rowKey, replacedBytes: 0 },
+      row: isDeferred
+        ? row.withRowName(rowName(key))
+        : { key, value: row, movedFrom: rowKey, replacedBytes: 0 },
     })
     this.#openBlockBytes += key.length + row.length
     this.#unflushedBytes += rowOverheadBytes + key.length + (isDeferred ? rowOverheadBytes : row.length)

@@ -387,7 +387,10 @@ export class MemoryCluster implements Controls {
     if (replica === undefined || machine === undefined) return
     try {
       for (let expiredCount = maxExpiriesPerEntry; expiredCount >= maxExpiriesPerEntry; ) {
-        const { records, tokens } = await machine.garbage.due(replica.logTime(), maxExpiriesPerEntry)
+        const { records, tokens } = await machine.garbage.findExpiredItems(
+          replica.logTime(),
+          maxExpiriesPerEntry,
+        )
         await leader.execute({ type: 'expire', records, tokens }, { deadline: this.#world.now + 5000 })
         expiredCount = records.length + tokens.length
       }

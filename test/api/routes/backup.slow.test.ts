@@ -116,7 +116,7 @@ describe('backup and restore', () => {
     socket.destroy()
     await eventually(() => expect(machine()?.garbage.restoreExpiresAt).toBeUndefined())
     // The leader deletes the chunks that had arrived.
-    await eventually(() => expect(machine()?.garbage.dropped()).toEqual([]))
+    await eventually(() => expect(machine()?.garbage.droppedStoreNumbers()).toEqual([]))
     expect(await rowsOf(target, other)).toEqual([[], []])
   })
 

@@ -9,7 +9,7 @@ import { maxWatchRanges, operationLimits, pageLimits, timeouts } from '../../../
 import { maxKeyBytes, maxScriptKeys, maxTtlMs, maxValueBytes } from '../../../src/store/model/bounds.ts'
 import { formatLimits as limits } from '../../../src/store/model/limits.ts'
 import { maxNameLength } from '../../../src/store/model/names.ts'
-import { shareOf } from '../../../src/store/model/subject-share.ts'
+import { limitForShare } from '../../../src/store/model/subject-share.ts'
 import { watchLogLimits } from '../../../src/store/watch-log/watch-log.ts'
 
 function read(path: string): string {
@@ -47,7 +47,7 @@ function figuresOf(line: string): readonly number[] {
 const { leases } = limits
 
 function onePercent(limit: number): number {
-  return shareOf(limit, 10)
+  return limitForShare(limit, 10)
 }
 
 function inWholeKiB(bytes: number): number {

@@ -92,7 +92,10 @@ it("expires existing users' tokens once their login rule gets an idle timeout (`
   const later = machine.state.time + forget
   // The leader removes the expired secrets first, and then the tokens.
   for (let step = 0; step < 2; step++)
-    await machine.runAt(later, { type: 'expire', ...(await machine.state.garbage.due(later, 1000)) })
+    await machine.runAt(later, {
+      type: 'expire',
+      ...(await machine.state.garbage.findExpiredItems(later, 1000)),
+    })
   fixture.now += forget
   expect(await logIn('new', { forget })).toMatchObject({ isNew: true })
 })

@@ -141,9 +141,9 @@ describe("the leader's task that removes expired keys", () => {
     const { machine, replica, round } = await setUp(testStates)
     await machine.runAt(bootstrappedAt, ...setsWithTtl(1500, 1_000_000, 'sessions'))
     await machine.run({ type: 'dropStore', token: tokens.admin.hash, name: 'sessions' })
-    const [store = 0] = machine.state.garbage.dropped()
+    const [store = 0] = machine.state.garbage.droppedStoreNumbers()
     await machine.run({ type: 'collect', store }, { type: 'collect', store })
-    expect(machine.state.garbage.dropped()).toEqual([])
+    expect(machine.state.garbage.droppedStoreNumbers()).toEqual([])
     replica.time = bootstrappedAt + 2_000_000
     expect(await round()).toEqual([])
   })

@@ -22,7 +22,8 @@ it('shrinks the largest history first, in steps of 64 MiB, while the disks are f
         garbage: {
           awaitBacklogCapacity: async () => {},
           histories: {
-            due: (_, maxBytes) => sizes.flatMap((size, store) => (size > maxBytes ? [store] : [])),
+            storesDueForTrim: (_, maxBytes) =>
+              sizes.flatMap((size, store) => (size > maxBytes ? [store] : [])),
             takeGrowth: () => new Map(),
             get largestBytes() {
               return Math.max(...sizes)

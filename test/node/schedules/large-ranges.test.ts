@@ -104,8 +104,8 @@ it(
     await cluster.node(leader).execute(deleteAll, { deadline: begunAt + 5000 })
     expect(performance.now() - begunAt).toBeLessThan(1.5 * roundTripMs)
     const { garbage } = stateOf(cluster, leader)
-    expect(garbage.tombstones).toBe(1)
-    await eventually('the rows to be removed', () => garbage.tombstones === 0)
+    expect(garbage.tombstoneCount).toBe(1)
+    await eventually('the rows to be removed', () => garbage.tombstoneCount === 0)
     // The leader checks for tombstones once a second.
     expect(performance.now() - begunAt).toBeLessThan(1000 + 5 * roundTripMs)
   }),
@@ -169,7 +169,7 @@ it(
     await node.execute(deleteAll, { deadline: performance.now() + 3000 })
     const state = stateOf(cluster, leader)
     const before = state.lastApplied
-    await eventually('the rows to be removed', () => state.garbage.tombstones === 0)
+    await eventually('the rows to be removed', () => state.garbage.tombstoneCount === 0)
     expect(state.lastApplied - before).toBeGreaterThanOrEqual(keys / sizes.limits.collectedKeys)
   }),
 )

@@ -88,7 +88,7 @@ describe('a revision that changes many keys', () => {
     const { machine } = await WatchFixture.make(testStates)
     await machine.run(...keysOf('k', 3).map((key) => set(key, 'v')))
     const counts: number[] = []
-    machine.state.follow({ changed: (_, expected) => counts.push(expected) })
+    machine.state.follow({ onChanges: (_, expected) => counts.push(expected) })
     const deletes = keysOf('k', 2).map(
       (key) => ({ type: 'delete', store: 'default', key: bytes(key) }) as const,
     )

@@ -66,7 +66,7 @@ it('a watch ends when its token expires, or when the grace period of its rotated
   const later = bootstrapRecord.bootstrappedAt + 1e6
   await fixture.machine.runAt(later, {
     type: 'expire',
-    ...(await fixture.machine.state.garbage.due(later, 10)),
+    ...(await fixture.machine.state.garbage.findExpiredItems(later, 10)),
   })
   expect(await nextOf(fixture, readers)).toEqual(['revoked', 'revoked', 'progress'])
 })

@@ -354,7 +354,7 @@ describe('a revision of several changes', () => {
     const reader = fixture.watch({ store: 'sessions' })
     await reader.read()
     await fixture.machine.run(set('x', '1', { store: 'sessions' }), set('y', '2', { store: 'sessions' }))
-    const due = await fixture.machine.state.garbage.due(bootstrapRecord.bootstrappedAt + 1e6, 10)
+    const due = await fixture.machine.state.garbage.findExpiredItems(bootstrapRecord.bootstrappedAt + 1e6, 10)
     await fixture.machine.runAt(bootstrapRecord.bootstrappedAt + 1e6, { type: 'expire', ...due })
     await reader.until(({ types }) => types.filter((type) => type === 'expire').length === 2)
     expect(eventLines(reader)).toEqual(['progress', 'set x 1', 'set y 2', 'expire x', 'expire y'])

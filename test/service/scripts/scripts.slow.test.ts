@@ -94,7 +94,7 @@ async function setUp(mode: Mode = 'the leader', nodes = 3) {
     call(at, token, (scripts, caller) => scripts.run(caller, scriptOf(instructions, options))).then(repliesOf)
   const events: string[] = []
   cluster.node(leader).internals?.machine?.follow({
-    changed: (changes) => {
+    onChanges: (changes) => {
       for (const { type, key } of changes) events.push(`${type} ${Buffer.from(key)}`)
     },
   })

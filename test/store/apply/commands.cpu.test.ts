@@ -64,7 +64,7 @@ function mint(
 }
 
 async function expireAt(time: number): Promise<Outcome | undefined> {
-  const due = await machine.state.garbage.due(time, 1000)
+  const due = await machine.state.garbage.findExpiredItems(time, 1000)
   return (await machine.runAt(time, { type: 'expire', ...due }))[0]
 }
 
@@ -73,8 +73,11 @@ describe('a record with a TTL, under the rules of an older release', () => {
     await machine.runAt(bootstrappedAt, setWithTtl('a', 10))
     await machine.runAt(bootstrappedAt + 1000, set('other', ''))
     expect(await machine.text('a')).toBe('value')
-    expect(await machine.state.garbage.due(bootstrappedAt + 9, 10)).toEqual({ records: [], tokens: [] })
-    const { records } = await machine.state.garbage.due(bootstrappedAt + 10, 10)
+    expect(await machine.state.garbage.findExpiredItems(bootstrappedAt + 9, 10)).toEqual({
+      records: [],
+      tokens: [],
+    })
+    const { records } = await machine.state.garbage.findExpiredItems(bootstrappedAt + 10, 10)
     expect(records.map(({ key }) => Buffer.from(key).toString())).toEqual(['a'])
     await expireAt(bootstrappedAt + 1000)
     expect(await machine.text('a')).toBeUndefined()
@@ -83,7 +86,7 @@ describe('a record with a TTL, under the rules of an older release', () => {
 
   it("ignores an expire command whose log entry has a timestamp before the record's expiry (rule 23)", async () => {
     await machine.runAt(bootstrappedAt, setWithTtl('a', 10))
-    const due = await machine.state.garbage.due(Number.MAX_SAFE_INTEGER, 10)
+    const due = await machine.state.garbage.findExpiredItems(Number.MAX_SAFE_INTEGER, 10)
     await machine.runAt(bootstrappedAt + 9, { type: 'expire', ...due })
     expect(await machine.text('a')).toBe('value')
     expect(machine.state.revision).toBe(1)
@@ -96,7 +99,7 @@ describe('a record with a TTL, under the rules of an older release', () => {
       setWithTtl('written', 10),
       setWithTtl('lasting', 10),
     )
-    const due = await machine.state.garbage.due(bootstrappedAt + 20, 10)
+    const due = await machine.state.garbage.findExpiredItems(bootstrappedAt + 20, 10)
     expect(due.records).toHaveLength(3)
     await machine.runAt(
       bootstrappedAt + 11,
@@ -284,15 +287,18 @@ describe('a dropped store', () => {
     }))
     await machine.run(create, ...(writes as Command[]))
     await machine.run(drop, create, set('k1', 'anew', { store: 'many' }))
-    const [first] = machine.state.garbage.dropped()
+    const [first] = machine.state.garbage.droppedStoreNumbers()
     expect(machine.state.catalog.store('many')).toMatchObject({ keys: 1, number: 4 })
     expect(first).toBe(3)
     for (const left of [[3], [3], []]) {
       await machine.run({ type: 'collect', store: 3 })
-      expect(machine.state.garbage.dropped()).toEqual(left)
+      expect(machine.state.garbage.droppedStoreNumbers()).toEqual(left)
     }
     expect(await machine.text('k1', 'many')).toBe('anew')
-    expect(await machine.state.garbage.due(Number.MAX_SAFE_INTEGER, 10)).toEqual({ records: [], tokens: [] })
+    expect(await machine.state.garbage.findExpiredItems(Number.MAX_SAFE_INTEGER, 10)).toEqual({
+      records: [],
+      tokens: [],
+    })
     expect(await machine.state.verifyRows()).toBeDefined()
   })
 
@@ -408,7 +414,7 @@ describe('a token', () => {
     expect(await machine.run({ type: 'removeApp', ...admin, app: 'poll' })).toEqual([{ type: 'appRemoved' }])
     expect(await machine.run(set('k', '', one))).toEqual([{ type: 'refused', code: 'unauthenticated' }])
     expect(machine.state.catalog.apps()).toEqual([])
-    expect(machine.state.garbage.dropped()).toEqual([3])
+    expect(machine.state.garbage.droppedStoreNumbers()).toEqual([3])
   })
 })
 
@@ -417,7 +423,7 @@ describe('the change feed', () => {
     const received: Change[] = []
     const watched = await testStates.open(await memory(), { flushEveryMs: 60_000 })
     watched.state.follow({
-      changed: (changes) => received.push(...changes.map(copyChange)),
+      onChanges: (changes) => received.push(...changes.map(copyChange)),
     })
     const write = (name: string) =>
       ({ type: 'set', store: 'default', key: bytes(name), value: bytes(''), contentType: 'a/b' }) as const

@@ -112,7 +112,7 @@ describe('values of 1 MiB', () => {
         expect([
           read() < 2 ** 20,
           machine.state.catalog.store(store)?.bytes ?? 0,
-          machine.state.garbage.tombstones,
+          machine.state.garbage.tombstoneCount,
         ]).toEqual([true, expect.toSatisfy((bytes) => bytes < 100), 0])
         await machine.state.verifyRows()
       }

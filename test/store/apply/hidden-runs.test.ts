@@ -75,7 +75,7 @@ it.each(seeds)(
       )
       if (random.below(2) === 0) await withTombstones.state.flush()
     }
-    while (withTombstones.state.garbage.tombstones > 0)
+    while (withTombstones.state.garbage.tombstoneCount > 0)
       for (const { machine } of [withoutTombstones, withTombstones])
         await machine.run({ type: 'collectRange' })
     for (const { state } of [withoutTombstones, withTombstones]) await state.flush()
@@ -107,6 +107,6 @@ it('does not slow a range delete down when other ranges have tombstones', async 
   const alone = await cpuOfEmptyRanges()
   for (const prefix of 'abcdefghijklmnop')
     await machine.run(...fill(prefix, 4), deleteRange(prefix), ...fill(prefix, 1000))
-  expect(machine.state.garbage.tombstones).toBe(16)
+  expect(machine.state.garbage.tombstoneCount).toBe(16)
   expect(await cpuOfEmptyRanges()).toBeLessThan(5 * alone)
 })

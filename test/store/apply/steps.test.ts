@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { commandGroups } from '../../../src/store/apply/steps.ts'
+import { splitIntoFetchGroups } from '../../../src/store/apply/steps.ts'
 import { emptySum, RowWriter } from '../../../src/store/engine/digest.ts'
 import type { Command } from '../../../src/store/model/commands.ts'
 import { defaultThresholds, formatLimits } from '../../../src/store/model/limits.ts'
@@ -34,7 +34,7 @@ function groupSizes(bytes: number, valueBytes: number): readonly number[] {
   const commands = (from: number) =>
     Array.from({ length: 500 }, (_, n) => [from + n, set(`k${n}`, '')] as const)
   const entries = [0, 1, 2, 3, 4, 5].map((n) => entry(n + 1, [batch(commands(n * 500 + 1))]))
-  const parts = [...commandGroups(entries, readContextOf(bytes, valueBytes))]
+  const parts = [...splitIntoFetchGroups(entries, readContextOf(bytes, valueBytes))]
   const steps = parts.flat().map(({ type }) => type)
   expect(steps.filter((type) => type !== 'command')).toEqual(
     entries.flatMap(() => ['begin', 'origin', 'end']),
@@ -59,7 +59,7 @@ describe('grouping commands, so that the rows of a group are read from LevelDB t
     const create: Command = { type: 'createStore', token: 't', definition: { name: 'new' } }
     const commands = [set('a', ''), range, set('b', ''), create, set('c', ''), range, range]
     const numbered = commands.map((command, at) => [at + 1, command] as const)
-    const parts = [...commandGroups([entry(1, [batch(numbered)])], readContextOf(0, mebibyte))]
+    const parts = [...splitIntoFetchGroups([entry(1, [batch(numbered)])], readContextOf(0, mebibyte))]
     expect(
       parts.map((part) => part.flatMap((step) => (step.type === 'command' ? [step.command.type] : []))),
     ).toEqual([

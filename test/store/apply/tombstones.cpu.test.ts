@@ -41,7 +41,7 @@ async function drawCommand(random: Random, state: StateMachine): Promise<Command
       write,
     ])()
   const some = <One>(make: () => One, most: number) => Array.from({ length: 1 + random.below(most) }, make)
-  const due = await state.garbage.due(state.time, 100)
+  const due = await state.garbage.findExpiredItems(state.time, 100)
   const fill = () => ({ token, ...transaction([], some(write, 12)) })
   return random.pick<() => Command>([
     fill,
@@ -117,14 +117,14 @@ it.each([1, 2, 3])(
       expect(await withTombstones.machine.run(command)).toEqual(await withoutTombstones.machine.run(command))
     for (let left = 60; left > 0; left--) {
       await run(await drawCommand(random, withoutTombstones.state))
-      seen.add(withTombstones.state.garbage.tombstones)
+      seen.add(withTombstones.state.garbage.tombstoneCount)
       const revision = Math.max(0, withoutTombstones.state.revision - random.below(8))
       const found = await contentOf(withTombstones.state, revision)
       const expected = await contentOf(withoutTombstones.state, revision)
       if (found !== expected) expect(JSON.parse(found)).toEqual(JSON.parse(expected))
     }
     expect([...seen].sort()).toEqual([0, 1, 2])
-    while (withTombstones.state.garbage.tombstones > 0) await run({ type: 'collectRange' })
+    while (withTombstones.state.garbage.tombstoneCount > 0) await run({ type: 'collectRange' })
     for (const { state } of [withoutTombstones, withTombstones]) await state.flush()
     expect(await dump(withTombstones.level)).toEqual(await dump(withoutTombstones.level))
     await withTombstones.state.verifyRows()

@@ -60,7 +60,7 @@ async function setUp(testStates: TestStates, more = {}) {
 /** Applies `collectRange` until no tombstone is left, and returns the number of commands. */
 async function collectAll(machine: Machine): Promise<number> {
   let steps = 0
-  for (; machine.state.garbage.tombstones > 0; steps++) await machine.run(collect)
+  for (; machine.state.garbage.tombstoneCount > 0; steps++) await machine.run(collect)
   await machine.state.flush()
   await machine.state.verifyRows()
   return steps
@@ -164,7 +164,7 @@ describe('a range tombstone, which hides a deleted range until cleanup removes i
     })
     for (let n = 0; n <= earlier; n++) await machine.run(...fill(keys), range)
     await machine.state.flush()
-    expect([machine.state.garbage.tombstones, await rowsIn('records', level)]).toEqual([earlier, 0])
+    expect([machine.state.garbage.tombstoneCount, await rowsIn('records', level)]).toEqual([earlier, 0])
   })
 
   it("resumes removing a tombstone's rows after a restart or a snapshot, with the same result", async () => {
@@ -190,7 +190,7 @@ describe('a range tombstone, which hides a deleted range until cleanup removes i
     await using testStates = new TestStates()
     const { level, machine, state } = await setUp(testStates)
     await machine.run({ type: 'dropStore', token, name: store }, { type: 'collect', store: 2 })
-    expect(state.garbage.dropped()).toEqual([])
+    expect(state.garbage.droppedStoreNumbers()).toEqual([])
     await machine.run({ type: 'trimHistory', store: 2, maxBytes: 1 })
     await collectAll(machine)
     expect([await rowsIn('records', level), await rowsIn('historyChanges', level)]).toEqual([0, 0])
@@ -208,8 +208,8 @@ describe('a range tombstone, which hides a deleted range until cleanup removes i
     await using testStates = new TestStates()
     const { machine, state } = await setUp(testStates, { ttl: 100 })
     const time = state.time + 100
-    await machine.runAt(time, { type: 'expire', ...(await state.garbage.due(time, 100)) })
-    expect([(await state.garbage.due(time, 100)).records, state.revision]).toEqual([[], 52])
+    await machine.runAt(time, { type: 'expire', ...(await state.garbage.findExpiredItems(time, 100)) })
+    expect([(await state.garbage.findExpiredItems(time, 100)).records, state.revision]).toEqual([[], 52])
   })
 
   it('skips the rows under a tombstone in later listings and deletes, and still finds newer keys', async () => {

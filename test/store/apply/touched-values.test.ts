@@ -43,7 +43,7 @@ it.each([
       await machine.run({ type: 'grantLease', token, lease, ttl: 60_000 }, set('k', value))
       const seen: unknown[] = []
       machine.state.follow({
-        changed: (events) =>
+        onChanges: (events) =>
           seen.push(...events.map(({ record }) => value.equals(record?.value ?? bytes('')))),
       })
       for (const commands of entries) {

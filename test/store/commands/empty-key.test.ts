@@ -79,7 +79,7 @@ it('writes, reads, lists, expires and deletes the empty key', async () => {
   expect(await list({ after: bytes('') })).toEqual([['a'], false])
   expect(await list({ after: bytes('a'), reverse: true })).toEqual([[''], false])
   await machine.runAt(bootstrappedAt, { ...set('', 'brief'), ttl: 5 } as Command)
-  const { records } = await machine.state.garbage.due(bootstrappedAt + 5, 10)
+  const { records } = await machine.state.garbage.findExpiredItems(bootstrappedAt + 5, 10)
   expect(records).toMatchObject([{ key: bytes('') }])
   await machine.runAt(bootstrappedAt + 5, { type: 'expire', records, tokens: [] })
   expect(await machine.text('')).toBeUndefined()

@@ -93,7 +93,7 @@ describe('exact expiry', () => {
     const machine = await openWithExactExpiry(testStates)
     const changes: Change[] = []
     machine.state.follow({
-      changed: (some) => changes.push(...some.map(copyChange)),
+      onChanges: (some) => changes.push(...some.map(copyChange)),
     })
     await machine.runAt(bootstrappedAt, setWithTtl('old', 10))
     await machine.runAt(bootstrappedAt + 10, setWithTtl('new', 10))

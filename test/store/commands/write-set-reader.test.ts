@@ -10,8 +10,8 @@ import { readWriteSetFields } from '../../../src/store/commands/write-set-reader
 import { maxExpiryTime, maxKeyBytes } from '../../../src/store/model/bounds.ts'
 import {
   countOfType,
+  EncodedWriteSetList,
   type Expectation,
-  PackedParts,
   type ScriptWrite,
   type WriteSetCommand,
 } from '../../../src/store/model/scripts.ts'
@@ -108,7 +108,7 @@ const withLast = (last: ScriptWrite) =>
   encodeCommand(writeSetOf([], [[...Array<ScriptWrite>(1000).fill(set), last]]))
 
 it('decoding a script with many writes keeps the writes as bytes instead of creating an object for each', () => {
-  expect(decodeCommand(withLast(set))).toMatchObject({ steps: [expect.any(PackedParts)] })
+  expect(decodeCommand(withLast(set))).toMatchObject({ steps: [expect.any(EncodedWriteSetList)] })
 })
 
 it.for([

@@ -42,7 +42,7 @@ describe('the overlay, a write buffer and row cache in front of LevelDB', () => 
     put(overlay, 'a', '1')
     write(overlay)
     put(overlay, 'a', 'v'.repeat(2 ** 20))
-    const value = new WeakRef(overlay.unwritten(rowName(bytes('a'))) ?? expect.unreachable())
+    const value = new WeakRef(overlay.unflushedValueOf(rowName(bytes('a'))) ?? expect.unreachable())
     write(overlay)
     // A weak reference keeps its target alive until the end of the event loop's turn.
     await new Promise(setImmediate)
@@ -108,7 +108,9 @@ describe('the overlay, a write buffer and row cache in front of LevelDB', () => 
     expect(get(overlay, 'a')).toBe('1')
     expect(overlay.get('b')).toEqual({ value: undefined })
     expect(overlay.get('c')).toBeUndefined()
-    expect(overlay.within('a', 'e').map(({ key, value }) => `${text(key)}${text(value)}`)).toEqual(['d2'])
+    expect(
+      overlay.unflushedRowsWithin('a', 'e').map(({ key, value }) => `${text(key)}${text(value)}`),
+    ).toEqual(['d2'])
   })
 
   it('evicts the oldest written rows when the row cache exceeds its size', () => {

@@ -2,7 +2,7 @@
 
 import { expect, it } from 'vitest'
 import { pagesUnderLock } from '../../../src/store/engine/pages.ts'
-import { recordsWithPrefix } from '../../../src/store/rows/rows.ts'
+import { recordRangeWithPrefix } from '../../../src/store/rows/rows.ts'
 import { bytes, iterators, memory, set, TestStates } from '../../support/state-fixtures.ts'
 
 it.each([
@@ -17,7 +17,7 @@ it.each([
     await machine.run(...Array.from({ length: rows }, (_, n) => set(`k${n}`, 'v')))
     await machine.state.flush()
     const openedSince = iterators(level)
-    const range = recordsWithPrefix(machine.state.catalog.store('default')?.number ?? 0, bytes('k'))
+    const range = recordRangeWithPrefix(machine.state.catalog.store('default')?.number ?? 0, bytes('k'))
     const lengths = await Array.fromAsync(pagesUnderLock(level, range), (page) => page.length)
     expect([lengths, openedSince()]).toEqual([pages, opened])
   },

@@ -18,10 +18,10 @@ it('waits longer between LevelDB flushes under steady writes than after an idle 
     overlay: new Overlay(),
     clock: { ...realClock, monotonic: () => now, after, turn: async () => {} },
     flushEveryMs: 50,
-    lastBatch: 0,
+    lastBatchNumber: 0,
     durableIndex: 0,
-    capture: () => ({ lastApplied: 1, meta: { key: bytes('k'), value: bytes('v') }, localRows: [] }),
-    onWritten: () => {},
+    captureExtraRows: () => ({ lastApplied: 1, meta: { key: bytes('k'), value: bytes('v') }, localRows: [] }),
+    onBatchDurable: () => {},
     onFailure: () => {},
   })
   for (now of [0, 10, 1000]) {

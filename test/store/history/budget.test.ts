@@ -73,7 +73,7 @@ describe.each(removals.map(([name, commands, ttl]) => ({ name, commands, ttl }))
       const bytesBefore = machine.state.catalog.store(store)?.reach?.bytes
       await machine.runAt(time, ...commands, {
         type: 'expire',
-        ...(await machine.state.garbage.due(time, 10)),
+        ...(await machine.state.garbage.findExpiredItems(time, 10)),
       })
       expect(machine.state.catalog.store(store)?.keys).toBe(0)
       return { ...fixture, bytesBefore }

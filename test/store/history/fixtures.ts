@@ -40,7 +40,7 @@ export async function textAt({ state }: Machine, key: string, revision: number, 
  */
 export async function trim(machine: Machine, time = machine.state.time): Promise<number> {
   for (let count = 0; ; count++) {
-    const [due] = machine.state.garbage.histories.due(time, noLimit)
+    const [due] = machine.state.garbage.histories.storesDueForTrim(time, noLimit)
     if (due === undefined) return count
     await machine.runAt(time, { type: 'trimHistory', store: due, maxBytes: noLimit })
   }

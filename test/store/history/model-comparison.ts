@@ -8,7 +8,7 @@ import type {
   HistoryPosition,
   ValueVersion,
 } from '../../../src/store/model/history.ts'
-import type { LimitedItem } from '../../../src/store/model/items.ts'
+import type { ItemOrMetadata } from '../../../src/store/model/items.ts'
 import type { Namespace } from '../../../src/store/model/namespaces.ts'
 import type { StateMachine } from '../../../src/store/state-machine.ts'
 import type { HistoryModel, PastChange, PastRecord } from '../reference/history.ts'
@@ -72,7 +72,7 @@ export async function expectHistoryMatchesModel(state: StateMachine, model: Mode
 
 function describeVersion(
   key: string,
-  record: PastRecord | ValueVersion | LimitedItem | undefined,
+  record: PastRecord | ValueVersion | ItemOrMetadata | undefined,
   past?: HistoryModel,
 ): string {
   if (record === undefined) return 'none'
@@ -91,7 +91,7 @@ async function compareAt(
   reverse: boolean,
 ): Promise<void> {
   const expected = new Map(past.at(at, records))
-  const listed: LimitedItem[] = []
+  const listed: ItemOrMetadata[] = []
   const limit = 2 + (expected.size >> 2)
   for (let more = true; more; ) {
     const page = await state.reads.readHistory({

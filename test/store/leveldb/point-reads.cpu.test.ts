@@ -38,8 +38,8 @@ afterEach(async () => {
   await rm(directory, { recursive: true })
 })
 
-async function open(pointReadsFrom: number, writeBufferSize = 64 * 1024): Promise<void> {
-  level = new LevelOnDisk(directory, { writeBufferSize, pointReadsFrom })
+async function open(minBytesForPointReads: number, writeBufferSize = 64 * 1024): Promise<void> {
+  level = new LevelOnDisk(directory, { writeBufferSize, minBytesForPointReads })
   await level.open()
 }
 
@@ -160,7 +160,7 @@ describe(`reads of single keys directly from LevelDB's table files (seed ${seed}
   })
 
   /** Creates three tables, each with a third of these keys. */
-  async function fillThreeTables(keys: readonly Buffer[], pointReadsFrom = 0): Promise<void> {
+  async function fillThreeTables(keys: readonly Buffer[], minBytesForPointReads = 0): Promise<void> {
     for (let table = 0; table < 3; table++) {
       await open(never, 2 ** 24)
       const third = keys.filter((_, at) => at % 3 === table)
@@ -170,7 +170,7 @@ describe(`reads of single keys directly from LevelDB's table files (seed ${seed}
       )
       await level.close()
     }
-    await open(pointReadsFrom, 2 ** 24)
+    await open(minBytesForPointReads, 2 ** 24)
     const trackBatch = vi.spyOn(PointReads.prototype, 'trackBatch')
     await level.write([{ key: Buffer.of(0), value: undefined }], realClock)
     await (trackBatch.mock.contexts[0] as PointReads).closeFiles()
@@ -260,8 +260,8 @@ describe(`reads of single keys directly from LevelDB's table files (seed ${seed}
    * Corrupts the two older tables, which LevelDB has not opened yet. Returns the failure type of reading all
    * keys with `getSync` and with `getMany`.
    */
-  async function failuresAfter(corrupt: (path: string) => Promise<void>, pointReadsFrom = 0) {
-    await fillThreeTables(numbered, pointReadsFrom)
+  async function failuresAfter(corrupt: (path: string) => Promise<void>, minBytesForPointReads = 0) {
+    await fillThreeTables(numbered, minBytesForPointReads)
     const tables = (await readdir(directory)).filter((name) => name.endsWith('.ldb')).sort()
     for (const name of tables.slice(0, 2)) await corrupt(join(directory, name))
     const reads = [async () => numbered.map((key) => level.getSync(key)), () => level.getMany(numbered)]

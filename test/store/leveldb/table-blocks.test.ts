@@ -35,7 +35,7 @@ async function writeTable(testStates: TestStates, written = [large, empty, delet
   const directory = await testStates.directory()
   // The second opening flushes the rows from the log to a table.
   for (const rows of [written, []]) {
-    const level = new LevelOnDisk(directory, { writeBufferSize: 1 << 20, pointReadsFrom: 0 })
+    const level = new LevelOnDisk(directory, { writeBufferSize: 1 << 20, minBytesForPointReads: 0 })
     await level.open()
     await writeRows(level, rows, realClock)
     await level.close()

@@ -111,7 +111,7 @@ describe('a lease', () => {
 
     const reads: Promise<unknown>[] = []
     state.follow({
-      changed: () => void reads.push(state.reads.getAll('default', [bytes('0'), bytes('99')])),
+      onChanges: () => void reads.push(state.reads.getAll('default', [bytes('0'), bytes('99')])),
     })
     await machine.runAt(bootstrapRecord.bootstrappedAt + 1998)
     expect(state.catalog.store('default')?.keys).toBe(600)

@@ -4,7 +4,7 @@ import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import type { Rows } from '../../../src/store/engine/level.ts'
 import type { Command } from '../../../src/store/model/commands.ts'
-import type { LimitedItem } from '../../../src/store/model/items.ts'
+import type { ItemOrMetadata } from '../../../src/store/model/items.ts'
 import type { ListQuery } from '../../../src/store/model/reads.ts'
 import type { StateMachine } from '../../../src/store/state-machine.ts'
 import { MemoryState } from '../../../src/testing/simulator/storage/memory-state.ts'
@@ -12,7 +12,7 @@ import { bootstrapRecord, bytes, del, set, TestStates, tokens } from '../../supp
 
 const level = { store: 'default', delimiters: [bytes('/')], limit: 1000, maxBytes: 1_000_000 }
 
-const namesOf = (items: readonly LimitedItem[]) => items.map(({ key }) => Buffer.from(key).toString())
+const namesOf = (items: readonly ItemOrMetadata[]) => items.map(({ key }) => Buffer.from(key).toString())
 
 async function allPages(state: StateMachine, query: ListQuery): Promise<string[]> {
   const { items, more } = await state.reads.list(query)

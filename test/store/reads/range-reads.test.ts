@@ -5,7 +5,7 @@ import { describe, expect, it } from 'vitest'
 import { readWithoutReserving } from '../../../src/budget/reserved-read.ts'
 import { realClock } from '../../../src/runtime/clock.ts'
 import type { Disk } from '../../../src/store/disk/disk.ts'
-import { type LimitedItem, valueSize } from '../../../src/store/model/items.ts'
+import { type ItemOrMetadata, valueSize } from '../../../src/store/model/items.ts'
 import { ValueLevel } from '../../../src/store/values/value-level.ts'
 import {
   decodePointer,
@@ -55,7 +55,7 @@ async function filled(testStates: TestStates, { isCold = false, isOld = false })
   const clock = { ...realClock, monotonic: () => (isCold ? now++ : 0) }
   const open = async (level: MemoryState) => {
     await level.open()
-    const moves = { movedTo: watchLogKeyForReplacedRow, movedFrom: originalKeyOfReplacedRow }
+    const moves = { watchLogKeyOf: watchLogKeyForReplacedRow, originalKeyOf: originalKeyOfReplacedRow }
     return testStates.open(await ValueLevel.open({ level, disk, directory: '/state', clock, ...moves }), {
       bootstrapRecord: { ...bootstrapRecord, valueBytes: 100_000 },
       clock,
@@ -85,7 +85,7 @@ it('a range delete removes a large value without reading it from disk, even afte
   await disk.makeDirectory('/state')
   const reads = countReads(disk)
   const level = await memory()
-  const moves = { movedTo: watchLogKeyForReplacedRow, movedFrom: originalKeyOfReplacedRow }
+  const moves = { watchLogKeyOf: watchLogKeyForReplacedRow, originalKeyOf: originalKeyOfReplacedRow }
   const values = await ValueLevel.open({ level, disk, directory: '/state', clock: realClock, ...moves })
   const machine = await testStates.open(values, {
     bootstrapRecord: { ...bootstrapRecord, valueBytes: 1_000_000, commandVersion: 9 },
@@ -109,7 +109,7 @@ it('a range delete removes a large value without reading it from disk, even afte
   expect([reads.count, await machine.text('k')]).toEqual([0, undefined])
 })
 
-function describeItems(items: readonly (LimitedItem | undefined)[]): string {
+function describeItems(items: readonly (ItemOrMetadata | undefined)[]): string {
   return items
     .map((item) => item && `${item.value === undefined ? 'head' : 'value'} ${valueSize(item)}`)
     .join(', ')

@@ -129,7 +129,7 @@ it('rejects a waiting listing if a command fails halfway, instead of showing par
   void level.lock.write(() => batch.promise)
   const listing = state.reads.list(all)
   // The second write removes the hidden row first.
-  using _ = vi.spyOn(StoredValues.prototype, 'record').mockImplementation(() => {
+  using _ = vi.spyOn(StoredValues.prototype, 'readRecordSync').mockImplementation(() => {
     throw new Error('Input/output error')
   })
   const step = ['a', 'hidden'].map(
@@ -190,7 +190,7 @@ it('waits for a flush before listing a key whose TTL has changed and whose value
   // No batch begins within an entry, so the listing starts before the batch that the full overlay triggers.
   let listing: Promise<number> | undefined
   state.follow({
-    changed: () => {
+    onChanges: () => {
       listing ??= state.reads.list(all).then(() => state.durableIndex)
     },
   })

@@ -84,7 +84,10 @@ async function salvaged(name: string, injectFault: (path: string) => Promise<voi
   }
   if (survey.isComplete) expect(wrong).toBe(0)
   expect(machine.state.catalog.store('default')?.keys).toBe(keys)
-  const { records } = await machine.state.garbage.due(bootstrapRecord.bootstrappedAt + 100_000, 100)
+  const { records } = await machine.state.garbage.findExpiredItems(
+    bootstrapRecord.bootstrappedAt + 100_000,
+    100,
+  )
   expect(records).toHaveLength(machine.state.catalog.store('sessions')?.keys ?? 0)
   return {
     wrong,

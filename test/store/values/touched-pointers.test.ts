@@ -6,7 +6,7 @@ import { openLevel } from '../../../src/store/apply/open.ts'
 import type { Command } from '../../../src/store/model/commands.ts'
 import { featureVersions } from '../../../src/store/model/features.ts'
 import { hashRow } from '../../../src/store/rows/row-hash.ts'
-import { recordsWithPrefix } from '../../../src/store/rows/rows.ts'
+import { recordRangeWithPrefix } from '../../../src/store/rows/rows.ts'
 import { hashInPointer } from '../../../src/store/values/value-pointer.ts'
 import { Random } from '../../../src/testing/simulator/random.ts'
 import { bootstrapRecord, bytes, del, set, TestStates, tokens } from '../../support/state-fixtures.ts'
@@ -43,7 +43,7 @@ it.each([
         }
       return random.happens(0.2) ? del(key) : set(key, Buffer.alloc(900, random.below(256)))
     }
-    const range = recordsWithPrefix(machine.state.catalog.store(store)?.number ?? 0, bytes(''))
+    const range = recordRangeWithPrefix(machine.state.catalog.store(store)?.number ?? 0, bytes(''))
     for (let round = 0; round < 25; round++) {
       await machine.run(...Array.from({ length: 1 + random.below(4) }, command))
       await machine.state.flush()

@@ -159,8 +159,8 @@ function open(disk: Disk, level: MemoryState): Promise<ValueLevel> {
     level,
     disk,
     directory,
-    movedTo: watchLogKeyForReplacedRow,
-    movedFrom: originalKeyOfReplacedRow,
+    watchLogKeyOf: watchLogKeyForReplacedRow,
+    originalKeyOf: originalKeyOfReplacedRow,
     clock: realClock,
     limits,
   })

@@ -43,7 +43,7 @@ export type CommandTarget = {
     readonly time: number
     readonly reads: Pick<StateMachine['reads'], 'get' | 'list'>
     readonly catalog: Pick<StateMachine['catalog'], 'tokens'>
-    readonly garbage: Pick<StateMachine['garbage'], 'due' | 'dropped'>
+    readonly garbage: Pick<StateMachine['garbage'], 'findExpiredItems' | 'droppedStoreNumbers'>
   }
   /** The hash of a token that is never revoked. */
   readonly admin: string
@@ -252,10 +252,13 @@ export class CommandSource {
         1,
         async () => ({
           type: 'expire',
-          ...(await state().garbage.due(state().time + random.pick([0, 30]), 1 + random.below(4))),
+          ...(await state().garbage.findExpiredItems(
+            state().time + random.pick([0, 30]),
+            1 + random.below(4),
+          )),
         }),
       ],
-      collect: [1, () => ({ type: 'collect', store: state().garbage.dropped()[0] ?? 2 })],
+      collect: [1, () => ({ type: 'collect', store: state().garbage.droppedStoreNumbers()[0] ?? 2 })],
       trimHistory: [
         2,
         () => ({

@@ -111,7 +111,7 @@ class Comparison {
     const { state } = member
     const events: SeenEvent[] = []
     const changed = (some: readonly ChangeEvent[]) => events.push(...some.map(seenEventOf))
-    const unfollow = random.happens(0.5) ? state.follow({ changed }) : undefined
+    const unfollow = random.happens(0.5) ? state.follow({ onChanges: changed }) : undefined
     const hasPurge = recorded.entries
       .slice(from, to)
       .some(({ commands }) => commands.some(([, { type }]) => type === 'purgeHistory'))

@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import type { Entry } from '../../../src/raft/types.ts'
 import type { ChangeEvent } from '../../../src/store/model/change.ts'
 import { commandVersion } from '../../../src/store/model/features.ts'
-import type { LimitedItem } from '../../../src/store/model/items.ts'
+import type { ItemOrMetadata } from '../../../src/store/model/items.ts'
 import type { Namespace } from '../../../src/store/model/namespaces.ts'
 import { StateMachine } from '../../../src/store/state-machine.ts'
 import { Random } from '../../../src/testing/simulator/random.ts'
@@ -15,7 +15,7 @@ import { type Cluster, Member } from './member.ts'
 import { drawCluster } from './replay.ts'
 import { textOf } from './view.ts'
 
-type Version = Pick<LimitedItem, 'revision' | 'expires' | 'value'>
+type Version = Pick<ItemOrMetadata, 'revision' | 'expires' | 'value'>
 
 /**
  * The state after one entry. `stores` has the keys of each store by its number, as a stream reads them from
@@ -81,7 +81,7 @@ function namespacesOf({ catalog }: StateMachine): Namespace[] {
 async function observationsOf(cluster: Cluster, log: readonly Entry[]): Promise<readonly Observation[]> {
   const state = await StateMachine.open({ ...cluster, level: await memory(), onFailure: () => undefined })
   const events: ChangeEvent[] = []
-  state.follow({ changed: (some) => events.push(...some) })
+  state.follow({ onChanges: (some) => events.push(...some) })
   const observations: Observation[] = []
   for (const entries of [[], ...log.map((entry) => [entry])]) {
     const hasTouch = textOf(await state.apply(entries)).includes('touched')

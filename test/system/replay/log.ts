@@ -108,7 +108,7 @@ export class LogWriter implements AsyncDisposable {
     this.#plan = plan
     this.#random = random
     this.#concurrentRead = random.pick(Object.keys(concurrentReads) as RecordedLog['concurrentRead'][])
-    state.follow({ changed: (events) => this.#events.push(...events.map(seenEventOf)) })
+    state.follow({ onChanges: (events) => this.#events.push(...events.map(seenEventOf)) })
   }
 
   static async open(plan: LogPlan, random: Random): Promise<LogWriter> {
@@ -164,7 +164,10 @@ export class LogWriter implements AsyncDisposable {
 
   async #recordObservation(applied: readonly AppliedCommand[], hasView: boolean): Promise<void> {
     const { state } = this
-    assert(state.garbage.tombstones <= this.#plan.cluster.limits.tombstones, 'There are too many tombstones')
+    assert(
+      state.garbage.tombstoneCount <= this.#plan.cluster.limits.tombstones,
+      'There are too many tombstones',
+    )
     await state.flush()
     this.#observations.push({
       applied,

@@ -16,6 +16,13 @@ import { type Release, replay, replayOnRelease } from './replay.ts'
 /** With at least this many seeds, the run fails if some limit was not reached by any log. */
 const enoughSeeds = 1000
 
+/** The members of a released state machine's `upkeep` that the replay uses. */
+type ReleasedGarbageFinder = {
+  readonly due: StateMachine['garbage']['findExpiredItems']
+  readonly dropped: StateMachine['garbage']['droppedStoreNumbers']
+  readonly tombstones: number
+}
+
 /** Lets a released state machine, up to c5e76142, work with the current names of methods and options. */
 function translateNames(Machine: typeof StateMachine): void {
   const alias = (releasedName: string): PropertyDescriptor => ({
@@ -24,10 +31,24 @@ function translateNames(Machine: typeof StateMachine): void {
     },
   })
   Object.defineProperties(Machine.prototype, {
-    garbage: alias('upkeep'),
+    garbage: {
+      get(this: { readonly upkeep: ReleasedGarbageFinder }) {
+        const { upkeep } = this
+        return {
+          findExpiredItems: upkeep.due.bind(upkeep),
+          droppedStoreNumbers: upkeep.dropped.bind(upkeep),
+          tombstoneCount: upkeep.tombstones,
+        }
+      },
+    },
     periodicDigest: alias('digestAt'),
     verifyRows: alias('recompute'),
   })
+  const { follow } = Machine.prototype
+  Machine.prototype.follow = function (this: StateMachine, listener) {
+    const releasedListener = { ...listener, changed: listener.onChanges, watches: listener.isWatchingStore }
+    return follow.call(this, releasedListener)
+  }
   const open = Machine.open.bind(Machine)
   Machine.open = (options) => {
     const { level, limits = formatLimits } = options

@@ -92,7 +92,7 @@ export class Member {
       // A failure needs no handler, because `apply` and `flush` reject with the same error.
       onFailure: () => undefined,
     })
-    if (random.happens(0.5)) this.#state.follow({ watches: () => true })
+    if (random.happens(0.5)) this.#state.follow({ isWatchingStore: () => true })
   }
 
   async close(): Promise<void> {
@@ -169,7 +169,7 @@ export class Member {
   }
 
   #recordEvent(event: string): void {
-    this.#options.happened.push(this.state.garbage.tombstones > 0 ? `${event} with a tombstone` : event)
+    this.#options.happened.push(this.state.garbage.tombstoneCount > 0 ? `${event} with a tombstone` : event)
   }
 
   #clock(): Clock {

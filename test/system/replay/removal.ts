@@ -2,7 +2,7 @@
 // of each removal step, and rows that are left behind.
 
 import assert from 'node:assert/strict'
-import { costOfDelete } from '../../../src/store/history/histories.ts'
+import { historyBytesOfDelete } from '../../../src/store/history/histories.ts'
 import type { Command } from '../../../src/store/model/commands.ts'
 import { commandVersion } from '../../../src/store/model/features.ts'
 import type { Limits } from '../../../src/store/model/limits.ts'
@@ -81,7 +81,9 @@ async function checkBudget(machine: Machine): Promise<void> {
     values: false,
   } as const
   assert.equal((await state.reads.readHistory(query)).changes.length, items.length, 'the deletes of a minter')
-  const costs = items.map((item) => costOfDelete(item.key.length, { ...item, size: item.value.length }))
+  const costs = items.map((item) =>
+    historyBytesOfDelete(item.key.length, { ...item, size: item.value.length }),
+  )
   const taken = budgetBytes - (state.garbage.histories.budgetBytes ?? 0)
   assert.equal(
     taken,
@@ -104,13 +106,13 @@ async function deleteEverything(machine: Machine): Promise<void> {
     ...state.catalog.apps().map(({ id }): Command => ({ type: 'removeApp', token, app: id })),
   )
   for (let left = 1000; ; left--) {
-    const due = await state.garbage.due(time, 1000)
+    const due = await state.garbage.findExpiredItems(time, 1000)
     const collections: Command[] = [
       ...(due.records.length > 0 ? [{ type: 'expire', ...due } as const] : []),
-      ...(state.garbage.tombstones > 0 ? [{ type: 'collectRange' } as const] : []),
-      ...state.garbage.dropped().map((store) => ({ type: 'collect', store }) as const),
+      ...(state.garbage.tombstoneCount > 0 ? [{ type: 'collectRange' } as const] : []),
+      ...state.garbage.droppedStoreNumbers().map((store) => ({ type: 'collect', store }) as const),
       ...state.garbage.histories
-        .due(time, 0)
+        .storesDueForTrim(time, 0)
         .map((store) => ({ type: 'trimHistory', store, maxBytes: 0 }) as const),
     ]
     if (collections.length === 0) break

@@ -92,7 +92,7 @@ export class Scenarios {
     for (;;) {
       for await (const commands of this[random.pick(kinds)]()) {
         const steps =
-          this.#state.garbage.tombstones > 0 && random.happens(collectRate) ? 1 + random.below(4) : 0
+          this.#state.garbage.tombstoneCount > 0 && random.happens(collectRate) ? 1 + random.below(4) : 0
         yield [...Array.from({ length: steps }, () => ({ type: 'collectRange' }) as const), ...commands]
       }
     }
@@ -263,7 +263,7 @@ export class Scenarios {
       ...items.map(
         ({ key }): Command => ({ type: 'delete', token: admin, store: 'default', key, conditions: [] }),
       ),
-      { type: 'expire', ...(await state.garbage.due(state.time, 1000)) },
+      { type: 'expire', ...(await state.garbage.findExpiredItems(state.time, 1000)) },
     ]
   }
 

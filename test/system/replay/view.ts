@@ -98,8 +98,8 @@ export async function viewOf(state: StateMachine, isExact: boolean): Promise<Vie
   if (!isExact) return view
   await addRead('the garbage', async () => [
     state.catalog.stores(),
-    state.garbage.dropped(),
-    await state.garbage.due(2 ** 47, 1000),
+    state.garbage.droppedStoreNumbers(),
+    await state.garbage.findExpiredItems(2 ** 47, 1000),
   ])
   return view
 }

@@ -210,7 +210,7 @@ function steerLeaderTasks(): void {
 
 /** Removes the rows of all deleted ranges now. The leader would begin with that only at its next tick. */
 export async function collectRanges(): Promise<void> {
-  while ((state?.garbage.tombstones ?? 0) > 0 && !expiry.isPaused)
+  while ((state?.garbage.tombstoneCount ?? 0) > 0 && !expiry.isPaused)
     await Promise.all([collector?.tick(), delay(5)])
 }
 
@@ -278,5 +278,5 @@ export function startCounting(): void {
       },
   )
   // A fast disk is the worst case, because rows are then read on the event loop.
-  Object.defineProperty(SlowReadDetector.prototype, 'isCold', { value: false })
+  Object.defineProperty(SlowReadDetector.prototype, 'prefersThreadPool', { value: false })
 }

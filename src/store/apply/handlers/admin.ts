@@ -5,7 +5,7 @@ import type { CommandOf } from '../../model/commands.ts'
 import { supports } from '../../model/features.ts'
 import { isName } from '../../model/names.ts'
 import type { Namespace } from '../../model/namespaces.ts'
-import { invalidSetting, maxSettings, type SettingChanges } from '../../model/settings.ts'
+import { findInvalidSetting, type SettingChanges, settingMaximums } from '../../model/settings.ts'
 import type { StoreDefinition } from '../../model/stores.ts'
 import type { Token } from '../../model/tokens.ts'
 import { type Decision, refused } from '../commit.ts'
@@ -14,7 +14,7 @@ import type { ReadContext } from '../steps.ts'
 /** The state that the commands for stores and tokens read and change. */
 export type AdminState = Pick<
   ReadContext,
-  'stores' | 'tokens' | 'valueBytes' | 'limits' | 'commandVersion'
+  'stores' | 'tokens' | 'clusterMaxValueBytes' | 'limits' | 'commandVersion'
 > & {
   readonly token: Token
   /** The revision that the command takes if it succeeds. */
@@ -38,16 +38,16 @@ export function isAdmin({ principal }: Token): boolean {
 
 export function createStore(
   definition: StoreDefinition,
-  { token, stores, valueBytes, limits }: AdminState,
+  { token, stores, clusterMaxValueBytes, limits }: AdminState,
 ): AdminDecision {
   if (!isAdmin(token)) return refused('access-denied')
-  const { name, maxValueBytes = valueBytes } = definition
+  const { name, maxValueBytes = clusterMaxValueBytes } = definition
   if (!isName(name)) return refused('invalid-request')
-  const invalidSettingName = invalidSetting(definition)
+  const invalidSettingName = findInvalidSetting(definition)
   if (invalidSettingName !== undefined)
-    return refused('invalid-request', { limit: maxSettings[invalidSettingName] })
-  if (maxValueBytes < 1 || maxValueBytes > valueBytes)
-    return refused('invalid-request', { limit: valueBytes })
+    return refused('invalid-request', { limit: settingMaximums[invalidSettingName] })
+  if (maxValueBytes < 1 || maxValueBytes > clusterMaxValueBytes)
+    return refused('invalid-request', { limit: clusterMaxValueBytes })
   if (stores.byNamespace(name) !== undefined) return refused('store-exists')
   const limit = limits.stores
   if (stores.counts.named >= limit) return refused('overloaded', { limit, field: 'stores' })
@@ -62,9 +62,9 @@ export function updateStore(
   if (!isAdmin(token)) return refused('access-denied')
   const store = stores.byNamespace(namespace)
   if (store === undefined) return refused(typeof namespace === 'string' ? 'no-such-store' : 'not-found')
-  const invalidSettingName = invalidSetting(changes)
+  const invalidSettingName = findInvalidSetting(changes)
   if (invalidSettingName !== undefined)
-    return refused('invalid-request', { limit: maxSettings[invalidSettingName] })
+    return refused('invalid-request', { limit: settingMaximums[invalidSettingName] })
   const execute = (): void => {
     stores.update(store, changes)
     if (supports(commandVersion, 'lockAllowance')) stores.recordExcess(store)

@@ -23,7 +23,13 @@ import {
   settingDetailsOf,
   ttlDetailOf,
 } from '../audit.ts'
-import { type Decision, type DecisionGenerator, done, type HandlerContext, refused } from '../commit.ts'
+import {
+  type Decision,
+  type DecisionGenerator,
+  doneDecision,
+  type HandlerContext,
+  refused,
+} from '../commit.ts'
 import {
   type CommandFetch,
   fetchDroppedStoreRecords,
@@ -71,14 +77,14 @@ const handlers: { readonly [Type in Command['type']]: Handler<CommandOf<Type>> }
   increment: { decide: decideKey },
   touch: { decide: decideKey },
   deleteRange: {
-    gather: fetchForRangeDelete,
+    fetchRecords: fetchForRangeDelete,
     decide: decideRange,
     audit: (command, outcome) =>
       outcome.type === 'rangeDeleted' ? [rangeDeleteAction(command, outcome.deleted)] : [],
   },
-  transaction: { gather: fetchForTransaction, decide: decideTransaction, audit: auditTransaction },
-  evaluate: { needsToken: false, decide: () => done },
-  writeSet: { gather: fetchForWriteSet, decide: decideWriteSet, audit: auditWriteSet },
+  transaction: { fetchRecords: fetchForTransaction, decide: decideTransaction, audit: auditTransaction },
+  evaluate: { needsToken: false, decide: () => doneDecision },
+  writeSet: { fetchRecords: fetchForWriteSet, decide: decideWriteSet, audit: auditWriteSet },
   openSession: { decide: openSession },
   grantLease: { decide: decideLease },
   renewLease: { decide: decideLease },
@@ -154,24 +160,27 @@ const handlers: { readonly [Type in Command['type']]: Handler<CommandOf<Type>> }
     }),
     audit: ({ report }) => [describeReport(report)],
   },
-  expire: { needsToken: false, gather: fetchExpiredRecords, decide: decideExpire },
-  collect: { needsToken: false, gather: fetchDroppedStoreRecords, decide: decideCollect },
+  expire: { needsToken: false, fetchRecords: fetchExpiredRecords, decide: decideExpire },
+  collect: { needsToken: false, fetchRecords: fetchDroppedStoreRecords, decide: decideCollect },
   collectRange: {
     needsToken: false,
-    gather: (_, fetch) => fetch.readNextHiddenRows(),
+    fetchRecords: (_, fetch) => fetch.readNextHiddenRows(),
     decide: decideCollectRange,
   },
   trimHistory: {
     needsToken: false,
     planHistoryEdit: planTrim,
-    decide: (_, { state, fetched: { historyEdit } }) => ({
-      ...done,
-      execute: historyEdit && (() => state.histories.execute(historyEdit)),
+    decide: (_, { state, fetchedRows: { historyEdit } }) => ({
+      ...doneDecision,
+      execute: historyEdit && (() => state.histories.applyEdit(historyEdit)),
     }),
   },
   limitHistory: {
     needsToken: false,
-    decide: ({ budgetBytes }, { state }) => ({ ...done, execute: () => state.histories.limit(budgetBytes) }),
+    decide: ({ budgetBytes }, { state }) => ({
+      ...doneDecision,
+      execute: () => state.histories.setBudget(budgetBytes),
+    }),
   },
   purgeHistory: { planHistoryEdit: planKeyPurge, decide: decidePurge, audit: auditPurge },
 }
@@ -189,7 +198,7 @@ function asAdminHandler<C>(
   decide: (command: C, state: AdminState) => AdminDecision | DecisionGenerator<AdminDecision>,
 ): (command: C, context: HandlerContext) => DecisionGenerator {
   return function* (command: C, { state, step, token }: HandlerContext): DecisionGenerator {
-    const { stores, tokens, valueBytes, limits, logTime: time } = state
+    const { stores, tokens, clusterMaxValueBytes, limits, logTime: time } = state
     // The state's command version rises only after a command is applied. So the first command of a new
     // version would be decided by the old rules, which may not know its fields. From the feature
     // `tokenSecrets` on, an admin command therefore uses its own version if that is higher.
@@ -202,7 +211,7 @@ function asAdminHandler<C>(
       token,
       stores,
       tokens,
-      valueBytes,
+      clusterMaxValueBytes,
       limits,
       commandVersion,
       revision,
@@ -216,7 +225,7 @@ function asAdminHandler<C>(
     if (applyChange === undefined) return { outcome }
     const execute = (): void => {
       applyChange()
-      state.writeTokens()
+      state.writeDirtyTokenRows()
       if (endedAccess !== undefined) state.feed.notifyAccessEnded(endedAccess)
     }
     return { outcome, revision, execute }
@@ -235,16 +244,19 @@ function openSession({ session }: CommandOf<'openSession'>, { state, token }: Ha
 
 function decidePurge(
   command: CommandOf<'purgeHistory'>,
-  { state, token, fetched: { historyEdit } }: HandlerContext,
+  { state, token, fetchedRows: { historyEdit } }: HandlerContext,
 ): Decision {
   if (token.principal.type !== 'admin') return refused('access-denied')
   if (historyEdit?.purge === undefined)
     return refused(command.owner === undefined ? 'no-such-store' : 'not-found')
-  const { store, removed, purge } = historyEdit
+  const { store, removedRows, purge } = historyEdit
   const execute = (): void => {
-    state.histories.execute(historyEdit)
-    const purgedRowNames = removed.map(({ name }) => name)
-    state.feed.notifyPurged({ store, key: purge.key, rows: purgedRowNames }, state.revision, state.logTime)
+    state.histories.applyEdit(historyEdit)
+    const purgedRowNames = removedRows.map(({ name }) => name)
+    state.feed.notifyPurged({ store, key: purge.key, rowNames: purgedRowNames }, state.revision, state.logTime)
   }
-  return { outcome: { type: 'purged', purged: purge.count, revision: purge.next }, execute }
+  return {
+    outcome: { type: 'purged', purged: purge.purgedValueCount, revision: purge.nextRevision },
+    execute,
+  }
 }

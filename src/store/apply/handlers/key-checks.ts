@@ -8,10 +8,10 @@ import { isExpired } from '../../model/expiry.ts'
 import { supports } from '../../model/features.ts'
 import {
   type CurrentRecord,
-  type Decision,
   type DecisionContext,
   definitionOf,
   type KeyOperation,
+  type OperationDecision,
 } from '../../model/operations.ts'
 import type { HandlerContext, Refused } from '../commit.ts'
 import type { ReadContext } from '../steps.ts'
@@ -26,19 +26,27 @@ import { refuseLease } from './leases.ts'
 export function decideOperation(
   operation: KeyOperation,
   conditions: readonly Condition[],
-  { store, present, lease }: Pick<DecisionContext, 'store' | 'present' | 'lease'>,
+  { store, currentRecord, lease }: Pick<DecisionContext, 'store' | 'currentRecord' | 'lease'>,
   { state, step, token }: HandlerContext,
-): Decision | Refused {
+): OperationDecision | Refused {
   const { length } = operation.key
   if (length > maxKeyBytes || (length === 0 && !supports(step.version, 'emptyKey')))
     return { type: 'refused', code: 'invalid-key', limit: maxKeyBytes }
-  const { valueBytes, commandVersion, logTime: time } = state
-  const context = { store, valueBytes, present, lease, revision: state.revision + 1, time, commandVersion }
+  const { clusterMaxValueBytes, commandVersion, logTime: time } = state
+  const context = {
+    store,
+    clusterMaxValueBytes,
+    currentRecord,
+    lease,
+    revision: state.revision + 1,
+    time,
+    commandVersion,
+  }
   const definition = definitionOf(operation.type)
   return (
     definition.validate?.(operation, context) ??
     refuseLease(operation, token, state.leases) ??
-    refuseIfConditionFails(conditions, present) ??
+    refuseIfConditionFails(conditions, currentRecord) ??
     definition.decide(operation, context)
   )
 }
@@ -53,23 +61,23 @@ export function undefinedIfExpired(
 
 function refuseIfConditionFails(
   conditions: readonly Condition[],
-  present: CurrentRecord | undefined,
+  currentRecord: CurrentRecord | undefined,
 ): Refused | undefined {
   for (const condition of conditions) {
-    if (!isMet(condition, present))
-      return { type: 'refused', code: 'condition-failed', revision: present?.revision ?? 0 }
+    if (!isMet(condition, currentRecord))
+      return { type: 'refused', code: 'condition-failed', revision: currentRecord?.revision ?? 0 }
   }
   return undefined
 }
 
-function isMet(condition: Condition, present: CurrentRecord | undefined): boolean {
+function isMet(condition: Condition, currentRecord: CurrentRecord | undefined): boolean {
   switch (condition.type) {
     case 'exists':
-      return present !== undefined
+      return currentRecord !== undefined
     case 'absent':
-      return present === undefined
+      return currentRecord === undefined
     case 'revision':
-      return present !== undefined && condition.revisions.includes(present.revision)
+      return currentRecord !== undefined && condition.revisions.includes(currentRecord.revision)
     default:
       throw new assert.AssertionError({ message: `Unknown condition ${condition satisfies never}` })
   }

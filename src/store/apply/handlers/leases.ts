@@ -3,7 +3,7 @@
 import { maxExpiryTime } from '../../model/bounds.ts'
 import { mayWriteAnyKey } from '../../model/grants.ts'
 import { identityOf, ownerOf } from '../../model/identity.ts'
-import { type LeaseAction, leaseOf } from '../../model/leases.ts'
+import { type LeaseAction, leaseIdOfTtl } from '../../model/leases.ts'
 import type { KeyOperation, Refusal } from '../../model/operations.ts'
 import type { Token } from '../../model/tokens.ts'
 import type { LeaseTable } from '../../tables/leases.ts'
@@ -58,7 +58,7 @@ function grantLease(
 
 /** Refuses an operation that names a lease which has ended, or which belongs to another token. */
 export function refuseLease(operation: KeyOperation, token: Token, leases: LeaseTable): Refusal | undefined {
-  const leaseId = 'ttl' in operation ? leaseOf(operation.ttl) : undefined
+  const leaseId = 'ttl' in operation ? leaseIdOfTtl(operation.ttl) : undefined
   if (leaseId === undefined) return undefined
   const lease = leases.get(leaseId)
   if (lease === undefined) return noSuchLeaseRefusal

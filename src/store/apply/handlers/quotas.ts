@@ -7,7 +7,7 @@
 import { supports } from '../../model/features.ts'
 import { identityOf, nameOfIdentity, type Owner } from '../../model/identity.ts'
 import type { Limits } from '../../model/limits.ts'
-import { shareOf, subjectOf } from '../../model/subject-share.ts'
+import { limitForShare, subjectKeyOf } from '../../model/subject-share.ts'
 import type { Token } from '../../model/tokens.ts'
 import { countKey, emptyLeaseUsage, type LeaseUsage, type OpenLease } from '../../tables/leases.ts'
 import type { OpenStore } from '../../tables/stores.ts'
@@ -58,7 +58,7 @@ export function refuseIfOverQuota(
 export function refuseNewLease(owner: Owner, { state, token: { share } }: Sender): Refused | undefined {
   const { leases, limits } = state
   const growth = { ...emptyLeaseUsage(), leases: 1 }
-  const subject = subjectOf(owner)
+  const subject = subjectKeyOf(owner)
   const isLimitedToShare = subject !== undefined && share !== undefined
   return (
     (isLimitedToShare ? checkSubjectShare({ subject, share, added: growth }, state) : undefined) ??
@@ -101,7 +101,7 @@ function checkQuotaOfStore(
   let addedBytes = 0
   for (const range of ranges) {
     if (range.store !== store) continue
-    addedKeys -= range.names.length
+    addedKeys -= range.rowNames.length
     addedBytes -= range.bytes
   }
   let growsOnlyLockKeys = supports(readContext.commandVersion, 'lockAllowance')
@@ -154,7 +154,8 @@ function checkLeaseLimits(
     growthByTeam.set(lease.team, usage)
     addedKeysByLease.set(lease, (addedKeysByLease.get(lease) ?? 0) + sign)
     const share = shareOfLease(lease, sender, readContext)
-    const subject = share === undefined ? undefined : subjectOf({ identity: lease.owner, team: lease.team })
+    const subject =
+      share === undefined ? undefined : subjectKeyOf({ identity: lease.owner, team: lease.team })
     if (share === undefined || subject === undefined) return
     const growth = growthBySubject.get(subject) ?? { subject, share, added: emptyLeaseUsage() }
     countKey(growth.added, name, size, sign)
@@ -203,9 +204,9 @@ function checkSubjectShare(
   { leases, limits }: ReadContext,
 ): Refused | undefined {
   const subjectUsage = leases.usageOfSubject(subject)
-  for (const [count, countName] of leaseUsageFields) {
-    const limit = shareOf(limits.leases[`${countName} of a token`], share)
-    if (added[count] > 0 && subjectUsage[count] + added[count] > limit)
+  for (const [usageField, countName] of leaseUsageFields) {
+    const limit = limitForShare(limits.leases[`${countName} of a token`], share)
+    if (added[usageField] > 0 && subjectUsage[usageField] + added[usageField] > limit)
       return quotaExceeded(`${countName} of a subject`, limit)
   }
   return undefined
@@ -214,24 +215,24 @@ function checkSubjectShare(
 function checkLeaseUsage(
   limits: Limits,
   scope: 'a token' | 'the cluster',
-  used: LeaseUsage,
+  currentUsage: LeaseUsage,
   added: LeaseUsage,
 ): Refused | undefined {
   return (
-    checkLeaseLimit(limits, `leases of ${scope}`, used.leases, added.leases) ??
-    checkLeaseLimit(limits, `leased keys of ${scope}`, used.keys, added.keys) ??
-    checkLeaseLimit(limits, `leased key bytes of ${scope}`, used.keyBytes, added.keyBytes) ??
-    checkLeaseLimit(limits, `leased value bytes of ${scope}`, used.valueBytes, added.valueBytes)
+    checkLeaseLimit(limits, `leases of ${scope}`, currentUsage.leases, added.leases) ??
+    checkLeaseLimit(limits, `leased keys of ${scope}`, currentUsage.keys, added.keys) ??
+    checkLeaseLimit(limits, `leased key bytes of ${scope}`, currentUsage.keyBytes, added.keyBytes) ??
+    checkLeaseLimit(limits, `leased value bytes of ${scope}`, currentUsage.valueBytes, added.valueBytes)
   )
 }
 
 function checkLeaseLimit(
   { leases }: Limits,
   field: keyof Limits['leases'],
-  used: number,
+  currentUsage: number,
   added: number,
 ): Refused | undefined {
-  return added > 0 && used + added > leases[field] ? quotaExceeded(field, leases[field]) : undefined
+  return added > 0 && currentUsage + added > leases[field] ? quotaExceeded(field, leases[field]) : undefined
 }
 
 function quotaExceeded(field: NonNullable<Refused['field']>, limit: number): Refused {

@@ -11,8 +11,14 @@ import { accessOf, definitionOf } from '../../model/operations.ts'
 import type { Outcome } from '../../model/outcomes.ts'
 import { isOpen } from '../../tables/stores.ts'
 import type { Mutation } from '../changes.ts'
-import { type Decision, type DecisionGenerator, done, type HandlerContext, refused } from '../commit.ts'
-import { fetchedRecordNamed } from '../fetch.ts'
+import {
+  type Decision,
+  type DecisionGenerator,
+  doneDecision,
+  type HandlerContext,
+  refused,
+} from '../commit.ts'
+import { fetchedRecordByRowName } from '../fetch.ts'
 import { rowLocation } from '../steps.ts'
 import { decideOperation, undefinedIfExpired } from './key-checks.ts'
 import { refuseIfOverQuota } from './quotas.ts'
@@ -20,24 +26,24 @@ import { refuseIfOverQuota } from './quotas.ts'
 type GarbageCollectionContext = Omit<HandlerContext, 'token'>
 
 export function decideKey(command: KeyCommand, context: HandlerContext): Decision {
-  const { state, step, fetched, token } = context
-  const { row } = step
+  const { state, step, fetchedRows, token } = context
+  const { recordLocation } = step
   if (
     !permits(token.principal, { store: command.store, access: accessOf(command.type), within: command.key })
   )
     return refused('access-denied')
-  if (row === undefined) return refused('no-such-store')
-  const before = fetchedRecordNamed(fetched, row.name)
+  if (recordLocation === undefined) return refused('no-such-store')
+  const before = fetchedRecordByRowName(fetchedRows, recordLocation.name)
   const keyState = {
-    store: row.store.definition,
-    present: undefinedIfExpired(before, state),
-    lease: state.leases.leaseOf(row.name),
+    store: recordLocation.store.definition,
+    currentRecord: undefinedIfExpired(before, state),
+    lease: state.leases.leaseOf(recordLocation.name),
   }
   const decision = decideOperation(command, command.conditions, keyState, context)
   if (decision.type === 'refused') return { outcome: decision }
   const { result } = decision
   const after = decision.type === 'put' ? decision.record : undefined
-  const mutations = [{ store: row.store, location: row, before, after }]
+  const mutations = [{ store: recordLocation.store, location: recordLocation, before, after }]
   const quotaRefusal = refuseIfOverQuota(mutations, context)
   if (quotaRefusal !== undefined) return { outcome: quotaRefusal }
   const { takesRevision } = definitionOf(command.type)
@@ -45,27 +51,31 @@ export function decideKey(command: KeyCommand, context: HandlerContext): Decisio
   return {
     outcome: (takesRevision && !('revision' in result) ? { ...result, revision } : result) as Outcome,
     revision: takesRevision || 'revision' in result ? revision : undefined,
-    steps: decision.type === 'nothing' ? [] : [{ mutations }],
+    changesPerRevision: decision.type === 'nothing' ? [] : [{ mutations }],
   }
 }
 
 export function decideRange(
   command: CommandOf<'deleteRange'>,
-  { state, fetched, token }: HandlerContext,
+  { state, fetchedRows, token }: HandlerContext,
 ): Decision {
   const { store: name, prefix } = command
   if (!permits(token.principal, { store: name, access: 'read-write', within: prefix }))
     return refused('access-denied')
   const store = state.stores.byNamespace(namespaceOf(token.principal, name))
   if (store === undefined) return refused('no-such-store')
-  const range = fetched.ranges.get(command)
+  const range = fetchedRows.ranges.get(command)
   assert(range?.bounds !== undefined, 'The range of a command must be fetched before the command is decided')
   if (!range.isComplete) return refused('range-too-large', { limit: state.limits.rangeKeys })
   const revision = state.revision + 1
-  const deletedKeyCount = range.names.length
-  const steps =
+  const deletedKeyCount = range.rowNames.length
+  const changesPerRevision =
     deletedKeyCount === 0 ? [] : [{ mutations: [], ranges: [{ ...range, store, bounds: range.bounds }] }]
-  return { outcome: { type: 'rangeDeleted', revision, deleted: deletedKeyCount }, revision, steps }
+  return {
+    outcome: { type: 'rangeDeleted', revision, deleted: deletedKeyCount },
+    revision,
+    changesPerRevision,
+  }
 }
 
 /**
@@ -76,14 +86,14 @@ export function decideRange(
  */
 export function* decideExpire(
   { records, tokens }: CommandOf<'expire'>,
-  { state, step: { endsLease: lease }, fetched }: GarbageCollectionContext,
+  { state, step: { leaseToEnd: lease }, fetchedRows }: GarbageCollectionContext,
 ): DecisionGenerator {
   const removals = new Map<string, Mutation>()
   let hasVisibleChange = false
-  for (const { store: number, key, revision } of records) {
-    const store = state.stores.byNumber(number)
-    const location = rowLocation(number, key)
-    const before = fetched.records.get(location.name)
+  for (const { store: storeNumber, key, revision } of records) {
+    const store = state.stores.byNumber(storeNumber)
+    const location = rowLocation(storeNumber, key)
+    const before = fetchedRows.records.get(location.name)
     if (store === undefined) continue
     // If the record was not found, a range delete may have hidden its row without removing it. That row is
     // still in the expiry index, so the leader would propose its expiry again and again. So the record gets a
@@ -101,36 +111,43 @@ export function* decideExpire(
     const expiredTokens = tokens.flatMap((hash) => state.tokens.expire(hash, state.logTime) ?? [])
     if (expiredTokens.length > 0) state.feed.notifyAccessEnded({ tokens: expiredTokens })
   }
-  const steps = [{ mutations: [...removals.values()], removalType: 'expire' as const }]
-  return { ...done, revision: hasVisibleChange ? state.revision + 1 : undefined, steps, execute }
+  const changesPerRevision = [{ mutations: [...removals.values()], removalType: 'expire' as const }]
+  return {
+    ...doneDecision,
+    revision: hasVisibleChange ? state.revision + 1 : undefined,
+    changesPerRevision,
+    execute,
+  }
 }
 
 export function decideCollect(
   command: CommandOf<'collect'>,
-  { state, fetched }: GarbageCollectionContext,
+  { state, fetchedRows }: GarbageCollectionContext,
 ): Decision {
   const store = state.stores.byNumber(command.store)
-  const range = fetched.ranges.get(command)
+  const range = fetchedRows.ranges.get(command)
   assert(range !== undefined, 'The range of a command must be fetched before the command is decided')
-  if (store?.dropped !== true) return done
+  if (store?.dropped !== true) return doneDecision
   const mutations = range.locations.map((location) => {
-    const before = fetched.records.get(location.name)
+    const before = fetchedRows.records.get(location.name)
     assert(before !== undefined, 'Every record of a collected range must be fetched')
     return { store, location, before, after: undefined }
   })
-  const followUpWork = visitInSteps(range.isComplete ? [store] : [], (empty) => state.stores.forget(empty))
-  return { ...done, steps: [{ mutations }], followUpWork }
+  const followUpWork = visitInSteps(range.isComplete ? [store] : [], (emptyStore) =>
+    state.stores.forget(emptyStore),
+  )
+  return { ...doneDecision, changesPerRevision: [{ mutations }], followUpWork }
 }
 
 export function decideCollectRange(
   _: unknown,
-  { state, fetched: { hidden } }: GarbageCollectionContext,
+  { state, fetchedRows: { hiddenRows } }: GarbageCollectionContext,
 ): Decision {
-  if (hidden === undefined) return done
+  if (hiddenRows === undefined) return doneDecision
   return {
-    ...done,
-    followUpWork: state.changes.removeRows([hidden], () =>
-      state.tombstones.recordRemovalProgress(hidden.next),
+    ...doneDecision,
+    followUpWork: state.changes.removeHiddenRows([hiddenRows], () =>
+      state.tombstones.recordRemovalProgress(hiddenRows.nextRowName),
     ),
   }
 }

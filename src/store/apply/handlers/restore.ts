@@ -35,7 +35,13 @@ import {
   locationOfRow,
 } from '../../snapshots/backup-format.ts'
 import type { OpenStore, StoreTable } from '../../tables/stores.ts'
-import { type CommandState, type DecisionGenerator, done, type HandlerContext, refused } from '../commit.ts'
+import {
+  type CommandState,
+  type DecisionGenerator,
+  doneDecision,
+  type HandlerContext,
+  refused,
+} from '../commit.ts'
 import { rowLocation } from '../steps.ts'
 import { mergeTokens } from './restored-tokens.ts'
 
@@ -55,20 +61,20 @@ type RunningRestore = {
 
 /** Tracks the running restore. At most one restore runs at a time. */
 export class Restore {
-  #running: RunningRestore | undefined
+  #runningRestore: RunningRestore | undefined
   #dirtyRows: Row[] = []
 
   /** Loads a running restore from its rows in LevelDB, if there are any. */
   constructor(rows: readonly Row[], stores: StoreTable) {
-    const [progress, ...parts] = rows
-    const [first, ...later] = parts.flatMap(({ key, value }) =>
+    const [progressRow, ...parts] = rows
+    const [headerPart, ...tokenParts] = parts.flatMap(({ key, value }) =>
       value ? [decodeRestorePart(key, value)] : [],
     )
-    if (progress?.value === undefined || first === undefined) return
-    const row = decodeRestore(progress.value)
-    const header = decodeHeader(first)
-    const tokens = [header.tokens, ...later.map((part) => runToCompletion(decodeTokens(part)))].flat()
-    this.#running = {
+    if (progressRow?.value === undefined || headerPart === undefined) return
+    const row = decodeRestore(progressRow.value)
+    const header = decodeHeader(headerPart)
+    const tokens = [header.tokens, ...tokenParts.map((part) => runToCompletion(decodeTokens(part)))].flat()
+    this.#runningRestore = {
       row,
       header: { ...header, tokens: [] },
       stores: row.stores.map((number) => {
@@ -86,7 +92,7 @@ export class Restore {
    * running.
    */
   get expiresAt(): number | undefined {
-    const { row } = this.#running ?? {}
+    const { row } = this.#runningRestore ?? {}
     return row === undefined ? undefined : row.heardAt + restoreTimeoutMs
   }
 
@@ -102,22 +108,22 @@ export class Restore {
   *decide({ restore, step }: RestoreCommand, { state, token }: HandlerContext): DecisionGenerator {
     if (token.principal.type !== 'admin') return refused('access-denied')
     if (step.type === 'begin') return yield* this.#decideBegin(restore, step.header, state)
-    const running = this.#running
-    if (running?.row.id !== restore) {
+    const runningRestore = this.#runningRestore
+    if (runningRestore?.row.id !== restore) {
       // This restore is not running any more. So a `drop` has nothing to do, and any other step is refused.
-      return step.type === 'drop' ? done : refused('change-in-progress')
+      return step.type === 'drop' ? doneDecision : refused('change-in-progress')
     }
-    if ('number' in step && step.number !== running.row.next)
-      return step.number < running.row.next ? done : refused('invalid-request')
+    if ('number' in step && step.number !== runningRestore.row.next)
+      return step.number < runningRestore.row.next ? doneDecision : refused('invalid-request')
     switch (step.type) {
       case 'tokens':
-        return yield* this.#decideTokens(running, step, state)
+        return yield* this.#decideTokens(runningRestore, step, state)
       case 'rows':
-        return yield* this.#decideRows(running, step, state)
+        return yield* this.#decideRows(runningRestore, step, state)
       case 'link':
-        return yield* this.#decideFinalStep(running, step, state)
+        return yield* this.#decideFinalStep(runningRestore, step, state)
       case 'drop':
-        return { ...done, execute: () => this.#abort(state.stores) }
+        return { ...doneDecision, execute: () => this.#abort(state.stores) }
       default:
         throw new assert.AssertionError({ message: `Unknown restore step ${step satisfies never}` })
     }
@@ -131,27 +137,31 @@ export class Restore {
   }
 
   *#decideBegin(id: string, bytes: Uint8Array, state: CommandState): DecisionGenerator {
-    const { stores, valueBytes, logTime: time } = state
-    if (this.#running?.row.id === id) return done
-    if (this.#running !== undefined) return refused('change-in-progress')
+    const { stores, clusterMaxValueBytes, logTime: time } = state
+    if (this.#runningRestore?.row.id === id) return doneDecision
+    if (this.#runningRestore !== undefined) return refused('change-in-progress')
     if (!stores.isEmpty) return refused('condition-failed')
     const header = yield* undefinedIfInvalid(decodeHeaderInSlices(bytes))
     const tokens =
       header && (yield* hasValidStores(header)) ? yield* validateTokens(header.tokens) : undefined
     if (header === undefined || tokens === undefined) return refused('invalid-request')
-    const bounds = maxBackupCountsOf(state)
+    const backupLimits = maxBackupCountsOf(state)
     const appCount = header.stores.filter(({ name }) => appOf(name) !== undefined).length
-    if (header.stores.length - appCount > bounds.stores)
-      return refused('overloaded', { limit: bounds.stores, field: 'stores' })
-    if (appCount > bounds.apps) return refused('overloaded', { limit: bounds.apps, field: 'apps' })
-    if (tokens.size > bounds.tokens) return refused('overloaded', { limit: bounds.tokens, field: 'tokens' })
+    if (header.stores.length - appCount > backupLimits.stores)
+      return refused('overloaded', { limit: backupLimits.stores, field: 'stores' })
+    if (appCount > backupLimits.apps)
+      return refused('overloaded', { limit: backupLimits.apps, field: 'apps' })
+    if (tokens.size > backupLimits.tokens)
+      return refused('overloaded', { limit: backupLimits.tokens, field: 'tokens' })
     const definitions: StoreDefinition[] = []
-    yield* visitInSteps(header.stores, ({ name, ttl, maxValueBytes, ...extended }) =>
+    yield* visitInSteps(header.stores, ({ name, ttl, maxValueBytes, ...otherSettings }) =>
       definitions.push({
         name,
-        ...(supports(state.commandVersion, 'storeSettings') ? pickSettings(extended) : {}),
+        ...(supports(state.commandVersion, 'storeSettings') ? pickSettings(otherSettings) : {}),
         ...(ttl === undefined ? {} : { ttl }),
-        ...(maxValueBytes === undefined ? {} : { maxValueBytes: Math.min(maxValueBytes, valueBytes) }),
+        ...(maxValueBytes === undefined
+          ? {}
+          : { maxValueBytes: Math.min(maxValueBytes, clusterMaxValueBytes) }),
       }),
     )
     const digest = BackupDigest.begin(bytes).hex
@@ -168,7 +178,7 @@ export class Restore {
         stores: storeNumbers,
         heardAt: time,
       }
-      this.#running = {
+      this.#runningRestore = {
         row,
         header: { ...header, tokens: [] },
         stores: hiddenStores,
@@ -177,46 +187,47 @@ export class Restore {
       }
       this.#dirtyRows.push(encodeRestorePart(restoreHeaderKey, bytes), encodeRestore(row))
     }
-    return { ...done, execute }
+    return { ...doneDecision, execute }
   }
 
   *#decideTokens(
-    running: RunningRestore,
+    runningRestore: RunningRestore,
     { number, tokens: bytes }: Extract<RestoreStep, { type: 'tokens' }>,
     state: CommandState,
   ): DecisionGenerator {
     const decodedTokens = yield* undefinedIfInvalid(decodeTokens(bytes))
-    const tokens = decodedTokens && (yield* validateTokens(decodedTokens, running.tokens))
+    const tokens = decodedTokens && (yield* validateTokens(decodedTokens, runningRestore.tokens))
     if (tokens === undefined) return refused('invalid-request')
     const limit = maxBackupCountsOf(state).tokens
-    if (running.tokens.size + tokens.size > limit) return refused('overloaded', { limit, field: 'tokens' })
+    if (runningRestore.tokens.size + tokens.size > limit)
+      return refused('overloaded', { limit, field: 'tokens' })
     const execute = (): void => {
       const key = restoreTokensKey(number)
-      running.partKeys.push(key)
+      runningRestore.partKeys.push(key)
       this.#dirtyRows.push(encodeRestorePart(key, bytes))
-      this.#recordProgress(running, { heardAt: state.logTime })
+      this.#recordProgress(runningRestore, { heardAt: state.logTime })
     }
     return {
-      ...done,
+      ...doneDecision,
       execute,
-      followUpWork: visitInSteps(tokens, ([hash, token]) => running.tokens.set(hash, token)),
+      followUpWork: visitInSteps(tokens, ([hash, token]) => runningRestore.tokens.set(hash, token)),
     }
   }
 
   *#decideRows(
-    running: RunningRestore,
+    runningRestore: RunningRestore,
     { rows, hasEmptyKey }: Extract<RestoreStep, { type: 'rows' }>,
-    { changes, valueBytes, logTime: time }: CommandState,
+    { changes, clusterMaxValueBytes, logTime: time }: CommandState,
   ): DecisionGenerator {
-    const { row, header, stores } = running
+    const { row, header, stores } = runningRestore
     const digest = new BackupDigest(row.digest)
     const decodedRows = yield* undefinedIfInvalid(
-      decodeValidRows(rows, digest, { after: row.last, header, valueBytes, hasEmptyKey }),
+      decodeValidRows(rows, digest, { after: row.last, header, clusterMaxValueBytes, hasEmptyKey }),
     )
     if (decodedRows === undefined) return refused('invalid-request')
     const execute = (): void => {
       const lastRow = decodedRows.at(-1)
-      this.#recordProgress(running, {
+      this.#recordProgress(runningRestore, {
         rows: row.rows + decodedRows.length,
         digest: digest.hex,
         last: lastRow === undefined ? row.last : locationOfRow(lastRow).toString('hex'),
@@ -228,11 +239,11 @@ export class Restore {
       if (store === undefined) return
       changes.execute([{ store, location: rowLocation(store.number, key), before: undefined, after }])
     })
-    return { ...done, execute, followUpWork }
+    return { ...doneDecision, execute, followUpWork }
   }
 
   *#decideFinalStep(
-    { row, header, stores: hiddenStores, tokens: backedUp }: RunningRestore,
+    { row, header, stores: hiddenStores, tokens: backupTokens }: RunningRestore,
     { rows, digest, keepsBackupTokens }: Extract<RestoreStep, { type: 'link' }>,
     { stores, tokens, revision, commandVersion, limits, feed, logTime }: CommandState,
   ): DecisionGenerator {
@@ -246,7 +257,7 @@ export class Restore {
     // restore request has already raised the revision in the header far enough (`revisionAfterLoss`).
     const restoredRevision = Math.max(revision + 1, header.revision)
     const restoredTokens: Token[] = []
-    yield* visitInSteps(backedUp.values(), (token) =>
+    yield* visitInSteps(backupTokens.values(), (token) =>
       restoredTokens.push(keepsBackupTokens ? token : withoutBackupPermission(token)),
     )
     const mergedTokens = yield* mergeTokens(restoredTokens, tokens, {
@@ -271,19 +282,19 @@ export class Restore {
    * store.
    */
   #abort(stores: StoreTable): void {
-    for (const store of this.#running?.stores ?? []) stores.markDropped(store)
+    for (const store of this.#runningRestore?.stores ?? []) stores.markDropped(store)
     this.#clearRunningRestore()
   }
 
-  #recordProgress(running: RunningRestore, changes: Partial<RestoreRow>): void {
-    running.row = { ...running.row, ...changes, next: running.row.next + 1 }
-    this.#dirtyRows.push(encodeRestore(running.row))
+  #recordProgress(runningRestore: RunningRestore, changes: Partial<RestoreRow>): void {
+    runningRestore.row = { ...runningRestore.row, ...changes, next: runningRestore.row.next + 1 }
+    this.#dirtyRows.push(encodeRestore(runningRestore.row))
   }
 
   #clearRunningRestore(): void {
-    for (const key of [restoreKey, ...(this.#running?.partKeys ?? [])])
+    for (const key of [restoreKey, ...(this.#runningRestore?.partKeys ?? [])])
       this.#dirtyRows.push({ key, value: undefined })
-    this.#running = undefined
+    this.#runningRestore = undefined
   }
 }
 
@@ -339,11 +350,11 @@ function* hasValidStores({ stores }: BackupHeader): Generator<void, boolean> {
  */
 function* validateTokens(
   tokens: readonly Token[],
-  earlier?: ReadonlyMap<string, Token>,
+  earlierTokens?: ReadonlyMap<string, Token>,
 ): Generator<void, Map<string, Token> | undefined> {
   const tokensByHash = new Map<string, Token>()
   yield* visitInSteps(tokens, (token) => {
-    if (isDisplayName(token.name) && !earlier?.has(token.hash)) tokensByHash.set(token.hash, token)
+    if (isDisplayName(token.name) && !earlierTokens?.has(token.hash)) tokensByHash.set(token.hash, token)
   })
   return tokensByHash.size === tokens.length ? tokensByHash : undefined
 }
@@ -355,7 +366,7 @@ function* validateTokens(
 function* decodeValidRows(
   bytes: Uint8Array,
   digest: BackupDigest,
-  { after, ...bounds }: { readonly after: string | undefined } & BackupRowLimits,
+  { after, ...backupLimits }: { readonly after: string | undefined } & BackupRowLimits,
 ): Generator<void, readonly BackupRow[] | undefined> {
   const rows: BackupRow[] = []
   let previousLocation: Uint8Array | undefined = after === undefined ? undefined : Buffer.from(after, 'hex')
@@ -363,7 +374,7 @@ function* decodeValidRows(
   yield* visitInSteps(decodeRows(bytes), ({ row, bytes: encoded }) => {
     const location = locationOfRow(row)
     areAllRowsValid &&=
-      isValidRow(row, bounds) &&
+      isValidRow(row, backupLimits) &&
       (previousLocation === undefined || Buffer.compare(previousLocation, location) < 0)
     digest.add(location, encoded)
     rows.push(row)
@@ -374,18 +385,18 @@ function* decodeValidRows(
 
 type BackupRowLimits = {
   readonly header: BackupHeader
-  readonly valueBytes: number
+  readonly clusterMaxValueBytes: number
   readonly hasEmptyKey: true | undefined
 }
 
-function isValidRow(row: BackupRow, { header, valueBytes, hasEmptyKey }: BackupRowLimits): boolean {
+function isValidRow(row: BackupRow, { header, clusterMaxValueBytes, hasEmptyKey }: BackupRowLimits): boolean {
   const { store, key, value, contentType, revision, createdRevision, expires = 1 } = row
   return (
     store < header.stores.length &&
     (key.length > 0 || hasEmptyKey === true) &&
     // The limit has a margin, because a key in an app's store also has the prefix of its user or bot.
     key.length <= maxKeyBytes + 256 &&
-    value.length <= valueBytes &&
+    value.length <= clusterMaxValueBytes &&
     isContentType(contentType) &&
     revision > 0 &&
     revision <= header.revision &&

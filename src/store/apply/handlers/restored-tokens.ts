@@ -19,20 +19,20 @@ type RestoreContext = { readonly commandVersion: number; readonly limits: Limits
  * or sessions of another token with the same name.
  */
 export function* mergeTokens(
-  backedUp: readonly Token[],
-  present: TokenTable,
+  backupTokens: readonly Token[],
+  clusterTokens: TokenTable,
   restore: RestoreContext,
 ): Generator<void, TokenTable> {
   const { commandVersion, limits } = restore
   const revision = supports(commandVersion, 'identities') ? restore.revision : undefined
-  const presentTokens = present.list()
+  const presentTokens = clusterTokens.list()
   const nonLoginTokens = presentTokens.filter(({ login }) => login !== true)
   const restoredTokens =
-    revision === undefined ? backedUp : yield* assignIdentities(backedUp, present, revision)
+    revision === undefined ? backupTokens : yield* assignIdentities(backupTokens, clusterTokens, revision)
   /** The backup's tokens whose secret the cluster also has, by hash. */
   const backupTokensWithKnownSecret = new Map<string, Token>()
   yield* visitInSteps(restoredTokens, (token) => {
-    if (present.get(token.hash) !== undefined) backupTokensWithKnownSecret.set(token.hash, token)
+    if (clusterTokens.get(token.hash) !== undefined) backupTokensWithKnownSecret.set(token.hash, token)
   })
   const newNameByOldName = yield* renameConflictingTokens(nonLoginTokens, restoredTokens)
   // A backup token replaces a cluster token that has the same secret, and becomes the minter of the tokens
@@ -41,7 +41,7 @@ export function* mergeTokens(
   const replacementMinterNames = new Map<string, string>()
   yield* visitInSteps(revision === undefined ? [] : nonLoginTokens, ({ name, hash }) => {
     const successor = backupTokensWithKnownSecret.get(hash)
-    if (successor !== undefined && present.byName(name)?.hash === hash)
+    if (successor !== undefined && clusterTokens.byName(name)?.hash === hash)
       replacementMinterNames.set(name, successor.name)
   })
   const mergedTokens = new TokenTable([])
@@ -67,8 +67,8 @@ export function* mergeTokens(
   yield* mergedTokens.mergeAllRows(limits.tokenSecrets)
   for (const minter of new Set(replacementMinterNames.values()))
     yield* revokeTokensExceedingMinter(minter, mergedTokens, {
-      present,
-      successors: backupTokensWithKnownSecret,
+      clusterTokens,
+      replacementsByHash: backupTokensWithKnownSecret,
     })
   return mergedTokens
 }
@@ -81,14 +81,19 @@ export function* mergeTokens(
 function* revokeTokensExceedingMinter(
   name: string,
   mergedTokens: TokenTable,
-  { present, successors }: { readonly present: TokenTable; readonly successors: ReadonlyMap<string, Token> },
+  {
+    clusterTokens,
+    replacementsByHash,
+  }: { readonly clusterTokens: TokenTable; readonly replacementsByHash: ReadonlyMap<string, Token> },
 ): Generator<void, void> {
   const minter = mergedTokens.byName(name)
   const namesExceedingMinter: string[] = []
   yield* visitInSteps(mergedTokens.namesMintedBy(name), (mintedName) => {
     const token = mergedTokens.byName(mintedName)
     const wasMintedAfterBackup =
-      token !== undefined && present.get(token.hash) !== undefined && !successors.has(token.hash)
+      token !== undefined &&
+      clusterTokens.get(token.hash) !== undefined &&
+      !replacementsByHash.has(token.hash)
     if (wasMintedAfterBackup && minter !== undefined && createMinterRestrictor(minter)(token) !== token)
       namesExceedingMinter.push(mintedName)
   })
@@ -148,13 +153,13 @@ function* renameConflictingTokens(
   nonLoginTokens: readonly Token[],
   restored: readonly Token[],
 ): Generator<void, ReadonlyMap<string, string>> {
-  const names = new Set<string>()
+  const backupTokenNames = new Set<string>()
   const usedNames = new Set<string>()
-  yield* visitInSteps(restored, ({ name }) => names.add(name))
+  yield* visitInSteps(restored, ({ name }) => backupTokenNames.add(name))
   yield* visitInSteps([...restored, ...nonLoginTokens], ({ name }) => usedNames.add(name))
   const newNameByOldName = new Map<string, string>()
   yield* visitInSteps(nonLoginTokens, ({ name }) => {
-    if (!names.has(name) || newNameByOldName.has(name)) return
+    if (!backupTokenNames.has(name) || newNameByOldName.has(name)) return
     const newName = unusedName(name, usedNames)
     usedNames.add(newName)
     newNameByOldName.set(name, newName)

@@ -221,7 +221,7 @@ type TokenUpdate = { readonly name: string; readonly principal?: Principal; read
 function* changeToken(
   update: TokenUpdate,
   state: AdminState,
-  finish: (token: TokenRow) => { readonly token: TokenRow; readonly outcome: Outcome },
+  finishUpdate: (token: TokenRow) => { readonly token: TokenRow; readonly outcome: Outcome },
 ): Generator<void, AdminDecision> {
   const { tokens, limits, time } = state
   const existingToken = yield* tokens.mergeRows(update.name, limits.tokenSecrets)
@@ -237,17 +237,17 @@ function* changeToken(
   const updatedToken = withExpiry({ ...existingToken.token, principal }, expires)
   const refusal = refuseUpdate(update, { before: existingToken.token, after: updatedToken }, state)
   if (refusal !== undefined) return refusal
-  const { token, outcome } = finish(updatedToken)
+  const { token, outcome } = finishUpdate(updatedToken)
   if (outcome.type === 'refused') return { outcome }
 
   const changes: TokenChanges = new Map()
   const growth = { secrets: 0, grantBytes: 0 }
-  function* replaceToken({ rows }: TokenWithMergedRows, successor: TokenRow): Generator<void, void> {
+  function* replaceToken({ rows }: TokenWithMergedRows, newRow: TokenRow): Generator<void, void> {
     for (const row of rows) {
-      changes.set(row, successor)
+      changes.set(row, newRow)
       if (rows.length > 1) yield
     }
-    const { secrets, grantBytes } = tokenTableGrowthOf(successor, rows)
+    const { secrets, grantBytes } = tokenTableGrowthOf(newRow, rows)
     // Tokens that shrink are ignored, so that the sum never decreases. The loop below stops once the sum is
     // too large, and members may visit the minted tokens in different orders. With a sum that only grows,
     // they all reach the same outcome.
@@ -330,8 +330,8 @@ export function createMinterRestrictor(minter: TokenRow): (token: TokenRow) => T
   }
 }
 
-function tokenTableGrowthOf(successor: TokenRow, rows: readonly TokenRow[]): TokenWeight {
-  let { secrets, grantBytes } = weightOf(successor)
+function tokenTableGrowthOf(newRow: TokenRow, rows: readonly TokenRow[]): TokenWeight {
+  let { secrets, grantBytes } = weightOf(newRow)
   for (const weight of rows.map(weightOf)) {
     secrets -= weight.secrets
     grantBytes -= weight.grantBytes

@@ -18,7 +18,7 @@ import type { Principal } from '../../model/tokens.ts'
 import type { DeletedRange, Mutation } from '../changes.ts'
 import { type DecisionGenerator, type HandlerContext, refused } from '../commit.ts'
 import type { FetchedRows } from '../record-fetch.ts'
-import { type LocatedKey, locate, type ReadContext } from '../steps.ts'
+import { type LocatedKey, locateKey, type ReadContext } from '../steps.ts'
 import type { PreviousRecord } from '../stored-values.ts'
 import { decideOperation, undefinedIfExpired } from './key-checks.ts'
 import { refuseIfOverQuota } from './quotas.ts'
@@ -34,20 +34,22 @@ const keysPerStep = 512
  * transaction may delete many keys. Nothing changes until the decision is committed.
  */
 export function* decideTransaction(transaction: Transaction, context: HandlerContext): DecisionGenerator {
-  const { state, fetched, token } = context
-  const { if: conditions, then, else: otherwise } = transaction
-  const isGranted = [...then, ...otherwise].every((operation) => permitsOperation(token.principal, operation))
+  const { state, fetchedRows, token } = context
+  const { if: conditions, then, else: elseBranch } = transaction
+  const isGranted = [...then, ...elseBranch].every((operation) =>
+    permitsOperation(token.principal, operation),
+  )
   if (!isGranted || !permitsConditions(token.principal, conditions)) return refused('access-denied')
   const limit = state.limits.operations
-  if ([conditions, then, otherwise].some(({ length }) => length > limit))
+  if ([conditions, then, elseBranch].some(({ length }) => length > limit))
     return refused('invalid-request', { limit })
   const view = new TransactionView(transaction.token, context)
   if (conditions.some((condition) => view.locate(condition) === undefined)) return refused('no-such-store')
-  const succeeded = areConditionsMet(transaction, state, fetched.records)
+  const succeeded = areConditionsMet(transaction, state, fetchedRows.records)
   // The revision increases only if an operation needs a new revision. Reading keys and extending TTLs do not.
   let { revision } = state
   const results: OperationResult[] = []
-  for (const [index, operation] of (succeeded ? then : otherwise).entries()) {
+  for (const [index, operation] of (succeeded ? then : elseBranch).entries()) {
     const result =
       operation.type === 'deletePrefix' ? yield* view.deletePrefix(operation) : view.runOperation(operation)
     if (result.type === 'refused') return { outcome: { ...result, index } }
@@ -58,7 +60,11 @@ export function* decideTransaction(transaction: Transaction, context: HandlerCon
   const changes = { mutations: yield* view.mutations(), ranges: view.ranges }
   const quotaRefusal = refuseIfOverQuota(changes.mutations, context, changes.ranges)
   if (quotaRefusal !== undefined) return { outcome: quotaRefusal }
-  return { outcome: { type: 'transaction', revision, succeeded, results }, revision, steps: [changes] }
+  return {
+    outcome: { type: 'transaction', revision, succeeded, results },
+    revision,
+    changesPerRevision: [changes],
+  }
 }
 
 function permitsConditions(principal: Principal, conditions: readonly TransactionCondition[]): boolean {
@@ -75,19 +81,19 @@ export function areConditionsMet(
   records: FetchedRows['records'],
 ): boolean {
   return transaction.if.every((condition) => {
-    const location = locate(condition, transaction.token, readContext)
+    const location = locateKey(condition, transaction.token, readContext)
     return isMet(condition, undefinedIfExpired(location && records.get(location.name), readContext))
   })
 }
 
-function isMet(condition: TransactionCondition, present: CurrentRecord | undefined): boolean {
+function isMet(condition: TransactionCondition, currentRecord: CurrentRecord | undefined): boolean {
   switch (condition.type) {
     case 'revision':
-      return (present?.revision ?? 0) === condition.revision
+      return (currentRecord?.revision ?? 0) === condition.revision
     case 'exists':
-      return (present !== undefined) === condition.exists
+      return (currentRecord !== undefined) === condition.exists
     case 'value':
-      return present?.size === condition.value.length && sameBytes(present.value, condition.value)
+      return currentRecord?.size === condition.value.length && sameBytes(currentRecord.value, condition.value)
     default:
       throw new assert.AssertionError({ message: `Unknown condition ${condition satisfies never}` })
   }
@@ -100,13 +106,13 @@ function isMet(condition: TransactionCondition, present: CurrentRecord | undefin
 function recordAfterExpiryChange(
   record: NewRecord,
   before: PreviousRecord | undefined,
-  earlier: NewRecord | undefined,
+  earlierWrite: NewRecord | undefined,
 ): NewRecord {
   if (record.revision === before?.revision) return withExpiry(before, record)
   // The touch gets a new revision, so watchers will need its value after the old record is gone. Spreading
   // `record` calls its `value` getter, and so loads the value now. The transaction's limit on read bytes
   // bounds the memory of such values.
-  return { ...record, keepsValue: earlier === undefined || earlier.keepsValue === true }
+  return { ...record, keepsValue: earlierWrite === undefined || earlierWrite.keepsValue === true }
 }
 
 /** A record that an operation has written, and its state before the transaction. */
@@ -132,7 +138,7 @@ class TransactionView {
   }
 
   locate(target: { readonly store: string; readonly key: Uint8Array }): LocatedKey | undefined {
-    return locate(target, this.#token, this.#context.state)
+    return locateKey(target, this.#token, this.#context.state)
   }
 
   runOperation(operation: KeyOperation): OperationResult | Refusal {
@@ -142,7 +148,7 @@ class TransactionView {
     const pendingRecord = this.#pendingByRowName.get(name)
     const lease =
       pendingRecord === undefined ? this.#context.state.leases.leaseOf(name) : pendingRecord.after?.lease
-    const keyState = { store: store.definition, present: this.#currentRecord(name), lease }
+    const keyState = { store: store.definition, currentRecord: this.#currentRecord(name), lease }
     const decision = decideOperation(operation, [], keyState, this.#context)
     if (decision.type === 'refused') return decision
     if (decision.type !== 'nothing')
@@ -164,7 +170,7 @@ class TransactionView {
   #currentRecord(name: string): CurrentRecord | undefined {
     const pendingRecord = this.#pendingByRowName.get(name)
     if (pendingRecord === undefined)
-      return undefinedIfExpired(this.#context.fetched.records.get(name), this.#context.state)
+      return undefinedIfExpired(this.#context.fetchedRows.records.get(name), this.#context.state)
     const { before, after } = pendingRecord
     if (after === undefined) return undefined
     const { contentType, revision, createdRevision, expires } = after
@@ -194,10 +200,10 @@ class TransactionView {
   }
 
   #stageRecord(location: LocatedKey, record: NewRecord | undefined): void {
-    const before = this.#context.fetched.records.get(location.name)
+    const before = this.#context.fetchedRows.records.get(location.name)
     const earlierChange = this.#pendingByRowName.get(location.name)
     const after = record?.keepsValue ? recordAfterExpiryChange(record, before, earlierChange?.after) : record
-    const pendingRecord = earlierChange ?? { store: location.store, location: location, before, after }
+    const pendingRecord = earlierChange ?? { store: location.store, location, before, after }
     pendingRecord.after = after
     this.#pendingByRowName.set(location.name, pendingRecord)
     if (after !== undefined) this.#pendingWrites.add(pendingRecord)
@@ -208,12 +214,12 @@ class TransactionView {
   ): Generator<void, OperationResult | Refusal> {
     const prefixLocation = this.locate({ store: operation.store, key: operation.prefix })
     if (prefixLocation === undefined) return { type: 'refused', code: 'no-such-store' }
-    const range = this.#context.fetched.ranges.get(operation)
+    const range = this.#context.fetchedRows.ranges.get(operation)
     assert(range !== undefined, 'The range of every prefix delete must be fetched')
     if (!range.isComplete)
       return { type: 'refused', code: 'range-too-large', limit: this.#context.state.limits.rangeKeys }
     const { store } = prefixLocation
-    let deletedKeyCount = range.names.length
+    let deletedKeyCount = range.rowNames.length
     if (range.bounds !== undefined && deletedKeyCount > 0)
       this.ranges.push({ ...range, store, bounds: range.bounds })
     for (const [at, location] of range.locations.entries()) {

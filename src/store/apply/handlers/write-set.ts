@@ -20,9 +20,9 @@ import type { Principal } from '../../model/tokens.ts'
 import { encodeRecord, RecordView, type StoredRecord } from '../../rows/record.ts'
 import { keyOfRecord } from '../../rows/rows.ts'
 import type { OpenStore } from '../../tables/stores.ts'
-import type { Changes, Mutation } from '../changes.ts'
+import type { Mutation, RevisionChanges } from '../changes.ts'
 import { type DecisionGenerator, type HandlerContext, refused } from '../commit.ts'
-import { fetchedRecordNamed } from '../fetch.ts'
+import { fetchedRecordByRowName } from '../fetch.ts'
 import type { FetchedRange } from '../record-fetch.ts'
 import type { PreviousRecord } from '../stored-values.ts'
 import { undefinedIfExpired } from './key-checks.ts'
@@ -32,7 +32,7 @@ import { refuseIfOverQuota } from './quotas.ts'
  * `keyLocations` has the row location of each key that the write set names: first the expected keys, then the
  * written keys.
  */
-type WriteSetContext = HandlerContext & { readonly rows: readonly RowLocation[] }
+type WriteSetContext = HandlerContext & { readonly keyLocations: readonly RowLocation[] }
 
 /**
  * The lease of each key whose value the script has read, by row name. A write normally detaches a key from
@@ -55,14 +55,20 @@ const emptyPrefix = new Uint8Array()
  */
 export function* decideWriteSet(
   command: WriteSetCommand,
-  { state, step, fetched, token }: HandlerContext,
+  { state, step, fetchedRows, token }: HandlerContext,
 ): DecisionGenerator {
   const { principal } = token
   const mayWriteAll = permits(principal, { store: command.store, access: 'read-write', within: emptyPrefix })
   if (!mayWriteAll && !(yield* mayAccessAllKeys(command, principal))) return refused('access-denied')
   const store = state.stores.byNamespace(namespaceOf(principal, command.store))
   if (store === undefined) return refused('no-such-store')
-  const context = { state, step, fetched, token, rows: step.rows ?? fetched.named }
+  const context = {
+    state,
+    step,
+    fetchedRows,
+    token,
+    keyLocations: step.writeSetLocations ?? fetchedRows.namedLocations,
+  }
   const keptLeases: LeaseIdByRowName | undefined = state.leases.totalUsage.keys === 0 ? undefined : new Map()
   const conflict = yield* findConflict(command, context, keptLeases)
   return conflict === undefined
@@ -76,10 +82,10 @@ export function* decideWriteSet(
  */
 function* findConflict(
   command: WriteSetCommand,
-  { token: { principal }, state: readContext, fetched, rows }: WriteSetContext,
+  { token: { principal }, state: readContext, fetchedRows, keyLocations }: WriteSetContext,
   keptLeases: LeaseIdByRowName | undefined,
 ): Generator<void, Outcome | undefined> {
-  const listings = fetched.ranges.values()
+  const listings = fetchedRows.ranges.values()
   let rowIndex = 0
   for (const expectation of command.expected) {
     if (expectation.type === 'listing') {
@@ -87,8 +93,8 @@ function* findConflict(
       if (!sameBytes(digest, expectation.digest)) return { type: 'conflict' }
       continue
     }
-    const { name } = rowAt(rows, rowIndex++)
-    const currentRecord = undefinedIfExpired(fetchedRecordNamed(fetched, name), readContext)
+    const { name } = rowAt(keyLocations, rowIndex++)
+    const currentRecord = undefinedIfExpired(fetchedRecordByRowName(fetchedRows, name), readContext)
     if (!isMet(expectation, currentRecord)) return { type: 'conflict', key: Buffer.from(expectation.key) }
     const lease = keptLeases && expectation.type !== 'exists' ? readContext.leases.leaseOf(name) : undefined
     if (lease !== undefined) keptLeases?.set(name, lease)
@@ -107,24 +113,24 @@ function* decideWrites(
   store: OpenStore,
   keptLeases: LeaseIdByRowName | undefined,
 ): DecisionGenerator {
-  const { state: readContext, fetched, rows } = context
-  const limits = { store: store.definition, valueBytes: readContext.valueBytes }
+  const { state: readContext, fetchedRows, keyLocations } = context
+  const limits = { store: store.definition, clusterMaxValueBytes: readContext.clusterMaxValueBytes }
   let rowIndex = command.expected.length - countOfType(command.expected, 'listing')
   /** The last write of each key in the earlier steps, by row name. */
   const lastWriteByRowName = command.steps.length > 1 ? new Map<string, Mutation>() : undefined
-  const steps: Changes[] = []
+  const changesPerRevision: RevisionChanges[] = []
   let { revision } = readContext
   for (const step of command.steps) {
     revision += 1
-    const changes: Mutation[] = []
-    const byName = new Map<string, Mutation>()
+    const stepMutations: Mutation[] = []
+    const mutationsByRowName = new Map<string, Mutation>()
     for (const write of step) {
-      const location = rowAt(rows, rowIndex++)
-      if (byName.has(location.name)) return refused('invalid-request')
+      const location = rowAt(keyLocations, rowIndex++)
+      if (mutationsByRowName.has(location.name)) return refused('invalid-request')
       const previousWrite = lastWriteByRowName?.get(location.name)
       const before =
         previousWrite === undefined
-          ? fetchedRecordNamed(fetched, location.name)
+          ? fetchedRecordByRowName(fetchedRows, location.name)
           : toPreviousRecord(location, previousWrite.after)
       let after: NewRecord | undefined
       if (write.type === 'set') {
@@ -145,27 +151,31 @@ function* decideWrites(
       }
       if (after?.lease === undefined) keptLeases?.delete(location.name)
       const mutation = { store, location, before, after }
-      byName.set(location.name, mutation)
+      mutationsByRowName.set(location.name, mutation)
       lastWriteByRowName?.set(location.name, mutation)
-      if ((before ?? after) !== undefined) changes.push(mutation)
+      if ((before ?? after) !== undefined) stepMutations.push(mutation)
       if (rowIndex % yieldThresholds.keys === 0 || previousWrite !== undefined) yield
     }
-    steps.push({ mutations: changes, byName })
+    changesPerRevision.push({ mutations: stepMutations, mutationsByRowName })
   }
   const allMutations =
-    steps.length > 1 ? steps.flatMap(({ mutations }) => mutations) : (steps[0]?.mutations ?? [])
+    changesPerRevision.length > 1
+      ? changesPerRevision.flatMap(({ mutations }) => mutations)
+      : (changesPerRevision[0]?.mutations ?? [])
   const quotaRefusal = refuseIfOverQuota(allMutations, context)
   if (quotaRefusal !== undefined) return { outcome: quotaRefusal }
   const outcome = {
     type: 'committed',
-    revision: steps.length > 0 ? revision : 0,
+    revision: changesPerRevision.length > 0 ? revision : 0,
     reply: command.reply,
   } as const
-  return steps.length === 0 ? { outcome } : { outcome, revision: readContext.revision + 1, steps }
+  return changesPerRevision.length === 0
+    ? { outcome }
+    : { outcome, revision: readContext.revision + 1, changesPerRevision }
 }
 
-function rowAt(rows: readonly RowLocation[], at: number): RowLocation {
-  return rows[at] ?? assert.fail('Every key of a write set must have a location')
+function rowAt(keyLocations: readonly RowLocation[], at: number): RowLocation {
+  return keyLocations[at] ?? assert.fail('Every key of a write set must have a location')
 }
 
 function* mayAccessAllKeys(
@@ -186,13 +196,13 @@ function* mayAccessAllKeys(
 
 function isMet(
   expected: Exclude<Expectation, { type: 'listing' }>,
-  present: PreviousRecord | undefined,
+  currentRecord: PreviousRecord | undefined,
 ): boolean {
-  if (expected.type === 'exists') return (present !== undefined) === expected.exists
-  if (present === undefined || present.expires !== expected.expires) return false
-  if (expected.type === 'revision') return present.revision === expected.revision
-  if (present.size !== expected.size || present.contentType !== expected.contentType) return false
-  const { value } = present
+  if (expected.type === 'exists') return (currentRecord !== undefined) === expected.exists
+  if (currentRecord === undefined || currentRecord.expires !== expected.expires) return false
+  if (expected.type === 'revision') return currentRecord.revision === expected.revision
+  if (currentRecord.size !== expected.size || currentRecord.contentType !== expected.contentType) return false
+  const { value } = currentRecord
   return sameBytes(value && fingerprintOf(value), expected.fingerprint)
 }
 
@@ -204,7 +214,7 @@ function* listingDigestOf(
   if (range?.isComplete !== true) return undefined
   const prefixLength = typeof namespace === 'string' ? 0 : namespace.prefix.length
   const digest = new ListingDigest()
-  for (const name of range.names) {
+  for (const name of range.rowNames) {
     digest.add(keyOfRecord(Buffer.from(name, 'latin1')).subarray(prefixLength))
     yield
   }

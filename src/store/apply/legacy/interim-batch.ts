@@ -7,19 +7,19 @@ import { TimeSlice } from '../../../runtime/yielding.ts'
 import { type RowSource, rowsWithin } from '../../engine/pages.ts'
 import { checkRecord, RecordView, rowName, StateCorruptError } from '../../rows/record.ts'
 import { keySizeOfRecord, type Meta } from '../../rows/rows.ts'
-import { hides, keyRangeOf, tombstoneOfRemoval } from '../../rows/tombstone.ts'
+import { keyRangeOf, tombstoneHides, tombstoneOfRemoval } from '../../rows/tombstone.ts'
 import type { AppliedState } from '../apply.ts'
 
 /**
  * Removes the remaining rows of an unfinished range delete. The removals stay in the overlay until the next
  * batch.
  */
-export async function finishInterimBatch(
+export async function finishLegacyRangeDeletes(
   { unfinished }: Meta,
   { stores, changes }: Pick<AppliedState, 'stores' | 'changes'>,
   source: RowSource & { readonly clock: Clock },
 ): Promise<void> {
-  const slice = new TimeSlice(source.clock)
+  const timeSlice = new TimeSlice(source.clock)
   for (const removal of unfinished?.removals ?? []) {
     const tombstone = tombstoneOfRemoval(removal)
     for (const range of removal.ranges) {
@@ -32,12 +32,12 @@ export async function finishInterimBatch(
         for (const { key, value } of page) {
           const name = rowName(key)
           const record = new RecordView(checkRecord(key, value))
-          if (!hides(tombstone, name, record)) continue
-          changes.removeRow({ key, name }, record, range.isKept ? tombstone.deletion : undefined)
+          if (!tombstoneHides(tombstone, name, record)) continue
+          changes.removeDeletedRow({ key, name }, record, range.isKept ? tombstone.deletion : undefined)
           // Only the store's byte count is reduced. Release 0.3.0 reduced the key count at once when it
           // applied the delete, but reduced the byte count as it removed each row.
           stores.addToCounts(store, { keys: 0, bytes: -keySizeOfRecord(key) - record.size })
-          if (slice.isOverAfter(value.length)) await slice.yield()
+          if (timeSlice.isOverAfter(value.length)) await timeSlice.yield()
         }
       }
     }

@@ -14,15 +14,15 @@ const deleteCostParameters = { keyCopies: 3, fixedBytes: 150, valueBytes: 2048 }
  * 0.3.0 acts on the field, but the digest covers it.
  */
 export function nextCheckpointAfter(
-  present: number | undefined,
-  ranges: readonly { readonly names: readonly string[] }[],
+  currentValue: number | undefined,
+  ranges: readonly { readonly rowNames: readonly string[] }[],
   { commandVersion, limits, logTime }: ReadContext & { readonly logTime: number },
 ): number | undefined {
-  const deletedKeyCount = ranges.reduce((sum, range) => sum + range.names.length, 0)
+  const deletedKeyCount = ranges.reduce((sum, range) => sum + range.rowNames.length, 0)
   const versionUsesCheckpointAfter =
     supports(commandVersion, 'largeRanges') && !supports(commandVersion, 'tombstones')
-  if (!versionUsesCheckpointAfter || deletedKeyCount <= limits.smallRangeKeys) return present
-  return Math.max(present ?? 0, logTime + Math.ceil(deletedKeyCount / removedKeysPerMs))
+  if (!versionUsesCheckpointAfter || deletedKeyCount <= limits.smallRangeKeys) return currentValue
+  return Math.max(currentValue ?? 0, logTime + Math.ceil(deletedKeyCount / removedKeysPerMs))
 }
 
 /**
@@ -30,12 +30,12 @@ export function nextCheckpointAfter(
  * before 9 do. `keyBytes` is the total size of the keys, and `valueBytes` is an upper bound for the size of
  * their values.
  */
-export function estimatedCost(
-  keys: number,
+export function estimateLegacyDeleteCost(
+  keyCount: number,
   { keyBytes, valueBytes }: { readonly keyBytes: number; readonly valueBytes: number },
 ): number {
-  const chargedValueBytes = Math.min(valueBytes, keys * deleteCostParameters.valueBytes)
+  const chargedValueBytes = Math.min(valueBytes, keyCount * deleteCostParameters.valueBytes)
   return (
-    keys * deleteCostParameters.fixedBytes + deleteCostParameters.keyCopies * keyBytes + chargedValueBytes
+    keyCount * deleteCostParameters.fixedBytes + deleteCostParameters.keyCopies * keyBytes + chargedValueBytes
   )
 }

@@ -12,7 +12,7 @@ import { refuseNewSecret } from '../handlers/token-limits.ts'
  * replaced secrets stay unchanged.
  */
 export function rotateWithSeparateSecretRow(
-  existing: TokenRow,
+  existingToken: TokenRow,
   { hash, overlap }: CommandOf<'rotateToken'>,
   state: AdminState,
 ): AdminDecision {
@@ -20,18 +20,19 @@ export function rotateWithSeparateSecretRow(
   // A rotation without an overlap keeps no old secret, and so adds no row. From the feature `identities` on,
   // such a rotation skips the limit check. Older members always check, and all members must decide alike.
   if (overlap > 0 || !supports(commandVersion, 'identities')) {
-    const refusal = refuseNewSecret(existing, isAdmin(token) ? 'admin' : 'rotation', state)
+    const refusal = refuseNewSecret(existingToken, isAdmin(token) ? 'admin' : 'rotation', state)
     if (refusal !== undefined) return { outcome: refusal }
   }
-  const overlapEnd = overlap === 0 ? undefined : Math.min(time + overlap, existing.expires ?? maxExpiryTime)
+  const overlapEnd =
+    overlap === 0 ? undefined : Math.min(time + overlap, existingToken.expires ?? maxExpiryTime)
   const execute = (): void => {
-    tokens.remove(existing)
-    if (overlapEnd !== undefined) tokens.add({ ...existing, expires: overlapEnd, replaced: true })
-    tokens.add({ ...existing, hash })
+    tokens.remove(existingToken)
+    if (overlapEnd !== undefined) tokens.add({ ...existingToken, expires: overlapEnd, replaced: true })
+    tokens.add({ ...existingToken, hash })
   }
   return {
     outcome: { type: 'tokenRotated', ...(overlapEnd === undefined ? {} : { expires: overlapEnd }) },
     execute,
-    endedAccess: { tokens: [existing] },
+    endedAccess: { tokens: [existingToken] },
   }
 }

@@ -43,8 +43,8 @@ export async function withValueFiles(
       ...options,
       level,
       disk: { ...disk, remove },
-      movedTo: watchLogKeyForReplacedRow,
-      movedFrom: originalKeyOfReplacedRow,
+      watchLogKeyOf: watchLogKeyForReplacedRow,
+      originalKeyOf: originalKeyOfReplacedRow,
     })
   } catch (error) {
     await state.close()

@@ -107,9 +107,9 @@ describe.each(backends)('a restore on $name', ({ make }) => {
 
   async function collectAll(): Promise<void> {
     for (
-      let [store] = target.state.garbage.dropped();
+      let [store] = target.state.garbage.droppedStoreNumbers();
       store !== undefined;
-      [store] = target.state.garbage.dropped()
+      [store] = target.state.garbage.droppedStoreNumbers()
     ) {
       await target.run({ type: 'collect', store })
     }
@@ -132,7 +132,7 @@ describe.each(backends)('a restore on $name', ({ make }) => {
     expectNothing()
     await reopen()
     expectNothing()
-    expect(target.state.garbage.dropped()).toEqual([])
+    expect(target.state.garbage.droppedStoreNumbers()).toEqual([])
     expect(await link()).toEqual({ type: 'restored', revision: source.state.revision })
     await target.state.verifyRows()
     for (const again of [false, true]) {
@@ -164,8 +164,8 @@ describe.each(backends)('a restore on $name', ({ make }) => {
     const received: unknown[] = []
     let restores = 0
     target.state.follow({
-      changed: (events) => received.push(...events),
-      restored: () => (restores += 1),
+      onChanges: (events) => received.push(...events),
+      onRestored: () => (restores += 1),
     })
     await applyStepsBeforeLink()
     await link()
@@ -180,7 +180,7 @@ describe.each(backends)('a restore on $name', ({ make }) => {
   it('keeps the expiry times of restored keys, and gives the first write after the restore the next revision', async () => {
     await applyStepsBeforeLink()
     await link()
-    const due = await target.state.garbage.due(Number.MAX_SAFE_INTEGER, 10)
+    const due = await target.state.garbage.findExpiredItems(Number.MAX_SAFE_INTEGER, 10)
     expect(due.records).toHaveLength(2)
     const revision = target.state.revision + 1
     expect(await target.run(set('new', 'n'))).toMatchObject([{ type: 'set', revision, created: true }])
@@ -253,14 +253,14 @@ describe.each(backends)('a restore on $name', ({ make }) => {
     expect(target.state.garbage.restoreExpiresAt).toBe(expiresAt)
     await target.runAt(expiresAt, openSession(2, ownAdmin.hash))
     expect(target.state.garbage.restoreExpiresAt).toBeUndefined()
-    expect(target.state.garbage.dropped().length).toBeGreaterThan(0)
+    expect(target.state.garbage.droppedStoreNumbers().length).toBeGreaterThan(0)
     await collectAll()
     expectNothing()
   })
 
   it('completes a restore during which some restored keys expire, and omits those keys', async () => {
     await applyStepsBeforeLink()
-    const { records } = await target.state.garbage.due(Number.MAX_SAFE_INTEGER, 10)
+    const { records } = await target.state.garbage.findExpiredItems(Number.MAX_SAFE_INTEGER, 10)
     await target.runAt(bootstrapRecord.bootstrappedAt + 100_000, { type: 'expire', records, tokens: [] })
     expect(await link()).toMatchObject({ type: 'restored' })
     expect(await target.state.reads.get('sessions', bytes('s'))).toBeUndefined()

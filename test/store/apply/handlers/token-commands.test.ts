@@ -380,8 +380,8 @@ describe('a login', () => {
     const { run, valid, state } = await setUp(testStates, { tokenSecrets: 3 })
     const rechecked: string[] = []
     state.follow({
-      changed: () => undefined,
-      accessEnded: ({ tokens = [] }) => {
+      onChanges: () => undefined,
+      onAccessEnded: ({ tokens = [] }) => {
         for (const { secrets = [] } of tokens) rechecked.push(...secrets.map(({ hash }) => hash))
       },
     })

@@ -7,7 +7,7 @@ import type { Entry } from '../../../../src/raft/types.ts'
 import { decodeEntryData } from '../../../../src/store/commands/entry-data.ts'
 import { commandVersion } from '../../../../src/store/model/features.ts'
 import type { HistoryPoint } from '../../../../src/store/model/history.ts'
-import type { Item, LimitedItem } from '../../../../src/store/model/items.ts'
+import type { Item, ItemOrMetadata } from '../../../../src/store/model/items.ts'
 import { formatLimits, type Limits } from '../../../../src/store/model/limits.ts'
 import type { StoreDefinition } from '../../../../src/store/model/stores.ts'
 import type { Token } from '../../../../src/store/model/tokens.ts'
@@ -118,7 +118,7 @@ export class ModelOracle {
    * Describes how a listing of the past differs from the model, or returns undefined. Purged values may still
    * be listed, because the node may not have applied the purge yet.
    */
-  differenceAt(at: HistoryPoint, items: readonly LimitedItem[]): string | undefined {
+  differenceAt(at: HistoryPoint, items: readonly ItemOrMetadata[]): string | undefined {
     const past = this.#model.historyOf(1)
     const found = new Map(
       items.map(({ key, revision, value }) => [text(key), `${value && text(value)} of ${revision}`]),

@@ -50,7 +50,10 @@ export class TenantClients {
         time: inside?.machine?.time ?? time,
         catalog: state,
         reads: state,
-        garbage: { due: async () => ({ records: [], tokens: [] }), dropped: () => [] },
+        garbage: {
+          findExpiredItems: async () => ({ records: [], tokens: [] }),
+          droppedStoreNumbers: () => [],
+        },
       }
     }
     while (!this.#isStopped) {
