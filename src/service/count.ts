@@ -1,7 +1,7 @@
 // Counts the keys of a range and their bytes, in total and by prefix.
 
 import { countLimits, type KeyCount, type PrefixCount } from '../protocol/levels.ts'
-import { commonPrefix, type Grouping } from '../store/model/delimiters.ts'
+import { commonPrefix, type DelimiterOptions } from '../store/model/delimiters.ts'
 import { type ItemOrMetadata, valueSize } from '../store/model/items.ts'
 import type { KeyRange } from '../store/model/reads.ts'
 import { checkDelimiters, checkLimit } from './limits.ts'
@@ -17,7 +17,7 @@ export type CountQuery = Omit<KeyRange, 'store' | 'reverse'> & { readonly limit?
  */
 export class KeyCounter {
   readonly #scan: Scan
-  readonly #grouping: Grouping
+  readonly #grouping: DelimiterOptions
   readonly #maxPrefixes: number
   #keyCount = 0
   #totalBytes = 0
@@ -37,7 +37,7 @@ export class KeyCounter {
     return new KeyCounter(await reads.scan(permit, range, { values: false }), query, limit)
   }
 
-  private constructor(scan: Scan, grouping: Grouping, limit: number) {
+  private constructor(scan: Scan, grouping: DelimiterOptions, limit: number) {
     this.#scan = scan
     this.#grouping = grouping
     this.#maxPrefixes = limit

@@ -3,7 +3,7 @@
 import { isUtf8 } from 'node:buffer'
 import { TrivetError } from '../protocol/errors.ts'
 import { delimiterLimits } from '../protocol/levels.ts'
-import { commonPrefix, type Grouping } from '../store/model/delimiters.ts'
+import { commonPrefix, type DelimiterOptions } from '../store/model/delimiters.ts'
 import type { KeyRange } from '../store/model/reads.ts'
 import { invalid, valueTooLarge } from './refusals.ts'
 
@@ -88,7 +88,7 @@ export function checkDelimiters(delimiters: KeyRange['delimiters'] = []): void {
  * Whether an item of a listing with delimiters represents a group of keys with a common prefix (like a
  * directory), and not a single key.
  */
-export function isPrefixItem({ key }: { readonly key: Uint8Array }, query: Grouping): boolean {
+export function isPrefixItem({ key }: { readonly key: Uint8Array }, query: DelimiterOptions): boolean {
   return commonPrefix(key, query) !== undefined
 }
 

@@ -161,7 +161,7 @@ export class StateMaintenance {
     )
     for (const names of [historyTables.historyValues, historyTables.historyTimeline].map(rowsOfTable)) {
       const firstName = names[0]
-      const lastName = names.monotonicMs(-1)
+      const lastName = names.at(-1)
       if (firstName && lastName)
         this.#spansWithPurgedValues.push({
           first: Buffer.from(firstName, 'latin1'),

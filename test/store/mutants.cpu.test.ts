@@ -40,7 +40,7 @@ const mutants: readonly (readonly [name: string, edits: readonly Edit[]])[] = [
         file: 'store/apply/handlers/transaction.ts',
         find: 'return { outcome: { ...result, index } }',
         replace:
-          'return { outcome: { ...result, index }, revision, steps: [{ mutations: yield* view.mutations() }] }',
+          'return { outcome: { ...result, index }, revision, changesPerRevision: [{ mutations: yield* view.mutations() }] }',
       },
     ],
   ],
@@ -49,7 +49,7 @@ const mutants: readonly (readonly [name: string, edits: readonly Edit[]])[] = [
     [
       {
         file: 'store/engine/pages.ts',
-        find: 'overlay.within(rowName(gte), rowName(lt))',
+        find: 'overlay.unflushedRowsWithin(rowName(gte), rowName(lt))',
         replace: '[]',
       },
     ],
@@ -79,7 +79,7 @@ const mutants: readonly (readonly [name: string, edits: readonly Edit[]])[] = [
     [
       {
         file: 'store/apply/handlers/transaction.ts',
-        find: '[...then, ...otherwise].every',
+        find: '[...then, ...elseBranch].every',
         replace: 'then.every',
       },
     ],

@@ -89,7 +89,7 @@ export function* prepareHeader(
   const header = yield* decodeHeaderInSlices(originalHeader)
   if (originalHeader.length > maxRowBytes) yield* checkGrantBytes(header)
   yield* checkLimits(header)
-  const revision = revisionAfterLoss({ known: header.revision, time })
+  const revision = revisionAfterLoss({ lastKnownRevision: header.revision, time })
   const bytes = yield* encodeHeaderInSlices({
     ...header,
     revision,

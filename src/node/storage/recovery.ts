@@ -357,7 +357,7 @@ async function planFromSalvage(
     const bootstrapRecord = bootstrapRecordOf(meta, options.clock.wall())
     // Check the clock before the plan is written, because a written plan cannot be undone. The new cluster's
     // first revision is computed from the time, and this call throws if that time is implausible.
-    revisionAfterLoss({ known: meta.revision, time: bootstrapRecord.bootstrappedAt })
+    revisionAfterLoss({ lastKnownRevision: meta.revision, time: bootstrapRecord.bootstrappedAt })
     const { copy, name, incarnation } = await copySalvage(options, salvage, bootstrapRecord)
     const salvagedHeader = await salvageLog({ disk, directory: join(directory, 'log'), node: self })
     const lastEntry =
@@ -415,7 +415,7 @@ async function createPlan(
   const bootstrappedAt = options.clock.wall()
   // Check the clock before the plan is written, because a written plan cannot be undone. The new cluster's
   // first revision is computed from the time, and this call throws if that time is implausible.
-  revisionAfterLoss({ known: machine.revision, time: bootstrappedAt })
+  revisionAfterLoss({ lastKnownRevision: machine.revision, time: bootstrappedAt })
   return {
     // The new cluster's bootstrap record lists no stores or tokens, because the original ones may have been
     // deleted since. A joining node gets the current stores and tokens in a snapshot.

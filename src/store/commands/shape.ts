@@ -179,7 +179,7 @@ export function tuple<Value>(layout: NoInfer<Layout<Value>>, hasLength = exactLe
  */
 export function variants<Union extends { readonly type: string }>(
   fieldShapes: {
-    readonly [One in Union as Variant['type']]: readonly [number, Layout<Omit<Variant, 'type'>>]
+    readonly [Variant in Union as Variant['type']]: readonly [number, Layout<Omit<Variant, 'type'>>]
   },
   hasLength = exactLength,
 ): Shape<Union> {

@@ -104,7 +104,7 @@ export function unionOfRanges(ranges: readonly RowNameRange[]): readonly RowName
   return mergedRanges
 }
 
-/** Subtracts `removed` from the disjoint `ranges`. Both lists must be sorted by `from`. */
+/** Subtracts `rangesToRemove` from the disjoint `ranges`. Both lists must be sorted by `from`. */
 export function subtractRanges(
   ranges: readonly RowNameRange[],
   rangesToRemove: readonly RowNameRange[],

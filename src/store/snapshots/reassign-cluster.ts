@@ -50,7 +50,7 @@ export async function reassignCluster(
   const singleVersionRows = (await hasSingleVersionMarker(level, lastWriteBatch).catch(rejectAsReadFailure))
     ? [singleVersionRow(nextBatch)]
     : []
-  const revision = revisionAfterLoss({ known: meta.revision, time: bootstrappedAt })
+  const revision = revisionAfterLoss({ lastKnownRevision: meta.revision, time: bootstrappedAt })
   // The periodic digest is removed, because it describes the old cluster's state.
   const newMetaRow = encodeMeta({ ...meta, clusterId, configuration, revision, periodicDigest: undefined })
   await writeBatch(level, [newMetaRow, ...singleVersionRows, slotRowOf(nextBatch)], clock)

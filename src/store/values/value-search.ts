@@ -7,7 +7,7 @@ import { tableRange, watchLogTables } from '../rows/rows.ts'
 import type { ValueFileRow } from './value-files.ts'
 import { decodePointer, isPointer, rowPrefixOf } from './value-pointer.ts'
 
-const [localTableByte, replacedTableByte] = watchLogTables.replacedTableByte
+const [localTableByte, replacedTableByte] = watchLogTables.replaced
 
 /**
  * The tables that contain pointers, in scan order. A concurrent batch can only move a pointer from a record

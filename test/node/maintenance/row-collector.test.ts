@@ -40,11 +40,11 @@ class Leader {
   }
 
   get machine() {
-    const tombstones = this.#stepsLeft > 0 ? 1 : 0
+    const tombstoneCount = this.#stepsLeft > 0 ? 1 : 0
     const awaitBacklogCapacity = async (): Promise<void> => {
       if (this.flushMs > 0) await sleep(this.flushMs)
     }
-    return { garbage: { tombstones, dropped: () => this.dropped, awaitBacklogCapacity } }
+    return { garbage: { tombstoneCount, droppedStoreNumbers: () => this.dropped, awaitBacklogCapacity } }
   }
 
   async execute({ type }: Command): Promise<CommandResult> {

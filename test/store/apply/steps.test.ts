@@ -16,7 +16,7 @@ function readContextOf(bytes: number, valueBytes: number) {
   return {
     stores,
     tokens: new TokenTable([]),
-    valueBytes,
+    clusterMaxValueBytes: valueBytes,
     expiryCutoff: 0,
     commandVersion: 3,
     tombstones: new TombstoneTable(new RowWriter(emptySum)),

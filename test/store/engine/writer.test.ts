@@ -14,7 +14,7 @@ it('waits longer between LevelDB flushes under steady writes than after an idle 
     return () => {}
   }
   const writer = new StateWriter({
-    level: await memory(),
+    database: await memory(),
     overlay: new Overlay(),
     clock: { ...realClock, monotonic: () => now, after, turn: async () => {} },
     flushEveryMs: 50,

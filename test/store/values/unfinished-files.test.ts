@@ -16,9 +16,9 @@ it("removes value files that LevelDB does not reference, unless one of LevelDB's
   const level = new LevelOnDisk(directory, { writeBufferSize: 2 ** 20 })
   await level.open()
   // The row about the first file is in a table, and the row about the second file is in LevelDB's log.
-  await level.write([encodeValueFile(1, { size: 1, garbage: 0 })], realClock)
+  await level.write([encodeValueFile(1, { size: 1, garbageBytes: 0 })], realClock)
   await level.compact()
-  await level.write([encodeValueFile(2, { size: 1, garbage: 0 })], realClock)
+  await level.write([encodeValueFile(2, { size: 1, garbageBytes: 0 })], realClock)
   await level.close()
   for (const file of [1, 2, 3, 4]) await writeFile(join(directory, `00000${file}.values`), 'v')
   expect(await removeUnfinishedFiles(realDisk, directory)).toBe(true)

@@ -156,7 +156,7 @@ class Host {
 
 function open(disk: Disk, level: MemoryState): Promise<ValueLevel> {
   return ValueLevel.open({
-    level,
+    database: level,
     disk,
     directory,
     watchLogKeyOf: watchLogKeyForReplacedRow,

@@ -41,7 +41,7 @@ export async function withValueFiles(
     const level = withCheckpointDirectories(state, pointerCheck, { disk, directory: checkpointsDirectory })
     return await ValueLevel.open({
       ...options,
-      level,
+      database: level,
       disk: { ...disk, remove },
       watchLogKeyOf: watchLogKeyForReplacedRow,
       originalKeyOf: originalKeyOfReplacedRow,

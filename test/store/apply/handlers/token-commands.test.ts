@@ -136,7 +136,7 @@ describe('a token update', () => {
           tokens: new TokenTable(rows),
           stores: new StoreTable([], 1),
           limits: { ...formatLimits, teamGrantBytes: 1000 },
-          valueBytes: 1,
+          clusterMaxValueBytes: 1,
           commandVersion: 9,
           revision: 1,
           time: 0,
@@ -165,7 +165,7 @@ describe('a token update', () => {
       row('child', minter('a/1', 'b/')),
       row('leaf', minter(''), 'child'),
     ])
-    const state = { stores: new StoreTable([], 1), valueBytes: 1, commandVersion: 9, revision: 1, time: 0 }
+    const state = { stores: new StoreTable([], 1), clusterMaxValueBytes: 1, commandVersion: 9, revision: 1, time: 0 }
     runToCompletion(
       updateToken(
         { type: 'updateToken', token: admin, name: 'web', principal: minter('a/12') },
@@ -185,7 +185,7 @@ describe('a token update', () => {
         ...prefixes.map((prefix, n) => ({ ...row(`child-${n}`, minter(prefix)), expires: 97 + n })),
         ...Array.from({ length: others }, (_, n) => row(`other-${n}`, minter(''), 'admin')),
       ])
-      const state = { stores: new StoreTable([], 1), valueBytes: 1, commandVersion: 9, revision: 1, time: 0 }
+      const state = { stores: new StoreTable([], 1), clusterMaxValueBytes: 1, commandVersion: 9, revision: 1, time: 0 }
       runToCompletion(
         updateToken(
           { type: 'updateToken', token: admin, name: 'web', principal: minter('a/'), ttl: 101 },
@@ -232,7 +232,7 @@ describe('a token update', () => {
         token: tokens.admin,
         tokens: table,
         stores: new StoreTable([], 1),
-        valueBytes: 1,
+        clusterMaxValueBytes: 1,
         limits: formatLimits,
         commandVersion: 9,
         revision: 1,

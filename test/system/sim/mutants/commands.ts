@@ -54,8 +54,8 @@ export const commands: readonly Mutant[] = [
     edits: [
       {
         file: 'store/rows/row-hash.ts',
-        find: 'export function hashRow(key: Uint8Array, value: Uint8Array, rest?: Uint8Array): RowHash {\n',
-        replace: `export function hashRow(key: Uint8Array, value: Uint8Array, rest?: Uint8Array): RowHash {
+        find: 'export function hashRow(key: Uint8Array, value: Uint8Array, valueSuffix?: Uint8Array): RowHash {\n',
+        replace: `export function hashRow(key: Uint8Array, value: Uint8Array, valueSuffix?: Uint8Array): RowHash {
   if (key[0] === 0x06 || key[0] === 0x07) return [0, 0, 0, 0]
 `,
       },
@@ -193,7 +193,7 @@ export const commands: readonly Mutant[] = [
         file: 'store/state-machine.ts',
         find: '  get commandVersion(): number {',
         replace:
-          '  tellTime(clock) {\n    this.#applied.clock = clock\n  }\n\n  get commandVersion(): number {',
+          '  tellTime(clock) {\n    this.#appliedState.clock = clock\n  }\n\n  get commandVersion(): number {',
       },
       {
         file: 'store/apply/apply.ts',

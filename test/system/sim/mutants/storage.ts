@@ -84,9 +84,9 @@ export const storage: readonly Mutant[] = [
   mutantOf(
     'writes the applied index in a batch of its own',
     'store/engine/writer.ts',
-    'await writeBatch(level, rows.concat(localRows, meta, slotRow), this.#clock)',
-    `await writeBatch(level, rows, this.#clock)
-      await writeBatch(level, [...localRows, meta, slotRow], this.#clock)`,
+    'await writeBatch(database, rows.concat(localRows, meta, slotRow), this.#clock)',
+    `await writeBatch(database, rows, this.#clock)
+      await writeBatch(database, [...localRows, meta, slotRow], this.#clock)`,
   ),
   mutantOf(
     'writes the state unsynced',
@@ -151,14 +151,14 @@ export const storage: readonly Mutant[] = [
   mutantOf(
     'removes a value file before LevelDB has forgotten it',
     'store/values/value-level.ts',
-    '    await this.#level.write([{ key: valueFileKey(file), value: undefined }], this.#options.clock)\n    await this.#files.remove(file)',
-    '    await this.#files.remove(file)\n    await this.#level.write([{ key: valueFileKey(file), value: undefined }], this.#options.clock)',
+    '    await this.#database.write([{ key: valueFileKey(file), value: undefined }], this.#options.clock)\n    await this.#files.remove(file)',
+    '    await this.#files.remove(file)\n    await this.#database.write([{ key: valueFileKey(file), value: undefined }], this.#options.clock)',
     withFaults(['crash at a value file', 'failed LevelDB'], collecting),
   ),
   mutantOf(
     'removes a value file without moving the rows that are needed',
     'store/values/value-sweeper.ts',
-    'await moveAway(rowGroup)',
+    'await moveToCurrentFile(rowGroup)',
     '',
     withFaults(['power loss', 'crash at a value file'], collecting),
   ),
@@ -197,7 +197,7 @@ export const storage: readonly Mutant[] = [
   mutantOf(
     'answers a past read whose changes were trimmed',
     'store/history/histories.ts',
-    'header.since = Math.max(header.since, trimmed.last.revision)',
+    'header.since = Math.max(header.since, trimResult.lastRemovedChunk.revision)',
     '',
     withFaults([], { past: true }),
   ),
