@@ -127,7 +127,7 @@ export class StateMachine {
     const { revision, time } = meta
     this.#watchLog = new WatchLog(watchLog, { revision, time, limits: options.watchLog ?? watchLogLimits })
     this.#changeFeed = new ChangeFeed(this.#watchLog)
-    const values = new StoredValues({
+    const storedValues = new StoredValues({
       database: options.level,
       overlay: rowWriter.overlay,
       freeBytes: () => this.#applier.freeBytes,
@@ -137,7 +137,7 @@ export class StateMachine {
     rowWriter.overlay.maxCachedRows = thresholds.cachedRows
     this.#appliedState = new AppliedState(state, {
       feed: this.#changeFeed,
-      values,
+      storedValues,
       limits,
       thresholds,
       onNotice: options.onNotice,
@@ -171,7 +171,7 @@ export class StateMachine {
       appliedState: this.#appliedState,
     }
     const { overlayBytes = 32 * 1024 * 1024 } = options
-    this.#applier = new EntryApplier({ ...componentOptions, rowWriter, values, overlayBytes })
+    this.#applier = new EntryApplier({ ...componentOptions, rowWriter, storedValues, overlayBytes })
     this.#maintenance = new StateMaintenance({
       ...componentOptions,
       isStopped: () => this.#guard.isStopped,

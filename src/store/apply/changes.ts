@@ -112,13 +112,13 @@ export class RecordChanges {
   readonly deadRows = new DeadRowTracker()
   readonly #rowWriter: RowWriter
   readonly #state: ChangeContext
-  readonly #values: StoredValues
+  readonly #storedValues: StoredValues
   #changingStores: readonly OpenStore[] = []
 
-  constructor(state: ChangeContext, rowWriter: RowWriter, values: StoredValues) {
+  constructor(state: ChangeContext, rowWriter: RowWriter, storedValues: StoredValues) {
     this.#state = state
     this.#rowWriter = rowWriter
-    this.#values = values
+    this.#storedValues = storedValues
   }
 
   /**
@@ -242,7 +242,7 @@ export class RecordChanges {
   removeRowIfHidden(location: RowLocation): number {
     const { tombstones, stores } = this.#state
     if (!isInAnyTombstoneRange(tombstones.all, location.name)) return 0
-    const record = this.#values.readRecordSync(location)
+    const record = this.#storedValues.readRecordSync(location)
     const deletion = record && findHidingTombstone(tombstones.all, location.name, record)?.deletion
     if (record === undefined || deletion === undefined) return 0
     const store = stores.byNumber(storeNumberOfRecord(location.key))
@@ -327,7 +327,7 @@ export class RecordChanges {
     leases.updateAttachment(name, after)
     if (after !== undefined) tombstones.recordWrite(name)
     const renewedRow =
-      before && after?.keepsValue ? this.#values.deferRenewedRow(location, before, after) : undefined
+      before && after?.keepsValue ? this.#storedValues.deferRenewedRow(location, before, after) : undefined
     const row = renewedRow?.recordValue ?? newRowOf(mutation)
     const replacedRecord = this.#writeRow(mutation, renewedRow ?? row, isRecordedInHistory)
     if (rows?.has(name))
@@ -390,7 +390,7 @@ export class RecordChanges {
     this.#state.feed.watchLog.addReplaced(
       before.revision,
       location.key,
-      this.#values.rowOfReplacedRecord(location, before),
+      this.#storedValues.rowOfReplacedRecord(location, before),
     )
   }
 
@@ -406,7 +406,7 @@ export class RecordChanges {
     const { location, before, after } = mutation
     const { key, name } = location
     const rowForHistory =
-      isRecordedInHistory && before ? this.#values.rowOfReplacedRecord(location, before) : undefined
+      isRecordedInHistory && before ? this.#storedValues.rowOfReplacedRecord(location, before) : undefined
     const previousHash = this.#rowWriter.replace(location, row, before?.row)
     this.#updateExpiryIndex(key, before, after)
     if (before === undefined) return undefined

@@ -40,7 +40,7 @@ export type RecordSource = {
    * keeps the rows of such records in memory if they fit, so that they need not be read again.
    */
   readonly watchLog: Pick<WatchLog, 'needsCopyOf'>
-  readonly values: StoredValues
+  readonly storedValues: StoredValues
   readonly readAhead: Pick<ReadAhead, 'take'>
   readonly clock: Clock
 }
@@ -437,7 +437,7 @@ export class RecordFetch {
     for (const range of ranges) {
       const { cachedRecords = [], unreadRanges = [range] } = this.#readAheadResult?.(range) ?? {}
       for (const record of cachedRecords) {
-        const metadata = record.metadata ?? this.#source.values.readRecordSync(record)
+        const metadata = record.metadata ?? this.#source.storedValues.readRecordSync(record)
         if (metadata !== undefined && !visitRecord(record, metadata)) return false
         if (this.#slice.isOverAfter(record.name.length + (metadata?.size ?? 0))) await this.#slice.yield()
       }
@@ -458,7 +458,7 @@ export class RecordFetch {
    * the record's metadata.
    */
   #readAndAddRecord(location: RowLocation): void {
-    const record = this.#source.values.readRecordSync(location)
+    const record = this.#source.storedValues.readRecordSync(location)
     if (record instanceof RecordView) this.#addRecord(location, record, record.row)
     else if (record !== undefined) this.records.set(location.name, record)
   }
@@ -479,7 +479,7 @@ export class RecordFetch {
   #addRecord(location: RowLocation, metadata: RecordMetadata, storedRow: Uint8Array): void {
     if (findHidingTombstone(this.#source.readContext.tombstones.all, location.name, metadata) !== undefined)
       return
-    const record = new FetchedRecord(location, metadata, storedRow, this.#source.values)
+    const record = new FetchedRecord(location, metadata, storedRow, this.#source.storedValues)
     this.records.set(location.name, record)
     if (!isPointer(storedRow))
       this.#keepRowOrHash(record, location.key, storedRow, this.#requestedLocations.has(location.name))
@@ -490,9 +490,10 @@ export class RecordFetch {
    * enough to update the digest when the row is replaced.
    */
   #keepRowOrHash(record: FetchedRecord, key: Buffer, row: Uint8Array, mayBeRead = record.isReadable): void {
-    const { watchLog, values } = this.#source
+    const { watchLog, storedValues } = this.#source
     const isRetained =
-      (mayBeRead || watchLog.needsCopyOf(record)) && values.fitsInMemory(row.length, this.#retainedBytes)
+      (mayBeRead || watchLog.needsCopyOf(record)) &&
+      storedValues.fitsInMemory(row.length, this.#retainedBytes)
     if (isRetained) this.#retainedBytes += row.length
     record.rowOrHash = isRetained ? row : hashRow(key, row)
   }

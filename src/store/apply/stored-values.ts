@@ -95,10 +95,15 @@ export class FetchedRecord {
    */
   readonly hash: RowHash | undefined
   readonly #location: RowLocation
-  readonly #values: StoredValues
+  readonly #storedValues: StoredValues
 
   /** `storedRow` is the record's verified row, or its pointer into a value file. */
-  constructor(location: RowLocation, metadata: RecordMetadata, storedRow: Uint8Array, values: StoredValues) {
+  constructor(
+    location: RowLocation,
+    metadata: RecordMetadata,
+    storedRow: Uint8Array,
+    storedValues: StoredValues,
+  ) {
     this.hash = hashInPointer(storedRow)
     this.revision = metadata.revision
     this.createdRevision = metadata.createdRevision
@@ -107,20 +112,22 @@ export class FetchedRecord {
     this.contentType = metadata.contentType
     this.size = metadata.size
     this.#location = location
-    this.#values = values
+    this.#storedValues = storedValues
   }
 
   get value(): Uint8Array | undefined {
     if (!this.isReadable) return undefined
     const { rowOrHash } = this
     return readRecord(
-      rowOrHash instanceof Uint8Array ? rowOrHash : this.#values.readRowSync(this.#location, this.revision),
+      rowOrHash instanceof Uint8Array
+        ? rowOrHash
+        : this.#storedValues.readRowSync(this.#location, this.revision),
     ).value
   }
 
   get row(): Uint8Array | RowHash {
     this.rowOrHash ??=
-      this.hash ?? hashRow(this.#location.key, this.#values.readRowSync(this.#location, this.revision))
+      this.hash ?? hashRow(this.#location.key, this.#storedValues.readRowSync(this.#location, this.revision))
     return this.rowOrHash
   }
 }

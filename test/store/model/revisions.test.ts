@@ -11,7 +11,9 @@ it('a restored cluster starts above every revision that the lost cluster could r
   for (const seconds of [1, 3600, 10 * 365 * 86_400]) {
     const lost = first + 199_000 * seconds
     for (const known of [7, first, lost]) {
-      expect(revisionAfterLoss({ lastKnownRevision: known, time: time + 1000 * seconds })).toBeGreaterThan(lost)
+      expect(revisionAfterLoss({ lastKnownRevision: known, time: time + 1000 * seconds })).toBeGreaterThan(
+        lost,
+      )
     }
   }
 })
@@ -22,6 +24,8 @@ it('a restored cluster starts a billion revisions above its backup if the clock 
 
 it('refuses a restore whose starting revision would be too close to the maximum', () => {
   expect(revisionAfterLoss({ lastKnownRevision: 7, time: Date.UTC(2066, 0, 1) })).toBeLessThan(maxRevision)
-  expect(() => revisionAfterLoss({ lastKnownRevision: 7, time: Date.UTC(2067, 0, 1) })).toThrow('check the clock')
+  expect(() => revisionAfterLoss({ lastKnownRevision: 7, time: Date.UTC(2067, 0, 1) })).toThrow(
+    'check the clock',
+  )
   expect(() => revisionAfterLoss({ lastKnownRevision: maxRevision - 9, time })).toThrow('use another copy')
 })

@@ -56,10 +56,13 @@ async function filled(testStates: TestStates, { isCold = false, isOld = false })
   const open = async (level: MemoryState) => {
     await level.open()
     const moves = { watchLogKeyOf: watchLogKeyForReplacedRow, originalKeyOf: originalKeyOfReplacedRow }
-    return testStates.open(await ValueLevel.open({ database: level, disk, directory: '/state', clock, ...moves }), {
-      bootstrapRecord: { ...bootstrapRecord, valueBytes: 100_000 },
-      clock,
-    })
+    return testStates.open(
+      await ValueLevel.open({ database: level, disk, directory: '/state', clock, ...moves }),
+      {
+        bootstrapRecord: { ...bootstrapRecord, valueBytes: 100_000 },
+        clock,
+      },
+    )
   }
   const first = new MemoryState()
   const machine = await open(first)
@@ -86,7 +89,13 @@ it('a range delete removes a large value without reading it from disk, even afte
   const reads = countReads(disk)
   const level = await memory()
   const moves = { watchLogKeyOf: watchLogKeyForReplacedRow, originalKeyOf: originalKeyOfReplacedRow }
-  const values = await ValueLevel.open({ database: level, disk, directory: '/state', clock: realClock, ...moves })
+  const values = await ValueLevel.open({
+    database: level,
+    disk,
+    directory: '/state',
+    clock: realClock,
+    ...moves,
+  })
   const machine = await testStates.open(values, {
     bootstrapRecord: { ...bootstrapRecord, valueBytes: 1_000_000, commandVersion: 9 },
     overlayBytes: 100_000,

@@ -253,7 +253,11 @@ function decidePurge(
   const execute = (): void => {
     state.histories.applyEdit(historyEdit)
     const purgedRowNames = removedRows.map(({ name }) => name)
-    state.feed.notifyPurged({ store, key: purge.key, rowNames: purgedRowNames }, state.revision, state.logTime)
+    state.feed.notifyPurged(
+      { store, key: purge.key, rowNames: purgedRowNames },
+      state.revision,
+      state.logTime,
+    )
   }
   return {
     outcome: { type: 'purged', purged: purge.purgedValueCount, revision: purge.nextRevision },

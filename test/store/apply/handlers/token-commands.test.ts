@@ -165,7 +165,13 @@ describe('a token update', () => {
       row('child', minter('a/1', 'b/')),
       row('leaf', minter(''), 'child'),
     ])
-    const state = { stores: new StoreTable([], 1), clusterMaxValueBytes: 1, commandVersion: 9, revision: 1, time: 0 }
+    const state = {
+      stores: new StoreTable([], 1),
+      clusterMaxValueBytes: 1,
+      commandVersion: 9,
+      revision: 1,
+      time: 0,
+    }
     runToCompletion(
       updateToken(
         { type: 'updateToken', token: admin, name: 'web', principal: minter('a/12') },
@@ -185,7 +191,13 @@ describe('a token update', () => {
         ...prefixes.map((prefix, n) => ({ ...row(`child-${n}`, minter(prefix)), expires: 97 + n })),
         ...Array.from({ length: others }, (_, n) => row(`other-${n}`, minter(''), 'admin')),
       ])
-      const state = { stores: new StoreTable([], 1), clusterMaxValueBytes: 1, commandVersion: 9, revision: 1, time: 0 }
+      const state = {
+        stores: new StoreTable([], 1),
+        clusterMaxValueBytes: 1,
+        commandVersion: 9,
+        revision: 1,
+        time: 0,
+      }
       runToCompletion(
         updateToken(
           { type: 'updateToken', token: admin, name: 'web', principal: minter('a/'), ttl: 101 },
