@@ -144,7 +144,10 @@ async function expectWhole(opened: Opened<RecordedAnswers>): Promise<void> {
   )
   const { json } = await ask(url, 'GET', '/v1/stores/due/keys', { token: told.admin })
   expect(json).toMatchObject({ keys: [{ key: 'touched' }] })
-  await eventually(() => expect(node.internals?.machine?.garbage.droppedStoreNumbers()).toEqual([]), fastPolling)
+  await eventually(
+    () => expect(node.internals?.machine?.garbage.droppedStoreNumbers()).toEqual([]),
+    fastPolling,
+  )
   expectNoTrouble(opened)
 }
 
@@ -228,7 +231,10 @@ it.each([
     // Skips the store's status, because the size of its history grows while the rows are collected.
     const ofKeys = opened.told.reads.filter(({ question }) => question.path !== '/v1/stores/wide')
     await expectAnswers(opened.url, ofKeys)
-    await eventually(() => expect(opened.node.internals?.machine?.garbage.tombstoneCount).toBe(0), fastPolling)
+    await eventually(
+      () => expect(opened.node.internals?.machine?.garbage.tombstoneCount).toBe(0),
+      fastPolling,
+    )
     await expectAnswers(opened.url, opened.told.reads)
     expectNoTrouble(opened)
   },

@@ -67,7 +67,7 @@ export class WorkerPool {
   readonly #slots = new Set<WorkerSlot>()
   /**
    * The waiting tasks, in one queue for each client (consumer). A client is usually one secret of a token:
-   * see `consumerOf`.
+   * see `resourceConsumerKeyOf`.
    */
   readonly #queue = new FairQueue<WorkerTask>()
   #dispatchTimer: NodeJS.Timeout | undefined

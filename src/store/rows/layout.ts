@@ -48,7 +48,9 @@ function variableSizeLayout<Value>(
     write: (target, at, value) =>
       writeValue(target, lengthPrefix?.write(target, at, sizeOf(value)) ?? at, value),
     read: (source) =>
-      decodeValue(source.take(typeof length === 'object' ? length.read(source) : (length ?? source.remainingBytes))),
+      decodeValue(
+        source.take(typeof length === 'object' ? length.read(source) : (length ?? source.remainingBytes)),
+      ),
   }
 }
 
